@@ -1,10 +1,20 @@
 //! A barrier: several processes begin together, and leave together.
+//!
+//! Each session has a key, whose value says whether it has entered or left. The key of one that leaves stays until all have left. So
+//! the keys alone tell a process that was away for a while that the barrier has opened, even if the changes are compacted.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use tenure_api::pb::etcdserverpb::request_op::Request as Operation;
+use tenure_api::pb::etcdserverpb::response_op::Response;
+use tenure_api::pb::etcdserverpb::{PutRequest, RangeRequest};
 
-use crate::{Change, ClientError, Session};
+use crate::session::{has_value, revision};
+use crate::{Change, ClientError, Pair, Session};
+
+const ENTERED: Bytes = Bytes::from_static(b"entered");
+const LEFT: Bytes = Bytes::from_static(b"left");
 
 /// A barrier for a number of processes.
 #[derive(Clone, Debug)]
@@ -25,38 +35,80 @@ impl Barrier {
 
     /// Waits until all have entered.
     pub async fn enter(&self, session: &Session) -> Result<(), ClientError> {
-        let key = self.key(session);
-        let entered = match session.create(key.clone(), Bytes::new()).await? {
-            Some(revision) => revision,
-            None => session.client().get(key).await?.ok_or(ClientError::SessionEnded)?.create_revision,
-        };
-        self.wait(session, entered, |there| there >= self.count).await
+        let (look, enter) = (self.look(session), self.put(session, ENTERED));
+        let entered = self.step(session, look, enter).await?.ok_or(ClientError::SessionEnded)?;
+        self.wait(session, |there| {
+            let is_inside = |pair: &&Pair| pair.value == ENTERED;
+            // A session that has left since then had seen that all were there.
+            let has_left = |pair: &Pair| pair.value == LEFT && pair.mod_revision > entered;
+            there.values().filter(is_inside).count() >= self.count || there.values().any(has_left)
+        })
+        .await
     }
 
     /// Waits until all have left. One whose session has ended has left, too.
     pub async fn leave(&self, session: &Session) -> Result<(), ClientError> {
-        let left = session.delete(self.key(session)).await?;
-        self.wait(session, left, |there| there == 0).await
+        let (leave, look) = (self.put(session, LEFT), self.look(session));
+        let Some(left) = self.step(session, leave, look).await? else { return Ok(()) };
+        self.wait(session, |there| {
+            // Sessions that have entered since then wait for the next time.
+            !there.values().any(|pair| pair.value == ENTERED && pair.mod_revision < left)
+        })
+        .await?;
+        session.delete(self.key(session)).await.map(drop)
     }
 
-    /// Goes through all that has happened since a revision: others may be gone again before this process looks.
+    fn put(&self, session: &Session, value: Bytes) -> Operation {
+        let (key, lease) = (self.key(session), session.lease());
+        Operation::RequestPut(PutRequest { key, value, lease, ..PutRequest::default() })
+    }
+
+    fn look(&self, session: &Session) -> Operation {
+        Operation::RequestRange(RangeRequest { key: self.key(session), ..RangeRequest::default() })
+    }
+
+    /// Executes one of the operations on the key of the session, depending on whether it has entered. Returns the revision in
+    /// which the key was last changed; none if it does not exist. So a step that is taken again changes nothing.
+    async fn step(
+        &self,
+        session: &Session,
+        if_entered: Operation,
+        if_not: Operation,
+    ) -> Result<Option<i64>, ClientError> {
+        let has_entered = has_value(self.key(session), ENTERED);
+        let mut done = session.txn(vec![has_entered], vec![if_entered], vec![if_not]).await?;
+        let written = revision(&done);
+        Ok(match done.responses.pop().and_then(|only| only.response) {
+            Some(Response::ResponseRange(found)) => found.kvs.first().map(|pair| pair.mod_revision),
+            _ => Some(written),
+        })
+    }
+
+    /// Waits until the keys of the barrier are as they should be.
     async fn wait(
         &self,
         session: &Session,
-        since: i64,
-        is_over: impl Fn(usize) -> bool,
+        is_over: impl Fn(&BTreeMap<Bytes, Pair>) -> bool,
     ) -> Result<(), ClientError> {
         let wait = async {
-            let (pairs, _) = session.client().get_oldest(self.prefix.clone(), 0, since).await?;
-            let mut there: BTreeSet<Bytes> = pairs.into_iter().map(|pair| pair.key).collect();
-            let mut changes = session.client().watch_all(self.prefix.clone(), since + 1);
-            while !is_over(there.len()) {
-                match changes.next().await? {
-                    Change::Put(pair) => drop(there.insert(pair.key)),
-                    Change::Delete { key, .. } => drop(there.remove(&key)),
+            loop {
+                let (pairs, now) = session.client().get_all(self.prefix.clone()).await?;
+                let mut there: BTreeMap<Bytes, Pair> =
+                    pairs.into_iter().map(|pair| (pair.key.clone(), pair)).collect();
+                let mut changes = session.client().watch_all(self.prefix.clone(), now + 1);
+                loop {
+                    if is_over(&there) {
+                        return Ok(());
+                    }
+                    match changes.next().await {
+                        Ok(Change::Put(pair)) => drop(there.insert(pair.key.clone(), pair)),
+                        Ok(Change::Delete { key, .. }) => drop(there.remove(&key)),
+                        // What happened has been compacted: look again.
+                        Err(error) if error.is_compacted() => break,
+                        Err(error) => return Err(error),
+                    }
                 }
             }
-            Ok(())
         };
         tokio::select! {
             done = wait => done,

@@ -58,7 +58,12 @@ impl Chain {
             if replicas.replicas != known.replicas {
                 return Ok(replicas);
             }
-            client.watch_all(self.prefix.clone(), now + 1).next().await?;
+            match client.watch_all(self.prefix.clone(), now + 1).next().await {
+                Ok(_) => {}
+                // What happened has been compacted: look again.
+                Err(error) if error.is_compacted() => {}
+                Err(error) => return Err(error),
+            }
         }
     }
 

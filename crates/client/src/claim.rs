@@ -12,7 +12,6 @@ use tenure_api::pb::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, TxnResponse, response_op,
 };
 use tokio::sync::oneshot;
-use tonic::Code;
 
 use crate::session::{changed_at, created_at, revision};
 use crate::{Change, ClientError, Session};
@@ -167,7 +166,7 @@ impl Attempt {
                     Ok(Change::Delete { .. }) => break,
                     Ok(Change::Put(_)) => {}
                     // What happened has been compacted: look again.
-                    Err(ClientError::Refused(status)) if status.code() == Code::OutOfRange => break,
+                    Err(error) if error.is_compacted() => break,
                     Err(error) => return Err(error),
                 }
             }

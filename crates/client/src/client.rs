@@ -59,7 +59,8 @@ impl From<KeyValue> for Pair {
 }
 
 impl Client {
-    /// A client of the members at these addresses. It connects when it is used.
+    /// A client of the members at these addresses: `host:port`, `http://host:port`, `https://host:port` or, for sockets that
+    /// are files, `unix://path`. It connects when it is used.
     pub fn new<T: AsRef<str>>(endpoints: impl IntoIterator<Item = T>) -> Result<Client, ClientError> {
         Client::with_credentials(endpoints, Credentials::default())
     }
@@ -75,10 +76,14 @@ impl Client {
             let endpoint = endpoint.as_ref();
             let refused = |_| ClientError::Endpoint(endpoint.to_owned());
             let scheme = if tls.is_some() { "https" } else { "http" };
-            let uri =
-                if endpoint.contains("://") { endpoint.to_owned() } else { format!("{scheme}://{endpoint}") };
+            let uri = if endpoint.contains("://") || endpoint.starts_with("unix:") {
+                endpoint.to_owned()
+            } else {
+                format!("{scheme}://{endpoint}")
+            };
+            let is_socket = uri.starts_with("unix:");
             let mut builder = Endpoint::from_shared(uri).map_err(refused)?;
-            if let Some(tls) = &tls {
+            if let Some(tls) = tls.as_ref().filter(|_| !is_socket) {
                 builder = builder.tls_config(tls.clone()).map_err(refused)?;
             }
             let builder = builder.http2_keep_alive_interval(KEEP_ALIVE).keep_alive_timeout(KEEP_ALIVE);

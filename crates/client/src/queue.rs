@@ -53,7 +53,15 @@ impl Queue {
             }
             if is_empty {
                 let mut changes = session.client().watch_all(self.prefix.clone(), now + 1);
-                while !matches!(changes.next().await?, Change::Put(_)) {}
+                loop {
+                    match changes.next().await {
+                        Ok(Change::Put(_)) => break,
+                        Ok(Change::Delete { .. }) => {}
+                        // What happened has been compacted: look again.
+                        Err(error) if error.is_compacted() => break,
+                        Err(error) => return Err(error),
+                    }
+                }
             }
         }
     }

@@ -159,17 +159,34 @@ impl Session {
         let (session, serial) = (format!("{:x}", self.lease), last.to_string());
         let value = |text: &str| AsciiMetadataValue::try_from(text).expect("digits are plain text");
         let metadata = [(SESSION, value(&session)), (SERIAL, value(&serial))];
+        let attempts = AtomicU64::new(0);
         let answer = self.client.call(|channel| {
+            attempts.fetch_add(1, Ordering::Relaxed);
             let mut request = Request::new(txn.clone());
             for (key, value) in &metadata {
                 request.metadata_mut().insert(*key, value.clone());
             }
             async move { kv(channel).txn(request).await }
         });
-        tokio::select! {
-            answer = answer => answer.map_err(as_session_error),
-            () = self.ended() => Err(ClientError::SessionEnded),
+        let answer = tokio::select! {
+            answer = answer => answer,
+            () = self.ended() => return Err(ClientError::SessionEnded),
+        };
+        let error = match answer {
+            Ok(answer) => return Ok(answer),
+            // An earlier attempt, whose answer was lost, may have been executed.
+            Err(ClientError::Refused(status))
+                if attempts.load(Ordering::Relaxed) > 1 && is(&status, ApiError::PermissionDenied) =>
+            {
+                ClientError::NoAnswer(status)
+            }
+            Err(error) => as_session_error(error),
+        };
+        if let ClientError::NoAnswer(_) = error {
+            // The write may still be on its way, and must not be executed after a later one.
+            self.inner.renewal.abort();
         }
+        Err(error)
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb::watch_client::WatchClient;
 use tenure_api::pb::etcdserverpb::watch_request::RequestUnion;
 use tenure_api::pb::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
@@ -83,7 +84,7 @@ impl Changes {
             match response {
                 Ok(Some(response)) if response.canceled => {
                     self.stream = None;
-                    return Err(ClientError::Refused(Status::out_of_range(response.cancel_reason)));
+                    return Err(ClientError::Refused(reason(response)));
                 }
                 Ok(Some(response)) => self.take(response),
                 Err(status) if !may_pass(&status) => {
@@ -144,4 +145,12 @@ impl Changes {
             });
         }
     }
+}
+
+/// Why a member has ended a watch.
+fn reason(response: WatchResponse) -> Status {
+    if response.compact_revision > 0 {
+        return ApiError::Compacted.into();
+    }
+    Status::failed_precondition(response.cancel_reason)
 }

@@ -12,6 +12,7 @@ use tenure_replica::record::{self, RecordError};
 use tenure_replica::{
     Acknowledged, Forward, ForwardLacked, ForwardQuestion, ForwardRefusal, ForwardRefused, PeerMessage,
 };
+use tenure_store::StateHash;
 
 use crate::members::{parse_change_members, parse_members, parse_members_changed};
 use crate::pb;
@@ -98,6 +99,9 @@ pub fn decode_frame(frame: Bytes) -> Result<Frame, DecodeError> {
         pb::frame::Body::Room(pb::Room { is_short }) => Frame::Message(PeerMessage::Room { is_short }),
         pb::frame::Body::Acknowledged(acknowledged) => {
             Frame::Message(PeerMessage::Acknowledged(parse_acknowledged(acknowledged)?))
+        }
+        pb::frame::Body::StateHash(pb::StateHash { index, hash }) => {
+            Frame::Message(PeerMessage::StateHash { index, hash: StateHash(hash) })
         }
     })
 }
@@ -226,7 +230,7 @@ fn parse_install_snapshot(message: pb::InstallSnapshot) -> Result<Message, Decod
     let snapshot = Snapshot { last_included, time: cluster_time(message.time)?, configuration };
     let (above, offset) = (index(message.above)?, offset(message.offset)?);
     let chunk = SnapshotChunk { above, offset, data: message.data, done: message.done };
-    Ok(Message::InstallSnapshot { snapshot, chunk })
+    Ok(Message::InstallSnapshot { snapshot: Box::new(snapshot), chunk })
 }
 
 fn parse_install_snapshot_reply(message: pb::InstallSnapshotReply) -> Result<Message, DecodeError> {

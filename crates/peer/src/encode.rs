@@ -30,6 +30,9 @@ pub fn encode_frame(message: &PeerMessage, out: &mut BytesMut) -> Result<(), Fra
         PeerMessage::MembersChanged(changed) => pb::frame::Body::MembersChanged(members_changed(changed)),
         PeerMessage::Room { is_short } => pb::frame::Body::Room(pb::Room { is_short: *is_short }),
         PeerMessage::Acknowledged(message) => pb::frame::Body::Acknowledged(acknowledged(message)),
+        PeerMessage::StateHash { index, hash } => {
+            pb::frame::Body::StateHash(pb::StateHash { index: *index, hash: hash.0 })
+        }
     };
     put_frame(body, MAX_FRAME_BYTES, out)
 }
@@ -163,7 +166,7 @@ fn message(message: &Message) -> pb::raft::Message {
             Pb::CommitNotice(pb::CommitNotice { commit_index: commit_index.0 })
         }
         Message::InstallSnapshot { snapshot, chunk } => {
-            let Snapshot { last_included, time, configuration } = snapshot;
+            let Snapshot { last_included, time, configuration } = &**snapshot;
             let SnapshotChunk { above, offset, data, done } = chunk;
             Pb::InstallSnapshot(pb::InstallSnapshot {
                 last_included: entry_id(*last_included),

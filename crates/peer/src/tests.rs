@@ -14,6 +14,7 @@ use tenure_replica::{
     Acknowledged, ChangeAnswer, ChangeMembers, ChangeRefusal, Forward, ForwardRefusal, ForwardRefused,
     MemberChange, MemberInfo, MembersChanged, RequestId,
 };
+use tenure_store::StateHash;
 
 use super::*;
 use crate::pb;
@@ -94,7 +95,7 @@ fn any_payload() -> impl Strategy<Value = Payload> {
     prop_oneof![
         Just(Payload::Empty),
         any_bytes(200).prop_map(Payload::Command),
-        any_configuration().prop_map(Payload::Configuration),
+        any_configuration().prop_map(|it| Payload::Configuration(Box::new(it))),
     ]
 }
 
@@ -136,7 +137,7 @@ fn any_raft_message() -> impl Strategy<Value = Message> {
         (snapshot, any_index(), 0_u64..1 << 50, any_bytes(300), any::<bool>()).prop_map(
             |(snapshot, above, offset, data, done)| {
                 let chunk = SnapshotChunk { above, offset, data, done };
-                Message::InstallSnapshot { snapshot, chunk }
+                Message::InstallSnapshot { snapshot: Box::new(snapshot), chunk }
             }
         ),
         (any_entry_id(), 0_u64..1 << 50, any_index()).prop_map(|(last_included, next_offset, above)| {
@@ -178,8 +179,11 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
     let room = any::<bool>().prop_map(|is_short| PeerMessage::Room { is_short });
     let acknowledged = (any_term(), vec((any_node(), any_index()), 0..5))
         .prop_map(|(term, members)| PeerMessage::Acknowledged(Acknowledged { term, members }));
+    let state_hash = (any::<u64>(), any::<u64>())
+        .prop_map(|(index, hash)| PeerMessage::StateHash { index, hash: StateHash(hash) });
     let members = prop_oneof![any_change_members(), any_members_changed()];
-    prop_oneof![6 => raft, 1 => forward, 1 => refused, 1 => room, 1 => acknowledged, 2 => members]
+    let said = prop_oneof![room, acknowledged, state_hash];
+    prop_oneof![6 => raft, 1 => forward, 1 => refused, 3 => said, 2 => members]
 }
 
 fn any_urls() -> impl Strategy<Value = Vec<String>> {
@@ -409,7 +413,7 @@ fn a_message_that_is_too_long_is_not_sent() {
     let data = Bytes::from(vec![0; MAX_FRAME_BYTES]);
     let snapshot = Snapshot::default();
     let chunk = SnapshotChunk { data, done: true, ..SnapshotChunk::default() };
-    let message = envelope(Message::InstallSnapshot { snapshot, chunk });
+    let message = envelope(Message::InstallSnapshot { snapshot: Box::new(snapshot), chunk });
     let mut out = BytesMut::new();
     let refused = encode_frame(&message, &mut out).expect_err("too long");
     assert!(refused.found_bytes > MAX_FRAME_BYTES);

@@ -32,7 +32,7 @@ impl TryFrom<DecodedSlice> for LogSlice {
 /// The fields of [`Voters`].
 #[derive(Deserialize)]
 pub(crate) struct DecodedVoters {
-    votes: BTreeMap<NodeId, u32>,
+    votes: Vec<(NodeId, u32)>,
     quorums: Option<Quorums>,
 }
 

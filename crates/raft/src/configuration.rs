@@ -36,7 +36,8 @@ pub struct Quorums {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(from = "crate::codec::DecodedVoters"))]
 pub struct Voters {
-    votes: BTreeMap<NodeId, u32>,
+    /// In the order of their ids.
+    votes: Vec<(NodeId, u32)>,
     /// None: both need a majority.
     quorums: Option<Quorums>,
 }
@@ -49,7 +50,8 @@ impl Voters {
 
     /// Voters with the given numbers of votes; those with none are left out.
     pub fn weighted(votes: impl IntoIterator<Item = (NodeId, u32)>) -> Voters {
-        Voters { votes: votes.into_iter().filter(|&(_, votes)| votes > 0).collect(), quorums: None }
+        let votes: BTreeMap<NodeId, u32> = votes.into_iter().filter(|&(_, votes)| votes > 0).collect();
+        Voters { votes: votes.into_iter().collect(), quorums: None }
     }
 
     /// The same voters with the given quorums; with none, a majority decides.
@@ -88,12 +90,12 @@ impl Voters {
 
     /// The voters and their votes, in the order of their ids.
     pub fn iter(&self) -> impl Iterator<Item = (NodeId, u32)> + '_ {
-        self.votes.iter().map(|(&id, &votes)| (id, votes))
+        self.votes.iter().copied()
     }
 
     /// Whether `id` is one of them.
     pub fn contains(&self, id: NodeId) -> bool {
-        self.votes.contains_key(&id)
+        self.votes.iter().any(|&(voter, _)| voter == id)
     }
 
     /// The number of voters.
@@ -108,7 +110,7 @@ impl Voters {
 
     /// All votes together.
     pub fn total_votes(&self) -> u64 {
-        self.votes.values().map(|&votes| u64::from(votes)).sum()
+        self.votes.iter().map(|&(_, votes)| u64::from(votes)).sum()
     }
 
     /// How many votes a decision needs: by default more than half of *all* votes, not of those of live servers (paper

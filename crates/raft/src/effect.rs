@@ -68,13 +68,13 @@ pub enum Effect {
     /// for each in order. Offset 0 begins a new transfer: chunks of an earlier one can be discarded.
     StoreSnapshotChunk {
         /// The snapshot.
-        snapshot: Snapshot,
+        snapshot: Box<Snapshot>,
         /// The chunk.
         chunk: SnapshotChunk,
     },
     /// The snapshot is complete: make it durable, let it replace the state and the whole log, then call
     /// [`Node::on_snapshot_installed`](crate::Node::on_snapshot_installed). No entry is applied meanwhile.
-    InstallSnapshot(Snapshot),
+    InstallSnapshot(Box<Snapshot>),
     /// Something happened that logs, metrics and diagrams may show.
     Event(Event),
 }
@@ -160,7 +160,7 @@ pub enum Event {
     /// Another configuration came into force: it was appended, or came with a snapshot, or a later one was truncated.
     ConfigurationChanged {
         /// The one in force now.
-        configuration: Configuration,
+        configuration: Box<Configuration>,
     },
     /// A snapshot replaced the log.
     SnapshotInstalled {
@@ -219,7 +219,8 @@ impl fmt::Display for Effect {
             Effect::StoreSnapshotChunk { snapshot, chunk } => {
                 write!(f, "StoreSnapshotChunk {}{chunk}", snapshot.last_included)
             }
-            Effect::InstallSnapshot(Snapshot { last_included, time: _, configuration }) => {
+            Effect::InstallSnapshot(snapshot) => {
+                let Snapshot { last_included, time: _, configuration } = &**snapshot;
                 write!(f, "InstallSnapshot {last_included} {configuration}")
             }
             Effect::Event(event) => write!(f, "{event}"),

@@ -171,7 +171,9 @@ impl Node {
         self.role = Role::Leader(Leader {
             progress,
             heartbeat_deadline: self.now.after(self.options.heartbeat_interval_us),
+            quorum_until: self.now,
             first_index_of_term: next_index,
+            finished_change: None,
             uncommitted_bytes,
             reads: LeaderReads::default(),
             transfer: None,
@@ -334,9 +336,15 @@ impl Node {
     /// E9). It also steps down if its disk has stalled.
     pub(crate) fn check_leadership(&mut self) {
         let Role::Leader(leader) = &self.role else { return };
-        if self.quorum_deadline(leader) <= self.now {
+        let quorum_until =
+            if self.now < leader.quorum_until { leader.quorum_until } else { self.quorum_deadline(leader) };
+        let is_disk_stalled = self.disk_deadline(leader) <= self.now;
+        if let Role::Leader(leader) = &mut self.role {
+            leader.quorum_until = quorum_until;
+        }
+        if quorum_until <= self.now {
             self.step_down(StepDownReason::LostQuorum);
-        } else if self.disk_deadline(leader) <= self.now {
+        } else if is_disk_stalled {
             if let Some(mut leading) = self.leading() {
                 leading.name_successor();
             }

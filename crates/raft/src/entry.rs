@@ -15,7 +15,7 @@ pub enum Payload {
     /// A command for the state machine, opaque to Raft.
     Command(Bytes),
     /// A configuration, in force from the moment it is appended (paper §6).
-    Configuration(Configuration),
+    Configuration(Box<Configuration>),
 }
 
 /// One entry of the log.

@@ -70,7 +70,7 @@ impl Following<'_> {
             self.outbox.event(Event::Truncated { first, last: self.log.id_at(first.previous()) });
         }
         if reconfigured {
-            let configuration = self.log.configuration().clone();
+            let configuration = Box::new(self.log.configuration().clone());
             self.outbox.event(Event::ConfigurationChanged { configuration });
         }
         Some(last)

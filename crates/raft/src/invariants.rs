@@ -90,6 +90,12 @@ pub fn check(node: &Node) {
     }
 }
 
+/// Panics if effects are left after [`Node::poll_effect`] has returned none: then a step would wait for the next input. Slow:
+/// it copies the node.
+pub fn check_drained(node: &Node) {
+    assert!(node.is_drained(), "one drain yields all effects of the inputs before it");
+}
+
 /// Whatever arrives, and however slow disks and followers are: no queue grows without bound.
 fn check_bounds(node: &Node) {
     let options = &node.options;

@@ -91,6 +91,9 @@ impl Leading<'_> {
 
     /// Commits what a quorum holds durably. This server counts up to its own persisted index.
     pub(crate) fn advance_commit_index(&mut self) {
+        if self.log.commit_index == self.log.last_index() {
+            return;
+        }
         let own = self.log.persisted_index;
         let replicated = self
             .leader

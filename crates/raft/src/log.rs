@@ -239,7 +239,7 @@ impl RaftLog {
         if let Payload::Configuration(configuration) = &entry.payload
             && entry.id.index > self.snapshot.last_included.index
         {
-            self.configurations.push((entry.id.index, configuration.clone()));
+            self.configurations.push((entry.id.index, Configuration::clone(configuration)));
         }
         self.last_index = entry.id.index;
         self.recent_bytes += entry.size_bytes();
@@ -317,6 +317,9 @@ impl RaftLog {
     /// Applied ≤ persisted is our choice: the state never depends on entries that this server could still lose.
     pub(crate) fn take_unapplied(&mut self, max_bytes: usize) -> Vec<Entry> {
         let end = self.commit_index.min(self.persisted_index);
+        if self.applying_index >= end {
+            return Vec::new();
+        }
         let mut bytes = 0;
         let mut entries = Vec::new();
         for entry in self.recent_from(self.applying_index.next()) {

@@ -129,33 +129,34 @@ impl Leading<'_> {
 
     /// The only place where configurations are made.
     fn append_configuration(&mut self, configuration: Configuration) -> EntryId {
-        let id = self.append(Payload::Configuration(configuration));
+        let id = self.append(Payload::Configuration(Box::new(configuration)));
+        self.leader.quorum_until = self.now;
         let configuration = self.configuration().clone();
         for member in configuration.members().filter(|&member| member != self.id) {
             // Removed members stay until the change is committed: see `finish_change`.
             self.leader.progress.entry(member).or_insert_with(|| Progress::new(self.now, id.index));
         }
-        self.outbox.event(Event::ConfigurationChanged { configuration });
+        self.outbox.event(Event::ConfigurationChanged { configuration: Box::new(configuration) });
         id
     }
 
     /// The steps of a change that a leader takes by itself. C-new follows when C-old,new is committed, whichever leader
-    /// began the change; and learners that are to be voters become voters.
-    pub(crate) fn advance_change(&mut self) {
+    /// began the change; and learners that are to be voters become voters. Returns whether it took a step.
+    pub(crate) fn advance_change(&mut self) -> bool {
         if !self.is_configuration_committed() {
-            return;
+            return false;
         }
         if self.configuration().is_joint() {
             let next = self.configuration().without_old_voters();
             self.append_configuration(next);
-        } else if !self.configuration().learners.is_empty() && self.leader.transfer.is_none() {
-            self.promote_learners();
+            return true;
         }
+        !self.configuration().learners.is_empty() && self.leader.transfer.is_none() && self.promote_learners()
     }
 
     /// Promotes a learner that is to become a voter once it has caught up: earlier it could only delay the others
-    /// (thesis §4.2.1).
-    fn promote_learners(&mut self) {
+    /// (thesis §4.2.1). Returns whether a change has begun.
+    fn promote_learners(&mut self) -> bool {
         let mut target = self.configuration().clone();
         for (&id, &learner) in &self.configuration().learners {
             if let Learner::Joins { votes } = learner
@@ -165,19 +166,20 @@ impl Leading<'_> {
                 target.voters = target.voters.with_voter(id, votes);
             }
         }
-        if target.voters != self.configuration().voters {
-            // If it is refused, it is tried again at the next drain: a quorum may answer later.
-            let _ = self.begin_change(&target, false);
-        }
+        // If it is refused, it is tried again at the next drain: a quorum may answer later.
+        target.voters != self.configuration().voters && self.begin_change(&target, false).is_ok()
     }
 
     /// Once a change is committed, its removed members are dropped. Returns whether this leader is one of them: it
     /// has managed a cluster without itself until now. Then it asks the voter that can take over soonest to campaign
     /// at once, and must step down (paper §6, behaviour C4).
     pub(crate) fn finish_change(&mut self) -> bool {
-        if self.configuration().is_joint() || !self.is_configuration_committed() {
+        let changed_at = Some(self.log.configuration_index());
+        let is_finished = self.leader.finished_change == changed_at;
+        if is_finished || self.configuration().is_joint() || !self.is_configuration_committed() {
             return false;
         }
+        self.leader.finished_change = changed_at;
         self.drop_removed_followers();
         if self.configuration().is_voter(self.id) {
             return false;

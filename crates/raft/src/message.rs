@@ -98,7 +98,7 @@ pub enum Message {
     /// A chunk of a snapshot (paper §7).
     InstallSnapshot {
         /// Describes the snapshot.
-        snapshot: Snapshot,
+        snapshot: Box<Snapshot>,
         /// The chunk. Without any data (and not the last) it only asks how far the receiver has come.
         chunk: SnapshotChunk,
     },
@@ -252,7 +252,7 @@ impl fmt::Display for Message {
             Message::HeartbeatReply { round } => write!(f, "HeartbeatReply round {}", round.0),
             Message::CommitNotice { commit_index } => write!(f, "CommitNotice {commit_index}"),
             Message::InstallSnapshot { snapshot, chunk } => {
-                let Snapshot { last_included, time: _, configuration } = snapshot;
+                let Snapshot { last_included, time: _, configuration } = &**snapshot;
                 write!(f, "InstallSnapshot {last_included} {configuration}{chunk}")
             }
             Message::InstallSnapshotReply { last_included, reply } => {

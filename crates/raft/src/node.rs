@@ -93,6 +93,8 @@ pub struct Node {
     pub(crate) random: Random,
     /// The latest time of any input.
     pub(crate) now: Time,
+    /// Whether there was an input since the effects were last gathered.
+    has_input: bool,
     /// The clock that provides the time of new entries.
     pub(crate) clock: ClusterClock,
     pub(crate) log: RaftLog,
@@ -125,6 +127,7 @@ impl Node {
             options,
             random,
             now,
+            has_input: true,
             clock: ClusterClock::new(log.last().term, log.last_time()),
             log,
             outbox: Outbox::new(id, hard_state),
@@ -135,6 +138,11 @@ impl Node {
         };
         node.reset_election_deadline();
         node
+    }
+
+    /// From now on its random numbers come from `seed`: for simulations that continue a copy of a server differently.
+    pub fn reseed(&mut self, seed: u64) {
+        self.random = Random::new(seed);
     }
 
     // ---- Inputs -------------------------------------------------------------------------------------
@@ -280,10 +288,18 @@ impl Node {
     /// The next effect. Call this until it returns none, after one or more inputs.
     #[must_use]
     pub fn poll_effect(&mut self) -> Option<Effect> {
-        if self.outbox.is_empty() {
+        if self.outbox.is_empty() && self.has_input {
+            self.has_input = false;
             self.gather();
         }
         self.outbox.pop()
+    }
+
+    /// Whether the effects gathered last were all: without another input there is nothing more to do.
+    pub(crate) fn is_drained(&self) -> bool {
+        let mut node = self.clone();
+        node.gather();
+        node.outbox.is_empty()
     }
 
     /// The latest time for the next call of [`Node::on_time`].
@@ -300,6 +316,7 @@ impl Node {
     // ---- Internal -----------------------------------------------------------------------------------
 
     pub(crate) fn observe(&mut self, now: Time) {
+        self.has_input = true;
         self.now = self.now.max(now);
     }
 
@@ -366,7 +383,7 @@ impl Node {
             Message::CommitNotice { commit_index } => self.follow(from)?.on_commit_notice(commit_index),
             Message::InstallSnapshot { snapshot, chunk } => {
                 self.follow(from)?;
-                self.on_install_snapshot(from, snapshot, chunk);
+                self.on_install_snapshot(from, *snapshot, chunk);
             }
             Message::InstallSnapshotReply { last_included, reply } => {
                 self.replication_to(from)?.on_snapshot_reply(last_included, reply);
@@ -414,7 +431,10 @@ impl Node {
     fn gather(&mut self) {
         if let Some(mut leading) = self.leading() {
             leading.advance_commit_index();
-            leading.advance_change();
+            // With the next configuration, more may be committed at once.
+            while leading.advance_change() {
+                leading.advance_commit_index();
+            }
             leading.confirm_reads();
             leading.advance_transfer();
             leading.replicate();

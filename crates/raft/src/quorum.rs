@@ -24,17 +24,13 @@ fn half_value<T: Ord + Copy + Default>(
     quorum: Quorum,
     value_of: &impl Fn(NodeId) -> T,
 ) -> T {
-    let mut values: Vec<(T, u32)> = voters.iter().map(|(id, votes)| (value_of(id), votes)).collect();
-    values.sort_unstable_by(|a, b| b.cmp(a));
     let quorum_votes = voters.quorum_votes(quorum);
-    let mut votes_so_far = 0;
-    for (value, votes) in values {
-        votes_so_far += u64::from(votes);
-        if votes_so_far >= quorum_votes {
-            return value;
-        }
-    }
-    T::default()
+    let is_reached = |value: &T| {
+        let reached_by = voters.iter().filter(|&(id, _)| value_of(id) >= *value);
+        reached_by.map(|(_, votes)| u64::from(votes)).sum::<u64>() >= quorum_votes
+    };
+    // For the few voters of a cluster this is faster than sorting the values, which needs an allocation.
+    voters.iter().map(|(id, _)| value_of(id)).filter(is_reached).max().unwrap_or_default()
 }
 
 /// The state of an election.

@@ -92,8 +92,13 @@ pub(crate) struct Leader {
     /// The state of every other member.
     pub(crate) progress: BTreeMap<NodeId, Progress>,
     pub(crate) heartbeat_deadline: Time,
+    /// A quorum has answered recently enough to lead until then at least: every reply postpones the deadline. A change of
+    /// the voters resets it.
+    pub(crate) quorum_until: Time,
     /// The index of the blank entry that began the term: reads wait until it is committed.
     pub(crate) first_index_of_term: Index,
+    /// The configuration whose change this leader has finished, by the index of its entry.
+    pub(crate) finished_change: Option<Index>,
     pub(crate) uncommitted_bytes: usize,
     pub(crate) reads: LeaderReads,
     pub(crate) transfer: Option<Transfer>,

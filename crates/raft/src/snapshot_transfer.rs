@@ -28,6 +28,7 @@ impl Node {
 
     /// Discards the log up to `through`, at most up to the newest snapshot.
     pub fn compact_log(&mut self, through: Index) {
+        self.observe(self.now);
         self.log.compact(through.min(self.log.snapshot.last_included.index));
     }
 }
@@ -59,7 +60,7 @@ impl Replication<'_> {
         self.progress.asked(self.now);
         if let Some(stream) = self.progress.snapshot_stream() {
             let (snapshot, chunk) = (stream.snapshot.clone(), stream.question());
-            self.send(Message::InstallSnapshot { snapshot, chunk });
+            self.send(Message::InstallSnapshot { snapshot: Box::new(snapshot), chunk });
         }
     }
 
@@ -67,7 +68,7 @@ impl Replication<'_> {
         self.progress.loading = None;
         if self.progress.snapshot_stream().is_some_and(|stream| stream.is_next(&snapshot, &chunk)) {
             self.progress.chunk_sent(self.now, &chunk);
-            self.send(Message::InstallSnapshot { snapshot, chunk });
+            self.send(Message::InstallSnapshot { snapshot: Box::new(snapshot), chunk });
         }
     }
 
@@ -158,7 +159,9 @@ impl Node {
         let above = self.log.snapshot.last_included.index;
         let Some(incoming) = incoming_from(&mut self.incoming, leader_id, &snapshot, above) else { return };
         match incoming.on_chunk(&chunk, &self.options) {
-            ChunkVerdict::Store => self.outbox.push(Effect::StoreSnapshotChunk { snapshot, chunk }),
+            ChunkVerdict::Store => {
+                self.outbox.push(Effect::StoreSnapshotChunk { snapshot: Box::new(snapshot), chunk });
+            }
             ChunkVerdict::Answer(reply) => {
                 self.send(leader_id, Message::InstallSnapshotReply { last_included, reply });
             }
@@ -212,7 +215,7 @@ impl Node {
             && let Some(incoming) = &mut self.incoming
             && incoming.begin_installing()
         {
-            self.outbox.push(Effect::InstallSnapshot(incoming.snapshot.clone()));
+            self.outbox.push(Effect::InstallSnapshot(Box::new(incoming.snapshot.clone())));
         }
     }
 
@@ -242,7 +245,7 @@ impl Node {
         self.outbox.cut_back(Index(0));
         self.event(Event::SnapshotInstalled { last_included });
         if is_reconfigured {
-            self.event(Event::ConfigurationChanged { configuration: self.configuration().clone() });
+            self.event(Event::ConfigurationChanged { configuration: Box::new(self.configuration().clone()) });
         }
         let reply = SnapshotReply::Installed { match_index: last_included.index };
         self.send(leader_id, Message::InstallSnapshotReply { last_included, reply });

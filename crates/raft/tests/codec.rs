@@ -18,7 +18,7 @@ fn configurations(message: &Message) -> Vec<&Configuration> {
     match message {
         Message::AppendEntries { slice, .. } => {
             let configuration = slice.entries().iter().filter_map(|entry| match &entry.payload {
-                Payload::Configuration(configuration) => Some(configuration),
+                Payload::Configuration(configuration) => Some(&**configuration),
                 Payload::Empty | Payload::Command(_) => None,
             });
             configuration.collect()

@@ -114,13 +114,14 @@ impl Rig {
             invariants::check(&self.node);
             self.carry_out(effect);
         }
+        invariants::check_drained(&self.node);
     }
 
     fn carry_out(&mut self, effect: Effect) {
         match effect {
             Effect::Persist(write) => self.disk.under_way.push_back(Write::Log(write)),
             Effect::InstallSnapshot(snapshot) => {
-                self.disk.under_way.push_back(Write::Install { snapshot, data: Bytes::new() });
+                self.disk.under_way.push_back(Write::Install { snapshot: *snapshot, data: Bytes::new() });
             }
             Effect::Apply(entries) => self.applying = entries.last().map(|entry| entry.id.index),
             Effect::LoadEntries { to, first, last, .. } => {

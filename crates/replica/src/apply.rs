@@ -5,7 +5,7 @@
 //! that follow it in its batch and a fork of the state (which costs nothing). Reads go on from the state before it. The
 //! result does not depend on where an entry is executed. (docs/adr/0015-apply-beside-the-core.md)
 
-use tenure_raft::{ClusterTime, Entry, EntryId, Payload};
+use tenure_raft::{ClusterTime, Configuration, Entry, EntryId, NodeId, Payload};
 use tenure_store::{Applied, Command, Garbage, KeyCommand, Snapshot, Store};
 
 use crate::FeatureLevel;
@@ -53,6 +53,18 @@ pub(crate) fn check_understood(entry: &Entry, level: FeatureLevel) -> Result<(),
         Ok(_) => Ok(()),
         Err(why) => Err(NotUnderstood { id: entry.id, why }),
     }
+}
+
+/// Whether an entry changes users or roles.
+pub(crate) fn changes_users(entry: &Entry, level: FeatureLevel) -> bool {
+    let Payload::Command(bytes) = &entry.payload else { return false };
+    command::decode(bytes, level)
+        .is_ok_and(|(_, command)| matches!(command.without_caller(), Command::Users(_)))
+}
+
+/// The members that a configuration removes, which follows the one `before`. (A joint one removes only learners.)
+pub(crate) fn removed_between(before: &Configuration, configuration: &Configuration) -> Vec<u64> {
+    before.members().filter(|&id| !configuration.is_member(id)).map(NodeId::as_u64).collect()
 }
 
 /// The result of an entry.
@@ -136,7 +148,7 @@ impl Executable {
                     (None, store.apply_unheard(index, command).result.is_ok())
                 };
                 let compacted = compaction.filter(|_| is_done);
-                let changes_roster = matches!(command, Command::Cluster(_));
+                let changes_roster = matches!(command.without_caller(), Command::Cluster(_));
                 Outcome { proposal: Some(*proposal), applied, changes_roster, compacted, ..outcome }
             }
         }

@@ -20,6 +20,8 @@ pub const FIRST_CONFIGURATION_FILE: &str = "first";
 pub const BEGINNING_FILE: &str = "beginning";
 /// The data directory and latest start of each known peer.
 pub const PEERS_FILE: &str = "peers";
+/// The latest start had the flag `--force-new-cluster`. It contains no data.
+pub const FORCED_FILE: &str = "forced";
 
 /// The part of a checkpoint that the one before it does not have.
 pub(crate) const SEGMENT_SUFFIX: &str = ".segment";

@@ -13,10 +13,11 @@
 //! | 3 | sessions: writes that are executed once |
 //! | 4 | users and roles |
 //! | 5 | announced downgrades |
+//! | 6 | alarms |
 
 use std::fmt;
 
-use tenure_store::{ClusterCommand, Command};
+use tenure_store::{CallerCommand, ClusterCommand, Command, SessionCommand};
 
 /// A feature level. Each one includes those below it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -26,16 +27,20 @@ impl FeatureLevel {
     /// What every member understands; in force from the first entry on.
     pub const FIRST: FeatureLevel = FeatureLevel(1);
     /// What this version understands.
-    pub const NEWEST: FeatureLevel = FeatureLevel(5);
+    pub const NEWEST: FeatureLevel = FeatureLevel(6);
 
     /// The level that brought a command.
     pub(crate) fn of(command: &Command) -> FeatureLevel {
         match command {
             Command::Keys(_) | Command::Cluster(ClusterCommand::RaiseLevel(_)) => FeatureLevel::FIRST,
             Command::Leases(_) => FeatureLevel(2),
-            Command::Sessions(_) => FeatureLevel(3),
-            Command::Users(_) | Command::By(_) => FeatureLevel(4),
+            Command::Sessions(SessionCommand { command, .. }) => FeatureLevel(3).max(Self::of(command)),
+            Command::Users(_) => FeatureLevel(4),
+            Command::By(CallerCommand { command, .. }) => FeatureLevel(4).max(Self::of(command)),
             Command::Cluster(ClusterCommand::Downgrade(_)) => FeatureLevel(5),
+            Command::Cluster(
+                ClusterCommand::Raise(_) | ClusterCommand::Disarm(_) | ClusterCommand::NoSpace,
+            ) => FeatureLevel(6),
         }
     }
 }

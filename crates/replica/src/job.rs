@@ -44,13 +44,15 @@ pub enum Job {
     },
     /// Something happened that logs and metrics may show.
     Event(Event),
-    /// The history was compacted. etcd computes a hash of what a compaction finds. That takes long and is not part of
-    /// the state; it can be computed from this.
+    /// The history was compacted. Watches may still need what was removed. And etcd computes a hash of what a compaction
+    /// finds. That takes long and is not part of the state; it can be computed from this.
     Compacted {
         /// The state before.
         before: tenure_store::Snapshot,
         /// The compact revision.
         revision: i64,
+        /// The entry was in the log when this member started, which may have executed it before.
+        is_recovered: bool,
     },
 }
 

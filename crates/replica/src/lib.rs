@@ -44,6 +44,7 @@ mod replica;
 mod room;
 mod segments;
 mod sending;
+mod survivor;
 
 pub use apply::{ApplyDone, ApplyJob, NotUnderstood};
 pub use beginning::Beginning;
@@ -66,3 +67,4 @@ pub use message::{
 pub use options::Options;
 pub use recovery::{RecoveryError, Start, Started, begin_with, prepare_log, start};
 pub use replica::{Halt, Loss, Replica, ReplicaStatus};
+pub use survivor::Survivor;

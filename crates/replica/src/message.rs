@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use tenure_raft::{Envelope, Index, Message, NodeId, Term};
+use tenure_store::StateHash;
 
 use crate::job::RequestId;
 use crate::member_changes::{ChangeAnswer, MemberChange};
@@ -30,6 +31,13 @@ pub enum PeerMessage {
     },
     /// Up to where each member has the log.
     Acknowledged(Acknowledged),
+    /// The sender's state after an entry, for the leader.
+    StateHash {
+        /// The index of the entry.
+        index: u64,
+        /// The hash of the state.
+        hash: StateHash,
+    },
 }
 
 /// Sent by a leader to all members from time to time. A member that comes back with less was restored from an older
@@ -159,7 +167,10 @@ impl PeerMessage {
             | PeerMessage::ForwardQuestion(ForwardQuestion { attempts, .. })
             | PeerMessage::ForwardLacked(ForwardLacked { attempts, .. }) => attempts.len() * size_of::<u64>(),
             PeerMessage::Acknowledged(Acknowledged { members, .. }) => members.len() * 2 * size_of::<u64>(),
-            PeerMessage::ChangeMembers(_) | PeerMessage::MembersChanged(_) | PeerMessage::Room { .. } => 0,
+            PeerMessage::ChangeMembers(_)
+            | PeerMessage::MembersChanged(_)
+            | PeerMessage::Room { .. }
+            | PeerMessage::StateHash { .. } => 0,
         };
         FRAME_BYTES + body_bytes
     }
@@ -181,7 +192,8 @@ impl PeerMessage {
             | PeerMessage::ChangeMembers(_)
             | PeerMessage::MembersChanged(_)
             | PeerMessage::Room { .. }
-            | PeerMessage::Acknowledged(_) => false,
+            | PeerMessage::Acknowledged(_)
+            | PeerMessage::StateHash { .. } => false,
         }
     }
 }

@@ -52,6 +52,8 @@ pub struct Options {
     pub quota_bytes: Option<u64>,
     /// How often a leader tells all members up to where each of them has the log.
     pub acknowledged_us: u64,
+    /// After every this many entries the members compare their states.
+    pub compare_entries: u64,
     /// This many entries before a checkpoint stay in the log, for followers that are a little behind…
     pub catch_up_entries: u64,
     /// …but no more than this many bytes of them.
@@ -111,6 +113,7 @@ impl Default for Options {
             room_retry_us: 1_000_000,
             quota_bytes: None,
             acknowledged_us: 1_000_000,
+            compare_entries: 1_024,
             catch_up_entries: 5_000,
             catch_up_bytes: 64 << 20,
             max_held_log_bytes: 1 << 30,

@@ -71,7 +71,7 @@ pub fn from_parts(index: u64, term: u64, time: u64, kind: u8, data: Bytes) -> Re
     let payload = match kind {
         KIND_EMPTY => Payload::Empty,
         KIND_COMMAND => Payload::Command(data),
-        KIND_CONFIGURATION => Payload::Configuration(decode_configuration(&data)?),
+        KIND_CONFIGURATION => Payload::Configuration(Box::new(decode_configuration(&data)?)),
         unknown => return Err(RecordError::UnknownKind(unknown)),
     };
     Ok(Entry { id: EntryId::new(Index(index), Term(term)), time, payload })

@@ -16,7 +16,7 @@ use tenure_wal::{Position, Recovered, Wal, WalError};
 
 use crate::apply::{self, NotUnderstood};
 use crate::checkpoint_worker::{CheckpointFault, CheckpointWorker};
-use crate::job::CheckpointJob;
+use crate::job::{CheckpointDone, CheckpointJob};
 use crate::log_weight::LogWeight;
 use crate::log_worker::LogWorker;
 use crate::record::{entry_id, from_record, position};
@@ -47,6 +47,18 @@ pub enum RecoveryError {
     /// Each part is intact, but they do not belong together.
     #[error("the parts of the data directory do not fit together: {0}")]
     Mismatch(String),
+    /// A checkpoint that the start needs does not fit on the disk. Nothing has changed.
+    #[error("the disk has no room for a checkpoint: {why}")]
+    NoRoom {
+        /// The operation, and the system's error.
+        why: String,
+    },
+    /// Only a member can become the only member.
+    #[error(
+        "as far as its log goes, this server is not a member of the cluster: it was removed, or had not caught up when it \
+         was added. It cannot go on alone"
+    )]
+    NotAMember,
 }
 
 impl RecoveryError {
@@ -59,7 +71,9 @@ impl RecoveryError {
             | Self::Checkpoint(_)
             | Self::LogMissing { .. }
             | Self::NotUnderstood(_)
-            | Self::Mismatch(_) => None,
+            | Self::Mismatch(_)
+            | Self::NoRoom { .. }
+            | Self::NotAMember => None,
         }
     }
 }
@@ -139,9 +153,18 @@ pub fn begin_with<D: Disk>(
     }
     let last_included = EntryId { index: Index(store.applied_index()), term: Term(1) };
     let snapshot = Snapshot { last_included, configuration, ..Snapshot::default() };
+    take_checkpoint(&mut checkpoints, snapshot, store)
+}
+
+/// Makes a state durable as a checkpoint, before the member runs.
+pub(crate) fn take_checkpoint<D: Disk>(
+    checkpoints: &mut CheckpointWorker<D>,
+    snapshot: Snapshot,
+    store: &Store,
+) -> Result<(), RecoveryError> {
     let state = Box::new(store.snapshot());
-    checkpoints.run(CheckpointJob::Take { snapshot, state, sent: Vec::new() })?;
-    Ok(())
+    let done = checkpoints.run(CheckpointJob::Take { snapshot, state, sent: Vec::new() })?;
+    if let CheckpointDone::NotTaken { why, .. } = done { Err(RecoveryError::NoRoom { why }) } else { Ok(()) }
 }
 
 /// Recovers a member from its two directories.
@@ -151,15 +174,35 @@ pub fn start<D: Disk>(
     checkpoint_disk: D,
     now: Time,
 ) -> Result<Started<D>, RecoveryError> {
-    let Start { identity, first_configuration, contacts, options, log_options, seed } = start;
+    let Recovery { state, wal, checkpoints, torn_tail } = recover(&start, log_disk, checkpoint_disk)?;
+    let Start { identity, contacts, options, seed, .. } = start;
+    let replica = Replica::new(identity, options, seed, state, contacts, now);
+    Ok(Started { replica, log: LogWorker::new(wal), checkpoints, torn_tail })
+}
+
+/// What the two directories of a member contain.
+pub(crate) struct Recovery<D: Disk> {
+    pub(crate) state: RecoveredState,
+    pub(crate) wal: Wal<D>,
+    pub(crate) checkpoints: CheckpointWorker<D>,
+    pub(crate) torn_tail: Option<tenure_wal::TornTail>,
+}
+
+/// Reads them, and finishes what a crash has interrupted.
+pub(crate) fn recover<D: Disk>(
+    start: &Start,
+    log_disk: D,
+    checkpoint_disk: D,
+) -> Result<Recovery<D>, RecoveryError> {
+    let Start { first_configuration, options, log_options, .. } = start;
     let (checkpoints, newest) = CheckpointWorker::open(checkpoint_disk, options.max_dead_checkpoint_bytes)?;
     let (snapshot, store) = newest.unwrap_or_else(|| {
-        let nothing = Snapshot { configuration: first_configuration, ..Snapshot::default() };
+        let nothing = Snapshot { configuration: first_configuration.clone(), ..Snapshot::default() };
         (nothing, Store::new())
     });
     let last_included = snapshot.last_included;
     // Entries in the checkpoint are kept for followers: they may be far more than what is to be applied again.
-    let (mut wal, recovered) = Wal::open_behind(log_disk, log_options, last_included.index.0)?;
+    let (mut wal, recovered) = Wal::open_behind(log_disk, *log_options, last_included.index.0)?;
     let recovered_hard_state = recovered.hard_state.map(|state| HardState {
         current_term: Term(state.current_term),
         voted_for: state.voted_for.map(NodeId),
@@ -195,9 +238,8 @@ pub fn start<D: Disk>(
     let mut log_weight = LogWeight::new(log_start.index.0, options.log_mark_bytes());
     wal.runs(last_included.index.0).for_each(|run| log_weight.add(run.last_index, run.bytes));
     let restored = Restored { hard_state, snapshot, log_start, unread, entries };
-    let recovered_state = RecoveredState { restored, log_weight, store };
-    let replica = Replica::new(identity, options, seed, recovered_state, contacts, now);
-    Ok(Started { replica, log: LogWorker::new(wal), checkpoints, torn_tail: recovered.torn_tail })
+    let state = RecoveredState { restored, log_weight, store };
+    Ok(Recovery { state, wal, checkpoints, torn_tail: recovered.torn_tail })
 }
 
 /// The first entry of each term in the part of the log that the checkpoint includes.

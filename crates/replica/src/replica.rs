@@ -8,6 +8,8 @@
 mod acknowledged;
 mod applying;
 mod checkpoints;
+mod comparison;
+mod halt;
 mod leases;
 mod levels;
 mod members;
@@ -18,23 +20,26 @@ mod writes;
 use std::collections::{BTreeSet, VecDeque};
 
 use tenure_raft::{
-    ChangeError, Configuration, Effect, EntryId, Event, Index, Node, NodeId, Restored, RoleKind, Snapshot,
-    Time, TransferError,
+    ChangeError, Configuration, Effect, EntryId, Event, Index, Node, NodeId, ProposeError, Restored,
+    RoleKind, Snapshot, Time, TransferError,
 };
 use tenure_store::{Command, Store};
 
 use self::acknowledged::Acknowledgements;
 pub use self::acknowledged::Loss;
 use self::checkpoints::Loads;
+use self::comparison::Comparison;
+pub use self::halt::Halt;
 use self::leases::LeaseKeeping;
 use self::members::Publication;
 pub use self::status::ReplicaStatus;
 
-use crate::apply::NotUnderstood;
+use crate::apply::changes_users;
 use crate::change_requests::ChangeRequests;
 use crate::checkpointing::Checkpointing;
 use crate::client_reads::ClientReads;
 use crate::client_writes::ClientWrites;
+use crate::command::{self, ProposalId};
 use crate::forwards::Forwards;
 use crate::job::{
     CheckpointDone, CheckpointJob, Failure, Job, LogDone, LogJob, ReadPoint, Reply, RequestId, Written,
@@ -44,7 +49,7 @@ use crate::log_weight::LogWeight;
 use crate::message::PeerMessage;
 use crate::renewals::Renewals;
 use crate::room::Room;
-use crate::{FeatureLevel, Identity, Options};
+use crate::{Identity, Options};
 
 /// One member of a cluster.
 #[derive(Clone, Debug)]
@@ -70,6 +75,7 @@ pub struct Replica {
     install: Option<Install>,
     room: Room,
     acknowledgements: Acknowledgements,
+    comparison: Comparison,
     /// A worker executes entries on a fork of the state.
     is_applying: bool,
     /// The tombstones that the fork must drop too: those up to this revision.
@@ -79,32 +85,13 @@ pub struct Replica {
     contacts: BTreeSet<NodeId>,
     /// The last index in the log at the start: entries up to here may have been applied before.
     recovered_through: u64,
+    /// At the start, the log contained no change of users that the state did not have.
+    has_all_users: bool,
     roster_version: u64,
     next_request: u64,
     now: Time,
     halt: Option<Halt>,
     jobs: VecDeque<Job>,
-}
-
-/// Why a member must stop although no operation failed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Halt {
-    /// It has less than it acknowledged.
-    #[error(transparent)]
-    Loss(Loss),
-    /// It cannot execute an entry of a newer version.
-    #[error(transparent)]
-    NotUnderstood(NotUnderstood),
-    /// It does not understand the cluster's feature level.
-    #[error(
-        "the cluster uses feature level {cluster}, this member understands {own}: start it with a newer version"
-    )]
-    TooOld {
-        /// The cluster's level.
-        cluster: FeatureLevel,
-        /// What this member understands.
-        own: FeatureLevel,
-    },
 }
 
 /// What a member had on its disks.
@@ -147,6 +134,8 @@ impl Replica {
         let checkpoint = Checkpointing::covered(&store);
         let recovered_through =
             restored.entries.last().map_or(store.applied_index(), |entry| entry.id.index.0);
+        let has_all_users = !restored.snapshot.configuration.is_empty()
+            && !restored.entries.iter().any(|entry| changes_users(entry, options.feature_level));
         let node = Node::new(identity.member_id, options.raft.clone(), seed, restored, now);
         let mut replica = Replica {
             writes: ClientWrites::new(identity.member_id, identity.boot),
@@ -168,24 +157,21 @@ impl Replica {
             install: None,
             room: Room::default(),
             acknowledgements: Acknowledgements::default(),
+            comparison: Comparison::default(),
             is_applying: false,
             buried_through: 0,
             publication: Publication::default(),
             contacts,
             recovered_through,
+            has_all_users,
             roster_version: 0,
             next_request: 1,
             now,
             halt: None,
             jobs: VecDeque::new(),
         };
-        replica.check_level();
+        replica.check_table_of_cluster();
         replica
-    }
-
-    /// Why this member must stop, if it must.
-    pub fn halt(&self) -> Option<Halt> {
-        self.halt
     }
 
     // ---- Clients ------------------------------------------------------------------------------------
@@ -262,6 +248,7 @@ impl Replica {
             PeerMessage::MembersChanged(changed) => self.on_members_changed(changed),
             PeerMessage::Room { is_short } => self.room.on_told(self.now, from, is_short, &self.options),
             PeerMessage::Acknowledged(acknowledged) => self.on_acknowledged(from, acknowledged),
+            PeerMessage::StateHash { index, hash } => self.on_state_hash(from, index, hash),
         }
     }
 
@@ -306,7 +293,8 @@ impl Replica {
             | PeerMessage::ChangeMembers(_)
             | PeerMessage::MembersChanged(_)
             | PeerMessage::Room { .. }
-            | PeerMessage::Acknowledged(_) => {}
+            | PeerMessage::Acknowledged(_)
+            | PeerMessage::StateHash { .. } => {}
         }
     }
 
@@ -452,6 +440,16 @@ impl Replica {
         &self.identity
     }
 
+    /// Whether the state at the start had all changes of users that were in the log. (Others may be elsewhere.)
+    pub fn has_all_users(&self) -> bool {
+        self.has_all_users
+    }
+
+    /// From now on its random numbers come from `seed`: see [`Node::reseed`].
+    pub fn reseed(&mut self, seed: u64) {
+        self.node.reseed(seed);
+    }
+
     /// The Raft node.
     pub fn node(&self) -> &Node {
         &self.node
@@ -477,6 +475,14 @@ impl Replica {
 
     fn observe(&mut self, now: Time) {
         self.now = self.now.max(now);
+    }
+
+    /// As the leader, proposes a command for which no client waits.
+    fn propose_own(&mut self, command: &Command) -> Result<EntryId, ProposeError> {
+        let Identity { member_id: member, boot, .. } = self.identity;
+        // The attempts of clients' writes are counted from one.
+        let command = command::encode(ProposalId { member, boot, attempt: 0 }, command);
+        self.node.propose(self.now, command)
     }
 
     fn next_request(&mut self) -> RequestId {
@@ -541,9 +547,10 @@ impl Replica {
                 self.jobs.extend(self.loads.begin(to, job).map(Job::Checkpoint));
             }
             Effect::StoreSnapshotChunk { snapshot, chunk } => {
-                self.jobs.push_back(Job::Checkpoint(CheckpointJob::Store { snapshot, chunk }));
+                self.jobs.push_back(Job::Checkpoint(CheckpointJob::Store { snapshot: *snapshot, chunk }));
             }
             Effect::InstallSnapshot(snapshot) => {
+                let snapshot = *snapshot;
                 self.install = Some(Install::Checking { snapshot: snapshot.clone() });
                 let state = Box::new(self.store.fork());
                 self.jobs.push_back(Job::Checkpoint(CheckpointJob::Install { snapshot, state }));

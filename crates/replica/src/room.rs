@@ -8,7 +8,6 @@
 use std::collections::BTreeMap;
 
 use tenure_raft::{NodeId, Time};
-use tenure_store::{CallerCommand, Command, KeyCommand, LeaseCommand, RequestOp, SessionCommand, TxnRequest};
 
 use crate::Options;
 
@@ -196,31 +195,6 @@ impl Room {
 /// Whether more room should be reserved now.
 fn is_too_little(reserved_bytes: u64, needed_bytes: u64, options: &Options) -> bool {
     reserved_bytes < needed_bytes + options.reserve_bytes / 2
-}
-
-/// Whether a command makes the state notably larger. Deletes and compactions are the way out of a full disk.
-pub(crate) fn needs_room(command: &Command) -> bool {
-    match command {
-        Command::Keys(KeyCommand::Put(_)) | Command::Leases(LeaseCommand::Grant { .. }) => true,
-        Command::Keys(KeyCommand::Txn(txn)) => has_puts(txn),
-        Command::Keys(KeyCommand::DeleteRange(_) | KeyCommand::Compact { .. })
-        | Command::Leases(
-            LeaseCommand::Revoke { .. } | LeaseCommand::Renew { .. } | LeaseCommand::Expire { .. },
-        )
-        | Command::Cluster(_)
-        | Command::Users(_) => false,
-        Command::Sessions(SessionCommand { command, .. }) | Command::By(CallerCommand { command, .. }) => {
-            needs_room(command)
-        }
-    }
-}
-
-fn has_puts(txn: &TxnRequest) -> bool {
-    txn.success.iter().chain(&txn.failure).any(|operation| match operation {
-        RequestOp::Put(_) => true,
-        RequestOp::Txn(txn) => has_puts(txn),
-        RequestOp::Range(_) | RequestOp::DeleteRange(_) | RequestOp::Unset => false,
-    })
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use tenure_store::Snapshot;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
-use crate::input::{Asked, MAX_WAITING};
+use crate::input::{Asked, MAX_WAITING, WriteReply};
 
 /// How many requests one batch has at most.
 const MAX_BATCH: usize = 1024;
@@ -21,7 +21,7 @@ const MAX_BATCHES: usize = 8;
 /// An answer, and the request's sender that waits for it.
 pub(crate) enum Answer {
     /// To a write.
-    Write(oneshot::Sender<Result<Written, Failure>>, Result<Written, Failure>),
+    Write(WriteReply, Result<Written, Failure>),
     /// To a linearizable read.
     Read(oneshot::Sender<Result<ReadPoint, Failure>>, Result<ReadPoint, Failure>),
     /// To the renewal of a lease.
@@ -51,7 +51,7 @@ impl Answer {
     /// Delivers the answer. If the receiver is gone, the answer is dropped.
     fn give(self) {
         match self {
-            Answer::Write(waiting, outcome) => drop(waiting.send(outcome)),
+            Answer::Write(waiting, outcome) => waiting.give(outcome),
             Answer::Read(waiting, outcome) => drop(waiting.send(outcome)),
             Answer::KeepAlive(waiting, outcome) => drop(waiting.send(outcome)),
             Answer::Change(waiting, outcome) => drop(waiting.send(outcome)),

@@ -3,8 +3,11 @@
 //!
 //! Browsers keep to the first, as they tell a server where a page is from (`Origin`) and obey its `Access-Control` headers. The
 //! second is against pages that have their own name resolved to the member's address (DNS rebinding): to the browser these are
-//! one site. A certificate protects from that, so encrypted connections are not checked. gRPC needs neither, since browsers
-//! cannot speak it.
+//! one site. A certificate protects from that, so encrypted connections are not checked.
+//!
+//! gRPC needs neither. Only HTTP/2 with gRPC's content type is a call (`grpc::is_call`). Browsers speak HTTP/2 on encrypted
+//! connections alone, and before they send this type to a foreign server they ask (`OPTIONS`): no answer of ours lets a page use
+//! the certificate of the person before it.
 
 use axum::http::uri::Authority;
 use axum::http::{HeaderValue, Method, Request, Response, StatusCode, header};

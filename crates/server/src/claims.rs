@@ -18,12 +18,13 @@ use tenure_api::ApiError;
 use tenure_store::watch::{WatchBody, WatchFilter, WatchRequest};
 use tenure_store::{
     Access, Compare, DeleteRangeRequest, KeyValue, LeaseCommand, Operand, PutRequest, RangeRequest, Relation,
-    RequestOp, ResponseOp, Snapshot, SortOrder, SortTarget, TxnRequest,
+    RequestOp, ResponseOp, Snapshot, SortOrder, SortTarget, TxnRequest, TxnResponse,
 };
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 use tonic::{Code, Status};
 
+use crate::clients::{self, Taken};
 use crate::etcd::{Responder, rejected};
 use crate::handle::{Executed, Handle};
 use crate::kv::AT_ONCE;
@@ -35,6 +36,9 @@ const OWN_LEASE_TTL_S: i64 = 60;
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(OWN_LEASE_TTL_S as u64 / 3);
 /// etcd's text for a claim whose lease ended while it waited.
 const SESSION_EXPIRED: &str = "mutex: session is expired";
+
+/// The cost of a claim in addition to its name and value: its task, what it watches. It may outlast its request.
+const CLAIM_BYTES: usize = 8 << 10;
 
 /// What is claimed, and for which client.
 struct Claimant {
@@ -68,9 +72,14 @@ pub(crate) struct Claim {
 pub(crate) async fn hold(handle: &Handle, name: Bytes, lease: i64, value: Bytes) -> Result<Claim, Status> {
     let has_own_lease = lease == 0;
     let (answer, outcome) = oneshot::channel();
+    let taken = Taken::nothing_for_served();
+    if let Some(taken) = &taken {
+        taken.take(CLAIM_BYTES + name.len() + value.len())?;
+    }
     let mut claimant = Claimant { handle: handle.clone(), name, lease, has_own_lease, value };
     // In a task: if the caller gives up while the claim is being written, the claim must still be removed.
-    tokio::spawn(async move {
+    clients::spawn(async move {
+        let _taken = taken;
         let mut answer = answer;
         let outcome = claimant.hold(&mut answer).await;
         if let Err(Ok(unheard)) = answer.send(outcome) {
@@ -83,7 +92,7 @@ pub(crate) async fn hold(handle: &Handle, name: Bytes, lease: i64, value: Bytes)
 impl Claimant {
     async fn hold(&mut self, answer: &mut oneshot::Sender<Result<Claim, Status>>) -> Result<Claim, Status> {
         if self.has_own_lease {
-            (self.lease, _) = grant(&self.handle, 0, OWN_LEASE_TTL_S, None).await?.answer;
+            (self.lease, _) = grant(&self.handle, 0, OWN_LEASE_TTL_S, None).await.map_err(as_etcd)?.answer;
         }
         let mut claim = match self.claim_surely().await {
             Ok(claim) => claim,
@@ -132,7 +141,7 @@ impl Claimant {
         };
         let look = RequestOp::Range(RangeRequest { key: key.clone(), ..RangeRequest::default() });
         let claim = TxnRequest { success: vec![RequestOp::Put(put), look], ..TxnRequest::default() };
-        let Executed { answer, revision, responder } = self.handle.execute(claim, 0).await?;
+        let Executed { answer, revision, responder } = execute(&self.handle, claim).await?;
         let mut answer = answer.settled();
         let Some(ResponseOp::Range(found)) = answer.responses.pop() else {
             panic!("the last operation is a range, and is answered as such");
@@ -333,8 +342,26 @@ async fn if_equal(
 ) -> Result<Executed<bool>, Status> {
     let compare = vec![Compare { key, range_end: Bytes::new(), relation: Relation::Equal, operand }];
     let request = TxnRequest { compare, success: vec![operation], failure: Vec::new() };
-    let Executed { answer, revision, responder } = handle.execute(request, 0).await?;
+    let Executed { answer, revision, responder } = execute(handle, request).await?;
     Ok(Executed { answer: answer.succeeded, revision, responder })
+}
+
+/// Has the cluster execute a transaction, unless it is larger than a request may be.
+async fn execute(handle: &Handle, request: TxnRequest) -> Result<Executed<TxnResponse>, Status> {
+    let size_bytes = size_bytes(&request);
+    handle.execute(request, size_bytes).await
+}
+
+/// The keys and values of a transaction without nested ones: the rest is small.
+fn size_bytes(request: &TxnRequest) -> usize {
+    let of_operation = |operation: &RequestOp| match operation {
+        RequestOp::Put(put) => put.key.len() + put.value.len(),
+        RequestOp::Range(range) => range.key.len(),
+        RequestOp::DeleteRange(delete) => delete.key.len(),
+        RequestOp::Txn(_) | RequestOp::Unset => 0,
+    };
+    let compared: usize = request.compare.iter().map(|compare| compare.key.len()).sum();
+    compared + request.success.iter().chain(&request.failure).map(of_operation).sum::<usize>()
 }
 
 /// The claim of the current holder.

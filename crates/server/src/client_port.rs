@@ -1,12 +1,13 @@
 //! The port for clients: HTTP/1.1 and HTTP/2 on one port.
 //!
-//! Connections are accepted as long as there are descriptors for clients; the others wait in the backlog. A connection
-//! is closed if the client's machine is gone, if it sends nothing at first, or if it stops in the middle of a request's
-//! headers: otherwise it would hold a descriptor indefinitely.
+//! There are so many descriptors for clients. After that a new connection takes the place of another one ([`crate::crowd`]), or has to
+//! wait. A connection is closed if the client's machine is gone, if it sends nothing at first, or if it stops in the middle of a
+//! request's headers: otherwise it would hold a descriptor indefinitely.
 
+use std::collections::VecDeque;
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -15,16 +16,19 @@ use hyper_util::server::conn::auto;
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Sleep, sleep, timeout};
+use tokio_util::either::Either;
 
 use crate::authority::OneAuthority;
+use crate::clients::{Client, Clients, STREAM_WINDOW_BYTES, host};
 use crate::config::Config;
+use crate::crowd::{Crowd, Place};
 use crate::gathered::Gathered;
 use crate::metrics::Metrics;
 use crate::seldom::Seldom;
-use crate::services::{ConnectionServices, Services};
+use crate::services::{ConnectionServices, Scope, Services};
+use crate::socket::{Caller, Socket};
 use crate::tls::{Listener, Stream, Tls};
 
 /// A new connection must send its first bytes within this time.
@@ -44,9 +48,15 @@ const MAX_CANCELLED_UNSEEN: usize = 16 << 10;
 /// How many frames may arrive for requests that are already over. Each upload that is refused as too large leaves
 /// dozens, and they are counted over the whole life of the connection.
 const MAX_LATE_FRAMES: usize = 1 << 20;
-/// How much unread request data a connection, and one request, may have in flight.
-const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
-const STREAM_WINDOW_BYTES: u32 = 1 << 20;
+/// How much unread request data a connection may have in flight.
+const CONNECTION_WINDOW_BYTES: u32 = 4 * STREAM_WINDOW_BYTES;
+/// How long the headers of an HTTP/1.1 request may be. Nobody counts them before they are complete.
+const MAX_HEADERS_BYTES: usize = 32 << 10;
+/// How long to wait for the place of a connection that was told to make room, before another one is told.
+const ROOM_RETRY: Duration = Duration::from_millis(100);
+/// How many connections may wait for a place. Further ones are closed, so that their clients try another member, and so that nobody
+/// holds up those that find a place.
+const MAX_WAITING: usize = 8;
 /// The wait after a connection could not be accepted, for lack of any resource.
 const RETRY: Duration = Duration::from_millis(50);
 
@@ -59,8 +69,12 @@ pub(crate) struct ClientPort {
     descriptors: Arc<Semaphore>,
     limit: usize,
     metrics: Metrics,
-    /// Whether it answers scrapers and probes alone.
-    is_for_probes: bool,
+    scope: Scope,
+    /// The connections that make room when all permits are taken.
+    crowd: Arc<Crowd>,
+    crowded: Arc<Mutex<Seldom>>,
+    clients: Arc<Clients>,
+    failed_handshakes: Arc<Mutex<Seldom>>,
 }
 
 /// How many scrapers and probes may be connected to a port of their own.
@@ -77,34 +91,58 @@ impl ClientPort {
             descriptors,
             limit: connections,
             metrics,
-            is_for_probes: false,
+            scope: Scope::All,
+            crowd: Arc::default(),
+            crowded: Arc::default(),
+            clients: Arc::default(),
+            failed_handshakes: Arc::default(),
         }
     }
 
-    /// A port for scrapers and probes alone, which clients cannot crowd out.
-    pub(crate) fn for_probes(&self) -> Self {
-        let descriptors = Arc::new(Semaphore::new(PROBES));
-        ClientPort { descriptors, limit: PROBES, is_for_probes: true, ..self.clone() }
+    /// A port that serves only a part. Clients cannot crowd out scrapers and probes at a port of their own.
+    pub(crate) fn with_scope(&self, scope: Scope) -> Self {
+        if scope == Scope::Probes {
+            let descriptors = Arc::new(Semaphore::new(PROBES));
+            return ClientPort {
+                descriptors,
+                limit: PROBES,
+                scope,
+                crowd: Arc::new(Crowd::of_probes()),
+                ..self.clone()
+            };
+        }
+        ClientPort { scope, ..self.clone() }
     }
 
     /// Serves clients until told to stop; then finishes the requests under way.
     pub(crate) async fn serve(self, listener: Listener, mut stopping: watch::Receiver<bool>) {
-        let Listener { listener, tls } = listener;
+        let Listener { door, tls } = listener;
         let graceful = GracefulShutdown::new();
         let (mut full, mut failed) = (Seldom::default(), Seldom::default());
+        // Those for whom there is no permit yet.
+        let mut waiting = VecDeque::new();
         loop {
-            let (permit, stream) = tokio::select! {
-                accepted = self.accept(&listener, &mut full) => accepted,
+            let accepted = tokio::select! {
+                accepted = door.accept() => accepted,
+                Ok(permit) = self.descriptors.clone().acquire_owned(), if !waiting.is_empty() => {
+                    let (stream, caller) = waiting.pop_front().expect("somebody waits");
+                    self.begin(stream, caller, permit, tls.clone(), graceful.watcher());
+                    continue;
+                }
                 _ = stopping.wait_for(|stop| *stop) => break,
             };
-            match stream.and_then(|stream| prepare(&stream).map(|()| stream)) {
-                Ok(stream) => {
-                    let connection = self.clone().serve_connection(stream, tls.clone(), graceful.watcher());
-                    let connected = (!self.is_for_probes).then(|| self.metrics.connected());
-                    tokio::spawn(async move {
-                        connection.await;
-                        drop((permit, connected));
-                    });
+            match accepted.and_then(|(stream, caller)| prepare(&stream).map(|()| (stream, caller))) {
+                Ok((stream, caller)) => {
+                    if let Some(permit) = self.find_permit(caller).await {
+                        self.begin(stream, caller, permit, tls.clone(), graceful.watcher());
+                        continue;
+                    }
+                    if let Some(times) = full.again() {
+                        self.warn_of_full(times);
+                    }
+                    if waiting.len() < MAX_WAITING {
+                        waiting.push_back((stream, caller));
+                    }
                 }
                 Err(error) => {
                     if let Some(times) = failed.again() {
@@ -114,72 +152,122 @@ impl ClientPort {
                 }
             }
         }
-        drop(listener);
+        drop((door, waiting));
         graceful.shutdown().await;
     }
 
-    /// Accepts the next connection, when there is a descriptor for it.
-    async fn accept(
-        &self,
-        listener: &TcpListener,
-        full: &mut Seldom,
-    ) -> (OwnedSemaphorePermit, io::Result<TcpStream>) {
-        let permit = match self.descriptors.clone().try_acquire_owned() {
-            Err(TryAcquireError::NoPermits) => {
-                if let Some(times) = full.again() {
-                    tracing::warn!(
-                        limit = self.limit,
-                        times,
-                        "as many clients are connected as there are descriptors for them: others wait (`ulimit -n` \
-                         raises the limit)"
-                    );
-                }
-                self.descriptors.clone().acquire_owned().await
-            }
-            permit => permit.map_err(|_| unreachable!("the semaphore is never closed")),
-        };
-        let permit = permit.expect("the semaphore is never closed");
-        (permit, listener.accept().await.map(|(stream, _)| stream))
+    fn warn_of_full(&self, times: u64) {
+        tracing::warn!(
+            limit = self.limit,
+            times,
+            "as many clients are connected as there are descriptors for them: others wait, or are turned away \
+             (`ulimit -n` raises the limit)"
+        );
     }
 
-    async fn serve_connection(self, stream: TcpStream, tls: Option<Arc<Tls>>, graceful: Watcher) {
+    /// Starts to serve a client.
+    fn begin(
+        &self,
+        stream: Socket,
+        caller: Caller,
+        permit: OwnedSemaphorePermit,
+        tls: Option<Arc<Tls>>,
+        graceful: Watcher,
+    ) {
+        let connected = (self.scope != Scope::Probes).then(|| self.metrics.connected());
+        let (place, sent_away) = self.crowd.join(host(caller));
+        let port = self.clone();
+        tokio::spawn(async move {
+            tokio::select! {
+                () = port.serve_connection(stream, caller, tls, place.clone(), graceful) => {}
+                () = sent_away => port.on_sent_away(caller, &place),
+            }
+            drop((permit, connected));
+        });
+    }
+
+    /// A permit for a new connection, if need be at the expense of another one.
+    async fn find_permit(&self, caller: Caller) -> Option<OwnedSemaphorePermit> {
+        if let Ok(permit) = self.descriptors.clone().try_acquire_owned() {
+            return Some(permit);
+        }
+        while self.crowd.make_room(host(caller)) {
+            if let Ok(permit) = timeout(ROOM_RETRY, self.descriptors.clone().acquire_owned()).await {
+                return permit.ok();
+            }
+        }
+        None
+    }
+
+    fn on_sent_away(&self, caller: Caller, place: &Place) {
+        if !place.is_established() {
+            tracing::debug!(address = %caller, "a silent connection made room for a new one");
+            return;
+        }
+        let times = self.crowded.lock().unwrap_or_else(PoisonError::into_inner).again();
+        if let Some(times) = times {
+            tracing::warn!(
+                address = %caller,
+                times,
+                "closed a connection of the host with the most, to make room for others: there are no more descriptors \
+                 for clients (`ulimit -n` raises the limit)"
+            );
+        }
+    }
+
+    async fn serve_connection(
+        &self,
+        stream: Socket,
+        caller: Caller,
+        tls: Option<Arc<Tls>>,
+        place: Arc<Place>,
+        graceful: Watcher,
+    ) {
         let stream = match tls {
-            None => Stream::Plain(stream),
-            Some(tls) => match shake_hands(&tls, stream).await {
-                Some(stream) => stream,
-                None => return,
-            },
+            None => Some(Stream::Plain(stream)),
+            Some(tls) => self.shake_hands(&tls, stream, caller).await,
         };
-        let service = ConnectionServices::new(&self.services, &stream, self.is_for_probes);
+        if let Some(stream) = stream {
+            let serve = |client| self.speak_http(stream, client, place, graceful);
+            self.clients.attend(caller, serve).await;
+        }
+    }
+
+    async fn speak_http(&self, stream: Stream, client: Arc<Client>, place: Arc<Place>, graceful: Watcher) {
+        let service = ConnectionServices::new(&self.services, &stream, self.scope, place, client);
         let stream = TokioIo::new(Gathered::new(OneAuthority::new(Speaking::new(stream))));
         let connection = graceful.watch(self.http.serve_connection(stream, service).into_owned());
         if let Err(error) = connection.await {
             tracing::debug!(%error, "a client's connection broke");
         }
     }
-}
 
-/// The TLS handshake with a client; `None` if it failed.
-async fn shake_hands(tls: &Tls, stream: TcpStream) -> Option<Stream> {
-    let address = stream.peer_addr();
-    let error = match timeout(FIRST_BYTES_TIMEOUT, tls.accept(stream)).await {
-        Ok(Ok(stream)) => return Some(stream),
-        Ok(Err(error)) => error,
-        Err(_) => io::ErrorKind::TimedOut.into(),
-    };
-    let address = address.map_or_else(|_| "unknown".to_owned(), |address| address.to_string());
-    if error.kind() == io::ErrorKind::UnexpectedEof {
-        // Probes only check whether the port is open.
-        tracing::debug!(address, "a connection ended before its TLS handshake");
-    } else {
-        tracing::warn!(address, %error, "a client's TLS handshake failed");
+    /// The TLS handshake with a client; `None` if it failed.
+    async fn shake_hands(&self, tls: &Tls, stream: Socket, caller: Caller) -> Option<Stream> {
+        let error = match timeout(FIRST_BYTES_TIMEOUT, tls.accept(stream)).await {
+            Ok(Ok(stream)) => return Some(stream),
+            Ok(Err(error)) => error,
+            Err(_) => io::ErrorKind::TimedOut.into(),
+        };
+        if error.kind() == io::ErrorKind::UnexpectedEof {
+            // Probes only check whether the port is open.
+            tracing::debug!(address = %caller, "a connection ended before its TLS handshake");
+            return None;
+        }
+        let times = self.failed_handshakes.lock().unwrap_or_else(PoisonError::into_inner).again();
+        if let Some(times) = times {
+            tracing::warn!(address = %caller, %error, times, "a client's TLS handshake failed");
+        }
+        None
     }
-    None
 }
 
 fn http(config: &Config) -> auto::Builder<TokioExecutor> {
     let mut http = auto::Builder::new(TokioExecutor::new());
-    http.http1().timer(TokioTimer::new()).header_read_timeout(HEADERS_TIMEOUT);
+    http.http1()
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEADERS_TIMEOUT)
+        .max_buf_size(MAX_HEADERS_BYTES);
     let mut http2 = http.http2();
     http2.timer(TokioTimer::new());
     http2.initial_stream_window_size(STREAM_WINDOW_BYTES).adaptive_window(false);
@@ -196,7 +284,8 @@ fn http(config: &Config) -> auto::Builder<TokioExecutor> {
 }
 
 /// Small answers are sent at once, and a client that vanished is detected.
-fn prepare(stream: &TcpStream) -> io::Result<()> {
+fn prepare(socket: &Socket) -> io::Result<()> {
+    let Either::Left(stream) = socket else { return Ok(()) };
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
     let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL).with_interval(KEEPALIVE_INTERVAL);
@@ -232,7 +321,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for Speaking<S> {
         if let Poll::Ready(result) = Pin::new(&mut self.stream).poll_read(cx, buffer) {
             if self.alarm.is_some() {
                 self.missing_bytes = self.missing_bytes.saturating_sub(buffer.filled().len() - before);
-                self.alarm = self.alarm.take().filter(|_| self.missing_bytes > 0);
+                if self.missing_bytes == 0 {
+                    self.alarm = None;
+                }
             }
             return Poll::Ready(result);
         }
@@ -294,14 +385,15 @@ mod tests {
     #[tokio::test]
     async fn tcp_asks_whether_a_client_is_still_there() {
         let listener = crate::descriptors::listen(([127, 0, 0, 1], 0).into()).expect("a port");
-        let client =
-            TcpStream::connect(listener.local_addr().expect("an address")).await.expect("it listens");
+        let client = tokio::net::TcpStream::connect(listener.local_addr().expect("an address")).await;
         let (stream, _) = listener.accept().await.expect("a connection");
+        let stream = Either::Left(stream);
         prepare(&stream).expect("the system can");
-        let socket = SockRef::from(&stream);
+        let Either::Left(stream) = &stream else { unreachable!("it is one of TCP") };
+        let socket = SockRef::from(stream);
         assert!(socket.keepalive().expect("known"));
         assert_eq!(socket.tcp_keepalive_time().expect("known"), KEEPALIVE_INTERVAL);
         assert_eq!(socket.tcp_keepalive_interval().expect("known"), KEEPALIVE_INTERVAL);
-        drop(client);
+        drop(client.expect("it listens"));
     }
 }

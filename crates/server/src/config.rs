@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use tenure_peer::MAX_FRAME_BYTES;
+use tenure_replica::data_directory::{IDENTITY_FILE, MEMBER_FOLDER};
 use tenure_wal::MAX_BATCH_BYTES;
 
 use crate::auto_compaction::AutoCompaction;
@@ -18,6 +19,7 @@ pub(crate) const COMMAND_SLACK_BYTES: usize = 16 << 20;
 
 /// The settings of a member.
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub struct Config {
     /// The member's name, by which it finds itself in `initial_cluster`.
     pub name: String,
@@ -27,6 +29,8 @@ pub struct Config {
     pub listen_client_urls: Vec<Url>,
     /// Where it listens for the other members.
     pub listen_peer_urls: Vec<Url>,
+    /// Where it listens for HTTP and JSON alone. With one, `listen_client_urls` are for gRPC alone.
+    pub listen_client_http_urls: Vec<Url>,
     /// Where it listens for scrapers and probes alone.
     pub listen_metrics_urls: Vec<Url>,
     /// The client URLs that this member advertises.
@@ -41,6 +45,9 @@ pub struct Config {
     /// Whether the cluster exists already and has added this member: then the member joins it instead of creating
     /// one.
     pub is_cluster_existing: bool,
+    /// Whether the member goes on as the only one of its cluster, because a majority is lost for good. It counts once: see
+    /// `survivor.rs`.
+    pub forces_new_cluster: bool,
     /// How many learners there may be that wait for a manual promotion.
     pub max_learners: usize,
     /// How often a leader sends heartbeats, in milliseconds.
@@ -55,6 +62,8 @@ pub struct Config {
     pub quota_bytes: Option<u64>,
     /// How much history is kept when the leader compacts it from time to time.
     pub auto_compaction: AutoCompaction,
+    /// How often the whole state is checked for damaged memory; never if it is zero.
+    pub corrupt_check_interval: Duration,
     /// The cost of hashing a password (bcrypt); each step doubles the time.
     pub bcrypt_cost: u32,
     /// How long a client's token lasts if it is not used.
@@ -155,6 +164,12 @@ pub enum ConfigError {
     /// Clients would be sent to an address where no server listens.
     #[error("--advertise-client-urls is required when --listen-client-urls is set explicitly")]
     NothingAdvertised,
+    /// The members of a new cluster come from two places.
+    #[error(
+        "multiple discovery or bootstrap flags are set. Choose one of \"initial-cluster\", \"discovery-endpoints\" or \
+         \"discovery-srv\""
+    )]
+    TwoClusters,
     /// An encrypted port without a certificate.
     #[error(
         "{url} needs a certificate and a key: --{flag}cert-file and --{flag}key-file, or --{flag}auto-tls"
@@ -164,6 +179,14 @@ pub enum ConfigError {
         url: String,
         /// What the names of the flags begin with.
         flag: &'static str,
+    },
+    /// A requirement of certificates that nobody would check.
+    #[error("--{flag} needs --{authorities}: without authorities, no certificate can be checked")]
+    NoAuthority {
+        /// The flag.
+        flag: &'static str,
+        /// The flag that names the authorities.
+        authorities: &'static str,
     },
     /// A limit of zero.
     #[error("--{flag} must be at least 1")]
@@ -182,6 +205,12 @@ const MAX_ELECTION_TIMEOUT_MS: u64 = 50_000;
 const MAX_REQUEST_BYTES: usize = 32 << 20;
 const _: () = assert!(MAX_REQUEST_BYTES + COMMAND_SLACK_BYTES < MAX_FRAME_BYTES);
 const _: () = assert!(((MAX_REQUEST_BYTES + COMMAND_SLACK_BYTES) as u64) < MAX_BATCH_BYTES);
+
+/// The flags for what [`TlsSettings::requirements`] lists.
+const CLIENT_REQUIREMENTS: [&str; 4] =
+    ["client-cert-auth", "client-cert-allowed-hostname", "client-cert-allowed-cn", "client-crl-file"];
+const PEER_REQUIREMENTS: [&str; 4] =
+    ["peer-client-cert-auth", "peer-cert-allowed-hostname", "peer-cert-allowed-cn", "peer-crl-file"];
 
 impl Config {
     /// Checks that the settings are consistent.
@@ -222,6 +251,7 @@ impl Config {
         }
         for (flag, urls, tls) in [
             ("", &self.listen_client_urls, &self.client_tls),
+            ("", &self.listen_client_http_urls, &self.client_tls),
             ("", &self.listen_metrics_urls, &self.client_tls),
             ("peer-", &self.listen_peer_urls, &self.peer_tls),
         ] {
@@ -229,11 +259,18 @@ impl Config {
                 return Err(ConfigError::NoCertificate { url: url.to_string(), flag });
             }
         }
-        Ok(())
+        check_authorities(&self.client_tls, "trusted-ca-file", CLIENT_REQUIREMENTS)?;
+        check_authorities(&self.peer_tls, "peer-trusted-ca-file", PEER_REQUIREMENTS)
+    }
+
+    /// Whether the member was started before. Then the flags that describe a new cluster are ignored, and may be invalid, as
+    /// in etcd.
+    pub fn has_begun(&self) -> bool {
+        self.data_dir.join(MEMBER_FOLDER).join(IDENTITY_FILE).exists()
     }
 
     /// The peer URLs that the other members are told.
-    pub(crate) fn advertised_peer_urls(&self) -> Vec<Url> {
+    pub fn advertised_peer_urls(&self) -> Vec<Url> {
         let default = || vec![DEFAULT_PEER_URL.parse().expect("the default is a URL")];
         self.initial_advertise_peer_urls.clone().unwrap_or_else(default)
     }
@@ -242,4 +279,18 @@ impl Config {
     pub(crate) fn token(&self) -> &str {
         self.initial_cluster_token.as_deref().unwrap_or(DEFAULT_TOKEN)
     }
+}
+
+/// Refuses requirements of certificates without authorities: they would let everybody in. On a port that is not encrypted they
+/// have no effect, as in etcd.
+fn check_authorities(
+    tls: &TlsSettings,
+    authorities: &'static str,
+    flags: [&'static str; 4],
+) -> Result<(), ConfigError> {
+    if tls.is_empty() || tls.trusted_ca_file.is_some() {
+        return Ok(());
+    }
+    let mut unmet = flags.into_iter().zip(tls.requirements()).filter(|(_, is_required)| *is_required);
+    unmet.next().map_or(Ok(()), |(flag, _)| Err(ConfigError::NoAuthority { flag, authorities }))
 }

@@ -21,6 +21,7 @@ use crate::batches::{Answer, CoreSide};
 use crate::clock::{Alarm, Clock};
 use crate::compaction_hashes::CompactionHashes;
 use crate::gate::{Gate, REMOVAL_GRACE_PERIOD};
+use crate::heavy::Heavy;
 use crate::input::{Asked, Input, Stop};
 use crate::metrics::Metrics;
 use crate::peer::Peers;
@@ -61,6 +62,7 @@ pub(crate) struct CoreContext {
     pub(crate) leadership: watch::Sender<Leadership>,
     pub(crate) metrics: Metrics,
     pub(crate) compaction_hashes: Arc<CompactionHashes>,
+    pub(crate) heavy: Arc<Heavy>,
     pub(crate) changes: ChangesSlot,
     pub(crate) users: watch::Sender<Users>,
 }
@@ -80,6 +82,8 @@ struct Core {
     shown_quota: QuotaUse,
     /// The revision and the compact revision that the watches were last given.
     shown_changes: (i64, i64),
+    /// The size of the state at that time.
+    shown_bytes: u64,
 }
 
 /// How much of its quota the state takes.
@@ -107,6 +111,7 @@ pub(crate) async fn run(
         is_short: false,
         shown_quota: QuotaUse::Low,
         shown_changes: (0, 0),
+        shown_bytes: 0,
     };
     let mut turn = Turn::default();
     loop {
@@ -266,8 +271,14 @@ impl Core {
                     crate::events::log(self.replica.node().id(), &event);
                     self.context.metrics.on_event(&event);
                 }
-                Job::Compacted { before, revision } => {
-                    self.context.compaction_hashes.begin(before, revision);
+                Job::Compacted { before, revision, is_recovered } => {
+                    if let Some(surplus) = self.context.changes.keep(before.history()) {
+                        self.context.workers.garbage.give(surplus.into_garbage());
+                    }
+                    // Like etcd, it does not know the hashes of compactions from before its start.
+                    if !is_recovered {
+                        self.context.compaction_hashes.begin(before, revision);
+                    }
                 }
             }
         }
@@ -288,6 +299,8 @@ impl Core {
         if std::mem::replace(&mut self.shown_changes, latest) == latest {
             return;
         }
+        let before_bytes = std::mem::replace(&mut self.shown_bytes, store.size_bytes());
+        self.context.heavy.on_dropped(before_bytes.saturating_sub(self.shown_bytes));
         let before = self.context.changes.publish(store.changes());
         // Freeing the data dropped by a compaction, or the history of a replaced state, takes a while.
         if before.compact_revision() != latest.1 {

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::net::{TcpListener, TcpSocket};
 
-/// For checkpoints, the directory, listeners, the runtime, standard streams, name lookups.
+/// For checkpoints, the directory, listeners, the runtime, standard streams, name lookups, clients that wait for a place.
 const OWN: u64 = 64;
 /// For the segments of the log, each of which is open as long as it is needed: 256 GiB of log.
 const MOST_SEGMENTS: u64 = 4096;

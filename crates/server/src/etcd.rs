@@ -5,11 +5,12 @@
 //! what it cannot translate.
 
 pub(crate) mod errors;
+mod pair;
 pub(crate) mod pieces;
 pub(crate) mod request;
 pub(crate) mod response;
 
 pub(crate) use errors::{failed, refused_change, rejected, user_error};
-pub(crate) use pieces::{Pieces, TooLong};
+pub(crate) use pieces::{Pieces, Unanswerable};
 pub(crate) use request::{IntoStore, check_range_stream};
 pub(crate) use response::{Responder, key_value};

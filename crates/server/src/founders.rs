@@ -137,8 +137,9 @@ async fn resolve(urls: &[Url]) -> Result<Vec<String>, String> {
     let mut addresses = Vec::new();
     for url in urls {
         addresses.push(match url.host() {
-            "localhost" => url.authority().to_owned(),
-            _ => url.address().await.map_err(|error| format!("{url}: {error}"))?.to_string(),
+            "localhost" => url.address().to_owned(),
+            _ if url.socket().is_some() => url.address().to_owned(),
+            _ => url.resolve().await.map_err(|error| format!("{url}: {error}"))?.to_string(),
         });
     }
     addresses.sort();

@@ -189,7 +189,8 @@ impl Gate {
             return None;
         }
         match reason {
-            // One peer that knows is enough: it has applied the removal, so it is committed.
+            // One peer that knows is enough: it has applied the removal, so it is committed; or an operator has said that this
+            // member is lost (docs/adr/0025-the-only-survivor.md).
             HandshakeRefusal::Removed => Some(Stop::Removed),
             // The same applies here: that peer has evidence of the lost data.
             HandshakeRefusal::PutBack => {

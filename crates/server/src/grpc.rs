@@ -1,9 +1,9 @@
-//! Differences between our gRPC library and grpc-go, which clients of etcd rely on: the error for an unknown method,
-//! and when an answer is compressed.
+//! Differences between our gRPC library and grpc-go, which clients of etcd rely on: which requests are calls, the error for an
+//! unknown method, and when an answer is compressed.
 
 use std::sync::LazyLock;
 
-use axum::http::{HeaderMap, HeaderValue, Request, Response};
+use axum::http::{HeaderMap, HeaderValue, Request, Response, Version, header};
 use prost_reflect::DescriptorPool;
 use tonic::body::Body;
 use tonic::codec::CompressionEncoding;
@@ -21,6 +21,15 @@ pub(crate) static DESCRIPTORS: LazyLock<DescriptorPool> = LazyLock::new(|| {
 
 const GRPC_ENCODING: &str = "grpc-encoding";
 const GRPC_ACCEPT_ENCODING: &str = "grpc-accept-encoding";
+
+/// Whether a request is a call of gRPC: over HTTP/2, with gRPC's content type. Other types, such as
+/// `text/plain`, a browser sends to a foreign server without asking it first, and with the certificate of the person before it:
+/// any page could make calls in that person's name.
+pub(crate) fn is_call(version: Version, headers: &HeaderMap) -> bool {
+    let content_type = headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
+    let rest = content_type.and_then(|content_type| content_type.strip_prefix(b"application/grpc"));
+    version == Version::HTTP_2 && matches!(rest, Some([] | [b'+' | b';', ..]))
+}
 
 /// Wraps all services: a request may be compressed, and then its answer is too; the error for an unknown method names
 /// it; and a message that is too long is refused with etcd's text.
@@ -112,6 +121,23 @@ mod tests {
                 assert_eq!((status.code(), status.message()), (Code::Unimplemented, text));
             }
         }
+    }
+
+    #[test]
+    fn only_http2_with_grpcs_content_type_is_a_call() {
+        let is_taken = |version, content_type| {
+            let headers =
+                HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static(content_type))]);
+            is_call(version, &headers)
+        };
+        for content_type in ["application/grpc", "application/grpc+proto", "application/grpc;charset=utf-8"] {
+            assert!(is_taken(Version::HTTP_2, content_type), "{content_type}");
+            assert!(!is_taken(Version::HTTP_11, content_type), "{content_type}");
+        }
+        for content_type in ["text/plain", "text/plain;application/grpc", "application/grpc-web", ""] {
+            assert!(!is_taken(Version::HTTP_2, content_type), "{content_type}");
+        }
+        assert!(!is_call(Version::HTTP_2, &HeaderMap::new()));
     }
 
     #[test]

@@ -17,12 +17,13 @@ use crate::compaction_hashes::CompactionHashes;
 use crate::core::Leadership;
 use crate::etcd::{Responder, failed, refused_change, rejected};
 use crate::heavy::Heavy;
-use crate::input::Asked;
+use crate::input::{Asked, WriteReply};
 use crate::lease_ids::LeaseIds;
 use crate::metrics::Metrics;
 use crate::session::Serial;
 use crate::users::{AcceptedTokens, Jwt, Passwords};
 use crate::watching::Hub;
+use crate::writes::{self, Writes};
 
 /// What every service needs. Cheap to clone.
 #[derive(Clone)]
@@ -41,10 +42,13 @@ pub(crate) struct Shared {
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) metrics: Metrics,
     pub(crate) heavy: Arc<Heavy>,
+    pub(crate) writes: Writes,
     pub(crate) compaction_hashes: Arc<CompactionHashes>,
     pub(crate) watches: Hub,
     /// The users as of the last entry that this member has applied.
     pub(crate) users: watch::Receiver<Users>,
+    /// Whether these are recent enough to judge callers.
+    pub(crate) users_known: watch::Receiver<bool>,
     pub(crate) tokens: AcceptedTokens,
     /// Signs and checks tokens instead of the secret in the state, if there are keys for it.
     pub(crate) jwt: Option<Jwt>,
@@ -122,6 +126,7 @@ impl Handle {
         serial: Option<Serial>,
     ) -> Result<Executed<R::Answer>, Status> {
         let mut command = request.into();
+        let cost = writes::cost(&command, size_bytes);
         if let Some(serial) = serial {
             command = serial.wrap(command);
         }
@@ -132,11 +137,10 @@ impl Handle {
         if let Some(caller) = &self.caller {
             let caller = Caller::clone(caller);
             command = Command::By(CallerCommand { caller, command: Box::new(command) });
-        } else if self.shared.users.borrow().is_enabled() {
-            // It would be refused when it is applied; but strangers must not fill the log.
-            self.permit(&self.read().await?.state, Access::AnyUser)?;
         }
-        let written = self.ask(|reply| Asked::Write { command, reply }).await?.map_err(failed)?;
+        let under_way = self.shared.writes.begin(cost).await?;
+        let write = |reply| Asked::Write { command, reply: WriteReply { reply, under_way } };
+        let written = self.ask(write).await?.map_err(failed)?;
         let Written { result, revision, raft_term } = written;
         // A session that gives two requests one serial number gets the answer to the first of them.
         let answer = R::answer(result.map_err(rejected)?).ok_or(SessionError::Invalid)?;

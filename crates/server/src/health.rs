@@ -12,13 +12,14 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, get};
 
+use crate::alarms;
 use crate::handle::Handle;
 use crate::http::{NOSNIFF, not_allowed};
 
 /// One condition that can fail.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Check {
-    /// The data of the members differ. No alarm reports this yet, so it never fails.
+    /// No alarm says that the data of a member is in doubt.
     DataCorruption,
     /// This member's own state can be read.
     SerializableRead,
@@ -76,7 +77,12 @@ impl Check {
             Check::NonLearner if handle.shared.leadership.borrow().is_learner => {
                 Err("not supported for learner".to_owned())
             }
-            Check::DataCorruption | Check::NonLearner => Ok(()),
+            Check::NonLearner => Ok(()),
+            Check::DataCorruption => match handle.status().await {
+                Ok(status) if alarms::is_corrupt(&status) => Err("alarm activated: CORRUPT".to_owned()),
+                Ok(_) => Ok(()),
+                Err(error) => Err(error.to_string()),
+            },
         }
     }
 }

@@ -5,22 +5,31 @@
 //! queued read holds nothing, and the threads have a low priority (`nice`): with few processor cores a list becomes
 //! slower, but the cluster does not.
 //!
-//! Hashes of everything have their own queue: a list never waits for them.
+//! Hashes of everything and passwords have queues of their own: a list never waits for them. In each queue the clients have
+//! their turns one after another ([`crate::turns`]).
 
 use std::io;
 use std::num::NonZero;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::panic::{self, AssertUnwindSafe};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
+use std::time::Duration;
 
+use rustix::time::{ClockId, clock_gettime};
 use tenure_api::ApiError;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::oneshot;
+
+pub(crate) use crate::turns::Turn;
+use crate::turns::Turns;
 
 /// How many large answers may be sent at the same time; each keeps the data that it has still to send.
 const MAX_ANSWERS: usize = 64;
 /// How many may wait in each of the queues below; further requests are refused.
 const MAX_WAITING: usize = 1024;
 const MAX_WAITING_HASHES: usize = 256;
+/// How much processor time a read may take that consists of many.
+const MAX_WORK: Duration = Duration::from_secs(5);
 /// The niceness of the threads.
 const NICENESS: i32 = 10;
 
@@ -31,68 +40,21 @@ pub(crate) struct Heavy {
     work: mpsc::Sender<Work>,
     reads: Turns,
     hashes: Turns,
+    passwords: Turns,
     answers: Turns,
-}
-
-/// A permit, until it is dropped.
-pub(crate) type Turn = OwnedSemaphorePermit;
-
-struct Turns {
-    free: Arc<Semaphore>,
-    waiting: AtomicUsize,
-    max_waiting: usize,
-}
-
-impl Turns {
-    fn new(at_once: usize, max_waiting: usize) -> Turns {
-        Turns { free: Arc::new(Semaphore::new(at_once)), waiting: AtomicUsize::new(0), max_waiting }
-    }
-
-    fn take_if_free(&self) -> Option<Turn> {
-        self.free.clone().try_acquire_owned().ok()
-    }
-
-    /// Waits for a permit, unless the queue is full.
-    async fn take(&self) -> Result<Turn, ApiError> {
-        if let Some(turn) = self.take_if_free() {
-            return Ok(turn);
-        }
-        let _waiting = Waiting::join(self).ok_or(ApiError::TooManyRequests)?;
-        self.take_whatever_comes().await
-    }
-
-    /// Waits for a permit, however many already wait.
-    async fn take_whatever_comes(&self) -> Result<Turn, ApiError> {
-        // The semaphore is never closed.
-        self.free.clone().acquire_owned().await.map_err(|_| ApiError::Stopped)
-    }
-}
-
-/// A place in the queue, which is released however the wait ends.
-struct Waiting<'a>(&'a AtomicUsize);
-
-impl<'a> Waiting<'a> {
-    fn join(turns: &'a Turns) -> Option<Waiting<'a>> {
-        let place = Waiting(&turns.waiting);
-        let before = turns.waiting.fetch_add(1, Ordering::Relaxed);
-        (before < turns.max_waiting).then_some(place)
-    }
-}
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
-    }
+    /// What the state no longer needs, since the start.
+    dropped_bytes: AtomicU64,
 }
 
 impl Heavy {
-    /// Starts the threads: one less than there are cores, and one for hashes. They end when this is dropped.
+    /// Starts the threads: one less than there are cores for reads, as many for passwords, and one for hashes. They end when
+    /// this is dropped.
     pub(crate) fn start() -> io::Result<Arc<Heavy>> {
         let cores = thread::available_parallelism().map_or(1, NonZero::get);
         let readers = (cores - 1).max(1);
         let (work, queue) = mpsc::channel();
         let queue = Arc::new(Mutex::new(queue));
-        for number in 0..=readers {
+        for number in 0..=2 * readers {
             let queue = queue.clone();
             thread::Builder::new().name(format!("heavy-{number}")).spawn(move || serve(&queue))?;
         }
@@ -100,7 +62,9 @@ impl Heavy {
             work,
             reads: Turns::new(readers, MAX_WAITING),
             hashes: Turns::new(1, MAX_WAITING_HASHES),
-            answers: Turns::new(MAX_ANSWERS, MAX_WAITING),
+            passwords: Turns::new(readers, MAX_WAITING),
+            answers: Turns::shared_out(MAX_ANSWERS, MAX_WAITING),
+            dropped_bytes: AtomicU64::new(0),
         }))
     }
 
@@ -119,6 +83,11 @@ impl Heavy {
         self.hashes.take().await
     }
 
+    /// Waits for a permit to hash or check a password.
+    pub(crate) async fn turn_for_a_password(&self) -> Result<Turn, ApiError> {
+        self.passwords.take().await
+    }
+
     /// Waits for a permit to send a large answer.
     pub(crate) async fn turn_to_answer(&self) -> Result<Turn, ApiError> {
         self.answers.take().await
@@ -131,7 +100,7 @@ impl Heavy {
 
     #[cfg(test)]
     pub(crate) fn free_turns_to_answer(&self) -> usize {
-        self.answers.free.available_permits()
+        self.answers.free()
     }
 
     /// Waits for the permits to read and send the answer of a request that was already executed, and so cannot be
@@ -147,14 +116,43 @@ impl Heavy {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> oneshot::Receiver<T> {
+        self.run_in_steps(|_| work())
+    }
+
+    /// The same for work that can end early: it is told whether to do so, because the caller has given up, or because it
+    /// has taken too long.
+    pub(crate) fn run_in_steps<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,
+    ) -> oneshot::Receiver<T> {
+        self.run_for(MAX_WORK, work)
+    }
+
+    fn run_for<T: Send + 'static>(
+        &self,
+        max_work: Duration,
+        work: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,
+    ) -> oneshot::Receiver<T> {
         let (done, result) = oneshot::channel();
         self.give(Box::new(move || {
             if !done.is_closed() {
+                let until = processor_time() + max_work;
+                let result = work(&|| done.is_closed() || processor_time() > until);
                 // The caller may have given up by now; then the result is dropped here.
-                let _ = done.send(work());
+                let _ = done.send(result);
             }
         }));
         result
+    }
+
+    /// The state has dropped so much of what it contained. Answers that are being sent may still need it.
+    pub(crate) fn on_dropped(&self, bytes: u64) {
+        self.dropped_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// How much the state has dropped since the member was started.
+    pub(crate) fn dropped_bytes(&self) -> u64 {
+        self.dropped_bytes.load(Ordering::Relaxed)
     }
 
     /// Drops something large on one of the threads.
@@ -168,6 +166,21 @@ impl Heavy {
     }
 }
 
+/// Runs `work`, which may have to wait for a client again and again, on a thread of its own, with the same low priority.
+pub(crate) fn run_alone(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    let thread = thread::Builder::new().name(name.to_owned());
+    thread.spawn(|| {
+        let _ = rustix::process::nice(NICENESS);
+        work();
+    })?;
+    Ok(())
+}
+
+/// How long this thread has worked.
+fn processor_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
+}
+
 fn serve(queue: &Mutex<mpsc::Receiver<Work>>) {
     // Best effort: if it is refused, reads run with normal priority.
     let _ = rustix::process::nice(NICENESS);
@@ -178,7 +191,8 @@ fn serve(queue: &Mutex<mpsc::Receiver<Work>>) {
             Err(_) => return,
         };
         let Ok(work) = work else { return };
-        work();
+        // A panic, which is logged, costs the request its answer and not the member its thread.
+        let _ = panic::catch_unwind(AssertUnwindSafe(work));
     }
 }
 
@@ -189,49 +203,29 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn who_comes_when_the_queue_is_full_is_told_so_and_the_others_have_their_turns() {
-        let turns = Arc::new(Turns::new(1, 2));
-        let first = turns.take().await.expect("it is free");
-        let waiting: Vec<_> = (0..2)
-            .map(|_| {
-                let turns = turns.clone();
-                tokio::spawn(async move { turns.take().await.map(drop) })
-            })
-            .collect();
-        while turns.waiting.load(Ordering::Relaxed) < 2 {
-            tokio::task::yield_now().await;
-        }
-        assert_eq!(turns.take().await.map(drop), Err(ApiError::TooManyRequests));
-        assert_eq!(turns.waiting.load(Ordering::Relaxed), 2, "who is refused does not wait");
-        drop(first);
-        for task in waiting {
-            assert_eq!(task.await.expect("no panic"), Ok(()));
-        }
-        assert_eq!(turns.waiting.load(Ordering::Relaxed), 0);
+    async fn work_in_steps_is_told_when_nobody_waits_for_it_any_more_or_it_takes_too_long() {
+        let heavy = Heavy::start().expect("threads");
+        let until_told = |is_over: &dyn Fn() -> bool| while !is_over() {};
+        heavy.run_for(Duration::from_millis(20), until_told).await.expect("it ends");
+        let (begins, begun) = oneshot::channel();
+        let (ends, ended) = oneshot::channel();
+        let result = heavy.run_for(Duration::from_hours(1), move |is_over| {
+            let _ = begins.send(());
+            until_told(is_over);
+            let _ = ends.send(());
+        });
+        begun.await.expect("it begins");
+        drop(result);
+        ended.await.expect("it ends");
     }
 
     #[tokio::test]
-    async fn who_gives_up_leaves_the_queue() {
-        let turns = Turns::new(1, 1);
-        let first = turns.take().await.expect("it is free");
-        let mut second = Box::pin(turns.take());
-        assert!(futures_poll(second.as_mut()).await.is_none());
-        assert_eq!(turns.waiting.load(Ordering::Relaxed), 1);
-        drop(second);
-        assert_eq!(turns.waiting.load(Ordering::Relaxed), 0);
-        drop(first);
-        assert!(turns.take_if_free().is_some());
-    }
-
-    /// The result of polling a future once.
-    async fn futures_poll<F: Future>(mut future: std::pin::Pin<&mut F>) -> Option<F::Output> {
-        std::future::poll_fn(|context| {
-            std::task::Poll::Ready(match future.as_mut().poll(context) {
-                std::task::Poll::Ready(output) => Some(output),
-                std::task::Poll::Pending => None,
-            })
-        })
-        .await
+    async fn a_panic_ends_no_thread() {
+        let heavy = Heavy::start().expect("threads");
+        for _ in 0..100 {
+            heavy.run(|| panic!("as the test wants it")).await.expect_err("no result");
+        }
+        assert_eq!(heavy.run(|| 1).await, Ok(1));
     }
 
     /// Both wait for each other: with one thread there would be a deadlock.

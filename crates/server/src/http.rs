@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{Query, State};
-use axum::http::{HeaderMap, HeaderName, StatusCode, Uri, header};
+use axum::http::{HeaderMap, HeaderName, StatusCode, Uri, Version, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get};
 use serde_json::json;
 use tenure_api::ApiError;
 
+use crate::alarms;
 use crate::exposition;
 use crate::grpc;
 use crate::handle::Handle;
@@ -36,13 +37,8 @@ pub(crate) async fn not_allowed() -> Response {
 }
 
 /// For an unknown path: gRPC's answer to a gRPC client, HTTP's to all others.
-pub(crate) async fn not_found(uri: Uri, headers: HeaderMap) -> Response {
-    let content_type = headers.get(header::CONTENT_TYPE);
-    if content_type.is_some_and(|content_type| content_type.as_bytes().starts_with(b"application/grpc")) {
-        grpc::unknown_service(uri.path()).into_http()
-    } else {
-        no_page()
-    }
+pub(crate) async fn not_found(version: Version, uri: Uri, headers: HeaderMap) -> Response {
+    if grpc::is_call(version, &headers) { grpc::unknown_service(uri.path()).into_http() } else { no_page() }
 }
 
 pub(crate) fn no_page() -> Response {
@@ -72,10 +68,12 @@ async fn version(State(handle): State<Handle>) -> Response {
 /// member alone.
 async fn health(State(handle): State<Handle>, Query(query): Query<Vec<(String, String)>>) -> Response {
     let is_serializable = query.iter().any(|(name, value)| name == "serializable" && value == "true");
-    let excludes_room = query.iter().any(|(name, value)| name == "exclude" && value == "NOSPACE");
-    let refuses_puts = async { handle.status().await.is_ok_and(|status| status.refuses_puts) };
-    let reason = if !excludes_room && refuses_puts.await {
+    let excludes = |alarm| query.iter().any(|(name, value)| name == "exclude" && value == alarm);
+    let status = handle.status().await.ok();
+    let reason = if !excludes("NOSPACE") && status.as_ref().is_some_and(|status| status.refuses_puts) {
         Some("ALARM NOSPACE".to_owned())
+    } else if !excludes("CORRUPT") && status.as_ref().is_some_and(alarms::is_corrupt) {
+        Some("ALARM CORRUPT".to_owned())
     } else if handle.shared.leadership.borrow().leader_id.is_none() && !is_serializable {
         Some("RAFT NO LEADER".to_owned())
     } else {

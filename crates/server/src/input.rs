@@ -12,6 +12,7 @@ use tenure_store::{Command, Snapshot};
 use tokio::sync::oneshot;
 
 use crate::url::Url;
+use crate::writes::UnderWay;
 
 /// How many inputs may be queued, and how many client requests.
 pub(crate) const MAX_WAITING: usize = 8192;
@@ -19,7 +20,7 @@ pub(crate) const MAX_WAITING: usize = 8192;
 /// A client's request to the core. Any waiting [`Input`] is handled first.
 pub(crate) enum Asked {
     /// A write.
-    Write { command: Command, reply: oneshot::Sender<Result<Written, Failure>> },
+    Write { command: Command, reply: WriteReply },
     /// A linearizable read.
     Read { reply: oneshot::Sender<Result<ReadPoint, Failure>> },
     /// The renewal of a lease.
@@ -36,6 +37,21 @@ pub(crate) enum Asked {
         force: bool,
         reply: oneshot::Sender<Result<Changed, ChangeFailure>>,
     },
+}
+
+/// The sender that waits for the answer to a write. The write counts as under way until it is answered, even if its client is gone.
+pub(crate) struct WriteReply {
+    pub(crate) reply: oneshot::Sender<Result<Written, Failure>>,
+    pub(crate) under_way: UnderWay,
+}
+
+impl WriteReply {
+    /// Delivers the answer, if somebody still waits for it.
+    pub(crate) fn give(self, outcome: Result<Written, Failure>) {
+        let WriteReply { reply, under_way } = self;
+        let _ = reply.send(outcome);
+        drop(under_way);
+    }
 }
 
 /// Input from peers and from the core's workers.

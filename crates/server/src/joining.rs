@@ -14,11 +14,11 @@ use tenure_peer::{
 use tenure_raft::NodeId;
 use tenure_replica::MemberInfo;
 use tokio::io::AsyncWriteExt;
-use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use crate::founders::Founders;
 use crate::peer::{invalid, read_frame};
+use crate::socket;
 use crate::tls::{self, Tls};
 use crate::url::Url;
 
@@ -68,8 +68,9 @@ pub(crate) async fn find_assignment(
     Err(format!("cannot join the cluster: {why}"))
 }
 
-async fn ask(url: &Url, tls: Option<&Tls>) -> io::Result<Members> {
-    let stream = TcpStream::connect(url.authority()).await?;
+/// Asks a member for the list of members.
+pub(crate) async fn ask(url: &Url, tls: Option<&Tls>) -> io::Result<Members> {
+    let stream = socket::connect(url).await?;
     let mut stream = tls::connect(url, stream, tls).await?;
     let mut out = BytesMut::new();
     encode_members_request(PROTOCOL_VERSION, &mut out);

@@ -5,10 +5,10 @@ use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_api::pb::etcdserverpb::kv_server::Kv;
 use tenure_replica::ReadPoint;
-use tenure_store::{Access, Budget, RangeRequest, Snapshot, TxnRequest};
+use tenure_store::{Access, Budget, RangeRequest, Rejection, Snapshot, TxnRequest};
 use tonic::{Request, Response, Status};
 
-use crate::etcd::{IntoStore, Pieces, Responder, TooLong, check_range_stream, rejected};
+use crate::etcd::{IntoStore, Pieces, Responder, Unanswerable, check_range_stream, rejected};
 use crate::handle::{Executed, Handle};
 use crate::heavy::Turn;
 use crate::large::Large;
@@ -24,6 +24,8 @@ pub(crate) struct KvService {
 /// The limit for reads that are done and sent at once. A larger read is queued, runs on a thread for heavy reads, and
 /// is sent in pieces. The request's own limit does not help: all keys of a range are counted.
 pub(crate) const AT_ONCE: Budget = Budget { keys: 1024, bytes: 256 << 10 };
+/// How many keys all comparisons of a transaction that only reads may look at: a few seconds of work.
+const MAX_COMPARED_KEYS: usize = 1 << 26;
 
 impl KvService {
     /// The service in the name of the caller of a request.
@@ -123,7 +125,7 @@ impl Kv for KvService {
         if answer.size_bytes() <= AT_ONCE.bytes {
             return Ok(Response::new(responder.delete_range(answer)));
         }
-        Box::pin(self.answer_at_length(move || Pieces::delete_range(responder, answer))).await
+        Box::pin(self.answer_at_length(move |_| Pieces::delete_range(responder, answer))).await
     }
 
     async fn txn(&self, request: Request<pb::TxnRequest>) -> Result<Response<pb::TxnResponse>, Status> {
@@ -140,7 +142,7 @@ impl Kv for KvService {
         if answer.size_bytes() <= AT_ONCE.bytes {
             return Ok(Response::new(responder.txn(answer)));
         }
-        Box::pin(self.answer_at_length(move || Pieces::txn(responder, answer))).await
+        Box::pin(self.answer_at_length(move |is_over| Pieces::txn(responder, answer, is_over))).await
     }
 
     async fn compact(
@@ -180,7 +182,7 @@ impl KvService {
             self.turns(is_serializable, access(&request), state, responder).await?;
         let pieces = heavy.run(move || {
             let (_read, selection) = (read, state.select(&request).map_err(rejected)?);
-            Pieces::range(responder, selection).map_err(too_long)
+            Pieces::range(responder, selection).map_err(unanswerable)
         });
         let pieces = pieces.await.map_err(|_| ApiError::Stopped)??;
         Ok(Large::new(heavy, pieces, answer).respond())
@@ -197,10 +199,11 @@ impl KvService {
         let is_serializable = request.is_serializable();
         let Turns { read, answer, state, responder } =
             self.turns(is_serializable, Access::Txn(&request), state, responder).await?;
-        let pieces = heavy.run(move || {
-            let (_read, response) = (read, state.read_txn_lazily(&request, usize::MAX).map_err(rejected)?);
-            let response = response.expect("without a limit nothing is given up");
-            Pieces::txn(responder, response).map_err(too_long)
+        let pieces = heavy.run_in_steps(move |is_over| {
+            let (_read, response) =
+                (read, state.read_txn_lazily(&request, MAX_COMPARED_KEYS).map_err(rejected)?);
+            let response = response.ok_or_else(|| rejected(Rejection::TooManyOps))?;
+            Pieces::txn(responder, response, is_over).map_err(unanswerable)
         });
         let pieces = pieces.await.map_err(|_| ApiError::Stopped)??;
         Ok(Large::new(heavy, pieces, answer).respond())
@@ -230,15 +233,15 @@ impl KvService {
     /// Sends the large answer to a request that was executed.
     async fn answer_at_length<T: Default>(
         &self,
-        pieces: impl FnOnce() -> Result<Pieces, TooLong> + Send + 'static,
+        pieces: impl FnOnce(&dyn Fn() -> bool) -> Result<Pieces, Unanswerable> + Send + 'static,
     ) -> Result<Response<T>, Status> {
         let heavy = &self.handle.shared.heavy;
         let (read, answer) = heavy.turns_for_a_write().await?;
-        let pieces = heavy.run(move || {
-            let (_read, pieces) = (read, pieces());
+        let pieces = heavy.run_in_steps(move |is_over| {
+            let (_read, pieces) = (read, pieces(is_over));
             pieces
         });
-        let pieces = pieces.await.map_err(|_| ApiError::Stopped)?.map_err(too_long)?;
+        let pieces = pieces.await.map_err(|_| ApiError::Stopped)?.map_err(unanswerable)?;
         Ok(Large::new(heavy, pieces, answer).respond())
     }
 }
@@ -257,6 +260,6 @@ struct Turns {
 }
 
 /// gRPC's own error, as in etcd, which does not send longer messages either.
-fn too_long(error: TooLong) -> Status {
+pub(crate) fn unanswerable(error: Unanswerable) -> Status {
     Status::resource_exhausted(format!("grpc: {error}"))
 }

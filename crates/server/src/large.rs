@@ -2,32 +2,26 @@
 //!
 //! tonic encodes a message as a whole. So a handler returns an empty message together with a [`Large`] (an extension of the
 //! response), and [`unfold`], which wraps all services, replaces it by the pieces: the same bytes, under HTTP/2's flow
-//! control. Each piece is encoded on a thread for heavy reads when the previous one was sent.
-//!
-//! If a client does not read its answer, the remaining data cannot be freed. So the rest is dropped when nothing was read
-//! for a while; the client then finds its stream reset.
+//! control. If a client does not read its answer, it finds its stream reset after a while.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::http::Response;
 use bytes::{BufMut, Bytes, BytesMut};
 use http_body::{Frame, SizeHint};
-use tokio::sync::oneshot;
-use tokio::time::Instant;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
 use crate::etcd::Pieces;
 use crate::heavy::{Heavy, Turn};
+use crate::paced::{self, Paced, STALL_TIMEOUT, Source};
 
 /// The size of a piece: much more than a packet, but little memory.
 const PIECE_BYTES: usize = 128 << 10;
-/// A client that reads nothing for this long is given up.
-pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An answer in pieces, before it is sent.
 #[derive(Clone)]
@@ -36,7 +30,7 @@ pub(crate) struct Large(Arc<Mutex<Option<LargeBody>>>);
 impl Large {
     /// To be sent by `heavy`, with the permit of the request.
     pub(crate) fn new(heavy: &Arc<Heavy>, pieces: Pieces, turn: Turn) -> Large {
-        let body = LargeBody::new(heavy.clone(), pieces, turn, STALL_TIMEOUT);
+        let body = LargeBody::new(heavy, pieces, turn, STALL_TIMEOUT);
         Large(Arc::new(Mutex::new(Some(body))))
     }
 
@@ -58,21 +52,15 @@ pub(crate) fn unfold(mut response: Response<Body>) -> Response<Body> {
     response
 }
 
-/// The part that is still to be sent.
-struct Rest {
-    pieces: Pieces,
-    _turn: Turn,
-}
+impl Source for Pieces {
+    type Piece = Bytes;
 
-/// The rest, unless it is being encoded or was dropped, and when the client last read something.
-struct Slot {
-    rest: Option<Rest>,
-    taken: Instant,
-}
+    fn next_piece(&mut self) -> Option<Bytes> {
+        Pieces::next_piece(self, PIECE_BYTES)
+    }
 
-impl Slot {
-    fn lock(slot: &Mutex<Slot>) -> std::sync::MutexGuard<'_, Slot> {
-        slot.lock().unwrap_or_else(PoisonError::into_inner)
+    fn left_bytes(&self) -> usize {
+        self.len()
     }
 }
 
@@ -80,40 +68,31 @@ impl Slot {
 enum Next {
     /// gRPC's prefix, which contains the length of the message.
     Prefix,
+    /// A piece, or the trailers after the last one.
     Piece,
-    /// It is being encoded.
-    Encoded(oneshot::Receiver<(Rest, Option<Bytes>)>),
-    Trailers,
     Nothing,
 }
 
 struct LargeBody {
-    heavy: Arc<Heavy>,
-    slot: Arc<Mutex<Slot>>,
+    pieces: Paced<Bytes>,
     next: Next,
-    message_bytes: usize,
+    /// The length of the message, without what was sent of it.
+    left_bytes: usize,
 }
 
 impl LargeBody {
-    fn new(heavy: Arc<Heavy>, pieces: Pieces, turn: Turn, stall_timeout: Duration) -> LargeBody {
-        let message_bytes = pieces.len();
-        let rest = Some(Rest { pieces, _turn: turn });
-        let slot = Arc::new(Mutex::new(Slot { rest, taken: Instant::now() }));
-        tokio::spawn(watch(heavy.clone(), Arc::downgrade(&slot), stall_timeout));
-        LargeBody { heavy, slot, next: Next::Prefix, message_bytes }
+    fn new(heavy: &Arc<Heavy>, pieces: Pieces, turn: Turn, stall_timeout: Duration) -> LargeBody {
+        let left_bytes = pieces.len();
+        let pieces = paced::send(pieces, heavy, Some(turn), stall_timeout);
+        LargeBody { pieces, next: Next::Prefix, left_bytes }
     }
 
-    /// Starts encoding the next piece, if the rest is still there.
-    fn encode(&mut self) -> Result<Next, Status> {
-        let mut slot = Slot::lock(&self.slot);
-        let Some(mut rest) = slot.rest.take() else {
-            return Err(Status::new(Code::DeadlineExceeded, "the answer was not read in time"));
-        };
-        drop(slot);
-        Ok(Next::Encoded(self.heavy.run(move || {
-            let piece = rest.pieces.next_piece(PIECE_BYTES);
-            (rest, piece)
-        })))
+    fn poll_piece(&mut self, context: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
+        let piece = ready!(self.pieces.poll_recv(context));
+        // The threads that make the pieces have ended.
+        let piece = piece.unwrap_or_else(|| Err(Status::unavailable("the member stops")))?;
+        self.left_bytes -= piece.len();
+        Poll::Ready(Ok(piece))
     }
 }
 
@@ -125,41 +104,17 @@ impl http_body::Body for LargeBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        loop {
-            match &mut self.next {
-                Next::Prefix => {
-                    self.next = Next::Piece;
-                    return Poll::Ready(Some(Ok(Frame::data(prefix(self.message_bytes)))));
-                }
-                Next::Piece => match self.encode() {
-                    Ok(next) => self.next = next,
-                    Err(status) => {
-                        self.next = Next::Nothing;
-                        return Poll::Ready(Some(Err(status)));
-                    }
-                },
-                Next::Encoded(encoded) => {
-                    let Ok((rest, piece)) = ready!(Pin::new(encoded).poll(context)) else {
-                        self.next = Next::Nothing;
-                        return Poll::Ready(Some(Err(Status::unavailable("the member stops"))));
-                    };
-                    let Some(piece) = piece else {
-                        self.next = Next::Trailers;
-                        continue;
-                    };
-                    let mut slot = Slot::lock(&self.slot);
-                    (slot.rest, slot.taken) = (Some(rest), Instant::now());
-                    drop(slot);
-                    self.next = Next::Piece;
-                    return Poll::Ready(Some(Ok(Frame::data(piece))));
-                }
-                Next::Trailers => {
-                    self.next = Next::Nothing;
-                    return Poll::Ready(Some(Ok(Frame::trailers(ok_trailers()))));
-                }
-                Next::Nothing => return Poll::Ready(None),
-            }
-        }
+        let (frame, next) = match self.next {
+            Next::Prefix => (Ok(Frame::data(prefix(self.left_bytes))), Next::Piece),
+            Next::Piece if self.left_bytes > 0 => match ready!(self.poll_piece(context)) {
+                Ok(piece) => (Ok(Frame::data(piece)), Next::Piece),
+                Err(status) => (Err(status), Next::Nothing),
+            },
+            Next::Piece => (Ok(Frame::trailers(ok_trailers())), Next::Nothing),
+            Next::Nothing => return Poll::Ready(None),
+        };
+        self.next = next;
+        Poll::Ready(Some(frame))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -168,34 +123,6 @@ impl http_body::Body for LargeBody {
 
     fn size_hint(&self) -> SizeHint {
         SizeHint::default()
-    }
-}
-
-impl Drop for LargeBody {
-    fn drop(&mut self) {
-        if let Some(rest) = Slot::lock(&self.slot).rest.take() {
-            self.heavy.discard(rest);
-        }
-    }
-}
-
-/// Drops the rest when nothing is read of it for `timeout`; ends when it is sent, or not wanted any more.
-async fn watch(heavy: Arc<Heavy>, slot: Weak<Mutex<Slot>>, timeout: Duration) {
-    loop {
-        let Some(deadline) = slot.upgrade().map(|slot| Slot::lock(&slot).taken + timeout) else { return };
-        tokio::time::sleep_until(deadline).await;
-        let Some(slot) = slot.upgrade() else { return };
-        let mut slot = Slot::lock(&slot);
-        if slot.taken + timeout > Instant::now() {
-            continue;
-        }
-        if let Some(rest) = slot.rest.take() {
-            tracing::info!(bytes = rest.pieces.len(), "an answer is given up that its client does not read");
-            heavy.discard(rest);
-            return;
-        }
-        // It is being encoded, so the client is reading.
-        slot.taken = Instant::now();
     }
 }
 
@@ -242,7 +169,7 @@ mod tests {
     async fn body(heavy: &Arc<Heavy>, stall_timeout: Duration) -> LargeBody {
         let turn = heavy.turn_to_answer().await.expect("it is free");
         let pieces = Pieces::range(RESPONDER, selection()).expect("it is short enough");
-        LargeBody::new(heavy.clone(), pieces, turn, stall_timeout)
+        LargeBody::new(heavy, pieces, turn, stall_timeout)
     }
 
     async fn frame(body: &mut LargeBody) -> Option<Result<Frame<Bytes>, Status>> {
@@ -287,6 +214,7 @@ mod tests {
         while heavy.free_turns_to_answer() < free {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
+        assert!(frame(&mut body).await.is_some_and(|made_before| made_before.is_ok()));
         let late = frame(&mut body).await.expect("an end").map(drop).map_err(|status| status.code());
         assert_eq!(late, Err(Code::DeadlineExceeded));
         assert!(frame(&mut body).await.is_none());

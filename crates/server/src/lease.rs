@@ -2,17 +2,21 @@
 
 use std::collections::VecDeque;
 
+use bytes::Bytes;
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_api::pb::etcdserverpb::lease_server::Lease;
 use tenure_replica::{Failure, KeptAlive, ReadPoint};
-use tenure_store::{Access, LeaseCommand, LeaseResponse};
+use tenure_store::{Access, LeaseCommand, LeaseResponse, Snapshot};
+use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::clients;
 use crate::etcd::failed;
 use crate::handle::{Executed, Handle};
+use crate::lists;
 use crate::session::Serial;
 
 /// How many renewals of one stream may be under way. The renewals of a client with many leases
@@ -82,7 +86,7 @@ impl Lease for LeaseService {
         self.handle.admit(&request)?;
         let (answers, stream) = mpsc::channel(MAX_ANSWERS);
         let renewing = Renewing { handle: self.handle.of(&request), under_way: VecDeque::new() };
-        tokio::spawn(renewing.run(request.into_inner(), answers));
+        clients::spawn(renewing.run(request.into_inner(), answers));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 
@@ -91,20 +95,24 @@ impl Lease for LeaseService {
         request: Request<pb::LeaseTimeToLiveRequest>,
     ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
         self.handle.admit(&request)?;
-        let handle = self.handle.of(&request);
+        let caller = self.handle.of(&request);
+        let handle = self.handle.clone();
         let pb::LeaseTimeToLiveRequest { id, keys } = request.into_inner();
-        let ReadPoint { state, time, raft_term } = self.handle.read().await?;
-        handle.permit(&state, if keys { Access::KeysOfLease(id) } else { Access::AnyUser })?;
-        let header = Some(self.handle.responder(raft_term).header(state.revision()));
-        let unknown = pb::LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() };
-        let Some(lease) = state.lease(id) else { return Ok(Response::new(unknown)) };
-        let attached = if keys { state.leased_keys(id).cloned().collect() } else { Vec::new() };
-        Ok(Response::new(pb::LeaseTimeToLiveResponse {
-            ttl: (lease.end_us.saturating_sub(time.0) / MICROS) as i64,
-            granted_ttl: lease.ttl_s,
-            keys: attached,
-            ..unknown
-        }))
+        let access = if keys { Access::KeysOfLease(id) } else { Access::AnyUser };
+        let is_long = |state: &Snapshot| keys && lists::are_long(state.leased_keys(id).map(Bytes::len));
+        let list = move |ReadPoint { state, time, raft_term }| {
+            let header = Some(handle.responder(raft_term).header(state.revision()));
+            let unknown = pb::LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() };
+            let Some(lease) = state.lease(id) else { return unknown };
+            let attached = if keys { state.leased_keys(id).cloned().collect() } else { Vec::new() };
+            pb::LeaseTimeToLiveResponse {
+                ttl: (lease.end_us.saturating_sub(time.0) / MICROS) as i64,
+                granted_ttl: lease.ttl_s,
+                keys: attached,
+                ..unknown
+            }
+        };
+        lists::answer(&caller, access, is_long, list).await
     }
 
     async fn lease_leases(
@@ -112,10 +120,14 @@ impl Lease for LeaseService {
         request: Request<pb::LeaseLeasesRequest>,
     ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
         self.handle.admit(&request)?;
-        let ReadPoint { state, raft_term, .. } = self.handle.read().await?;
-        let header = Some(self.handle.responder(raft_term).header(state.revision()));
-        let leases = state.leases().map(|lease| pb::LeaseStatus { id: lease.id }).collect();
-        Ok(Response::new(pb::LeaseLeasesResponse { header, leases }))
+        let handle = self.handle.clone();
+        let list = move |ReadPoint { state, raft_term, .. }| {
+            let header = Some(handle.responder(raft_term).header(state.revision()));
+            let leases = state.leases().map(|lease| pb::LeaseStatus { id: lease.id }).collect();
+            pb::LeaseLeasesResponse { header, leases }
+        };
+        let is_long = |state: &Snapshot| lists::are_long(state.leases().map(|_| 0));
+        lists::answer(&self.handle.of(&request), Access::AnyUser, is_long, list).await
     }
 }
 
@@ -148,6 +160,7 @@ impl Renewing {
     ) -> Result<(), Status> {
         let mut asks_for_more = true;
         while asks_for_more || !self.under_way.is_empty() {
+            let _unread = if self.under_way.len() < MAX_RENEWALS { None } else { clients::unread()? };
             tokio::select! {
                 request = requests.message(), if asks_for_more && self.under_way.len() < MAX_RENEWALS => {
                     match request? {
@@ -162,13 +175,22 @@ impl Renewing {
                     let KeptAlive { ttl_s, revision, raft_term } = outcome.map_err(failed)?;
                     let header = Some(self.handle.responder(raft_term).header(revision));
                     let answer = pb::LeaseKeepAliveResponse { header, id, ttl: ttl_s };
-                    // The client is gone: the stream ends.
-                    let _ = answers.send(Ok(answer)).await;
+                    send(answers, answer).await?;
                 }
             }
         }
         Ok(())
     }
+}
+
+/// Waits until there is room for an answer. Meanwhile nobody reads the client's requests.
+async fn send(answers: &Answers, answer: pb::LeaseKeepAliveResponse) -> Result<(), Status> {
+    if let Err(TrySendError::Full(answer)) = answers.try_send(Ok(answer)) {
+        let _unread = clients::unread()?;
+        // If the client is gone, the stream ends.
+        let _ = answers.send(answer).await;
+    }
+    Ok(())
 }
 
 /// Waits for the first of the renewals, and removes it from the queue.

@@ -33,8 +33,10 @@ impl Lock for LockService {
     ) -> Result<Response<pb::UnlockResponse>, Status> {
         self.handle.admit(&request)?;
         let handle = self.handle.of(&request);
-        let delete = DeleteRangeRequest { key: request.into_inner().key, ..DeleteRangeRequest::default() };
-        let deleted = handle.execute(delete, 0).await.map_err(as_etcd)?;
+        let key = request.into_inner().key;
+        let size_bytes = key.len();
+        let delete = DeleteRangeRequest { key, ..DeleteRangeRequest::default() };
+        let deleted = handle.execute(delete, size_bytes).await.map_err(as_etcd)?;
         Ok(Response::new(pb::UnlockResponse { header: Some(deleted.header()) }))
     }
 }

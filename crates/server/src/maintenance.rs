@@ -6,9 +6,9 @@ use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_api::pb::etcdserverpb::maintenance_server::Maintenance;
 use tenure_raft::{NodeId, TransferError};
-use tenure_store::Access;
 use tonic::{Request, Response, Status};
 
+use crate::alarms;
 use crate::downgrade::downgrade;
 use crate::etcd::rejected;
 use crate::handle::Handle;
@@ -42,8 +42,7 @@ impl Maintenance for MaintenanceService {
         let size_bytes = status.store_bytes.max(1) as i64;
         let mut errors =
             if status.raft.leader_id.is_none() { vec![NO_LEADER.to_owned()] } else { Vec::new() };
-        // etcd's text, which is the Go text form of a protobuf message.
-        errors.extend(status.short.iter().map(|id| format!("memberID:{}  alarm:NOSPACE", id.as_u64())));
+        errors.extend(alarms::active(&status).iter().map(alarms::text));
         Ok(Response::new(pb::StatusResponse {
             header: Some(self.handle.responder(raft_term).header(status.revision)),
             version: API_VERSION.to_owned(),
@@ -129,26 +128,9 @@ impl Maintenance for MaintenanceService {
         }
     }
 
-    /// The only alarm reports members whose disks are short of space. It appears and clears
-    /// automatically: it cannot be raised or disarmed by hand.
     async fn alarm(&self, request: Request<pb::AlarmRequest>) -> Result<Response<pb::AlarmResponse>, Status> {
         self.handle.admit(&request)?;
-        let is_get = request.get_ref().action() == pb::alarm_request::AlarmAction::Get;
-        let access = if is_get { Access::AnyUser } else { Access::Root };
-        self.handle.of(&request).permit_here(access).await?;
-        if request.get_ref().action() == pb::alarm_request::AlarmAction::Activate {
-            return Err(Status::unimplemented("raising an alarm is not supported yet"));
-        }
-        let status = self.handle.status().await?;
-        let header = Some(self.handle.responder_now().header(status.revision));
-        let request = request.get_ref();
-        let is_listed = request.action() == pb::alarm_request::AlarmAction::Get
-            && matches!(request.alarm(), pb::AlarmType::None | pb::AlarmType::Nospace);
-        let short = status.short.iter().filter(|_| is_listed);
-        let alarms = short
-            .map(|id| pb::AlarmMember { member_id: id.as_u64(), alarm: pb::AlarmType::Nospace.into() })
-            .collect();
-        Ok(Response::new(pb::AlarmResponse { header, alarms }))
+        Ok(Response::new(alarms::alarm(&self.handle.of(&request), request.get_ref()).await?))
     }
 
     type SnapshotStream = SnapshotStream;

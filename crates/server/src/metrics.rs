@@ -50,6 +50,7 @@ struct All {
     members_without_room: Gauge,
     clients: Gauge,
     max_clients: Gauge,
+    watches: Gauge,
 }
 
 /// How long the log's writes take.
@@ -98,6 +99,7 @@ impl All {
             ),
             ("tenure_clients", "Connections of clients", &self.clients),
             ("tenure_max_clients", "Most connections that clients may have; others wait", &self.max_clients),
+            ("etcd_debugging_mvcc_watcher_total", "Watches that are open at this member", &self.watches),
         ] {
             registry.register(name, help, gauge.clone());
         }
@@ -157,6 +159,11 @@ impl Metrics {
     pub(crate) fn connected(&self) -> Connected {
         self.inner.all.clients.inc();
         Connected(self.inner.all.clients.clone())
+    }
+
+    /// The gauge of open watches, for the thread that has them.
+    pub(crate) fn watches(&self) -> Gauge {
+        self.inner.all.watches.clone()
     }
 
     pub(crate) fn on_answer(&self, answer: &Answer) {

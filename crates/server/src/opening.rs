@@ -6,30 +6,30 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use tenure_disk::{Disk, DiskError, RealDisk, clear_leftovers, is_full, keep_room};
+use tenure_disk::{Disk, RealDisk, clear_leftovers, keep_room};
 use tenure_raft::{Configuration, NodeId};
 use tenure_replica::data_directory::{
-    BEGINNING_FILE, CHECKPOINT_FOLDER, FIRST_CONFIGURATION_FILE, IDENTITY_FILE, LOG_FOLDER, MEMBER_FOLDER,
-    PEERS_FILE,
+    BEGINNING_FILE, CHECKPOINT_FOLDER, FIRST_CONFIGURATION_FILE, LOG_FOLDER, MEMBER_FOLDER, PEERS_FILE,
 };
 use tenure_replica::first_configuration;
-use tenure_replica::identity::{self, Identity, IdentityError};
+use tenure_replica::identity::{self, Identity};
 use tenure_replica::peers::{PinnedPeers, Standing};
 use tenure_replica::{
     Beginning, CheckpointWorker, FeatureLevel, MemberInfo, Options, RecoveryError, Start, Started,
     begin_with, prepare_log,
 };
 use tenure_store::Store;
-use tenure_wal::{Wal, WalError};
 
 use crate::clock::Clock;
 use crate::config::{COMMAND_SLACK_BYTES, Config, ConfigError};
+use crate::folders::Folders;
 use crate::founders::Founders;
 use crate::gate::Gate;
 use crate::joining::{self, Assignment};
 use crate::pins::{self, PinKeeper};
 use crate::roster::Roster;
 use crate::serve::ServeError;
+use crate::survivor;
 use crate::tls::Tls;
 use crate::url::Url;
 
@@ -52,11 +52,9 @@ pub(crate) struct Opened {
     pub(crate) contacts: BTreeMap<NodeId, MemberInfo>,
 }
 
-/// The flags that describe the cluster, if they apply: they are ignored for a member that was started before, and may
-/// then be invalid, as in etcd.
+/// The flags that describe the cluster, if they apply.
 pub(crate) fn read_flags(config: &Config) -> Result<Option<Founders>, ConfigError> {
-    let has_begun = config.data_dir.join(MEMBER_FOLDER).join(IDENTITY_FILE).exists();
-    if has_begun { Ok(None) } else { Founders::of(config).map(Some) }
+    if config.has_begun() { Ok(None) } else { Founders::of(config).map(Some) }
 }
 
 /// Finds out which member this is.
@@ -100,7 +98,12 @@ fn random(what: &'static str) -> Result<u64, ServeError> {
 }
 
 /// Opens the data directory and recovers its content.
-pub(crate) fn open(config: &Config, origin: &Origin, clock: Clock) -> Result<Opened, ServeError> {
+pub(crate) async fn open(
+    config: &Config,
+    origin: &Origin,
+    clock: Clock,
+    tls: Option<&Arc<Tls>>,
+) -> Result<Opened, ServeError> {
     let folder = config.data_dir.join(MEMBER_FOLDER);
     refuse_etcds(&folder)?;
     let folders = Folders { log: folder.join(LOG_FOLDER), checkpoints: folder.join(CHECKPOINT_FOLDER) };
@@ -112,8 +115,7 @@ pub(crate) fn open(config: &Config, origin: &Origin, clock: Clock) -> Result<Ope
     CheckpointWorker::clear_leftovers(&RealDisk::open(&folders.checkpoints)?).map_err(RecoveryError::from)?;
     // Before it has an identity, so that no later start needs more space than there is.
     keep_room(&member_disk).map_err(file("keep room in", folder.clone()))?;
-    folders
-        .with_room(|| Ok(prepare_log(&member_disk, RealDisk::open_for_log(&folders.log)?, log_options)?))?;
+    folders.with_room(|| Ok(prepare_log(&member_disk, folders.log_disk()?, log_options)?))?;
     let Claimed { identity, first_configuration, contacts } =
         folders.with_room(|| claim(config, origin, &member_disk))?;
     let own_peer_urls = match contacts.get(&identity.member_id) {
@@ -130,10 +132,11 @@ pub(crate) fn open(config: &Config, origin: &Origin, clock: Clock) -> Result<Ope
         log_options,
         seed: random("cannot draw a seed")?,
     };
+    let is_new = !matches!(origin, Origin::Disk);
+    survivor::obey_flag(config, is_new, &member_disk, &folders, &start, tls).await?;
     let started = folders.with_room(|| {
-        let log_disk = RealDisk::open_for_log(&folders.log)?;
-        let checkpoint_disk = RealDisk::open(&folders.checkpoints)?;
-        Ok(tenure_replica::start(start.clone(), log_disk, checkpoint_disk, clock.now())?)
+        let disks = (folders.log_disk()?, folders.checkpoint_disk()?);
+        Ok(tenure_replica::start(start.clone(), disks.0, disks.1, clock.now())?)
     })?;
     let roster = Roster::of(&started.replica, &contacts);
     let standing = Standing {
@@ -147,51 +150,6 @@ pub(crate) fn open(config: &Config, origin: &Origin, clock: Clock) -> Result<Ope
         tracing::warn!(segment = %torn.segment.display(), offset = torn.offset, "cut an unfinished write off the log");
     }
     Ok(Opened { started, gate, pins, contacts })
-}
-
-/// The folders of the log and of the checkpoints.
-struct Folders {
-    log: PathBuf,
-    checkpoints: PathBuf,
-}
-
-impl Folders {
-    /// Runs one step of a start. If the disk is full, releases a reserve and tries again: first the space for a
-    /// checkpoint, then that for a segment of the log. Neither folder is open in the meantime.
-    fn with_room<T>(&self, mut step: impl FnMut() -> Result<T, ServeError>) -> Result<T, ServeError> {
-        let gives_up: [&dyn Fn() -> Result<bool, ServeError>; 2] = [
-            &|| {
-                Ok(CheckpointWorker::give_up_reserve(&RealDisk::open(&self.checkpoints)?)
-                    .map_err(RecoveryError::from)?)
-            },
-            &|| Ok(Wal::remove_spares(&RealDisk::open(&self.log)?)?),
-        ];
-        let mut result = step();
-        for give_up in gives_up {
-            match result {
-                Err(error) if is_for_room(&error) => {
-                    result = if give_up()? { step() } else { Err(error) };
-                }
-                done => return done,
-            }
-        }
-        result.map_err(|error| {
-            if is_for_room(&error) { ServeError::NoRoom { why: error.to_string() } } else { error }
-        })
-    }
-}
-
-/// Whether a start failed only for lack of space.
-fn is_for_room(error: &ServeError) -> bool {
-    let cause = match error {
-        ServeError::File { source, .. }
-        | ServeError::Identity(IdentityError::Io { source, .. })
-        | ServeError::Disk(DiskError::Io { source, .. })
-        | ServeError::Log(WalError::Io { source, .. } | WalError::NoSpace { source, .. }) => Some(source),
-        ServeError::Recovery(error) => error.io_error(),
-        _ => None,
-    };
-    cause.is_some_and(is_full)
 }
 
 /// The identity in a data directory, and how the member began.

@@ -1,22 +1,19 @@
 //! A range in chunks, for a stream: all chunks are of one revision, and are cut as in etcd.
 //!
-//! The selected pairs are divided into chunks, and each is built when the previous one is being sent. If a client reads
-//! none for a while, its stream is ended with an error, because the remaining data cannot be freed until then.
+//! The selected pairs are divided into chunks, and each is built when the previous one is being sent.
 
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_store::{KeyValue, RangeResponse, Selection};
-use tokio::sync::mpsc;
 use tonic::Status;
 use tonic::codegen::tokio_stream::Stream;
 
 use crate::etcd::Responder;
 use crate::heavy::{Heavy, Turn};
-use crate::large::STALL_TIMEOUT;
+use crate::paced::{self, Paced, STALL_TIMEOUT, Source};
 
 /// As etcd: ten keys first, then as many as make a chunk of about the largest request.
 const FIRST_CHUNK_KEYS: usize = 10;
@@ -29,6 +26,8 @@ pub(crate) struct RangeChunks {
     responder: Responder,
     chunk_keys: usize,
     max_chunk_bytes: usize,
+    /// The mean size of a pair in the last chunk.
+    pair_bytes: usize,
     is_over: bool,
 }
 
@@ -40,6 +39,7 @@ impl RangeChunks {
             responder,
             chunk_keys: FIRST_CHUNK_KEYS,
             max_chunk_bytes: max_chunk_bytes.min(MAX_CHUNK_BYTES),
+            pair_bytes: 0,
             is_over: false,
         }
     }
@@ -64,6 +64,7 @@ impl RangeChunks {
 
     fn adapt(&mut self, kvs: &[KeyValue]) {
         let bytes: usize = kvs.iter().map(|pair| pair.key.len() + pair.value.len()).sum();
+        self.pair_bytes = bytes / kvs.len().max(1);
         if bytes < self.max_chunk_bytes / 2 {
             self.chunk_keys = self.chunk_keys.saturating_mul(2);
         } else if bytes > self.max_chunk_bytes {
@@ -73,60 +74,33 @@ impl RangeChunks {
 
     /// Sends them, with the permit of the request.
     pub(crate) fn send(self, heavy: &Arc<Heavy>, turn: Option<Turn>) -> ChunkStream {
-        // One chunk that is being sent, and space for the final status.
-        let (sender, chunks) = mpsc::channel(2);
-        tokio::spawn(send(self, heavy.clone(), turn, sender, STALL_TIMEOUT));
-        ChunkStream { chunks }
+        ChunkStream { chunks: paced::send(self, heavy, turn, STALL_TIMEOUT) }
     }
 }
 
-type Chunk = Result<pb::RangeStreamResponse, Status>;
+impl Source for RangeChunks {
+    type Piece = pb::RangeStreamResponse;
+
+    fn next_piece(&mut self) -> Option<pb::RangeStreamResponse> {
+        self.next_chunk()
+    }
+
+    /// The rest is taken to be like the last chunk.
+    fn left_bytes(&self) -> usize {
+        self.left.pairs.len().saturating_mul(self.pair_bytes)
+    }
+}
 
 /// The chunks, as they are built.
 pub(crate) struct ChunkStream {
-    chunks: mpsc::Receiver<Chunk>,
+    chunks: Paced<pb::RangeStreamResponse>,
 }
 
 impl Stream for ChunkStream {
-    type Item = Chunk;
+    type Item = Result<pb::RangeStreamResponse, Status>;
 
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Chunk>> {
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         self.chunks.poll_recv(context)
-    }
-}
-
-async fn send(
-    mut chunks: RangeChunks,
-    heavy: Arc<Heavy>,
-    turn: Option<Turn>,
-    sender: mpsc::Sender<Chunk>,
-    stall_timeout: Duration,
-) {
-    let Ok(last_word) = sender.clone().reserve_owned().await else { return };
-    loop {
-        let chunk;
-        if turn.is_some() {
-            let made = heavy.run(move || {
-                let chunk = chunks.next_chunk();
-                (chunks, chunk)
-            });
-            let Ok((rest, next)) = made.await else { return };
-            (chunks, chunk) = (rest, next);
-        } else {
-            chunk = chunks.next_chunk();
-        }
-        let Some(chunk) = chunk else { return };
-        match tokio::time::timeout(stall_timeout, sender.send(Ok(chunk))).await {
-            Ok(Ok(())) => {}
-            // The client is gone.
-            Ok(Err(_)) => return heavy.discard((chunks, turn)),
-            Err(_) => {
-                tracing::info!("a stream of a range is given up that its client does not read");
-                let why = format!("the answer was not read for {} s", stall_timeout.as_secs());
-                last_word.send(Err(Status::deadline_exceeded(why)));
-                return heavy.discard((chunks, turn));
-            }
-        }
     }
 }
 
@@ -193,28 +167,5 @@ mod tests {
         let given = chunks(&state(30), &RangeRequest { key: "x".into(), ..RangeRequest::default() });
         assert_eq!((given.len(), given[0].count, given[0].more), (1, 0, false));
         assert!(given[0].header.is_some());
-    }
-
-    /// A client that does not read gets an error, and its data is freed.
-    #[tokio::test]
-    async fn a_stream_that_is_not_read_ends_with_an_error_and_gives_its_turn_back() {
-        let heavy = Heavy::start().expect("threads");
-        let turn = heavy.turn_to_answer().await.expect("it is free");
-        let before = heavy.free_turns_to_answer();
-        let (sender, mut received) = mpsc::channel(2);
-        let chunks = chunks_of(&state(1_000), &all());
-        send(chunks, heavy.clone(), Some(turn), sender, Duration::from_millis(50)).await;
-        assert!(received.recv().await.is_some_and(|chunk| chunk.is_ok()));
-        let last = received.recv().await.expect("a last word");
-        assert_eq!(last.map(drop).map_err(|status| status.code()), Err(tonic::Code::DeadlineExceeded));
-        assert!(received.recv().await.is_none());
-        // It is dropped on another thread; afterwards all permits are free again.
-        let take_all = async {
-            let mut turns = Vec::new();
-            for _ in 0..=before {
-                turns.push(heavy.turn_to_answer().await.expect("it comes back"));
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(10), take_all).await.expect("the turn is given back");
     }
 }

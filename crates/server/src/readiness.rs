@@ -89,6 +89,8 @@ async fn tell_progress(handle: &Handle, on_phase: &OnPhase) {
         (Some(_), true) => "joining as a learner, which has no vote yet",
         (Some(_), false) => "catching up with the leader",
     };
-    tracing::info!(applied, committed, "not ready to serve yet: {what}");
+    // If a majority is lost, the operator has to know which log is the most up-to-date.
+    let last = status.raft.last;
+    tracing::info!(applied, committed, %last, "not ready to serve yet: {what}");
     on_phase(Phase::CatchingUp { progress: format!("{what}: {applied} entries applied") });
 }

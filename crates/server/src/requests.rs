@@ -1,164 +1,30 @@
 //! Limits for requests that are arriving or under way: their memory, and the pauses between their pieces.
 //!
 //! The library reads a message piece by piece into memory until it is complete, and a client may send all but the last
-//! byte of any number of messages. So the bytes read are counted, per connection and in total, until the request has been
-//! answered. Requests that would exceed either limit are refused, as are requests that stop arriving. (Waiting instead,
-//! with the bytes unread in the connection's window, would block those requests of the connection that are nearly
-//! complete.)
+//! byte of any number of messages. So the bytes read are counted until the request has been answered ([`crate::clients`]).
+//! Requests for which there is no memory are refused, as are requests that stop arriving. (Waiting instead, with the bytes
+//! unread in the connection's window, would block those requests of the connection that are nearly complete.)
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::BoxError;
 use axum::body::{Bytes, HttpBody};
-use axum::http::{Request, Response};
 use http_body::Frame;
 use tenure_api::ApiError;
 use tokio::time::{Sleep, sleep};
 use tonic::Status;
-use tonic::body::Body;
 
-/// The memory limit of all requests together.
-const MAX_BYTES: usize = 512 << 20;
-/// The limit of those of one connection.
-const MAX_CONNECTION_BYTES: usize = 256 << 20;
-/// The cost of a request in addition to its messages: its headers, its task.
-const REQUEST_BYTES: usize = 4 << 10;
+use crate::clients::Taken;
+
 /// A message is given up if nothing more of it arrives for this long.
 const MAX_PAUSE: Duration = Duration::from_secs(30);
 /// The prefix of a message: the compression flag, and the length as four bytes, big-endian.
 const PREFIX_BYTES: usize = 5;
 /// The largest expansion by gzip, in bytes per byte.
 const MAX_EXPANSION: usize = 1032;
-
-/// A budget of bytes, of which some are taken.
-#[derive(Debug)]
-struct Budget {
-    limit_bytes: usize,
-    taken_bytes: AtomicUsize,
-}
-
-impl Budget {
-    fn new(limit_bytes: usize) -> Budget {
-        Budget { limit_bytes, taken_bytes: AtomicUsize::new(0) }
-    }
-
-    /// Takes this many more; false if there are not enough.
-    fn take(&self, bytes: usize) -> bool {
-        let more = |taken: usize| taken.checked_add(bytes).filter(|&taken| taken <= self.limit_bytes);
-        self.taken_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).is_ok()
-    }
-
-    fn give_back(&self, bytes: usize) {
-        self.taken_bytes.fetch_sub(bytes, Ordering::Relaxed);
-    }
-}
-
-/// The budget of all clients' requests.
-#[derive(Clone, Debug)]
-pub(crate) struct RequestBudget {
-    all: Arc<Budget>,
-    /// The longest message: a longer one is refused when its length is known.
-    max_message_bytes: usize,
-}
-
-impl RequestBudget {
-    pub(crate) fn new(max_message_bytes: usize) -> RequestBudget {
-        RequestBudget { all: Arc::new(Budget::new(MAX_BYTES)), max_message_bytes }
-    }
-
-    /// The budget for a new connection.
-    pub(crate) fn of_connection(&self) -> ConnectionBudget {
-        let own = Arc::new(Budget::new(MAX_CONNECTION_BYTES));
-        ConnectionBudget { own, of_all: self.clone() }
-    }
-}
-
-/// The budget of one connection.
-#[derive(Clone, Debug)]
-pub(crate) struct ConnectionBudget {
-    own: Arc<Budget>,
-    of_all: RequestBudget,
-}
-
-impl ConnectionBudget {
-    /// The length of the longest message.
-    pub(crate) fn max_message_bytes(&self) -> usize {
-        self.of_all.max_message_bytes
-    }
-}
-
-/// What one request has taken; returned when it is dropped.
-#[derive(Debug)]
-pub(crate) struct Taken {
-    from: ConnectionBudget,
-    bytes: AtomicUsize,
-}
-
-impl Taken {
-    /// A request begins.
-    pub(crate) fn begin(from: ConnectionBudget) -> Result<Arc<Taken>, ApiError> {
-        let taken = Taken { from, bytes: AtomicUsize::new(0) };
-        taken.take(REQUEST_BYTES)?;
-        Ok(Arc::new(taken))
-    }
-
-    /// Takes this many more.
-    pub(crate) fn take(&self, bytes: usize) -> Result<(), ApiError> {
-        let ConnectionBudget { own, of_all } = &self.from;
-        if !own.take(bytes) {
-            return Err(ApiError::TooManyRequests);
-        }
-        if !of_all.all.take(bytes) {
-            own.give_back(bytes);
-            return Err(ApiError::TooManyRequests);
-        }
-        self.bytes.fetch_add(bytes, Ordering::Relaxed);
-        Ok(())
-    }
-
-    /// The messages before the one that begins now have been handled.
-    fn begin_message(&self) {
-        self.give_back(self.bytes.load(Ordering::Relaxed) - REQUEST_BYTES);
-    }
-
-    /// Returns this many of the taken ones.
-    pub(crate) fn give_back(&self, bytes: usize) {
-        self.bytes.fetch_sub(bytes, Ordering::Relaxed);
-        self.from.own.give_back(bytes);
-        self.from.of_all.all.give_back(bytes);
-    }
-}
-
-impl Drop for Taken {
-    fn drop(&mut self) {
-        let bytes = *self.bytes.get_mut();
-        self.give_back(bytes);
-    }
-}
-
-/// Wraps all services: counts the memory of requests, and gives up those that stop arriving.
-pub(crate) async fn bounded<B, F>(
-    budget: ConnectionBudget,
-    request: Request<B>,
-    next: impl FnOnce(Request<Counted<B>>) -> F,
-) -> Response<Body>
-where
-    F: Future<Output = Response<Body>>,
-{
-    // Held until there is an answer: until then the request is in memory in one form or another.
-    let taken = match Taken::begin(budget) {
-        Ok(taken) => taken,
-        Err(error) => return Status::from(error).into_http(),
-    };
-    let request = request.map(|body| Counted::new(body, taken.clone()));
-    let response = next(request).await;
-    drop(taken);
-    response
-}
 
 /// How much of the current message has arrived.
 #[derive(Default)]
@@ -172,7 +38,11 @@ struct Message {
 pub(crate) struct Counted<B> {
     body: B,
     taken: Arc<Taken>,
+    /// The longest message that is not refused.
+    max_message_bytes: usize,
     message: Message,
+    /// What was taken for the current message.
+    message_bytes: usize,
     /// Whether a message has begun to arrive.
     has_begun: bool,
     /// Fires when nothing has arrived for too long in the middle of a message, or before the first.
@@ -180,23 +50,28 @@ pub(crate) struct Counted<B> {
 }
 
 impl<B> Counted<B> {
-    fn new(body: B, taken: Arc<Taken>) -> Self {
-        Counted { body, taken, message: Message::default(), has_begun: false, alarm: None }
+    /// The body of a request for which this was taken.
+    pub(crate) fn new(body: B, taken: Arc<Taken>, max_message_bytes: usize) -> Self {
+        let message = Message::default();
+        Counted { body, taken, max_message_bytes, message, message_bytes: 0, has_begun: false, alarm: None }
     }
 
     fn count(&mut self, mut data: &[u8]) -> Result<(), ApiError> {
         self.alarm = None;
         self.has_begun |= !data.is_empty();
+        let Counted { taken, message_bytes, .. } = self;
         let Message { prefix, prefix_bytes, missing_bytes } = &mut self.message;
         while !data.is_empty() {
             if *prefix_bytes == PREFIX_BYTES {
                 let bytes = data.len().min(*missing_bytes);
-                self.taken.take(bytes)?;
+                taken.take(bytes)?;
+                *message_bytes += bytes;
                 *missing_bytes -= bytes;
                 data = &data[bytes..];
             } else {
-                if *prefix_bytes == 0 {
-                    self.taken.begin_message();
+                if *prefix_bytes == 0 && *message_bytes > 0 {
+                    // The messages before this one have been handled.
+                    taken.give_back(std::mem::take(message_bytes));
                 }
                 let bytes = data.len().min(PREFIX_BYTES - *prefix_bytes);
                 prefix[*prefix_bytes..*prefix_bytes + bytes].copy_from_slice(&data[..bytes]);
@@ -209,8 +84,9 @@ impl<B> Counted<B> {
                 *missing_bytes = u32::from_be_bytes(length) as usize;
                 if compression != 0 {
                     // Its largest possible size when decompressed, up to the longest allowed message.
-                    let expanded = missing_bytes.saturating_mul(MAX_EXPANSION);
-                    self.taken.take(expanded.min(self.taken.from.max_message_bytes()))?;
+                    let expanded = missing_bytes.saturating_mul(MAX_EXPANSION).min(self.max_message_bytes);
+                    taken.take(expanded)?;
+                    *message_bytes += expanded;
                 }
             }
             if *prefix_bytes == PREFIX_BYTES && *missing_bytes == 0 {
@@ -265,83 +141,82 @@ where
 
 #[cfg(test)]
 mod tests {
+    use axum::http::HeaderMap;
     use tonic::Code;
+    use tonic::body::Body;
 
     use super::*;
+    use crate::clients::tests::client;
+    use crate::clients::{Client, Clients};
 
     const MAX_MESSAGE_BYTES: usize = 2 << 20;
 
-    fn connections() -> (RequestBudget, ConnectionBudget, ConnectionBudget) {
-        let all = RequestBudget::new(MAX_MESSAGE_BYTES);
-        (all.clone(), all.of_connection(), all.of_connection())
+    fn clients() -> (Arc<Clients>, Arc<Client>) {
+        let all = Arc::new(Clients::default());
+        let client = client(&all, 1);
+        (all, client)
     }
 
-    fn body(connection: &ConnectionBudget) -> Counted<Body> {
-        Counted::new(Body::empty(), Taken::begin(connection.clone()).expect("room for a request"))
+    fn counted<B>(client: &Arc<Client>, body: B) -> Counted<B> {
+        Counted::new(
+            body,
+            Taken::begin(client, &HeaderMap::new()).expect("room for a request"),
+            MAX_MESSAGE_BYTES,
+        )
     }
 
     fn prefix(is_compressed: bool, length: u32) -> Vec<u8> {
         [&[u8::from(is_compressed)][..], &length.to_be_bytes()].concat()
     }
 
-    fn taken_bytes(budget: &RequestBudget) -> usize {
-        budget.all.taken_bytes.load(Ordering::Relaxed)
-    }
-
     #[test]
-    fn half_sent_requests_are_bounded_for_each_connection_and_for_all() {
-        let (all, one, other) = connections();
-        let third = all.of_connection();
+    fn half_sent_requests_of_one_client_leave_memory_to_others() {
+        let (all, greedy) = clients();
         let half_sent = vec![7; 1_900_000];
-        let fill = |connection: &ConnectionBudget| {
-            let mut bodies = Vec::new();
-            loop {
-                let mut body = body(connection);
-                body.count(&prefix(false, 1_900_001)).expect("a prefix is nothing");
-                match body.count(&half_sent) {
-                    Ok(()) => bodies.push(body),
-                    Err(error) => break (bodies, error),
-                }
+        let mut bodies = Vec::new();
+        let error = loop {
+            let mut body = counted(&greedy, Body::empty());
+            body.count(&prefix(false, 1_900_001)).expect("a prefix is nothing");
+            match body.count(&half_sent) {
+                Ok(()) => bodies.push(body),
+                Err(error) => break error,
             }
         };
-        let (of_one, error) = fill(&one);
-        assert_eq!((of_one.len(), error), (140, ApiError::TooManyRequests));
-        assert!(taken_bytes(&all) <= MAX_CONNECTION_BYTES);
-        // One connection full of half-sent requests leaves memory for others; two leave little.
-        let (of_other, _) = fill(&other);
-        assert_eq!(of_other.len(), 140);
-        assert!(fill(&third).0.len() <= 1, "the bound for all");
-        drop((of_one, of_other));
-        assert_eq!(taken_bytes(&all), 0, "all is given back");
+        assert_eq!((bodies.len(), error), (139, ApiError::TooManyRequests));
+        let mut of_other = counted(&client(&all, 2), Body::empty());
+        of_other.count(&prefix(false, 1_900_001)).expect("a prefix is nothing");
+        of_other.count(&half_sent).expect("there is room");
+        drop((bodies, of_other));
+        assert_eq!(greedy.taken(), 0, "all is given back");
     }
 
     #[test]
     fn messages_are_told_apart_however_they_are_cut() {
-        let (all, connection, _) = connections();
+        let (_, client) = clients();
         let stream = [prefix(false, 3), vec![1; 3], prefix(false, 0), prefix(false, 9), vec![2; 9]].concat();
         for piece_bytes in 1..=stream.len() {
-            let mut body = body(&connection);
+            let mut body = counted(&client, Body::empty());
+            let of_request = client.taken();
             for piece in stream.chunks(piece_bytes) {
                 body.count(piece).expect("there is room");
             }
             assert!(!body.is_amid_a_message());
-            assert_eq!(taken_bytes(&all), REQUEST_BYTES + 9, "what was handled is not counted");
+            assert_eq!(client.taken(), of_request + 9, "what was handled is not counted");
             body.count(&[0]).expect("there is room");
             assert!(body.is_amid_a_message());
         }
-        assert_eq!(taken_bytes(&all), 0);
+        assert_eq!(client.taken(), 0);
     }
 
     #[test]
     fn what_is_compressed_counts_for_what_it_may_become() {
-        let (all, connection, _) = connections();
-        let mut body = body(&connection);
-        body.count(&prefix(true, 100)).expect("there is room");
-        assert_eq!(taken_bytes(&all), REQUEST_BYTES + 100 * MAX_EXPANSION);
-        let mut longer = self::body(&connection);
-        drop(body);
-        longer.count(&prefix(true, 100_000)).expect("there is room");
-        assert_eq!(taken_bytes(&all), REQUEST_BYTES + MAX_MESSAGE_BYTES, "longer ones are not taken");
+        let (_, client) = clients();
+        for (bytes, counts) in [(100, 100 * MAX_EXPANSION), (100_000, MAX_MESSAGE_BYTES)] {
+            let mut body = counted(&client, Body::empty());
+            let of_request = client.taken();
+            body.count(&prefix(true, bytes)).expect("there is room");
+            assert_eq!(client.taken(), of_request + counts);
+        }
     }
 
     /// A body that delivers these pieces, and then nothing more.
@@ -361,11 +236,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_message_that_stops_coming_is_given_up_and_a_stream_that_rests_is_not() {
-        let (_, connection, _) = connections();
-        let of = |pieces| {
-            let taken = Taken::begin(connection.clone()).expect("room for a request");
-            Counted::new(Pieces(pieces), taken)
-        };
+        let (_, client) = clients();
+        let of = |pieces| counted(&client, Pieces(pieces));
         let mut stopped = of(vec![vec![1; 3], prefix(false, 4)]);
         let mut next = async || std::future::poll_fn(|cx| Pin::new(&mut stopped).poll_frame(cx)).await;
         assert!(next().await.expect("the prefix").is_ok());

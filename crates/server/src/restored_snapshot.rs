@@ -10,7 +10,8 @@ use tenure_api::pb::mvccpb::KeyValue;
 use tenure_bolt::{BoltError, read};
 use tenure_store::checkpoint::{CheckpointError, import};
 use tenure_store::{
-    Command, Event, EventKind, LeaseCommand, Permission, Rejection, Revision, Store, UserCommand,
+    Command, Event, EventKind, LeaseCommand, Permission, Rejection, Revision, SessionCommand, Store,
+    TxnRequest, UserCommand,
 };
 
 use crate::config::Config;
@@ -144,6 +145,9 @@ fn commands(file: &Bytes) -> Result<Vec<Command>, RestoreError> {
     let mut commands = Vec::new();
     for Lease { id, ttl_s } in all(file, "lease")? {
         commands.push(Command::Leases(LeaseCommand::Grant { id, ttl_s }));
+        // The file does not contain which writes the lease made as a session: from now on all of them are too old.
+        let command = Box::new(Command::txn(TxnRequest::default()));
+        commands.push(Command::Sessions(SessionCommand { session: id, serial: u64::MAX, command }));
     }
     let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
     for Role { name, permissions } in all(file, "authRoles")? {

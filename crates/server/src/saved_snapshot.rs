@@ -3,7 +3,6 @@
 //! The file is written while it is sent, from a state that nothing changes, so it takes little memory, however slowly the client
 //! reads.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -15,21 +14,27 @@ use tenure_api::pb::etcdserverpb::SnapshotResponse;
 use tenure_bolt::{Bucket, File, Pairs};
 use tenure_store::{Event, EventKind, Revision, Snapshot};
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, mpsc};
-use tokio::time::timeout;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout};
 use tonic::Status;
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 
 use crate::etcd::key_value;
+use crate::heavy::run_alone;
+use crate::turns::Turns;
 use crate::users::permission;
 use crate::version::STORAGE_VERSION;
 
-/// How many snapshots may be sent at a time; each keeps an old state in memory.
-const MAX_SNAPSHOTS: usize = 4;
+/// How many snapshots may be sent at a time; each keeps an old state in memory. No client has more of them than it leaves to others.
+const MAX_SNAPSHOTS: usize = 8;
 /// The length of a piece of the file, as in etcd.
 const PIECE_BYTES: usize = 32 << 10;
 /// A snapshot is given up if its client takes none of it for this long.
 const MAX_PAUSE: Duration = Duration::from_secs(30);
+/// Any snapshot may take this long…
+const ANY_TIME: Duration = Duration::from_mins(5);
+/// …and after that its client must have read this much for each further second.
+const MIN_BYTES_PER_S: usize = 1 << 20;
 
 /// The pieces of a file.
 pub(crate) type SnapshotStream = ReceiverStream<Result<SnapshotResponse, Status>>;
@@ -37,34 +42,58 @@ pub(crate) type SnapshotStream = ReceiverStream<Result<SnapshotResponse, Status>
 /// The snapshots that are being sent.
 #[derive(Clone)]
 pub(crate) struct Snapshots {
-    places: Arc<Semaphore>,
+    places: Turns,
 }
 
 impl Default for Snapshots {
     fn default() -> Self {
-        Snapshots { places: Arc::new(Semaphore::new(MAX_SNAPSHOTS)) }
+        Snapshots { places: Turns::shared_out(MAX_SNAPSHOTS, 0) }
     }
 }
 
 impl Snapshots {
     /// Begins to send a state.
     pub(crate) fn stream(&self, state: Snapshot, raft_term: u64) -> Result<SnapshotStream, ApiError> {
-        let place = self.places.clone().try_acquire_owned().map_err(|_| ApiError::TooManyRequests)?;
-        let (pieces, stream) = mpsc::channel(4);
+        let turn = self.places.take_if_free().ok_or(ApiError::TooManyRequests)?;
+        let (pieces, stream) = mpsc::channel(5);
+        let last_word = pieces.clone().try_reserve_owned().map_err(|_| ApiError::Stopped)?;
         let runtime = Handle::current();
-        tokio::task::spawn_blocking(move || {
-            let send = |piece| {
-                let sent = runtime.block_on(timeout(MAX_PAUSE, pieces.send(Ok(piece))));
-                if sent.is_err() {
-                    tracing::warn!("a snapshot is given up that its client does not read");
+        let started = run_alone("snapshot", move || {
+            let (pace, mut read_bytes) = (Pace::begin(), 0);
+            let send = |piece: SnapshotResponse| {
+                let piece_bytes = piece.blob.len();
+                // A time limit can only be made within the runtime.
+                let sent = runtime.block_on(async { timeout(MAX_PAUSE, pieces.send(Ok(piece))).await });
+                if sent.is_err() || pace.is_missed(read_bytes) {
+                    tracing::warn!("a snapshot is given up that its client does not read in time");
+                    return Err(());
                 }
+                read_bytes += piece_bytes;
                 sent.map_or(Err(()), |sent| sent.map_err(|_| ()))
             };
-            // An error means that nobody reads it any more.
-            let _ = write(&state, raft_term, send);
-            drop(place);
+            if write(&state, raft_term, send).is_err() {
+                // If the client is still there, it must not take what it has for everything.
+                last_word.send(Err(Status::deadline_exceeded("the snapshot was not read in time")));
+            }
+            drop(turn);
         });
+        started.map_err(|_| ApiError::TooManyRequests)?;
         Ok(ReceiverStream::new(stream))
+    }
+}
+
+/// How slowly a client may read. As long as a snapshot is being sent, it keeps an old state, and so everything that was overwritten
+/// or deleted since then. A client that takes a little from time to time could keep that forever.
+struct Pace(Instant);
+
+impl Pace {
+    fn begin() -> Pace {
+        Pace(Instant::now())
+    }
+
+    /// Whether a client that has read this much so far is too slow.
+    fn is_missed(&self, read_bytes: usize) -> bool {
+        self.0.elapsed() > ANY_TIME + Duration::from_secs((read_bytes / MIN_BYTES_PER_S) as u64)
     }
 }
 
@@ -203,4 +232,36 @@ fn buckets(state: &Snapshot, raft_term: u64) -> Vec<Bucket> {
         Bucket { name: "members", pairs: few(Vec::new()) },
         Bucket { name: "members_removed", pairs: few(Vec::new()) },
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use tenure_store::{Command, PutRequest, Store};
+
+    use super::*;
+    use crate::clients::Clients;
+    use crate::clients::tests::client;
+
+    #[tokio::test]
+    async fn who_reads_no_snapshot_leaves_some_to_others() {
+        let mut store = Store::new();
+        let put = PutRequest { key: "k".into(), value: vec![7; 1_000_000].into(), ..PutRequest::default() };
+        assert!(store.apply(1, &Command::put(put)).result.is_ok());
+        let (snapshots, all) = (Snapshots::default(), Arc::new(Clients::default()));
+        let begin = |host: u8| client(&all, host).serve(|| snapshots.stream(store.snapshot(), 1));
+        let held: Vec<_> = std::iter::from_fn(|| begin(1).ok()).collect();
+        assert!(held.len() > 1);
+        assert!(begin(2).is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_long_snapshot_may_take_longer() {
+        let pace = Pace::begin();
+        tokio::time::advance(ANY_TIME).await;
+        assert!(!pace.is_missed(0));
+        tokio::time::advance(Duration::from_secs(10)).await;
+        assert!(pace.is_missed(9 * MIN_BYTES_PER_S) && !pace.is_missed(10 * MIN_BYTES_PER_S));
+    }
 }

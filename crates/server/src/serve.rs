@@ -32,14 +32,16 @@ use crate::opening::{Opened, find_origin, open, read_flags};
 use crate::peer::Peers;
 use crate::readiness::{OnPhase, Phase};
 use crate::restored_snapshot::RestoreError;
-use crate::services::Services;
+use crate::services::{Scope, Services};
+use crate::socket::Door;
 use crate::tls::{Listener, Tls, TlsError, TlsSettings};
 use crate::url::Url;
-use crate::users::{AcceptedTokens, Jwt, Passwords, draw_secret};
+use crate::users::{AcceptedTokens, Jwt, Passwords, draw_secret, learn_users};
 use crate::version::{API_VERSION, VERSION};
 use crate::watching::HubSides;
 use crate::workers::{Ended, LOG_THREAD, Workers};
-use crate::{auto_compaction, batches, descriptors, peer, readiness};
+use crate::writes::Writes;
+use crate::{auto_compaction, batches, damage, peer, readiness};
 
 /// How long requests under way may take when the member stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -134,6 +136,15 @@ pub enum ServeError {
     /// The cluster that is to be joined does not know this member, or cannot be asked.
     #[error("{0}")]
     Join(String),
+    /// The cluster has not lost these members.
+    #[error(
+        "--force-new-cluster is for a cluster whose majority is lost for good, but there is {members}. A member that is not \
+         to be part of the new cluster must be stopped first, and its data directory emptied"
+    )]
+    OthersRun {
+        /// Their names and addresses.
+        members: String,
+    },
     /// The member was removed from the cluster, so it cannot start.
     #[error(
         "this member has been permanently removed from the cluster; its data in {data_dir} is of no more use, and \
@@ -159,23 +170,21 @@ pub async fn serve(
     let descriptors = Descriptors::raise()?;
     let clock = Clock::start();
     // Files that nothing uses need not exist, as in etcd.
-    let mut client_urls = config.listen_client_urls.iter().chain(&config.listen_metrics_urls);
-    let is_encrypted = client_urls.any(Url::is_encrypted);
+    let http_urls = config.listen_client_http_urls.iter().chain(&config.listen_metrics_urls);
+    let is_encrypted = config.listen_client_urls.iter().chain(http_urls).any(Url::is_encrypted);
     let client_tls =
         if is_encrypted { read_tls(&config, &config.client_tls, &config.listen_client_urls)? } else { None };
     let peer_tls = read_tls(&config, &config.peer_tls, &config.listen_peer_urls)?;
     let jwt = config.jwt.as_ref().map(Jwt::new).transpose()?;
     let peer_listeners =
         listen(&config.listen_peer_urls, peer_tls.as_ref(), "peers", "listen-peer-urls").await?;
-    let client_listeners =
-        listen(&config.listen_client_urls, client_tls.as_ref(), "clients", "listen-client-urls").await?;
-    let metrics_listeners =
-        listen(&config.listen_metrics_urls, client_tls.as_ref(), "scrapers", "listen-metrics-urls").await?;
-    warn_of_plain_text(client_listeners.iter().chain(&peer_listeners));
+    let client_listeners = listen_for_clients(&config, client_tls.as_ref()).await?;
+    let with_data = client_listeners.iter().filter(|(scope, _)| *scope != Scope::Probes);
+    warn_of_plain_text(with_data.map(|(_, listener)| listener).chain(&peer_listeners));
     let origin = find_origin(&config, founders, peer_tls.as_deref()).await?;
-    let opened = open(&config, &origin, clock)?;
+    let opened = open(&config, &origin, clock, peer_tls.as_ref()).await?;
     let mut running = Running::start(&config, clock, opened, descriptors, peer_listeners, peer_tls, jwt)?;
-    running.serve_clients(&config, descriptors, client_listeners, metrics_listeners).await;
+    running.serve_clients(&config, descriptors, client_listeners).await;
     running.announce(&config, on_phase.clone());
     let end = tokio::select! {
         result = &mut running.core => Some(of_core(result)),
@@ -220,7 +229,7 @@ impl Running {
         metrics.set_quota(config.quota_bytes);
         let thread_error = |source| ServeError::Io { what: "cannot start a thread", source };
         let (ends, ended) = mpsc::unbounded_channel();
-        let workers = Workers::start(log, checkpoints, pins, &inputs, ends, metrics.clone());
+        let workers = Workers::start(log, checkpoints, pins, &inputs, ends.clone(), metrics.clone());
         let workers = workers.map_err(thread_error)?;
         let core_runtime = core_runtime().map_err(thread_error)?;
         let peers = Peers::new(gate.clone(), inputs.clone(), peer_tls);
@@ -235,16 +244,19 @@ impl Running {
         let stop_clients = watch::channel(false).0;
         let HubSides { hub, slot } = HubSides::start(
             replica.store().changes(),
-            getrandom::u64().map_err(|error| thread_error(error.into()))?,
             config.watch_progress_notify_interval,
             Duration::from_millis(3 * config.election_timeout_ms),
             leadership_seen.clone(),
             stop_clients.subscribe(),
+            ends,
+            metrics.watches(),
         )
         .map_err(thread_error)?;
         let heavy = Heavy::start().map_err(thread_error)?;
         let compaction_hashes = Arc::new(CompactionHashes::new(heavy.clone()));
         let (users, users_seen) = watch::channel(replica.store().users().clone());
+        let (users_known, users_known_seen) = watch::channel(false);
+        let has_all_users = replica.has_all_users();
         let shared = Shared {
             identity,
             limits: Limits { max_txn_ops: config.max_txn_ops },
@@ -255,7 +267,9 @@ impl Running {
             tokens: AcceptedTokens::new(config.auth_token_ttl),
             jwt,
             users: users_seen,
-            heavy,
+            users_known: users_known_seen,
+            heavy: heavy.clone(),
+            writes: Writes::default(),
             compaction_hashes: compaction_hashes.clone(),
             watches: hub,
             lease_ids: LeaseIds::start().map_err(|error| thread_error(error.into()))?,
@@ -275,14 +289,18 @@ impl Running {
             leadership,
             metrics,
             compaction_hashes,
+            heavy,
             changes: slot,
             users,
         };
         let own_info = own_info(config, identity.directory_id);
+        let handle = Handle::new(Arc::new(shared), requests);
+        let alone_after = Duration::from_millis(2 * config.election_timeout_ms);
+        tasks.spawn(learn_users(handle.clone(), users_known, has_all_users, alone_after));
         Ok(Running {
             core: core_runtime.spawn(core::run(replica, own_info, context)),
             core_runtime,
-            handle: Handle::new(Arc::new(shared), requests),
+            handle,
             inputs,
             leadership: leadership_seen,
             ended,
@@ -296,17 +314,13 @@ impl Running {
         &mut self,
         config: &Config,
         descriptors: Descriptors,
-        listeners: Vec<Listener>,
-        metrics_listeners: Vec<Listener>,
+        listeners: Vec<(Scope, Listener)>,
     ) {
         let services = Services::new(&self.handle, config).await;
         let metrics = self.handle.shared.metrics.clone();
         let port = ClientPort::new(services, descriptors.clients, metrics, config);
-        for listener in listeners {
-            self.clients.spawn(port.clone().serve(listener, self.stop_clients.subscribe()));
-        }
-        for listener in metrics_listeners {
-            self.clients.spawn(port.for_probes().serve(listener, self.stop_clients.subscribe()));
+        for (scope, listener) in listeners {
+            self.clients.spawn(port.with_scope(scope).serve(listener, self.stop_clients.subscribe()));
         }
     }
 
@@ -325,6 +339,8 @@ impl Running {
         self.tasks.spawn(readiness::announce(self.handle.clone(), urls, on_phase));
         self.tasks.spawn(draw_secret(self.handle.clone()));
         self.tasks.spawn(auto_compaction::run(self.handle.clone(), config.auto_compaction));
+        let check_interval = config.corrupt_check_interval;
+        self.tasks.spawn(damage::look_for_it(self.handle.clone(), self.inputs.clone(), check_interval));
     }
 
     /// Stops what still runs: cleanly, unless something has already failed.
@@ -428,7 +444,7 @@ fn read_tls(config: &Config, settings: &TlsSettings, urls: &[Url]) -> Result<Opt
 /// Says once that others can read what members and clients say, if they can.
 fn warn_of_plain_text<'a>(listeners: impl Iterator<Item = &'a Listener>) {
     let plain = listeners.filter(|listener| listener.tls.is_none());
-    let addresses = plain.filter_map(|listener| listener.listener.local_addr().ok());
+    let addresses = plain.filter_map(|listener| listener.door.address());
     let open: Vec<String> =
         addresses.filter(|address| !address.ip().is_loopback()).map(|address| address.to_string()).collect();
     if !open.is_empty() {
@@ -440,6 +456,25 @@ fn warn_of_plain_text<'a>(listeners: impl Iterator<Item = &'a Listener>) {
     }
 }
 
+/// The listeners for clients, and for scrapers and probes.
+async fn listen_for_clients(
+    config: &Config,
+    tls: Option<&Arc<Tls>>,
+) -> Result<Vec<(Scope, Listener)>, ServeError> {
+    let Config { listen_client_urls, listen_client_http_urls, listen_metrics_urls, .. } = config;
+    let main_scope = if listen_client_http_urls.is_empty() { Scope::All } else { Scope::Grpc };
+    let mut listeners = Vec::new();
+    for (scope, urls, whom, flag) in [
+        (main_scope, listen_client_urls, "clients", "listen-client-urls"),
+        (Scope::Http, listen_client_http_urls, "clients", "listen-client-http-urls"),
+        (Scope::Probes, listen_metrics_urls, "scrapers", "listen-metrics-urls"),
+    ] {
+        let ports = listen(urls, tls, whom, flag).await?;
+        listeners.extend(ports.into_iter().map(|listener| (scope, listener)));
+    }
+    Ok(listeners)
+}
+
 async fn listen(
     urls: &[Url],
     tls: Option<&Arc<Tls>>,
@@ -449,9 +484,8 @@ async fn listen(
     let mut listeners = Vec::new();
     for url in urls {
         let error = |source| ServeError::Listen { whom, flag, url: url.to_string(), source };
-        let address = url.address().await.map_err(error)?;
-        let listener = descriptors::listen(address).map_err(error)?;
-        listeners.push(Listener { listener, tls: tls.filter(|_| url.is_encrypted()).cloned() });
+        let door = Door::open(url).await.map_err(error)?;
+        listeners.push(Listener { door, tls: tls.filter(|_| url.is_encrypted()).cloned() });
     }
     Ok(listeners)
 }

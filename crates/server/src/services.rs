@@ -4,12 +4,11 @@
 //! every call a box and a copy of all inner layers: together a sixth of a small read.
 
 use std::convert::Infallible;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::http::{Request, Response, Version};
+use axum::http::{Request, Response};
 use hyper::body::Incoming;
 use tenure_api::pb::etcdserverpb::auth_server::AuthServer;
 use tenure_api::pb::etcdserverpb::cluster_server::ClusterServer;
@@ -19,15 +18,19 @@ use tenure_api::pb::etcdserverpb::maintenance_server::MaintenanceServer;
 use tenure_api::pb::etcdserverpb::watch_server::SERVICE_NAME as WATCH;
 use tenure_api::pb::v3electionpb::election_server::ElectionServer;
 use tenure_api::pb::v3lockpb::lock_server::LockServer;
+use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::Service as _;
 use tonic::server::NamedService;
 use tonic_health::pb::health_server::HealthServer;
 use tonic_health::server::{HealthReporter, HealthService};
 
+use crate::answers::{Answer, Answering, Call};
 use crate::browsers::Browsers;
+use crate::clients::{Client, Taken};
 use crate::cluster::ClusterService;
 use crate::config::Config;
+use crate::crowd::Place;
 use crate::election::ElectionService;
 use crate::gateway::{self, Input};
 use crate::handle::Handle;
@@ -35,15 +38,12 @@ use crate::kv::KvService;
 use crate::lease::LeaseService;
 use crate::lock::LockService;
 use crate::maintenance::MaintenanceService;
-use crate::requests::{ConnectionBudget, Counted, RequestBudget, bounded};
+use crate::requests::Counted;
 use crate::saved_snapshot::Snapshots;
 use crate::tls::Stream;
 use crate::users::{AuthService, identify};
 use crate::watching::WatchServer;
 use crate::{deadline, grpc, health, http, large, oversize};
-
-/// A call under way.
-type Call = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
 
 /// The services and endpoints.
 #[derive(Clone)]
@@ -59,7 +59,7 @@ pub(crate) struct Services {
     election: ElectionServer<ElectionService>,
     health: HealthServer<HealthService>,
     endpoints: Router,
-    requests: RequestBudget,
+    max_message_bytes: usize,
     browsers: Arc<Browsers>,
     /// Whether a client that shows no token is the user with its certificate's common name.
     is_certificate_a_user: bool,
@@ -107,7 +107,7 @@ impl Services {
             watch: WatchServer::new(handle.clone(), max_bytes),
             health: health.accept_compressed(encoding).send_compressed(encoding),
             endpoints: endpoints.fallback(http::not_found).with_state(()),
-            requests: RequestBudget::new(max_bytes),
+            max_message_bytes: max_bytes,
             browsers: Arc::new(Browsers::new(&config.cors, &config.host_whitelist)),
             is_certificate_a_user: config.is_certificate_a_user,
             is_json_served: config.is_json_served,
@@ -115,12 +115,38 @@ impl Services {
     }
 
     /// Answers a request of the JSON gateway. As in etcd, the client's certificate names no user there.
-    async fn answer_json(&self, budget: ConnectionBudget, request: Request<Incoming>) -> Response<Body> {
+    async fn answer_json(&self, taken: Arc<Taken>, request: Request<Incoming>) -> Response<Body> {
         let call = async |request: Request<Input>| match self.find(request.uri().path()) {
-            Some(service) => answer(service, &self.handle, budget.clone(), None, request).await,
+            Some(service) => self.answer(service, taken.clone(), None, request).await,
             None => grpc::unknown_service(request.uri().path()).into_http(),
         };
-        gateway::serve(&self.handle.shared.heavy, budget.clone(), request, call).await
+        gateway::serve(&self.handle.shared.heavy, &taken, self.max_message_bytes, request, call).await
+    }
+
+    /// The steps around each gRPC call, from the outermost on.
+    async fn answer(
+        &self,
+        service: Service,
+        taken: Arc<Taken>,
+        common_name: Option<&str>,
+        request: Request<Input>,
+    ) -> Response<Body> {
+        let handle = &self.handle;
+        let calls = handle.shared.metrics.calls();
+        let method = calls.begin(request.uri().path());
+        let call = async |mut request: Request<Counted<Input>>| {
+            match identify(handle, request.uri().path(), request.headers(), common_name).await {
+                Ok(Some(caller)) => drop(request.extensions_mut().insert(Arc::new(caller))),
+                Ok(None) => {}
+                Err(status) => return status.into_http(),
+            }
+            let Ok(response) = service.call(request).await;
+            large::unfold(response)
+        };
+        let request = request.map(|body| Counted::new(body, taken, self.max_message_bytes));
+        let response = deadline::kept(request, |request| grpc::as_grpc_go(request, call)).await;
+        calls.end(method, &response);
+        response
     }
 
     /// The service in a path, if it exists.
@@ -172,68 +198,91 @@ impl Service {
     }
 }
 
+/// What a port serves.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Scope {
+    All,
+    /// gRPC alone.
+    Grpc,
+    /// All but gRPC.
+    Http,
+    /// What scrapers and probes need.
+    Probes,
+}
+
 /// What serves one connection.
 pub(crate) struct ConnectionServices {
     services: Arc<Services>,
     /// The common name in the client's certificate, if it is the name of a user.
     common_name: Option<Arc<str>>,
     is_encrypted: bool,
-    /// Whether it answers scrapers and probes alone.
-    is_for_probes: bool,
-    budget: ConnectionBudget,
+    scope: Scope,
+    /// Its place among all connections.
+    place: Arc<Place>,
+    client: Arc<Client>,
 }
 
 impl ConnectionServices {
     /// For a new connection.
-    pub(crate) fn new(services: &Arc<Services>, stream: &Stream, is_for_probes: bool) -> ConnectionServices {
+    pub(crate) fn new(
+        services: &Arc<Services>,
+        stream: &Stream,
+        scope: Scope,
+        place: Arc<Place>,
+        client: Arc<Client>,
+    ) -> ConnectionServices {
         let common_name =
             stream.common_name().filter(|name| services.is_certificate_a_user && !name.is_empty());
         ConnectionServices {
             services: services.clone(),
             common_name: common_name.map(Into::into),
             is_encrypted: stream.is_encrypted(),
-            is_for_probes,
-            budget: services.requests.of_connection(),
+            scope,
+            place,
+            client,
         }
     }
 
-    /// Answers a request, which is for a service of gRPC or for another page.
-    fn answer(&self, service: Option<Service>, request: Request<Incoming>) -> Call {
-        let (services, budget) = (self.services.clone(), self.budget.clone());
-        if let Some(service) = service {
-            let name = self.common_name.clone();
-            return Box::pin(async move {
-                let request = request.map(Input::Grpc);
-                Ok(answer(service, &services.handle, budget, name.as_deref(), request).await)
-            });
-        }
+    /// Answers a call of gRPC.
+    fn answer_call(&self, service: Service, taken: Arc<Taken>, request: Request<Incoming>) -> Call {
+        let (services, name) = (self.services.clone(), self.common_name.clone());
+        Box::pin(async move {
+            Ok(services.answer(service, taken, name.as_deref(), request.map(Input::Grpc)).await)
+        })
+    }
+
+    /// Answers a request of HTTP, for the JSON gateway or an endpoint.
+    fn answer_page(&self, taken: Arc<Taken>, request: Request<Incoming>) -> Call {
+        let services = self.services.clone();
         if services.is_json_served && gateway::is_for(request.uri().path()) {
-            return Box::pin(async move { Ok(services.answer_json(budget, request).await) });
+            return Box::pin(async move { Ok(services.answer_json(taken, request).await) });
         }
         let answer = services.endpoints.clone().call(request);
         Box::pin(async { Ok(answer.await?.map(Body::new)) })
     }
-}
 
-impl hyper::service::Service<Request<Incoming>> for ConnectionServices {
-    type Response = Response<Body>;
-    type Error = Infallible;
-    type Future = Call;
-
-    fn call(&self, request: Request<Incoming>) -> Call {
-        if self.is_for_probes {
-            if http::is_for_probes(request.uri().path()) {
-                return self.answer(None, request);
-            }
+    fn answer(&self, taken: Arc<Taken>, request: Request<Incoming>) -> Call {
+        let path = request.uri().path();
+        let is_call = grpc::is_call(request.version(), request.headers());
+        let service = if is_call { self.services.find(path) } else { None };
+        let is_served = match self.scope {
+            Scope::All => true,
+            Scope::Grpc => service.is_some(),
+            Scope::Http => service.is_none(),
+            Scope::Probes => http::is_for_probes(path),
+        };
+        if !is_served {
             return Box::pin(async { Ok(http::no_page().map(Body::new)) });
         }
-        let service = self.services.find(request.uri().path());
-        if service.is_some() && request.version() == Version::HTTP_2 {
-            return self.answer(service, request);
+        if let Some(service) = service {
+            return self.answer_call(service, taken, request);
+        }
+        if self.scope == Scope::Probes {
+            return self.answer_page(taken, request);
         }
         match self.services.browsers.admit(&request, self.is_encrypted) {
             Ok(readers) => {
-                let answer = self.answer(service, request);
+                let answer = self.answer_page(taken, request);
                 Box::pin(async { Ok(readers.mark(answer.await?)) })
             }
             Err(answer) => Box::pin(async { Ok(*answer) }),
@@ -241,28 +290,21 @@ impl hyper::service::Service<Request<Incoming>> for ConnectionServices {
     }
 }
 
-/// The steps around each gRPC call, from the outermost on.
-async fn answer(
-    service: Service,
-    handle: &Handle,
-    budget: ConnectionBudget,
-    common_name: Option<&str>,
-    request: Request<Input>,
-) -> Response<Body> {
-    let calls = handle.shared.metrics.calls();
-    let method = calls.begin(request.uri().path());
-    let call = async |mut request: Request<Counted<Input>>| {
-        match identify(handle, request.uri().path(), request.headers(), common_name).await {
-            Ok(Some(caller)) => drop(request.extensions_mut().insert(Arc::new(caller))),
-            Ok(None) => {}
-            Err(status) => return status.into_http(),
+impl hyper::service::Service<Request<Incoming>> for ConnectionServices {
+    type Response = Response<Answer>;
+    type Error = Infallible;
+    type Future = Answering;
+
+    fn call(&self, request: Request<Incoming>) -> Answering {
+        self.place.on_request();
+        match Taken::begin(&self.client, request.headers()) {
+            Ok(taken) => Answering::new(self.answer(taken.clone(), request), Some(taken)),
+            Err(error) => {
+                let is_call = grpc::is_call(request.version(), request.headers());
+                let refusal = Status::from(error);
+                let answer = if is_call { refusal.into_http() } else { gateway::failed(&refusal) };
+                Answering::new(Box::pin(async { Ok(answer) }), None)
+            }
         }
-        let Ok(response) = service.call(request).await;
-        large::unfold(response)
-    };
-    let call = |request| grpc::as_grpc_go(request, call);
-    let bounded = |request| bounded(budget, request, call);
-    let response = deadline::kept(request, bounded).await;
-    calls.end(method, &response);
-    response
+    }
 }

@@ -1,8 +1,10 @@
-//! The URLs of flags, as etcd parses and formats them: `http://host:port` or `https://host:port`, without a path.
+//! The URLs of flags, as etcd parses and formats them: `http://host:port` or `https://host:port`, without a path; or
+//! `unix://path` and `unixs://path`, for sockets that are files.
 
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::str::FromStr;
 
 /// An address that is advertised to members or clients. Ids are computed from its text, so the text is kept
@@ -10,20 +12,18 @@ use std::str::FromStr;
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Url {
     text: String,
-    /// Where `host:port` begins and ends in the text.
-    authority: (usize, usize),
-    port: u16,
+    /// Where `host:port`, or the path of a socket, begins and ends in the text.
+    address: (usize, usize),
+    /// None for a socket that is a file.
+    port: Option<u16>,
     is_encrypted: bool,
 }
 
 /// Why a text is not a valid URL.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum UrlError {
-    /// etcd supports it, Tenure does not yet.
-    #[error("{0:?}: Unix sockets are not supported yet")]
-    NotYet(String),
-    /// Neither `http://` nor `https://`.
-    #[error("{0:?}: the scheme must be http or https")]
+    /// None of the four.
+    #[error("{0:?}: the scheme must be http, https, unix or unixs")]
     Scheme(String),
     /// A missing or invalid port.
     #[error("{0:?}: expected http://host:port")]
@@ -31,17 +31,30 @@ pub enum UrlError {
     /// A path, even if it is only a slash.
     #[error("{0:?}: a URL must not contain a path")]
     Path(String),
+    /// No path, or one that a URL cannot have.
+    #[error("{0:?}: expected unix:///path/of/socket, or unix://name for one in the working directory")]
+    Socket(String),
 }
 
 impl Url {
-    /// `host:port`, to connect to.
-    pub fn authority(&self) -> &str {
-        &self.text[self.authority.0..self.authority.1]
+    /// `host:port`, to connect to; or the path of a socket.
+    pub fn address(&self) -> &str {
+        &self.text[self.address.0..self.address.1]
     }
 
-    /// The host; an IPv6 address without its brackets.
+    /// The path of a socket that is a file; relative to the working directory, unless it begins with a slash.
+    pub fn socket(&self) -> Option<&Path> {
+        self.port.is_none().then(|| Path::new(self.address()))
+    }
+
+    /// The host; an IPv6 address without its brackets. For a socket, what etcd's clients expect in a certificate: the
+    /// file's name, up to a colon.
     pub fn host(&self) -> &str {
-        let (host, _) = self.authority().rsplit_once(':').expect("it was checked");
+        let Some(_) = self.port else {
+            let name = self.address().rsplit('/').next().unwrap_or_default();
+            return name.rsplit_once(':').map_or(name, |(host, _)| host);
+        };
+        let (host, _) = self.address().rsplit_once(':').expect("it was checked");
         host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
     }
 
@@ -50,17 +63,43 @@ impl Url {
         self.is_encrypted
     }
 
-    /// The port.
-    pub fn port(&self) -> u16 {
+    /// The port; none for a socket that is a file.
+    pub fn port(&self) -> Option<u16> {
         self.port
     }
 
     /// The socket address. If a name has several, the IPv4 one, as in Go: clients with `localhost:2379` try
     /// 127.0.0.1.
-    pub(crate) async fn address(&self) -> io::Result<SocketAddr> {
-        let mut addresses: Vec<_> = tokio::net::lookup_host((self.host(), self.port)).await?.collect();
+    pub async fn resolve(&self) -> io::Result<SocketAddr> {
+        let port = self.port.ok_or(io::ErrorKind::AddrNotAvailable)?;
+        let mut addresses: Vec<_> = tokio::net::lookup_host((self.host(), port)).await?.collect();
         addresses.sort_by_key(|address| !address.is_ipv4());
         addresses.first().copied().ok_or_else(|| io::ErrorKind::AddrNotAvailable.into())
+    }
+
+    /// A socket that is a file. Its path is all that follows the scheme, as in etcd.
+    fn of_socket(text: &str) -> Option<Url> {
+        let (scheme, rest) = text.split_once(':')?;
+        let (slashes, path) = rest.strip_prefix("//").map_or(("", rest), |path| ("//", path));
+        // As in any URL, what comes before the first slash is a host, which may have a user before it and a port behind it.
+        let host = path.split('/').next().unwrap_or_default();
+        let user = host.rfind('@').map_or(0, |at| at + 1);
+        let port = host[user..].rsplit_once(':').map_or("", |(_, port)| port);
+        // With other characters, URL and path are written differently, and clients take the one for the other.
+        let is_plain =
+            path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.~+=:@/$&;".contains(&byte));
+        let is_rooted = path.starts_with('/');
+        if path.len() == user || !port.bytes().all(|byte| byte.is_ascii_digit()) || !is_plain {
+            return None;
+        }
+        if slashes.is_empty() && !is_rooted {
+            return None;
+        }
+        let scheme = scheme.to_ascii_lowercase();
+        let start = scheme.len() + ":".len() + slashes.len();
+        let address = (start + user, start + path.len());
+        let is_encrypted = scheme == "unixs";
+        Some(Url { text: format!("{scheme}:{rest}"), address, port: None, is_encrypted })
     }
 }
 
@@ -70,12 +109,15 @@ impl FromStr for Url {
     fn from_str(text: &str) -> Result<Url, UrlError> {
         let text = text.trim();
         let owned = || text.to_owned();
+        let scheme = text.split(':').next().unwrap_or_default();
+        if ["unix", "unixs"].iter().any(|known| scheme.eq_ignore_ascii_case(known)) {
+            return Url::of_socket(text).ok_or_else(|| UrlError::Socket(owned()));
+        }
         let (scheme, rest) = text.split_once("://").ok_or_else(|| UrlError::Scheme(owned()))?;
         let scheme = scheme.to_ascii_lowercase();
         let is_encrypted = match scheme.as_str() {
             "http" => false,
             "https" => true,
-            "unix" | "unixs" => return Err(UrlError::NotYet(owned())),
             _ => return Err(UrlError::Scheme(owned())),
         };
         // Other parts of a URL have no meaning, as in etcd: they are kept only for the ids.
@@ -92,8 +134,8 @@ impl FromStr for Url {
             return Err(UrlError::Form(owned()));
         }
         let start = scheme.len() + "://".len() + address.len() - authority.len();
-        let authority = (start, start + authority.len());
-        Ok(Url { text: format!("{scheme}://{rest}"), authority, port, is_encrypted })
+        let address = (start, start + authority.len());
+        Ok(Url { text: format!("{scheme}://{rest}"), address, port: Some(port), is_encrypted })
     }
 }
 
@@ -131,10 +173,9 @@ mod tests {
             ("https://a:1", "a", 1),
         ] {
             let url: Url = good.parse().unwrap_or_else(|error| panic!("{good}: {error}"));
-            assert_eq!((url.to_string().as_str(), url.host(), url.port()), (good, host, port));
+            assert_eq!((url.to_string().as_str(), url.host(), url.port()), (good, host, Some(port)));
         }
         for bad in [
-            "unix://a:1",
             "a:1",
             "http://a",
             "http://:1",
@@ -148,6 +189,35 @@ mod tests {
             "http://a b:1",
             "http://a%b:1",
             "",
+        ] {
+            assert!(bad.parse::<Url>().is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn what_follows_the_scheme_is_the_path_of_a_socket() {
+        for (good, path, host) in [
+            ("unix://localhost:2379", "localhost:2379", "localhost"),
+            ("unix:///run/tenure.sock", "/run/tenure.sock", "tenure.sock"),
+            ("unixs://a/b:c", "a/b:c", "b"),
+            ("unix://a", "a", "a"),
+            ("unix://u@a/@b:1", "a/@b:1", "@b"),
+            ("unix:/a", "/a", "a"),
+        ] {
+            let url: Url = good.parse().unwrap_or_else(|error| panic!("{good}: {error}"));
+            assert_eq!((url.to_string().as_str(), url.host(), url.port()), (good, host, None));
+            assert_eq!(url.socket(), Some(Path::new(path)), "{good}");
+            assert_eq!(url.is_encrypted(), good.starts_with("unixs"));
+        }
+        for bad in [
+            "unix:a",
+            "unix:",
+            "unix://",
+            "unix://u@",
+            "unix://a:b",
+            "unix:///a%20b",
+            "unix:///a b",
+            "unix://a?q",
         ] {
             assert!(bad.parse::<Url>().is_err(), "{bad}");
         }

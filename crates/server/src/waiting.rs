@@ -2,18 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use tenure_replica::{ChangeFailure, Changed, Failure, KeptAlive, ReadPoint, Reply, RequestId, Written};
+use tenure_replica::{ChangeFailure, Changed, Failure, KeptAlive, ReadPoint, Reply, RequestId};
 use tokio::sync::oneshot;
 
 use crate::batches::Answer;
+use crate::input::WriteReply;
 
 /// The pending requests of one kind.
-pub(crate) type WaitingFor<T> = BTreeMap<RequestId, oneshot::Sender<T>>;
+type WaitingFor<T> = BTreeMap<RequestId, oneshot::Sender<T>>;
 
 /// The pending requests, by kind.
 #[derive(Default)]
 pub(crate) struct Waiting {
-    pub(crate) writes: WaitingFor<Result<Written, Failure>>,
+    pub(crate) writes: BTreeMap<RequestId, WriteReply>,
     pub(crate) reads: WaitingFor<Result<ReadPoint, Failure>>,
     pub(crate) keep_alives: WaitingFor<Result<KeptAlive, Failure>>,
     pub(crate) changes: WaitingFor<Result<Changed, ChangeFailure>>,

@@ -245,8 +245,8 @@ fn start_garbage(ends: mpsc::UnboundedSender<Ended>) -> io::Result<Worker<Garbag
     Ok(Worker { jobs })
 }
 
-/// Runs `work` on its own thread, and reports how it ended.
-fn spawn(
+/// Runs `work` on its own thread, and reports how it ended. A member cannot continue after a panic.
+pub(crate) fn spawn(
     name: &'static str,
     ends: mpsc::UnboundedSender<Ended>,
     work: impl FnOnce() -> Result<(), String> + Send + 'static,

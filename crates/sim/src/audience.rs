@@ -62,6 +62,11 @@ impl Audience {
         self.ear = Ear(Some(listener));
     }
 
+    /// Whether anybody listens: what only a listener needs is not even put together otherwise.
+    pub(crate) fn has_listener(&self) -> bool {
+        self.ear.0.is_some()
+    }
+
     /// Passes on an observation. After a rule was broken, further ones are ignored.
     pub(crate) fn observe(&mut self, at_us: u64, observation: &Observation<'_>) {
         if self.violation.is_some() {

@@ -30,6 +30,7 @@ mod shrink;
 mod audience;
 mod coverage;
 mod history;
+mod intervention;
 mod judges;
 mod observation;
 mod trace;
@@ -42,6 +43,7 @@ mod random;
 
 pub use audience::Listener;
 pub use coverage::{Coverage, Mark};
+pub use intervention::Intervention;
 pub use judges::{Violation, rules};
 pub use observation::{
     Detail, DiskPart, Fault, Goal, MemberError, MemberView, Observation, Recovered, Sending,
@@ -53,3 +55,4 @@ pub use workload::{
     Action, Answer, Content, Expected, Filter, LeaseAction, LockStep, OperationId, Pair, Response, Selection,
     Side,
 };
+pub use world::machine_of;

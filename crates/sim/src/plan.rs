@@ -42,6 +42,8 @@ pub struct Plan {
     pub max_batching_us: u64,
     /// The maximum error of a clock's rate.
     pub max_clock_drift_ppm: u64,
+    /// Whether members publish their names, which takes an entry of the log for each.
+    pub publishes_names: bool,
     /// The settings of the members.
     pub replica: tenure_replica::Options,
     /// On every second machine, how many entries before a checkpoint stay in the log: a leader may still have

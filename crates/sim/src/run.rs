@@ -13,6 +13,7 @@ use tenure_raft::NodeId;
 
 use crate::audience::Listener;
 use crate::coverage::Coverage;
+use crate::intervention::Intervention;
 use crate::judges::Violation;
 use crate::observation::{Detail, Goal, MemberView};
 use crate::plan::Plan;
@@ -169,9 +170,23 @@ impl Run {
         self.world.reseed(seed);
     }
 
+    /// Does something to the run at `at_us`, or now if that is past. The same interventions give the same run, and nothing
+    /// before the first of them changes.
+    ///
+    /// # Panics
+    /// If it names a machine that the plan does not have.
+    pub fn intervene(&mut self, at_us: u64, intervention: Intervention) {
+        self.world.intervene(at_us, intervention);
+    }
+
     /// The simulated time.
     pub fn now_us(&self) -> u64 {
         self.world.now_us()
+    }
+
+    /// The number of events so far.
+    pub fn events(&self) -> u64 {
+        self.world.events()
     }
 
     /// The running members.
@@ -210,7 +225,8 @@ impl Run {
         Err(Failure { seed: self.world.plan().seed, at_us: self.now_us(), violation })
     }
 
-    fn report(&self) -> Report {
+    /// The result so far.
+    pub fn report(&self) -> Report {
         let (clients, audience) = (self.world.clients(), self.world.audience());
         Report {
             simulated_us: self.now_us(),

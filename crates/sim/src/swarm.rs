@@ -85,6 +85,7 @@ impl Plan {
             max_batching_us: random.pick(&[0, 0, 0, 50, 500]),
             max_clock_drift_ppm: random.pick(&[0, 200, 50_000]),
             other_catch_up_entries: random.pick(&[replica.catch_up_entries, 1_000]),
+            publishes_names: true,
             replica,
             log: tenure_wal::Options {
                 segment_bytes: random.pick(&[8, 16, 64]) << 10,
@@ -93,34 +94,7 @@ impl Plan {
             },
             rules_off: Vec::new(),
         };
-        fill_disks(&mut plan);
-        plan.disks.checkpoint_bytes_per_s = slow_checkpoints(seed);
-        if plan.disks.checkpoint_bytes_per_s < FAST_BYTES_PER_S {
-            // If the log is compacted before a checkpoint can be installed, no follower ever catches up.
-            plan.replica.max_held_log_bytes = 1 << 30;
-        }
-        (plan.watchers, plan.lessees, plan.sessions) = waiting_clients(seed);
-        plan.replica.quota_bytes = quota(seed);
-        if plan.replica.quota_bytes.is_some() {
-            // The answers that sessions keep count, too, and no delete removes them.
-            plan.sessions = 0;
-        }
-        if plan.network.bandwidth_bytes_per_s <= SLOW_BYTES_PER_S {
-            // Each part of a checkpoint contains the answers to all sessions. While many of them are sent over a slow link,
-            // clients write more than that.
-            plan.sessions = plan.sessions.min(1);
-        }
-        if plan.lessees > 0 && plan.network.round_trip_us() > 10 * MILLISECOND_US {
-            // Clients that hold leases write at a steady rate. If a member forwards one write at a time over a slow network,
-            // each of them is given up before its turn comes.
-            plan.replica.max_forwarded_bytes = plan.replica.max_forwarded_bytes.max(500);
-            if plan.replica.raft.max_append_bytes == 1 {
-                // The leader sends one entry at a time, which is slower than several of these clients write.
-                plan.lessees = 1;
-            }
-            // Operators who change users write all the time, too: that is more than such a cluster commits.
-            plan.users = 0;
-        }
+        draw_apart(&mut plan);
         plan
     }
 
@@ -269,6 +243,27 @@ fn quiet_network() -> NetworkPlan {
         bandwidth_bytes_per_s: 100_000_000,
         lane_bytes: LaneBounds::BULK.max_bytes,
         notice_ppm: 900_000,
+    }
+}
+
+/// What is drawn separately, so that the runs of earlier seeds do not change.
+fn draw_apart(plan: &mut Plan) {
+    fill_disks(plan);
+    plan.disks.checkpoint_bytes_per_s = slow_checkpoints(plan.seed);
+    if plan.disks.checkpoint_bytes_per_s < FAST_BYTES_PER_S {
+        // If the log is compacted before a checkpoint can be installed, no follower ever catches up.
+        plan.replica.max_held_log_bytes = 1 << 30;
+    }
+    (plan.watchers, plan.lessees, plan.sessions) = waiting_clients(plan.seed);
+    plan.replica.quota_bytes = quota(plan.seed);
+    if plan.replica.quota_bytes.is_some() {
+        // The answers that sessions keep count, too, and no delete removes them.
+        plan.sessions = 0;
+    }
+    if plan.network.bandwidth_bytes_per_s <= SLOW_BYTES_PER_S {
+        // Each part of a checkpoint contains the answers to all sessions. While many of them are sent over a slow link,
+        // clients write more than that.
+        plan.sessions = plan.sessions.min(1);
     }
 }
 
@@ -440,6 +435,7 @@ fn replica_options(
         // See `quota`.
         quota_bytes: None,
         acknowledged_us: SECOND_US,
+        compare_entries: 64,
         catch_up_entries: random.pick(&[0, 5, 100]),
         catch_up_bytes: random.pick(&[0, 2_000, 64 << 20]),
         max_held_log_bytes: random.pick(&[10_000, 1 << 30]),

@@ -9,8 +9,7 @@ use std::fmt;
 
 /// Equal on all members that have applied the same entries.
 ///
-/// It covers every table: the present keys, the history that a client can still read, the revision, the compact
-/// revision, the ids of removed members, and the feature level.
+/// It covers every table. Members of different versions compare it, so another way to compute it needs a new feature level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StateHash(pub u64);
 

@@ -47,6 +47,7 @@ pub use revision::Revision;
 pub use snapshot::{Event, EventKind, Snapshot};
 pub use store::Store;
 pub use tables::access::Access;
+pub use tables::alarms::{Alarm, AlarmKind, MAX_ALARMS};
 pub use tables::cluster::{ApiVersion, ClusterCommand, MAX_REMOVED_MEMBERS};
 pub use tables::keys::check::{Limits, MAX_TXN_DEPTH, check_delete_range, check_put, check_range, check_txn};
 pub use tables::keys::command::{KeyCommand, KeyResponse};
@@ -57,7 +58,7 @@ pub use tables::keys::request::{
     SortTarget, TxnRequest,
 };
 pub use tables::keys::response::{DeleteRangeResponse, KeyValue, PutResponse, RangeResponse};
-pub use tables::keys::selection::{Budget, Pairs, Selection};
+pub use tables::keys::selection::{Budget, KeyValueRef, Pairs, Selection};
 pub use tables::keys::txn::MAX_COMPARED_KEYS;
 pub use tables::keys::txn_response::{ResponseOp, TxnResponse};
 pub use tables::leases::{Lease, LeaseCommand, LeaseResponse, MAX_LEASES_IN_ENTRY, MAX_TTL_S};

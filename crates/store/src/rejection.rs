@@ -64,6 +64,12 @@ pub enum Rejection {
     /// It has to do with users.
     #[error("{0}")]
     User(UserRejection),
+    /// An alarm says that a member has no space for more data.
+    #[error("there is no space for more data")]
+    NoSpace,
+    /// An alarm says that the data cannot be trusted.
+    #[error("the data cannot be trusted")]
+    Corrupt,
     /// So many answers are kept for all sessions that there is no room for another.
     #[error("too many answers are kept for sessions")]
     TooManyAnswers,

@@ -13,9 +13,10 @@ use crate::tables::keys::record::Record;
 use crate::tables::keys::state::Keys;
 use crate::tables::keys::txn::Plan;
 use crate::tables::keys::write::Writer;
+use crate::watch::Changes;
 use crate::{
-    Access, ApiVersion, Budget, Caller, HashKv, KeyValue, Lease, RangeRequest, RangeResponse, Rejection,
-    Revision, Selection, StateHash, TxnRequest, TxnResponse, Users,
+    Access, Alarm, ApiVersion, Budget, Caller, HashKv, KeyValue, Lease, RangeRequest, RangeResponse,
+    Rejection, Revision, Selection, StateHash, TxnRequest, TxnResponse, Users,
 };
 
 /// The state at one moment. Cheap to take and to clone, and may be sent to another thread; later changes of the store
@@ -132,13 +133,25 @@ impl Snapshot {
         if revision < self.keys().compact_revision() {
             return Err(Rejection::Compacted);
         }
-        Ok(self.keys().changes_from(revision).map(|record| event(record)))
+        Ok(self.keys().changes_from(revision).map(event))
+    }
+
+    /// The history of changes, for watches: see [`Store::changes`](crate::Store::changes).
+    pub fn history(&self) -> Changes {
+        self.keys().changes()
     }
 
     /// Everything that clients can read, oldest first: the changes since the compact revision, and before them the puts that it
     /// has left. With each change its revision.
     pub fn records(&self) -> impl Iterator<Item = (Revision, Event)> + use<> {
-        records(self.keys().clone()).map(|record| (record.revision, event(&record)))
+        records(self.keys().clone()).map(|record| (record.revision(), event(&record)))
+    }
+
+    /// The revision of a record whose bytes are not those that were written, if memory has damaged one. Takes time proportional
+    /// to the state.
+    pub fn damaged_record(&self) -> Option<i64> {
+        let damaged = records(self.keys().clone()).find(|record| !record.is_intact());
+        damaged.map(|record| record.revision().main)
     }
 
     /// The index of the last entry applied.
@@ -174,6 +187,11 @@ impl Snapshot {
     /// The keys that are attached to a lease, in order.
     pub fn leased_keys(&self, id: i64) -> impl Iterator<Item = &Bytes> {
         self.state.keys().leased_keys(id)
+    }
+
+    /// The alarms in force.
+    pub fn alarms(&self) -> impl ExactSizeIterator<Item = Alarm> + '_ {
+        self.state.cluster().alarms().iter()
     }
 
     /// What the cluster is to be downgraded to.
@@ -227,10 +245,6 @@ impl Snapshot {
 }
 
 fn event(record: &Record) -> Event {
-    let gone =
-        || KeyValue { key: record.key.clone(), mod_revision: record.revision.main, ..KeyValue::default() };
-    match record.key_value() {
-        Some(kv) => Event { kind: EventKind::Put, kv },
-        None => Event { kind: EventKind::Delete, kv: gone() },
-    }
+    let kind = if record.is_tombstone() { EventKind::Delete } else { EventKind::Put };
+    Event { kind, kv: record.into() }
 }

@@ -6,7 +6,7 @@ use crate::state::State;
 use crate::table::{Answers, Applying};
 use crate::tables::leases::MAX_LEASES_IN_ENTRY;
 use crate::watch::Changes;
-use crate::{ApiVersion, Applied, Command, Limits, StateHash, Unheard, Users, check};
+use crate::{Alarm, ApiVersion, Applied, Command, Limits, StateHash, Unheard, Users, check};
 
 /// The replicated state, changed by one entry after another.
 ///
@@ -190,6 +190,11 @@ impl Store {
     /// The feature level that the log may use; 0 if none has been set.
     pub fn level(&self) -> u8 {
         self.state.cluster().level()
+    }
+
+    /// The alarms in force.
+    pub fn alarms(&self) -> impl ExactSizeIterator<Item = Alarm> + '_ {
+        self.state.cluster().alarms().iter()
     }
 
     /// What the cluster is to be downgraded to.

@@ -37,6 +37,11 @@ pub(crate) trait Table {
     /// that changes nothing; the item is passed again when more of it has arrived.
     fn restore(&mut self, item: &mut Reader<'_>, progress: &mut Progress) -> Result<(), CheckpointError>;
 
+    /// All items of a part were restored.
+    fn end_part(&mut self, _progress: &mut Progress) -> Result<(), CheckpointError> {
+        Ok(())
+    }
+
     /// Compares one item with the table that it was written from, and makes the checks of [`Table::restore`].
     fn verify(&self, item: &mut Reader<'_>, progress: &mut Progress) -> Result<(), CheckpointError>;
 

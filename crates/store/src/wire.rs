@@ -105,7 +105,8 @@ impl<'a> Reader<'a> {
         Ok((value >> 1) as i64 ^ -((value & 1) as i64))
     }
 
-    fn slice(&mut self) -> Result<&'a [u8], DecodeError> {
+    /// A byte string where it is.
+    pub(crate) fn slice(&mut self) -> Result<&'a [u8], DecodeError> {
         let length = self.varint()?;
         let split = usize::try_from(length).ok().and_then(|length| self.rest.split_at_checked(length));
         let (slice, rest) = split.ok_or(DecodeError::Truncated("byte string"))?;

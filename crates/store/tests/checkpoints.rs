@@ -155,7 +155,7 @@ fn block(kind: u8, number: u64, payload: &[u8]) -> Vec<u8> {
 
 #[test]
 fn another_format_is_refused_by_name() {
-    for version in [3, 5] {
+    for version in [4, 6] {
         let header = block(1, 0, &[b"TENURECP", &[version][..]].concat());
         assert_eq!(restore(&header).err(), Some(CheckpointError::UnknownVersion(version)));
     }
@@ -167,7 +167,7 @@ fn numbers_that_leave_no_room_for_one_more_are_refused() {
     let (max, max_signed) = ([0xff; 9], [[0xfe].as_slice(), &[0xff; 8]].concat());
     let (max, max_signed) = ([&max[..], &[1]].concat(), [&max_signed[..], &[1]].concat());
     let header = |index: &[u8], revision: &[u8], compact_revision: &[u8]| {
-        block(1, 0, &[b"TENURECP\x04\x00", index, revision, compact_revision].concat())
+        block(1, 0, &[b"TENURECP\x05\x00", index, revision, compact_revision].concat())
     };
     let refusal = |header: Vec<u8>, put: &[u8]| {
         let mut reader = Reader::new();
@@ -201,15 +201,18 @@ fn numbers_that_leave_no_room_for_one_more_are_refused() {
 fn what_a_compaction_drops_is_not_in_the_first_part() {
     // Index 9, revision 5, compacted there; as a signed, revision 2 is 4. A put: table, kind, main, sub, key, create
     // revision, version, lease, value.
-    let header = block(1, 0, &[&b"TENURECP\x04\x00"[..], &[9, 10, 10]].concat());
+    let header = block(1, 0, &[&b"TENURECP\x05\x00"[..], &[9, 10, 10]].concat());
     let put = |main: u8| [2, 1, main, 0, 1, b'k', 4, 2, 0, 0];
     let delete = [2, 2, 6, 0, 1, b'k'];
-    for (items, why) in [
-        ([&put(4)[..], &put(6)].concat(), "a superseded record was compacted"),
-        ([&put(4)[..], &delete].concat(), "a superseded record was compacted"),
-        (delete.to_vec(), "a tombstone was compacted"),
+    for (count, items, why) in [
+        (2, [&put(4)[..], &put(6)].concat(), "a superseded record was compacted"),
+        (2, [&put(4)[..], &delete].concat(), "a superseded record was compacted"),
+        (1, delete.to_vec(), "a tombstone was compacted"),
     ] {
-        let bytes = [header.clone(), block(2, 1, &items)].concat();
+        let blocks = [header.clone(), block(2, 1, &items)].concat();
+        // One table, its number, how many items it has, a hash that is not looked at any more, and the checksum.
+        let footer = [&[1, 2, count][..], &[0; 8], &crc32c::crc32c(&blocks).to_le_bytes()].concat();
+        let bytes = [blocks, block(3, 2, &footer)].concat();
         assert_eq!(restore(&bytes).err(), Some(CheckpointError::Invalid { why }));
     }
 }
@@ -217,7 +220,7 @@ fn what_a_compaction_drops_is_not_in_the_first_part() {
 /// The reader rejects items of wrong tables before any table sees them.
 #[test]
 fn items_of_tables_out_of_order_or_unknown_are_refused() {
-    let header = block(1, 0, &[&b"TENURECP\x04\x00"[..], &[9, 4, 1]].concat());
+    let header = block(1, 0, &[&b"TENURECP\x05\x00"[..], &[9, 4, 1]].concat());
     // A put at revision 2, the removed member 7, an item of an unknown table.
     let put = &[2, 1, 4, 0, 1, b'k', 4, 2, 0, 0][..];
     let removed = &[1, 1, 7][..];

@@ -15,7 +15,9 @@ use clap_complete::Shell;
 
 use crate::bench::BenchCommand;
 use crate::client::{self, ClientCommand, exit};
+use crate::console::ConsoleArguments;
 use crate::dev::DevArguments;
+use crate::lab::LabArguments;
 use crate::serve::arguments::Rewritten;
 use crate::serve::{self, BAD_COMMAND_LINE, ServeArguments};
 use crate::sim::SimArguments;
@@ -40,11 +42,15 @@ pub(crate) enum Command {
     Dev(DevArguments),
     #[command(flatten)]
     Client(ClientCommand),
+    /// Open the console: see a living cluster and its keys in the browser, and change them
+    Console(Box<ConsoleArguments>),
     /// Measure servers of the etcd v3 API
     #[command(subcommand)]
     Bench(BenchCommand),
     /// Run the simulator: the server's code under crashes, partitions and power loss, from a seed
     Sim(SimArguments),
+    /// Open the laboratory: see each rule of Raft happen on the server's code, and break things
+    Lab(LabArguments),
     /// Print the completion script of a shell: `source <(tenure completions bash)`
     Completions {
         /// The shell
@@ -149,7 +155,7 @@ fn rewrite_serve(definition: &mut clap::Command, flags: Vec<OsString>) -> Result
 /// The exit code for an error of clap: for a client command etcdctl's, for any other the usual one, which etcd
 /// has too.
 fn exit_code(error: &clap::Error, words: &[OsString]) -> u8 {
-    const OTHERS: [&str; 6] = ["serve", "dev", "bench", "sim", "completions", "man"];
+    const OTHERS: [&str; 7] = ["serve", "dev", "bench", "sim", "lab", "completions", "man"];
     let is_other = words.get(1).is_some_and(|word| OTHERS.iter().any(|other| word == other));
     match error.kind() {
         ErrorKind::DisplayHelp

@@ -9,7 +9,11 @@
 mod bench;
 mod cli;
 mod client;
+mod console;
 mod dev;
+mod discovery;
+mod lab;
+mod local_page;
 mod manual;
 mod restore;
 mod serve;
@@ -36,6 +40,8 @@ fn main() -> ExitCode {
         Command::Client(command) => client::main(command),
         Command::Bench(command) => bench::main(command),
         Command::Sim(arguments) => sim::main(&arguments),
+        Command::Lab(arguments) => lab::main(&arguments),
+        Command::Console(arguments) => console::main(*arguments),
         Command::Completions { shell } => manual::print_completions(shell),
         Command::Man { folder } => manual::write_pages(&folder),
     }

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use clap::{Args, ValueEnum};
 use tenure_sim::{Coverage, Detail, Failure, Plan, Report, Setting, Shrunk, run, run_traced, shrink};
 
+use crate::lab;
 use crate::stdout::tell;
 
 /// How often the progress bar is updated.
@@ -108,6 +109,18 @@ impl Changes {
         plan
     }
 
+    /// How to replay `seed`, and how to look at it. The laboratory draws the plan of a seed itself.
+    fn how_to_see(&self, seed: u64) -> String {
+        let Changes { mix, members, seconds, settings } = self;
+        let is_plain = *mix == Mix::Swarm && members.is_none() && seconds.is_none() && settings.is_empty();
+        let replay = format!("to see it happen: {}", self.replay(seed));
+        if is_plain {
+            format!("{replay}\nor `tenure lab`, and then {}#seed={seed}", lab::usual_address())
+        } else {
+            replay
+        }
+    }
+
     /// The command that replays `seed`.
     fn replay(&self, seed: u64) -> String {
         let mut command = format!("cargo run --release -- sim --seed {seed} --trace");
@@ -157,7 +170,7 @@ fn play_one(arguments: &SimArguments, seed: u64) -> ExitCode {
         Err(failure) => {
             tell(&failure.to_string());
             if !trace {
-                tell(&format!("to see it happen: {}", arguments.changes.replay(seed)));
+                tell(&arguments.changes.how_to_see(seed));
             }
             if arguments.shrink {
                 shrink_failure(arguments, failure);
@@ -174,7 +187,7 @@ fn shrink_failure(arguments: &SimArguments, failure: Failure) {
     let Shrunk { settings, failure, runs } = shrink(&changes.plan(seed), failure);
     tell(&format!("made smaller in {runs} runs, with {} settings: {failure}", settings.len()));
     changes.settings.extend(settings);
-    tell(&format!("to see it happen: {}", changes.replay(seed)));
+    tell(&changes.how_to_see(seed));
 }
 
 fn print_report(report: &Report, took: Duration) {
@@ -239,7 +252,7 @@ fn play_many(arguments: &SimArguments) -> ExitCode {
     let totals = play_on_threads(arguments, first, count, jobs, began);
     tell(&totals.line(count, began.elapsed()));
     for failure in &totals.failures {
-        tell(&format!("{failure}\nto see it happen: {}", arguments.changes.replay(failure.seed)));
+        tell(&format!("{failure}\n{}", arguments.changes.how_to_see(failure.seed)));
     }
     if let Some(failure) = totals.failures.first().filter(|_| arguments.shrink) {
         shrink_failure(arguments, failure.clone());

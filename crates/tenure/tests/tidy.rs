@@ -8,7 +8,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Crates that must always give the same result from the same inputs.
-const DETERMINISTIC: [&str; 7] = ["raft", "disk", "wal", "store", "replica", "sim", "linear"];
+const DETERMINISTIC: [&str; 9] =
+    ["raft", "disk", "wal", "store", "replica", "sim", "linear", "lab", "protocols"];
 /// Sources of time, randomness, hash order, threads, or dependence on one operating system.
 const BANNED: [&str; 14] = [
     "Instant::now",

@@ -4,6 +4,7 @@
 
 import io.etcd.jetcd.ByteSequence;
 import io.etcd.jetcd.Client;
+import io.etcd.jetcd.ClientBuilder;
 import io.etcd.jetcd.Election;
 import io.etcd.jetcd.KeyValue;
 import io.etcd.jetcd.common.exception.ErrorCode;
@@ -23,6 +24,7 @@ import io.etcd.jetcd.support.Observers;
 import io.etcd.jetcd.watch.WatchEvent;
 import io.grpc.Status;
 import java.io.BufferedReader;
+import java.io.File;
 import java.io.IOException;
 import java.io.InputStreamReader;
 import java.nio.channels.ClosedChannelException;
@@ -39,7 +41,9 @@ import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Supplier;
+import javax.net.ssl.SSLException;
 
 public class Main {
     static final int WRITERS = 8;
@@ -71,11 +75,18 @@ public class Main {
         }
     }
 
-    static Client connect(String... endpoints) {
-        return Client.builder()
-                .endpoints(Arrays.stream(endpoints).map(each -> "http://" + each).toArray(String[]::new))
-                .loadBalancerPolicy("round_robin")
-                .build();
+    static Client connect(String... endpoints) throws SSLException {
+        String ca = System.getenv("SUITE_CA");
+        String scheme = ca == null ? "http://" : "https://";
+        ClientBuilder builder = Client.builder()
+                .endpoints(Arrays.stream(endpoints).map(each -> scheme + each).toArray(String[]::new))
+                .loadBalancerPolicy("round_robin");
+        if (ca != null) {
+            builder.sslContext(context -> context.trustManager(new File(ca)))
+                    .user(bytes("root"))
+                    .password(bytes(System.getenv("SUITE_PASSWORD")));
+        }
+        return builder.build();
     }
 
     static ByteSequence bytes(String text) {
@@ -96,11 +107,11 @@ public class Main {
 
     /** Some of jetcd's errors are gRPC's, and some are its own. */
     static boolean isUnavailable(Throwable error) {
+        // gRPC for Java has no better code when the connection is lost while something is being sent.
         if (error instanceof EtcdException own) {
-            return own.getErrorCode() == ErrorCode.UNAVAILABLE;
+            return own.getErrorCode() == ErrorCode.UNAVAILABLE || own.getCause() instanceof ClosedChannelException;
         }
         Status status = Status.fromThrowable(error);
-        // gRPC for Java has no better code when the connection is lost just as a call begins.
         return status.getCode() == Status.Code.UNAVAILABLE || status.getCause() instanceof ClosedChannelException;
     }
 
@@ -157,18 +168,28 @@ public class Main {
     static BlockingQueue<Object> watch(Client client, String prefix) throws InterruptedException {
         var events = new LinkedBlockingQueue<Object>();
         var created = new CountDownLatch(1);
-        var option = WatchOption.builder().isPrefix(true).withCreateNotify(true).build();
+        watchFrom(client, prefix, 0, events, created);
+        created.await();
+        return events;
+    }
+
+    static void watchFrom(
+            Client client, String prefix, long revision, BlockingQueue<Object> events, CountDownLatch created) {
+        var option = WatchOption.builder().isPrefix(true).withCreateNotify(true).withRevision(revision).build();
+        var next = new AtomicLong(revision);
         client.getWatchClient().watch(bytes(prefix), option, response -> {
+            for (WatchEvent event : response.getEvents()) {
+                next.set(event.getKeyValue().getModRevision() + 1);
+                events.add(event);
+            }
+            next.compareAndSet(0, response.getHeader().getRevision() + 1);
             created.countDown();
-            events.addAll(response.getEvents());
         }, error -> {
-            // jetcd tells this error, and continues the watch by itself.
             if (!isUnavailable(error)) {
                 events.add(error);
             }
-        });
-        created.await();
-        return events;
+            // jetcd continues the watch by itself if the error has the code UNAVAILABLE, and ends it otherwise.
+        }, () -> watchFrom(client, prefix, next.get(), events, created));
     }
 
     static WatchEvent next(BlockingQueue<Object> events) throws InterruptedException {

@@ -6,10 +6,13 @@ regularly, and elections.
 
 import asyncio
 import contextlib
+import os
+import pathlib
 import sys
 import time
 
 import aetcd
+import grpc
 
 WRITERS = 8
 # How many changes a writer makes, and how often a contender gets the lock, before a leader is killed and after it.
@@ -17,13 +20,21 @@ ROUNDS = 50
 TTL = 5
 
 ENDPOINTS = sys.argv[1].split(',')
+CA = os.environ.get('SUITE_CA')
+
+
+def secure_channel(target, options):
+    credentials = grpc.ssl_channel_credentials(pathlib.Path(CA).read_bytes())
+    # With a list of addresses gRPC does not know for which of them the certificate has to be.
+    return grpc.aio.secure_channel(target, credentials, [*options, ('grpc.ssl_target_name_override', '127.0.0.1')])
 
 
 def connect(*endpoints):
     # aetcd takes one host and port. gRPC takes a list of addresses in their place.
     host, port = ('ipv4:' + ','.join(endpoints)).rsplit(':', 1)
     options = {'grpc.lb_policy_name': 'round_robin'}
-    return aetcd.Client(host, int(port), options=options)
+    user = {'username': 'root', 'password': os.environ['SUITE_PASSWORD']} if CA else {}
+    return aetcd.Client(host, int(port), options=options, **user)
 
 
 async def kill_leader():
@@ -228,4 +239,7 @@ async def main():
           'an election: passed')
 
 
+if CA:
+    # aetcd 1.0.0 knows no TLS. This is what it opens all channels with.
+    aetcd.rpc.insecure_channel = secure_channel
 asyncio.run(main())

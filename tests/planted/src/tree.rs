@@ -28,13 +28,19 @@ pub(crate) fn on(name: &str) -> bool {
 
 /// The dependencies of the copy's binary.
 const DEPENDENCIES: &str = "[dependencies]
+anyhow.workspace = true
+axum.workspace = true
 clap.workspace = true
 mimalloc.workspace = true
+tenure-lab.workspace = true
 tenure-sim.workspace = true
+tokio.workspace = true
 ";
 
-/// The main function: `tenure sim`, and nothing else.
+/// The main function: `tenure sim` and `tenure lab`, and nothing else.
 const MAIN: &str = "
+mod lab;
+mod local_page;
 mod sim;
 mod stdout;
 
@@ -44,11 +50,14 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 #[derive(clap::Parser)]
 enum Command {
     Sim(sim::SimArguments),
+    Lab(lab::LabArguments),
 }
 
 fn main() -> std::process::ExitCode {
-    let Command::Sim(arguments) = clap::Parser::parse();
-    sim::main(&arguments)
+    match clap::Parser::parse() {
+        Command::Sim(arguments) => sim::main(&arguments),
+        Command::Lab(arguments) => lab::main(&arguments),
+    }
 }
 ";
 
@@ -191,7 +200,7 @@ fn locate(files: &BTreeMap<String, Vec<u8>>, edit: &Edit) -> Result<(String, Ran
     }
 }
 
-/// Only the simulator is needed from the binary: the server and its own dependencies are not built.
+/// Only the simulator and the laboratory are needed from the binary: the server and its own dependencies are not built.
 fn keep_simulator_only(files: &mut BTreeMap<String, Vec<u8>>) -> Result<(), String> {
     let manifest = files.get_mut("crates/tenure/Cargo.toml").ok_or("there is no binary")?;
     let text = String::from_utf8_lossy(manifest);

@@ -106,7 +106,8 @@ impl Disk {
                 let chunk = SnapshotChunk { above, offset, data: data.to_vec().into(), done };
                 Box::new(move |server, now| server.node.on_snapshot_chunk_loaded(now, to, snapshot, chunk))
             }
-            Effect::StoreSnapshotChunk { snapshot: Snapshot { last_included, .. }, chunk } => {
+            Effect::StoreSnapshotChunk { snapshot, chunk } => {
+                let last_included = snapshot.last_included;
                 self.arriving.truncate(chunk.offset as usize);
                 self.arriving.extend_from_slice(&chunk.data);
                 if self.arriving.len() > MAX_STATE_BYTES {
@@ -121,7 +122,7 @@ impl Disk {
                 };
                 let hard_state = read_file(&self.path)?.0.hard_state;
                 let log_start = last_included;
-                let restored = Restored { hard_state, snapshot, log_start, ..Restored::default() };
+                let restored = Restored { hard_state, snapshot: *snapshot, log_start, ..Restored::default() };
                 self.file = write_file(&self.path, &restored, &state)?;
                 Box::new(move |server, now| {
                     server.state = state;

@@ -35,7 +35,7 @@ impl ListLog {
     fn configuration_at(&self, index: u64) -> &Configuration {
         let upto = self.entries[..index as usize].iter().rev();
         let mut configurations = upto.filter_map(|entry| match &entry.payload {
-            Payload::Configuration(configuration) => Some(configuration),
+            Payload::Configuration(configuration) => Some(&**configuration),
             Payload::Empty | Payload::Command(_) => None,
         });
         configurations.next().unwrap_or(&self.first_configuration)
@@ -189,7 +189,9 @@ fn action() -> impl Strategy<Value = Action> {
 fn payload(code: u8) -> Payload {
     match code % 4 {
         0 => Payload::Empty,
-        1 => Payload::Configuration(Configuration::of_voters((1..=u64::from(code / 4 % 4) + 1).map(server))),
+        1 => Payload::Configuration(Box::new(Configuration::of_voters(
+            (1..=u64::from(code / 4 % 4) + 1).map(server),
+        ))),
         _ => Payload::Command(Bytes::from(vec![code; usize::from(code % 16)])),
     }
 }

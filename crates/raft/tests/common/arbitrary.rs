@@ -51,7 +51,7 @@ fn payload() -> BoxedStrategy<Payload> {
     prop_oneof![
         1 => Just(Payload::Empty),
         4 => (0_usize..40).prop_map(|len| Payload::Command(Bytes::from(vec![b'x'; len]))),
-        1 => configuration().prop_map(Payload::Configuration),
+        1 => configuration().prop_map(|it| Payload::Configuration(Box::new(it))),
     ]
     .boxed()
 }
@@ -105,11 +105,12 @@ fn request() -> BoxedStrategy<Message> {
         }),
         2 => (snapshot(), prop_oneof![Just(0), number()], any::<bool>()).prop_map(|(snapshot, offset, done)| {
             let data = Bytes::from_static(b"abc");
-            Message::InstallSnapshot { snapshot, chunk: SnapshotChunk { above: Index(0), offset, data, done } }
+            let chunk = SnapshotChunk { above: Index(0), offset, data, done };
+            Message::InstallSnapshot { snapshot: Box::new(snapshot), chunk }
         }),
         1 => (snapshot(), number(), index()).prop_map(|(snapshot, offset, above)| {
             let chunk = SnapshotChunk { above, offset, ..SnapshotChunk::default() };
-            Message::InstallSnapshot { snapshot, chunk }
+            Message::InstallSnapshot { snapshot: Box::new(snapshot), chunk }
         }),
         1 => index().prop_map(|commit_index| Message::CommitNotice { commit_index }),
         1 => Just(Message::TimeoutNow),

@@ -43,7 +43,6 @@ pub(crate) fn n(id: u64) -> NodeId {
 
 /// A future event.
 #[derive(Clone, Debug)]
-#[expect(clippy::large_enum_variant, reason = "nearly all are deliveries")]
 enum Happening {
     Deliver(Envelope),
     DiskDone { id: NodeId, start: u64 },

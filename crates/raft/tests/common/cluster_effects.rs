@@ -71,6 +71,9 @@ impl Cluster {
             invariants::check(node);
             self.carry_out(id, effect);
         }
+        if let Some(node) = &self.server_mut(id).node {
+            invariants::check_drained(node);
+        }
     }
 
     fn carry_out(&mut self, id: NodeId, effect: Effect) {
@@ -107,7 +110,7 @@ impl Cluster {
             }
             Effect::InstallSnapshot(snapshot) => {
                 let data = Bytes::from(std::mem::take(&mut self.server_mut(id).incoming));
-                self.write(id, Write::Install { snapshot, data });
+                self.write(id, Write::Install { snapshot: *snapshot, data });
             }
             Effect::Event(event) => self.on_event(id, &event),
         }
@@ -298,7 +301,7 @@ impl Cluster {
             Event::AppendRejected { .. } => "append rejected",
             Event::Truncated { .. } => "truncated",
             Event::ConfigurationChanged { configuration } => {
-                self.server_mut(id).in_force = configuration.clone();
+                self.server_mut(id).in_force = (**configuration).clone();
                 "configuration changed"
             }
             Event::SnapshotInstalled { .. } => "snapshot installed",

@@ -72,7 +72,7 @@ impl Single {
                 Effect::ReadFailed { .. } | Effect::LoadEntries { .. } | Effect::LoadSnapshotChunk { .. } => {
                 }
                 Effect::StoreSnapshotChunk { chunk, .. } => self.storing.push(chunk),
-                Effect::InstallSnapshot(snapshot) => self.installing.push(snapshot),
+                Effect::InstallSnapshot(snapshot) => self.installing.push(*snapshot),
             }
         }
         result

@@ -73,7 +73,7 @@ pub(crate) fn entry(text: &str) -> Parsed<Entry> {
         return Ok(Entry { id: entry_id(text)?, time: ClusterTime(0), payload: Payload::Empty });
     };
     let payload = if payload.starts_with('{') {
-        Payload::Configuration(configuration(payload)?)
+        Payload::Configuration(Box::new(configuration(payload)?))
     } else {
         Payload::Command(payload.to_string().into())
     };

@@ -405,7 +405,7 @@ impl Rig {
                     let last_included = snapshot.last_included;
                     self.call(id, |node, now| node.on_snapshot_chunk_stored(now, last_included));
                 }
-                Some(Effect::InstallSnapshot(snapshot)) => self.install(id, snapshot),
+                Some(Effect::InstallSnapshot(snapshot)) => self.install(id, *snapshot),
                 Some(_) | None => return,
             }
         }
@@ -446,7 +446,7 @@ impl Rig {
                 self.history.on_commit(&log, commit.index, counted, &disks);
             }
             Event::ConfigurationChanged { configuration } => {
-                self.server(id).in_force = configuration.clone();
+                self.server(id).in_force = (**configuration).clone();
             }
             Event::BecameFollower { .. }
             | Event::BecamePreCandidate { .. }

@@ -190,18 +190,15 @@ fn p2_a_snapshot_waits_for_the_entries_being_applied() {
     follower.applies_slowly = true;
     follower.receive(2, 1, append(id(2, 1), &[], 2));
     assert_eq!(follower.applied.len(), 2, "they are being applied");
-    let snapshot = Snapshot {
-        last_included: id(9, 1),
-        time: ClusterTime(0),
-        configuration: follower.node.configuration().clone(),
-    };
+    let configuration = follower.node.configuration().clone();
+    let snapshot = Box::new(Snapshot { last_included: id(9, 1), time: ClusterTime(0), configuration });
     let chunk = SnapshotChunk { data: "x".into(), done: true, ..SnapshotChunk::default() };
     let message = Message::InstallSnapshot { snapshot: snapshot.clone(), chunk };
     follower.receive(2, 1, message);
     follower.input(|node, now| node.on_snapshot_chunk_stored(now, snapshot.last_included));
     assert_eq!(follower.installing, []);
     follower.input(|node, now| node.on_applied(now, Index(2)));
-    assert_eq!(follower.installing.first(), Some(&snapshot));
+    assert_eq!(follower.installing.first(), Some(&*snapshot));
     follower.input(|node, now| node.on_snapshot_installed(now, snapshot.last_included));
     assert_eq!(follower.node.log().last_applied(), Index(9));
 }
@@ -216,7 +213,7 @@ fn p2_a_window_of_a_snapshot_waits_for_the_disk_and_no_more() {
         let image = Image::new(Configuration::of_voters((1..=3).map(n))).with_terms(&[1]);
         let mut follower = Single::with_image(&image, options);
         let configuration = follower.node.configuration().clone();
-        let snapshot = Snapshot { last_included: id(9, 1), time: ClusterTime(0), configuration };
+        let snapshot = Box::new(Snapshot { last_included: id(9, 1), time: ClusterTime(0), configuration });
         let send_next = |follower: &mut Single, term: u64| {
             let (offset, data) = ((follower.storing.len() * CHUNK_BYTES) as u64, vec![7; CHUNK_BYTES].into());
             let chunk = SnapshotChunk { offset, data, ..SnapshotChunk::default() };

@@ -396,7 +396,11 @@ fn r3_a_configuration_rolls_back_with_its_entry() {
     let mut follower = Single::new(3, &[1]);
     let before = follower.node.configuration().clone();
     let added = Configuration::of_voters((1..=4).map(n));
-    let entry = Entry { id: id(2, 1), time: ClusterTime(0), payload: Payload::Configuration(added.clone()) };
+    let entry = Entry {
+        id: id(2, 1),
+        time: ClusterTime(0),
+        payload: Payload::Configuration(Box::new(added.clone())),
+    };
     let slice = tenure_raft::LogSlice::parse(id(1, 1), vec![entry]).expect("contiguous");
     follower.receive_only(2, 1, Message::AppendEntries { slice, leader_commit: Index(0) });
     assert_eq!(

@@ -28,7 +28,7 @@ fn one_of_each() -> Vec<Message> {
         Message::HeartbeatReply { round },
         Message::CommitNotice { commit_index: Index(1) },
         Message::InstallSnapshot {
-            snapshot,
+            snapshot: Box::new(snapshot),
             chunk: SnapshotChunk { data: "x".into(), done: true, ..SnapshotChunk::default() },
         },
         Message::InstallSnapshotReply {

@@ -34,7 +34,7 @@ fn payloads() -> impl Strategy<Value = Payload> {
     prop_oneof![
         Just(Payload::Empty),
         vec(any::<u8>(), 0..100).prop_map(|bytes| Payload::Command(bytes.into())),
-        configurations().prop_map(Payload::Configuration),
+        configurations().prop_map(|it| Payload::Configuration(Box::new(it))),
     ]
 }
 

@@ -1,10 +1,10 @@
 //! Applies committed entries to the state, and answers the clients that wait for them.
 
-use tenure_raft::{Configuration, Entry, Index, NodeId, Payload, Time};
+use tenure_raft::{Entry, Payload, Time};
 use tenure_store::{Applied, Store};
 
 use super::{Halt, Replica};
-use crate::apply::{ApplyDone, ApplyJob, Executable, Outcome};
+use crate::apply::{ApplyDone, ApplyJob, Executable, Outcome, removed_between};
 use crate::job::{Job, Written};
 
 impl Replica {
@@ -25,6 +25,7 @@ impl Replica {
             }
             last_applied = Some(entry.id.index);
             let outcome = executable.execute(&mut self.store);
+            self.note_state(entry.id.index.0);
             self.jobs.extend(self.store.take_garbage().map(Job::Discard));
             self.on_executed(outcome);
         }
@@ -39,7 +40,10 @@ impl Replica {
             return None;
         }
         let removed = || match &entry.payload {
-            Payload::Configuration(configuration) => self.removed_by(entry.id.index, configuration),
+            Payload::Configuration(configuration) => {
+                let before = self.node.log().configuration_at(entry.id.index.previous());
+                removed_between(before, configuration)
+            }
             Payload::Empty | Payload::Command(_) => Vec::new(),
         };
         let is_awaited = |proposal| self.writes.awaits(proposal);
@@ -67,7 +71,7 @@ impl Replica {
     pub(super) fn replace_store(&mut self, store: Store) {
         let before = std::mem::replace(&mut self.store, store);
         self.jobs.push_back(Job::Discard(before.into_garbage()));
-        self.check_level();
+        self.check_table_of_cluster();
     }
 
     /// From now on no part of a checkpoint will begin at a revision before `revision`.
@@ -82,12 +86,11 @@ impl Replica {
         self.log_weight.add(id.index.0, size_bytes as u64);
         if changes_roster {
             self.roster_version += 1;
-            self.check_level();
+            self.check_table_of_cluster();
         }
-        if let Some((before, revision)) = compacted
-            && id.index.0 > self.recovered_through
-        {
-            self.jobs.push_back(Job::Compacted { before, revision });
+        if let Some((before, revision)) = compacted {
+            let is_recovered = id.index.0 <= self.recovered_through;
+            self.jobs.push_back(Job::Compacted { before, revision, is_recovered });
         }
         let request = self.writes.on_applied(self.now, id.term, proposal);
         // A client that has given up gets no answer.
@@ -96,11 +99,5 @@ impl Replica {
             let Applied { result, revision, changes: _ } = applied;
             self.end_write(request, Ok(Written { result, revision, raft_term }));
         }
-    }
-
-    /// The members that the configuration at `index` removes. A joint configuration removes only learners.
-    fn removed_by(&self, index: Index, configuration: &Configuration) -> Vec<u64> {
-        let before = self.node.log().configuration_at(index.previous()).members();
-        before.filter(|&id| !configuration.is_member(id)).map(NodeId::as_u64).collect()
     }
 }

@@ -8,8 +8,6 @@ use tenure_raft::{EntryId, RoleKind, Time};
 use tenure_store::{Command, LeaseCommand, LeaseResponse, Response};
 
 use super::Replica;
-use crate::Identity;
-use crate::command::{self, ProposalId};
 use crate::job::{Failure, KeptAlive, Reply, RequestId, Written};
 use crate::renewals::Batch;
 
@@ -98,11 +96,7 @@ impl Replica {
         let proposed = match self.lease_due() {
             Some((at_us, Due::End)) if at_us <= now_us => {
                 let ids = self.store.leases_over(now_us);
-                let Identity { member_id: member, boot, .. } = self.identity;
-                // No client waits for it: the attempts of clients' writes are counted from one.
-                let id = ProposalId { member, boot, attempt: 0 };
-                let command = command::encode(id, &Command::Leases(LeaseCommand::Expire { ids }));
-                let proposed = self.node.propose(self.now, command);
+                let proposed = self.propose_own(&Command::Leases(LeaseCommand::Expire { ids }));
                 if let Ok(entry) = proposed {
                     self.lease_keeping.ending = entry;
                 }

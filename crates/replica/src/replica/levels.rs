@@ -4,8 +4,7 @@ use tenure_raft::{NodeId, RoleKind};
 use tenure_store::{ClusterCommand, Command};
 
 use super::{Halt, Replica};
-use crate::command::{self, ProposalId};
-use crate::{FeatureLevel, Identity, MemberInfo};
+use crate::{FeatureLevel, MemberInfo};
 
 impl Replica {
     /// The highest level of a command that may be proposed. A new cluster uses everything that its first leader
@@ -37,10 +36,8 @@ impl Replica {
         if level.0 <= self.store.level() {
             return false;
         }
-        let Identity { member_id: member, boot, .. } = self.identity;
-        let id = ProposalId { member, boot, attempt: 0 };
-        let command = command::encode(id, &Command::Cluster(ClusterCommand::RaiseLevel(level.0)));
-        let Ok(entry) = self.node.propose(self.now, command) else { return false };
+        let command = Command::Cluster(ClusterCommand::RaiseLevel(level.0));
+        let Ok(entry) = self.propose_own(&command) else { return false };
         self.raised_at = entry.index;
         true
     }

@@ -55,9 +55,11 @@ impl Replica {
         request
     }
 
-    /// Whether this member was removed from the cluster, and knows it.
+    /// Whether this member was removed from the cluster, and knows it. (With [`Replica::change_membership`] it may have been
+    /// added again since.)
     pub fn is_removed(&self) -> bool {
-        self.store.is_removed(self.identity.member_id.as_u64())
+        let id = self.identity.member_id;
+        self.store.is_removed(id.as_u64()) && !self.applied_configuration().is_member(id)
     }
 
     /// The members as of the last entry that this member has applied.

@@ -1,7 +1,7 @@
 //! What a member tells of itself.
 
 use tenure_raft::{Configuration, NodeId, Status};
-use tenure_store::ApiVersion;
+use tenure_store::{Alarm, AlarmKind, ApiVersion};
 
 use super::Replica;
 
@@ -21,6 +21,8 @@ pub struct ReplicaStatus {
     pub store_bytes: u64,
     /// The members whose disks are short of room, or whose state is larger than allowed, as far as is known here.
     pub short: Vec<NodeId>,
+    /// The alarms in force.
+    pub alarms: Vec<Alarm>,
     /// Whether clients' puts are refused for lack of room.
     pub refuses_puts: bool,
     /// How many writes of clients are pending.
@@ -51,7 +53,9 @@ impl Replica {
             downgrade: self.store.downgrade(),
             store_bytes: self.store.size_bytes(),
             short: self.short_members(),
-            refuses_puts: self.refuses_puts(),
+            alarms: self.store.alarms().collect(),
+            refuses_puts: self.refuses_puts()
+                || self.store.alarms().any(|alarm| alarm.kind == AlarmKind::NoSpace),
             pending_writes,
             pending_reads,
         }

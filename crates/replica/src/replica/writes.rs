@@ -14,7 +14,6 @@ use crate::command::{self, ProposalId};
 use crate::forwards::Fate;
 use crate::job::{Failure, Job, RequestId};
 use crate::message::{Forward, ForwardLacked, ForwardQuestion, ForwardRefusal, ForwardRefused, PeerMessage};
-use crate::room::needs_room;
 use crate::{FeatureLevel, Identity};
 
 /// How many bytes of clients' writes may wait (one more write is accepted). The leader has a lower bound of its own for
@@ -27,9 +26,13 @@ impl Replica {
         if FeatureLevel::of(command) > self.allowed_level() {
             return Err(Failure::Unsupported);
         }
-        if needs_room(command) && self.refuses_puts() {
-            return Err(Failure::NoSpace);
-        }
+        let replacement = if command.needs_room() && self.refuses_puts() {
+            let is_allowed = |command: &Command| FeatureLevel::of(command) <= self.allowed_level();
+            Some(command.without_room().filter(is_allowed).ok_or(Failure::NoSpace)?)
+        } else {
+            None
+        };
+        let command = replacement.as_ref().unwrap_or(command);
         if self.writes.len() >= self.options.max_requests || self.writes.bytes() >= MAX_WAITING_BYTES {
             return Err(Failure::TooManyRequests);
         }
@@ -180,7 +183,10 @@ impl Replica {
     fn why_refused(&self, command: &Bytes) -> Option<ForwardRefusal> {
         match command::decode(command, self.allowed_level()) {
             Ok((_, decoded)) if tenure_store::check(&decoded, &Limits::NONE).is_ok() => {
-                (needs_room(&decoded) && self.refuses_puts()).then_some(ForwardRefusal::NoSpace)
+                // The sender knows of full disks, too, and has taken care of repeated writes (`take_write`).
+                let is_refused =
+                    decoded.needs_room() && self.refuses_puts() && decoded.without_room().is_none();
+                is_refused.then_some(ForwardRefusal::NoSpace)
             }
             Ok(_) | Err(_) => Some(ForwardRefusal::Unsupported),
         }

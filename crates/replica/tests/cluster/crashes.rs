@@ -12,13 +12,13 @@ fn options() -> Options {
 }
 
 /// The kinds of crash, with random seeds.
-fn crashes(seeds: u64) -> Vec<(Crash, u64)> {
+pub(crate) fn crashes(seeds: u64) -> Vec<(Crash, u64)> {
     let mut crashes: Vec<_> = (0..seeds).map(|seed| (Crash::Power, seed)).collect();
     crashes.push((Crash::Process, 0));
     crashes
 }
 
-fn crash(disks: &Disks, (crash, seed): (Crash, u64)) {
+pub(crate) fn crash(disks: &Disks, (crash, seed): (Crash, u64)) {
     for (number, disk) in disks.all().into_iter().enumerate() {
         disk.crash(crash, seed * 3 + number as u64);
     }

@@ -8,8 +8,8 @@ use tenure_disk::{Disk, MemoryDisk, keep_room};
 use tenure_raft::{Configuration, NodeId, RoleKind, Time};
 use tenure_replica::peers::{PinnedPeers, Standing};
 use tenure_replica::{
-    CheckpointWorker, Job, LogDone, LogJob, LogWorker, MemberChange, MemberInfo, Options, PeerMessage,
-    ReadPoint, Replica, Reply, RequestId, Start, identity, prepare_log, start,
+    CheckpointWorker, Identity, Job, LogDone, LogJob, LogWorker, MemberChange, MemberInfo, Options,
+    PeerMessage, ReadPoint, Replica, Reply, RequestId, Start, Survivor, identity, prepare_log, start,
 };
 use tenure_store::{Command, DeleteRangeRequest, PutRequest, RangeRequest};
 use tenure_wal::WalError;
@@ -62,6 +62,26 @@ fn first_configuration(size: u64) -> Configuration {
     Configuration { context, ..Configuration::of_voters((1..=size).map(id)) }
 }
 
+fn log_options() -> tenure_wal::Options {
+    tenure_wal::Options { segment_bytes: 16 << 10, ..tenure_wal::Options::default() }
+}
+
+/// How a member of a cluster of initially `size` members is started.
+fn how(size: u64, options: &Options, identity: Identity) -> Start {
+    let number = identity.member_id.as_u64();
+    // A joining member learns from the log which members exist.
+    let first_configuration =
+        if number <= size { first_configuration(size) } else { Configuration::default() };
+    Start {
+        identity,
+        first_configuration,
+        contacts: BTreeSet::new(),
+        options: options.clone(),
+        log_options: log_options(),
+        seed: number * 1000 + identity.boot,
+    }
+}
+
 impl Member {
     /// Starts a member of a cluster of initially `size` members from its disks, as a server does.
     pub(crate) fn open(
@@ -71,8 +91,7 @@ impl Member {
         disks: Disks,
         now: Time,
     ) -> Result<Member, Box<dyn Error>> {
-        let log_options = tenure_wal::Options { segment_bytes: 16 << 10, ..tenure_wal::Options::default() };
-        prepare_log(&disks.member, disks.log.clone(), log_options)?;
+        prepare_log(&disks.member, disks.log.clone(), log_options())?;
         let identity = identity::claim(&disks.member, 1, id(number), number)?;
         keep_room(&disks.member)?;
         let mut pins = PinnedPeers::load(&disks.member)?;
@@ -80,20 +99,7 @@ impl Member {
             pins.check(id(peer), peer, Standing::default())?;
             pins.pin(&disks.member, id(peer), peer, Standing::default())?;
         }
-        let how = Start {
-            identity,
-            // A joining member learns from the log which members exist.
-            first_configuration: if number <= size {
-                first_configuration(size)
-            } else {
-                Configuration::default()
-            },
-            contacts: BTreeSet::new(),
-            options: options.clone(),
-            log_options,
-            seed: number * 1000 + identity.boot,
-        };
-        let started = start(how, disks.log.clone(), disks.snap.clone(), now)?;
+        let started = start(how(size, options, identity), disks.log.clone(), disks.snap.clone(), now)?;
         let (replica, log, checkpoints) = (started.replica, started.log, started.checkpoints);
         let (log_jobs, replies) = (VecDeque::new(), BTreeMap::new());
         Ok(Member { replica, log, log_jobs, lacks_room: false, checkpoints, disks, replies, failed: None })
@@ -190,6 +196,13 @@ impl Cluster {
     pub(crate) fn boot(&mut self, number: u64, disks: Disks) -> Result<(), Box<dyn Error>> {
         let member = Member::open(number, self.size, &self.options, disks, self.now)?;
         self.members.insert(number, member);
+        Ok(())
+    }
+
+    /// Makes the member of these disks, which does not run, the only one of its cluster, as a server does.
+    pub(crate) fn go_on_alone(&self, disks: &Disks) -> Result<(), Box<dyn Error>> {
+        let how = how(self.size, &self.options, identity::read(&disks.member)?);
+        Survivor::open(&how, disks.log.clone(), disks.snap.clone())?.go_on_alone()?;
         Ok(())
     }
 

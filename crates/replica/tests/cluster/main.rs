@@ -1,6 +1,7 @@
 //! Clusters of simulated members: what they guarantee, what happens to forwarded writes on a bad network, and
 //! what a crash at any moment leaves behind.
 
+mod comparison;
 mod crashes;
 mod feature_levels;
 mod forwarding;
@@ -8,4 +9,5 @@ mod full_disks;
 mod harness;
 mod members;
 mod strangers;
+mod survivors;
 mod three_members;

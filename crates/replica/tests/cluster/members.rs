@@ -165,6 +165,25 @@ fn a_removed_member_is_known_no_more_and_its_id_is_never_used_again() {
     cluster.assert_equal_states();
 }
 
+/// Requests through members never do that, but the library's own call can.
+#[test]
+fn a_member_that_was_removed_and_added_again_is_a_member() {
+    let (mut cluster, leader) = cluster();
+    let again = follower_of(leader);
+    let change_to = |cluster: &mut Cluster, members: &[u64]| {
+        let target = Configuration::of_voters(members.iter().copied().map(id));
+        let now = cluster.now;
+        let replica = &mut cluster.members.get_mut(&leader).expect("it runs").replica;
+        replica.change_membership(now, &target, true).expect("nothing else changes");
+        cluster.run_until("it is done", |cluster| shows(cluster, leader) == target.to_string());
+    };
+    change_to(&mut cluster, &[leader, follower_of(again)]);
+    change_to(&mut cluster, &[1, 2, 3]);
+    await_configuration(&mut cluster, "{n1 n2 n3}");
+    let replica = &cluster.members[&again].replica;
+    assert!(replica.store().is_removed(again) && !replica.is_removed());
+}
+
 #[test]
 fn c4_a_leader_that_is_asked_to_remove_itself_answers_and_another_one_leads() {
     for ask_the_leader in [true, false] {
@@ -232,6 +251,7 @@ fn a_request_that_is_lost_on_the_way_is_made_again() {
         | PeerMessage::Forward(_)
         | PeerMessage::ForwardRefused(_)
         | PeerMessage::Room { .. }
+        | PeerMessage::StateHash { .. }
         | PeerMessage::Acknowledged(_)
         | PeerMessage::ForwardQuestion(_)
         | PeerMessage::ForwardLacked(_) => 1,

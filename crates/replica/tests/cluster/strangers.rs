@@ -55,7 +55,7 @@ fn lies(cluster: &Cluster, to: u64) -> Vec<PeerMessage> {
         Message::Heartbeat { commit_index: last.index, round: Round(1), time: ClusterTime(0) },
         Message::HeartbeatReply { round: Round(u64::MAX) },
         Message::CommitNotice { commit_index },
-        Message::InstallSnapshot { snapshot, chunk: lie },
+        Message::InstallSnapshot { snapshot: Box::new(snapshot), chunk: lie },
         Message::TimeoutNow,
     ];
     let mut lies: Vec<PeerMessage> = [term, next]
@@ -164,6 +164,7 @@ fn replace_forwards(cluster: &mut Cluster, with: impl Fn(NodeId, u64, u64) -> By
         | PeerMessage::ChangeMembers(_)
         | PeerMessage::MembersChanged(_)
         | PeerMessage::Room { .. }
+        | PeerMessage::StateHash { .. }
         | PeerMessage::Acknowledged(_) => 1,
     });
     cluster.tick();

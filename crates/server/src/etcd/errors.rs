@@ -26,6 +26,8 @@ pub(crate) fn rejected(rejection: Rejection) -> Status {
         Rejection::InvalidSerial => return SessionError::Invalid.into(),
         Rejection::SerialTooOld => return SessionError::TooOld.into(),
         Rejection::User(why) => user_error(why),
+        Rejection::NoSpace => ApiError::NoSpace,
+        Rejection::Corrupt => ApiError::Corrupt,
         Rejection::TooManyAnswers => return SessionError::TooManyAnswers.into(),
         Rejection::AnswerNotKept { revision } => {
             let mut status = Status::from(SessionError::AnswerNotKept);
@@ -164,6 +166,8 @@ mod tests {
             Rejection::Compacted,
             Rejection::FutureRevision,
             Rejection::InvalidSortOption,
+            Rejection::NoSpace,
+            Rejection::Corrupt,
         ];
         let failures = [
             Failure::NoLeader,

@@ -1,27 +1,26 @@
 //! Large answers in pieces: the bytes of the whole protobuf message, without ever holding the message in memory.
 //!
-//! gRPC sends the length of a message first. So the lengths are summed up first; then pairs are built, encoded and
-//! dropped piece by piece, as fast as the client reads them. A large value is passed on from the store without a
-//! copy.
-//!
-//! Fields are in the order of their numbers, and zero values are omitted, as in prost; a test compares the two.
+//! gRPC sends the length of a message first. So the lengths are summed up first; then pairs are encoded piece by piece,
+//! as fast as the client reads them. A large value is passed on from the store without a copy.
 
 use std::collections::VecDeque;
-use std::vec;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_api::pb::mvccpb;
 use tenure_store as store;
 
+use crate::etcd::pair;
 use crate::etcd::response::{Responder, key_value};
 
-/// The longest message that etcd sends; a longer one is refused with [`TooLong`].
+/// The longest message that etcd sends; a longer one is refused.
 pub(crate) const MAX_MESSAGE_BYTES: usize = i32::MAX as usize;
 /// A value of this size is not copied.
 const LONG_VALUE_BYTES: usize = 16 << 10;
+/// So many pairs of a range in a transaction are kept until they are sent. More of them are read again then.
+const FEW_PAIRS: usize = 256;
 
 /// Numbers of fields.
 const RANGE_KVS: u32 = 2;
@@ -32,12 +31,18 @@ const OP_PUT: u32 = 2;
 const OP_DELETE_RANGE: u32 = 3;
 const OP_TXN: u32 = 4;
 
-/// The answer is longer than gRPC's clients take.
+/// Why there is no answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("trying to send message larger than max ({found} vs. {MAX_MESSAGE_BYTES})")]
-pub(crate) struct TooLong {
-    /// Its length is at least this.
-    pub(crate) found: usize,
+pub(crate) enum Unanswerable {
+    /// It is longer than gRPC's clients take.
+    #[error("trying to send message larger than max ({found} vs. {MAX_MESSAGE_BYTES})")]
+    TooLong {
+        /// Its length is at least this.
+        found: usize,
+    },
+    /// Its reads take too long, or nobody waits for them any more.
+    #[error("the reads of this transaction take too long")]
+    TooMuchWork,
 }
 
 /// A message that is still to be encoded.
@@ -50,13 +55,10 @@ pub(crate) struct Pieces {
 #[derive(Debug)]
 enum Segment {
     Encoded(Bytes),
-    Selected {
+    /// Each is a field of the message.
+    Pairs {
         field: u32,
         pairs: store::Pairs,
-    },
-    Shown {
-        field: u32,
-        pairs: vec::IntoIter<store::KeyValue>,
     },
     /// A range's message, whose length was computed by running the range once.
     Later {
@@ -67,7 +69,7 @@ enum Segment {
 
 impl Pieces {
     /// The answer to a range.
-    pub(crate) fn range(responder: Responder, selection: store::Selection) -> Result<Pieces, TooLong> {
+    pub(crate) fn range(responder: Responder, selection: store::Selection) -> Result<Pieces, Unanswerable> {
         Pieces::of_selection(responder.header(selection.revision), selection).bounded()
     }
 
@@ -75,13 +77,24 @@ impl Pieces {
     pub(crate) fn delete_range(
         responder: Responder,
         response: store::DeleteRangeResponse,
-    ) -> Result<Pieces, TooLong> {
+    ) -> Result<Pieces, Unanswerable> {
         Pieces::of_delete(responder.header(response.revision), response).bounded()
     }
 
-    /// The answer to a transaction. This takes as long as its reads do.
-    pub(crate) fn txn(responder: Responder, response: store::TxnResponse) -> Result<Pieces, TooLong> {
-        Pieces::of_txn(responder.header(response.revision), response)
+    /// The answer to a transaction. This takes as long as its reads do, unless `is_over` tells to end.
+    pub(crate) fn txn(
+        responder: Responder,
+        response: store::TxnResponse,
+        is_over: &dyn Fn() -> bool,
+    ) -> Result<Pieces, Unanswerable> {
+        Pieces::of_txn(responder.header(response.revision), response, is_over)
+    }
+
+    /// Any other message.
+    pub(crate) fn whole(message: &impl Message) -> Result<Pieces, Unanswerable> {
+        let mut pieces = Pieces::default();
+        pieces.push(message);
+        pieces.bounded()
     }
 
     /// The length of the rest.
@@ -89,9 +102,9 @@ impl Pieces {
         self.len
     }
 
-    /// The next piece, of about `at_most` bytes; a single pair or value may make it longer.
+    /// The next piece, of at most `at_most` bytes; a single pair may be longer.
     pub(crate) fn next_piece(&mut self, at_most: usize) -> Option<Bytes> {
-        let mut piece = BytesMut::with_capacity(at_most.min(self.len));
+        let mut piece = Vec::with_capacity(at_most.min(self.len));
         while piece.len() < at_most
             && let Some(segment) = self.segments.front_mut()
         {
@@ -104,16 +117,20 @@ impl Pieces {
                     return Some(bytes);
                 }
                 Segment::Encoded(bytes) => {
-                    piece.put(std::mem::take(bytes));
+                    piece.extend_from_slice(bytes);
                     self.segments.pop_front();
                 }
-                Segment::Selected { field, pairs } => {
-                    let (field, pair) = (*field, pairs.next());
-                    self.on_pair(field, pair, &mut piece);
-                }
-                Segment::Shown { field, pairs } => {
-                    let (field, pair) = (*field, pairs.next());
-                    self.on_pair(field, pair, &mut piece);
+                Segment::Pairs { field, pairs } => {
+                    let field = *field;
+                    encode_short(field, pairs, at_most, &mut piece);
+                    match pairs.peek() {
+                        None => drop(self.segments.pop_front()),
+                        Some(next) if next.value.len() < LONG_VALUE_BYTES => break,
+                        Some(_) => {
+                            let long = pairs.next().expect("it is there");
+                            self.push_long(field, long);
+                        }
+                    }
                 }
                 Segment::Later { later, len } => {
                     let range = Pieces::of_later(later);
@@ -124,7 +141,9 @@ impl Pieces {
             }
         }
         self.len -= piece.len();
-        (!piece.is_empty()).then(|| piece.freeze())
+        // What comes next may be a long value, before much was encoded.
+        piece.shrink_to_fit();
+        (!piece.is_empty()).then(|| piece.into())
     }
 
     fn drop_empty(&mut self) {
@@ -133,21 +152,13 @@ impl Pieces {
         }
     }
 
-    /// Encodes a pair, or continues with the next segment when this one has no more.
-    fn on_pair(&mut self, field: u32, pair: Option<store::KeyValue>, piece: &mut BytesMut) {
-        let Some(pair) = pair else {
-            self.segments.pop_front();
-            return;
-        };
-        if pair.value.len() < LONG_VALUE_BYTES {
-            prost::encoding::message::encode(field, &key_value(pair), piece);
-            return;
-        }
+    /// A pair whose value is not copied comes next.
+    fn push_long(&mut self, field: u32, pair: store::KeyValue) {
         let [front, value, back] = with_long_value(field, pair);
-        piece.put(front);
-        self.segments.push_front(Segment::Encoded(back));
-        self.segments.push_front(Segment::Encoded(value));
-        self.drop_empty();
+        for part in [back, value, front] {
+            self.segments.push_front(Segment::Encoded(part));
+            self.drop_empty();
+        }
     }
 
     fn of_later(later: &store::Later) -> Pieces {
@@ -156,12 +167,23 @@ impl Pieces {
         Pieces::of_selection(header, selection)
     }
 
+    /// The pairs themselves if they are few: to find them may have taken a look at many.
+    fn of_later_or_few(later: store::Later) -> Pieces {
+        let pieces = Pieces::of_later(&later);
+        let is_many =
+            |segment: &Segment| matches!(segment, Segment::Pairs { pairs, .. } if pairs.len() > FEW_PAIRS);
+        if !pieces.segments.iter().any(is_many) {
+            return pieces;
+        }
+        let len = pieces.len;
+        Pieces { segments: VecDeque::from([Segment::Later { later, len }]), len }
+    }
+
     fn of_selection(header: pb::ResponseHeader, selection: store::Selection) -> Pieces {
         let store::Selection { revision: _, more, count, pairs } = selection;
         let mut pieces = Pieces::default();
         pieces.push(&pb::RangeResponse { header: Some(header), ..Default::default() });
-        pieces.len += pairs.iter().map(|pair| pair_len(RANGE_KVS, pair)).sum::<usize>();
-        pieces.segments.push_back(Segment::Selected { field: RANGE_KVS, pairs });
+        pieces.push_pairs(RANGE_KVS, pairs);
         pieces.push(&pb::RangeResponse { more, count, ..Default::default() });
         pieces
     }
@@ -170,7 +192,7 @@ impl Pieces {
         let store::RangeResponse { revision: _, kvs, more, count } = response;
         let mut pieces = Pieces::default();
         pieces.push(&pb::RangeResponse { header: Some(header), ..Default::default() });
-        pieces.show(RANGE_KVS, kvs);
+        pieces.push_pairs(RANGE_KVS, kvs.into());
         pieces.push(&pb::RangeResponse { more, count, ..Default::default() });
         pieces
     }
@@ -179,7 +201,7 @@ impl Pieces {
         let store::DeleteRangeResponse { revision: _, deleted, prev_kvs } = response;
         let mut pieces = Pieces::default();
         pieces.push(&pb::DeleteRangeResponse { header: Some(header), deleted, prev_kvs: Vec::new() });
-        pieces.show(DELETE_PREV_KVS, prev_kvs);
+        pieces.push_pairs(DELETE_PREV_KVS, prev_kvs.into());
         pieces
     }
 
@@ -189,12 +211,16 @@ impl Pieces {
         pieces
     }
 
-    fn of_txn(header: pb::ResponseHeader, response: store::TxnResponse) -> Result<Pieces, TooLong> {
+    fn of_txn(
+        header: pb::ResponseHeader,
+        response: store::TxnResponse,
+        is_over: &dyn Fn() -> bool,
+    ) -> Result<Pieces, Unanswerable> {
         let store::TxnResponse { revision: _, succeeded, responses } = response;
         let mut pieces = Pieces::default();
         pieces.push(&pb::TxnResponse { header: Some(header), succeeded, responses: Vec::new() });
         for response in responses {
-            pieces.append(Pieces::of_op(response)?.within(TXN_RESPONSES));
+            pieces.append(Pieces::of_op(response, is_over)?.within(TXN_RESPONSES));
             // The rest does not have to be read any more.
             pieces = pieces.bounded()?;
         }
@@ -202,17 +228,14 @@ impl Pieces {
     }
 
     /// Inside a transaction a header contains only the revision.
-    fn of_op(response: store::ResponseOp) -> Result<Pieces, TooLong> {
+    fn of_op(response: store::ResponseOp, is_over: &dyn Fn() -> bool) -> Result<Pieces, Unanswerable> {
         let header = |revision| pb::ResponseHeader { revision, ..Default::default() };
         Ok(match response {
             store::ResponseOp::Range(response) => {
                 Pieces::of_range(header(response.revision), response).within(OP_RANGE)
             }
-            store::ResponseOp::Later(later) => {
-                let len = Pieces::of_later(&later).len;
-                let segments = VecDeque::from([Segment::Later { later, len }]);
-                Pieces { segments, len }.within(OP_RANGE)
-            }
+            store::ResponseOp::Later(_) if is_over() => return Err(Unanswerable::TooMuchWork),
+            store::ResponseOp::Later(later) => Pieces::of_later_or_few(later).within(OP_RANGE),
             store::ResponseOp::Put(response) => {
                 Pieces::of_put(header(response.revision), response).within(OP_PUT)
             }
@@ -220,7 +243,7 @@ impl Pieces {
                 Pieces::of_delete(header(response.revision), response).within(OP_DELETE_RANGE)
             }
             store::ResponseOp::Txn(response) => {
-                Pieces::of_txn(header(response.revision), response)?.within(OP_TXN)
+                Pieces::of_txn(header(response.revision), response, is_over)?.within(OP_TXN)
             }
         })
     }
@@ -233,9 +256,9 @@ impl Pieces {
         }
     }
 
-    fn show(&mut self, field: u32, pairs: Vec<store::KeyValue>) {
-        self.len += pairs.iter().map(|pair| pair_len(field, pair.clone())).sum::<usize>();
-        self.segments.push_back(Segment::Shown { field, pairs: pairs.into_iter() });
+    fn push_pairs(&mut self, field: u32, pairs: store::Pairs) {
+        pairs.visit(|pair| self.len += pair::encoded_len(field, pair));
+        self.segments.push_back(Segment::Pairs { field, pairs });
     }
 
     fn append(&mut self, mut other: Pieces) {
@@ -253,13 +276,20 @@ impl Pieces {
         self
     }
 
-    fn bounded(self) -> Result<Pieces, TooLong> {
-        if self.len > MAX_MESSAGE_BYTES { Err(TooLong { found: self.len }) } else { Ok(self) }
+    fn bounded(self) -> Result<Pieces, Unanswerable> {
+        if self.len > MAX_MESSAGE_BYTES { Err(Unanswerable::TooLong { found: self.len }) } else { Ok(self) }
     }
 }
 
-fn pair_len(field: u32, pair: store::KeyValue) -> usize {
-    prost::encoding::message::encoded_len(field, &key_value(pair))
+/// Encodes pairs until the piece is full, or the next pair has a long value.
+fn encode_short(field: u32, pairs: &mut store::Pairs, at_most: usize, piece: &mut Vec<u8>) {
+    while let Some(pair) = pairs.peek()
+        && pair.value.len() < LONG_VALUE_BYTES
+        && (piece.is_empty() || piece.len() + pair::encoded_len(field, pair) <= at_most)
+    {
+        pair::encode(field, pair, piece);
+        pairs.pass();
+    }
 }
 
 /// What comes before the value of a pair, the value, and what comes after it.
@@ -362,7 +392,9 @@ mod tests {
         };
         assert!(matches!(response.responses[1], store::ResponseOp::Later(_)));
         let whole = RESPONDER.txn(response.clone()).encode_to_vec();
-        let pieces = Pieces::txn(RESPONDER, response).expect("it is short enough");
+        let over = Pieces::txn(RESPONDER, response.clone(), &|| true).map(drop);
+        assert_eq!(over, Err(Unanswerable::TooMuchWork));
+        let pieces = Pieces::txn(RESPONDER, response, &|| false).expect("it is short enough");
         assert!(put_together(pieces, 5_000) == whole);
     }
 
@@ -392,7 +424,8 @@ mod tests {
         let store::Response::Keys(store::KeyResponse::Txn(response)) = apply(&mut store, &command) else {
             panic!("of a transaction")
         };
-        let refused = Pieces::txn(RESPONDER, response).expect_err("2.5 GB");
-        assert!(refused.found > MAX_MESSAGE_BYTES && refused.found < MAX_MESSAGE_BYTES + (21 << 20));
+        let refused = Pieces::txn(RESPONDER, response, &|| false).expect_err("2.5 GB");
+        let Unanswerable::TooLong { found } = refused else { panic!("{refused}") };
+        assert!(found > MAX_MESSAGE_BYTES && found < MAX_MESSAGE_BYTES + (21 << 20));
     }
 }

@@ -7,8 +7,8 @@ use axum::body::Bytes;
 use tenure_api::ApiError;
 use tonic::Status;
 
+use crate::clients::Taken;
 use crate::heavy::Heavy;
-use crate::requests::{ConnectionBudget, Taken};
 
 /// Up to this length a conversion is done at once.
 const MAX_SHORT_BYTES: usize = 64 << 10;
@@ -19,19 +19,18 @@ pub(super) type Conversion = Pin<Box<dyn Future<Output = Result<Bytes, Status>> 
 /// Converts the messages of one request, or of one answer.
 pub(super) struct Converter {
     heavy: Arc<Heavy>,
-    budget: ConnectionBudget,
-    /// For what has arrived and was not converted yet.
-    arrived: Arc<Taken>,
+    /// For what has arrived and was not converted yet, and for the results.
+    taken: Arc<Taken>,
 }
 
 impl Converter {
-    pub(super) fn new(heavy: Arc<Heavy>, budget: ConnectionBudget) -> Result<Converter, ApiError> {
-        Ok(Converter { heavy, arrived: Taken::begin(budget.clone())?, budget })
+    pub(super) fn new(heavy: &Arc<Heavy>, taken: &Arc<Taken>) -> Converter {
+        Converter { heavy: heavy.clone(), taken: taken.clone() }
     }
 
     /// Counts bytes that have arrived.
     pub(super) fn count(&self, bytes: usize) -> Result<(), ApiError> {
-        self.arrived.take(bytes)
+        self.taken.take(bytes)
     }
 
     /// Converts something of which `bytes` have arrived. The result is counted until it is dropped.
@@ -40,7 +39,7 @@ impl Converter {
         bytes: usize,
         work: impl FnOnce() -> Result<Vec<u8>, Status> + Send + 'static,
     ) -> Conversion {
-        let (heavy, budget, arrived) = (self.heavy.clone(), self.budget.clone(), self.arrived.clone());
+        let (heavy, taken) = (self.heavy.clone(), self.taken.clone());
         Box::pin(async move {
             let result = if bytes <= MAX_SHORT_BYTES {
                 work()
@@ -52,37 +51,28 @@ impl Converter {
                 });
                 result.await.map_err(|_| ApiError::Stopped)?
             };
-            arrived.give_back(bytes);
-            let (result, taken) = (result?, Taken::begin(budget)?);
-            taken.take(result.len())?;
-            Ok(Bytes::from_owner(Converted { bytes: result, _taken: taken }))
+            taken.give_back(bytes);
+            let result = result?;
+            let length = result.len();
+            Ok(taken.hold(result, length)?)
         })
-    }
-}
-
-/// A result, and the memory that it takes.
-struct Converted {
-    bytes: Vec<u8>,
-    _taken: Arc<Taken>,
-}
-
-impl AsRef<[u8]> for Converted {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use axum::http::HeaderMap;
     use tonic::Code;
 
     use super::*;
-    use crate::requests::RequestBudget;
+    use crate::clients::Clients;
+    use crate::clients::tests::client;
 
     #[tokio::test]
     async fn results_that_nobody_reads_are_counted_until_they_are_dropped() {
-        let budget = RequestBudget::new(2 << 20).of_connection();
-        let converter = Converter::new(Heavy::start().expect("threads"), budget).expect("room for a request");
+        let client = client(&Arc::new(Clients::default()), 1);
+        let taken = Taken::begin(&client, &HeaderMap::new()).expect("room for a request");
+        let converter = Converter::new(&Heavy::start().expect("threads"), &taken);
         let convert = async |arrived: usize| {
             converter.count(arrived).expect("room for what arrives");
             converter.convert(arrived, || Ok(vec![0; 100 << 20])).await

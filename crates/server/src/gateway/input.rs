@@ -25,16 +25,18 @@ pub(crate) enum Input {
 }
 
 impl Input {
-    /// Converts the JSON in `body` to messages of up to this length.
+    /// Converts the JSON in `body` to messages of up to this length. The connection may be shared with other requests.
     pub(super) fn of_json(
         body: Incoming,
+        is_shared: bool,
         method: &MethodDescriptor,
         converter: Converter,
         max_message_bytes: usize,
     ) -> Input {
         let is_stream = method.is_client_streaming();
         Input::Json(Box::new(Objects {
-            body,
+            body: Some(body),
+            is_shared,
             input: method.input(),
             is_stream,
             // A keep-alive is answered and over; a watch lasts until its client is gone.
@@ -51,7 +53,8 @@ impl Input {
 
 /// A sequence of JSON objects that becomes a sequence of messages.
 pub(crate) struct Objects {
-    body: Incoming,
+    body: Option<Incoming>,
+    is_shared: bool,
     input: MessageDescriptor,
     is_stream: bool,
     stays_open: bool,
@@ -89,8 +92,10 @@ impl Objects {
                 let object = self.text.split_to(length);
                 self.scan = Scan::default();
                 if !self.is_stream {
-                    // As in etcd, what follows the object is ignored.
+                    // As in etcd, what follows the object is ignored. The library would keep it as long as the call lasts. (A
+                    // connection with one request at a time would be closed if the end of the body was not there yet.)
                     self.state = State::Done;
+                    self.body.take_if(|_| self.is_shared);
                 }
                 self.convert(object);
                 continue;
@@ -104,7 +109,8 @@ impl Objects {
                 }
                 continue;
             }
-            match ready!(Pin::new(&mut self.body).poll_frame(cx)) {
+            let Some(body) = &mut self.body else { return Poll::Ready(None) };
+            match ready!(Pin::new(body).poll_frame(cx)) {
                 None => self.state = State::Ended,
                 Some(Err(error)) => return Poll::Ready(Some(Err(Status::from_error(error.into())))),
                 Some(Ok(frame)) => {

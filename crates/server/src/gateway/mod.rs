@@ -11,7 +11,9 @@ mod paths;
 
 use std::sync::Arc;
 
-use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, header};
+use axum::http::{
+    HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, Version, header,
+};
 use hyper::body::Incoming;
 use prost_reflect::MethodDescriptor;
 use tonic::body::Body;
@@ -19,9 +21,9 @@ use tonic::{Code, Status};
 
 use self::conversion::Converter;
 pub(crate) use self::input::Input;
+use crate::clients::Taken;
 use crate::grpc::DESCRIPTORS;
 use crate::heavy::Heavy;
-use crate::requests::ConnectionBudget;
 
 /// Whether a request is for the gateway.
 pub(crate) fn is_for(path: &str) -> bool {
@@ -38,7 +40,8 @@ fn find(path: &str) -> Option<MethodDescriptor> {
 /// Answers a request; `make_call` makes a gRPC call.
 pub(crate) async fn serve<F>(
     heavy: &Arc<Heavy>,
-    budget: ConnectionBudget,
+    taken: &Arc<Taken>,
+    max_message_bytes: usize,
     request: Request<Incoming>,
     make_call: impl FnOnce(Request<Input>) -> F,
 ) -> Response<Body>
@@ -51,18 +54,15 @@ where
     if request.method() != Method::POST {
         return refused(StatusCode::NOT_IMPLEMENTED, Code::Unimplemented, "Method Not Allowed");
     }
-    let converter = || Converter::new(heavy.clone(), budget.clone());
-    let (input, output) = match converter().and_then(|input| Ok((input, converter()?))) {
-        Ok(converters) => converters,
-        Err(error) => return failed(&error.into()),
-    };
+    let converter = || Converter::new(heavy, taken);
     let (parts, body) = request.into_parts();
-    let mut call = Request::new(Input::of_json(body, &method, input, budget.max_message_bytes()));
+    let is_shared = parts.version == Version::HTTP_2;
+    let mut call = Request::new(Input::of_json(body, is_shared, &method, converter(), max_message_bytes));
     let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
     *call.method_mut() = Method::POST;
     *call.uri_mut() = path.parse::<Uri>().expect("names of services and methods are valid in a path");
     *call.headers_mut() = metadata(&parts.headers);
-    answer::convert(make_call(call).await, &method, output).await
+    answer::convert(make_call(call).await, &method, converter()).await
 }
 
 /// The metadata of the call: the token, the time limit, and what begins with `Grpc-Metadata-`.
@@ -84,7 +84,7 @@ fn metadata(headers: &HeaderMap) -> HeaderMap {
 }
 
 /// The answer to a call that failed.
-fn failed(status: &Status) -> Response<Body> {
+pub(crate) fn failed(status: &Status) -> Response<Body> {
     refused(http_status(status.code()), status.code(), status.message())
 }
 

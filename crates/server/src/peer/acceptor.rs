@@ -1,25 +1,26 @@
 //! The peer port: runs the handshake on new connections, and reads the peers' messages.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::net::SocketAddr;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_peer::{Frame, FrameDecoder, decode_frame};
 use tenure_raft::NodeId;
 use tokio::io::AsyncReadExt;
-use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
 
 use super::connection::{invalid, prepare};
 use super::handshake::{Guest, HANDSHAKE_TIMEOUT, shake_hands};
 use super::slots::Slots;
+use crate::clients::host;
 use crate::descriptors::Descriptors;
 use crate::gate::{Gate, REMOVAL_GRACE_PERIOD};
 use crate::input::Input;
 use crate::seldom::Seldom;
+use crate::socket::{Caller, Socket};
 use crate::tls::{Listener, Stream, Tls};
 
 /// How many bytes are read from the socket at a time, at least.
@@ -33,27 +34,28 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(10);
 /// Accepts the peers' connections. Strangers cannot keep members out: when too many connections are in the handshake,
 /// the oldest of them is closed, and after the handshake members have their own slots.
 pub(crate) async fn accept(
-    Listener { listener, tls }: Listener,
+    Listener { door, tls }: Listener,
     limits: Descriptors,
     gate: Arc<Gate>,
     inputs: mpsc::Sender<Input>,
 ) {
     let (mut greetings, mut connections) = (JoinSet::new(), JoinSet::new());
-    let mut strangers: VecDeque<AbortHandle> = VecDeque::new();
+    let mut strangers: VecDeque<(Option<IpAddr>, AbortHandle)> = VecDeque::new();
     let mut slots = Slots::new(limits.peers / 4);
     let (mut crowded, mut failed) = (Seldom::default(), Seldom::default());
     loop {
         tokio::select! {
-            accepted = listener.accept() => match accepted {
-                Ok((stream, address)) => {
-                    strangers.retain(|stranger| !stranger.is_finished());
-                    if strangers.len() >= limits.strangers && let Some(longest) = strangers.pop_front() {
+            accepted = door.accept() => match accepted {
+                Ok((stream, caller)) => {
+                    strangers.retain(|(_, stranger)| !stranger.is_finished());
+                    if strangers.len() >= limits.strangers && let Some(longest) = remove_from_most(&mut strangers) {
                         if let Some(times) = crowded.again() {
                             tracing::warn!(times, "too many strangers at the peer port: the oldest is sent away");
                         }
                         longest.abort();
                     }
-                    strangers.push_back(greetings.spawn(greet(stream, address, tls.clone(), gate.clone(), inputs.clone())));
+                    let greeted = greet(stream, caller, tls.clone(), gate.clone(), inputs.clone());
+                    strangers.push_back((host(caller), greetings.spawn(greeted)));
                 }
                 // Probably out of file descriptors: some will be free again.
                 Err(error) => {
@@ -74,10 +76,21 @@ pub(crate) async fn accept(
     }
 }
 
+/// Removes the oldest of the host with the most: so a host that connects again and again does not push out a member.
+fn remove_from_most<T>(strangers: &mut VecDeque<(Option<IpAddr>, T)>) -> Option<T> {
+    let mut counts = BTreeMap::<_, usize>::new();
+    for (host, _) in &*strangers {
+        *counts.entry(*host).or_default() += 1;
+    }
+    let (most, _) = counts.into_iter().max_by_key(|&(_, count)| count)?;
+    let oldest = strangers.iter().position(|(host, _)| *host == most)?;
+    strangers.remove(oldest).map(|(_, stranger)| stranger)
+}
+
 /// Runs the handshake with a new connection; `None` if it was not accepted.
 async fn greet(
-    stream: TcpStream,
-    address: SocketAddr,
+    stream: Socket,
+    caller: Caller,
     tls: Option<Arc<Tls>>,
     gate: Arc<Gate>,
     inputs: mpsc::Sender<Input>,
@@ -93,16 +106,16 @@ async fn greet(
         Ok(guest.map(|guest| (stream, guest)))
     };
     let error = match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await {
-        Ok(Ok(Some((stream, guest)))) => return Some(Connection { stream, decoder, address, guest }),
+        Ok(Ok(Some((stream, guest)))) => return Some(Connection { stream, decoder, caller, guest }),
         Ok(Ok(None)) => return None,
         Ok(Err(error)) => error,
         Err(_) => io::Error::new(io::ErrorKind::TimedOut, "no handshake in time"),
     };
     if decoder.buffer().is_empty() && is_end(&error) {
         // Probes and scans only check whether the port is open.
-        tracing::debug!(%address, %error, "a connection at the peer port said nothing");
+        tracing::debug!(address = %caller, %error, "a connection at the peer port said nothing");
     } else {
-        warn_of(address, &error);
+        warn_of(caller, &error);
     }
     None
 }
@@ -113,15 +126,15 @@ fn is_end(error: &io::Error) -> bool {
     matches!(error.kind(), UnexpectedEof | ConnectionReset | ConnectionAborted | TimedOut)
 }
 
-fn warn_of(address: SocketAddr, error: &io::Error) {
-    tracing::warn!(%address, %error, "a connection at the peer port was closed");
+fn warn_of(caller: Caller, error: &io::Error) {
+    tracing::warn!(address = %caller, %error, "a connection at the peer port was closed");
 }
 
 /// A connection that a peer opened.
 struct Connection {
     stream: Stream,
     decoder: FrameDecoder,
-    address: SocketAddr,
+    caller: Caller,
     guest: Guest,
 }
 
@@ -132,7 +145,7 @@ impl Connection {
         let messages = read_messages(&mut self.stream, &mut self.decoder, &self.guest, &gate, &inputs);
         tokio::select! {
             result = messages => if let Err(error) = result {
-                warn_of(self.address, &error);
+                warn_of(self.caller, &error);
             },
             // It is told when it connects again.
             () = removed(&gate, from) => {}
@@ -183,5 +196,19 @@ async fn read_messages(
         if stream.read_buf(decoder.buffer()).await? == 0 {
             return Ok(());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_connects_again_and_again_pushes_out_itself() {
+        let host = |number: u8| Some(IpAddr::from([10, 0, 0, number]));
+        let mut strangers = VecDeque::from([(host(1), 0), (host(2), 1), (host(2), 2), (host(3), 3)]);
+        assert_eq!(remove_from_most(&mut strangers), Some(1));
+        strangers.push_back((host(2), 4));
+        assert_eq!(remove_from_most(&mut strangers), Some(2));
     }
 }

@@ -7,8 +7,9 @@ use bytes::Bytes;
 use socket2::{SockRef, TcpKeepalive};
 use tenure_peer::FrameDecoder;
 use tokio::io::AsyncReadExt;
-use tokio::net::TcpStream;
+use tokio_util::either::Either;
 
+use crate::socket::Socket;
 use crate::tls::Stream;
 
 /// A peer that vanished without closing the connection (its machine or the network failed) is given up after
@@ -18,7 +19,9 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Small messages are sent at once, and both sides detect a dead connection.
-pub(crate) fn prepare(stream: &TcpStream) -> io::Result<()> {
+pub(crate) fn prepare(socket: &Socket) -> io::Result<()> {
+    // On one machine, the system notices when the other end is gone.
+    let Either::Left(stream) = socket else { return Ok(()) };
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
     let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL).with_interval(KEEPALIVE_INTERVAL);

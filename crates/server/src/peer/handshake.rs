@@ -11,13 +11,13 @@ use tenure_peer::{
 };
 use tenure_raft::NodeId;
 use tokio::io::AsyncWriteExt;
-use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 
 use super::connection::{invalid, prepare, read_frame};
 use crate::gate::Gate;
 use crate::input::{Input, Stop};
 use crate::pins::PinError;
+use crate::socket;
 use crate::tls::{self, Stream, Tls};
 use crate::url::Url;
 
@@ -35,7 +35,7 @@ pub(crate) async fn introduce(
     tls: Option<&Tls>,
 ) -> io::Result<Stream> {
     let connect = async {
-        let stream = TcpStream::connect(url.authority()).await?;
+        let stream = socket::connect(url).await?;
         prepare(&stream)?;
         let mut stream = tls::connect(url, stream, tls).await?;
         let mut out = BytesMut::new();
@@ -106,7 +106,9 @@ pub(crate) async fn shake_hands(
     stream.write_all(&out).await?;
     match reply {
         HandshakeReply::Accepted { .. } => {
-            let urls: Arc<[Url]> = handshake.peer_urls.iter().filter_map(|url| url.parse().ok()).collect();
+            let urls = handshake.peer_urls.iter().filter_map(|url| url.parse().ok());
+            // Anybody can say so: that must not lead to another service of this machine.
+            let urls: Arc<[Url]> = urls.filter(|url: &Url| url.socket().is_none()).collect();
             let Handshake { from, lane, .. } = handshake;
             if gate.is_member(from) {
                 // A member that is stopping does not need this any more.

@@ -153,6 +153,7 @@ fn is_missed(message: &PeerMessage) -> bool {
         | PeerMessage::ChangeMembers(_)
         | PeerMessage::MembersChanged(_)
         | PeerMessage::Room { .. }
+        | PeerMessage::StateHash { .. }
         | PeerMessage::Acknowledged(_) => false,
     }
 }

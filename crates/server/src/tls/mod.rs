@@ -14,19 +14,19 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use rustls::client::danger::ServerCertVerifier;
-use rustls::client::{WebPkiServerVerifier, verify_server_name};
+use rustls::client::{Resumption, WebPkiServerVerifier, verify_server_name};
 use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
 use rustls::{ClientConfig, ServerConfig};
 pub use tenure_tls::TlsError;
 use tenure_tls::{authorities, trust_anybody};
-use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use self::files::{Identity, Stamp, stamps};
 use self::rules::Rules;
 pub use self::settings::{TlsProtocol, TlsSettings};
 pub(crate) use self::stream::Stream;
+use crate::socket::{Door, Socket};
 use crate::url::Url;
 
 /// One of the two ports: how it is encrypted, and how this member connects to such ports of others.
@@ -40,7 +40,7 @@ pub(crate) struct Tls {
 
 /// Where connections are accepted.
 pub(crate) struct Listener {
-    pub(crate) listener: TcpListener,
+    pub(crate) door: Door,
     /// None if connections are not encrypted.
     pub(crate) tls: Option<Arc<Tls>>,
 }
@@ -91,7 +91,7 @@ impl Tls {
     }
 
     /// The server's side of a handshake.
-    pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<Stream> {
+    pub(crate) async fn accept(&self, stream: Socket) -> io::Result<Stream> {
         let contents = self.contents();
         let stream = TlsAcceptor::from(contents.server.clone()).accept(stream).await?;
         contents.rules.check(stream.get_ref().1.peer_certificates().unwrap_or_default())?;
@@ -99,7 +99,7 @@ impl Tls {
     }
 
     /// The client's side.
-    async fn connect(&self, host: &str, stream: TcpStream) -> io::Result<Stream> {
+    async fn connect(&self, host: &str, stream: Socket) -> io::Result<Stream> {
         let contents = self.contents();
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         let stream = TlsConnector::from(contents.client.clone()).connect(name, stream).await?;
@@ -109,7 +109,7 @@ impl Tls {
 }
 
 /// Encrypts a new connection to another server if its URL says so.
-pub(crate) async fn connect(url: &Url, stream: TcpStream, tls: Option<&Tls>) -> io::Result<Stream> {
+pub(crate) async fn connect(url: &Url, stream: Socket, tls: Option<&Tls>) -> io::Result<Stream> {
     match tls {
         _ if !url.is_encrypted() => Ok(Stream::Plain(stream)),
         Some(tls) => tls.connect(url.host(), stream).await,
@@ -145,19 +145,26 @@ impl Contents {
             .with_single_cert(as_server.chain.clone(), as_server.key.clone_key())
             .map_err(|error| invalid(&error))?;
         server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        if authorities.is_some() {
+            // A client that continues an earlier session shows no certificate: one that has expired since would stay valid.
+            server.session_storage = Arc::new(NoServerSessionStorage {});
+            server.send_tls13_tickets = 0;
+        }
         let verifier: Arc<dyn ServerCertVerifier> = match authorities {
             Some(authorities) => WebPkiServerVerifier::builder_with_provider(authorities, provider.clone())
                 .build()
                 .map_err(|error| invalid(&error))?,
             None => trust_anybody(provider.clone()),
         };
-        let client = ClientConfig::builder_with_provider(provider)
+        let mut client = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(protocol.versions())
             .map_err(|error| invalid(&error))?
             .dangerous()
             .with_custom_certificate_verifier(verifier)
             .with_client_auth_cert(as_client.chain.clone(), as_client.key.clone_key())
             .map_err(|error| TlsError::new(&as_client.file, &error))?;
+        // The same for the other side's certificate.
+        client.resumption = Resumption::disabled();
         Ok(Contents { server: Arc::new(server), client: Arc::new(client), rules: Rules::read(settings)? })
     }
 }
@@ -167,3 +174,6 @@ fn is_for(certificate: &CertificateDer<'_>, host: &str) -> bool {
     let Ok(parsed) = ParsedCertificate::try_from(certificate) else { return false };
     ServerName::try_from(host).is_ok_and(|name| verify_server_name(&parsed, &name).is_ok())
 }
+
+#[cfg(test)]
+mod tests;

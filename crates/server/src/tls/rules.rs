@@ -27,11 +27,16 @@ impl Rules {
         let mut revoked = BTreeSet::new();
         if let Some(file) = crl_file {
             let bytes = read(file)?;
-            let list = CertificateRevocationListDer::from_pem_slice(&bytes);
-            let der = list.as_ref().map_or(bytes.as_slice(), AsRef::as_ref);
-            let list = CertificateList::from_der(der).map_err(|error| TlsError::new(file, &error))?;
-            let numbers = list.tbs_cert_list.revoked_certificates.into_iter().flatten();
-            revoked.extend(numbers.map(|revoked| revoked.serial_number.as_bytes().to_vec()));
+            let lists: Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(&bytes).collect();
+            let mut lists = lists.map_err(|error| TlsError::new(file, &error))?;
+            if lists.is_empty() {
+                lists.push(bytes.into());
+            }
+            for list in &lists {
+                let list = CertificateList::from_der(list).map_err(|error| TlsError::new(file, &error))?;
+                let numbers = list.tbs_cert_list.revoked_certificates.into_iter().flatten();
+                revoked.extend(numbers.map(|revoked| revoked.serial_number.as_bytes().to_vec()));
+            }
         }
         Ok(Rules { allowed_cns: allowed_cns.clone(), allowed_hostnames: allowed_hostnames.clone(), revoked })
     }

@@ -23,9 +23,9 @@ pub struct TlsSettings {
     pub client_key_file: Option<PathBuf>,
     /// The authorities whose certificates are accepted (PEM). With them, every client needs a certificate.
     pub trusted_ca_file: Option<PathBuf>,
-    /// Whether every client needs a certificate. Then there must be authorities.
+    /// Whether every client needs a certificate. This and the next three need authorities.
     pub requires_certificate: bool,
-    /// A list of revoked certificates (DER or PEM).
+    /// Lists of revoked certificates: one in DER, or any number in PEM.
     pub crl_file: Option<PathBuf>,
     /// The common names that certificates may have; empty for any.
     pub allowed_cns: Vec<String>,
@@ -63,14 +63,21 @@ impl TlsSettings {
         self.makes_up_certificate && self.cert_file.is_none() && self.key_file.is_none()
     }
 
+    /// What is required of the other side's certificate: whether it must have one, one of some host names, one of some common
+    /// names, and not be revoked.
+    pub(crate) fn requirements(&self) -> [bool; 4] {
+        [
+            self.requires_certificate,
+            !self.allowed_hostnames.is_empty(),
+            !self.allowed_cns.is_empty(),
+            self.crl_file.is_some(),
+        ]
+    }
+
     pub(super) fn server_identity(&self) -> Result<Identity, TlsError> {
         let (Some(certificate), Some(key)) = (&self.cert_file, &self.key_file) else {
             return Err(TlsError::of_setting("TLS", "a certificate and a key are needed, each in a file"));
         };
-        if self.requires_certificate && self.trusted_ca_file.is_none() {
-            let why = "clients need a certificate, but no file says of which authority";
-            return Err(TlsError::of_setting("TLS", why));
-        }
         Identity::read(certificate, key)
     }
 

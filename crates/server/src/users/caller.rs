@@ -2,11 +2,13 @@
 
 use axum::http::HeaderMap;
 use tenure_api::ApiError;
+use tenure_api::pb::etcdserverpb::watch_server::SERVICE_NAME as WATCH;
 use tenure_replica::ReadPoint;
-use tenure_store::{Caller, Proof, Rejection};
+use tenure_store::{Caller, Proof, Rejection, Users};
 use tonic::Status;
 
 use super::jwt::Jwt;
+use super::known;
 use super::rules::{Rule, rule};
 use super::tokens::{Token, is_signed};
 use crate::claims::as_etcd;
@@ -23,17 +25,29 @@ pub(crate) async fn identify(
 ) -> Result<Option<Caller>, Status> {
     let Some((service, method)) = grpc::service_and_method(path) else { return Ok(None) };
     let identified = async {
-        let caller = caller(handle, headers, common_name).await?;
-        let users = handle.shared.users.borrow();
-        if users.is_enabled() {
-            let needs = match rule(service, method) {
-                Rule::Nobody | Rule::Request => None,
-                Rule::AnyUser => Some(false),
-                Rule::Root => Some(true),
-            };
-            let permitted = needs.map_or(Ok(()), |needs_root| users.permit(caller.as_ref(), needs_root));
-            permitted.map_err(|why| rejected(Rejection::User(why)))?;
+        if !*handle.shared.users_known.borrow() && rule(service, method) != Rule::Nobody {
+            known::wait(handle).await?;
         }
+        let caller = caller(handle, headers, common_name).await?;
+        if !handle.shared.users.borrow().is_enabled() {
+            return Ok(caller);
+        }
+        let needs_root = match rule(service, method) {
+            // A stranger is refused before its request is read. (A watch is created first, and then cancelled.)
+            Rule::Request if caller.is_none() && service != WATCH => false,
+            Rule::Nobody | Rule::Request => return Ok(caller),
+            Rule::AnyUser => false,
+            Rule::Root => true,
+        };
+        let judge = |users: &Users| users.permit(caller.as_ref(), needs_root);
+        let mut permitted = judge(&handle.shared.users.borrow());
+        // This member may not know the latest changes of users.
+        if permitted.is_err()
+            && let Ok(ReadPoint { state, .. }) = handle.read().await
+        {
+            permitted = judge(state.users());
+        }
+        permitted.map_err(|why| rejected(Rejection::User(why)))?;
         Ok(caller)
     };
     // The services that etcd runs as clients of itself lose the code of an error.
@@ -73,7 +87,11 @@ async fn by_jwt(handle: &Handle, jwt: &Jwt, text: &str) -> Result<Option<Caller>
             return Ok(None);
         }
     }
-    let claims = claims.ok_or(ApiError::InvalidAuthToken)?;
+    let Some(claims) = claims else {
+        // This member may not know yet that users were disabled.
+        let is_enabled = handle.read().await?.state.users().is_enabled();
+        return if is_enabled { Err(ApiError::InvalidAuthToken.into()) } else { Ok(None) };
+    };
     Ok(Some(Caller::User { name: claims.name, proof: Proof::AuthRevision(claims.revision) }))
 }
 

@@ -5,6 +5,7 @@
 
 mod caller;
 mod jwt;
+mod known;
 mod passwords;
 mod rules;
 mod secret;
@@ -14,6 +15,7 @@ mod tokens;
 pub(crate) use caller::identify;
 pub(crate) use jwt::Jwt;
 pub use jwt::{JwtSettings, SignMethod};
+pub(crate) use known::learn as learn_users;
 pub(crate) use passwords::Passwords;
 pub(crate) use secret::draw_secret;
 pub(crate) use service::{AuthService, permission};

@@ -1,24 +1,20 @@
-//! Passwords: bcrypt, on the threads for heavy work, and a few at a time.
+//! Passwords: bcrypt, on the threads for heavy work. With the usual cost each takes about 60 ms of a processor; so the clients
+//! have their turns, and one that tries a thousand passwords does not keep others from signing in.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use tenure_api::ApiError;
-use tokio::sync::Semaphore;
 use tonic::Status;
 
 use crate::heavy::Heavy;
 
-/// How many passwords may be waiting to be hashed or checked; further requests are refused. With the usual cost each takes
-/// about 60 ms of a processor.
-const MAX_WAITING: usize = 64;
 /// bcrypt ignores what is longer, so that is refused, as in etcd.
 const MAX_PASSWORD_BYTES: usize = 72;
 
 /// Hashes and checks passwords.
 pub(crate) struct Passwords {
     heavy: Arc<Heavy>,
-    places: Arc<Semaphore>,
     cost: u32,
     /// The hash of a password that nobody has: a user who does not exist takes as long to check as any other.
     of_nobody: Bytes,
@@ -26,14 +22,9 @@ pub(crate) struct Passwords {
 
 impl Passwords {
     pub(crate) fn new(heavy: Arc<Heavy>, cost: u32) -> Passwords {
-        let of_nobody = bcrypt::hash_with_salt("", cost, [0; 16]).map(|hash| hash.to_string().into());
-        // A cost out of range is refused before.
-        Passwords {
-            heavy,
-            places: Arc::new(Semaphore::new(MAX_WAITING)),
-            cost,
-            of_nobody: of_nobody.unwrap_or_default(),
-        }
+        // Any salt and any hash, in bcrypt's digits: to compute one would delay each start.
+        let of_nobody = format!("$2b${cost:02}${:.<53}", "").into();
+        Passwords { heavy, cost, of_nobody }
     }
 
     /// The hash that is kept of a password.
@@ -58,11 +49,28 @@ impl Passwords {
     }
 
     async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
-        let place = self.places.clone().try_acquire_owned().map_err(|_| ApiError::TooManyRequests)?;
+        let turn = self.heavy.turn_for_a_password().await?;
         let result = self.heavy.run(move || {
-            let _place = place;
+            let _turn = turn;
             work()
         });
         Ok(result.await.map_err(|_| ApiError::Stopped)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_user_who_does_not_exist_has_no_password_and_it_is_checked_all_the_same() {
+        let passwords = Passwords::new(Heavy::start().expect("threads"), 4);
+        let of_nobody = std::str::from_utf8(&passwords.of_nobody).expect("text");
+        assert_eq!(bcrypt::verify("", of_nobody).ok(), Some(false), "bcrypt can read it");
+        for password in ["", "root"] {
+            assert!(!passwords.matches(password.to_owned(), None).await.expect("a check"));
+            let hash = passwords.hash(password.to_owned()).await.expect("a hash");
+            assert!(passwords.matches(password.to_owned(), Some(hash)).await.expect("a check"));
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! The Auth service: users, roles, and tokens.
 
 use bytes::Bytes;
+use prost::Message;
 use tenure_api::ApiError;
 use tenure_api::pb::authpb;
 use tenure_api::pb::authpb::permission::Type;
@@ -13,6 +14,7 @@ use tonic::{Request, Response, Status};
 use super::secret;
 use super::tokens::Token;
 use crate::handle::Handle;
+use crate::lists;
 
 /// The Auth service.
 #[derive(Clone)]
@@ -22,13 +24,13 @@ pub(crate) struct AuthService {
 
 impl AuthService {
     /// Has the cluster execute a change of users or roles. Returns the header of the answer.
-    async fn change<T>(
+    async fn change<T: Message>(
         &self,
         request: &Request<T>,
         command: UserCommand,
     ) -> Result<Option<pb::ResponseHeader>, Status> {
         self.handle.admit(request)?;
-        Ok(Some(self.handle.of(request).execute(command, 0).await?.header()))
+        Ok(Some(self.handle.of(request).execute(command, request.get_ref().encoded_len()).await?.header()))
     }
 
     /// The latest state, and the header of an answer from it.
@@ -141,10 +143,15 @@ impl Auth for AuthService {
         &self,
         request: Request<pb::AuthUserListRequest>,
     ) -> Result<Response<pb::AuthUserListResponse>, Status> {
-        let (state, header) = self.read(&request).await?;
-        self.handle.of(&request).permit(&state, Access::Root)?;
-        let users = state.users().users().map(|(name, _)| name.clone()).collect();
-        Ok(Response::new(pb::AuthUserListResponse { header, users }))
+        self.handle.admit(&request)?;
+        let handle = self.handle.clone();
+        let list = move |ReadPoint { state, raft_term, .. }| {
+            let header = Some(handle.responder(raft_term).header(state.revision()));
+            let users = state.users().users().map(|(name, _)| name.clone()).collect();
+            pb::AuthUserListResponse { header, users }
+        };
+        let is_long = |state: &Snapshot| lists::are_long(state.users().users().map(|(name, _)| name.len()));
+        lists::answer(&self.handle.of(&request), Access::Root, is_long, list).await
     }
 
     async fn user_delete(
@@ -218,10 +225,15 @@ impl Auth for AuthService {
         &self,
         request: Request<pb::AuthRoleListRequest>,
     ) -> Result<Response<pb::AuthRoleListResponse>, Status> {
-        let (state, header) = self.read(&request).await?;
-        self.handle.of(&request).permit(&state, Access::Root)?;
-        let roles = state.users().roles().map(|(name, _)| name.clone()).collect();
-        Ok(Response::new(pb::AuthRoleListResponse { header, roles }))
+        self.handle.admit(&request)?;
+        let handle = self.handle.clone();
+        let list = move |ReadPoint { state, raft_term, .. }| {
+            let header = Some(handle.responder(raft_term).header(state.revision()));
+            let roles = state.users().roles().map(|(name, _)| name.clone()).collect();
+            pb::AuthRoleListResponse { header, roles }
+        };
+        let is_long = |state: &Snapshot| lists::are_long(state.users().roles().map(|(name, _)| name.len()));
+        lists::answer(&self.handle.of(&request), Access::Root, is_long, list).await
     }
 
     async fn role_delete(

@@ -115,7 +115,7 @@ mod tests {
     #[test]
     fn a_response_is_encoded_as_prost_would() {
         let mut store = Store::new();
-        let mut watches = Watches::new(WatchBounds::default(), store.changes(), 1);
+        let mut watches = Watches::new(WatchBounds::default(), store.changes());
         watches.open(StreamId(1));
         for prev_kv in [false, true] {
             let request = WatchRequest { key: "key".into(), prev_kv, ..WatchRequest::default() };

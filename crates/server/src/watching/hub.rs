@@ -11,6 +11,8 @@ use tenure_store::watch::{StreamId, WatchRequest, WatchResponse};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tonic::Status;
 
+use crate::clients::Taken;
+
 /// How many responses a stream may have ready, in addition to those that wait with its watches.
 const OUTBOX_RESPONSES: usize = 16;
 
@@ -21,6 +23,8 @@ pub(super) enum Order {
         outbox: mpsc::Sender<WatchResponse>,
         fate: Arc<Fate>,
         needs_leader: bool,
+        /// For the watches of a client.
+        taken: Option<Taken>,
     },
     Create {
         stream: StreamId,
@@ -41,6 +45,10 @@ pub(super) enum Order {
     Progress {
         stream: StreamId,
         permit: OwnedSemaphorePermit,
+    },
+    /// The client takes too much memory: its stream ends.
+    Drop {
+        stream: StreamId,
     },
     /// There is room in the outbox again.
     Room {
@@ -71,7 +79,8 @@ impl Hub {
         let stream = StreamId(self.next_stream.fetch_add(1, Ordering::Relaxed));
         let (outbox, queue) = mpsc::channel(OUTBOX_RESPONSES);
         let fate = Arc::new(Fate::default());
-        self.order(Order::Open { stream, outbox, fate: fate.clone(), needs_leader });
+        let taken = Taken::nothing_for_served();
+        self.order(Order::Open { stream, outbox, fate: fate.clone(), needs_leader, taken });
         Responses { stream, queue, fate, hub: self.clone() }
     }
 

@@ -2,14 +2,16 @@
 //!
 //! The core leaves the latest [`Changes`] in a slot and continues, so watches never delay a write. This thread takes the
 //! changes out (those of many batches at once if it is behind), finds the watches that they concern, and fills the queues
-//! of the streams that have room.
+//! of the streams that have room. What a compaction has removed is in the slot too, so that no watch ends that only this thread
+//! has kept waiting.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use prometheus_client::metrics::gauge::Gauge;
 use tenure_store::watch::{Changes, StreamId, WatchBounds, WatchResponse, Watches};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
@@ -17,7 +19,10 @@ use tokio::time::{Instant, sleep_until};
 use tonic::Status;
 
 use super::hub::{Fate, Hub, Order};
+use super::slot::{ChangesSlot, PublishedChanges};
+use crate::clients::Taken;
 use crate::core::Leadership;
+use crate::workers::{self, Ended};
 
 /// No more requests are read from a client with this many waiting answers.
 const MAX_WAITING_ANSWERS: usize = 256;
@@ -25,25 +30,6 @@ const MAX_WAITING_ANSWERS: usize = 256;
 const MAX_ORDERS: usize = 256;
 /// How many streams are served before the same. A stream may cost a pass over a part of the history.
 const MAX_SERVED: usize = 64;
-
-/// The slot for the latest changes: the core's side.
-pub(crate) struct ChangesSlot {
-    changes: watch::Sender<Changes>,
-    is_watched: Arc<AtomicBool>,
-}
-
-impl ChangesSlot {
-    /// Puts the latest changes into the slot, and returns the previous ones: freeing them may take a while.
-    pub(crate) fn publish(&self, latest: Changes) -> Changes {
-        let mut latest = latest;
-        self.changes.send_if_modified(|changes| {
-            std::mem::swap(changes, &mut latest);
-            // If there are no watches, the thread is only woken to let go of what was compacted.
-            self.is_watched.load(Ordering::Acquire) || changes.compact_revision() > latest.compact_revision()
-        });
-        latest
-    }
-}
 
 /// The parts of the hub for the core and for the services.
 pub(crate) struct HubSides {
@@ -55,34 +41,35 @@ impl HubSides {
     /// Starts the thread.
     pub(crate) fn start(
         first: Changes,
-        seed: u64,
         notify_interval: Duration,
         patience: Duration,
         leadership: watch::Receiver<Leadership>,
         stopping: watch::Receiver<bool>,
+        ends: mpsc::UnboundedSender<Ended>,
+        counted: Gauge,
     ) -> io::Result<HubSides> {
         let (hub, orders) = Hub::new();
-        let watches = Watches::new(WatchBounds::default(), first.clone(), seed);
-        let (changes, changes_seen) = watch::channel(first);
-        let is_watched = Arc::new(AtomicBool::new(false));
+        let watches = Watches::new(WatchBounds::default(), first.clone());
+        let (slot, changes) = ChangesSlot::new(first);
         let keeper = Keeper {
             watches,
             streams: BTreeMap::new(),
             orders,
-            changes: changes_seen,
-            is_watched: is_watched.clone(),
+            changes,
             leadership,
             leaderless_until: None,
             patience,
             stopping,
             notify_interval,
             notify_at: Instant::now() + notify_interval,
+            counted,
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
-        std::thread::Builder::new()
-            .name("watches".to_owned())
-            .spawn(move || runtime.block_on(keeper.run()))?;
-        Ok(HubSides { hub, slot: ChangesSlot { changes, is_watched } })
+        workers::spawn("watches", ends, move || {
+            runtime.block_on(keeper.run());
+            Ok(())
+        })?;
+        Ok(HubSides { hub, slot })
     }
 }
 
@@ -91,6 +78,8 @@ struct Outlet {
     outbox: mpsc::Sender<WatchResponse>,
     fate: Arc<Fate>,
     needs_leader: bool,
+    /// The memory of the watches.
+    taken: Option<Taken>,
     /// Permits of requests whose answers wait: no more requests are read from the client before some are delivered.
     held: Vec<OwnedSemaphorePermit>,
 }
@@ -99,8 +88,7 @@ struct Keeper {
     watches: Watches,
     streams: BTreeMap<StreamId, Outlet>,
     orders: mpsc::UnboundedReceiver<Order>,
-    changes: watch::Receiver<Changes>,
-    is_watched: Arc<AtomicBool>,
+    changes: PublishedChanges,
     leadership: watch::Receiver<Leadership>,
     /// When streams that need a leader end, if there is none until then.
     leaderless_until: Option<Instant>,
@@ -108,6 +96,8 @@ struct Keeper {
     stopping: watch::Receiver<bool>,
     notify_interval: Duration,
     notify_at: Instant,
+    /// How many watches there are, for the metrics.
+    counted: Gauge,
 }
 
 impl Keeper {
@@ -121,13 +111,13 @@ impl Keeper {
             }
             // Before the requests: a client that has the answer to its write and then starts a watch must not get the
             // write as a new event.
-            if self.changes.has_changed().unwrap_or(false) {
-                let latest = self.changes.borrow_and_update().clone();
-                self.watches.on_applied(latest);
+            if self.changes.has_more() {
+                self.match_changes();
             }
             for order in orders.drain(..) {
                 self.obey(order);
             }
+            self.counted.set(self.watches.len() as i64);
             self.look_at_the_clock();
             has_more = self.fill_outboxes();
             if has_more {
@@ -146,13 +136,7 @@ impl Keeper {
         let alarm = self.leaderless_until.map_or(self.notify_at, |until| until.min(self.notify_at));
         tokio::select! {
             taken = self.orders.recv_many(orders, MAX_ORDERS) => taken > 0,
-            changed = self.changes.changed() => {
-                if changed.is_ok() {
-                    // Handled together with other changes, below.
-                    self.changes.mark_changed();
-                }
-                changed.is_ok()
-            }
+            is_open = self.changes.wait() => is_open,
             changed = self.leadership.changed() => changed.is_ok(),
             stopped = self.stopping.wait_for(|stops| *stops) => {
                 drop(stopped);
@@ -162,21 +146,33 @@ impl Keeper {
         }
     }
 
+    /// Gives the watches what was published since the last time.
+    fn match_changes(&mut self) {
+        let mut published = self.changes.take();
+        while let Some(changes) = published.pop_front() {
+            self.watches.on_applied(changes);
+            if !published.is_empty() {
+                // A watch whose queue is full reads on in the history, of which the next changes have less.
+                self.fill_outboxes();
+            }
+        }
+    }
+
     fn obey(&mut self, order: Order) {
         match order {
-            Order::Open { stream, outbox, fate, needs_leader } => {
+            Order::Open { stream, outbox, fate, needs_leader, taken } => {
                 if self.streams.is_empty() {
-                    self.is_watched.store(true, Ordering::Release);
+                    self.changes.set_watched(true);
                     // Changes that were put there while the thread was not woken.
-                    let latest = self.changes.borrow_and_update().clone();
-                    self.watches.on_applied(latest);
+                    self.match_changes();
                 }
                 self.watches.open(stream);
-                self.streams.insert(stream, Outlet { outbox, fate, needs_leader, held: Vec::new() });
+                self.streams.insert(stream, Outlet { outbox, fate, needs_leader, taken, held: Vec::new() });
             }
             Order::Create { stream, request, permit } => {
                 self.watches.create(stream, &request);
                 self.hold(stream, permit);
+                self.count(stream);
             }
             Order::Refuse { stream, why, permit } => {
                 self.watches.refuse(stream, why);
@@ -185,12 +181,14 @@ impl Keeper {
             Order::Cancel { stream, watch_id, permit } => {
                 self.watches.cancel(stream, watch_id);
                 self.hold(stream, permit);
+                self.count(stream);
             }
             Order::Progress { stream, permit } => {
                 self.watches.request_progress(stream);
                 self.hold(stream, permit);
             }
             Order::Room { stream } => self.fill(stream),
+            Order::Drop { stream } => self.end(stream, tenure_api::ApiError::TooManyRequests.into()),
             Order::Close { stream } => self.close(stream),
         }
     }
@@ -199,7 +197,7 @@ impl Keeper {
         self.watches.close(stream);
         self.streams.remove(&stream);
         if self.streams.is_empty() {
-            self.is_watched.store(false, Ordering::Release);
+            self.changes.set_watched(false);
         }
     }
 
@@ -207,6 +205,15 @@ impl Keeper {
         let is_too_much = self.watches.waiting_answers(stream) > MAX_WAITING_ANSWERS;
         if is_too_much && let Some(outlet) = self.streams.get_mut(&stream) {
             outlet.held.push(permit);
+        }
+    }
+
+    /// Counts the watches of a stream as memory of its client. If there is none left for them, the stream ends.
+    fn count(&mut self, stream: StreamId) {
+        let bytes = self.watches.watch_bytes(stream);
+        let taken = self.streams.get_mut(&stream).and_then(|outlet| outlet.taken.as_mut());
+        if taken.is_some_and(|taken| taken.set(bytes).is_err()) {
+            self.end(stream, tenure_api::ApiError::TooManyRequests.into());
         }
     }
 
@@ -270,5 +277,58 @@ impl Keeper {
         if self.watches.waiting_answers(stream) <= MAX_WAITING_ANSWERS / 2 {
             outlet.held.clear();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_store::watch::{WatchBody, WatchRequest};
+    use tenure_store::{Command, PutRequest, Store};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn watches_that_are_up_to_date_are_told_what_is_compacted_at_once() {
+        const WATCHES: usize = 200;
+        let mut store = Store::new();
+        let leadership = watch::Sender::new(Leadership {
+            leader_id: None,
+            raft_term: 0,
+            is_leader: false,
+            is_learner: false,
+        });
+        let (stopping, long) = (watch::Sender::new(false), Duration::from_mins(10));
+        let (ends, _ended) = mpsc::unbounded_channel();
+        let (leadership, stopping, counted) =
+            (leadership.subscribe(), stopping.subscribe(), Gauge::default());
+        let sides = HubSides::start(store.changes(), long, long, leadership, stopping, ends, counted.clone());
+        let HubSides { hub, slot } = sides.expect("a thread");
+        let request = WatchRequest { key: "k".into(), ..WatchRequest::default() };
+        let mut responses = hub.watch(vec![request; WATCHES]);
+        for _ in 0..WATCHES {
+            assert_eq!(responses.next().await.expect("a response").body, WatchBody::Created);
+        }
+        let mut told = vec![1; WATCHES];
+        for revision in 2..20 {
+            let put = PutRequest { key: "k".into(), ..PutRequest::default() };
+            store.apply(store.applied_index() + 1, &Command::put(put)).result.expect("a put");
+            slot.keep(store.snapshot().history());
+            store.apply(store.applied_index() + 1, &Command::compact(revision)).result.expect("compacted");
+            if revision % 2 == 0 {
+                continue;
+            }
+            // Two puts, both of which are compacted.
+            slot.publish(store.changes());
+            while told.iter().any(|&last| last < revision) {
+                let response = responses.next().await.expect("a response");
+                let WatchBody::Events { events, .. } = response.body else { panic!("{response:?}") };
+                for event in events {
+                    let last = &mut told[response.watch_id as usize];
+                    assert_eq!(event.kv.mod_revision, *last + 1);
+                    *last += 1;
+                }
+            }
+        }
+        assert_eq!(counted.get(), WATCHES as i64);
     }
 }

@@ -1,14 +1,16 @@
 //! The watches of this member's clients.
 //!
-//! `keeper` is the thread that holds them and receives the changes, `hub` the interface to it, `stream` one client's
+//! `keeper` is the thread that holds them, `slot` where it receives the changes, `hub` the interface to it, `stream` one client's
 //! stream, `service` the gRPC calls, `codec` the bytes of the responses.
 
 mod codec;
 mod hub;
 mod keeper;
 mod service;
+mod slot;
 mod stream;
 
 pub(crate) use hub::Hub;
-pub(crate) use keeper::{ChangesSlot, HubSides};
+pub(crate) use keeper::HubSides;
 pub(crate) use service::WatchServer;
+pub(crate) use slot::ChangesSlot;

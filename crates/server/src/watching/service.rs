@@ -3,6 +3,7 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
+use axum::body::Bytes;
 use axum::http;
 use http_body::Body as HttpBody;
 use tenure_api::ApiError;
@@ -20,6 +21,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::codec::{Sent, WatchCodec};
 use super::hub::Order;
 use super::stream::WatchStream;
+use crate::clients;
 use crate::grpc;
 use crate::handle::Handle;
 
@@ -57,7 +59,7 @@ impl WatchServer {
         let hub = &self.handle.shared.watches;
         let responses = hub.open(needs_leader);
         let handle = self.handle.of(&request);
-        let reader = tokio::spawn(read(request.into_inner(), responses.stream, handle)).abort_handle();
+        let reader = clients::spawn(read(request.into_inner(), responses.stream, handle)).abort_handle();
         Ok(Response::new(WatchStream { responses, handle: self.handle.clone(), reader, is_over: false }))
     }
 }
@@ -79,11 +81,14 @@ async fn read(mut requests: Streaming<pb::WatchRequest>, stream: StreamId, handl
     let permits = Arc::new(Semaphore::new(MAX_ORDERS_UNDER_WAY));
     loop {
         // Before the next request is read: the client is held back by its flow-control window.
+        let unread = if permits.available_permits() > 0 { Ok(None) } else { clients::unread() };
+        let Ok(unread) = unread else { return hub.order(Order::Drop { stream }) };
         let Ok(permit) = permits.clone().acquire_owned().await else { return };
+        drop(unread);
         let Ok(Some(request)) = requests.message().await else { return };
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => {
-                let request = parse(create);
+                let request = parse(&create);
                 let Ok(denial) = denial(&handle, &request).await else { return };
                 hub.order(match denial {
                     None => Order::Create { stream, request, permit },
@@ -116,15 +121,16 @@ async fn denial(handle: &Handle, request: &WatchRequest) -> Result<Option<UserRe
     }
 }
 
-fn parse(request: pb::WatchCreateRequest) -> WatchRequest {
+fn parse(request: &pb::WatchCreateRequest) -> WatchRequest {
     let leaves_out = |kind: FilterType| request.filters.contains(&kind.into());
     WatchRequest {
         filter: WatchFilter {
             no_put: leaves_out(FilterType::Noput),
             no_delete: leaves_out(FilterType::Nodelete),
         },
-        key: request.key,
-        range_end: request.range_end,
+        // Copies: as parts of the message they would keep all of it in memory.
+        key: Bytes::copy_from_slice(&request.key),
+        range_end: Bytes::copy_from_slice(&request.range_end),
         start_revision: request.start_revision,
         watch_id: request.watch_id,
         progress_notify: request.progress_notify,

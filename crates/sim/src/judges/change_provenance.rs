@@ -123,7 +123,7 @@ impl ChangeProvenance {
             Event::ConfigurationChanged { configuration } if node.role() == RoleKind::Leader => {
                 let log = node.log();
                 let is_own = log.term_at(log.configuration_index()) == Some(node.current_term());
-                if is_own && configuration == node.configuration() {
+                if is_own && **configuration == *node.configuration() {
                     return self.on_begun(moment, member);
                 }
             }

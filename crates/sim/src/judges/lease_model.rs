@@ -2,17 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use tenure_store::{Command, LeaseCommand};
+use tenure_store::{Caller, Command, LeaseCommand};
 
 use crate::workload::LockStep;
 
 const SECOND_US: u64 = 1_000_000;
 
 /// A lease.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 struct Lease {
     lasts_us: u64,
     end_us: u64,
+    /// The user who was granted it.
+    owner: Option<String>,
 }
 
 /// Why a command should not be in the log.
@@ -41,11 +43,12 @@ impl LeaseModel {
     pub(crate) fn execute(
         &mut self,
         command: &Command,
+        caller: Option<&Caller>,
         time_us: u64,
         revision: i64,
     ) -> Result<i64, Misplaced> {
         if let Command::Leases(command) = command {
-            return Ok(revision + self.execute_lease(command, time_us));
+            return Ok(revision + self.execute_lease(command, caller, time_us));
         }
         let (lease, step) = LockStep::of(command).ok_or(Misplaced::NobodySent)?;
         let claim = self.claims.get(&lease).copied();
@@ -71,11 +74,12 @@ impl LeaseModel {
     }
 
     /// Returns how many revisions it adds.
-    fn execute_lease(&mut self, command: &LeaseCommand, time_us: u64) -> i64 {
+    fn execute_lease(&mut self, command: &LeaseCommand, caller: Option<&Caller>, time_us: u64) -> i64 {
         match command {
             LeaseCommand::Grant { id, ttl_s } => {
                 let lasts_us = *ttl_s as u64 * SECOND_US;
-                self.leases.entry(*id).or_insert(Lease { lasts_us, end_us: time_us + lasts_us });
+                let owner = caller.and_then(name_of).map(str::to_owned);
+                self.leases.entry(*id).or_insert(Lease { lasts_us, end_us: time_us + lasts_us, owner });
                 0
             }
             LeaseCommand::Renew { ids } => {
@@ -95,10 +99,22 @@ impl LeaseModel {
         }
     }
 
+    /// Whether a lease is another user's.
+    pub(crate) fn is_foreign(&self, lease: i64, caller: Option<&Caller>) -> bool {
+        self.leases.get(&lease).is_some_and(|lease| lease.owner.as_deref() != caller.and_then(name_of))
+    }
+
     /// A claim ends with its lease.
     fn end(&mut self, lease: i64) -> i64 {
         self.leases.remove(&lease);
         i64::from(self.claims.remove(&lease).is_some())
+    }
+}
+
+fn name_of(caller: &Caller) -> Option<&str> {
+    match caller {
+        Caller::User { name, .. } => Some(name),
+        Caller::Member => None,
     }
 }
 
@@ -111,7 +127,7 @@ mod tests {
         let mut model = LeaseModel::default();
         let grant = |id| Command::Leases(LeaseCommand::Grant { id, ttl_s: 1 });
         let lock = |lease, step: LockStep| step.to_command(lease).expect("it writes");
-        let mut run = |command, time_us, revision| model.execute(&command, time_us, revision);
+        let mut run = |command, time_us, revision| model.execute(&command, None, time_us, revision);
         assert_eq!(run(grant(1), 0, 1), Ok(1));
         assert_eq!(run(grant(2), 500_000, 1), Ok(1));
         assert_eq!(run(lock(1, LockStep::Claim), 0, 1), Ok(2));

@@ -219,7 +219,8 @@ mod tests {
         let [leader, follower] = [1, 2].map(|id| NodeId::new(id).unwrap());
         let sent = |configuration: Configuration, committed: u64| {
             let id = EntryId::new(Index(7), Term(3));
-            let entry = Entry { id, time: ClusterTime(0), payload: Payload::Configuration(configuration) };
+            let entry =
+                Entry { id, time: ClusterTime(0), payload: Payload::Configuration(Box::new(configuration)) };
             let slice = LogSlice::parse(EntryId::new(Index(6), Term(3)), vec![entry]).unwrap();
             let message = Message::AppendEntries { slice, leader_commit: Index(committed) };
             let envelope = Envelope { from: leader, to: follower, term: Term(3), message };

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use tenure_store::{Caller, Command, KeyCommand, Rejection, SESSION_WINDOW};
+use tenure_store::{Caller, ClusterCommand, Command, KeyCommand, Rejection, SESSION_WINDOW};
 
 use super::lease_model::{LeaseModel, Misplaced};
 use super::user_model::UserModel;
@@ -70,7 +70,11 @@ impl Model {
 
     /// Whether the entry at the next index is executed: its caller may do that.
     pub(crate) fn allows(&self, caller: Option<&Caller>, content: &Content) -> bool {
-        self.users.allows(caller, content)
+        let is_foreign = match content {
+            Content::Operation(_, _, Some((session, _))) => self.leases.is_foreign(*session, caller),
+            _ => false,
+        };
+        self.users.allows(caller, content) && (!is_foreign || self.users.is_unlimited(caller))
     }
 
     /// Executes the entry at the next index, which has this time.
@@ -80,7 +84,7 @@ impl Model {
             Content::Operation(_, _, Some(serial)) if !self.is_due(*serial) => self.skip(),
             Content::Operation(id, action, _) => drop(self.execute(*action, *id)),
             // Another judge looks at what should not be there.
-            Content::Command(command) => drop(self.execute_command(command, time_us)),
+            Content::Command(command) => drop(self.execute_command(command, caller, time_us)),
             Content::Nothing | Content::Configuration(_) | Content::Unreadable(_) => self.skip(),
         }
     }
@@ -98,16 +102,25 @@ impl Model {
     }
 
     /// Executes a command that belongs to no operation at the next index.
-    pub(crate) fn execute_command(&mut self, command: &Command, time_us: u64) -> Result<(), Misplaced> {
+    pub(crate) fn execute_command(
+        &mut self,
+        command: &Command,
+        caller: Option<&Caller>,
+        time_us: u64,
+    ) -> Result<(), Misplaced> {
         match command {
             Command::Keys(KeyCommand::Compact { revision, .. }) => self.compact(*revision),
             Command::Cluster(_) => self.skip(),
+            // A session's write that found no room.
+            Command::Sessions(once) if *once.command == Command::Cluster(ClusterCommand::NoSpace) => {
+                self.skip();
+            }
             Command::Users(command) => {
                 self.users.execute(command);
                 self.skip();
             }
             _ => {
-                let outcome = self.leases.execute(command, time_us, self.revision());
+                let outcome = self.leases.execute(command, caller, time_us, self.revision());
                 self.revisions.push(outcome.clone().unwrap_or(self.revision()));
                 outcome?;
             }

@@ -11,7 +11,9 @@ use std::fmt::Debug;
 
 use tenure_raft::NodeId;
 use tenure_replica::Failure;
-use tenure_store::{Event, KeyResponse, RangeResponse, Rejection, Response as StoreResponse, Snapshot};
+use tenure_store::{
+    Caller, Event, KeyResponse, RangeResponse, Rejection, Response as StoreResponse, Snapshot,
+};
 
 use super::judge::{Judge, Moment, Verdict, Violation, require};
 use super::lease_model::Misplaced;
@@ -87,12 +89,15 @@ impl Judge for Operations {
                 self.model.skip();
                 Ok(())
             }
-            Observation::Committed { entry, time, content, .. } => {
-                self.on_committed(entry.index.0, time.0, content)
+            Observation::Committed { entry, time, caller, content, .. } => {
+                self.on_committed(entry.index.0, time.0, *caller, content)
             }
             Observation::Answered { operation, response, .. } => match *response {
                 Response::Written { result: Err(Rejection::User(_)), .. } => {
                     self.on_not_done(*operation, &"a lack of rights")
+                }
+                Response::Written { result: Err(Rejection::NoSpace), .. } => {
+                    self.on_not_done(*operation, &"a lack of room")
                 }
                 Response::Written { result, revision } => self.on_written(*operation, result, revision),
                 Response::Read { state, result } => self.on_read(*operation, state, result),
@@ -138,7 +143,13 @@ impl Operations {
     // ---- The log ------------------------------------------------------------------------------------
 
     /// The entry at the next index is committed.
-    fn on_committed(&mut self, index: u64, time_us: u64, content: &Content) -> Verdict {
+    fn on_committed(
+        &mut self,
+        index: u64,
+        time_us: u64,
+        caller: Option<&Caller>,
+        content: &Content,
+    ) -> Verdict {
         assert_eq!(index, self.model.last_index() + 1, "the log is executed in order");
         let nobody_sent = |what: String| {
             let cause = format!("{index} holds a command that nobody sent: {what}");
@@ -148,7 +159,7 @@ impl Operations {
             Content::Operation(_, _, Some(serial)) if !self.model.is_due(*serial) => self.model.skip(),
             Content::Operation(id, ..) => return self.execute(index, *id),
             Content::Nothing | Content::Configuration(_) => self.model.skip(),
-            Content::Command(command) => match self.model.execute_command(command, time_us) {
+            Content::Command(command) => match self.model.execute_command(command, caller, time_us) {
                 Ok(()) => {}
                 Err(Misplaced::NobodySent) => return nobody_sent(format!("{command:?}")),
                 Err(Misplaced::NotHolder { token, holder }) => {

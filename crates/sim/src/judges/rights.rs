@@ -67,7 +67,10 @@ impl Rights {
         let is_allowed = users.allows(caller, content);
         if let Content::Operation(id, ..) = content {
             let decided = self.writes.entry(*id).or_default();
-            if is_allowed { decided.allowed = true } else { decided.refused = true }
+            // Of a session that belongs to another user, or to none, the judge of the operations knows.
+            let has_session = matches!(content, Content::Operation(_, _, Some(_)));
+            decided.allowed |= is_allowed;
+            decided.refused |= !is_allowed || has_session;
         }
         if let Content::Command(command) = content
             && let Command::Users(command) = &**command
@@ -86,11 +89,15 @@ impl Rights {
         action: Action,
         result: &Result<StoreResponse, Rejection>,
     ) -> Verdict {
+        // There is no entry of a session's write that found no room: another command took its place.
+        let is_replaced = !self.writes.contains_key(&id);
         let decided = self.writes.get(&id).copied().unwrap_or_default();
         match result {
-            Err(Rejection::User(why)) => require(JUDGE, decided.refused, || {
+            Err(Rejection::User(why)) => require(JUDGE, decided.refused || is_replaced, || {
                 format!("{id} ({action:?}) is refused ({why}), and its user may do that")
             }),
+            // Nothing was executed, whatever its user may do.
+            Err(Rejection::NoSpace) => Ok(()),
             _ => require(JUDGE, decided.allowed || !decided.refused, || {
                 format!("{id} ({action:?}) is answered {result:?}, and its user may not do that")
             }),

@@ -14,6 +14,8 @@ use crate::observation::Observation;
 
 const JUDGE: &str = "state-machine-safety";
 const COMMITTED: &str = "only-committed-applied";
+/// Members compare their states, too, and find no difference where there is none.
+const ALARMS: &str = "no-false-alarm";
 
 /// The hash of the state at every index at which one was seen.
 #[derive(Clone, Default, Debug)]
@@ -24,7 +26,7 @@ pub(crate) struct StateMachines {
 }
 
 impl Judge for StateMachines {
-    const RULES: &'static [&'static str] = &[JUDGE, COMMITTED];
+    const RULES: &'static [&'static str] = &[JUDGE, COMMITTED, ALARMS];
 
     #[inline]
     fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
@@ -34,6 +36,9 @@ impl Judge for StateMachines {
                 let (index, committed) = (store.applied_index(), moment.history.committed.last_index());
                 require(COMMITTED, index <= committed.0, || {
                     format!("{id} has applied {index}, but only {committed} is committed")
+                })?;
+                require(ALARMS, store.alarms().len() == 0, || {
+                    format!("{id} knows of {:?}", store.alarms().collect::<Vec<_>>())
                 })?;
                 self.on_applied(id, index, store.state_hash())
             }

@@ -46,6 +46,11 @@ impl UserModel {
         }
     }
 
+    /// Whether a caller may do everything.
+    pub(crate) fn is_unlimited(&self, caller: Option<&Caller>) -> bool {
+        !self.is_enabled || self.user(caller, false).is_some_and(|user| user.roles.contains(ROOT))
+    }
+
     /// Whether a caller may do an operation.
     pub(crate) fn allows_action(&self, caller: Option<&Caller>, action: Action, id: OperationId) -> bool {
         !self.is_enabled

@@ -1,13 +1,15 @@
 //! The promises of watches, by name: events arrive in the order of their revisions (ordered), each once (unique), none is
 //! missing (reliable), those of one revision arrive together (atomic), a new watch that begins after the end of the last
-//! one continues without a gap (resumable, by the same rules), and progress notifications are true (bookmarkable).
+//! one continues without a gap (resumable, by the same rules), and progress notifications are true (bookmarkable). A
+//! compaction does not end the watch of a client that reads everything at once (reliable, too).
 //!
 //! The actual events are known from the committed log, through the model.
 
 use std::collections::BTreeMap;
 
+use tenure_raft::{Event, NodeId};
+use tenure_store::EventKind;
 use tenure_store::watch::{WatchBody, WatchResponse};
-use tenure_store::{Event, EventKind};
 
 use super::judge::{Judge, Moment, Verdict, Violation, require};
 use super::model::Model;
@@ -29,6 +31,10 @@ struct Watcher {
     next: i64,
     /// Its current watch was confirmed as created.
     is_created: bool,
+    /// The member of its current watch.
+    member: NodeId,
+    /// No compaction may end its current watch.
+    must_last: bool,
 }
 
 /// All watchers, and the actual events.
@@ -47,9 +53,15 @@ impl Judge for Watches {
             Observation::Committed { time, caller, content, .. } if moment.plan.watchers > 0 => {
                 self.model.take(*caller, content, time.0);
             }
-            &Observation::WatchBegun { watcher, keys, .. } => {
-                let known = self.watchers.entry(watcher);
-                known.or_insert(Watcher { keys, next: 1, is_created: false }).is_created = false;
+            &Observation::WatchBegun { watcher, member, keys, must_last, .. } => {
+                let next = self.watchers.get(&watcher).map_or(1, |known| known.next);
+                let begun = Watcher { keys, next, is_created: false, member, must_last };
+                self.watchers.insert(watcher, begun);
+            }
+            // The member does not know what happened between its state and the one that it has received.
+            Observation::Raft { member, event: Event::SnapshotInstalled { .. } } => {
+                let there = self.watchers.values_mut().filter(|watcher| watcher.member == member.id());
+                there.for_each(|watcher| watcher.must_last = false);
             }
             Observation::WatchTold { watcher, response } => {
                 if let Some(known) = self.watchers.get_mut(watcher) {
@@ -74,13 +86,18 @@ impl Watcher {
             WatchBody::Events { events, .. } if self.is_created => {
                 let told = events.iter().map(|event| {
                     let kind = if event.is_delete { EventKind::Delete } else { EventKind::Put };
-                    change_of(&Event { kind, kv: event.kv.clone() })
+                    change_of(&tenure_store::Event { kind, kv: event.kv.clone() })
                 });
                 let told: Vec<Change> = told.collect::<Option<_>>().unwrap_or_default();
                 check_told(who, &told, self.next, until, &happened())
             }
             WatchBody::Progress if self.is_created => check_nothing(who, until, &happened()),
             WatchBody::Compacted { compact_revision } if self.is_created => {
+                require(RELIABLE, !self.must_last, || {
+                    format!(
+                        "{who} has read everything, and the compaction at {compact_revision} ends its watch"
+                    )
+                })?;
                 check_forgotten(who, self.next, *compact_revision, model.compact_revision())
             }
             body => Err(Violation { judge: CREATED, cause: format!("{who} is told {body:?}") }),

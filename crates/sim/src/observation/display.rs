@@ -22,6 +22,9 @@ impl fmt::Display for Observation<'_> {
             Observation::Returned { from, to, message } => {
                 write!(f, "{} (the lane is full)", ShownMessage { from, to, message })
             }
+            Observation::Departed { from, to, message, .. } => {
+                write!(f, "{} (on its way)", ShownMessage { from, to, message })
+            }
             Observation::Lost { from, to, message } => {
                 write!(f, "{} (lost)", ShownMessage { from, to, message })
             }
@@ -42,7 +45,7 @@ impl fmt::Display for Observation<'_> {
             Observation::Completed { client, operation, action, answer } => {
                 write!(f, "c{client} {operation} {action:?}: {answer:?}")
             }
-            Observation::WatchBegun { watcher, member, keys: [first, last], next } => {
+            Observation::WatchBegun { watcher, member, keys: [first, last], next, .. } => {
                 write!(f, "w{watcher} → {member} watches keys {first} to {last} from revision {next} on")
             }
             Observation::WatchTold { watcher, response } => {

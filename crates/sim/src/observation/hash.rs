@@ -20,7 +20,9 @@ impl Hash for Observation<'_> {
                 put(&[member.id().as_u64(), to.as_u64(), sending as u64]);
                 hash_message(message, state);
             }
-            Observation::Returned { from, to, message } | Observation::Lost { from, to, message } => {
+            Observation::Returned { from, to, message }
+            | Observation::Departed { from, to, message, .. }
+            | Observation::Lost { from, to, message } => {
                 put(&[from.as_u64(), to.as_u64()]);
                 hash_message(message, state);
             }
@@ -168,6 +170,7 @@ fn hash_message<H: Hasher>(message: &PeerMessage, state: &mut H) {
         PeerMessage::ChangeMembers(asked) => [asked.boot, asked.number.0, asked.change.id().as_u64()],
         PeerMessage::MembersChanged(changed) => [changed.boot, changed.number.0, 0],
         PeerMessage::Room { is_short } => [u64::from(*is_short), 0, 0],
+        PeerMessage::StateHash { index, hash } => [*index, hash.0, 0],
         PeerMessage::Acknowledged(said) => {
             [said.term.0, said.members.len() as u64, said.members.iter().map(|(_, index)| index.0).sum()]
         }

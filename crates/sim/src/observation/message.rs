@@ -48,6 +48,9 @@ impl fmt::Display for ShownMessage<'_> {
                 write!(f, "{}@{term} → {} Acknowledged", self.from, self.to)?;
                 members.iter().try_for_each(|(id, index)| write!(f, " {id} {index}"))
             }
+            PeerMessage::StateHash { index, hash } => {
+                write!(f, "{} → {} state {hash} after entry {index}", self.from, self.to)
+            }
         }
     }
 }

@@ -243,6 +243,8 @@ pub enum Observation<'a> {
         keys: [u8; 2],
         /// The first revision that it has not received.
         next: i64,
+        /// It reads all responses at once, and the member has everything that it needs: no compaction may end it.
+        must_last: bool,
     },
     /// It receives a response.
     WatchTold {
@@ -425,6 +427,21 @@ pub enum Observation<'a> {
         /// The members.
         members: &'a [MemberView<'a>],
     },
+
+    // ---- For listeners alone (at the end: the order of what is above is part of each trace hash)
+    /// A message is on its way, and will arrive. Only listeners receive this.
+    Departed {
+        /// The sender.
+        from: NodeId,
+        /// The receiver.
+        to: NodeId,
+        /// The message.
+        message: &'a PeerMessage,
+        /// When it arrives, in simulated time.
+        at_us: u64,
+        /// When it arrives a second time, if it is duplicated.
+        again_at_us: Option<u64>,
+    },
 }
 
 /// A fault of a member, or its end.
@@ -525,7 +542,8 @@ impl Observation<'_> {
             | Observation::LeaseAsked { .. }
             | Observation::LeaseAnswered { .. }
             | Observation::StrangerSpoke { .. } => Detail::Full,
-            Observation::Handled { .. }
+            Observation::Departed { .. }
+            | Observation::Handled { .. }
             | Observation::Settled { .. }
             | Observation::Accepted { .. }
             | Observation::Rejected { .. }

@@ -52,6 +52,7 @@ impl Answer {
         match response {
             Response::Written { result: Err(Rejection::User(_)), .. }
             | Response::Read { result: Err(Rejection::User(_)), .. } => Answer::Refused,
+            Response::Written { result: Err(Rejection::NoSpace), .. } => Answer::NotDone,
             Response::Written { result, revision } => {
                 let pair = outcome_of(action, result, revision).and_then(|outcome| outcome.pair(id));
                 Answer::Done { revision, pair }

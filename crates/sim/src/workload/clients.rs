@@ -51,6 +51,8 @@ pub(crate) enum Purpose {
     Answered,
     /// Its answer is not needed any more.
     GivenUp,
+    /// To make one request, which somebody outside the simulation wants.
+    Errand(Action),
 }
 
 /// A client's request.
@@ -68,6 +70,8 @@ pub(crate) struct Request {
 pub(crate) const SESSION_TTL_S: i64 = 100_000;
 /// The ids of those leases begin here.
 const FIRST_SESSION: i64 = 1 << 40;
+/// The same for clients that somebody outside the simulation sends.
+const FIRST_SENT_SESSION: i64 = 1 << 41;
 
 /// A lease that a client names with its writes, so that it can repeat them.
 #[derive(Clone, Copy, Debug)]
@@ -151,6 +155,40 @@ impl Clients {
         self.each.len() - 1
     }
 
+    /// A client that makes one request of `member`. Returns its number.
+    pub(crate) fn add_errand(&mut self, member: usize, action: Action) -> usize {
+        let client = Client::new(member, Purpose::Errand(action));
+        self.each.push(Client { badge: self.has_users.then(Badge::root), ..client });
+        self.each.len() - 1
+    }
+
+    /// A client with this name makes a write that it can repeat. Returns its number.
+    pub(crate) fn send(&mut self, member: usize, name: u16, action: Action) -> usize {
+        let number = self.sent(name).unwrap_or_else(|| {
+            let lease = FIRST_SENT_SESSION + i64::from(name);
+            let number = self.add_errand(member, action);
+            self.each[number].session = Some(Session { lease, is_granted: false, serial: 0 });
+            number
+        });
+        let client = &mut self.each[number];
+        (client.member, client.purpose, client.waiting) = (member, Purpose::Errand(action), Waiting::Idle);
+        number
+    }
+
+    /// It repeats its last write. Returns its number, if it has made one.
+    pub(crate) fn send_again(&mut self, member: usize, name: u16) -> Option<usize> {
+        let number = self.sent(name)?;
+        let last = self.operations.last_of(FIRST_SENT_SESSION + i64::from(name))?;
+        let client = &mut self.each[number];
+        (client.member, client.waiting) = (member, Waiting::Again(last));
+        Some(number)
+    }
+
+    fn sent(&self, name: u16) -> Option<usize> {
+        let lease = FIRST_SENT_SESSION + i64::from(name);
+        self.each.iter().position(|client| client.session.is_some_and(|session| session.lease == lease))
+    }
+
     /// The answers to these are not needed any more.
     pub(crate) fn give_up(&mut self, probes: &[usize]) {
         for &probe in probes {
@@ -197,6 +235,11 @@ impl Clients {
             }
             Purpose::ProbeWrite => return Some(Action::Put { key: 0 }),
             Purpose::ProbeRead => return Some(Action::Get { key: 0 }),
+            // What may be repeated needs a session first.
+            Purpose::Errand(action) => {
+                let session = self.each[client].session;
+                return session.is_none_or(|session| session.is_granted).then_some(action);
+            }
             Purpose::Answered | Purpose::GivenUp => return None,
             Purpose::Load => {}
         }
@@ -260,6 +303,10 @@ impl Clients {
     /// A client receives the outcome of its operation. Returns the delay before its next action; `None` if
     /// it is done.
     pub(crate) fn on_answer(&mut self, client: usize, id: OperationId, answer: Answer) -> Option<u64> {
+        if let Purpose::Errand(_) = self.each[client].purpose {
+            self.each[client].waiting = Waiting::Idle;
+            return None;
+        }
         let action = self.operations.action(id);
         let think_us = self.random.exponential(self.plan.think_us);
         let again = self.random.chance(AGAIN_PPM);

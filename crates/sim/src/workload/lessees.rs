@@ -4,6 +4,7 @@
 use tenure_store::{Command, LeaseCommand};
 
 use super::claims::{LockStep, Place};
+use super::pace::Pace;
 use crate::random::{CERTAIN_PPM, Random};
 
 /// The longest lease, in seconds.
@@ -87,6 +88,7 @@ struct Held {
 pub(crate) struct Lessees {
     /// The lease of each client, if it has one.
     each: Vec<Option<Held>>,
+    paces: Vec<Pace>,
     random: Random,
     next_id: i64,
     /// No client makes another request.
@@ -95,7 +97,13 @@ pub(crate) struct Lessees {
 
 impl Lessees {
     pub(crate) fn new(count: usize, random: Random) -> Lessees {
-        Lessees { each: vec![None; count], random, next_id: 1, is_over: false }
+        Lessees {
+            each: vec![None; count],
+            paces: vec![Pace::default(); count],
+            random,
+            next_id: 1,
+            is_over: false,
+        }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -103,8 +111,13 @@ impl Lessees {
     }
 
     /// When a client acts again.
-    pub(crate) fn next_in_us(&mut self) -> u64 {
-        self.random.exponential(MAX_TTL_S * SECOND_US / 12)
+    pub(crate) fn next_in_us(&mut self, lessee: usize) -> u64 {
+        self.paces[lessee].next_in_us(MAX_TTL_S * SECOND_US / 12, &mut self.random)
+    }
+
+    /// A request of a client has succeeded.
+    pub(crate) fn on_success(&mut self, lessee: usize) {
+        self.paces[lessee].on_effect();
     }
 
     /// The machine that a client sends its request to.

@@ -88,6 +88,12 @@ impl Operations {
         })
     }
 
+    /// The last write of a session.
+    pub(crate) fn last_of(&self, session: i64) -> Option<OperationId> {
+        let is_its = |serial: &Option<(i64, u64)>| serial.is_some_and(|(of, _)| of == session);
+        self.serials.iter().rposition(is_its).map(|number| OperationId(number as u32))
+    }
+
     /// The request of an operation.
     pub(crate) fn action(&self, id: OperationId) -> Action {
         self.actions[id.0 as usize]
@@ -113,7 +119,7 @@ impl Operations {
         let bytes = match payload {
             Payload::Empty => return (None, Content::Nothing),
             Payload::Configuration(configuration) => {
-                return (None, Content::Configuration(configuration.clone()));
+                return (None, Content::Configuration(Configuration::clone(configuration)));
             }
             Payload::Command(bytes) => command_bytes(bytes).unwrap_or_default(),
         };

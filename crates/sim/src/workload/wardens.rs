@@ -5,6 +5,7 @@ use tenure_store::{Caller, Permission, Proof, ROOT, UserCommand, Users};
 
 use super::callers::{root, user_name};
 use super::keys::{FIRST_KEY, KEYS_END, MAX_KEYS, end_of, name_of};
+use super::pace::Pace;
 use crate::random::{CERTAIN_PPM, Random};
 
 /// The mean time between two changes.
@@ -26,17 +27,20 @@ pub(crate) struct Wardens {
     /// The number of keys that clients use.
     keys: u8,
     random: Random,
+    pace: Pace,
+    /// The number of changes at the member that was asked last.
+    changes: u64,
 }
 
 impl Wardens {
     pub(crate) fn new(users: usize, keys: u8, random: Random) -> Wardens {
         // There is always a next key.
-        Wardens { users, keys: keys.min(MAX_KEYS - 1), random }
+        Wardens { users, keys: keys.min(MAX_KEYS - 1), random, pace: Pace::default(), changes: 0 }
     }
 
     /// When the next change is made; `None` in a run without users.
     pub(crate) fn next_in_us(&mut self) -> Option<u64> {
-        (self.users > 0).then(|| self.random.exponential(CHANGE_US))
+        (self.users > 0).then(|| self.pace.next_in_us(CHANGE_US, &mut self.random))
     }
 
     /// The machine that is asked.
@@ -46,6 +50,10 @@ impl Wardens {
 
     /// The next change, at a member that knows these users, and in whose name it is made.
     pub(crate) fn draw(&mut self, users: &Users) -> (Caller, UserCommand) {
+        if users.changes() > self.changes {
+            self.changes = users.changes();
+            self.pace.on_effect();
+        }
         let caller = if self.random.chance(PRESUMES_PPM) {
             Caller::User { name: self.user(), proof: Proof::Certificate }
         } else {

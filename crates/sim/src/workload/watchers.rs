@@ -4,7 +4,7 @@
 use tenure_store::watch::{WatchBody, WatchRequest, WatchResponse};
 
 use super::keys::{MAX_KEYS, end_of, name_of};
-use crate::random::Random;
+use crate::random::{CERTAIN_PPM, Random};
 
 /// All watchers of a run.
 #[derive(Clone, Debug)]
@@ -23,6 +23,8 @@ pub(crate) struct Watcher {
     pub(crate) next: i64,
     /// The machine of its stream.
     pub(crate) at: Option<usize>,
+    /// It reads all responses at once.
+    pub(crate) is_quick: bool,
 }
 
 impl Watchers {
@@ -30,7 +32,8 @@ impl Watchers {
         let last = u64::from(keys.min(MAX_KEYS)) - 1;
         let each = (0..count).map(|_| {
             let first = random.below(last + 1);
-            Watcher { keys: [first as u8, random.between(first, last) as u8], next: 1, at: None }
+            let keys = [first as u8, random.between(first, last) as u8];
+            Watcher { keys, next: 1, at: None, is_quick: random.chance(CERTAIN_PPM / 2) }
         });
         Watchers { each: each.collect(), random, is_over: false }
     }

@@ -36,6 +36,11 @@ impl Clock {
         Some(self.world_us + (ahead_us * u128::from(PPM)).div_ceil(u128::from(self.rate_ppm)) as u64)
     }
 
+    /// Its rate: 1,000,000 is exact.
+    pub(super) fn rate_ppm(&self) -> u64 {
+        self.rate_ppm
+    }
+
     /// From now on it runs at another rate, after a jump ahead. (Monotonic clocks do not jump
     /// back.)
     pub(super) fn change(&mut self, world_us: u64, rate_ppm: u64, jump_us: u64) {

@@ -6,6 +6,7 @@ use tenure_replica::PeerMessage;
 
 use super::nemesis::FaultKind;
 use super::network::{Cut, Way};
+use crate::intervention::Intervention;
 use crate::workload::{Answer, OperationId, Request};
 
 /// An event at a point of simulated time. Members and clients are numbered from 0; `start` is the start
@@ -46,6 +47,8 @@ pub(super) enum Event {
     Mend(Cut),
     /// A repeated cut happens once more, for half of `every_us`, and this many times after that.
     Flap { cut: Cut, every_us: u64, left: u32 },
+    /// Somebody outside the simulation does something to it.
+    Intervention(Box<Intervention>),
 }
 
 /// An event for a running process.

@@ -199,7 +199,7 @@ impl World {
         self.reset_timer(member);
     }
 
-    fn change_clock(&mut self, member: usize, rate_ppm: u64, jump_us: u64) {
+    pub(super) fn change_clock(&mut self, member: usize, rate_ppm: u64, jump_us: u64) {
         let it = &mut self.members[member];
         it.clock.change(self.now_us, rate_ppm, jump_us);
         let id = it.id;

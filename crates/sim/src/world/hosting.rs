@@ -90,8 +90,14 @@ impl World {
             Job::Log(job) => self.process(member).workers.log_jobs.push_back(job),
             Job::Checkpoint(job) => self.process(member).workers.checkpoint_jobs.push_back(job),
             Job::Apply(job) => self.begin_to_apply(member, job),
-            // The hash that a compaction computes is for operators, and not part of the state.
-            Job::Discard(_) | Job::Compacted { .. } => {}
+            // The hash of what is removed is for operators, and not part of the state.
+            Job::Compacted { before, .. } => {
+                let process = self.process(member);
+                if process.watches.is_some() {
+                    process.compacted.push(before.history());
+                }
+            }
+            Job::Discard(_) => {}
             Job::Reply { request, reply } => self.on_reply(member, request, reply),
             Job::Event(event) => {
                 self.process(member).note(&event);

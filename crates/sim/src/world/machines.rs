@@ -64,9 +64,12 @@ impl World {
         let is_settled = !committed.is_joint()
             && !committed.members().any(is_lost)
             && members.all(|other| other.in_force() == committed);
+        // A change that is still asked for may need this member, and its loss may not be noticed before it is made.
+        let is_asked = self.operators.open_changes > 0;
         // A learner can become a voter a moment later, before its loss is noticed.
         let is_learner = committed.learners.contains_key(&id);
         is_settled
+            && !is_asked
             && !is_learner
             && self.operators.restartable.contains(&member)
             && can_decide(committed, |other| other != id)

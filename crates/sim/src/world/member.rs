@@ -191,11 +191,13 @@ impl Member {
         let now = self.clock.shows(now_us);
         let mut started = tenure_replica::start(how, log_disk.clone(), checkpoint_disk.clone(), now)?;
         let is_torn = started.torn_tail.is_some();
-        started.replica.publish(MemberInfo {
-            name: self.id.to_string(),
-            directory_id: Some(identity.directory_id),
-            ..MemberInfo::default()
-        });
+        if plan.publishes_names {
+            started.replica.publish(MemberInfo {
+                name: self.id.to_string(),
+                directory_id: Some(identity.directory_id),
+                ..MemberInfo::default()
+            });
+        }
         self.process = Some(Box::new(Process::new(started)));
         Ok(is_torn)
     }

@@ -91,6 +91,11 @@ impl World {
             let Departure { from, to, message, fate, next_us } = departure;
             match fate {
                 Fate::Arrives { at_us, again_at_us } => {
+                    if self.audience.has_listener() {
+                        let message = &message;
+                        let departed = Observation::Departed { from, to, message, at_us, again_at_us };
+                        self.audience.observe(self.now_us, &departed);
+                    }
                     if let Some(again_at_us) = again_at_us {
                         self.queue.add(again_at_us, Event::Arrival { from, to, message: message.clone() });
                     }
@@ -144,6 +149,7 @@ fn is_question(message: &PeerMessage) -> bool {
         | PeerMessage::ForwardLacked(_)
         | PeerMessage::MembersChanged(_)
         | PeerMessage::Room { .. }
+        | PeerMessage::StateHash { .. }
         | PeerMessage::Acknowledged(_) => false,
     }
 }

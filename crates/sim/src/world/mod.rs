@@ -14,6 +14,7 @@ mod event;
 mod faults;
 mod healing;
 mod hosting;
+mod interventions;
 mod lifecycle;
 mod machines;
 mod majority;
@@ -46,6 +47,11 @@ use crate::observation::MemberView;
 use crate::plan::Plan;
 use crate::random::Random;
 use crate::workload::{Answer, Clients, Lessees, Wardens, Watchers};
+
+/// The machine of a member, present or former, counted from 0.
+pub fn machine_of(member: NodeId) -> usize {
+    number_of(member)
+}
 
 /// A cluster with everything around it.
 #[derive(Clone)]
@@ -144,6 +150,9 @@ impl World {
         self.network.reseed(random.split());
         self.clients.reseed(random.split());
         self.random = random.split();
+        for process in self.members.iter_mut().filter_map(|member| member.process.as_mut()) {
+            process.replica.reseed(random.next_u64());
+        }
     }
 
     // ---- Time ---------------------------------------------------------------------------------------
@@ -192,6 +201,7 @@ impl World {
             Event::Emptied { member, fillings } => self.empty(member, fillings),
             Event::Mend(cut) => self.mend(&cut),
             Event::Flap { cut, every_us, left } => self.flap(&cut, every_us, left),
+            Event::Intervention(intervention) => self.carry_out(*intervention),
         }
     }
 
@@ -214,7 +224,8 @@ impl World {
             | Event::Resume { .. }
             | Event::Emptied { .. }
             | Event::Mend(_)
-            | Event::Flap { .. } => return None,
+            | Event::Flap { .. }
+            | Event::Intervention(_) => return None,
         };
         self.members[member].held.as_mut()
     }
@@ -242,7 +253,8 @@ impl World {
             | Event::Fault(_)
             | Event::Emptied { .. }
             | Event::Mend(_)
-            | Event::Flap { .. } => false,
+            | Event::Flap { .. }
+            | Event::Intervention(_) => false,
         }
     }
 

@@ -102,8 +102,7 @@ impl Network {
     }
 
     /// Whether messages that `from` sends now do not reach `to`.
-    #[cfg(test)]
-    fn is_cut(&self, from: usize, to: usize) -> bool {
+    pub(super) fn is_cut(&self, from: usize, to: usize) -> bool {
         self.cuts[self.link(from, to)] > 0
     }
 
@@ -243,6 +242,12 @@ fn delay_us(plan: &NetworkPlan, random: &mut Random) -> u64 {
 }
 
 impl Cut {
+    /// Any links.
+    pub(super) fn of(links: Vec<(usize, usize)>) -> Cut {
+        let shown = links.iter().map(|&(from, to)| format!("{} ⇥ {}", names(&[from]), names(&[to])));
+        Cut { name: shown.collect::<Vec<_>>().join(", "), links }
+    }
+
     /// Both directions between every member of `side` and all others.
     pub(super) fn split(members: usize, side: &[usize]) -> Cut {
         let others: Vec<usize> = (0..members).filter(|member| !side.contains(member)).collect();

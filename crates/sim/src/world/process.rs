@@ -12,7 +12,7 @@ use tenure_replica::{
     ApplyDone, Begun, CheckpointDone, CheckpointJob, CheckpointWorker, LogJob, LogWorker, MemberChange,
     MemberInfo, Replica, RequestId, Started,
 };
-use tenure_store::watch::Watches;
+use tenure_store::watch::{Changes, Watches};
 
 use super::disks::Disks;
 use crate::observation::{MemberView, Recovered};
@@ -35,6 +35,8 @@ pub(super) enum LeaseWaiter {
     Lessee(usize, LeaseAction),
     /// One that wants a session.
     Session(usize),
+    /// One that somebody outside the simulation has sent.
+    Errand,
 }
 
 /// What is done about a log without room.
@@ -114,6 +116,8 @@ pub(super) struct Process {
     pub(super) leases: BTreeMap<RequestId, LeaseWaiter>,
     /// The watches of its clients, if there were any.
     pub(super) watches: Option<Watches>,
+    /// The changes from before each compaction since the watches received the latest ones.
+    pub(super) compacted: Vec<Changes>,
     /// The membership changes that operators wait for.
     pub(super) changes: BTreeMap<RequestId, MemberChange>,
     /// The last leader that it has heard, and when by its own clock; `None` after that connection broke.
@@ -147,6 +151,7 @@ impl Process {
             requests: BTreeMap::new(),
             leases: BTreeMap::new(),
             watches: None,
+            compacted: Vec::new(),
             changes: BTreeMap::new(),
             heard_leader: None,
             timer_at_us: None,
@@ -163,6 +168,7 @@ impl Process {
             requests: self.requests.clone(),
             leases: self.leases.clone(),
             watches: self.watches.clone(),
+            compacted: self.compacted.clone(),
             changes: self.changes.clone(),
             heard_leader: self.heard_leader,
             timer_at_us: self.timer_at_us,
@@ -181,7 +187,9 @@ impl Process {
     /// Records an event of the member.
     pub(super) fn note(&mut self, event: &Event) {
         match event {
-            Event::ConfigurationChanged { configuration } => self.in_force = configuration.clone(),
+            Event::ConfigurationChanged { configuration } => {
+                self.in_force = Configuration::clone(configuration);
+            }
             Event::TransferStarted { .. } => self.hands_over = true,
             Event::TransferAborted { .. } | Event::BecameFollower { .. } => self.hands_over = false,
             Event::BecameLeader { .. }

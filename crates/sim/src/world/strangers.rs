@@ -120,7 +120,7 @@ fn consensus(replica: &Replica, from: NodeId, term: Term, random: &mut Random) -
             };
             let chunk =
                 SnapshotChunk { data: Bytes::from_static(b"lie"), done: true, ..SnapshotChunk::default() };
-            Message::InstallSnapshot { snapshot, chunk }
+            Message::InstallSnapshot { snapshot: Box::new(snapshot), chunk }
         }
     }
 }

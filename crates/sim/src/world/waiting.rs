@@ -7,9 +7,12 @@ use tenure_store::{Command, Lease, LeaseCommand, Rejection};
 use super::World;
 use super::event::Event;
 use super::process::LeaseWaiter;
+use super::users::in_name_of;
 use crate::observation::Observation;
 use crate::random::{CERTAIN_PPM, Random};
-use crate::workload::{Client, LeaseAction, LockStep, SESSION_TTL_S, Watchers, next_after, place_of};
+use crate::workload::{
+    Client, LeaseAction, LockStep, Purpose, SESSION_TTL_S, Watcher, Watchers, next_after, place_of,
+};
 
 /// The probability that a watcher changes members whenever there is an event at its member.
 const MOVES_PPM: u32 = CERTAIN_PPM / 64;
@@ -27,17 +30,22 @@ impl World {
     /// Schedules the first actions of the clients with leases.
     pub(super) fn begin_leases(&mut self) {
         for lessee in 0..self.lessees.len() {
-            let in_us = self.lessees.next_in_us();
+            let in_us = self.lessees.next_in_us(lessee);
             self.add_in(in_us, Event::Lessee { lessee });
         }
     }
 
     /// A client that holds or wants a lease sends a request to some member.
     pub(super) fn on_lessee(&mut self, lessee: usize) {
-        let next_us = self.lessees.next_in_us();
+        let next_us = self.lessees.next_in_us(lessee);
         let member = self.lessees.choose(&self.clients.reachable);
         let Some(action) = self.lessees.act(lessee) else { return };
         self.add_in(next_us, Event::Lessee { lessee });
+        self.ask_about_lease(member, action, LeaseWaiter::Lessee(lessee, action));
+    }
+
+    /// A client sends a member a request about a lease.
+    pub(super) fn ask_about_lease(&mut self, member: usize, action: LeaseAction, waiter: LeaseWaiter) {
         let it = &mut self.members[member];
         let now = it.clock.shows(self.now_us);
         // If no process runs there, the client tries again next time.
@@ -47,7 +55,7 @@ impl World {
             None if matches!(action, LeaseAction::Lock { .. }) => process.replica.read(now),
             None => process.replica.keep_alive(now, action.id()),
         };
-        process.leases.insert(request, LeaseWaiter::Lessee(lessee, action));
+        process.leases.insert(request, waiter);
         let asked = Observation::LeaseAsked { member: it.id, request, action };
         self.audience.observe(self.now_us, &asked);
         self.wake(member);
@@ -63,6 +71,12 @@ impl World {
     ) {
         let answered = Observation::LeaseAnswered { member: self.members[member].id, request, reply };
         self.audience.observe(self.now_us, &answered);
+        let is_success = matches!(reply, Reply::Write(Ok(_)) | Reply::Read(Ok(_)) | Reply::KeepAlive(Ok(_)));
+        if let LeaseWaiter::Lessee(lessee, _) = waiter
+            && is_success
+        {
+            self.lessees.on_success(lessee);
+        }
         match (waiter, reply) {
             // Users were just enabled, and the request had named none.
             (_, Reply::Write(Ok(Written { result: Err(Rejection::User(_)), .. }))) => {}
@@ -78,8 +92,11 @@ impl World {
             ) => self.lessees.on_released(lessee, id, token),
             // It may have been asked for before.
             (LeaseWaiter::Session(client), Reply::Write(Ok(_))) => {
-                if let Some(session) = &mut self.clients.each[client].session {
-                    session.is_granted = true;
+                let Client { session, purpose, .. } = &mut self.clients.each[client];
+                let is_new = session.as_mut().is_some_and(|it| !std::mem::replace(&mut it.is_granted, true));
+                // Clients of the load try again by themselves.
+                if is_new && matches!(purpose, Purpose::Errand(_)) {
+                    self.act(client);
                 }
             }
             _ => {}
@@ -88,14 +105,16 @@ impl World {
 
     /// A client that wants a session asks for its lease, until it knows that it has it.
     pub(super) fn ask_for_session(&mut self, client: usize) {
-        let Client { session, member, .. } = &self.clients.each[client];
+        let Client { session, member, badge, .. } = &mut self.clients.each[client];
         let Some(session) = session.filter(|session| !session.is_granted) else { return };
         let it = &mut self.members[*member];
         let now = it.clock.shows(self.now_us);
         let Some(process) = it.process.as_mut().filter(|_| it.held.is_none()) else { return };
         let action = LeaseAction::Grant { id: session.lease, ttl_s: SESSION_TTL_S };
         let grant = LeaseCommand::Grant { id: session.lease, ttl_s: SESSION_TTL_S };
-        let request = process.write_as_root(now, Command::Leases(grant));
+        // A session belongs to the user who was granted its lease.
+        let caller = badge.as_mut().and_then(|badge| badge.caller(process.replica.state().users()));
+        let request = process.replica.write(now, &in_name_of(caller, Command::Leases(grant)));
         process.leases.insert(request, LeaseWaiter::Session(client));
         let asked = Observation::LeaseAsked { member: it.id, request, action };
         self.audience.observe(self.now_us, &asked);
@@ -112,12 +131,18 @@ impl World {
         let Watchers { each, random, is_over } = watchers;
         let it = &mut members[member];
         let Some(process) = it.process.as_mut().filter(|_| !each.is_empty()) else { return };
-        let (changes, revision) = (process.replica.store().changes(), process.replica.store().revision());
-        let watches = process
-            .watches
-            .get_or_insert_with(|| Watches::new(bounds(random), changes.clone(), random.next_u64()));
+        let store = process.replica.store();
+        let (changes, revision, compact_revision) =
+            (store.changes(), store.revision(), store.compact_revision());
+        let watches = process.watches.get_or_insert_with(|| Watches::new(bounds(random), changes.clone()));
         if *is_over || random.chance(PROMPT_PPM) {
-            watches.on_applied(changes);
+            for changes in process.compacted.drain(..).chain([changes]) {
+                watches.on_applied(changes);
+                let quick = each.iter_mut().enumerate().filter(|(_, watcher)| watcher.is_quick);
+                for (number, watcher) in quick.filter(|(_, watcher)| watcher.at == Some(member)) {
+                    read(watches, number, watcher, u64::MAX, |told| audience.observe(*now_us, &told));
+                }
+            }
         }
         for (number, watcher) in each.iter_mut().enumerate() {
             let stream = StreamId(number as u64);
@@ -133,8 +158,10 @@ impl World {
                     watches.open(stream);
                     watches.create(stream, &watcher.request());
                     watcher.at = Some(member);
-                    let (member, keys) = (it.id, watcher.keys);
-                    let begun = Observation::WatchBegun { watcher: number, member, keys, next: watcher.next };
+                    let &mut Watcher { keys, next, is_quick, .. } = watcher;
+                    let must_last = is_quick && next >= compact_revision;
+                    let begun =
+                        Observation::WatchBegun { watcher: number, member: it.id, keys, next, must_last };
                     audience.observe(*now_us, &begun);
                 }
                 None => continue,
@@ -142,22 +169,9 @@ impl World {
             if random.chance(ASKS_PPM) || *is_over && watcher.next <= revision {
                 watches.request_progress(stream);
             }
-            let most = if *is_over { u64::MAX } else { random.below(MAX_READ + 1) };
-            for _ in 0..most {
-                let Some(response) = watches.next_response(stream) else {
-                    if *is_over && watches.has_more(stream) {
-                        continue;
-                    }
-                    break;
-                };
-                audience.observe(*now_us, &Observation::WatchTold { watcher: number, response: &response });
-                watcher.next = next_after(watcher.next, &response);
-                if let WatchBody::Compacted { .. } = response.body {
-                    watches.close(stream);
-                    watcher.at = None;
-                    break;
-                }
-            }
+            let reads_all = *is_over || watcher.is_quick;
+            let most = if reads_all { u64::MAX } else { random.below(MAX_READ + 1) };
+            read(watches, number, watcher, most, |told| audience.observe(*now_us, &told));
         }
     }
 
@@ -186,6 +200,33 @@ impl World {
             && self.watchers.each.iter().all(|watcher| {
                 watcher.at.is_some_and(|at| !members.contains(&at) || knows_all(at, watcher.next))
             })
+    }
+}
+
+/// A watcher reads at most so many responses, or all.
+fn read(
+    watches: &mut Watches,
+    number: usize,
+    client: &mut Watcher,
+    most: u64,
+    mut show: impl FnMut(Observation<'_>),
+) {
+    let stream = StreamId(number as u64);
+    for _ in 0..most {
+        let Some(response) = watches.next_response(stream) else {
+            // A pass over the history may find nothing, and another one more.
+            if most == u64::MAX && watches.has_more(stream) {
+                continue;
+            }
+            return;
+        };
+        show(Observation::WatchTold { watcher: number, response: &response });
+        client.next = next_after(client.next, &response);
+        if let WatchBody::Compacted { .. } = response.body {
+            watches.close(stream);
+            client.at = None;
+            return;
+        }
     }
 }
 

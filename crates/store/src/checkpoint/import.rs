@@ -25,5 +25,28 @@ pub fn import(
         put_record(revision, &event, &mut item);
         restoring.take_item(&mut Reader::sharing(&Bytes::from(item)))?;
     }
-    Ok(Store::from_state(restoring.state))
+    restoring.end_part()?;
+    Ok(Store::from_state(restoring.into_state()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{EventKind, KeyValue, RangeRequest};
+
+    #[test]
+    fn what_is_imported_is_there_with_its_past() {
+        let put = |main: i64, version: i64| {
+            let (key, value) = ("k".into(), version.to_string().into());
+            let kv = KeyValue { key, value, create_revision: 2, mod_revision: main, version, lease: 0 };
+            (Revision { main, sub: 0 }, Event { kind: EventKind::Put, kv })
+        };
+        let store = import(9, 5, [put(4, 3), put(7, 4)]).expect("possible changes");
+        store.check_invariants();
+        for (revision, version) in [(6, 3), (0, 4)] {
+            let get = RangeRequest { key: "k".into(), revision, ..RangeRequest::default() };
+            let answer = store.snapshot().range(&get).expect("not compacted");
+            assert_eq!(answer.kvs[0].version, version, "at revision {revision}");
+        }
+    }
 }

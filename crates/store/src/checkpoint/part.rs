@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::error::{CheckpointError, require};
+use crate::tables::keys::record::Record;
 use crate::wire::{Reader, put_varint};
 use crate::{Revision, StateHash};
 
@@ -10,7 +11,7 @@ use crate::{Revision, StateHash};
 pub(super) const MAGIC: &[u8; 8] = b"TENURECP";
 
 /// The version of the format.
-pub(super) const FORMAT_VERSION: u8 = 4;
+pub(super) const FORMAT_VERSION: u8 = 5;
 
 /// The maximum of all revisions, versions and indexes in a checkpoint, so that one may be added to any of them.
 pub(crate) const MAX_COUNT: i64 = i64::MAX >> 1;
@@ -113,6 +114,8 @@ pub(crate) struct Progress {
     pub(crate) is_known: bool,
     /// The revision of the previous record.
     pub(crate) last_revision: Revision,
+    /// Records that are put into the table together, at the end of the part.
+    pub(crate) gathered: Vec<Record>,
     pub(super) counts: ItemCounts,
     position: u64,
 }
@@ -122,7 +125,13 @@ impl Progress {
     pub(super) fn new(header_since: i64, since: i64) -> Self {
         // The first revision that is ever written is 2: 1 is the empty store.
         let last_revision = Revision { main: header_since.max(1), sub: u32::MAX };
-        Self { since, is_known: false, last_revision, counts: ItemCounts::default(), position: 0 }
+        let counts = ItemCounts::default();
+        Self { since, is_known: false, last_revision, gathered: Vec::new(), counts, position: 0 }
+    }
+
+    /// Whether it is the first part, which begins with nothing.
+    pub(crate) fn is_first(&self) -> bool {
+        self.since == 0
     }
 
     /// How many items of the same table came before the next one.

@@ -66,7 +66,7 @@ impl Reader {
         }
         match self.restoring {
             Some(restoring) if self.next_block == 0 && self.incoming.is_empty() => {
-                Ok(Store::from_state(restoring.state))
+                Ok(Store::from_state(restoring.into_state()))
             }
             Some(_) | None => Err(CheckpointError::Truncated),
         }
@@ -142,10 +142,11 @@ impl Reader {
 
     fn on_footer(&mut self, payload: &[u8]) -> Result<(), CheckpointError> {
         require(self.items.is_empty(), "an item is cut off")?;
-        let restoring = self.restoring.as_ref().expect("a header is the first block");
+        let restoring = self.restoring.as_mut().expect("a header is the first block");
         let Footer { counts, state_hash, part_crc } = Footer::parse(payload)?;
         require(counts == restoring.progress.counts, "items are missing")?;
         require(part_crc == self.part_crc, "blocks are not those that were written")?;
+        restoring.end_part()?;
         let is_as_it_says = restoring.progress.is_known || state_hash == restoring.state.hash();
         require(is_as_it_says, "its state has another hash than it says")
     }

@@ -62,4 +62,16 @@ impl Restoring {
         self.progress.counts.add(number);
         Ok(())
     }
+
+    /// Ends a part whose items have all come.
+    pub(super) fn end_part(&mut self) -> Result<(), CheckpointError> {
+        let mut tables = self.state.tables.all_mut().into_iter();
+        tables.try_for_each(|(_, table)| table.end_part(&mut self.progress))
+    }
+
+    /// The restored state, after the end of its last part.
+    pub(super) fn into_state(self) -> State {
+        assert!(self.progress.gathered.is_empty(), "every part has an end");
+        self.state
+    }
 }

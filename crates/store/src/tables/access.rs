@@ -5,6 +5,7 @@
 
 use super::Tables;
 use super::keys::interval::Interval;
+use super::leases::owner_of;
 use super::users::caller::Caller;
 use super::users::rejection::UserRejection;
 use super::users::rights::{Rights, Spans};
@@ -40,7 +41,11 @@ type Verdict = Result<(), UserRejection>;
 impl Tables {
     /// Whether a caller may do something; without a caller the request has named no user.
     pub(crate) fn permit(&self, caller: Option<&Caller>, access: Access<'_>) -> Result<(), Rejection> {
-        let is_on_keys = matches!(access, Access::Range { .. } | Access::Txn(_));
+        let is_on_keys = match access {
+            Access::Range { .. } | Access::Txn(_) => true,
+            Access::KeysOfLease(lease) | Access::Renewal(lease) => self.has_keys(lease),
+            Access::AnyUser | Access::Root => false,
+        };
         let judge = |judge: Judge<'_>| match access {
             Access::AnyUser => Ok(()),
             Access::Root => Err(UserRejection::PermissionDenied),
@@ -62,11 +67,19 @@ impl Tables {
         if is_of_members {
             return Ok(());
         }
-        let is_on_keys = match command {
-            Command::Sessions(once) => matches!(*once.command, Command::Keys(_)),
+        let is_on_keys = |command: &Command| match command {
+            Command::Leases(LeaseCommand::Revoke { id }) => self.has_keys(*id),
             command => matches!(command, Command::Keys(_)),
         };
+        let is_on_keys = match command {
+            Command::Sessions(once) => is_on_keys(&once.command) || self.has_keys(once.session),
+            command => is_on_keys(command),
+        };
         self.judge(caller, is_on_keys, |judge| judge.command(command))
+    }
+
+    fn has_keys(&self, lease: i64) -> bool {
+        self.keys.leased_key_from(lease, &[]).is_some()
     }
 
     fn judge(
@@ -81,7 +94,7 @@ impl Tables {
         let rights =
             caller.ok_or(UserRejection::NoUser).and_then(|caller| self.users.rights_of(caller, is_on_keys));
         match rights.map_err(Rejection::User)? {
-            Some(rights) => judge(Judge { tables: self, rights }).map_err(Rejection::User),
+            Some(rights) => judge(Judge { tables: self, caller, rights }).map_err(Rejection::User),
             None => Ok(()),
         }
     }
@@ -90,6 +103,7 @@ impl Tables {
 /// Compares what requests need with what a user has.
 struct Judge<'a> {
     tables: &'a Tables,
+    caller: Option<&'a Caller>,
     rights: &'a Rights,
 }
 
@@ -100,8 +114,10 @@ impl Judge<'_> {
             Command::Keys(KeyCommand::DeleteRange(request)) => self.delete_range(request),
             Command::Keys(KeyCommand::Txn(request)) => self.txn(request),
             Command::Leases(LeaseCommand::Revoke { id }) => self.covers_lease(&self.rights.writes, *id),
-            // A write renews its session.
+            // A write renews its session, and its answer may be one that was kept: sessions belong to the user who began them.
             Command::Sessions(SessionCommand { session, command, .. }) => {
+                let lease = self.tables.leases.get(*session);
+                allow(lease.is_none_or(|lease| lease.owner == owner_of(self.caller)))?;
                 self.covers_lease(&self.rights.writes, *session)?;
                 self.command(command)
             }

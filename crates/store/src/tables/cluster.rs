@@ -1,19 +1,22 @@
 //! The table of the cluster: data that must be kept when the configuration changes.
 //!
-//! The members and their addresses are in Raft's configuration. Three facts are not: the ids of removed members, which
-//! are never used again; the feature level that the log may use, which never decreases; and the version that an operator
-//! wants to downgrade the cluster to.
+//! The members and their addresses are in Raft's configuration. Four facts are not: the ids of removed members, which
+//! are never used again; the feature level that the log may use, which never decreases; the version that an operator
+//! wants to downgrade the cluster to; and the alarms.
 //!
 //! ```text
 //! command  = kind:u8 body                        1 raise the feature level: level:u8
 //!                                                2 downgrade: major:u8 minor:u8    3 no downgrade any more
+//!                                                4 raise an alarm    5 disarm an alarm    6 no space
 //! item     = kind:u8 body                        1 id of a removed member, 2 the feature level: level:u8
 //!                                                3 the target of a downgrade: major:u8 minor:u8
+//!                                                4 an alarm
 //! ```
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::alarms::{Alarm, Alarms, MAX_ALARMS};
 use crate::checkpoint::error::{CheckpointError, require};
 use crate::checkpoint::part::{Header, Progress};
 use crate::hash::Hasher;
@@ -32,6 +35,12 @@ pub enum ClusterCommand {
     RaiseLevel(u8),
     /// An operator wants to downgrade the cluster to this version; to none any more, if there is none.
     Downgrade(Option<ApiVersion>),
+    /// An alarm is in force from here on. If there are too many, it is ignored.
+    Raise(Alarm),
+    /// An alarm is not in force any more; nothing changes if it was not.
+    Disarm(Alarm),
+    /// Stands for a write that found no room, and is refused for that. In a session, an answer that was kept comes first.
+    NoSpace,
 }
 
 /// A version of etcd, whose API clients see.
@@ -52,9 +61,15 @@ pub(crate) struct Cluster {
     level: u8,
     /// What the cluster is to be downgraded to.
     downgrade: Option<ApiVersion>,
+    alarms: Alarms,
 }
 
 impl Cluster {
+    /// The alarms in force.
+    pub(crate) fn alarms(&self) -> &Alarms {
+        &self.alarms
+    }
+
     /// The feature level that the log may use; 0 if none has been set.
     pub(crate) fn level(&self) -> u8 {
         self.level
@@ -74,11 +89,15 @@ impl Cluster {
         match command {
             ClusterCommand::RaiseLevel(level) => self.level = self.level.max(*level),
             ClusterCommand::Downgrade(target) => self.downgrade = *target,
+            ClusterCommand::Raise(alarm) => self.alarms.raise(*alarm),
+            ClusterCommand::Disarm(alarm) => self.alarms.disarm(*alarm),
+            ClusterCommand::NoSpace => {}
         }
     }
 
     /// Remembers the id of a removed member. If there are too many, the oldest is forgotten.
     pub(crate) fn remove(&mut self, id: u64) {
+        self.alarms.forget(id);
         if self.removed.contains(&id) {
             return;
         }
@@ -93,6 +112,9 @@ impl Cluster {
 const RAISE_LEVEL: u8 = 1;
 const DOWNGRADE: u8 = 2;
 const END_DOWNGRADE: u8 = 3;
+const RAISE_ALARM: u8 = 4;
+const DISARM_ALARM: u8 = 5;
+const NO_SPACE: u8 = 6;
 
 impl ClusterCommand {
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
@@ -100,6 +122,15 @@ impl ClusterCommand {
             Self::RaiseLevel(level) => out.extend([RAISE_LEVEL, *level]),
             Self::Downgrade(Some(ApiVersion { major, minor })) => out.extend([DOWNGRADE, *major, *minor]),
             Self::Downgrade(None) => out.push(END_DOWNGRADE),
+            Self::Raise(alarm) => {
+                out.push(RAISE_ALARM);
+                alarm.encode(out);
+            }
+            Self::Disarm(alarm) => {
+                out.push(DISARM_ALARM);
+                alarm.encode(out);
+            }
+            Self::NoSpace => out.push(NO_SPACE),
         }
     }
 
@@ -108,6 +139,9 @@ impl ClusterCommand {
             RAISE_LEVEL => Ok(Self::RaiseLevel(reader.byte("feature level")?)),
             DOWNGRADE => Ok(Self::Downgrade(Some(take_version(reader)?))),
             END_DOWNGRADE => Ok(Self::Downgrade(None)),
+            RAISE_ALARM => Alarm::decode(reader).map(Self::Raise),
+            DISARM_ALARM => Alarm::decode(reader).map(Self::Disarm),
+            NO_SPACE => Ok(Self::NoSpace),
             other => Err(DecodeError::UnknownTag("command on the cluster", other)),
         }
     }
@@ -118,31 +152,33 @@ fn take_version(reader: &mut Reader<'_>) -> Result<ApiVersion, DecodeError> {
 }
 
 /// The items of the table in a checkpoint: the ids of removed members in the order of their removal, then the level, then the
-/// target of a downgrade, if there is one.
+/// target of a downgrade, if there is one, then the alarms.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Item {
     Removed(u64),
     Level(u8),
     Downgrade(ApiVersion),
+    Alarm(Alarm),
 }
 
 const REMOVED_ITEM: u8 = 1;
 const LEVEL_ITEM: u8 = 2;
 const DOWNGRADE_ITEM: u8 = 3;
+const ALARM_ITEM: u8 = 4;
 
 impl Cluster {
     fn item(&self, position: usize) -> Option<Item> {
-        match position.checked_sub(self.removed.len()) {
-            None => Some(Item::Removed(self.removed[position])),
-            Some(0) => Some(Item::Level(self.level)),
-            Some(1) => self.downgrade.map(Item::Downgrade),
-            Some(_) => None,
-        }
+        let Some(behind) = position.checked_sub(self.removed.len()) else {
+            return Some(Item::Removed(self.removed[position]));
+        };
+        let level = std::iter::once(Item::Level(self.level));
+        let downgrade = self.downgrade.map(Item::Downgrade);
+        level.chain(downgrade).chain(self.alarms.iter().map(Item::Alarm)).nth(behind)
     }
 
     /// How many there are.
     fn len(&self) -> u64 {
-        self.removed.len() as u64 + 1 + u64::from(self.downgrade.is_some())
+        (self.removed.len() + self.alarms.iter().len()) as u64 + 1 + u64::from(self.downgrade.is_some())
     }
 }
 
@@ -151,6 +187,7 @@ fn take_item(reader: &mut Reader<'_>) -> Result<Item, DecodeError> {
         REMOVED_ITEM => reader.varint().map(Item::Removed),
         LEVEL_ITEM => reader.byte("feature level").map(Item::Level),
         DOWNGRADE_ITEM => take_version(reader).map(Item::Downgrade),
+        ALARM_ITEM => Alarm::decode(reader).map(Item::Alarm),
         other => Err(DecodeError::UnknownTag("item of the cluster", other)),
     }
 }
@@ -170,6 +207,10 @@ impl Items for ClusterItems {
             }
             Some(Item::Level(level)) => out.extend([LEVEL_ITEM, level]),
             Some(Item::Downgrade(ApiVersion { major, minor })) => out.extend([DOWNGRADE_ITEM, major, minor]),
+            Some(Item::Alarm(alarm)) => {
+                out.push(ALARM_ITEM);
+                alarm.encode(out);
+            }
             None => return false,
         }
         self.next += 1;
@@ -184,9 +225,12 @@ impl Table for Cluster {
         let hasher = Hasher::new(DOMAIN).word(u64::from(self.level));
         // In the order of their removal, which determines the id that is forgotten first.
         let hasher = self.removed.iter().fold(hasher, |hasher, &id| hasher.word(id));
-        // Members that do not know downgrades have the same hash while there is none. No id is zero.
+        // Members that do not know downgrades or alarms have the same hash while there are none. No id is zero.
         let downgrade = self.downgrade.map(|version| [0, version.major.into(), version.minor.into()]);
-        downgrade.into_iter().flatten().fold(hasher, Hasher::word).finish()
+        let hasher = downgrade.into_iter().flatten().fold(hasher, Hasher::word);
+        let alarms =
+            self.alarms.iter().flat_map(|alarm| [0, ALARM_ITEM.into(), alarm.kind as u64, alarm.member]);
+        alarms.fold(hasher, Hasher::word).finish()
     }
 
     /// Zero: clients are told the size of the keys, as in etcd, and this table is tiny.
@@ -230,6 +274,10 @@ impl Table for Cluster {
             }
             Item::Level(level) => self.level = level,
             Item::Downgrade(target) => self.downgrade = Some(target),
+            Item::Alarm(alarm) => {
+                require(self.alarms.iter().len() < MAX_ALARMS, "more alarms than there can be")?;
+                self.alarms.raise(alarm);
+            }
         }
         Ok(())
     }
@@ -238,13 +286,14 @@ impl Table for Cluster {
         let expected = self.item(progress.position());
         require(
             Some(take_item(item)?) == expected,
-            "a removed member, the feature level or a downgrade is not the state's",
+            "a removed member, the feature level, a downgrade or an alarm is not the state's",
         )
     }
 
     fn check_invariants(&self) {
         let removed = self.removed();
         assert!(removed.len() <= MAX_REMOVED_MEMBERS, "the memory of removed members is bounded");
+        assert!(self.alarms.iter().len() <= MAX_ALARMS, "the number of alarms is bounded");
         let distinct: BTreeSet<&u64> = removed.iter().collect();
         assert!(distinct.len() == removed.len(), "a member is removed once");
     }

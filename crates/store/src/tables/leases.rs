@@ -10,17 +10,17 @@
 //!
 //! ```text
 //! command  = kind:u8 body         1 grant: id ttl_s   2 revoke: id   3 renew: count id…   4 expire: count id…
-//! item     = id ttl_s end_us
+//! item     = id ttl_s end_us owner
 //! ```
 
 use imbl::{OrdMap, OrdSet};
 
-use crate::Rejection;
 use crate::checkpoint::error::{CheckpointError, require};
 use crate::checkpoint::part::{Header, Progress};
 use crate::hash::Hasher;
 use crate::table::{Items, Table};
 use crate::wire::{DecodeError, Reader, put_list, put_signed, put_varint, take_list};
+use crate::{Caller, Rejection};
 
 /// The maximum duration of a lease, in seconds, as in etcd.
 pub const MAX_TTL_S: i64 = 9_000_000_000;
@@ -38,6 +38,16 @@ pub struct Lease {
     pub ttl_s: i64,
     /// When it expires if it is not renewed, by the cluster's clock, in microseconds.
     pub end_us: u64,
+    /// A hash of the name of the user who has granted it; 0 if it was granted while users were disabled.
+    pub owner: u64,
+}
+
+/// What a lease keeps of its owner's name.
+pub(crate) fn owner_of(caller: Option<&Caller>) -> u64 {
+    match caller {
+        Some(Caller::User { name, .. }) => Hasher::new(OWNER_DOMAIN).bytes(name.as_bytes()).finish(),
+        Some(Caller::Member) | None => 0,
+    }
 }
 
 /// A change of leases.
@@ -114,11 +124,11 @@ impl Leases {
 
 /// Changing.
 impl Leases {
-    pub(crate) fn grant(&mut self, id: i64, ttl_s: i64, now_us: u64) -> Result<(), Rejection> {
+    pub(crate) fn grant(&mut self, id: i64, ttl_s: i64, now_us: u64, owner: u64) -> Result<(), Rejection> {
         if self.contains(id) {
             return Err(Rejection::LeaseExists);
         }
-        self.set(Lease { id, ttl_s, end_us: end_of(ttl_s, now_us) });
+        self.set(Lease { id, ttl_s, end_us: end_of(ttl_s, now_us), owner });
         Ok(())
     }
 
@@ -162,10 +172,13 @@ fn end_of(ttl_s: i64, now_us: u64) -> u64 {
 
 const LEASE_DOMAIN: u64 = 7;
 const LEASES_DOMAIN: u64 = 8;
+const OWNER_DOMAIN: u64 = 11;
 
 fn hash(lease: &Lease) -> u64 {
-    let Lease { id, ttl_s, end_us } = lease;
-    Hasher::new(LEASE_DOMAIN).word(*id as u64).word(*ttl_s as u64).word(*end_us).finish()
+    let Lease { id, ttl_s, end_us, owner } = lease;
+    let hasher = Hasher::new(LEASE_DOMAIN).word(*id as u64).word(*ttl_s as u64).word(*end_us);
+    // Members that do not know owners have the same hash while there are none.
+    if *owner == 0 { hasher.finish() } else { hasher.word(*owner).finish() }
 }
 
 const GRANT: u8 = 1;
@@ -221,10 +234,11 @@ impl LeaseCommand {
 }
 
 fn put_lease(lease: &Lease, out: &mut Vec<u8>) {
-    let Lease { id, ttl_s, end_us } = lease;
+    let Lease { id, ttl_s, end_us, owner } = lease;
     put_signed(*id, out);
     put_signed(*ttl_s, out);
     put_varint(*end_us, out);
+    put_varint(*owner, out);
 }
 
 fn take_id(reader: &mut Reader<'_>) -> Result<i64, DecodeError> {
@@ -232,7 +246,8 @@ fn take_id(reader: &mut Reader<'_>) -> Result<i64, DecodeError> {
 }
 
 fn take_lease(reader: &mut Reader<'_>) -> Result<Lease, DecodeError> {
-    Ok(Lease { id: reader.signed()?, ttl_s: reader.signed()?, end_us: reader.varint()? })
+    let (id, ttl_s) = (reader.signed()?, reader.signed()?);
+    Ok(Lease { id, ttl_s, end_us: reader.varint()?, owner: reader.varint()? })
 }
 
 /// The items that are still to be written, by their ids.
@@ -258,7 +273,7 @@ impl Items for LeaseItems {
 
 /// The size of a lease in memory, and its maximum size in a checkpoint.
 const LEASE_BYTES: u64 = 128;
-const LEASE_ITEM_BYTES: u64 = 32;
+const LEASE_ITEM_BYTES: u64 = 42;
 
 impl Table for Leases {
     fn hash(&self) -> u64 {

@@ -12,6 +12,7 @@
 //! and need no change. If a table needs another one, as leases and keys do, [`Tables::apply`] passes it.
 
 pub(crate) mod access;
+pub(crate) mod alarms;
 pub(crate) mod cluster;
 pub(crate) mod keys;
 pub(crate) mod leases;
@@ -25,7 +26,7 @@ use self::keys::check::Limits;
 use self::keys::command::{KeyCommand, KeyResponse};
 use self::keys::request::{DeleteRangeRequest, PutRequest, TxnRequest};
 use self::keys::state::Keys;
-use self::leases::{LeaseCommand, LeaseResponse, Leases};
+use self::leases::{LeaseCommand, LeaseResponse, Leases, owner_of};
 use self::sessions::{SessionCommand, Sessions};
 use self::users::Users;
 use self::users::caller::{Caller, CallerCommand};
@@ -107,18 +108,27 @@ impl Tables {
             command => (None, command),
         };
         self.permit_command(caller, command)?;
-        self.apply(command, applying)
+        // A session's write may have been executed before, when there was no alarm.
+        if !matches!(command, Command::Sessions(_)) {
+            self.cluster.alarms().admit(command)?;
+        }
+        self.apply(caller, command, applying)
     }
 
-    fn apply(&mut self, command: &Command, applying: &mut Applying) -> Result<Response, Rejection> {
+    fn apply(
+        &mut self,
+        caller: Option<&Caller>,
+        command: &Command,
+        applying: &mut Applying,
+    ) -> Result<Response, Rejection> {
         match command {
             Command::Cluster(command) => {
                 self.cluster.apply(command);
                 Ok(Response::Cluster)
             }
             Command::Keys(command) => self.keys.apply(command, &self.leases, applying).map(Response::Keys),
-            Command::Leases(command) => self.apply_to_leases(command, applying).map(Response::Leases),
-            Command::Sessions(command) => self.apply_once(command, applying),
+            Command::Leases(command) => self.apply_to_leases(caller, command, applying).map(Response::Leases),
+            Command::Sessions(command) => self.apply_once(caller, command, applying),
             Command::Users(command) => {
                 self.users.apply(command).map(|()| Response::Users).map_err(Rejection::User)
             }
@@ -127,7 +137,12 @@ impl Tables {
     }
 
     /// Executes a session's write, unless that was done before: then it gets the answer of the first time.
-    fn apply_once(&mut self, once: &SessionCommand, applying: &mut Applying) -> Result<Response, Rejection> {
+    fn apply_once(
+        &mut self,
+        caller: Option<&Caller>,
+        once: &SessionCommand,
+        applying: &mut Applying,
+    ) -> Result<Response, Rejection> {
         let SessionCommand { session, serial, command } = once;
         if !self.leases.contains(*session) {
             return Err(Rejection::SessionNotFound);
@@ -136,11 +151,12 @@ impl Tables {
             applying.done_at = Some(revision);
             return answer;
         }
+        self.cluster.alarms().admit(command)?;
         // A client that writes is alive.
         self.leases.renew(&[*session], applying.time_us);
         // All members keep the answer, so all make it, whether a client waits or not.
         let wanted = std::mem::replace(&mut applying.answers, Answers::Small);
-        let result = self.apply(command, applying);
+        let result = self.apply(caller, command, applying);
         // It may have ended its own session.
         if self.leases.contains(*session) {
             self.sessions.keep(*session, *serial, self.keys.revision(), &result);
@@ -151,12 +167,13 @@ impl Tables {
     /// The end of a lease takes its keys with it, so this needs both tables.
     fn apply_to_leases(
         &mut self,
+        caller: Option<&Caller>,
         command: &LeaseCommand,
         applying: &mut Applying,
     ) -> Result<LeaseResponse, Rejection> {
         match command {
             LeaseCommand::Grant { id, ttl_s } => {
-                self.leases.grant(*id, *ttl_s, applying.time_us)?;
+                self.leases.grant(*id, *ttl_s, applying.time_us, owner_of(caller))?;
                 Ok(LeaseResponse::Granted { id: *id, ttl_s: *ttl_s })
             }
             LeaseCommand::Revoke { id } => {

@@ -1,7 +1,5 @@
 //! The history of changes, and its latest revision: the part of the state that watches need.
 
-use std::sync::Arc;
-
 use imbl::OrdMap;
 
 use crate::Revision;
@@ -15,7 +13,7 @@ use crate::tables::keys::record::Record;
 pub struct Changes {
     history: History,
     /// The records before the oldest change of each key.
-    bases: OrdMap<Revision, Arc<Record>>,
+    bases: OrdMap<Revision, Record>,
     revision: i64,
     compact_revision: i64,
 }
@@ -23,7 +21,7 @@ pub struct Changes {
 impl Changes {
     pub(crate) fn new(
         history: History,
-        bases: OrdMap<Revision, Arc<Record>>,
+        bases: OrdMap<Revision, Record>,
         revision: i64,
         compact_revision: i64,
     ) -> Changes {
@@ -46,13 +44,13 @@ impl Changes {
     }
 
     /// Every change from `main` on, in order. Compacted changes are not included.
-    pub(super) fn from(&self, main: i64) -> impl Iterator<Item = &Arc<Record>> {
+    pub(super) fn from(&self, main: i64) -> impl Iterator<Item = &Record> {
         self.history.iter_from(main.max(self.compact_revision))
     }
 
     /// The pair that a change has replaced; none if there was none, or if it has been compacted.
-    pub(super) fn previous(&self, record: &Record) -> Option<Arc<Record>> {
-        let revision = record.previous?.revision;
+    pub(super) fn previous(&self, record: &Record) -> Option<Record> {
+        let revision = record.previous()?.revision;
         let found = if revision.main >= self.compact_revision {
             self.history.get(revision)
         } else {

@@ -65,26 +65,19 @@ impl Eq for SharedEvent {}
 /// A change, in the two forms in which watches report it.
 #[derive(Clone, Debug)]
 pub(super) struct Found {
-    pub(super) record: Arc<Record>,
+    pub(super) record: Record,
     plain: Arc<SharedEvent>,
     /// With the previous pair, if there is one and some watch wants it.
     full: Option<Arc<SharedEvent>>,
 }
 
 impl Found {
-    pub(super) fn new(record: &Arc<Record>, previous: Option<&Record>) -> Found {
-        let put = record.key_value();
-        let is_delete = put.is_none();
-        let gone = || KeyValue {
-            key: record.key.clone(),
-            mod_revision: record.revision.main,
-            ..KeyValue::default()
-        };
-        let event = WatchEvent { kv: put.unwrap_or_else(gone), is_delete, prev_kv: None };
+    pub(super) fn new(record: &Record, previous: Option<&Record>) -> Found {
+        let event = WatchEvent { kv: record.into(), is_delete: record.is_tombstone(), prev_kv: None };
         let prev_kv = previous.and_then(Record::key_value);
         let full = prev_kv.map(|prev_kv| WatchEvent { prev_kv: Some(prev_kv), ..event.clone() });
         let share = |event| Arc::new(SharedEvent::new(event));
-        Found { record: Arc::clone(record), plain: share(event), full: full.map(share) }
+        Found { record: record.clone(), plain: share(event), full: full.map(share) }
     }
 
     pub(super) fn event(&self, prev_kv: bool) -> &Arc<SharedEvent> {

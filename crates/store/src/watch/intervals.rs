@@ -1,14 +1,12 @@
 //! Finds the intervals that contain a key: an interval tree.
 //!
-//! A treap: a search tree by the interval's start (then its end) that is also a heap by a priority. The priority is a
-//! seeded hash of the interval, so the depth is logarithmic, even if clients choose the intervals and their order
-//! maliciously. Each node knows the largest end below it (Cormen et al., *Introduction to Algorithms*, "Interval
-//! trees"), so a lookup visits only its results and a logarithmic number of other nodes. Intervals of a single key are
-//! in a separate map.
+//! An AVL tree by the interval's start (then its end): the heights of siblings differ by one at most. So the depth is
+//! logarithmic, whatever intervals clients choose, and the functions here can recurse. Each node knows the largest end
+//! below it (Cormen et al., *Introduction to Algorithms*, "Interval trees"), so a lookup visits only its results and a
+//! logarithmic number of other nodes for each. Intervals of a single key are in a separate map.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{DefaultHasher, Hash, Hasher};
 
 use bytes::Bytes;
 
@@ -48,6 +46,14 @@ impl KeyRange {
         }
     }
 
+    /// The length of its keys.
+    pub(crate) fn len(&self) -> usize {
+        match self {
+            KeyRange::Point(key) | KeyRange::Span(key, End::Never) => key.len(),
+            KeyRange::Span(key, End::Before(end)) => key.len() + end.len(),
+        }
+    }
+
     #[cfg(test)]
     pub(crate) fn contains(&self, key: &[u8]) -> bool {
         match self {
@@ -63,7 +69,6 @@ pub(crate) struct Intervals<T> {
     points: BTreeMap<Bytes, BTreeSet<T>>,
     root: Tree<T>,
     len: usize,
-    seed: u64,
 }
 
 type Tree<T> = Option<Box<Node<T>>>;
@@ -73,7 +78,8 @@ struct Node<T> {
     start: Bytes,
     end: End,
     who: BTreeSet<T>,
-    priority: u64,
+    /// The number of nodes on the longest way down, with this one.
+    height: u8,
     /// The largest end in this node and below it.
     max_end: End,
     left: Tree<T>,
@@ -81,9 +87,9 @@ struct Node<T> {
 }
 
 impl<T: Ord + Copy> Intervals<T> {
-    /// An empty set. The seed should be one that clients cannot guess.
-    pub(crate) fn new(seed: u64) -> Intervals<T> {
-        Intervals { points: BTreeMap::new(), root: None, len: 0, seed }
+    /// An empty set.
+    pub(crate) fn new() -> Intervals<T> {
+        Intervals { points: BTreeMap::new(), root: None, len: 0 }
     }
 
     /// How many pairs there are.
@@ -95,9 +101,7 @@ impl<T: Ord + Copy> Intervals<T> {
     pub(crate) fn insert(&mut self, range: &KeyRange, who: T) {
         let is_new = match range {
             KeyRange::Point(key) => self.points.entry(key.clone()).or_default().insert(who),
-            KeyRange::Span(start, end) => {
-                insert(&mut self.root, priority(self.seed, start, end), (start, end), who)
-            }
+            KeyRange::Span(start, end) => insert(&mut self.root, start, end, who),
         };
         assert!(is_new, "a pair is added once");
         self.len += 1;
@@ -145,13 +149,13 @@ fn visit<T: Copy>(tree: Option<&Node<T>>, key: &[u8], found: &mut impl FnMut(T))
     visit(node.right.as_deref(), key, found);
 }
 
-fn insert<T: Ord>(tree: &mut Tree<T>, priority: u64, (start, end): (&Bytes, &End), who: T) -> bool {
+fn insert<T: Ord>(tree: &mut Tree<T>, start: &Bytes, end: &End, who: T) -> bool {
     let Some(node) = tree else {
         *tree = Some(Box::new(Node {
             start: start.clone(),
             end: end.clone(),
             who: BTreeSet::from([who]),
-            priority,
+            height: 1,
             max_end: end.clone(),
             left: None,
             right: None,
@@ -160,16 +164,10 @@ fn insert<T: Ord>(tree: &mut Tree<T>, priority: u64, (start, end): (&Bytes, &End
     };
     let is_new = match (start, end).cmp(&(&node.start, &node.end)) {
         Ordering::Equal => return node.who.insert(who),
-        Ordering::Less => insert(&mut node.left, priority, (start, end), who),
-        Ordering::Greater => insert(&mut node.right, priority, (start, end), who),
+        Ordering::Less => insert(&mut node.left, start, end, who),
+        Ordering::Greater => insert(&mut node.right, start, end, who),
     };
-    node.update();
-    let parent = node.priority;
-    if node.left.as_ref().is_some_and(|left| left.priority > parent) {
-        rotate_right(tree);
-    } else if node.right.as_ref().is_some_and(|right| right.priority > parent) {
-        rotate_left(tree);
-    }
+    balance(tree);
     is_new
 }
 
@@ -180,33 +178,66 @@ fn remove<T: Ord>(tree: &mut Tree<T>, start: &Bytes, end: &End, who: T) -> bool 
         Ordering::Greater => remove(&mut node.right, start, end, who),
         Ordering::Equal => {
             let was_there = node.who.remove(&who);
-            if node.who.is_empty() {
-                let (left, right) = (node.left.take(), node.right.take());
-                *tree = join(left, right);
+            if !node.who.is_empty() {
                 return was_there;
             }
-            return was_there;
+            let (left, mut right) = (node.left.take(), node.right.take());
+            *tree = match take_first(&mut right) {
+                Some(mut next) => {
+                    (next.left, next.right) = (left, right);
+                    Some(next)
+                }
+                None => left,
+            };
+            was_there
         }
     };
-    node.update();
+    balance(tree);
     was_there
 }
 
-/// Joins two trees, where all of the first comes before all of the second.
-fn join<T>(left: Tree<T>, right: Tree<T>) -> Tree<T> {
-    match (left, right) {
-        (None, tree) | (tree, None) => tree,
-        (Some(mut left), Some(right)) if left.priority >= right.priority => {
-            left.right = join(left.right.take(), Some(right));
-            left.update();
-            Some(left)
-        }
-        (left, Some(mut right)) => {
-            right.left = join(left, right.left.take());
-            right.update();
-            Some(right)
-        }
+/// Removes the first node of a tree, and returns it.
+fn take_first<T>(tree: &mut Tree<T>) -> Tree<T> {
+    let node = tree.as_mut()?;
+    if node.left.is_some() {
+        let first = take_first(&mut node.left);
+        balance(tree);
+        return first;
     }
+    let right = node.right.take();
+    std::mem::replace(tree, right)
+}
+
+/// Restores the balance after one of the subtrees has become higher or lower by one.
+fn balance<T>(tree: &mut Tree<T>) {
+    let Some(node) = tree else { return };
+    let (left, right) = (height(node.left.as_deref()), height(node.right.as_deref()));
+    if left > right + 1 {
+        // What is between the two changes sides, so it must not be the higher part.
+        if node
+            .left
+            .as_ref()
+            .is_some_and(|child| height(child.right.as_deref()) > height(child.left.as_deref()))
+        {
+            rotate_left(&mut node.left);
+        }
+        rotate_right(tree);
+    } else if right > left + 1 {
+        if node
+            .right
+            .as_ref()
+            .is_some_and(|child| height(child.left.as_deref()) > height(child.right.as_deref()))
+        {
+            rotate_right(&mut node.right);
+        }
+        rotate_left(tree);
+    } else {
+        node.update();
+    }
+}
+
+fn height<T>(tree: Option<&Node<T>>) -> u8 {
+    tree.map_or(0, |node| node.height)
 }
 
 fn rotate_right<T>(tree: &mut Tree<T>) {
@@ -230,22 +261,12 @@ fn rotate_left<T>(tree: &mut Tree<T>) {
 }
 
 impl<T> Node<T> {
+    /// Computes what it knows of the nodes below it.
     fn update(&mut self) {
+        self.height = height(self.left.as_deref()).max(height(self.right.as_deref())) + 1;
         let below = [&self.left, &self.right].into_iter().flatten().map(|child| &child.max_end);
         self.max_end = below.chain([&self.end]).max().expect("its own end").clone();
     }
-}
-
-/// With a secret seed, clients cannot choose intervals to control the hash (SipHash).
-fn priority(seed: u64, start: &Bytes, end: &End) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    seed.hash(&mut hasher);
-    start.hash(&mut hasher);
-    match end {
-        End::Before(end) => end.hash(&mut hasher),
-        End::Never => 0_u8.hash(&mut hasher),
-    }
-    hasher.finish()
 }
 
 #[cfg(test)]
@@ -259,18 +280,15 @@ mod tests {
         (key(), key()).prop_filter_map("empty", |(key, end)| KeyRange::parse(key.into(), end.into()))
     }
 
-    /// Checks the heap order and each largest end, and returns the depth.
-    fn check<T>(tree: Option<&Node<T>>) -> Option<(usize, End)> {
-        let node = tree?;
+    /// Checks the balance and each largest end, and returns the height.
+    fn check<T>(tree: Option<&Node<T>>) -> u8 {
+        let Some(node) = tree else { return 0 };
         let (left, right) = (check(node.left.as_deref()), check(node.right.as_deref()));
-        for child in [&node.left, &node.right].into_iter().flatten() {
-            assert!(child.priority <= node.priority, "a heap");
-        }
-        let ends = left.iter().chain(&right).map(|(_, end)| end).chain([&node.end]);
-        let max_end = ends.max().expect("its own").clone();
-        assert_eq!(node.max_end, max_end);
-        let depth = left.iter().chain(&right).map(|&(depth, _)| depth).max().unwrap_or(0) + 1;
-        Some((depth, max_end))
+        assert!(left.abs_diff(right) <= 1, "{left} and {right}: it is balanced");
+        let ends = [&node.left, &node.right].into_iter().flatten().map(|child| &child.max_end);
+        assert_eq!(Some(&node.max_end), ends.chain([&node.end]).max());
+        assert_eq!(node.height, left.max(right) + 1);
+        node.height
     }
 
     proptest! {
@@ -281,7 +299,7 @@ mod tests {
             keys in proptest::collection::vec(proptest::collection::vec(0..4_u8, 0..5), 1..20),
         ) {
             let mut list: BTreeSet<(KeyRange, u8)> = BTreeSet::new();
-            let mut intervals = Intervals::new(7);
+            let mut intervals = Intervals::new();
             for (adds, range, who) in steps {
                 let is_there = list.contains(&(range.clone(), who));
                 if adds && !is_there {
@@ -307,14 +325,23 @@ mod tests {
     }
 
     #[test]
-    fn its_depth_is_logarithmic_whatever_the_order() {
-        let mut intervals = Intervals::new(7);
-        for number in 0..10_000_u32 {
-            let key = Bytes::from(format!("/registry/{number:08}/"));
-            let end = Bytes::from(format!("/registry/{number:08}0"));
-            intervals.insert(&KeyRange::parse(key, end).expect("not empty"), 0_u8);
+    fn its_depth_is_logarithmic_whatever_is_watched() {
+        let range = |number: u32| {
+            let [key, end] = ["/", "0"].map(|last| Bytes::from(format!("/registry/{number:08}{last}")));
+            KeyRange::parse(key, end).expect("not empty")
+        };
+        let mut intervals = Intervals::new();
+        for number in 0..10_000 {
+            intervals.insert(&range(number), 0_u8);
         }
-        let (depth, _) = check(intervals.root.as_deref()).expect("not empty");
-        assert!(depth < 60, "{depth} of 10,000 intervals in ascending order");
+        // An AVL tree of height 19 has at least 10,945 nodes.
+        assert!(check(intervals.root.as_deref()) <= 18);
+        for number in (0..10_000).filter(|number| number % 100 != 0) {
+            intervals.remove(&range(number), 0_u8);
+            if number % 100 == 99 {
+                check(intervals.root.as_deref());
+            }
+        }
+        assert!(intervals.len() == 100 && check(intervals.root.as_deref()) <= 9);
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use super::event::{Found, SharedEvent};
-use super::intervals::KeyRange;
+use super::intervals::{Intervals, KeyRange};
 use super::{ALL_WATCHES, Changes, WatchBody, WatchBounds, WatchFilter, WatchRequest, WatchResponse};
 use crate::tables::keys::record::Record;
 
@@ -16,6 +16,9 @@ pub(super) enum Position {
     /// It continues from this revision when there is room.
     Cursor { next: i64 },
 }
+
+/// What a watch takes in addition to its keys, here and in the index of all watches: a measured average.
+const WATCH_BYTES: usize = 512;
 
 /// One watch.
 #[derive(Clone, Debug)]
@@ -34,6 +37,10 @@ impl Watch {
         let &WatchRequest { filter, prev_kv, fragment, progress_notify, .. } = request;
         let form = Form { prev_kv, fragment };
         Watch { range, position, filter, form, progress_notify, has_spoken: false }
+    }
+
+    fn bytes(&self) -> usize {
+        WATCH_BYTES + self.range.len()
     }
 
     pub(super) fn wants_previous(&self) -> bool {
@@ -87,6 +94,8 @@ pub(super) enum Turn {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Stream {
     pub(super) watches: BTreeMap<i64, Watch>,
+    /// The size of the watches.
+    watch_bytes: usize,
     next_id: i64,
     queue: VecDeque<Queued>,
     /// Whether changes may be added to the last of the queue.
@@ -126,6 +135,16 @@ impl Stream {
         self.queue.push_back(Queued::Said(WatchResponse { revision, watch_id, body }));
     }
 
+    pub(super) fn add_watch(&mut self, id: i64, watch: Watch) {
+        self.watch_bytes += watch.bytes();
+        self.watches.insert(id, watch);
+    }
+
+    /// The size of the watches.
+    pub(super) fn watch_bytes(&self) -> usize {
+        self.watch_bytes
+    }
+
     /// The size of the queued changes.
     pub(super) fn queued_bytes(&self) -> usize {
         self.queued_bytes
@@ -153,14 +172,15 @@ impl Stream {
         batch.get_mut(&watch_id).filter(|last| fits(last))
     }
 
-    /// Queues a change for a live watch. Without room the watch becomes a cursor; but a revision is never reported
-    /// partially.
-    pub(super) fn push_live(&mut self, watch_id: i64, found: &Found, bounds: &WatchBounds) {
-        let revision = found.record.revision.main;
+    /// Queues a change for a live watch. Without room, here or in general, the watch becomes a cursor; but a revision is
+    /// never reported partially.
+    pub(super) fn push_live(&mut self, watch_id: i64, found: &Found, has_room: bool, bounds: &WatchBounds) {
+        let revision = found.record.revision().main;
         let last = self.extendable(watch_id, revision, bounds).map(|last| last.revision);
         let goes_on = last == Some(revision);
-        let has_room = self.queued_bytes < bounds.queue_bytes
-            && (last.is_some() || self.queued_responses < bounds.queue_responses);
+        let has_room = has_room
+            && self.queued_bytes < bounds.queue_bytes
+            && (last.is_some() || self.queued_responses < bounds.queue_responses.max(self.watches.len()));
         let Some(watch) = self.watches.get_mut(&watch_id) else { return };
         match watch.position {
             Position::Live { from } if from <= revision && watch.wants(&found.record) => {}
@@ -249,6 +269,7 @@ impl Stream {
     /// Removes a watch. Its queued responses are still sent, because later progress responses include them.
     pub(super) fn remove(&mut self, watch_id: i64) -> Option<Watch> {
         let watch = self.watches.remove(&watch_id)?;
+        self.watch_bytes -= watch.bytes();
         if let Position::Cursor { .. } = watch.position {
             self.cursors -= 1;
         }
@@ -331,7 +352,7 @@ impl Stream {
         changes: &Changes,
         bounds: &WatchBounds,
     ) -> (BTreeMap<i64, Vec<Arc<SharedEvent>>>, i64) {
-        let mut interested = super::intervals::Intervals::new(0);
+        let mut interested = Intervals::new();
         for (&id, watch) in &self.watches {
             if let Position::Cursor { next } = watch.position {
                 interested.insert(&watch.range, (id, next));
@@ -342,13 +363,13 @@ impl Stream {
         let mut until = from - 1;
         let mut ids = Vec::new();
         for record in changes.from(from) {
-            let revision = record.revision.main;
+            let revision = record.revision().main;
             if revision > until && (bytes >= bounds.response_bytes || seen >= bounds.pass_records) {
                 return (found, until);
             }
             (until, seen) = (revision, seen + 1);
             ids.clear();
-            interested.for_each_at(&record.key, &mut |(id, next)| {
+            interested.for_each_at(record.key(), &mut |(id, next)| {
                 if next <= revision {
                     ids.push(id);
                 }
@@ -359,7 +380,7 @@ impl Stream {
             }
             let is_wanted = ids.iter().any(|id| self.watches[id].wants_previous());
             let previous = if is_wanted { changes.previous(record) } else { None };
-            let change = Found::new(record, previous.as_deref());
+            let change = Found::new(record, previous.as_ref());
             for &id in &ids {
                 let event = change.event(self.watches[&id].wants_previous());
                 bytes += event.bytes();

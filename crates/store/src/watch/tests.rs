@@ -114,6 +114,7 @@ impl Run {
     fn new() -> Run {
         let bounds = WatchBounds {
             queue_bytes: 400,
+            all_queues_bytes: 600,
             queue_responses: 3,
             response_bytes: 200,
             fragment_bytes: 150,
@@ -121,7 +122,7 @@ impl Run {
             pass_interval: 2,
         };
         let store = Store::new();
-        let mut watches = Watches::new(bounds, store.changes(), 1);
+        let mut watches = Watches::new(bounds, store.changes());
         for stream in STREAMS {
             watches.open(stream);
         }
@@ -345,7 +346,7 @@ fn watch(start_revision: i64) -> WatchRequest {
 #[test]
 fn a_slow_reader_costs_a_number_and_no_memory() {
     let mut store = Store::new();
-    let mut watches = Watches::new(WatchBounds::default(), store.changes(), 1);
+    let mut watches = Watches::new(WatchBounds::default(), store.changes());
     watches.open(STREAMS[0]);
     watches.create(STREAMS[0], &watch(0));
     for index in 1..=1_000_u64 {
@@ -365,9 +366,52 @@ fn a_slow_reader_costs_a_number_and_no_memory() {
 }
 
 #[test]
+fn many_slow_readers_queue_no_more_than_a_few_and_miss_nothing() {
+    const MAX_BYTES: usize = 3 << 20;
+    let mut store = Store::new();
+    let bounds = WatchBounds { all_queues_bytes: MAX_BYTES, ..WatchBounds::default() };
+    let mut watches = Watches::new(bounds, store.changes());
+    let streams: Vec<StreamId> = (0..50).map(StreamId).collect();
+    for &stream in &streams {
+        watches.open(stream);
+        watches.create(stream, &watch(0));
+    }
+    for index in 1..=20_u64 {
+        let put = PutRequest { key: key(0), value: Bytes::from(vec![0; 100_000]), ..PutRequest::default() };
+        let _ = store.apply(index, &Command::Keys(KeyCommand::Put(put)));
+        watches.on_applied(store.changes());
+        assert!(watches.queued_bytes() <= MAX_BYTES + 200_000);
+    }
+    for &stream in &streams {
+        let mut events = 0;
+        while let Some(response) = watches.next_response(stream) {
+            if let WatchBody::Events { events: some, .. } = response.body {
+                events += some.len();
+            }
+        }
+        assert_eq!(events, 20);
+    }
+    assert_eq!(watches.queued_bytes(), 0);
+}
+
+#[test]
+fn what_watches_take_is_known() {
+    let store = Store::new();
+    let mut watches = Watches::new(WatchBounds::default(), store.changes());
+    watches.open(STREAMS[0]);
+    watches.create(STREAMS[0], &watch(0));
+    let of_one = watches.watch_bytes(STREAMS[0]);
+    let long = WatchRequest { key: vec![7; 1000].into(), ..WatchRequest::default() };
+    watches.create(STREAMS[0], &long);
+    assert_eq!(watches.watch_bytes(STREAMS[0]), 2 * of_one + 1000 - key(0).len());
+    watches.cancel(STREAMS[0], 1);
+    assert_eq!(watches.watch_bytes(STREAMS[0]), of_one);
+}
+
+#[test]
 fn who_is_behind_gets_one_response_for_each_watch_and_each_revision_in_the_order_of_the_watches() {
     let mut store = Store::new();
-    let mut watches = Watches::new(WatchBounds::default(), store.changes(), 1);
+    let mut watches = Watches::new(WatchBounds::default(), store.changes());
     watches.open(STREAMS[0]);
     for _ in 0..3 {
         watches.create(STREAMS[0], &watch(0));
@@ -399,7 +443,7 @@ fn who_is_behind_gets_one_response_for_each_watch_and_each_revision_in_the_order
 #[test]
 fn a_watch_that_catches_up_does_not_wait_for_ever_behind_a_busy_one() {
     let mut store = store_of(3);
-    let mut watches = Watches::new(WatchBounds::default(), store.changes(), 1);
+    let mut watches = Watches::new(WatchBounds::default(), store.changes());
     watches.open(STREAMS[0]);
     watches.create(STREAMS[0], &WatchRequest { key: key(1), ..WatchRequest::default() });
     watches.create(STREAMS[0], &watch(1));
@@ -417,7 +461,7 @@ fn a_watch_that_catches_up_does_not_wait_for_ever_behind_a_busy_one() {
 
 #[test]
 fn progress_does_not_pile_up_for_a_client_that_reads_nothing() {
-    let mut watches = Watches::new(WatchBounds::default(), store_of(3).changes(), 1);
+    let mut watches = Watches::new(WatchBounds::default(), store_of(3).changes());
     watches.open(STREAMS[0]);
     watches.create(STREAMS[0], &WatchRequest { progress_notify: true, ..watch(0) });
     watches.next_response(STREAMS[0]).unwrap();
@@ -433,7 +477,7 @@ fn whoever_starts_at_the_compaction_sees_the_delete_there() {
     let delete = DeleteRangeRequest { key: key(0), ..DeleteRangeRequest::default() };
     let _ = store.apply(2, &Command::Keys(KeyCommand::DeleteRange(delete)));
     let _ = store.apply(3, &Command::Keys(KeyCommand::Compact { revision: 3, physical: true }));
-    let mut watches = Watches::new(WatchBounds::default(), store.changes(), 1);
+    let mut watches = Watches::new(WatchBounds::default(), store.changes());
     watches.open(STREAMS[0]);
     watches.create(STREAMS[0], &watch(3));
     assert_eq!(watches.next_response(STREAMS[0]).unwrap().body, WatchBody::Created);
@@ -449,7 +493,7 @@ fn whoever_starts_at_the_compaction_sees_the_delete_there() {
 
 #[test]
 fn a_state_that_was_installed_tells_watchers_neither_backwards_nor_around_what_lay_between() {
-    let mut watches = Watches::new(WatchBounds::default(), store_of(5).changes(), 1);
+    let mut watches = Watches::new(WatchBounds::default(), store_of(5).changes());
     watches.open(STREAMS[0]);
     watches.create(STREAMS[0], &watch(0));
     watches.next_response(STREAMS[0]).unwrap();
@@ -469,7 +513,7 @@ fn a_state_that_was_installed_tells_watchers_neither_backwards_nor_around_what_l
 
 #[test]
 fn progress_is_answered_when_all_are_told_and_not_before_a_future_start() {
-    let mut watches = Watches::new(WatchBounds::default(), store_of(3).changes(), 1);
+    let mut watches = Watches::new(WatchBounds::default(), store_of(3).changes());
     watches.open(STREAMS[0]);
     // Without watches there is no answer.
     watches.request_progress(STREAMS[0]);

@@ -13,7 +13,9 @@ use crate::UserRejection;
 pub struct WatchBounds {
     /// While this many bytes are queued for a stream, its watches continue as cursors.
     pub queue_bytes: usize,
-    /// The same, in number of responses.
+    /// The same for all streams together.
+    pub all_queues_bytes: usize,
+    /// The same, in number of responses; or one for each watch, if there are more of them.
     pub queue_responses: usize,
     /// A response of this size is only extended to complete a revision.
     pub response_bytes: usize,
@@ -26,10 +28,11 @@ pub struct WatchBounds {
 }
 
 impl Default for WatchBounds {
-    /// A megabyte per stream, and etcd's limits of 128 responses and 2 MiB per fragment.
+    /// A megabyte per stream, 64 for all, and etcd's limits of 128 responses and 2 MiB per fragment.
     fn default() -> WatchBounds {
         WatchBounds {
             queue_bytes: 1 << 20,
+            all_queues_bytes: 64 << 20,
             queue_responses: 128,
             response_bytes: 256 << 10,
             fragment_bytes: 2 << 20,
@@ -48,20 +51,22 @@ pub struct Watches {
     bounds: WatchBounds,
     changes: Changes,
     streams: BTreeMap<StreamId, Stream>,
+    /// The approximate size of all queued changes.
+    queued_bytes: usize,
     interested: Intervals<WatchRef>,
     /// Streams that have something to send, each once.
     ready: VecDeque<StreamId>,
 }
 
 impl Watches {
-    /// An empty set of watches, starting at the revision of `changes`. The seed should be one that clients cannot
-    /// guess.
-    pub fn new(bounds: WatchBounds, changes: Changes, seed: u64) -> Watches {
+    /// An empty set of watches, starting at the revision of `changes`.
+    pub fn new(bounds: WatchBounds, changes: Changes) -> Watches {
         Watches {
             bounds,
             changes,
             streams: BTreeMap::new(),
-            interested: Intervals::new(seed),
+            queued_bytes: 0,
+            interested: Intervals::new(),
             ready: VecDeque::new(),
         }
     }
@@ -83,7 +88,12 @@ impl Watches {
 
     /// The approximate size of all queued changes, in bytes.
     pub fn queued_bytes(&self) -> usize {
-        self.streams.values().map(Stream::queued_bytes).sum()
+        self.queued_bytes
+    }
+
+    /// What the watches of a stream take, without queued changes, in bytes.
+    pub fn watch_bytes(&self, stream: StreamId) -> usize {
+        self.streams.get(&stream).map_or(0, Stream::watch_bytes)
     }
 
     /// How many streams there are.
@@ -107,6 +117,7 @@ impl Watches {
     /// Closes a stream, with all its watches.
     pub fn close(&mut self, stream: StreamId) {
         let Some(closed) = self.streams.remove(&stream) else { return };
+        self.queued_bytes -= closed.queued_bytes();
         for (id, watch) in closed.watches {
             self.interested.remove(&watch.range, (stream, id));
         }
@@ -135,7 +146,7 @@ impl Watches {
                     }
                 };
                 self.interested.insert(&range, (stream, id));
-                it.watches.insert(id, Watch::new(request, range, position));
+                it.add_watch(id, Watch::new(request, range, position));
                 it.say(revision, id, WatchBody::Created);
             }
         }
@@ -208,7 +219,8 @@ impl Watches {
 
     // ---- Changes ------------------------------------------------------------------------------------
 
-    /// Entries have been applied, or the state was replaced by another one.
+    /// Entries have been applied, or the state was replaced by another one. If changes were compacted since the last call,
+    /// those from before the compaction come first, or else the watches that need them end.
     pub fn on_applied(&mut self, changes: Changes) {
         let seen = self.revision();
         assert!(changes.revision() >= seen, "the state never goes back");
@@ -232,15 +244,18 @@ impl Watches {
 
     /// Reports the changes from `from` on to the watches, revision by revision, the watches of a stream in order.
     fn match_from(&mut self, from: i64) {
+        if self.is_empty() {
+            return;
+        }
         let changes = self.changes.clone();
         let mut matched: Vec<(WatchRef, usize)> = Vec::new();
         let mut of_revision: Vec<Found> = Vec::new();
         for record in changes.from(from) {
-            if of_revision.last().is_some_and(|last| last.record.revision.main < record.revision.main) {
+            if of_revision.last().is_some_and(|last| last.record.revision().main < record.revision().main) {
                 self.tell(&mut matched, &mut of_revision);
             }
             let (before, position) = (matched.len(), of_revision.len());
-            self.interested.for_each_at(&record.key, &mut |who| matched.push((who, position)));
+            self.interested.for_each_at(record.key(), &mut |who| matched.push((who, position)));
             if matched.len() == before {
                 continue;
             }
@@ -250,7 +265,7 @@ impl Watches {
             });
             // Looked up once, however many watches need it.
             let previous = if is_wanted { changes.previous(record) } else { None };
-            of_revision.push(Found::new(record, previous.as_deref()));
+            of_revision.push(Found::new(record, previous.as_ref()));
         }
         self.tell(&mut matched, &mut of_revision);
     }
@@ -259,7 +274,10 @@ impl Watches {
         matched.sort_unstable();
         for ((stream, watch_id), position) in matched.drain(..) {
             if let Some(it) = self.streams.get_mut(&stream) {
-                it.push_live(watch_id, &of_revision[position], &self.bounds);
+                let (before, has_room) =
+                    (it.queued_bytes(), self.queued_bytes < self.bounds.all_queues_bytes);
+                it.push_live(watch_id, &of_revision[position], has_room, &self.bounds);
+                self.queued_bytes += it.queued_bytes() - before;
             }
             self.announce(stream);
         }
@@ -297,6 +315,7 @@ impl Watches {
     /// found nothing and another one is needed, it is the stream's turn again after the others.
     pub fn next_response(&mut self, stream: StreamId) -> Option<WatchResponse> {
         let it = self.streams.get_mut(&stream)?;
+        self.queued_bytes -= it.queued_bytes();
         if it.is_pass_due(&self.bounds) {
             let over = it.catch_up(&self.changes, &self.bounds);
             for (id, watch) in over {
@@ -305,6 +324,7 @@ impl Watches {
             it.answer_progress(self.changes.revision());
         }
         let response = it.pop(&self.bounds);
+        self.queued_bytes += it.queued_bytes();
         if response.is_none() && it.turn == Turn::Served {
             it.turn = Turn::Idle;
             self.announce(stream);

@@ -5,9 +5,9 @@ use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 use tenure_store::{
-    ApiVersion, Caller, CallerCommand, ClusterCommand, Command, Compare, DeleteRangeRequest, KeyCommand,
-    LeaseCommand, Operand, Permission, Proof, PutRequest, ROOT, RangeRequest, Relation, RequestOp,
-    SessionCommand, SortOrder, SortTarget, TxnRequest, UserCommand,
+    Alarm, AlarmKind, ApiVersion, Caller, CallerCommand, ClusterCommand, Command, Compare,
+    DeleteRangeRequest, KeyCommand, LeaseCommand, Operand, Permission, Proof, PutRequest, ROOT, RangeRequest,
+    Relation, RequestOp, SessionCommand, SortOrder, SortTarget, TxnRequest, UserCommand,
 };
 
 fn key() -> impl Strategy<Value = Bytes> {
@@ -178,6 +178,11 @@ pub(crate) fn usual_command() -> impl Strategy<Value = Command> {
             1 => option::of((3..5_u8, any::<u8>())).prop_map(|target| {
                 let target = target.map(|(major, minor)| ApiVersion { major, minor });
                 Command::Cluster(ClusterCommand::Downgrade(target))
+            }),
+            // The other alarms would refuse whatever follows.
+            1 => (any::<bool>(), 1..4_u64).prop_map(|(is_raised, member)| {
+                let change = if is_raised { ClusterCommand::Raise } else { ClusterCommand::Disarm };
+                Command::Cluster(change(Alarm { kind: AlarmKind::Diverged, member }))
             }),
             4 => lease_command().prop_map(Command::Leases),
         ]

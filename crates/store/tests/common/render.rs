@@ -27,6 +27,8 @@ pub(crate) fn rejection(rejection: Rejection) -> String {
         | Rejection::SerialTooOld
         | Rejection::AnswerNotKept { .. }
         | Rejection::TooManyAnswers
+        | Rejection::NoSpace
+        | Rejection::Corrupt
         | Rejection::User(_) => return format!("error: {rejection}"),
     };
     format!("error: etcdserver: {message}")

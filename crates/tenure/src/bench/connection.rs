@@ -8,7 +8,8 @@ use std::{fmt, mem};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use h2::client::{ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri};
+use http::uri::Authority;
+use http::{HeaderMap, Request, Uri};
 use prost::Message;
 use tokio::net::TcpStream;
 use tokio::task::AbortHandle;
@@ -23,6 +24,7 @@ const WINDOW_BYTES: u32 = 1 << 30;
 pub(crate) enum Rpc {
     Put,
     Range,
+    Txn,
     Watch,
     LeaseGrant,
     LeaseKeepAlive,
@@ -32,10 +34,24 @@ pub(crate) enum Rpc {
 }
 
 impl Rpc {
+    /// In the order of their definition, so that each stands at its own number.
+    const ALL: [Rpc; 9] = [
+        Rpc::Put,
+        Rpc::Range,
+        Rpc::Txn,
+        Rpc::Watch,
+        Rpc::LeaseGrant,
+        Rpc::LeaseKeepAlive,
+        Rpc::Lock,
+        Rpc::Unlock,
+        Rpc::Status,
+    ];
+
     fn path(self) -> &'static str {
         match self {
             Rpc::Put => "/etcdserverpb.KV/Put",
             Rpc::Range => "/etcdserverpb.KV/Range",
+            Rpc::Txn => "/etcdserverpb.KV/Txn",
             Rpc::Watch => "/etcdserverpb.Watch/Watch",
             Rpc::LeaseGrant => "/etcdserverpb.Lease/LeaseGrant",
             Rpc::LeaseKeepAlive => "/etcdserverpb.Lease/LeaseKeepAlive",
@@ -74,7 +90,8 @@ impl From<h2::Error> for CallError {
 
 /// A connection to one endpoint.
 pub(crate) struct Connection {
-    authority: String,
+    /// For each method, the part of a call that is always the same.
+    heads: [Request<()>; Rpc::ALL.len()],
     requests: SendRequest<Bytes>,
     driver: AbortHandle,
 }
@@ -93,6 +110,7 @@ impl Connection {
             return Err(format!("{endpoint}: only http:// is supported"));
         }
         let failed = |error: &dyn fmt::Display| format!("cannot connect to {endpoint}: {error}");
+        let heads = heads(&authority).map_err(|error| failed(&error))?;
         let stream = TcpStream::connect(&authority).await.map_err(|error| failed(&error))?;
         stream.set_nodelay(true).map_err(|error| failed(&error))?;
         let (requests, connection) = h2::client::Builder::new()
@@ -104,54 +122,73 @@ impl Connection {
             .map_err(|error| failed(&error))?;
         // Each call notices by itself when the connection breaks.
         let driver = tokio::spawn(async move { drop(connection.await) }).abort_handle();
-        Ok(Connection { authority, requests, driver })
-    }
-
-    /// The headers of every call of a method.
-    pub(crate) fn head(&self, rpc: Rpc) -> Result<Head, String> {
-        let uri = format!("http://{}{}", self.authority, rpc.path());
-        let uri: Uri = uri.parse().map_err(|error| format!("{uri}: {error}"))?;
-        let mut headers = HeaderMap::with_capacity(2);
-        headers.insert(http::header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-        headers.insert(HeaderName::from_static("te"), HeaderValue::from_static("trailers"));
-        Ok(Head { uri, headers })
+        Ok(Connection { heads, requests, driver })
     }
 
     /// Begins a call, whose requests and answer follow.
-    async fn begin(&self, head: &Head) -> Result<(ResponseFuture, SendStream<Bytes>), CallError> {
+    async fn begin(&self, rpc: Rpc) -> Result<(ResponseFuture, SendStream<Bytes>), CallError> {
         let mut requests = self.requests.clone().ready().await?;
-        let mut request = Request::new(());
-        *request.method_mut() = Method::POST;
-        *request.uri_mut() = head.uri.clone();
-        *request.headers_mut() = head.headers.clone();
-        Ok(requests.send_request(request, false)?)
+        Ok(requests.send_request(self.heads[rpc as usize].clone(), false)?)
     }
 
     /// Begins a call whose requests and answers are streams.
-    pub(crate) async fn open_stream(&self, head: &Head) -> Result<Answers, CallError> {
-        let (response, requests) = self.begin(head).await?;
+    pub(crate) async fn open_stream(&self, rpc: Rpc) -> Result<Answers, CallError> {
+        let (response, requests) = self.begin(rpc).await?;
         Ok(Answers { requests: Requests(requests), source: Source::Awaited(response), buffer: Bytes::new() })
     }
 
     /// Sends a frame made by [`frame`] and returns the message of the answer.
-    pub(crate) async fn call(&self, head: &Head, frame: Bytes) -> Result<Bytes, CallError> {
-        let (response, mut body) = self.begin(head).await?;
-        body.send_data(frame, true)?;
-        let (head, mut body) = response.await?.into_parts();
+    pub(crate) async fn call(&self, rpc: Rpc, frame: Bytes) -> Result<Bytes, CallError> {
         let mut message = Bytes::new();
-        while let Some(chunk) = body.data().await {
-            let chunk = chunk?;
-            body.flow_control().release_capacity(chunk.len())?;
-            message = join(message, chunk);
-        }
-        // An error may be in the headers alone.
-        match body.trailers().await? {
-            Some(trailers) => check_status(&trailers)?,
-            None => check_status(&head.headers)?,
-        }
+        self.exchange(rpc, frame, |chunk| message = join(mem::take(&mut message), chunk)).await?;
         message.advance(PREFIX_BYTES.min(message.len()));
         Ok(message)
     }
+
+    /// Sends a frame made by [`frame`] and looks at the answer without keeping it, so that large ones cost little.
+    pub(crate) async fn skim(&self, rpc: Rpc, frame: Bytes) -> Result<Skimmed, CallError> {
+        let mut skimmed = Skimmed { start: Bytes::new(), bytes: 0 };
+        self.exchange(rpc, frame, |chunk| {
+            skimmed.bytes += chunk.len();
+            if skimmed.start.is_empty() {
+                skimmed.start = chunk;
+            }
+        })
+        .await?;
+        let prefix = PREFIX_BYTES.min(skimmed.start.len());
+        skimmed.start.advance(prefix);
+        skimmed.bytes -= prefix;
+        Ok(skimmed)
+    }
+
+    async fn exchange(
+        &self,
+        rpc: Rpc,
+        frame: Bytes,
+        mut on_chunk: impl FnMut(Bytes),
+    ) -> Result<(), CallError> {
+        let (response, mut body) = self.begin(rpc).await?;
+        body.send_data(frame, true)?;
+        let (head, mut body) = response.await?.into_parts();
+        while let Some(chunk) = body.data().await {
+            let chunk = chunk?;
+            body.flow_control().release_capacity(chunk.len())?;
+            on_chunk(chunk);
+        }
+        // An error may be in the headers alone.
+        match body.trailers().await? {
+            Some(trailers) => check_status(&trailers),
+            None => check_status(&head.headers),
+        }
+    }
+}
+
+/// What is known of an answer that was not kept.
+#[derive(Clone, Debug)]
+pub(crate) struct Skimmed {
+    /// The first piece of the message: all of it, unless it is large.
+    pub(crate) start: Bytes,
+    pub(crate) bytes: usize,
 }
 
 /// The requests of a stream.
@@ -220,11 +257,16 @@ fn split_message(buffer: &mut Bytes) -> Option<Bytes> {
     Some(buffer.split_to(length))
 }
 
-/// The part of a request that is the same each time.
-#[derive(Clone, Debug)]
-pub(crate) struct Head {
-    uri: Uri,
-    headers: HeaderMap,
+/// The method and the headers of the calls to `host:port`.
+fn heads(authority: &str) -> Result<[Request<()>; Rpc::ALL.len()], http::Error> {
+    let authority = Authority::try_from(authority)?;
+    let head = |rpc: Rpc| {
+        let uri = Uri::builder().scheme("http").authority(authority.clone()).path_and_query(rpc.path());
+        let request = Request::post(uri.build().expect("the parts are complete"));
+        let request = request.header("content-type", "application/grpc").header("te", "trailers");
+        request.body(()).expect("the headers are valid")
+    };
+    Ok(Rpc::ALL.map(head))
 }
 
 /// The body of a call: the message after its prefix.
@@ -281,7 +323,17 @@ fn check_status(headers: &HeaderMap) -> Result<(), CallError> {
 
 #[cfg(test)]
 mod tests {
+    use http::HeaderValue;
+
     use super::*;
+
+    #[test]
+    fn each_method_stands_at_its_number() {
+        let heads = heads("localhost:2379").expect("an authority");
+        for rpc in Rpc::ALL {
+            assert_eq!(heads[rpc as usize].uri().path(), rpc.path());
+        }
+    }
 
     #[test]
     fn messages_are_split_where_they_end() {

@@ -1,18 +1,19 @@
-//! Puts and gets in a closed loop: each client sends its next request when the previous one is answered.
+//! Requests of one kind, or a mixture, on many connections: all loads but those with streams and locks.
 
 use std::rc::Rc;
 use std::time::Instant;
 
 use tokio::task::JoinSet;
 
-use super::connection::{CallError, Connection, Head};
+use super::connection::{CallError, Connection};
+use super::pace::Pace;
 use super::report::Reported;
-use super::tally::Tally;
+use super::tally::{Measurement, Tally};
 use super::target::Target;
-use super::workload::{Operation, Requests};
+use super::workload::{Distribution, Keys, Operation, Requests, Sizes, Values, scattered};
 
 /// How many requests are under way while the key space is filled.
-const FILL_CLIENTS: u32 = 64;
+const FILL_CLIENTS: usize = 256;
 
 /// The parameters of a load.
 #[derive(Clone, Debug)]
@@ -20,76 +21,84 @@ pub(crate) struct Load {
     pub(crate) operation: Operation,
     pub(crate) target: Target,
     pub(crate) clients: usize,
-    pub(crate) value_bytes: usize,
+    pub(crate) value_bytes: Sizes,
     pub(crate) key_space: u32,
+    pub(crate) distribution: Distribution,
+    /// The requests of all clients in a second; `None`: as many as they can.
+    pub(crate) rate: Option<u32>,
 }
 
 /// Runs the load.
 pub(crate) async fn run(load: &Load) -> Result<Reported, String> {
     let connections = load.target.connect().await?;
     let tally = Rc::new(Tally::new());
+    let pace = Rc::new(Pace::start(load.rate)?);
+    let values = Values::new(load.value_bytes);
     let mut clients = JoinSet::new();
     for number in 0..load.clients {
-        let mut lines = Vec::new();
-        for connection in connections.iter().skip(number % connections.len()).step_by(load.clients) {
-            lines.push((connection.clone(), connection.head(load.operation.rpc())?));
-        }
-        let requests = Requests::new(load.operation, load.value_bytes, load.key_space, number as u64);
-        clients.spawn_local(client(lines, requests, tally.clone()));
+        // A client that has several connections uses them in turn, so that a single one measures all members, not only the
+        // leader or one follower.
+        let connections = connections.iter().skip(number % connections.len()).step_by(load.clients);
+        let keys = Keys::new(load.key_space, load.distribution, number, load.clients);
+        let requests = Requests::new(load.operation, keys, values.clone(), number as u64);
+        clients.spawn_local(client(connections.cloned().collect(), requests, pace.clone(), tally.clone()));
     }
-    let [measurement] = load.target.measure([&tally], clients).await?;
-    Ok(Reported {
-        what: load.operation.name(),
-        parameters: vec![
-            ("clients", load.clients),
-            ("value_bytes", load.value_bytes),
-            ("keys", load.key_space as usize),
-        ],
-        target: load.target.clone(),
-        measurement,
-    })
+    let [measurement] = load.target.measure(&pace, [&tally], clients).await?;
+    let mut parameters = vec![
+        ("clients", load.clients.to_string()),
+        ("value_bytes", load.value_bytes.to_string()),
+        ("keys", load.key_space.to_string()),
+    ];
+    parameters.extend(load.rate.map(|rate| ("rate", rate.to_string())));
+    Ok(Reported { what: load.operation.name(), parameters, target: load.target.clone(), measurement })
 }
 
-/// Puts every key of the key space once, so that gets find a value.
-pub(crate) async fn fill(load: &Load) -> Result<(), String> {
-    let connections = load.target.connect().await?;
-    let mut clients = JoinSet::new();
-    for first in 0..FILL_CLIENTS {
-        let connection = connections[first as usize % connections.len()].clone();
-        let requests = Requests::new(Operation::Put, load.value_bytes, load.key_space, first.into());
-        let head = connection.head(Operation::Put.rpc())?;
-        let numbers = (first..load.key_space).step_by(FILL_CLIENTS as usize);
-        clients.spawn_local(async move {
-            for number in numbers {
-                connection.call(&head, requests.of_key(number)).await?;
-            }
-            Ok(())
-        });
-    }
-    while let Some(done) = clients.join_next().await {
-        let done: Result<(), CallError> = done.map_err(|error| error.to_string())?;
-        done.map_err(|error| format!("cannot fill the key space: {error}"))?;
-    }
-    Ok(())
-}
-
-/// One client: sends a request, waits for the answer, and repeats. If it has several connections it uses
-/// them in turn, so that a single client measures all members, not only the leader or one follower.
-async fn client(lines: Vec<(Rc<Connection>, Head)>, mut requests: Requests, tally: Rc<Tally>) {
-    for (connection, head) in lines.iter().cycle() {
-        if tally.over.get() {
-            return;
-        }
-        let frame = requests.next();
-        let started = Instant::now();
-        match connection.call(head, frame).await {
-            Ok(answer) if requests.is_plausible(answer.len()) => tally.on_done(started.elapsed()),
-            Ok(_) => tally.on_error("the key was not found, or its value is shorter".to_owned()),
+/// One client: sends a request when it is its turn, and waits for the answer.
+async fn client(connections: Vec<Rc<Connection>>, mut requests: Requests, pace: Rc<Pace>, tally: Rc<Tally>) {
+    for connection in connections.iter().cycle() {
+        let Some(due) = pace.turn().await else { return };
+        let request = requests.next();
+        match connection.skim(request.rpc, request.frame.clone()).await {
+            Ok(answer) => match request.complaint(&answer) {
+                None => tally.on_done(due),
+                Some(complaint) => tally.on_error(complaint.to_owned()),
+            },
             Err(error @ CallError::Refused(_)) => tally.on_error(error.to_string()),
             Err(error @ CallError::Broken(_)) => {
                 tally.on_error(error.to_string());
                 return;
             }
         }
+    }
+}
+
+/// Puts every key of the key space once, far from the previous one each time, and begins again until there were so many
+/// puts. `None`: once.
+pub(crate) async fn fill(load: &Load, puts: Option<u64>) -> Result<Measurement, String> {
+    let connections = load.target.connect().await?;
+    let tally = Rc::new(Tally::new());
+    let (key_space, values) = (load.key_space, Values::new(load.value_bytes));
+    let puts = puts.unwrap_or(key_space.into());
+    let mut clients = JoinSet::new();
+    for first in 0..FILL_CLIENTS {
+        let connection = connections[first % connections.len()].clone();
+        let keys = Keys::new(key_space, load.distribution, 0, 1);
+        let mut requests = Requests::new(Operation::Put, keys, values.clone(), first as u64);
+        let tally = tally.clone();
+        clients.spawn_local(async move {
+            for position in (first as u64..puts).step_by(FILL_CLIENTS) {
+                let due = Instant::now();
+                let put = requests.put(scattered(position, key_space));
+                match connection.call(put.rpc, put.frame).await {
+                    Ok(_) => tally.on_done(due),
+                    Err(error) => return tally.on_error(error.to_string()),
+                }
+            }
+        });
+    }
+    let measurement = load.target.measure_all(&tally, clients).await?;
+    match measurement.errors.keys().next() {
+        Some(error) => Err(format!("cannot fill the key space: {error}")),
+        None => Ok(measurement),
     }
 }

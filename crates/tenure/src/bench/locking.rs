@@ -1,13 +1,13 @@
 //! Clients that contend for one lock: `bench lock`.
 
 use std::rc::Rc;
-use std::time::Instant;
 
 use prost::Message;
 use tenure_api::pb::v3lockpb;
 use tokio::task::JoinSet;
 
 use super::connection::{Connection, Rpc, frame};
+use super::pace::Pace;
 use super::renewing::grant;
 use super::report::Reported;
 use super::tally::Tally;
@@ -25,34 +25,33 @@ pub(crate) struct Locking {
 pub(crate) async fn run(load: &Locking) -> Result<Reported, String> {
     let connections = load.target.connect().await?;
     let tally = Rc::new(Tally::new());
+    let pace = Rc::new(Pace::start(None)?);
     let mut clients = JoinSet::new();
     for number in 0..load.clients {
         let connection = connections[number % connections.len()].clone();
         let lease = grant(&connection, &load.target).await?;
-        let tally = tally.clone();
+        let (pace, tally) = (pace.clone(), tally.clone());
         clients.spawn_local(async move {
-            if let Err(error) = contend(&connection, lease, &tally).await {
+            if let Err(error) = contend(&connection, lease, &pace, &tally).await {
                 tally.on_error(error);
             }
         });
     }
-    let [measurement] = load.target.measure([&tally], clients).await?;
-    let parameters = vec![("clients", load.clients)];
+    let [measurement] = load.target.measure(&pace, [&tally], clients).await?;
+    let parameters = vec![("clients", load.clients.to_string())];
     Ok(Reported { what: "lock", parameters, target: load.target.clone(), measurement })
 }
 
 /// Takes the lock and releases it at once, again and again.
-async fn contend(connection: &Connection, lease: i64, tally: &Tally) -> Result<(), String> {
-    let (lock, unlock) = (connection.head(Rpc::Lock)?, connection.head(Rpc::Unlock)?);
+async fn contend(connection: &Connection, lease: i64, pace: &Pace, tally: &Tally) -> Result<(), String> {
     let request = frame(&v3lockpb::LockRequest { name: "bench/lock".into(), lease });
-    while !tally.over.get() {
-        let started = Instant::now();
-        let answer = connection.call(&lock, request.clone()).await.map_err(|error| error.to_string())?;
+    while let Some(due) = pace.turn().await {
+        let answer = connection.call(Rpc::Lock, request.clone()).await.map_err(|error| error.to_string())?;
         let held = v3lockpb::LockResponse::decode(answer);
         let key = held.map_err(|error| format!("a lock that cannot be read: {error}"))?.key;
-        tally.on_done(started.elapsed());
+        tally.on_done(due);
         let release = frame(&v3lockpb::UnlockRequest { key });
-        connection.call(&unlock, release).await.map_err(|error| error.to_string())?;
+        connection.call(Rpc::Unlock, release).await.map_err(|error| error.to_string())?;
     }
     Ok(())
 }

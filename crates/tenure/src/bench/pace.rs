@@ -1,30 +1,231 @@
-//! How fast a client may go.
+//! When a client sends its next request: in a closed loop as soon as the previous one was answered, in an open loop when
+//! the next one is due.
+//!
+//! In an open loop requests fall due at a fixed rate, whatever the servers do. The next free client takes the first one
+//! that is due. If all clients are waiting for answers it is sent later, but its latency counts from the moment when it
+//! was due: when the servers pause for a second, all requests of that second are late, not only one a client. (Leaving the others
+//! out is known as coordinated omission.)
 
-use std::time::Duration;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::{Duration, Instant};
 
-use tokio::time::{Instant, Interval, MissedTickBehavior};
+use hdrhistogram::Histogram;
+use tokio::sync::Semaphore;
+use tokio::task::AbortHandle;
 
-/// A client's turn, at a rate that all clients share, or whenever it is ready.
-pub(crate) struct Pace(Option<Interval>);
+use super::timer::Timer;
+
+/// Requests fall due at multiples of this. It bounds how often the generator wakes up.
+const TICK: Duration = Duration::from_micros(100);
+const TICKS_PER_SECOND: u64 = 10_000;
+
+/// The turns of all clients of a load.
+pub(crate) struct Pace {
+    is_over: Cell<bool>,
+    /// `None` in a closed loop.
+    schedule: Option<Schedule>,
+}
+
+struct Schedule {
+    arrivals: Arrivals,
+    /// A permit for each request that is due and was not taken by a client. At the end, enough for all clients.
+    due: Rc<Semaphore>,
+    /// How many requests were due so far.
+    announced: Rc<Cell<u64>>,
+    /// How many of them were taken by clients.
+    taken: Cell<u64>,
+    /// How long after they were due the requests were taken.
+    late_us: RefCell<Histogram<u64>>,
+    /// Announces what is due.
+    task: AbortHandle,
+}
+
+impl Drop for Schedule {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
 
 impl Pace {
-    /// The pace of one of `clients` that together act `per_second` times a second; they take turns. `None`: as often as
-    /// they can.
-    pub(crate) fn new(per_second: Option<u32>, clients: usize, number: usize) -> Pace {
-        Pace(per_second.map(|per_second| {
-            let interval = Duration::from_secs(1) * clients as u32 / per_second;
-            let first = Instant::now() + interval * number as u32 / clients as u32;
-            let mut ticks = tokio::time::interval_at(first, interval);
-            // A client that was held up does not make up for it in a burst.
-            ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            ticks
-        }))
+    /// Starts an open loop with this rate, of all clients together; `None`: a closed loop.
+    pub(crate) fn start(per_second: Option<u32>) -> Result<Pace, String> {
+        let schedule = per_second.map(Schedule::start).transpose()?;
+        Ok(Pace { is_over: Cell::new(false), schedule })
     }
 
-    /// Resolves when it is the client's turn.
-    pub(crate) async fn turn(&mut self) {
-        if let Some(ticks) = &mut self.0 {
-            ticks.tick().await;
+    /// Resolves when the client has to send a request, and says from when on its latency counts. `None`: the load is over.
+    pub(crate) async fn turn(&self) -> Option<Instant> {
+        match &self.schedule {
+            Some(schedule) => schedule.turn(&self.is_over).await,
+            None => (!self.is_over.get()).then(Instant::now),
         }
+    }
+
+    /// Begins to count how late the requests are taken.
+    pub(crate) fn count(&self) {
+        if let Some(schedule) = &self.schedule {
+            schedule.late_us.borrow_mut().reset();
+        }
+    }
+
+    /// Ends the load: nothing more falls due. What is due already is still handed out, since it must not drop out of the
+    /// latencies.
+    pub(crate) fn end(&self) {
+        self.is_over.set(true);
+        if let Some(schedule) = &self.schedule {
+            schedule.end();
+        }
+    }
+
+    /// When those requests were due that no client has taken yet.
+    pub(crate) fn unsent(&self) -> Vec<Instant> {
+        let schedule = self.schedule.as_ref();
+        schedule.map_or_else(Vec::new, |schedule| {
+            (schedule.taken.get()..schedule.announced.get())
+                .map(|number| schedule.arrivals.at(number))
+                .collect()
+        })
+    }
+
+    /// How late the requests were taken; `None` in a closed loop.
+    pub(crate) fn late_us(&self) -> Option<Histogram<u64>> {
+        self.schedule.as_ref().map(|schedule| schedule.late_us.borrow().clone())
+    }
+}
+
+impl Schedule {
+    fn start(per_second: u32) -> Result<Schedule, String> {
+        let timer = Timer::new().map_err(|error| format!("cannot create a timer: {error}"))?;
+        let arrivals = Arrivals { began: Instant::now(), per_second: per_second.into() };
+        let due = Rc::new(Semaphore::new(0));
+        let announced = Rc::new(Cell::new(0));
+        let task = announce(arrivals, timer, due.clone(), announced.clone());
+        let task = tokio::task::spawn_local(task).abort_handle();
+        let late_us = RefCell::new(Histogram::new(3).expect("three digits are allowed"));
+        Ok(Schedule { arrivals, due, announced, taken: Cell::new(0), late_us, task })
+    }
+
+    async fn turn(&self, is_over: &Cell<bool>) -> Option<Instant> {
+        self.due.acquire().await.ok()?.forget();
+        let number = self.taken.get();
+        if is_over.get() && number >= self.announced.get() {
+            return None;
+        }
+        self.taken.set(number + 1);
+        let due = self.arrivals.at(number);
+        let late_us = due.elapsed().as_micros() as u64;
+        self.late_us.borrow_mut().record(late_us).expect("the histogram grows");
+        Some(due)
+    }
+
+    fn end(&self) {
+        self.task.abort();
+        // Even if this process had no processor to announce it.
+        self.announced.set(self.arrivals.until(Instant::now()));
+        // All clients come, and learn that it is over when nothing is due any more.
+        self.due.add_permits(Semaphore::MAX_PERMITS / 2);
+    }
+}
+
+/// Hands out a permit for each request when it is due.
+async fn announce(arrivals: Arrivals, mut timer: Timer, due: Rc<Semaphore>, announced: Rc<Cell<u64>>) {
+    // A timer that worked once goes on working.
+    while timer.at(arrivals.at(announced.get())).await.is_ok() {
+        let now_due = arrivals.until(Instant::now());
+        due.add_permits((now_due - announced.get()) as usize);
+        announced.set(now_due);
+    }
+}
+
+/// When requests are due.
+#[derive(Clone, Copy, Debug)]
+struct Arrivals {
+    began: Instant,
+    per_second: u64,
+}
+
+impl Arrivals {
+    /// When a request is due; the first has number 0.
+    fn at(self, number: u64) -> Instant {
+        let ticks = (number * TICKS_PER_SECOND).div_ceil(self.per_second);
+        self.began + Duration::from_micros(ticks * TICK.as_micros() as u64)
+    }
+
+    /// How many were due until then.
+    fn until(self, moment: Instant) -> u64 {
+        let elapsed = moment.saturating_duration_since(self.began);
+        let ticks = (elapsed.as_micros() / TICK.as_micros()) as u64;
+        ticks * self.per_second / TICKS_PER_SECOND + 1
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::task::{LocalSet, yield_now};
+
+    use super::*;
+
+    #[test]
+    fn as_many_are_due_as_the_rate_says() {
+        for per_second in [1, 3, 999, 10_000, 12_345, 1_000_000] {
+            let arrivals = Arrivals { began: Instant::now(), per_second };
+            assert_eq!(arrivals.at(0), arrivals.began);
+            assert_eq!(arrivals.at(7 * per_second), arrivals.began + Duration::from_secs(7));
+            for number in (0..3 * per_second).step_by(1 + per_second as usize / 100) {
+                let due = arrivals.at(number);
+                assert!(arrivals.until(due) > number, "{per_second}: number {number} is due when it is due");
+                let before = due.checked_sub(Duration::from_nanos(1)).expect("no clock begins now");
+                assert!(number == 0 || arrivals.until(before) <= number, "{per_second}: and not before");
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_client_that_was_held_up_finds_every_request_that_fell_due() {
+        let load = async {
+            let pace = Pace::start(Some(1000)).expect("the system has timers");
+            let first = pace.turn().await.expect("the load goes on");
+            // The whole thread is held up, as by a server that answers no client.
+            while first.elapsed() < Duration::from_millis(50) {
+                std::hint::spin_loop();
+            }
+            for number in 1..=50 {
+                let due = pace.turn().await.expect("the load goes on");
+                assert_eq!(due, first + Duration::from_millis(number));
+            }
+            let late_us = pace.late_us().expect("an open loop");
+            assert_eq!(late_us.len(), 51);
+            assert!(late_us.max() >= 49_000, "the second one was due after a millisecond: {}", late_us.max());
+        };
+        LocalSet::new().run_until(load).await;
+    }
+
+    #[tokio::test]
+    async fn what_was_due_at_the_end_is_still_handed_out() {
+        let load = async {
+            let pace = Pace::start(Some(1000)).expect("the system has timers");
+            let first = pace.turn().await.expect("the load goes on");
+            while first.elapsed() < Duration::from_millis(20) {
+                yield_now().await;
+            }
+            pace.end();
+            let unsent = pace.unsent();
+            assert!(unsent.len() >= 19, "{}", unsent.len());
+            for due in unsent {
+                assert_eq!(pace.turn().await, Some(due));
+            }
+            assert_eq!(pace.turn().await, None, "the load is over");
+            assert!(pace.unsent().is_empty());
+        };
+        LocalSet::new().run_until(load).await;
+    }
+
+    #[tokio::test]
+    async fn a_closed_loop_is_always_ready_until_its_end() {
+        let pace = Pace::start(None).expect("it needs no timer");
+        assert!(pace.turn().await.is_some());
+        pace.end();
+        assert_eq!(pace.turn().await, None);
     }
 }

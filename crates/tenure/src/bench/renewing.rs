@@ -1,7 +1,6 @@
 //! Leases that are kept alive: `bench lease`.
 
 use std::rc::Rc;
-use std::time::Instant;
 
 use prost::Message;
 use tenure_api::pb::etcdserverpb as pb;
@@ -27,20 +26,24 @@ pub(crate) struct Renewing {
 pub(crate) async fn run(load: &Renewing) -> Result<Reported, String> {
     let connections = load.target.connect().await?;
     let tally = Rc::new(Tally::new());
-    let mut clients = JoinSet::new();
+    let mut leases = Vec::new();
     for number in 0..load.clients {
         let connection = connections[number % connections.len()].clone();
         let lease = grant(&connection, &load.target).await?;
-        let pace = Pace::new(load.rate, load.clients, number);
-        let tally = tally.clone();
+        leases.push((connection, lease));
+    }
+    let pace = Rc::new(Pace::start(load.rate)?);
+    let mut clients = JoinSet::new();
+    for (connection, lease) in leases {
+        let (pace, tally) = (pace.clone(), tally.clone());
         clients.spawn_local(async move {
-            if let Err(error) = renew(&connection, lease, pace, &tally).await {
+            if let Err(error) = renew(&connection, lease, &pace, &tally).await {
                 tally.on_error(error);
             }
         });
     }
-    let [measurement] = load.target.measure([&tally], clients).await?;
-    let parameters = vec![("clients", load.clients)];
+    let [measurement] = load.target.measure(&pace, [&tally], clients).await?;
+    let parameters = vec![("clients", load.clients.to_string())];
     Ok(Reported { what: "keep-alive", parameters, target: load.target.clone(), measurement })
 }
 
@@ -48,19 +51,16 @@ pub(crate) async fn run(load: &Renewing) -> Result<Reported, String> {
 pub(crate) async fn grant(connection: &Connection, target: &Target) -> Result<i64, String> {
     let ttl = (target.warm_up + target.duration).as_secs() as i64 + 60;
     let request = pb::LeaseGrantRequest { ttl, id: 0 };
-    let answer = connection.call(&connection.head(Rpc::LeaseGrant)?, frame(&request)).await;
+    let answer = connection.call(Rpc::LeaseGrant, frame(&request)).await;
     let answer = answer.map_err(|error| format!("cannot grant a lease: {error}"))?;
     let granted = pb::LeaseGrantResponse::decode(answer);
     Ok(granted.map_err(|error| format!("a grant that cannot be read: {error}"))?.id)
 }
 
-async fn renew(connection: &Connection, lease: i64, mut pace: Pace, tally: &Tally) -> Result<(), String> {
-    let head = connection.head(Rpc::LeaseKeepAlive)?;
-    let mut stream = connection.open_stream(&head).await.map_err(|error| error.to_string())?;
+async fn renew(connection: &Connection, lease: i64, pace: &Pace, tally: &Tally) -> Result<(), String> {
+    let mut stream = connection.open_stream(Rpc::LeaseKeepAlive).await.map_err(|error| error.to_string())?;
     let request = frame(&pb::LeaseKeepAliveRequest { id: lease });
-    while !tally.over.get() {
-        pace.turn().await;
-        let started = Instant::now();
+    while let Some(due) = pace.turn().await {
         stream.requests.send(request.clone()).map_err(|error| error.to_string())?;
         let answer = stream.next().await.map_err(|error| error.to_string())?;
         let answer = answer.ok_or("the server ended a stream of renewals")?;
@@ -68,7 +68,7 @@ async fn renew(connection: &Connection, lease: i64, mut pace: Pace, tally: &Tall
         if renewed.map_err(|error| format!("a renewal that cannot be read: {error}"))?.ttl == 0 {
             return Err("a lease has ended".to_owned());
         }
-        tally.on_done(started.elapsed());
+        tally.on_done(due);
     }
     Ok(())
 }

@@ -2,21 +2,23 @@
 
 use std::fmt::Write;
 
+use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 
 use super::tally::Measurement;
 use super::target::Target;
 
 /// The percentiles that are shown.
-const QUANTILES: [(&str, f64); 4] = [("p50", 0.5), ("p90", 0.9), ("p99", 0.99), ("p99.9", 0.999)];
+const QUANTILES: [(&str, f64); 5] =
+    [("p50", 0.5), ("p90", 0.9), ("p99", 0.99), ("p99.9", 0.999), ("p99.99", 0.9999)];
 
 /// What was measured, and the result.
 #[derive(Clone, Debug)]
 pub(crate) struct Reported {
     /// What was counted: `put`, say.
     pub(crate) what: &'static str,
-    /// The numbers that describe the load, by name.
-    pub(crate) parameters: Vec<(&'static str, usize)>,
+    /// What describes the load, by name.
+    pub(crate) parameters: Vec<(&'static str, String)>,
     pub(crate) target: Target,
     pub(crate) measurement: Measurement,
 }
@@ -33,12 +35,19 @@ pub(crate) fn text(reported: &Reported) -> String {
     let mut row = |name: &str, value: String| {
         writeln!(out, "  {name:<16}{value}").expect("a string takes everything");
     };
-    row("done", format!("{} in {:.2} s", measurement.latency_us.len(), measurement.window.as_secs_f64()));
+    row("done", format!("{} in {:.2} s", measurement.done, measurement.window.as_secs_f64()));
     row("throughput", format!("{:.0} /s", measurement.throughput()));
-    row("latency", latencies(measurement));
+    row("latency", latencies(&measurement.latency_us));
+    if let Some(late_us) = &measurement.late_us {
+        row("  sent late by", latencies(late_us));
+    }
     if let Some(servers) = measurement.servers {
         row("servers' CPU", cpu(measurement, servers.cpu_us));
-        row("servers' memory", format!("{} MiB", servers.memory_bytes >> 20));
+        let [memory, peak] = [servers.memory_bytes, servers.peak_memory_bytes].map(|bytes| bytes >> 20);
+        row("servers' memory", format!("{memory} MiB, at most {peak} MiB"));
+        if let Some(bytes) = servers.written_bytes {
+            row("servers' disks", format!("{:.0} bytes written each", measurement.per_operation(bytes)));
+        }
     }
     row("own CPU", cpu(measurement, measurement.own_cpu_us));
     if measurement.errors.is_empty() {
@@ -50,8 +59,7 @@ pub(crate) fn text(reported: &Reported) -> String {
     out
 }
 
-fn latencies(measurement: &Measurement) -> String {
-    let histogram = &measurement.latency_us;
+fn latencies(histogram: &Histogram<u64>) -> String {
     let mut out = format!("min {}, mean {:.0}", histogram.min(), histogram.mean());
     for (name, quantile) in QUANTILES {
         write!(out, ", {name} {}", histogram.value_at_quantile(quantile)).expect("a string takes everything");
@@ -63,29 +71,36 @@ fn cpu(measurement: &Measurement, cpu_us: u64) -> String {
     format!("{:.1} µs each ({:.2} cores)", measurement.per_operation(cpu_us), measurement.cores(cpu_us))
 }
 
+fn latencies_json(histogram: &Histogram<u64>) -> Value {
+    let mut json = json!({ "min": histogram.min(), "mean": histogram.mean(), "max": histogram.max() });
+    for (name, quantile) in QUANTILES {
+        json[name] = json!(histogram.value_at_quantile(quantile));
+    }
+    json
+}
+
 /// As JSON. Durations in microseconds.
 pub(crate) fn json(reported: &Reported) -> Value {
     let Reported { what, parameters, target, measurement } = reported;
-    let histogram = &measurement.latency_us;
-    let mut latency_us = json!({ "min": histogram.min(), "mean": histogram.mean(), "max": histogram.max() });
-    for (name, quantile) in QUANTILES {
-        latency_us[name] = json!(histogram.value_at_quantile(quantile));
-    }
+    let servers = measurement.servers;
     let mut json = json!({
         "what": what,
         "connections": target.connections,
         "endpoints": target.endpoints,
         "window_s": measurement.window.as_secs_f64(),
-        "done": histogram.len(),
+        "done": measurement.done,
         "throughput_per_s": measurement.throughput(),
-        "latency_us": latency_us,
-        "servers_cpu_us_each": measurement.servers.map(|servers| measurement.per_operation(servers.cpu_us)),
-        "servers_memory_bytes": measurement.servers.map(|servers| servers.memory_bytes),
+        "latency_us": latencies_json(&measurement.latency_us),
+        "sent_late_us": measurement.late_us.as_ref().map(latencies_json),
+        "servers_cpu_us_each": servers.map(|servers| measurement.per_operation(servers.cpu_us)),
+        "servers_memory_bytes": servers.map(|servers| servers.memory_bytes),
+        "servers_peak_memory_bytes": servers.map(|servers| servers.peak_memory_bytes),
+        "servers_written_bytes": servers.and_then(|servers| servers.written_bytes),
         "own_cpu_us_each": measurement.per_operation(measurement.own_cpu_us),
         "errors": measurement.errors,
     });
     for (name, value) in parameters {
-        json[*name] = json!(value);
+        json[*name] = value.parse::<u64>().map_or_else(|_| json!(value), |number| json!(number));
     }
     json
 }
@@ -95,9 +110,7 @@ mod tests {
     use std::collections::BTreeMap;
     use std::time::Duration;
 
-    use hdrhistogram::Histogram;
-
-    use super::super::tally::ServersUsage;
+    use super::super::usage::Usage;
     use super::*;
 
     fn example() -> Reported {
@@ -114,23 +127,37 @@ mod tests {
         }
         let measurement = Measurement {
             window: Duration::from_secs(2),
+            done: 1000,
+            late_us: Some(latency_us.clone()),
             latency_us,
             errors: BTreeMap::from([("etcdserver: too many requests".to_owned(), 7)]),
-            servers: Some(ServersUsage { cpu_us: 50_000, memory_bytes: 90 << 20 }),
+            servers: Some(Usage {
+                cpu_us: 50_000,
+                memory_bytes: 90 << 20,
+                peak_memory_bytes: 120 << 20,
+                written_bytes: Some(300_000),
+            }),
             own_cpu_us: 10_000,
         };
-        Reported { what: "put", parameters: vec![("clients", 4), ("value_bytes", 256)], target, measurement }
+        Reported {
+            what: "put",
+            parameters: vec![("clients", "4".to_owned()), ("value_bytes", "64-256".to_owned())],
+            target,
+            measurement,
+        }
     }
 
     #[test]
     fn a_person_reads_rates_latencies_processors_and_errors() {
         let expected = "\
-put: clients 4, value bytes 256, connections 8, endpoints 2
+put: clients 4, value bytes 64-256, connections 8, endpoints 2
   done            1000 in 2.00 s
   throughput      500 /s
-  latency         min 1, mean 500, p50 500, p90 900, p99 990, p99.9 999, max 1000 µs
+  latency         min 1, mean 500, p50 500, p90 900, p99 990, p99.9 999, p99.99 1000, max 1000 µs
+    sent late by  min 1, mean 500, p50 500, p90 900, p99 990, p99.9 999, p99.99 1000, max 1000 µs
   servers' CPU    50.0 µs each (0.03 cores)
-  servers' memory 90 MiB
+  servers' memory 90 MiB, at most 120 MiB
+  servers' disks  300 bytes written each
   own CPU         10.0 µs each (0.01 cores)
   errors          7 times: etcdserver: too many requests
 ";
@@ -141,6 +168,7 @@ put: clients 4, value bytes 256, connections 8, endpoints 2
     fn a_program_reads_the_same() {
         let json = json(&example());
         assert_eq!(json["clients"], 4);
+        assert_eq!(json["value_bytes"], "64-256");
         assert_eq!(json["throughput_per_s"], 500.0);
         assert_eq!(json["latency_us"]["p99"], 990);
         assert_eq!(json["servers_cpu_us_each"], 50.0);

@@ -6,8 +6,10 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
 use super::connection::Connection;
-use super::tally::{Measurement, ServersUsage, Tally};
-use super::usage;
+use super::pace::Pace;
+use super::progress;
+use super::tally::{Measurement, Tally};
+use super::usage::{self, Usage};
 
 /// How long the last requests may take after the window has ended.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -34,56 +36,71 @@ impl Target {
     }
 
     /// Lets the clients run, and returns what each of the tallies says about the window. The clients must end soon after
-    /// the tallies are over.
+    /// the pace has.
     pub(crate) async fn measure<const N: usize>(
         &self,
+        pace: &Pace,
         tallies: [&Tally; N],
         mut clients: JoinSet<()>,
     ) -> Result<[Measurement; N], String> {
-        tokio::time::sleep(self.warm_up).await;
-        let before = Clocks::read(&self.pids)?;
-        for tally in tallies {
-            tally.counting.set(true);
-        }
-        tokio::time::sleep(self.duration).await;
-        for tally in tallies {
-            tally.counting.set(false);
-        }
-        let after = Clocks::read(&self.pids)?;
-        let servers = if self.pids.is_empty() {
-            None
-        } else {
-            let memory_bytes = usage::memory_bytes(&self.pids)?;
-            Some(ServersUsage { cpu_us: after.servers_us - before.servers_us, memory_bytes })
-        };
-        for tally in tallies {
-            tally.over.set(true);
-        }
+        progress::wait("warming up", self.warm_up, tallies[0]).await;
+        let window = Window::open(&self.pids, &tallies)?;
+        pace.count();
+        progress::wait("measuring ", self.duration, tallies[0]).await;
+        let (servers, own_cpu_us) = window.close(&self.pids, &tallies)?;
+        pace.end();
         let drained = async { while clients.join_next().await.is_some() {} };
         if tokio::time::timeout(DRAIN_TIMEOUT, drained).await.is_err() {
-            tallies[0].on_error(format!("no answer within {DRAIN_TIMEOUT:?} after the end"));
+            for _ in 0..clients.len() {
+                tallies[0].on_error(format!("a client was still busy {DRAIN_TIMEOUT:?} after the end"));
+            }
         }
-        Ok(tallies.map(|tally| Measurement {
-            window: after.at - before.at,
-            latency_us: tally.latency_us.borrow().clone(),
-            errors: tally.errors.borrow().clone(),
-            servers,
-            own_cpu_us: after.own_us - before.own_us,
-        }))
+        let now = Instant::now();
+        for due in pace.unsent() {
+            for tally in tallies {
+                tally.on_unsent(due, now);
+            }
+        }
+        Ok(tallies.map(|tally| tally.measurement(pace.late_us(), servers, own_cpu_us)))
+    }
+
+    /// Measures clients that end by themselves, from now until the last of them has ended.
+    pub(crate) async fn measure_all(
+        &self,
+        tally: &Tally,
+        mut clients: JoinSet<()>,
+    ) -> Result<Measurement, String> {
+        let window = Window::open(&self.pids, &[tally])?;
+        while clients.join_next().await.is_some() {}
+        let (servers, own_cpu_us) = window.close(&self.pids, &[tally])?;
+        Ok(tally.measurement(None, servers, own_cpu_us))
     }
 }
 
-/// The values of all clocks at one time.
-struct Clocks {
-    at: Instant,
-    servers_us: u64,
-    own_us: u64,
+/// The measured time, and what had been used when it began.
+struct Window {
+    servers: Usage,
+    own_cpu_us: u64,
 }
 
-impl Clocks {
-    fn read(pids: &[u32]) -> Result<Clocks, String> {
-        let servers_us = usage::cpu_us(pids)?;
-        let own_us = usage::cpu_us(&[std::process::id()])?;
-        Ok(Clocks { at: Instant::now(), servers_us, own_us })
+impl Window {
+    fn open(pids: &[u32], tallies: &[&Tally]) -> Result<Window, String> {
+        let window = Window { servers: Usage::of(pids)?, own_cpu_us: usage::own_cpu_us()? };
+        let now = Instant::now();
+        for tally in tallies {
+            tally.open(now);
+        }
+        Ok(window)
+    }
+
+    /// What the servers and this process have used in the window.
+    fn close(self, pids: &[u32], tallies: &[&Tally]) -> Result<(Option<Usage>, u64), String> {
+        let now = Instant::now();
+        for tally in tallies {
+            tally.close(now);
+        }
+        let own_cpu_us = usage::own_cpu_us()? - self.own_cpu_us;
+        let servers = Usage::of(pids)?.since(self.servers);
+        Ok(((!pids.is_empty()).then_some(servers), own_cpu_us))
     }
 }

@@ -1,35 +1,79 @@
-//! What processes use: CPU time, which is user and system time of all threads (`/proc/PID/stat`), and memory.
+//! What processes use, according to `/proc/PID`: CPU time, which is user and system time of all threads (`stat`), memory
+//! (`status`), and what they have written to the disk (`io`).
 
 use std::fs;
 
-/// The CPU time that the processes have used so far, in microseconds. The kernel counts in ticks, of which
-/// there are a hundred a second.
-pub(crate) fn cpu_us(pids: &[u32]) -> Result<u64, String> {
-    let each = pids.iter().map(|pid| {
-        let path = format!("/proc/{pid}/stat");
-        let stat = fs::read_to_string(&path)
-            .map_err(|error| format!("cannot read the CPU time of process {pid}: {error}"))?;
-        let ticks = ticks(&stat).ok_or_else(|| format!("cannot make sense of {path}: {stat}"))?;
-        Ok(ticks * (1_000_000 / rustix::param::clock_ticks_per_second()))
-    });
-    each.sum()
+/// What some processes use together.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Usage {
+    /// CPU time, in microseconds. The kernel counts in ticks, of which there are a hundred a second.
+    pub(crate) cpu_us: u64,
+    /// Memory in use: `VmRSS`.
+    pub(crate) memory_bytes: u64,
+    /// The sum of the most that each has had in use: `VmHWM`.
+    pub(crate) peak_memory_bytes: u64,
+    /// What was written to the disk; `None` if the system does not tell, as of processes of other users.
+    pub(crate) written_bytes: Option<u64>,
 }
 
-/// The memory that the processes have in use together, in bytes: `VmRSS` in `/proc/PID/status`.
-pub(crate) fn memory_bytes(pids: &[u32]) -> Result<u64, String> {
-    let each = pids.iter().map(|pid| {
-        let path = format!("/proc/{pid}/status");
-        let status = fs::read_to_string(&path)
-            .map_err(|error| format!("cannot read the memory of process {pid}: {error}"))?;
-        let kib = resident_kib(&status).ok_or_else(|| format!("there is no VmRSS in {path}"))?;
-        Ok(kib << 10)
-    });
-    each.sum()
+impl Usage {
+    /// What the processes have used so far.
+    pub(crate) fn of(pids: &[u32]) -> Result<Usage, String> {
+        let mut sum = Usage { written_bytes: Some(0), ..Usage::default() };
+        for &pid in pids {
+            let status = read(pid, "status")?;
+            let bytes = |name: &str| {
+                let kib =
+                    number_after(&status, name).ok_or_else(|| format!("process {pid} has no {name}"))?;
+                Ok::<u64, String>(kib << 10)
+            };
+            sum.cpu_us += cpu_us(pid)?;
+            sum.memory_bytes += bytes("VmRSS:")?;
+            sum.peak_memory_bytes += bytes("VmHWM:")?;
+            let written = read(pid, "io").ok().and_then(|io| number_after(&io, "write_bytes:"));
+            sum.written_bytes = sum.written_bytes.zip(written).map(|(sum, written)| sum + written);
+        }
+        Ok(sum)
+    }
+
+    /// What was used since an earlier time, and the memory of now.
+    pub(crate) fn since(self, before: Usage) -> Usage {
+        let written = self.written_bytes.zip(before.written_bytes);
+        Usage {
+            cpu_us: self.cpu_us.saturating_sub(before.cpu_us),
+            written_bytes: written.map(|(now, before)| now.saturating_sub(before)),
+            ..self
+        }
+    }
 }
 
-fn resident_kib(status: &str) -> Option<u64> {
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    line.trim().strip_suffix("kB")?.trim().parse().ok()
+/// The CPU time of this process, in microseconds.
+pub(crate) fn own_cpu_us() -> Result<u64, String> {
+    cpu_us(std::process::id())
+}
+
+/// Lets the most memory that a process has had in use begin again from what it uses now.
+pub(crate) fn reset_peak_memory(pid: u32) -> Result<(), String> {
+    let path = format!("/proc/{pid}/clear_refs");
+    fs::write(&path, "5").map_err(|error| format!("cannot write to {path}: {error}"))
+}
+
+fn read(pid: u32, file: &str) -> Result<String, String> {
+    let path = format!("/proc/{pid}/{file}");
+    fs::read_to_string(&path).map_err(|error| format!("cannot read what process {pid} uses: {path}: {error}"))
+}
+
+fn cpu_us(pid: u32) -> Result<u64, String> {
+    let stat = read(pid, "stat")?;
+    let ticks =
+        ticks(&stat).ok_or_else(|| format!("cannot make sense of the stat of process {pid}: {stat}"))?;
+    Ok(ticks * (1_000_000 / rustix::param::clock_ticks_per_second()))
+}
+
+/// The number in the line that begins with the name.
+fn number_after(text: &str, name: &str) -> Option<u64> {
+    let line = text.lines().find_map(|line| line.strip_prefix(name))?;
+    line.trim().trim_end_matches(" kB").parse().ok()
 }
 
 /// `utime` and `stime`, the 14th and 15th field. The second field is the program's name in parentheses,
@@ -60,21 +104,26 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_read_from_its_line() {
-        assert_eq!(resident_kib("VmHWM:\t  900 kB\nVmRSS:\t  512 kB\n"), Some(512));
-        assert_eq!(resident_kib("VmRSS:\t  many kB\n"), None);
-        let own = [std::process::id()];
-        assert!(memory_bytes(&own).expect("this process") > 100_000);
+    fn numbers_are_read_from_their_lines() {
+        let status = "VmHWM:\t  900 kB\nVmRSS:\t  512 kB\nVmSwap:\t many kB\n";
+        assert_eq!(number_after(status, "VmRSS:"), Some(512));
+        assert_eq!(number_after(status, "VmSwap:"), None);
+        assert_eq!(number_after("write_bytes: 4096\ncancelled_write_bytes: 7\n", "write_bytes:"), Some(4096));
     }
 
     #[test]
-    fn work_is_seen() {
+    fn work_and_memory_are_seen() {
         let own = [std::process::id()];
-        let before = cpu_us(&own).expect("this process");
+        let before = Usage::of(&own).expect("this process");
+        let memory = vec![1_u8; 20 << 20];
         let mut sum = 0_u64;
-        while cpu_us(&own).expect("this process") < before + 20_000 {
-            sum = std::hint::black_box(sum.wrapping_add(1));
+        while own_cpu_us().expect("this process") < before.cpu_us + 20_000 {
+            sum = std::hint::black_box(sum.wrapping_add(memory.iter().map(|&byte| u64::from(byte)).sum()));
         }
-        assert!(cpu_us(&[u32::MAX]).is_err(), "no such process");
+        drop(memory);
+        let used = Usage::of(&own).expect("this process").since(before);
+        assert!(used.cpu_us >= 20_000);
+        assert!(used.peak_memory_bytes >= 20 << 20 && used.peak_memory_bytes >= used.memory_bytes);
+        assert!(Usage::of(&[u32::MAX]).is_err(), "no such process");
     }
 }

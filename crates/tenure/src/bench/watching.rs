@@ -1,6 +1,6 @@
 //! Watches, and puts whose events they get: `bench watch`.
 //!
-//! A value begins with the time at which its put began, so that each event shows how long it took.
+//! A value begins with the time at which its put was due, so that each event shows how long it took.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -44,6 +44,7 @@ struct Shared {
     began: Instant,
     events: Tally,
     puts: Tally,
+    pace: Pace,
     /// The events of answered and unanswered puts that have not arrived.
     under_way: Cell<i64>,
     progress: Notify,
@@ -52,26 +53,30 @@ struct Shared {
 /// Runs the load: first the events, then the puts that caused them.
 pub(crate) async fn run(load: &Watching) -> Result<[Reported; 2], String> {
     let connections = load.target.connect().await?;
+    let mut streams = Vec::new();
+    for (number, connection) in connections.iter().enumerate() {
+        let keys =
+            (number..load.watches).step_by(connections.len()).map(|watch| watch as u32 % load.key_space);
+        streams.push(watch(connection, keys.map(key)).await?);
+    }
     let shared = Rc::new(Shared {
         began: Instant::now(),
         events: Tally::new(),
         puts: Tally::new(),
+        pace: Pace::start(load.rate)?,
         under_way: Cell::new(0),
         progress: Notify::new(),
     });
     let mut watchers = JoinSet::new();
-    for (number, connection) in connections.iter().enumerate() {
-        let keys =
-            (number..load.watches).step_by(connections.len()).map(|watch| watch as u32 % load.key_space);
-        let answers = watch(connection, keys.map(key)).await?;
-        watchers.spawn_local(receive(answers, shared.clone()));
+    for stream in streams {
+        watchers.spawn_local(receive(stream, shared.clone()));
     }
     let mut clients = JoinSet::new();
     for number in 0..load.clients {
         let connection = connections[number % connections.len()].clone();
         clients.spawn_local(put(load.clone(), number, connection, shared.clone()));
     }
-    let [events, puts] = load.target.measure([&shared.events, &shared.puts], clients).await?;
+    let [events, puts] = load.target.measure(&shared.pace, [&shared.events, &shared.puts], clients).await?;
     let delivered = async {
         while shared.under_way.get() > 0 {
             shared.progress.notified().await;
@@ -80,10 +85,12 @@ pub(crate) async fn run(load: &Watching) -> Result<[Reported; 2], String> {
     if tokio::time::timeout(DRAIN_TIMEOUT, delivered).await.is_err() {
         return Err(format!("{} events have not arrived", shared.under_way.get()));
     }
-    let common = [("keys", load.key_space as usize), ("value_bytes", load.value_bytes)];
-    let reported = |what, (name, count), measurement| Reported {
+    let mut common =
+        vec![("keys", load.key_space.to_string()), ("value_bytes", load.value_bytes.to_string())];
+    common.extend(load.rate.map(|rate| ("rate", rate.to_string())));
+    let reported = |what, (name, count): (_, usize), measurement| Reported {
         what,
-        parameters: [(name, count)].into_iter().chain(common).collect(),
+        parameters: [(name, count.to_string())].into_iter().chain(common.clone()).collect(),
         target: load.target.clone(),
         measurement,
     };
@@ -95,8 +102,7 @@ pub(crate) async fn run(load: &Watching) -> Result<[Reported; 2], String> {
 
 /// Begins to watch the keys on one stream.
 async fn watch(connection: &Connection, keys: impl Iterator<Item = Bytes>) -> Result<Answers, String> {
-    let mut stream =
-        connection.open_stream(&connection.head(Rpc::Watch)?).await.map_err(|error| error.to_string())?;
+    let mut stream = connection.open_stream(Rpc::Watch).await.map_err(|error| error.to_string())?;
     let mut pending = 0;
     for key in keys {
         let create = pb::WatchCreateRequest { key, ..pb::WatchCreateRequest::default() };
@@ -128,12 +134,12 @@ async fn receive(mut stream: Answers, shared: Rc<Shared>) {
             Ok(response) => response,
             Err(error) => return shared.events.on_error(error),
         };
-        let now = shared.began.elapsed();
+        let now = Instant::now();
         for event in &response.events {
             let value = event.kv.as_ref().and_then(|kv| kv.value.first_chunk::<8>());
-            let sent = value.map(|bytes| Duration::from_micros(u64::from_be_bytes(*bytes)));
-            match sent.and_then(|sent| now.checked_sub(sent)) {
-                Some(latency) => shared.events.on_done(latency),
+            let after = value.map(|bytes| Duration::from_micros(u64::from_be_bytes(*bytes)));
+            match after.and_then(|after| shared.began.checked_add(after)).filter(|&due| due <= now) {
+                Some(due) => shared.events.on_done_at(due, now),
                 None => shared.events.on_error("an event that no put of this load caused".to_owned()),
             }
         }
@@ -144,26 +150,20 @@ async fn receive(mut stream: Answers, shared: Rc<Shared>) {
 
 /// One client that puts.
 async fn put(load: Watching, number: usize, connection: Rc<Connection>, shared: Rc<Shared>) {
-    let head = match connection.head(Rpc::Put) {
-        Ok(head) => head,
-        Err(error) => return shared.puts.on_error(error),
-    };
-    let mut pace = Pace::new(load.rate, load.clients, number);
     let mut random = Random::new(number as u64);
-    while !shared.puts.over.get() {
-        pace.turn().await;
+    loop {
         while load.rate.is_none() && shared.under_way.get() > MAX_UNDER_WAY {
             shared.progress.notified().await;
         }
+        let Some(due) = shared.pace.turn().await else { return };
         let chosen = random.below(load.key_space);
-        let started = Instant::now();
-        let sent_us = (started - shared.began).as_micros() as u64;
-        let mut value = BytesMut::from(&sent_us.to_be_bytes()[..]);
+        let after_us = due.saturating_duration_since(shared.began).as_micros() as u64;
+        let mut value = BytesMut::from(&after_us.to_be_bytes()[..]);
         value.resize(load.value_bytes.max(value.len()), b'x');
         let request = pb::PutRequest { key: key(chosen), value: value.freeze(), ..pb::PutRequest::default() };
         shared.under_way.set(shared.under_way.get() + watches_of(chosen, &load));
-        match connection.call(&head, frame(&request)).await {
-            Ok(_) => shared.puts.on_done(started.elapsed()),
+        match connection.call(Rpc::Put, frame(&request)).await {
+            Ok(_) => shared.puts.on_done(due),
             // Its events may come or not.
             Err(error) => return shared.puts.on_error(error.to_string()),
         }

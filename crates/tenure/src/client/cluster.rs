@@ -177,7 +177,7 @@ async fn member_list(options: &Options, linearizable: bool) -> Result<MemberList
 /// The endpoints to ask: the given ones, or with `--cluster` the client addresses of all members.
 pub(super) async fn endpoints(options: &Options, of_cluster: bool) -> Result<Vec<String>, Failure> {
     if !of_cluster {
-        return Ok(options.endpoints.clone());
+        return Ok(options.endpoints()?.to_vec());
     }
     let members = member_list(options, true).await?.members;
     Ok(members.into_iter().flat_map(|member| member.client_urls).collect())

@@ -17,11 +17,12 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 use tower::service_fn;
 
+use super::dial::Dialer;
 use super::options::Options;
 use super::{Failure, exit};
 
 /// How long to wait before all endpoints are tried again.
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 mod lasting;
 
@@ -82,7 +83,7 @@ pub(crate) async fn request<T>(
     call: impl AsyncFn(Connection) -> Result<T, Status>,
 ) -> Result<T, Failure> {
     let mut failures = Vec::new();
-    for endpoint in &options.endpoints {
+    for endpoint in options.endpoints()? {
         match connect(options, endpoint).await {
             Err(reason) => failures.push(format!("{endpoint}: {reason}")),
             Ok(channel) => match with_deadline(options.command_timeout, ask(options, channel, &call)).await {
@@ -106,7 +107,7 @@ pub(crate) async fn persist<T>(
     let mut was_reached = false;
     loop {
         let mut failures = Vec::new();
-        for endpoint in &options.endpoints {
+        for endpoint in options.endpoints()? {
             match connect(options, endpoint).await {
                 Err(reason) => failures.push(format!("{endpoint}: {reason}")),
                 Ok(channel) => match async { call(sign_in(options, channel).await?).await }.await {
@@ -152,39 +153,20 @@ pub(super) async fn with_deadline<T>(
     tokio::time::timeout(timeout, call).await.map_err(too_late)?
 }
 
-/// Whether connections to an endpoint are encrypted, and its address.
-pub(super) fn address<'a>(options: &Options, endpoint: &'a str) -> Result<(bool, &'a str), String> {
-    match endpoint.trim().split_once("://") {
-        None => Ok((options.tls.is_wanted(), endpoint.trim())),
-        Some(("http", address)) => Ok((false, address)),
-        Some(("https", address)) => Ok((true, address)),
-        Some((scheme, _)) => Err(format!("{scheme}:// is not supported, use http:// or https://")),
-    }
-}
-
 /// A connection, or why there is none.
 async fn connect(options: &Options, endpoint: &str) -> Result<Channel, String> {
-    let (is_encrypted, address) = address(options, endpoint)?;
-    // The connection is encrypted below HTTP, which need not know.
-    let builder = Endpoint::from_shared(format!("http://{address}")).map_err(|error| root_cause(&error))?;
-    // HTTP's default port, 80, is never intended.
-    if builder.uri().port_u16().is_none_or(|port| port == 0) {
-        return Err("the port is missing: expected host:port".to_owned());
-    }
+    let dialer = Dialer::new(options, endpoint, b"h2")?;
+    // The connection is made, and encrypted, below HTTP, which need not know.
+    let builder = Endpoint::from_shared(format!("http://{}", dialer.authority()));
     let builder = builder
+        .map_err(|error| root_cause(&error))?
         .http2_keep_alive_interval(options.keepalive_time)
         .keep_alive_timeout(options.keepalive_timeout);
-    let connect = async {
-        if !is_encrypted {
-            return builder.connect().await;
-        }
-        let tls = options.tls.clone();
-        let connect = move |uri: Uri| {
-            let tls = tls.clone();
-            async move { tls.connect(&uri, b"h2").await.map(TokioIo::new) }
-        };
-        builder.connect_with_connector(service_fn(connect)).await
+    let dial = move |_: Uri| {
+        let dialer = dialer.clone();
+        async move { dialer.dial().await.map(TokioIo::new) }
     };
+    let connect = Box::pin(builder.connect_with_connector(service_fn(dial)));
     match tokio::time::timeout(options.dial_timeout, connect).await {
         Ok(Ok(channel)) => Ok(channel),
         Ok(Err(error)) => Err(root_cause(&error)),

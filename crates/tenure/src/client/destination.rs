@@ -2,6 +2,7 @@
 
 use std::sync::OnceLock;
 
+use super::discovery::DiscoveryOptions;
 use super::options::Options;
 use super::tls::TlsOptions;
 
@@ -34,6 +35,7 @@ impl DestinationOptions {
     pub(crate) fn options(self, endpoints: &str, source: &Options) -> Options {
         Options {
             endpoints: endpoints.split(',').map(str::to_owned).collect(),
+            discovery: DiscoveryOptions::default(),
             user: self.dest_user,
             password: self.dest_password,
             asked_password: OnceLock::new(),

@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn a_request_beyond_the_limit_is_not_sent() {
-        let options = Options { max_request_bytes: 10, ..crate::client::options::tests::defaults() };
+        let options = Options { max_request_bytes: 10, ..Options::usual() };
         let request = |value: &'static str| PutRequest {
             key: "k".into(),
             value: value.into(),

@@ -10,7 +10,7 @@ use tenure_api::pb::etcdserverpb::{
 use tonic::Status;
 use tonic::codegen::tokio_stream;
 
-use super::connection::{self, Kind};
+use super::connection::{self, Connection, Kind};
 use super::options::Options;
 use super::output::{Format, LeasePrinter};
 use super::{Failure, exit, print};
@@ -120,7 +120,9 @@ pub(crate) async fn keep_alive(options: &Options, arguments: &KeepAliveArguments
     let id = arguments.lease.id("keep-alive")?;
     let printer = LeasePrinter::new(options)?;
     loop {
-        let response = renew(options, id).await?;
+        // A renewal can be repeated safely.
+        let renew = async |connection| renew(connection, id).await;
+        let response = connection::request(options, Kind::Read, renew).await?;
         if response.ttl <= 0 {
             break;
         }
@@ -145,12 +147,8 @@ pub(super) fn renewal_interval(ttl_s: i64) -> Duration {
 }
 
 /// Renews a lease. Returns its TTL, which is 0 if the lease is gone.
-pub(super) async fn renew(options: &Options, id: i64) -> Result<LeaseKeepAliveResponse, Failure> {
-    // A renewal can be repeated safely.
-    connection::request(options, Kind::Read, async |channel| {
-        let request = tokio_stream::once(LeaseKeepAliveRequest { id });
-        let mut responses = LeaseClient::new(channel).lease_keep_alive(request).await?.into_inner();
-        responses.message().await?.ok_or_else(|| Status::unavailable("the stream has ended"))
-    })
-    .await
+pub(super) async fn renew(connection: Connection, id: i64) -> Result<LeaseKeepAliveResponse, Status> {
+    let request = tokio_stream::once(LeaseKeepAliveRequest { id });
+    let mut responses = LeaseClient::new(connection).lease_keep_alive(request).await?.into_inner();
+    responses.message().await?.ok_or_else(|| Status::unavailable("the stream has ended"))
 }

@@ -71,8 +71,9 @@ pub(crate) async fn lock(options: &Options, arguments: LockArguments) -> Result<
     words.next_if(|word| word == "--");
     let (name, command): (_, Vec<OsString>) = (bytes(name), words.collect());
     let session = Session::begin(options, arguments.ttl).await?;
+    let lease = session.lease;
     let hold = async {
-        let request = LockRequest { name, lease: session.lease };
+        let request = LockRequest { name, lease };
         let take = async |channel| LockClient::new(channel).lock(request.clone()).await;
         let key = connection::persist(options, take).await?.into_inner().key;
         let held = get(options, key).await?;
@@ -82,8 +83,7 @@ pub(crate) async fn lock(options: &Options, arguments: LockArguments) -> Result<
         }
         run(command, &held).await
     };
-    let ended = session.during(hold).await;
-    let released = session.end().await;
+    let (ended, released) = session.during(hold).await;
     match ended? {
         End::Done(status) if !status.success() => {
             // `None` if a signal has ended the command.
@@ -125,16 +125,16 @@ pub(crate) async fn elect(options: &Options, arguments: ElectArguments) -> Resul
 
 async fn campaign(options: &Options, name: Bytes, value: Bytes, printer: KvPrinter) -> Result<(), Failure> {
     let session = Session::begin(options, ELECTION_TTL_S).await?;
+    let lease = session.lease;
     let lead = async {
-        let request = CampaignRequest { name, lease: session.lease, value };
+        let request = CampaignRequest { name, lease, value };
         let win = async |channel| ElectionClient::new(channel).campaign(request.clone()).await;
         let won = connection::persist(options, win).await?.into_inner();
         let key = won.leader.unwrap_or_default().key;
         print(&printer.get(&get(options, key).await?))?;
         pending::<Result<(), Failure>>().await
     };
-    let ended = session.during(lead).await;
-    let resigned = session.end().await;
+    let (ended, resigned) = session.during(lead).await;
     ended.and(resigned)
 }
 

@@ -223,7 +223,7 @@ fn done(
 pub(crate) async fn move_leader(options: &Options, arguments: &MoveLeaderArguments) -> Result<(), Failure> {
     let printer = ChangePrinter::new(options)?;
     let target_id = parse_id(&arguments.id)?;
-    for endpoint in &options.endpoints {
+    for endpoint in options.endpoints()? {
         let call = async |channel| MaintenanceClient::new(channel).status(StatusRequest {}).await;
         let Ok(status) = connection::request_of(options, endpoint, call).await else { continue };
         let status = status.into_inner();
@@ -237,6 +237,6 @@ pub(crate) async fn move_leader(options: &Options, arguments: &MoveLeaderArgumen
         moved.map_err(|error| Failure::new(exit::ERROR, error))?;
         return print(&printer.moved_leader(leader, target_id));
     }
-    let message = format!("no leader endpoint given at [{}]", options.endpoints.join(" "));
+    let message = format!("no leader endpoint given at [{}]", options.endpoints()?.join(" "));
     Err(Failure::new(exit::BAD_ARGUMENTS, message))
 }

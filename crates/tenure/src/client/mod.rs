@@ -10,6 +10,8 @@ mod check;
 mod cluster;
 mod connection;
 mod destination;
+pub(crate) mod dial;
+mod discovery;
 pub(crate) mod duration;
 mod import;
 mod kv;

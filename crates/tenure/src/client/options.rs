@@ -4,16 +4,20 @@ use std::env;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use clap::Command;
 use clap::builder::BoolishValueParser;
+use clap::{Args, Command, FromArgMatches};
 
+use super::discovery::DiscoveryOptions;
 use super::output::Format;
 use super::tls::TlsOptions;
-use super::{duration, users};
+use super::{Failure, duration, users};
 
 /// The environment variables that can replace an option: ours before etcdctl's.
-const ENVIRONMENT: [(&str, [&str; 2]); 15] = [
+const ENVIRONMENT: [(&str, [&str; 2]); 18] = [
     ("endpoints", ["TENURE_ENDPOINTS", "ETCDCTL_ENDPOINTS"]),
+    ("discovery_srv", ["TENURE_DISCOVERY_SRV", "ETCDCTL_DISCOVERY_SRV"]),
+    ("discovery_srv_name", ["TENURE_DISCOVERY_SRV_NAME", "ETCDCTL_DISCOVERY_SRV_NAME"]),
+    ("insecure_discovery", ["TENURE_INSECURE_DISCOVERY", "ETCDCTL_INSECURE_DISCOVERY"]),
     ("user", ["TENURE_USER", "ETCDCTL_USER"]),
     ("password", ["TENURE_PASSWORD", "ETCDCTL_PASSWORD"]),
     ("tls_cacert", ["TENURE_CACERT", "ETCDCTL_CACERT"]),
@@ -37,6 +41,8 @@ pub(crate) struct Options {
     /// Endpoints, separated by commas; the first that answers is used
     #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', default_value = "127.0.0.1:2379")]
     pub(crate) endpoints: Vec<String>,
+    #[command(flatten)]
+    pub(crate) discovery: DiscoveryOptions,
     /// The user to sign in as: NAME, or NAME:PASSWORD
     #[arg(long, value_name = "NAME[:PASSWORD]", default_value = "")]
     pub(crate) user: String,
@@ -79,6 +85,18 @@ impl Options {
     const DEFAULT_MAX_REQUEST_BYTES: usize = 2 * 1024 * 1024;
     /// The limit for answers that 0 stands for, as in etcdctl.
     const DEFAULT_MAX_RECV_BYTES: usize = i32::MAX as usize;
+
+    /// Those of a command without options, whatever the environment says.
+    pub(crate) fn usual() -> Options {
+        let matches = Options::augment_args(Command::new("usual")).get_matches_from(["usual"]);
+        Options::from_arg_matches(&matches).expect("every option has a default")
+    }
+
+    /// The endpoints: those that were discovered, or else the given ones.
+    pub(crate) fn endpoints(&self) -> Result<&[String], Failure> {
+        let discovered = self.discovery.endpoints()?;
+        Ok(if discovered.is_empty() { &self.endpoints } else { discovered })
+    }
 
     /// The name and the password to sign in with; none if no user is named. A password that is missing is asked for, once.
     pub(crate) fn credentials(&self) -> Option<(&str, &str)> {
@@ -133,18 +151,10 @@ fn with_variables(mut definition: Command, is_set: &dyn Fn(&str) -> bool) -> Com
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use std::collections::BTreeSet;
 
-    use clap::{Args, FromArgMatches};
-
     use super::*;
-
-    /// The default options.
-    pub(crate) fn defaults() -> Options {
-        let matches = Options::augment_args(Command::new("get")).get_matches_from(["get"]);
-        Options::from_arg_matches(&matches).expect("defaults")
-    }
 
     fn definition() -> Command {
         Command::new("client").subcommand(Options::augment_args(Command::new("get")))

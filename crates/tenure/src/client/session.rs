@@ -1,10 +1,13 @@
 //! A lease that is renewed for as long as a command runs.
 
+use std::time::Duration;
+
 use tenure_api::pb::etcdserverpb::lease_client::LeaseClient;
 use tenure_api::pb::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
-use super::connection::{self, Kind};
+use super::connection::{self, Kind, RETRY_PAUSE};
 use super::leases::{renew, renewal_interval};
 use super::options::Options;
 use super::{Failure, exit};
@@ -14,6 +17,8 @@ pub(super) struct Session<'a> {
     options: &'a Options,
     pub(super) lease: i64,
     ttl_s: i64,
+    /// When it was asked for. It lasts from then on: the cluster began to count later.
+    asked: Instant,
 }
 
 /// How an operation within a session has ended.
@@ -38,36 +43,66 @@ pub(super) async fn signaled() -> Result<(), Failure> {
 impl Session<'_> {
     pub(super) async fn begin(options: &Options, ttl_s: i64) -> Result<Session<'_>, Failure> {
         let request = LeaseGrantRequest { ttl: ttl_s, id: 0 };
-        let grant = async |channel| LeaseClient::new(channel).lease_grant(request).await;
-        let granted = connection::request(options, Kind::Write, grant).await?.into_inner();
-        Ok(Session { options, lease: granted.id, ttl_s: granted.ttl })
+        let grant = async |channel| {
+            let asked = Instant::now();
+            Ok((asked, LeaseClient::new(channel).lease_grant(request).await?.into_inner()))
+        };
+        let (asked, granted) = connection::request(options, Kind::Write, grant).await?;
+        Ok(Session { options, lease: granted.id, ttl_s: granted.ttl, asked })
     }
 
-    /// Runs an operation while the lease is renewed. Fails when the lease has ended.
+    /// Runs an operation while the lease is renewed, then revokes the lease, which deletes all keys attached to it. Returns how
+    /// the operation has ended, and whether the lease was revoked.
+    ///
+    /// The operation fails when the lease has ended, or may have: from then on others can have its locks.
     pub(super) async fn during<T>(
-        &self,
+        self,
         action: impl Future<Output = Result<T, Failure>>,
-    ) -> Result<End<T>, Failure> {
-        tokio::select! {
+    ) -> (Result<End<T>, Failure>, Result<(), Failure>) {
+        let ended = tokio::select! {
             done = action => done.map(End::Done),
             signaled = signaled() => signaled.map(|()| End::Signal),
-            () = self.expired() => Err(Failure::new(exit::ERROR, "session expired")),
-        }
+            // The cluster ends the lease by itself, and may be out of reach.
+            () = self.expired() => return (Err(Failure::new(exit::ERROR, "session expired")), Ok(())),
+        };
+        (ended, self.end().await)
     }
 
-    /// Renews the lease until it is gone. While no endpoint answers, it tries again: only the
-    /// cluster ends leases.
+    /// Renews the lease until it has ended, or may have: nobody has answered for as long as it lasts.
     async fn expired(&self) {
+        let mut ends = self.asked + self.ttl();
         loop {
-            tokio::time::sleep(renewal_interval(self.ttl_s)).await;
-            if renew(self.options, self.lease).await.is_ok_and(|renewed| renewed.ttl <= 0) {
-                return;
+            sleep_until((Instant::now() + renewal_interval(self.ttl_s)).min(ends)).await;
+            match timeout_at(ends, self.renewed(ends)).await {
+                Ok(Some(later)) => ends = later,
+                Ok(None) | Err(_) => return,
             }
         }
     }
 
-    /// Revokes the lease, which deletes all keys attached to it.
-    pub(super) async fn end(self) -> Result<(), Failure> {
+    /// Renews the lease at the first endpoint that answers. Returns when it will end, if it has not: the renewal counts from when
+    /// it was asked for. An endpoint that hangs takes only its share of the time that is left.
+    async fn renewed(&self, ends: Instant) -> Option<Instant> {
+        let endpoints = self.options.endpoints().ok()?;
+        loop {
+            for (endpoint, others) in endpoints.iter().zip((0..endpoints.len() as u32).rev()) {
+                let asked = Instant::now();
+                let share = ends.duration_since(asked) / (others + 1);
+                let renew = async |connection| renew(connection, self.lease).await;
+                let renewal = connection::request_of(self.options, endpoint, renew);
+                if let Ok(Ok(renewed)) = timeout(share, renewal).await {
+                    return (renewed.ttl > 0).then(|| asked + self.ttl());
+                }
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    fn ttl(&self) -> Duration {
+        Duration::from_secs(self.ttl_s.unsigned_abs())
+    }
+
+    async fn end(self) -> Result<(), Failure> {
         let request = LeaseRevokeRequest { id: self.lease };
         let revoke = async |channel| LeaseClient::new(channel).lease_revoke(request).await;
         connection::request(self.options, Kind::Write, revoke).await.map(drop)

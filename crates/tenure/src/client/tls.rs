@@ -5,12 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
 use tenure_tls::{TlsError, trust_anybody};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
-use tonic::codegen::http::Uri;
 
 /// Whom to trust, and what to show.
 #[derive(Clone, Debug, clap::Args)]
@@ -52,17 +48,11 @@ impl TlsOptions {
         !self.authorities.is_empty() || !self.certificate.is_empty() || self.trusts_anybody
     }
 
-    /// Connects, checks the server's certificate, and agrees on a protocol: `h2`, or `http/1.1`.
-    pub(crate) async fn connect(&self, uri: &Uri, protocol: &[u8]) -> io::Result<TlsStream<TcpStream>> {
+    /// Encrypts connections on which this protocol is spoken, and checks the servers' certificates.
+    pub(crate) fn connector(&self, protocol: &[u8]) -> io::Result<TlsConnector> {
         let mut config = self.config().map_err(io::Error::other)?;
         config.alpn_protocols = vec![protocol.to_vec()];
-        let connector = TlsConnector::from(Arc::new(config));
-        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        let port = uri.port_u16().unwrap_or_default();
-        let stream = TcpStream::connect((host, port)).await?;
-        stream.set_nodelay(true)?;
-        connector.connect(name, stream).await
+        Ok(TlsConnector::from(Arc::new(config)))
     }
 
     fn config(&self) -> Result<ClientConfig, TlsError> {

@@ -97,13 +97,15 @@ pub(super) async fn watch(
 }
 
 /// Gives the responses of a watch to `take`, until the server ends it; returns why. When an endpoint fails, the watch resumes on
-/// another one, after the last event that was taken.
+/// another one, after the last revision that it was told of: also that of a progress notification, since what lies before it may
+/// be compacted. Those are only given to `take` if they were asked for.
 pub(super) async fn follow(
     options: &Options,
     mut request: WatchCreateRequest,
     mut progress: Option<watch::Receiver<()>>,
     mut take: impl AsyncFnMut(&WatchResponse) -> Result<(), Failure>,
 ) -> Result<String, Failure> {
+    let wants_progress = std::mem::replace(&mut request.progress_notify, true);
     connection::persist(options, async |channel| {
         let (requests, mut responses) = open(channel, request.clone()).await?;
         loop {
@@ -118,7 +120,9 @@ pub(super) async fn follow(
             };
             let Some(response) = response else { return Err(Status::unavailable("the stream has ended")) };
             request.start_revision = next_revision(request.start_revision, &response);
-            if response.created && !response.canceled {
+            // The answer to a request for progress is about all watches of the stream.
+            let is_unwanted = is_progress(&response) && !wants_progress && response.watch_id != ALL_WATCHES;
+            if response.created && !response.canceled || is_unwanted {
                 continue;
             }
             // A local failure is no reason to ask another endpoint.
@@ -157,6 +161,14 @@ async fn open(connection: Connection, create: WatchCreateRequest) -> Result<Stre
     Ok((requests, client.watch(request).await?.into_inner()))
 }
 
+/// The id in a response about all watches of a stream.
+const ALL_WATCHES: i64 = -1;
+
+/// Whether a response says only that nothing else has happened up to its revision.
+fn is_progress(response: &WatchResponse) -> bool {
+    !response.created && !response.canceled && response.events.is_empty()
+}
+
 /// Where a watch from `start` resumes after this response, if its stream breaks.
 fn next_revision(start: i64, response: &WatchResponse) -> i64 {
     let last = response.events.last().and_then(|event| event.kv.as_ref());
@@ -165,6 +177,8 @@ fn next_revision(start: i64, response: &WatchResponse) -> i64 {
         // The watch is for new events: it resumes after the current revision. A watch from a past revision has received
         // nothing yet.
         (None, Some(header)) if start == 0 && response.created => header.revision + 1,
+        // A watch for future events only may be told of a revision before them.
+        (None, Some(header)) if is_progress(response) => start.max(header.revision + 1),
         (None, _) => start,
     }
 }
@@ -224,5 +238,9 @@ mod tests {
         let kv = Some(KeyValue { mod_revision: 7, ..KeyValue::default() });
         let events = vec![Event { kv, ..Event::default() }];
         assert_eq!(next_revision(5, &WatchResponse { header, events, ..WatchResponse::default() }), 8);
+        let progress = WatchResponse { header, ..WatchResponse::default() };
+        assert_eq!((next_revision(8, &progress), next_revision(50, &progress)), (31, 50));
+        let canceled = WatchResponse { header, canceled: true, ..WatchResponse::default() };
+        assert_eq!(next_revision(8, &canceled), 8);
     }
 }

@@ -19,6 +19,8 @@ use anyhow::{Context, bail};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{MissedTickBehavior, interval};
 
+use crate::client::options::Options;
+use crate::console::Console;
 use members::Members;
 use plan::Plan;
 use status::{Display, Watcher};
@@ -63,8 +65,12 @@ async fn run(arguments: &DevArguments) -> anyhow::Result<()> {
     let mut interrupted = std::pin::pin!(interrupted);
     let mut members = Members::new(&plan)?;
     let started = members.start_missing()?;
+    let console =
+        Console::open(Options::usual(), plan.endpoints().split(',').map(str::to_owned).collect(), 0);
+    let console = console.await?;
     let mut display = Display::new();
-    display.note(&greeting(&plan, &started.join("\n"), arguments.restart));
+    display.note(&greeting(&plan, &started.join("\n"), &console.address(), arguments.restart));
+    tokio::spawn(console.serve());
 
     let mut watcher = Watcher::new(&plan)?;
     let mut tick = interval(FIRST_TICK);
@@ -111,7 +117,7 @@ fn interrupted() -> io::Result<impl Future<Output = ()>> {
 }
 
 /// The commands to paste into a shell.
-fn greeting(plan: &Plan, members: &str, restarts: bool) -> String {
+fn greeting(plan: &Plan, members: &str, console: &str, restarts: bool) -> String {
     let tenure = program();
     let endpoints = plan.endpoints();
     let data = plan.data.display();
@@ -127,6 +133,10 @@ fn greeting(plan: &Plan, members: &str, restarts: bool) -> String {
          etcdctl put greeting hello\n  \
          {tenure} get greeting\n  \
          {tenure} status -w table\n\
+         \n\
+         In a browser, all of that and more:\n\
+         \n  \
+         {console}\n\
          \n\
          Ctrl-C stops them. A member that is killed {deaths}.\n"
     )

@@ -410,8 +410,8 @@ mod tests {
         for words in [
             "--wal-dir x",
             "--socket-reuse-port",
-            "--discovery-srv a",
-            "--force-new-cluster=false --force-new-cluster",
+            "--discovery-endpoints a",
+            "--memory-mlock=false --memory-mlock",
         ] {
             let error = rewritten(words, &[]).expect_err(words);
             assert!(error.contains("does not support yet"), "{words}: {error}");

@@ -12,6 +12,7 @@ use super::auth_token::AuthToken;
 use super::go;
 use super::log_outputs::{self, DEFAULT_OUTPUTS, DEFAULT_ROTATION, Output};
 use super::tls::TlsArguments;
+use crate::discovery::Domain;
 
 /// etcd's default addresses for clients and peers.
 const DEFAULT_CLIENT_URL: &str = "http://localhost:2379";
@@ -28,6 +29,7 @@ const DEFAULT_CATCHUP_ENTRIES: u64 = 5_000;
 
 /// `tenure serve`.
 #[derive(Clone, Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct ServeArguments {
     /// Name of this member, under which --initial-cluster lists it
     #[arg(long, value_name = "NAME", default_value = "default")]
@@ -42,6 +44,9 @@ pub(crate) struct ServeArguments {
     /// http://localhost:2379]
     #[arg(long, value_name = "URLS")]
     advertise_client_urls: Option<Urls>,
+    /// Where to listen for HTTP and JSON alone, separated by commas; --listen-client-urls then serves gRPC alone
+    #[arg(long, value_name = "URLS")]
+    listen_client_http_urls: Option<Urls>,
     /// Where to listen for scrapers and probes alone (/metrics, /health, /livez, /readyz), separated by commas
     #[arg(long, value_name = "URLS")]
     listen_metrics_urls: Option<Urls>,
@@ -54,12 +59,21 @@ pub(crate) struct ServeArguments {
     /// All members of a new cluster, the same on each of them: name=url,name=url [default: this member alone]
     #[arg(long, value_name = "MEMBERS")]
     initial_cluster: Option<String>,
+    /// Take the members of a new cluster from the SRV records _etcd-server-ssl._tcp and _etcd-server._tcp of this domain
+    #[arg(long, value_name = "DOMAIN", default_value = "", hide_default_value = true)]
+    discovery_srv: String,
+    /// The records have this suffix: _etcd-server-NAME._tcp
+    #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
+    discovery_srv_name: String,
     /// Distinguishes clusters with the same members [default: etcd-cluster]
     #[arg(long, value_name = "TOKEN")]
     initial_cluster_token: Option<String>,
     /// Whether the cluster is new, or exists and has this member's peer URLs in its member list (see `member add`)
     #[arg(long, value_name = "STATE", default_value = "new")]
     initial_cluster_state: ClusterState,
+    /// Go on as the only member, with all data, because a majority of the members is lost for good
+    #[arg(long)]
+    force_new_cluster: bool,
     /// Most learners that wait for a manual promotion
     #[arg(long, value_name = "COUNT", default_value_t = 1)]
     max_learners: usize,
@@ -90,6 +104,9 @@ pub(crate) struct ServeArguments {
     /// How much history to keep: a duration (a plain number is hours), or how many revisions; 0 for all
     #[arg(long, value_name = "RETENTION", default_value = "0", value_parser = retention)]
     auto_compaction_retention: Retention,
+    /// How often to check the whole state for damaged memory; 0 for never
+    #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = keepalive)]
+    corrupt_check_time: Duration,
     /// The cost of hashing a password with bcrypt; each step doubles the time
     #[arg(long, value_name = "COST", default_value_t = 10, value_parser = clap::value_parser!(u32).range(4..=31))]
     bcrypt_cost: u32,
@@ -214,12 +231,25 @@ impl ServeArguments {
         &self.auth_token.unknown
     }
 
+    /// The domain that lists the members of a new cluster, if there is one.
+    pub(super) fn domain(&self) -> Option<Domain<'_>> {
+        let domain = Domain { name: &self.discovery_srv, service: &self.discovery_srv_name };
+        (!domain.name.is_empty()).then_some(domain)
+    }
+
     /// The settings from the flags, or an error if a required flag is missing.
     pub(crate) fn config(&self) -> Result<Config, ConfigError> {
         // Otherwise clients would be sent to an address where no server listens.
         if self.listen_client_urls.is_some() && self.advertise_client_urls.is_none() {
             return Err(ConfigError::NothingAdvertised);
         }
+        let initial_cluster = match self.domain() {
+            Some(_) if self.initial_cluster.as_ref().is_some_and(|members| !members.is_empty()) => {
+                return Err(ConfigError::TwoClusters);
+            }
+            Some(_) => None,
+            None => self.initial_cluster.clone(),
+        };
         let client_urls = |urls: &Option<Urls>| urls.as_ref().map_or_else(Vec::new, |urls| urls.0.clone());
         // An empty value keeps the default.
         let or_url = |urls: Vec<Url>, default: &str| {
@@ -234,6 +264,7 @@ impl ServeArguments {
                 Some(folder) => folder.into(),
             },
             listen_client_urls: or_url(client_urls(&self.listen_client_urls), DEFAULT_CLIENT_URL),
+            listen_client_http_urls: client_urls(&self.listen_client_http_urls),
             listen_metrics_urls: client_urls(&self.listen_metrics_urls),
             listen_peer_urls: or_url(self.listen_peer_urls.0.clone(), DEFAULT_PEER_URL),
             advertise_client_urls: or_url(client_urls(&self.advertise_client_urls), DEFAULT_CLIENT_URL),
@@ -241,9 +272,10 @@ impl ServeArguments {
                 .initial_advertise_peer_urls
                 .as_ref()
                 .map(|urls| or_url(urls.0.clone(), DEFAULT_PEER_URL)),
-            initial_cluster: self.initial_cluster.clone(),
+            initial_cluster,
             initial_cluster_token: self.initial_cluster_token.clone(),
             is_cluster_existing: self.initial_cluster_state == ClusterState::Existing,
+            forces_new_cluster: self.force_new_cluster,
             max_learners: self.max_learners,
             heartbeat_interval_ms: self.heartbeat_interval,
             election_timeout_ms: self.election_timeout,
@@ -254,6 +286,7 @@ impl ServeArguments {
                 bytes => u64::try_from(bytes).ok(),
             },
             auto_compaction: auto_compaction(self.auto_compaction_mode, self.auto_compaction_retention),
+            corrupt_check_interval: self.corrupt_check_time,
             bcrypt_cost: self.bcrypt_cost,
             auth_token_ttl: Duration::from_secs(self.auth_token_ttl),
             jwt: self.auth_token.jwt.clone(),

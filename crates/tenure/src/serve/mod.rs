@@ -6,6 +6,7 @@
 pub(crate) mod arguments;
 mod auth_token;
 mod config_file;
+mod discovered;
 mod etcd_flags;
 pub(crate) mod flags;
 mod go;
@@ -28,6 +29,8 @@ use tokio::runtime::{Builder, Runtime};
 
 pub(crate) use flags::ServeArguments;
 use logging::Log;
+
+use crate::discovery::Resolver;
 
 /// The exit code if the flags, or the variables that replace them, are invalid.
 pub(crate) const BAD_COMMAND_LINE: u8 = 2;
@@ -78,10 +81,18 @@ fn main_logged(arguments: &ServeArguments, log: &Log) -> ExitCode {
 }
 
 fn run(arguments: &ServeArguments, log: &Log) -> anyhow::Result<()> {
-    let config = match arguments.config() {
+    let mut config = match arguments.config() {
         Ok(config) => config,
         Err(why) => return Err(ServeError::from(why).into()),
     };
+    if let Some(domain) = arguments.domain().filter(|_| !config.has_begun()) {
+        let found = Resolver::of_system().and_then(|resolver| {
+            discovered::cluster(&resolver, domain, &config.name, &config.advertised_peer_urls())
+        });
+        let members = found.map_err(anyhow::Error::msg).context("--discovery-srv")?;
+        tracing::info!(domain = domain.name, members, "DNS lists the members of the new cluster");
+        config.initial_cluster = Some(members);
+    }
     let runtime = runtime(arguments.worker_threads).context("cannot start the threads")?;
     let stop_with_stdin = arguments.stop_with_stdin;
     let result = runtime.block_on(async {

@@ -8,6 +8,7 @@ use tempfile::TempDir;
 
 use crate::cluster::Cluster;
 use crate::eventually;
+use crate::http;
 use crate::process::tenure;
 
 /// Runs a command; returns its output, or its error.
@@ -18,6 +19,20 @@ async fn run(words: &[&str]) -> Result<String, String> {
     let Output { status, stdout, stderr } = output.expect("it starts");
     let text = |bytes| String::from_utf8(bytes).expect("text");
     if status.success() { Ok(text(stdout)) } else { Err(text(stderr)) }
+}
+
+/// Makes the data directories of all members of a new cluster from a snapshot for each.
+async fn restore(cluster: &Cluster, files: [&str; 3]) {
+    let all = cluster.members.iter().map(|member| format!("{}={}", member.name, member.peer_url()));
+    let all = all.collect::<Vec<_>>().join(",");
+    for (member, file) in cluster.members.iter().zip(files) {
+        let (data_dir, url) = (member.data_dir.to_str().expect("text"), member.peer_url());
+        let restore = ["snapshot", "restore", file, "--data-dir", data_dir, "--name", &member.name];
+        let cluster = ["--initial-cluster", &all, "--initial-advertise-peer-urls", &url];
+        run(&[&restore[..], &cluster].concat()).await.expect("it is restored");
+        let again = run(&[&restore[..], &cluster].concat()).await.expect_err("it is there already");
+        assert!(again.contains("is not empty"), "{again}");
+    }
 }
 
 /// Saves a snapshot of a member with some keys, history and users.
@@ -51,16 +66,7 @@ async fn a_cluster_begins_with_the_keys_history_and_users_of_a_snapshot() {
     let status = run(&["snapshot", "status", file, "-w", "json"]).await.expect("a status");
     assert!(status.contains("\"revision\":21,\"totalKey\":7,"), "{status}");
     let mut cluster = Cluster::of(3, &["--bcrypt-cost", "4"]);
-    let all = cluster.members.iter().map(|member| format!("{}={}", member.name, member.peer_url()));
-    let all = all.collect::<Vec<_>>().join(",");
-    for member in &cluster.members {
-        let (data_dir, url) = (member.data_dir.to_str().expect("text"), member.peer_url());
-        let restore = ["snapshot", "restore", file, "--data-dir", data_dir, "--name", &member.name];
-        let cluster = ["--initial-cluster", &all, "--initial-advertise-peer-urls", &url];
-        run(&[&restore[..], &cluster].concat()).await.expect("it is restored");
-        let again = run(&[&restore[..], &cluster].concat()).await.expect_err("it is there already");
-        assert!(again.contains("is not empty"), "{again}");
-    }
+    restore(&cluster, [file; 3]).await;
     for position in 0..3 {
         cluster.launch(position);
     }
@@ -74,6 +80,43 @@ async fn a_cluster_begins_with_the_keys_history_and_users_of_a_snapshot() {
     let hashes = run(&[&["endpoint", "hashkv"][..], &at].concat()).await.expect("hashes");
     assert_eq!(hashes.matches(&format!(", {}", hash.0)).count(), 3, "{hashes}, not {hash:?}");
     assert_eq!(run(&[&["put", "key0", "new"][..], &at].concat()).await.as_deref(), Ok("OK\n"));
+}
+
+/// Members that were restored from two snapshots have different data, although they agree on all that follows.
+#[tokio::test]
+async fn a_member_with_other_data_is_named_and_stops() {
+    let folder = TempDir::new().expect("a folder");
+    let path = |name: &str| folder.path().join(name).to_str().expect("text").to_owned();
+    let (one, other) = (path("one.db"), path("other.db"));
+    for file in [&one, &other] {
+        let cluster = Cluster::with_flags(1, &[]).await;
+        cluster.members[0].client().put("key", file).await.expect("a put");
+        let endpoint = format!("127.0.0.1:{}", cluster.members[0].client_port);
+        run(&["snapshot", "save", file, "--endpoints", &endpoint]).await.expect("a snapshot");
+    }
+    let mut cluster = Cluster::of(3, &[]);
+    restore(&cluster, [&one, &one, &other]).await;
+    cluster.start().await;
+    let client = cluster.members[0].client();
+    let puts = async {
+        loop {
+            let _ = client.put("more", "").await;
+        }
+    };
+    let mut differing = cluster.members.pop().expect("three members");
+    let status = tokio::select! { status = differing.ended() => status, () = puts => unreachable!() };
+    assert!(!status.success(), "{status}");
+    let log = differing.log();
+    assert!(log.contains("the state of this member differs from the one that a quorum agrees on"), "{log}");
+    let endpoint = format!("127.0.0.1:{}", cluster.members[0].client_port);
+    let alarms = run(&["alarm", "list", "--endpoints", &endpoint]).await.expect("a list");
+    assert!(alarms.ends_with("alarm:CORRUPT\n") && alarms.lines().count() == 1, "{alarms}");
+    cluster.members[0].client().put("key", "the others go on").await.expect("a put");
+    // Else nobody would send them requests.
+    for path in ["/health", "/readyz"] {
+        let (status, body) = http::get(cluster.members[0].client_port, path).await;
+        assert_eq!(status, 200, "{path}: {body}");
+    }
 }
 
 #[tokio::test]

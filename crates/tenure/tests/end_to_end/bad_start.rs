@@ -39,10 +39,29 @@ fn flags_that_cannot_work_are_named() {
             &["--heartbeat-interval", "soon"],
             "invalid value \"soon\" for --heartbeat-interval: expected a number",
         ),
-        (&["--listen-peer-urls", "unix://127.0.0.1:1"], "Unix sockets are not supported yet"),
+        (&["--listen-peer-urls", "unix:socket"], "expected unix:///path/of/socket"),
+        (
+            &["--discovery-srv=a.test", "--initial-cluster=default=http://localhost:2380"],
+            "Choose one of \"initial-cluster\", \"discovery-endpoints\" or \"discovery-srv\"",
+        ),
         (
             &["--listen-peer-urls", "https://127.0.0.1:1"],
             "--peer-cert-file and --peer-key-file, or --peer-auto-tls",
+        ),
+        // Otherwise everybody would be let in.
+        (&["--auto-tls", "--client-cert-auth"], "--client-cert-auth needs --trusted-ca-file"),
+        (
+            &["--auto-tls", "--client-cert-allowed-hostname=a"],
+            "--client-cert-allowed-hostname needs --trusted-ca-file",
+        ),
+        (&["--auto-tls", "--client-crl-file=a"], "--client-crl-file needs --trusted-ca-file"),
+        (
+            &["--peer-auto-tls", "--peer-client-cert-auth"],
+            "--peer-client-cert-auth needs --peer-trusted-ca-file",
+        ),
+        (
+            &["--peer-cert-file=a", "--peer-key-file=b", "--peer-cert-allowed-cn=a"],
+            "--peer-cert-allowed-cn needs --peer-trusted-ca-file",
         ),
         (&["--listen-peer-urls=http://127.0.0.1:1/"], "a URL must not contain a path"),
         (&["--name="], "--name must not be empty"),

@@ -6,7 +6,8 @@ use tenure_api::pb::etcdserverpb::kv_client::KvClient;
 use tenure_api::pb::etcdserverpb::lease_client::LeaseClient;
 use tenure_api::pb::etcdserverpb::maintenance_client::MaintenanceClient;
 use tenure_api::pb::etcdserverpb::{
-    CompactionRequest, HashKvRequest, HashRequest, PutRequest, RangeRequest, StatusRequest, StatusResponse,
+    AlarmMember, AlarmRequest, CompactionRequest, HashKvRequest, HashRequest, PutRequest, RangeRequest,
+    StatusRequest, StatusResponse,
 };
 use tenure_api::pb::mvccpb::KeyValue;
 use tonic::Status;
@@ -78,6 +79,11 @@ impl Client {
     pub(crate) async fn hash_kv(&self, revision: i64) -> Result<(u32, i64), Status> {
         let response = self.maintenance.clone().hash_kv(HashKvRequest { revision }).await?.into_inner();
         Ok((response.hash, response.compact_revision))
+    }
+
+    /// Lists alarms, raises or disarms one.
+    pub(crate) async fn alarm(&self, request: AlarmRequest) -> Result<Vec<AlarmMember>, Status> {
+        Ok(self.maintenance.clone().alarm(request).await?.into_inner().alarms)
     }
 
     /// The hash of the whole state.

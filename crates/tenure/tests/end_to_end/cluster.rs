@@ -1,9 +1,11 @@
 //! A cluster of processes, each of which can be killed and restarted.
 
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
-use std::sync::Once;
+use std::sync::{Once, mpsc};
 use std::thread;
+use std::time::Duration;
 
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -12,6 +14,9 @@ use crate::client::Client;
 use crate::eventually;
 use crate::ports::free_ports;
 use crate::process::{Process, tenure};
+
+/// A test that takes longer waits for something that will not happen.
+const MAX_DURATION: Duration = Duration::from_mins(5);
 
 /// One member: its addresses and folder, and its process while it runs.
 pub(crate) struct Member {
@@ -28,6 +33,8 @@ pub(crate) struct Cluster {
     pub(crate) members: Vec<Member>,
     flags: Vec<String>,
     folder: TempDir,
+    /// Closed when the test is over.
+    _is_in_use: mpsc::Sender<()>,
 }
 
 impl Cluster {
@@ -56,7 +63,8 @@ impl Cluster {
         let initial_cluster = members_of_cluster.collect::<Vec<_>>().join(",");
         let mut all_flags = vec!["--initial-cluster".to_owned(), initial_cluster];
         all_flags.extend(flags.iter().map(|&flag| flag.to_owned()));
-        Cluster { members, flags: all_flags, folder }
+        let is_in_use = watch_over(folder.path().to_owned());
+        Cluster { members, flags: all_flags, folder, _is_in_use: is_in_use }
     }
 
     /// Starts those that do not run, and waits until all are ready.
@@ -163,14 +171,36 @@ fn settle() {
     SETTLED.call_once(rustix::fs::sync);
 }
 
+/// Ends all tests if one of them takes too long, and shows what its members have logged.
+fn watch_over(folder: PathBuf) -> mpsc::Sender<()> {
+    let (sender, receiver) = mpsc::channel();
+    thread::spawn(move || {
+        if receiver.recv_timeout(MAX_DURATION) == Err(mpsc::RecvTimeoutError::Timeout) {
+            let what =
+                format!("{}a test takes more than {MAX_DURATION:?}; its members still run\n", logs(&folder));
+            // Not through `eprint`, whose output would be kept until the test ends.
+            let _ = io::stderr().write_all(what.as_bytes());
+            std::process::exit(1);
+        }
+    });
+    sender
+}
+
+/// What all members have logged.
+fn logs(folder: &Path) -> String {
+    let files = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|file| file.path());
+    let logs = files.filter(|path| path.extension().is_some_and(|extension| extension == "log"));
+    let texts = logs.filter_map(|path| {
+        let text = std::fs::read_to_string(&path).ok()?;
+        Some(format!("---- the log at {}\n{text}\n", path.display()))
+    });
+    texts.collect()
+}
+
 impl Drop for Cluster {
     fn drop(&mut self) {
         if thread::panicking() {
-            for member in &self.members {
-                if let Ok(log) = std::fs::read_to_string(&member.log_path) {
-                    eprintln!("---- the log of {}\n{log}", member.name);
-                }
-            }
+            eprint!("{}", logs(self.folder.path()));
         }
     }
 }

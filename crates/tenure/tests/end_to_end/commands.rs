@@ -3,6 +3,8 @@
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Output, Stdio};
 
+use rustix::process::Signal;
+
 use crate::cluster::Cluster;
 use crate::eventually;
 use crate::process::{Process, tenure};
@@ -168,6 +170,33 @@ async fn commands_under_a_lock_run_one_after_the_other() {
     }
     assert_eq!(tenure_at(&endpoints[0], &["get", "n", "--print-value-only"], ""), "6\n");
     assert_eq!(tenure_at(&endpoints[0], &["lease", "list"], ""), "found 0 leases\n");
+}
+
+/// A member hangs, and with it one of two commands: nobody says that its lease has ended. The other one knows more members.
+#[tokio::test]
+async fn a_command_under_a_lock_ends_when_its_lease_may_have() {
+    let mut cluster = Cluster::of_three().await;
+    let hanging = (cluster.leader().await + 1) % 3;
+    let endpoints =
+        [0, 1, 2].map(|next| format!("127.0.0.1:{}", cluster.members[(hanging + next) % 3].client_port));
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let lock = |arguments: &[&str], endpoints: &str| {
+        let mut command = tenure();
+        command.args(["lock", "--endpoints", endpoints]).args(arguments);
+        Process::start(command, &folder.path().join(arguments[1]))
+    };
+    let mut cut_off = lock(&["--ttl=10", "one", "sh", "-c", "echo begun; exec sleep 60"], &endpoints[0]);
+    let other = lock(&["--ttl=6", "other"], &endpoints.join(","));
+    eventually("it runs", async || cut_off.log().contains("begun").then_some(())).await;
+    eventually("it has the lock", async || other.log().contains("other/").then_some(())).await;
+
+    cluster.members[hanging].process().signal(Signal::STOP);
+    let status = cut_off.ended().await;
+    assert_eq!((status.code(), cut_off.log().as_str()), (Some(1), "begun\nError: session expired\n"));
+    // Its lease would have ended before.
+    let client = cluster.members[(hanging + 1) % 3].client();
+    assert_eq!(client.range("other/", "other0").await.expect("a range").len(), 1);
+    assert!(!other.log().contains("Error"), "{}", other.log());
 }
 
 #[tokio::test]

@@ -75,7 +75,7 @@ fn files(folder: &Path, flags: &[(&str, &str)]) -> Vec<String> {
 }
 
 /// A member whose both ports are encrypted.
-fn encrypted(cluster: &Cluster, position: usize, flags: &[String]) -> Command {
+pub(crate) fn encrypted(cluster: &Cluster, position: usize, flags: &[String]) -> Command {
     let mut command = cluster.command(position);
     let member = &cluster.members[position];
     let url = |port| format!("https://127.0.0.1:{port}");
@@ -92,7 +92,7 @@ fn encrypted(cluster: &Cluster, position: usize, flags: &[String]) -> Command {
 }
 
 /// Runs a client command: its output, or its error.
-async fn run(port: u16, words: &[&str], flags: &[String]) -> Result<String, String> {
+pub(crate) async fn run(port: u16, words: &[&str], flags: &[String]) -> Result<String, String> {
     let mut command = tenure();
     command.args(words).args(flags).arg(format!("--endpoints=https://127.0.0.1:{port}"));
     let output = tokio::task::spawn_blocking(move || command.output()).await.expect("no panic");

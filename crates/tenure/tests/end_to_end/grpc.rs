@@ -9,6 +9,7 @@ use h2::client::SendRequest;
 use http::{HeaderMap, Request, Response};
 use tenure_api::pb::etcdserverpb::kv_client::KvClient;
 use tenure_api::pb::etcdserverpb::{PutRequest, RangeRequest};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::codec::CompressionEncoding;
 use tonic::transport::Endpoint;
@@ -92,6 +93,26 @@ async fn a_method_or_service_that_is_not_there_is_named() {
         let status = call(cluster.members[0].client_port, path, &[], &[]).await.status;
         assert_eq!((status.code(), status.message()), (Code::Unimplemented, text));
     }
+}
+
+/// Any page can have a browser send this, with the certificate of the person before it.
+#[tokio::test]
+async fn a_request_without_grpcs_content_type_or_without_http2_is_no_call() {
+    let cluster = Cluster::with_flags(1, &[]).await;
+    let port = cluster.members[0].client_port;
+    let mut sender = connect(port).await.ready().await.expect("a stream");
+    let request =
+        Request::post("http://localhost/etcdserverpb.KV/Range").header("content-type", "text/plain");
+    let (response, _) = sender.send_request(request.body(()).expect("a request"), true).expect("it is sent");
+    assert_eq!(response.await.expect("an answer").status(), 404);
+
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).await.expect("the member listens");
+    let request = "POST /etcdserverpb.KV/Range HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\
+                   Content-Type: application/grpc\r\nContent-Length: 0\r\n\r\n";
+    stream.write_all(request.as_bytes()).await.expect("it reads");
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).await.expect("it answers");
+    assert!(answer.starts_with("HTTP/1.1 404 "), "{answer}");
 }
 
 #[tokio::test]

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use tenure_api::pb::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use tenure_api::pb::etcdserverpb::{
     Compare, LeaseRevokeRequest, PutRequest, RequestOp, TxnRequest, request_op,
@@ -236,6 +237,14 @@ async fn a_leader_whose_lease_ends_is_followed_by_the_next_who_campaigned() {
     };
     proclaim(&first, "one more").await.expect("it leads");
     leader_is("one more").await;
+    let too_large = Bytes::from(vec![b'v'; 1_600_000]);
+    let request = CampaignRequest { name: "e".into(), lease: 2, value: too_large.clone() };
+    let campaigned = elections(ports[1]).campaign(request).await.expect_err("a put would not be taken");
+    let request = ProclaimRequest { leader: Some(first.clone()), value: too_large };
+    let proclaimed = elections(ports[1]).proclaim(request).await.expect_err("nor this one");
+    for status in [campaigned, proclaimed] {
+        assert_eq!(refused(status), (Code::Unknown, "etcdserver: request is too large".into()));
+    }
     let next = tokio::join!(campaign(1, 2, "two"), async {
         eventually("there are two", async || (claims(&client, "e").await == 2).then_some(())).await;
         client.lease.clone().lease_revoke(LeaseRevokeRequest { id: 1 }).await.expect("it was there");

@@ -10,11 +10,11 @@ use crate::process::tenure;
 /// How much is written between two changes.
 const WRITES: u64 = 50;
 /// The log line of a removed member.
-const REMOVED: &str = "this member has been permanently removed from the cluster";
+pub(crate) const REMOVED: &str = "this member has been permanently removed from the cluster";
 
 /// Runs a client command without blocking the other tasks; returns its output, and whether it
 /// succeeded.
-async fn ask(endpoint: &str, words: &[&str]) -> Result<String, String> {
+pub(crate) async fn ask(endpoint: &str, words: &[&str]) -> Result<String, String> {
     let mut command = tenure();
     command.args(words).args(["--endpoints", endpoint, "--command-timeout", "20s"]);
     let run = tokio::task::spawn_blocking(move || command.output().expect("it starts"));
@@ -23,12 +23,12 @@ async fn ask(endpoint: &str, words: &[&str]) -> Result<String, String> {
     if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
 }
 
-fn endpoint(cluster: &Cluster, position: usize) -> String {
+pub(crate) fn endpoint(cluster: &Cluster, position: usize) -> String {
     format!("127.0.0.1:{}", cluster.members[position].client_port)
 }
 
 /// A member's id, in the format of the commands.
-async fn id_of(cluster: &Cluster, position: usize) -> String {
+pub(crate) async fn id_of(cluster: &Cluster, position: usize) -> String {
     let status = cluster.members[position].client().status().await.expect("a status");
     format!("{:x}", status.header.expect("a header").member_id)
 }
@@ -46,7 +46,7 @@ async fn add(cluster: &mut Cluster, at: usize, flags: &[&str]) -> (usize, String
     (position, id.to_owned())
 }
 
-async fn await_voter(cluster: &Cluster, position: usize) {
+pub(crate) async fn await_voter(cluster: &Cluster, position: usize) {
     let client = cluster.members[position].client();
     eventually("it votes", async || client.status().await.ok().filter(|status| !status.is_learner)).await;
 }

@@ -3,13 +3,14 @@
 use rustix::process::Signal;
 use tempfile::TempDir;
 use tenure_api::pb::etcdserverpb::{
-    LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest,
+    LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest, WatchCreateRequest,
 };
 
 use crate::client::Client;
 use crate::cluster::Cluster;
 use crate::eventually;
 use crate::process::{Process, tenure};
+use crate::watches::{Watcher, prefix};
 
 fn start(folder: &TempDir, words: &[&str]) -> Process {
     let mut command = tenure();
@@ -47,6 +48,35 @@ async fn a_mirror_goes_on_when_members_on_both_sides_are_killed() {
     to.launch(0);
     await_value(&destination, "c/1", Some("while it is away")).await;
     assert_eq!(destination.range("a", "c").await.expect("a range"), [], "only the prefix is copied");
+    assert_eq!(mirror.log(), "");
+}
+
+#[tokio::test]
+async fn a_mirror_of_a_quiet_prefix_goes_on_after_a_compaction_and_a_restart() {
+    let mut from = Cluster::with_flags(1, &["--watch-progress-notify-interval", "100ms"]).await;
+    let to = Cluster::with_flags(1, &[]).await;
+    let (source, destination) = (from.members[0].client(), to.members[0].client());
+    source.put("a/1", "v").await.expect("a put");
+    let folder = TempDir::new().expect("a folder");
+    let (here, there) = (from.endpoints(), to.endpoints());
+    let mirror = start(&folder, &["make-mirror", "--endpoints", &here, &there, "--prefix", "a/"]);
+    await_value(&destination, "a/1", Some("v")).await;
+    source.put("a/2", "v").await.expect("a put");
+    await_value(&destination, "a/2", Some("v")).await;
+
+    source.put("b", "v").await.expect("a put");
+    let last = source.put("b", "v").await.expect("a put");
+    source.compact(last).await.expect("a compaction");
+    // The mirror's watch is notified together with this one.
+    let mut watcher = Watcher::open(from.members[0].client_port).await.expect("a stream");
+    watcher.create(WatchCreateRequest { progress_notify: true, ..prefix("a", 0) });
+    for _ in 0..3 {
+        assert_eq!(watcher.expect().await.events, []);
+    }
+    from.members[0].kill();
+    from.launch(0);
+    eventually("a put", async || source.put("a/3", "v").await.ok()).await;
+    await_value(&destination, "a/3", Some("v")).await;
     assert_eq!(mirror.log(), "");
 }
 

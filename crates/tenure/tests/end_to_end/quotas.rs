@@ -2,6 +2,9 @@
 
 use std::process::Output;
 
+use tenure_api::pb::etcdserverpb::alarm_request::AlarmAction;
+use tenure_api::pb::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
+
 use crate::cluster::Cluster;
 use crate::eventually;
 use crate::process::tenure;
@@ -65,4 +68,42 @@ async fn the_leader_compacts_what_is_older_than_the_retention() {
     })
     .await;
     assert_eq!(run(port, &["get", "a"]).await.as_deref(), Ok("a\n2\n"));
+}
+
+#[tokio::test]
+async fn an_alarm_that_an_operator_raises_holds_on_all_members_until_it_is_disarmed() {
+    let cluster = Cluster::of_three().await;
+    let [one, two, three] = [0, 1, 2].map(|position: usize| cluster.members[position].client());
+    let request = |action: AlarmAction, alarm: AlarmType, member_id| AlarmRequest {
+        action: action.into(),
+        member_id,
+        alarm: alarm.into(),
+    };
+    for (alarm, said, delete) in [
+        (AlarmType::Nospace, "etcdserver: mvcc: database space exceeded", Ok(())),
+        (AlarmType::Corrupt, "etcdserver: corrupt cluster", Err("etcdserver: corrupt cluster")),
+    ] {
+        let raised = vec![AlarmMember { member_id: 7, alarm: alarm.into() }];
+        let answer = one.alarm(request(AlarmAction::Activate, alarm, 7)).await.expect("it is raised");
+        assert_eq!(answer, raised);
+        let refused = two.put("key", "").await.expect_err("it is refused");
+        assert_eq!(refused.message(), said);
+        let deleted = run(cluster.members[1].client_port, &["del", "key"]).await;
+        match delete {
+            Ok(()) => assert!(deleted.is_ok(), "{deleted:?}"),
+            Err(said) => assert!(deleted.expect_err("it is refused").contains(said)),
+        }
+        three.get("key").await.expect("it is read");
+        eventually("each member lists it", async || {
+            let listed = three.alarm(AlarmRequest::default()).await.ok()?;
+            (listed == raised).then_some(())
+        })
+        .await;
+        // As in etcd, 0 does not stand for all members.
+        assert_eq!(one.alarm(request(AlarmAction::Deactivate, alarm, 0)).await.expect("an answer"), []);
+        two.put("key", "").await.expect_err("it is still refused");
+        let answer = one.alarm(request(AlarmAction::Deactivate, alarm, 7)).await.expect("it is disarmed");
+        assert_eq!(answer, raised);
+        two.put("key", "").await.expect("it is accepted again");
+    }
 }

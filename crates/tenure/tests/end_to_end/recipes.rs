@@ -245,6 +245,71 @@ async fn a_barrier_opens_for_all_at_once() {
     work.join_all().await;
 }
 
+/// Does the work while others write, and compact what they have written.
+async fn under_compactions<T>(cluster: &Cluster, work: impl Future<Output = T>) -> T {
+    let mut others = JoinSet::new();
+    for _ in 0..4 {
+        let client = cluster.members[0].client();
+        others.spawn(async move {
+            loop {
+                let revision = client.put("busy", "v").await.expect("a put");
+                // Another one may have compacted more.
+                let _ = client.compact(revision).await;
+            }
+        });
+    }
+    work.await
+}
+
+/// A recipe that waits reads first, and then asks for the changes since: they may be compacted by then.
+#[tokio::test]
+async fn who_waits_for_a_value_or_another_chain_goes_on_after_a_compaction() {
+    let cluster = Cluster::with_flags(1, &[]).await;
+    let (taker, giver) = (session(&cluster).await, session(&cluster).await);
+    let (queue, chain) = (Queue::new("queue"), Chain::new("chain"));
+    let work = async {
+        let mut known = chain.read(taker.client()).await.expect("a read");
+        let mut replicas = Vec::new();
+        for number in 0..50 {
+            let (value, next, ()) =
+                tokio::join!(queue.pop(&taker), chain.changed(taker.client(), &known), async {
+                    // By then the others wait.
+                    for _ in 0..3 {
+                        giver.client().sync().await.expect("an answer");
+                    }
+                    queue.push(&giver, number.to_string()).await.expect("a push");
+                    let replica = session(&cluster).await;
+                    chain.join(&replica, "replica").await.expect("a place");
+                    replicas.push(replica);
+                });
+            assert_eq!(value.expect("a value"), number.to_string());
+            known = next.expect("a chain");
+        }
+    };
+    under_compactions(&cluster, Box::pin(work)).await;
+}
+
+#[tokio::test]
+async fn a_barrier_opens_and_closes_for_all_though_everything_is_compacted() {
+    let cluster = Cluster::with_flags(1, &[]).await;
+    let mut work = JoinSet::new();
+    let rounds = Arc::new([0; 3].map(AtomicUsize::new));
+    for number in 0..3 {
+        let (session, rounds) = (session(&cluster).await, rounds.clone());
+        work.spawn(async move {
+            let barrier = Barrier::new("barrier", 3);
+            for round in 1..=40 {
+                rounds[number].store(round, Ordering::SeqCst);
+                barrier.enter(&session).await.expect("all come");
+                let all = || rounds.iter().map(|round| round.load(Ordering::SeqCst));
+                assert!(all().all(|other| other == round), "{round}: {rounds:?}");
+                barrier.leave(&session).await.expect("all leave");
+            }
+        });
+    }
+    under_compactions(&cluster, work.join_all()).await;
+}
+
 #[tokio::test]
 async fn a_session_whose_cluster_is_gone_ends_by_its_own_clock() {
     let mut cluster = Cluster::of_three().await;

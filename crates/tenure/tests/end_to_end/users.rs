@@ -7,6 +7,8 @@ use tenure_api::pb::authpb::permission::Type;
 use tenure_api::pb::authpb::{Permission, UserAddOptions};
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_api::pb::etcdserverpb::auth_client::AuthClient;
+use tenure_api::pb::etcdserverpb::cluster_client::ClusterClient;
+use tenure_api::pb::etcdserverpb::kv_client::KvClient;
 use tenure_api::pb::etcdserverpb::watch_client::WatchClient;
 use tenure_api::pb::etcdserverpb::watch_request::RequestUnion;
 use tenure_client::{Change, Credentials, Session};
@@ -15,7 +17,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
 use crate::client::{Client, stream_channel};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Member};
 use crate::eventually;
 use crate::grpc::refusal;
 
@@ -33,13 +35,13 @@ fn with<T>(token: &str, message: T) -> Request<T> {
     request
 }
 
-async fn sign_in(port: u16, name: &str, password: &str) -> Result<String, Status> {
+pub(crate) async fn sign_in(port: u16, name: &str, password: &str) -> Result<String, Status> {
     let request = pb::AuthenticateRequest { name: name.into(), password: password.into() };
     Ok(auth(port).authenticate(request).await?.into_inner().token)
 }
 
 /// Adds `root` and `ann`, who may read and write the keys from `a` to `m`, and enables users.
-async fn enable(port: u16) {
+pub(crate) async fn enable(port: u16) {
     let mut auth = auth(port);
     for (name, role) in [("root", "root"), ("ann", "some")] {
         let user = pb::AuthUserAddRequest {
@@ -236,6 +238,9 @@ async fn no_call_is_answered_without_a_token() {
                 || status.message() == ApiError::LeaseNotFound.message()
                 || status.message() == ApiError::EmptyKey.message();
             assert!(is_invalid || status.message() == ApiError::UserEmpty.message(), "{path}: {status:?}");
+            // These services of etcd lose the codes of errors.
+            let is_of_claims = ["v3lockpb", "v3electionpb"].contains(&package);
+            assert_eq!(status.code() == Code::Unknown, is_of_claims, "{path}: {status:?}");
         }
     }
     assert_eq!(tried, 47);
@@ -252,8 +257,7 @@ async fn no_call_is_answered_without_a_token() {
     );
     let renewals = tokio_stream::once(pb::LeaseKeepAliveRequest { id: 7 });
     let mut lease = Client::new(port).lease;
-    let mut answers = lease.lease_keep_alive(renewals).await.expect("a stream").into_inner();
-    assert_eq!(refused(answers.message().await), ApiError::UserEmpty);
+    assert_eq!(refused(lease.lease_keep_alive(renewals).await), ApiError::UserEmpty);
 }
 
 /// As in etcd, a token ends when it is not used.
@@ -271,4 +275,29 @@ async fn a_token_that_is_not_used_ends() {
     }
     tokio::time::sleep(Duration::from_millis(1100)).await;
     assert_eq!(refused(kv.range(read(&ann)).await), ApiError::InvalidAuthToken);
+}
+
+/// A member that has just been started does not know yet that users were enabled: that is in its log, or still elsewhere.
+#[tokio::test]
+async fn a_member_that_starts_lets_nobody_in_before_it_knows_its_users() {
+    let mut cluster = Cluster::with_flags(3, &FLAGS).await;
+    enable(cluster.members[0].client_port).await;
+    for _ in 0..3 {
+        cluster.members.iter_mut().for_each(Member::kill);
+        (0..3).for_each(|position| cluster.launch(position));
+        let port = cluster.members[0].client_port;
+        // From the first moment on in which it can be reached.
+        let refusal = eventually("it answers", async || {
+            let mut kv = KvClient::new(stream_channel(port));
+            match kv.range(get("a", "z", true)).await {
+                Err(status) if status.code() == Code::Unavailable => None,
+                other => Some(other),
+            }
+        })
+        .await;
+        assert_eq!(refused(refusal), ApiError::UserEmpty);
+        let members = pb::MemberListRequest::default();
+        let mut other = ClusterClient::new(stream_channel(port));
+        assert_eq!(refused(other.member_list(members).await), ApiError::UserEmpty);
+    }
 }

@@ -33,7 +33,7 @@ impl Watcher {
         self.requests.send(WatchRequest { request_union: Some(request) }).expect("the stream is open");
     }
 
-    fn create(&self, request: WatchCreateRequest) {
+    pub(crate) fn create(&self, request: WatchCreateRequest) {
         self.ask(RequestUnion::CreateRequest(request));
     }
 
@@ -43,7 +43,7 @@ impl Watcher {
         response?.ok_or_else(|| Status::unknown("a watch has no end of its own"))
     }
 
-    async fn expect(&mut self) -> WatchResponse {
+    pub(crate) async fn expect(&mut self) -> WatchResponse {
         self.next().await.expect("the stream goes on")
     }
 }
@@ -166,6 +166,22 @@ async fn a_stream_is_told_what_becomes_of_its_watches() {
     let compacted = watcher.expect().await;
     assert!(compacted.canceled && compacted.watch_id == 7);
     assert_eq!(compacted.compact_revision, first + 1);
+}
+
+#[tokio::test]
+async fn no_compaction_ends_a_watch_that_is_up_to_date() {
+    let cluster = Cluster::with_flags(1, &[]).await;
+    let client = cluster.members[0].client();
+    let mut watcher = Watcher::open(cluster.members[0].client_port).await.expect("a stream");
+    watcher.create(prefix("w", 0));
+    let created = revision(&watcher.expect().await);
+    for next in created + 1..created + 300 {
+        // They arrive together, so the member often executes both before its watches know of the put.
+        let (put, _) = tokio::join!(client.put("w/a", "v"), client.compact(next));
+        assert_eq!(put.expect("a put"), next);
+        let response = watcher.expect().await;
+        assert!(!response.canceled && revision(&response) == next, "{response:?}");
+    }
 }
 
 #[tokio::test]

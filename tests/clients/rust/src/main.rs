@@ -9,8 +9,8 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use etcd_client::{
-    Client, Compare, CompareOp, DeleteOptions, Error, EventType, GetOptions, LockOptions, ProclaimOptions,
-    PutOptions, Txn, TxnOp, TxnOpResponse, WatchOptions,
+    Certificate, Client, Compare, CompareOp, ConnectOptions, DeleteOptions, Error, EventType, GetOptions,
+    LockOptions, ProclaimOptions, PutOptions, TlsOptions, Txn, TxnOp, TxnOpResponse, WatchOptions,
 };
 use tokio::io::{AsyncBufReadExt, BufReader, Lines, Stdin, stdin};
 use tokio::sync::{Mutex, mpsc};
@@ -53,7 +53,7 @@ async fn check_all() {
     let endpoints: Vec<String> =
         std::env::args().nth(1).expect("endpoints").split(',').map(str::to_owned).collect();
     let killer = Killer(Rc::new(Mutex::new(BufReader::new(stdin()).lines())));
-    let client = Client::connect(&endpoints, None).await.expect("the members serve");
+    let client = connect(&endpoints).await;
     check_keys(client.clone()).await;
     let changes = check_watches(&client, &endpoints, &killer).await;
     check_leases(client.clone(), &killer).await;
@@ -63,6 +63,15 @@ async fn check_all() {
     println!(
         "keys, {changes} changes seen by {watchers} watchers, leases, a lock held {turns} times, an election: passed"
     );
+}
+
+async fn connect(endpoints: &[String]) -> Client {
+    let options = std::env::var_os("SUITE_CA").map(|ca| {
+        let ca = Certificate::from_pem(std::fs::read(ca).expect("the certificate can be read"));
+        let password = std::env::var("SUITE_PASSWORD").expect("a password");
+        ConnectOptions::new().with_tls(TlsOptions::new().ca_certificate(ca)).with_user("root", password)
+    });
+    Client::connect(endpoints, options).await.expect("the members serve")
 }
 
 /// Fails unless a killed leader explains the error.
@@ -186,7 +195,7 @@ async fn check_watches(client: &Client, endpoints: &[String], killer: &Killer) -
     let revision = client.put("start", "", None).await.unwrap().header().unwrap().revision();
     let mut watchers = vec![watch(client.clone(), "watch/", revision)];
     for endpoint in endpoints {
-        watchers.push(watch(Client::connect([endpoint], None).await.unwrap(), "watch/", revision));
+        watchers.push(watch(connect(std::slice::from_ref(endpoint)).await, "watch/", revision));
     }
 
     let killed = Rc::new(Cell::new(false));

@@ -31,7 +31,7 @@ impl Fixture {
         command.encode(&mut bytes);
         self.index += 1;
         let (_, content) = self.clients.content_of(&Payload::Command(bytes.into()));
-        (self.judge.on_committed(self.index, 0, &content), self.store.apply(self.index, command))
+        (self.judge.on_committed(self.index, 0, None, &content), self.store.apply(self.index, command))
     }
 
     fn put(&mut self) -> (OperationId, Command) {

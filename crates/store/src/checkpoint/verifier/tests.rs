@@ -27,8 +27,8 @@ fn verify(
 /// A state with a single record, as a bug could create it.
 fn state_of(revision: Revision, key: &'static [u8], create_revision: i64, version: i64) -> Snapshot {
     let mut state = State::default();
-    let change = Change::Put { create_revision, version, lease: 0, value: Bytes::from_static(b"value") };
-    state.tables.keys.append(Record::new(revision, Bytes::from_static(key), change, None));
+    let change = Change::Put { create_revision, version, lease: 0, value: b"value" };
+    state.tables.keys.append(Record::new(revision, key, change, None));
     state.tables.keys.advance_revision();
     state.advance_applied_index(1);
     Snapshot::new(state)
@@ -69,7 +69,7 @@ fn a_pair_of_a_later_version_than_the_next_is_not_taken_up() {
 #[should_panic(expected = "a record follows from the one before it")]
 fn a_delete_of_what_is_not_there_is_not_taken_up() {
     let mut state = State::default();
-    state.tables.keys.append(Record::new(FIRST, Bytes::from_static(b"key"), Change::Delete, None));
+    state.tables.keys.append(Record::new(FIRST, b"key", Change::Delete, None));
 }
 
 #[test]

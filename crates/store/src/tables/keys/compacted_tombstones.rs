@@ -39,9 +39,9 @@ impl CompactedTombstones {
     }
 
     /// A compaction drops this delete.
-    pub(crate) fn insert(&mut self, revision: Revision, key: &Bytes) {
+    pub(crate) fn insert(&mut self, revision: Revision, key: &[u8]) {
         if revision.main > self.complete_above {
-            self.deletes.insert(revision, key.clone());
+            self.deletes.insert(revision, Bytes::copy_from_slice(key));
         }
     }
 

@@ -1,7 +1,5 @@
 //! Compaction: discarding what no read at or above a revision can see.
 
-use std::sync::Arc;
-
 use imbl::OrdMap;
 
 use super::record::Record;
@@ -36,11 +34,12 @@ impl Keys {
     fn predecessors_across(&mut self, revision: i64) -> Vec<Revision> {
         let mut needed = Vec::new();
         for record in self.history.iter_from(revision) {
-            let Some(previous) = record.previous.filter(|previous| previous.revision.main < revision) else {
+            let Some(previous) = record.previous().filter(|previous| previous.revision.main < revision)
+            else {
                 continue;
             };
             self.totals.forget_predecessor(record, self.compact_revision);
-            if record.revision.main > revision {
+            if record.revision().main > revision {
                 needed.push(previous.revision);
             }
         }
@@ -50,31 +49,31 @@ impl Keys {
 
     /// Subtracts the history below `revision` from the totals, and removes its tombstones from `dead`. Returns the puts
     /// that are still `needed`, which are added to the totals again as bases.
-    fn forget_below(&mut self, revision: i64, needed: Vec<Revision>) -> OrdMap<Revision, Arc<Record>> {
+    fn forget_below(&mut self, revision: i64, needed: Vec<Revision>) -> OrdMap<Revision, Record> {
         let mut needed = needed.into_iter().peekable();
         let mut bases = OrdMap::new();
-        let mut keep_if_needed = |record: &Arc<Record>| {
+        let mut keep_if_needed = |record: &Record| {
             // A tombstone dropped by an earlier compaction is not needed, and neither is one that is dropped now.
-            while needed.next_if(|needed| *needed < record.revision).is_some() {}
-            if needed.next_if_eq(&record.revision).is_some() && !record.is_tombstone() {
-                bases.insert(record.revision, Arc::clone(record));
+            while needed.next_if(|needed| *needed < record.revision()).is_some() {}
+            if needed.next_if_eq(&record.revision()).is_some() && !record.is_tombstone() {
+                bases.insert(record.revision(), record.clone());
             }
         };
         for base in self.bases.values() {
             keep_if_needed(base);
         }
         for record in self.history.iter_from(self.compact_revision) {
-            if record.revision.main >= revision {
+            if record.revision().main >= revision {
                 break;
             }
             keep_if_needed(record);
             self.totals.forget(record);
             self.totals.forget_predecessor(record, self.compact_revision);
             if record.is_tombstone() {
-                self.compacted_tombstones.insert(record.revision, &record.key);
-                let is_newest = |newest: &Arc<Record>| newest.revision == record.revision;
-                if self.dead.get(&record.key).is_some_and(is_newest) {
-                    self.dead.remove(&record.key);
+                self.compacted_tombstones.insert(record.revision(), record.key());
+                let is_newest = |newest: &Record| newest.revision() == record.revision();
+                if self.dead.get(record.key()).is_some_and(is_newest) {
+                    self.dead.remove(record.key());
                 }
             }
         }
@@ -85,8 +84,8 @@ impl Keys {
     pub(crate) fn drop_compacted(&mut self, key: &[u8]) {
         let Some(old) = self.live.remove(key) else { return };
         self.detach(&old);
-        assert!(old.revision.main < self.compact_revision, "history is kept from the compact revision on");
-        self.totals.live_hash = self.totals.live_hash.wrapping_sub(old.hash);
+        assert!(old.revision().main < self.compact_revision, "history is kept from the compact revision on");
+        self.totals.live_hash = self.totals.live_hash.wrapping_sub(old.hash());
         self.totals.live_bytes -= old.size_bytes();
     }
 }

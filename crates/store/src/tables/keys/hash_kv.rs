@@ -12,9 +12,9 @@
 use std::collections::BTreeSet;
 
 use super::interval::Interval;
-use super::record::Record;
+use super::record::{Change, Record};
 use super::state::Keys;
-use crate::{KeyValue, Rejection, Revision};
+use crate::{Rejection, Revision};
 
 /// The answer to a HashKV request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,8 +51,8 @@ pub(crate) fn at_compaction(before: &Keys, revision: i64) -> HashKv {
     let has_tombstone = || {
         before
             .changes_from(revision)
-            .take_while(|record| record.revision.main == revision)
-            .any(|record| record.is_tombstone())
+            .take_while(|record| record.revision().main == revision)
+            .any(Record::is_tombstone)
     };
     let finds_one = finds_a_pair(before, revision) || has_tombstone();
     let hash = hash_records(before, revision, finds_one);
@@ -63,17 +63,17 @@ fn hash_records(keys: &Keys, revision: i64, finds_one: bool) -> u32 {
     let compact_revision = keys.compact_revision();
     let superseded = superseded_at(keys, revision, finds_one);
     let mut below: Vec<_> = keys.records_below_compaction(0).collect();
-    below.sort_unstable_by_key(|record| record.revision);
+    below.sort_unstable_by_key(|record| record.revision());
     let records = below.into_iter().chain(keys.changes_from(compact_revision));
     let mut crc = crc32c::crc32c(KEY_BUCKET);
     let mut buffer = Vec::new();
-    for record in records.take_while(|record| record.revision.main <= revision) {
+    for record in records.take_while(|record| record.revision().main <= revision) {
         // etcd leaves out a tombstone at the compact revision, because its older versions remove that tombstone,
-        if record.revision.main == compact_revision && record.is_tombstone() {
+        if record.revision().main == compact_revision && record.is_tombstone() {
             continue;
         }
         // and records up to there that have been superseded since.
-        if record.revision.main <= compact_revision && superseded.contains(&record.revision) {
+        if record.revision().main <= compact_revision && superseded.contains(&record.revision()) {
             continue;
         }
         encode_record(record, &mut buffer);
@@ -92,8 +92,8 @@ fn superseded_at(keys: &Keys, revision: i64, finds_one: bool) -> BTreeSet<Revisi
     }
     let until = if finds_one { revision } else { compact_revision };
     keys.changes_from(compact_revision)
-        .take_while(|record| record.revision.main <= until)
-        .filter_map(|record| record.previous)
+        .take_while(|record| record.revision().main <= until)
+        .filter_map(Record::previous)
         .map(|previous| previous.revision)
         .filter(|superseded| superseded.main <= compact_revision)
         .collect()
@@ -109,32 +109,31 @@ fn finds_a_pair(keys: &Keys, revision: i64) -> bool {
 /// Whether etcd finds this pair, the key's newest at `revision`, when it looks for pairs to keep. It does not find a
 /// pair that was deleted and put again in that same revision: its search stops at the delete.
 fn is_found(record: &Record, revision: i64) -> bool {
-    let follows_a_delete_in = |main| record.previous.is_some_and(|previous| previous.revision.main == main);
-    record.revision.main < revision || !follows_a_delete_in(revision)
+    let follows_a_delete_in = |main| record.previous().is_some_and(|previous| previous.revision.main == main);
+    record.revision().main < revision || !follows_a_delete_in(revision)
 }
 
 /// What etcd stores for a record: the revision as key, the pair as value.
 fn encode_record(record: &Record, out: &mut Vec<u8>) {
     out.clear();
-    out.extend_from_slice(&record.revision.main.to_be_bytes());
+    out.extend_from_slice(&record.revision().main.to_be_bytes());
     out.push(b'_');
-    out.extend_from_slice(&u64::from(record.revision.sub).to_be_bytes());
-    if let Some(kv) = record.key_value() {
-        encode_key_value(&kv, out);
-    } else {
-        out.push(b't');
-        encode_key_value(&KeyValue { key: record.key.clone(), ..KeyValue::default() }, out);
+    out.extend_from_slice(&u64::from(record.revision().sub).to_be_bytes());
+    // `mvccpb.KeyValue` in protobuf: fields in the order of their numbers, zero values left out.
+    match record.change() {
+        Change::Put { create_revision, version, lease, value } => {
+            encode_bytes_field(1, record.key(), out);
+            encode_int_field(2, create_revision, out);
+            encode_int_field(3, record.revision().main, out);
+            encode_int_field(4, version, out);
+            encode_bytes_field(5, value, out);
+            encode_int_field(6, lease, out);
+        }
+        Change::Delete => {
+            out.push(b't');
+            encode_bytes_field(1, record.key(), out);
+        }
     }
-}
-
-/// `mvccpb.KeyValue` in protobuf: fields in the order of their numbers, zero values left out.
-fn encode_key_value(kv: &KeyValue, out: &mut Vec<u8>) {
-    encode_bytes_field(1, &kv.key, out);
-    encode_int_field(2, kv.create_revision, out);
-    encode_int_field(3, kv.mod_revision, out);
-    encode_int_field(4, kv.version, out);
-    encode_bytes_field(5, &kv.value, out);
-    encode_int_field(6, kv.lease, out);
 }
 
 const WIRE_VARINT: u8 = 0;

@@ -14,7 +14,7 @@ use crate::Revision;
 /// map of blocks has only a hundredth of the size of the records.
 const BLOCK_RECORDS: usize = 64;
 
-type Block = Arc<Vec<Arc<Record>>>;
+type Block = Arc<Vec<Record>>;
 
 /// An append-only sequence of records, ascending by revision, whose beginning can be dropped.
 #[derive(Debug, Clone, Default)]
@@ -26,40 +26,40 @@ pub(crate) struct History {
 }
 
 impl History {
-    pub(crate) fn push(&mut self, record: Arc<Record>) {
+    pub(crate) fn push(&mut self, record: Record) {
         if let Some(last) = self.last() {
-            assert!(last.revision < record.revision, "history ascends by revision");
+            assert!(last.revision() < record.revision(), "history ascends by revision");
         }
         let tail = Arc::make_mut(&mut self.tail);
         tail.push(record);
         if tail.len() == BLOCK_RECORDS {
             let full = std::mem::take(&mut self.tail);
-            self.sealed.insert(full[0].revision, full);
+            self.sealed.insert(full[0].revision(), full);
         }
     }
 
-    fn last(&self) -> Option<&Arc<Record>> {
+    fn last(&self) -> Option<&Record> {
         self.tail.last().or_else(|| self.sealed.get_max().and_then(|(_, block)| block.last()))
     }
 
-    pub(crate) fn get(&self, revision: Revision) -> Option<&Arc<Record>> {
+    pub(crate) fn get(&self, revision: Revision) -> Option<&Record> {
         let block = match self.tail.first() {
-            Some(first) if first.revision <= revision => &self.tail,
+            Some(first) if first.revision() <= revision => &self.tail,
             Some(_) | None => self.sealed.get_prev(&revision)?.1,
         };
         // Usually revisions are consecutive, with one change each. Then the position can be computed, and no search is
         // needed.
-        let first = block.first()?.revision;
+        let first = block.first()?.revision();
         let guess = usize::try_from(revision.main - first.main).ok().and_then(|at| block.get(at));
-        if let Some(record) = guess.filter(|record| record.revision == revision) {
+        if let Some(record) = guess.filter(|record| record.revision() == revision) {
             return Some(record);
         }
-        let at = block.binary_search_by_key(&revision, |record| record.revision).ok()?;
+        let at = block.binary_search_by_key(&revision, Record::revision).ok()?;
         Some(&block[at])
     }
 
     /// The first record whose main revision is at least `main`, and those after it.
-    pub(crate) fn iter_from(&self, main: i64) -> impl Iterator<Item = &Arc<Record>> {
+    pub(crate) fn iter_from(&self, main: i64) -> impl Iterator<Item = &Record> {
         let start = Revision { main, sub: 0 };
         // The block that begins before `start` may hold it, or may end before it.
         let first_block = self.sealed.get_prev(&start).map_or(start, |(first, _)| *first);
@@ -68,7 +68,7 @@ impl History {
             .map(|(_, block)| block)
             .chain([&self.tail])
             .flat_map(|block| block.iter())
-            .skip_while(move |record| record.revision < start)
+            .skip_while(move |record| record.revision() < start)
     }
 
     /// The records at or after `start` that are in the same block as the first of them. None if there are no more.
@@ -76,7 +76,7 @@ impl History {
         let before = self.sealed.get_prev(&start).map(|(_, block)| block);
         let after = self.sealed.get_next(&start).map(|(_, block)| block);
         before.into_iter().chain(after).chain([&self.tail]).find_map(|block| {
-            let next = block.partition_point(|record| record.revision < start);
+            let next = block.partition_point(|record| record.revision() < start);
             (next < block.len()).then(|| Run { block: Arc::clone(block), next })
         })
     }
@@ -85,13 +85,13 @@ impl History {
     pub(crate) fn drop_blocks_below(&mut self, main: i64) {
         while let Some((first, block)) = self.sealed.get_min() {
             let last = block.last().expect("a sealed block is full");
-            if last.revision.main >= main {
+            if last.revision().main >= main {
                 return;
             }
             let first = *first;
             self.sealed.remove(&first);
         }
-        if self.tail.last().is_some_and(|last| last.revision.main < main) {
+        if self.tail.last().is_some_and(|last| last.revision().main < main) {
             self.tail = Block::default();
         }
     }
@@ -108,15 +108,15 @@ pub(crate) struct Run {
 impl Run {
     /// Where the records after these begin.
     pub(crate) fn end(&self) -> Revision {
-        let last = self.block.last().expect("it was found in the block").revision;
+        let last = self.block.last().expect("it was found in the block").revision();
         Revision { sub: last.sub + 1, ..last }
     }
 }
 
 impl Iterator for Run {
-    type Item = Arc<Record>;
+    type Item = Record;
 
-    fn next(&mut self) -> Option<Arc<Record>> {
+    fn next(&mut self) -> Option<Record> {
         let record = self.block.get(self.next).cloned();
         self.next += 1;
         record
@@ -125,7 +125,7 @@ impl Iterator for Run {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
+
     use proptest::prelude::*;
 
     use super::*;
@@ -154,13 +154,13 @@ mod tests {
         ) {
             let mut history = History::default();
             for &revision in &revisions {
-                history.push(Record::new(revision, Bytes::from_static(b"k"), Change::Delete, None));
+                history.push(Record::new(revision, b"k", Change::Delete, None));
             }
             let mut kept_from = 0;
             for cut in cuts {
                 history.drop_blocks_below(cut);
                 kept_from = kept_from.max(cut);
-                let left: Vec<Revision> = history.iter_from(0).map(|record| record.revision).collect();
+                let left: Vec<Revision> = history.iter_from(0).map(Record::revision).collect();
                 prop_assert!(revisions.ends_with(&left), "only the front goes");
                 let below = left.iter().take_while(|revision| revision.main < kept_from).count();
                 prop_assert!(below < BLOCK_RECORDS, "less than a block stays that could go");
@@ -168,15 +168,15 @@ mod tests {
             for main in kept_from..900 {
                 let start = Revision { main, sub: 0 };
                 let at = revisions.partition_point(|&revision| revision < start);
-                let from: Vec<Revision> = history.iter_from(main).map(|record| record.revision).collect();
+                let from: Vec<Revision> = history.iter_from(main).map(Record::revision).collect();
                 prop_assert_eq!(&from, &revisions[at..]);
                 let run: Vec<Revision> =
-                    history.run_from(start).into_iter().flatten().map(|record| record.revision).collect();
+                    history.run_from(start).into_iter().flatten().map(|record| record.revision()).collect();
                 let end = history.run_from(start).map_or(start, |run| run.end());
                 prop_assert!(from.starts_with(&run));
                 prop_assert_eq!(run.len(), from.partition_point(|&revision| revision < end));
                 prop_assert_eq!(run.is_empty(), from.is_empty());
-                let found = history.get(start).map(|record| record.revision);
+                let found = history.get(start).map(Record::revision);
                 prop_assert_eq!(found, from.first().copied().filter(|&first| first == start));
             }
         }

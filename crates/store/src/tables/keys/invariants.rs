@@ -1,7 +1,8 @@
 //! The invariants of the keys, computed from scratch.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+
+use bytes::Bytes;
 
 use super::interval::Interval;
 use super::record::Record;
@@ -23,7 +24,7 @@ pub(crate) fn check(keys: &Keys) {
 
 /// `leased` contains exactly the present keys that are attached to a lease.
 fn check_leased(keys: &Keys) {
-    let of = |record: &Arc<Record>| record.lease().map(|lease| (lease, record.key.clone()));
+    let of = |record: &Record| record.lease().map(|lease| (lease, Bytes::copy_from_slice(record.key())));
     let expected: imbl::OrdSet<_> = keys.iter_latest(&Interval::From(b"")).filter_map(of).collect();
     assert!(expected == keys.leased, "the keys of each lease are those that hang on it");
 }
@@ -37,7 +38,7 @@ fn check_counters(keys: &Keys) {
 fn check_live(keys: &Keys) {
     for record in keys.iter_latest(&Interval::From(b"")) {
         assert!(!record.is_tombstone(), "a present key's newest record is a put");
-        assert!(record.revision.main <= keys.revision(), "no record lies above the latest revision");
+        assert!(record.revision().main <= keys.revision(), "no record lies above the latest revision");
         let kv = record.key_value().expect("a put has a pair");
         assert!((2..=kv.mod_revision).contains(&kv.create_revision), "1 < create revision ≤ mod revision");
         assert!(kv.version >= 1, "a version counts the put that created the key");
@@ -48,10 +49,10 @@ fn check_dead(keys: &Keys) {
     for tombstone in keys.dead.iter() {
         assert!(tombstone.is_tombstone(), "a deleted key's newest record is a tombstone");
         assert!(
-            tombstone.revision.main >= keys.compact_revision(),
+            tombstone.revision().main >= keys.compact_revision(),
             "no tombstone below the compact revision"
         );
-        assert!(keys.latest(&tombstone.key).is_none(), "a key is present or deleted");
+        assert!(keys.latest(tombstone.key()).is_none(), "a key is present or deleted");
     }
 }
 
@@ -60,18 +61,19 @@ fn check_bases(keys: &Keys) {
     let compact_revision = keys.compact_revision();
     let mut needed = BTreeSet::new();
     for record in keys.iter_at(&Interval::From(b""), compact_revision.max(1)) {
-        let is_latest = keys.latest(&record.key).is_some_and(|latest| latest.revision == record.revision);
-        if record.revision.main < compact_revision && !is_latest {
-            needed.insert(record.revision);
+        let is_latest =
+            keys.latest(record.key()).is_some_and(|latest| latest.revision() == record.revision());
+        if record.revision().main < compact_revision && !is_latest {
+            needed.insert(record.revision());
         }
     }
-    let bases: BTreeSet<Revision> = keys.bases.values().map(|base| base.revision).collect();
+    let bases: BTreeSet<Revision> = keys.bases.values().map(Record::revision).collect();
     assert!(bases == needed, "a base is kept for each key changed since the compaction, and only then");
 }
 
 fn check_totals(keys: &Keys) {
-    let is_superseded = |record: &&Arc<Record>| {
-        keys.latest(&record.key).is_none_or(|latest| latest.revision != record.revision)
+    let is_superseded = |record: &&Record| {
+        keys.latest(record.key()).is_none_or(|latest| latest.revision() != record.revision())
     };
     let history = || keys.changes_from(keys.compact_revision());
     let superseded = keys.bases.values().chain(history().filter(is_superseded));

@@ -4,7 +4,6 @@
 //! revisions.
 
 use std::iter;
-use std::sync::Arc;
 use std::vec;
 
 use bytes::Bytes;
@@ -21,11 +20,11 @@ const RECORD_BYTES: u64 = 17;
 
 /// The records of a part after `since` that are below the compact revision, in order: puts that are still visible, and
 /// invisible deletes of keys that an earlier part may contain.
-fn below_compaction(keys: &Keys, since: i64) -> Vec<Arc<Record>> {
+fn below_compaction(keys: &Keys, since: i64) -> Vec<Record> {
     let deletes = deletes_below_compaction(keys, since)
-        .map(|(&place, key)| Record::new(place, key.clone(), Change::Delete, None));
+        .map(|(&place, key)| Record::new(place, key, Change::Delete, None));
     let mut records: Vec<_> = keys.records_below_compaction(since).cloned().chain(deletes).collect();
-    records.sort_unstable_by_key(|record| record.revision);
+    records.sort_unstable_by_key(Record::revision);
     records
 }
 
@@ -43,10 +42,7 @@ fn history_start(keys: &Keys, since: i64) -> Revision {
 pub(super) fn part_bytes(keys: &Keys, since: i64) -> u64 {
     let history = keys.changes_from(history_start(keys, since).main);
     let records = keys.records_below_compaction(since).chain(history);
-    let records = records.map(|record| match &record.change {
-        Change::Put { value, .. } => encoded_bytes(&record.key, value),
-        Change::Delete => encoded_bytes(&record.key, b""),
-    });
+    let records = records.map(|record| encoded_bytes(record.key(), record.value()));
     let deletes = deletes_below_compaction(keys, since).map(|(_, key)| encoded_bytes(key, b""));
     records.chain(deletes).sum()
 }
@@ -71,7 +67,7 @@ pub(super) struct KeyItems {
 
 enum Stage {
     /// The records below the compact revision, sorted; they are collected once, by reference.
-    BelowCompaction(vec::IntoIter<Arc<Record>>),
+    BelowCompaction(vec::IntoIter<Record>),
     /// The history, some records at a time.
     History(Run),
     Done,
@@ -83,7 +79,7 @@ impl KeyItems {
         Self { keys, since, stage }
     }
 
-    fn next_record(&mut self) -> Option<Arc<Record>> {
+    fn next_record(&mut self) -> Option<Record> {
         loop {
             let start = match &mut self.stage {
                 Stage::BelowCompaction(records) => match records.next() {
@@ -102,7 +98,7 @@ impl KeyItems {
 }
 
 /// All records, in the order of their revisions: the present, and what clients can read of the past.
-pub(crate) fn records(keys: Keys) -> impl Iterator<Item = Arc<Record>> {
+pub(crate) fn records(keys: Keys) -> impl Iterator<Item = Record> {
     let mut items = KeyItems::new(keys, 0);
     iter::from_fn(move || items.next_record())
 }
@@ -121,19 +117,19 @@ const PUT: u8 = 1;
 const DELETE: u8 = 2;
 
 fn encode_record(record: &Record, out: &mut Vec<u8>) {
-    put_item(record.revision, &record.key, &record.change, out);
+    put_item(record.revision(), record.key(), record.change(), out);
 }
 
-fn put_item(revision: Revision, key: &[u8], change: &Change, out: &mut Vec<u8>) {
-    out.push(if *change == Change::Delete { DELETE } else { PUT });
+fn put_item(revision: Revision, key: &[u8], change: Change<'_>, out: &mut Vec<u8>) {
+    out.push(if change == Change::Delete { DELETE } else { PUT });
     put_signed(revision.main, out);
     put_varint(u64::from(revision.sub), out);
     put_bytes(key, out);
     match change {
         Change::Put { create_revision, version, lease, value } => {
-            put_signed(*create_revision, out);
-            put_signed(*version, out);
-            put_signed(*lease, out);
+            put_signed(create_revision, out);
+            put_signed(version, out);
+            put_signed(lease, out);
             put_bytes(value, out);
         }
         Change::Delete => {}
@@ -142,32 +138,32 @@ fn put_item(revision: Revision, key: &[u8], change: &Change, out: &mut Vec<u8>) 
 
 /// The item of a change.
 pub(crate) fn put_record(revision: Revision, event: &Event, out: &mut Vec<u8>) {
-    let KeyValue { key, create_revision, version, lease, value, .. } = event.kv.clone();
+    let KeyValue { ref key, create_revision, version, lease, ref value, .. } = event.kv;
     let change = match event.kind {
         EventKind::Put => Change::Put { create_revision, version, lease, value },
         EventKind::Delete => Change::Delete,
     };
-    put_item(revision, &key, &change, out);
+    put_item(revision, key, change, out);
 }
 
 /// A record as stored in a checkpoint.
-pub(super) struct Item {
+pub(super) struct Item<'a> {
     pub(super) revision: Revision,
-    pub(super) key: Bytes,
-    pub(super) change: Change,
+    pub(super) key: &'a [u8],
+    pub(super) change: Change<'a>,
 }
 
-pub(super) fn take_item(reader: &mut Reader<'_>) -> Result<Item, DecodeError> {
+pub(super) fn take_item<'a>(reader: &mut Reader<'a>) -> Result<Item<'a>, DecodeError> {
     let kind = reader.byte("item of the keys")?;
     if kind != PUT && kind != DELETE {
         return Err(DecodeError::UnknownTag("item of the keys", kind));
     }
-    let (revision, key) = (take_revision(reader)?, reader.bytes()?);
+    let (revision, key) = (take_revision(reader)?, reader.slice()?);
     if kind == DELETE {
         return Ok(Item { revision, key, change: Change::Delete });
     }
     let (create_revision, version, lease) = (reader.signed()?, reader.signed()?, reader.signed()?);
-    let value = reader.bytes()?;
+    let value = reader.slice()?;
     Ok(Item { revision, key, change: Change::Put { create_revision, version, lease, value } })
 }
 

@@ -2,14 +2,15 @@
 //!
 //! Reading order: `request`, `response`, `txn_response` and `check` (requests and answers), `record`, `history`,
 //! `compacted_tombstones`, `tree`, `totals` and `state` (the data), `range`, `selection`, `later`, `write`, `txn`, `compaction`
-//! and `command` (the operations), `codec`, `items`, `restoring` and `hash_kv` (encodings), `invariants`, and `table`
-//! (the common interface of all tables).
+//! and `command` (the operations), `codec`, `items`, `plausible`, `restoring`, `gathered`, `sorting` and `hash_kv` (encodings),
+//! `invariants`, and `table` (the common interface of all tables).
 
 pub(crate) mod check;
 pub(crate) mod codec;
 pub(crate) mod command;
 pub(crate) mod compacted_tombstones;
 pub(crate) mod compaction;
+pub(crate) mod gathered;
 pub(crate) mod hash_kv;
 pub(crate) mod history;
 pub(crate) mod interval;
@@ -17,12 +18,14 @@ pub(crate) mod invariants;
 pub(crate) mod items;
 pub(crate) mod later;
 pub(crate) mod overlap;
+pub(crate) mod plausible;
 pub(crate) mod range;
 pub(crate) mod record;
 pub(crate) mod request;
 pub(crate) mod response;
 pub(crate) mod restoring;
 pub(crate) mod selection;
+pub(crate) mod sorting;
 pub(crate) mod state;
 pub(crate) mod table;
 pub(crate) mod totals;

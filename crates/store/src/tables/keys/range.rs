@@ -1,12 +1,10 @@
 //! Reading a range: at a revision, filtered, sorted, limited.
 
-use std::sync::Arc;
-
 use super::interval::Interval;
 use super::record::{Change, Record};
 use super::selection::Pairs;
 use super::state::Keys;
-use super::tree::Order;
+use super::tree::{Order, Walk};
 use crate::{Budget, RangeRequest, RangeResponse, Rejection, Selection, SortOrder, SortTarget};
 
 /// How far a range of an old revision is read. (The keys of the latest one need not be looked at to be counted.)
@@ -17,6 +15,9 @@ pub(crate) enum Extent {
     /// Up to the limit. The count in the answer is then meaningless.
     Limit,
 }
+
+/// So many keys are not listed if they can be read where they are.
+const MANY_KEYS: usize = 1024;
 
 /// Reads `request` from the table. `revision` is the latest one: the table's own or, within a transaction
 /// that has written, the one being written.
@@ -46,6 +47,9 @@ pub(crate) fn select(
     if request.revision <= 0 || request.revision == revision {
         let present = keys.iter_latest(&interval);
         reading.count = Some(present.len());
+        if budget == Budget::UNLIMITED && present.len() > MANY_KEYS && is_in_place(request) {
+            return Ok(Some(reading.select_in_place(keys.walk_latest(&interval))));
+        }
         let Some(order) = creation_order(request) else { return Ok(reading.select(present)) };
         reading.cap = limit(request).saturating_add(1);
         let max = if request.max_create_revision == 0 { i64::MAX } else { request.max_create_revision };
@@ -61,6 +65,11 @@ pub(crate) fn select(
     }
     reading.count = (extent == Extent::Limit).then_some(0);
     Ok(reading.select(keys.iter_at(&interval, request.revision)))
+}
+
+/// Whether the answer consists of the first keys of the range, in their order.
+fn is_in_place(request: &RangeRequest) -> bool {
+    !request.count_only && !has_filters(request) && is_in_order(request)
 }
 
 /// The order of creation, if only the first keys in that order are asked for. Clients that wait for a lock or for an election
@@ -99,8 +108,17 @@ struct Reading<'a> {
 }
 
 impl Reading<'_> {
+    fn select_in_place(&self, mut present: Walk) -> Selection {
+        let (count, request) = (present.len(), self.request);
+        if request.limit > 0 {
+            present.truncate(limit(request));
+        }
+        let more = present.len() < count;
+        Selection::new(self.revision, count as i64, more, Pairs::in_place(present, request.keys_only))
+    }
+
     /// None if it takes more than the budget.
-    fn select<'a>(&self, present: impl Iterator<Item = &'a Arc<Record>>) -> Option<Selection> {
+    fn select<'a>(&self, present: impl Iterator<Item = &'a Record>) -> Option<Selection> {
         let Self { request, revision, budget, cap, .. } = *self;
         if request.count_only {
             let count = || present.take(budget.keys.saturating_add(1)).count();
@@ -108,12 +126,12 @@ impl Reading<'_> {
             return Some(Selection::new(revision, count as i64, false, Pairs::default()));
         }
         let (mut keys, mut bytes) = (0, 0);
-        let mut records: Vec<Arc<Record>> = Vec::new();
+        let mut records: Vec<Record> = Vec::new();
         for record in present {
             keys += 1;
             if records.len() < cap && passes_filters(record, request) {
                 bytes += record.pair_bytes(request.keys_only);
-                records.push(Arc::clone(record));
+                records.push(record.clone());
             }
             if keys > budget.keys || bytes > budget.bytes {
                 return None;
@@ -167,36 +185,40 @@ struct Put<'a> {
 
 impl<'a> Put<'a> {
     fn of(record: &'a Record) -> Put<'a> {
-        let Change::Put { create_revision, version, value, .. } = &record.change else {
+        let Change::Put { create_revision, version, value, .. } = record.change() else {
             unreachable!("a pair that is present was put");
         };
-        Put { create_revision: *create_revision, version: *version, value }
+        Put { create_revision, version, value }
     }
 }
 
 fn passes_filters(record: &Record, request: &RangeRequest) -> bool {
     let put = Put::of(record);
     let within = |revision, min, max| (min == 0 || revision >= min) && (max == 0 || revision <= max);
-    within(record.revision.main, request.min_mod_revision, request.max_mod_revision)
+    within(record.revision().main, request.min_mod_revision, request.max_mod_revision)
         && within(put.create_revision, request.min_create_revision, request.max_create_revision)
 }
 
 /// Pairs with equal targets stay in the order of their keys (etcd does not define an order).
-fn sort(records: &mut [Arc<Record>], request: &RangeRequest) {
-    let by_target = |a: &Arc<Record>, b: &Arc<Record>| match request.sort_target {
-        SortTarget::Key | SortTarget::Unknown => a.key.cmp(&b.key),
+fn sort(records: &mut [Record], request: &RangeRequest) {
+    let by_target = |a: &Record, b: &Record| match request.sort_target {
+        SortTarget::Key | SortTarget::Unknown => a.key().cmp(b.key()),
         SortTarget::Version => Put::of(a).version.cmp(&Put::of(b).version),
         SortTarget::Create => Put::of(a).create_revision.cmp(&Put::of(b).create_revision),
-        SortTarget::Mod => a.revision.main.cmp(&b.revision.main),
+        SortTarget::Mod => a.revision().main.cmp(&b.revision().main),
         SortTarget::Value => Put::of(a).value.cmp(Put::of(b).value),
     };
-    match (request.sort_order, request.sort_target) {
-        // They are in this order already.
-        (SortOrder::None | SortOrder::Ascend | SortOrder::Unknown, SortTarget::Key | SortTarget::Unknown) => {
-        }
-        (SortOrder::Descend, _) => records.sort_by(|a, b| by_target(b, a)),
-        (SortOrder::None | SortOrder::Ascend | SortOrder::Unknown, _) => records.sort_by(by_target),
+    match request.sort_order {
+        _ if is_in_order(request) => {}
+        SortOrder::Descend => records.sort_by(|a, b| by_target(b, a)),
+        SortOrder::None | SortOrder::Ascend | SortOrder::Unknown => records.sort_by(by_target),
     }
+}
+
+/// Whether the answer has the order of the keys, in which they are read.
+fn is_in_order(request: &RangeRequest) -> bool {
+    request.sort_order != SortOrder::Descend
+        && matches!(request.sort_target, SortTarget::Key | SortTarget::Unknown)
 }
 
 #[cfg(test)]

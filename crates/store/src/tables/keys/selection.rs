@@ -1,13 +1,13 @@
-//! The result of a read, by reference: eight bytes per pair until the pair is needed.
+//! The result of a read, by reference.
 //!
-//! A pair as clients see it takes twelve times as much, in addition to its bytes. So a large answer is created while it
-//! is being sent, and each piece is dropped after sending. A selection holds the records and not the state, so later
-//! writes can change the maps in place.
+//! A pair as clients see it takes a hundred bytes besides its key and value. So a large answer is created while it is being sent,
+//! and each piece is dropped after sending. Until then a selection has eight bytes for each pair, the address of its record; or
+//! only a place in the tree, if many pairs are asked for in the order of their keys.
 
-use std::sync::Arc;
 use std::vec;
 
-use super::record::Record;
+use super::record::{Change, Record};
+use super::tree::Walk;
 use crate::{KeyValue, RangeResponse};
 
 /// The limits of a read that must not take long. A read that exceeds them is aborted.
@@ -49,22 +49,81 @@ impl Selection {
     }
 }
 
-/// Pairs, created from their records when they are needed.
-#[derive(Debug, Clone, Default)]
+/// Pairs, created when they are needed.
+#[derive(Debug, Clone)]
 pub struct Pairs {
-    records: vec::IntoIter<Arc<Record>>,
+    source: Source,
     keys_only: bool,
+}
+
+#[derive(Debug, Clone)]
+enum Source {
+    /// Records in any order.
+    Listed(vec::IntoIter<Record>),
+    /// Records in the order of their keys, where they are.
+    InPlace(Walk),
+    /// Pairs that were created before.
+    Created(vec::IntoIter<KeyValue>),
 }
 
 impl Pairs {
     /// `records` must contain no tombstones.
-    pub(crate) fn new(records: Vec<Arc<Record>>, keys_only: bool) -> Self {
-        Self { records: records.into_iter(), keys_only }
+    pub(crate) fn new(records: Vec<Record>, keys_only: bool) -> Self {
+        Self { source: Source::Listed(records.into_iter()), keys_only }
     }
 
-    /// Iterates over the remaining pairs without removing them.
-    pub fn iter(&self) -> impl Iterator<Item = KeyValue> {
-        self.records.as_slice().iter().map(|record| pair(record, self.keys_only))
+    /// The same for many records in the order of their keys.
+    pub(crate) fn in_place(records: Walk, keys_only: bool) -> Self {
+        Self { source: Source::InPlace(records), keys_only }
+    }
+
+    /// Looks at the remaining pairs without removing them.
+    pub fn visit(&self, mut look: impl FnMut(KeyValueRef<'_>)) {
+        match &self.source {
+            Source::Listed(records) => {
+                records.as_slice().iter().for_each(|record| look(KeyValueRef::of(record, self.keys_only)));
+            }
+            Source::InPlace(records) => {
+                let mut records = records.clone();
+                while let Some(record) = records.peek() {
+                    look(KeyValueRef::of(record, self.keys_only));
+                    records.pass();
+                }
+            }
+            Source::Created(pairs) => pairs.as_slice().iter().for_each(|pair| look(pair.into())),
+        }
+    }
+
+    /// The next pair, without creating it.
+    pub fn peek(&mut self) -> Option<KeyValueRef<'_>> {
+        match &mut self.source {
+            Source::Listed(records) => {
+                records.as_slice().first().map(|record| KeyValueRef::of(record, self.keys_only))
+            }
+            Source::InPlace(records) => records.peek().map(|record| KeyValueRef::of(record, self.keys_only)),
+            Source::Created(pairs) => pairs.as_slice().first().map(KeyValueRef::from),
+        }
+    }
+
+    /// Passes the next pair, which [`Self::peek`] has shown.
+    pub fn pass(&mut self) {
+        match &mut self.source {
+            Source::Listed(records) => drop(records.next()),
+            Source::InPlace(records) => records.pass(),
+            Source::Created(pairs) => drop(pairs.next()),
+        }
+    }
+}
+
+impl Default for Pairs {
+    fn default() -> Self {
+        Self::new(Vec::new(), false)
+    }
+}
+
+impl From<Vec<KeyValue>> for Pairs {
+    fn from(pairs: Vec<KeyValue>) -> Self {
+        Self { source: Source::Created(pairs.into_iter()), keys_only: false }
     }
 }
 
@@ -72,11 +131,24 @@ impl Iterator for Pairs {
     type Item = KeyValue;
 
     fn next(&mut self) -> Option<KeyValue> {
-        self.records.next().map(|record| pair(&record, self.keys_only))
+        match &mut self.source {
+            Source::Listed(records) => records.next().map(|record| pair(&record, self.keys_only)),
+            Source::InPlace(records) => {
+                let pair = pair(records.peek()?, self.keys_only);
+                records.pass();
+                Some(pair)
+            }
+            Source::Created(pairs) => pairs.next(),
+        }
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
-        self.records.size_hint()
+        let left = match &self.source {
+            Source::Listed(records) => records.len(),
+            Source::InPlace(records) => records.len(),
+            Source::Created(pairs) => pairs.len(),
+        };
+        (left, Some(left))
     }
 }
 
@@ -88,4 +160,35 @@ fn pair(record: &Record, keys_only: bool) -> KeyValue {
         pair.value.clear();
     }
     pair
+}
+
+/// A [`KeyValue`] where it is in memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the fields are those of KeyValue")]
+pub struct KeyValueRef<'a> {
+    pub key: &'a [u8],
+    pub create_revision: i64,
+    pub mod_revision: i64,
+    pub version: i64,
+    pub value: &'a [u8],
+    pub lease: i64,
+}
+
+impl<'a> KeyValueRef<'a> {
+    fn of(record: &'a Record, keys_only: bool) -> Self {
+        let Change::Put { create_revision, version, lease, value } = record.change() else {
+            unreachable!("only puts are selected")
+        };
+        let value = if keys_only { &[] } else { value };
+        let mod_revision = record.revision().main;
+        Self { key: record.key(), create_revision, mod_revision, version, value, lease }
+    }
+}
+
+impl<'a> From<&'a KeyValue> for KeyValueRef<'a> {
+    fn from(pair: &'a KeyValue) -> Self {
+        let KeyValue { key, create_revision, mod_revision, version, value, lease } = pair;
+        let (create_revision, mod_revision, version) = (*create_revision, *mod_revision, *version);
+        Self { key, create_revision, mod_revision, version, value, lease: *lease }
+    }
 }

@@ -18,8 +18,8 @@
 //! etcd#19179). All parts are persistent maps: a clone of the table costs a few counters.
 
 use std::iter::Peekable;
+use std::mem;
 use std::ops::RangeInclusive;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
@@ -27,7 +27,7 @@ use imbl::{OrdMap, OrdSet};
 use super::compacted_tombstones::CompactedTombstones;
 use super::history::{History, Run};
 use super::interval::Interval;
-use super::record::{Previous, Record};
+use super::record::Record;
 use super::totals::Totals;
 use super::tree::{self, Tree};
 use crate::Revision;
@@ -53,7 +53,7 @@ pub(crate) struct Keys {
     /// The newest record of each deleted key, a tombstone; none below the compact revision.
     pub(super) dead: Tree,
     /// The newest put before the compact revision of each key that has changed after it.
-    pub(super) bases: OrdMap<Revision, Arc<Record>>,
+    pub(super) bases: OrdMap<Revision, Record>,
     /// All records from the compact revision on, and up to one block of older ones that are no longer part of the
     /// state.
     pub(super) history: History,
@@ -130,6 +130,19 @@ impl Keys {
     }
 }
 
+/// The newest record of each key, present or deleted.
+pub(super) struct NewestRecords {
+    live: Tree,
+    dead: Tree,
+}
+
+impl NewestRecords {
+    /// In the order of the keys.
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Record> {
+        MergeByKey { left: self.live.iter().peekable(), right: self.dead.iter().peekable() }
+    }
+}
+
 /// Merges two iterators over records that are ascending by key and have no key in common.
 struct MergeByKey<L: Iterator, R: Iterator> {
     left: Peekable<L>,
@@ -138,14 +151,14 @@ struct MergeByKey<L: Iterator, R: Iterator> {
 
 impl<'a, L, R> Iterator for MergeByKey<L, R>
 where
-    L: Iterator<Item = &'a Arc<Record>>,
-    R: Iterator<Item = &'a Arc<Record>>,
+    L: Iterator<Item = &'a Record>,
+    R: Iterator<Item = &'a Record>,
 {
-    type Item = &'a Arc<Record>;
+    type Item = &'a Record;
 
     fn next(&mut self) -> Option<Self::Item> {
         match (self.left.peek(), self.right.peek()) {
-            (Some(left), Some(right)) if right.key < left.key => self.right.next(),
+            (Some(left), Some(right)) if right.key() < left.key() => self.right.next(),
             (Some(_), _) => self.left.next(),
             (None, _) => self.right.next(),
         }
@@ -154,13 +167,18 @@ where
 
 /// Reading.
 impl Keys {
-    pub(crate) fn latest(&self, key: &[u8]) -> Option<&Arc<Record>> {
+    pub(crate) fn latest(&self, key: &[u8]) -> Option<&Record> {
         self.live.get(key)
     }
 
     /// The present keys of the interval, in order. It takes no time to say how many there are.
     pub(crate) fn iter_latest(&self, interval: &Interval<'_>) -> tree::Range<'_> {
         self.live.range(interval)
+    }
+
+    /// The same, to be read later.
+    pub(crate) fn walk_latest(&self, interval: &Interval<'_>) -> tree::Walk {
+        self.live.walk(interval)
     }
 
     /// The same in the order in which they were created, and only those created within these revisions.
@@ -178,7 +196,7 @@ impl Keys {
         &'a self,
         interval: &Interval<'_>,
         main: i64,
-    ) -> impl Iterator<Item = &'a Arc<Record>> {
+    ) -> impl Iterator<Item = &'a Record> {
         assert!(main >= self.compact_revision, "no reads below the compact revision");
         let (live, dead) = (self.live.range(interval), self.dead.range(interval));
         MergeByKey { left: live.peekable(), right: dead.peekable() }
@@ -187,18 +205,18 @@ impl Keys {
     }
 
     /// Follows a key's changes back to the newest one at or before `main`.
-    fn as_of<'a>(&'a self, newest: &'a Arc<Record>, main: i64) -> Option<&'a Arc<Record>> {
+    fn as_of<'a>(&'a self, newest: &'a Record, main: i64) -> Option<&'a Record> {
         let mut record = newest;
-        while record.revision.main > main {
-            let previous = record.previous?;
-            let skip = previous.milestone.filter(|milestone| milestone.main > main);
-            record = self.find(skip.unwrap_or(previous.revision))?;
+        while record.revision().main > main {
+            let previous = record.previous()?;
+            let is_far = previous.milestone.main > main;
+            record = self.find(if is_far { previous.milestone } else { previous.revision })?;
         }
         Some(record)
     }
 
     /// A superseded record; `None` if a compaction has dropped it.
-    pub(crate) fn find(&self, revision: Revision) -> Option<&Arc<Record>> {
+    pub(crate) fn find(&self, revision: Revision) -> Option<&Record> {
         if revision.main >= self.compact_revision {
             self.history.get(revision)
         } else {
@@ -212,7 +230,7 @@ impl Keys {
     }
 
     /// Every change from `main` on, in order. `main` must not be below the compact revision.
-    pub(crate) fn changes_from(&self, main: i64) -> impl Iterator<Item = &Arc<Record>> {
+    pub(crate) fn changes_from(&self, main: i64) -> impl Iterator<Item = &Record> {
         self.history.iter_from(main.max(self.compact_revision))
     }
 
@@ -224,10 +242,10 @@ impl Keys {
     /// The records that the compaction has left from before its revision and after `since`: each key's newest put below
     /// the compact revision, unless the key changed again at that revision itself. Unordered. Looks at every present
     /// key, unless there is nothing between the two revisions.
-    pub(crate) fn records_below_compaction(&self, since: i64) -> impl Iterator<Item = &Arc<Record>> {
+    pub(crate) fn records_below_compaction(&self, since: i64) -> impl Iterator<Item = &Record> {
         let between = since + 1..self.compact_revision;
         let both = (!between.is_empty()).then(|| self.bases.values().chain(self.live.iter()));
-        both.into_iter().flatten().filter(move |record| between.contains(&record.revision.main))
+        both.into_iter().flatten().filter(move |record| between.contains(&record.revision().main))
     }
 
     pub(crate) fn compacted_tombstones(&self) -> &CompactedTombstones {
@@ -241,64 +259,96 @@ impl Keys {
 
 /// Writing. Changes get the revision after the current one; [`Keys::advance_revision`] then makes it the latest.
 impl Keys {
-    pub(crate) fn append(&mut self, record: Arc<Record>) {
-        if record.is_tombstone() {
-            let old = self.live.remove(&record.key);
-            return self.append_tombstone(old.as_ref(), record);
-        }
-        self.totals.live_bytes += record.size_bytes();
-        self.totals.live_hash = self.totals.live_hash.wrapping_add(record.hash);
-        let old = self.live.insert(Arc::clone(&record));
-        self.check_follows(&record, old.as_ref());
-        self.attach(&record);
-        match old {
-            Some(old) => self.supersede(&old),
-            None => {
-                self.dead.remove(&record.key);
-            }
-        }
+    pub(crate) fn append(&mut self, record: Record) {
+        self.place(&record);
         self.remember(record);
     }
 
+    /// Makes a record its key's newest one. The history does not have it yet.
+    pub(super) fn place(&mut self, record: &Record) {
+        if record.is_tombstone() {
+            let old = self.live.remove(record.key());
+            return self.place_tombstone(old.as_ref(), record);
+        }
+        self.totals.add_live(record);
+        let old = self.live.insert(record.clone());
+        self.check_follows(record, old.as_ref());
+        self.attach(record);
+        match old {
+            Some(old) => self.supersede(&old),
+            None => {
+                self.dead.remove(record.key());
+            }
+        }
+    }
+
+    /// Counts a change that replaces its key's newest one, but for the trees, which are empty meanwhile.
+    pub(super) fn count(&mut self, record: &Record, before: Option<&Record>) {
+        if let Some(before) = before.filter(|before| !before.is_tombstone()) {
+            self.supersede(before);
+        }
+        if record.is_tombstone() {
+            self.totals.superseded_bytes += record.size_bytes();
+        } else {
+            self.totals.add_live(record);
+            self.attach(record);
+        }
+    }
+
+    /// Removes the newest record of each key, until [`Self::set_newest`].
+    pub(super) fn take_newest(&mut self) -> NewestRecords {
+        NewestRecords { live: mem::take(&mut self.live), dead: mem::take(&mut self.dead) }
+    }
+
+    /// The newest records of the present and of the deleted keys, in the order of the keys.
+    pub(super) fn set_newest(&mut self, live: Vec<Record>, dead: Vec<Record>) {
+        (self.live, self.dead) = (Tree::of_sorted(live), Tree::of_sorted(dead));
+    }
+
     /// Removes present keys, whose tombstones must follow. The result is only memory to be freed.
-    pub(crate) fn take_out(&mut self, doomed: &[Arc<Record>]) -> Option<Tree> {
+    pub(crate) fn take_out(&mut self, doomed: &[Record]) -> Option<Tree> {
         let left = self.live.len() - doomed.len();
         if doomed.len() < MANY_DOOMED || doomed.len() < left {
             for record in doomed {
-                self.live.remove(&record.key);
+                self.live.remove(record.key());
             }
             return None;
         }
         // More keys are deleted than stay: building a new map of the remaining ones is less work.
         let mut doomed = doomed.iter().peekable();
-        let stays = self.live.iter().filter(|live| doomed.next_if(|next| Arc::ptr_eq(next, live)).is_none());
-        let stays: Tree = stays.cloned().collect();
+        let stays = self.live.iter().filter(|live| doomed.next_if(|next| next.is_same(live)).is_none());
+        let stays = Tree::of_sorted(stays.cloned().collect());
         assert_eq!(stays.len(), left, "what is deleted is present, and in the order of the keys");
-        Some(std::mem::replace(&mut self.live, stays))
+        Some(mem::replace(&mut self.live, stays))
     }
 
     /// Appends the tombstone of a key that was removed.
-    pub(crate) fn append_tombstone(&mut self, old: Option<&Arc<Record>>, tombstone: Arc<Record>) {
-        self.check_follows(&tombstone, old);
+    pub(crate) fn append_tombstone(&mut self, old: Option<&Record>, tombstone: Record) {
+        self.place_tombstone(old, &tombstone);
+        self.remember(tombstone);
+    }
+
+    fn place_tombstone(&mut self, old: Option<&Record>, tombstone: &Record) {
+        self.check_follows(tombstone, old);
         self.totals.superseded_bytes += tombstone.size_bytes();
-        self.dead.insert(Arc::clone(&tombstone));
+        self.dead.insert(tombstone.clone());
         if let Some(old) = old {
             self.supersede(old);
         }
-        self.remember(tombstone);
     }
 
     /// Each record must follow the previous one, as the reader of a checkpoint requires. Below the compact revision the
     /// previous one may be dropped.
-    fn check_follows(&self, record: &Record, old: Option<&Arc<Record>>) {
-        let is_so = record.revision.main <= self.compact_revision
-            || record.change.follows(record.revision, old.map(AsRef::as_ref));
+    fn check_follows(&self, record: &Record, old: Option<&Record>) {
+        let is_so = record.revision().main <= self.compact_revision
+            || record.change().follows(record.revision(), old);
         assert!(is_so, "a record follows from the one before it: {record:?} after {old:?}");
     }
 
-    fn remember(&mut self, record: Arc<Record>) {
-        if record.revision.main >= self.compact_revision {
-            self.totals.history_hash = self.totals.history_hash.wrapping_add(record.hash);
+    /// Adds a record to the history, if it belongs there.
+    pub(super) fn remember(&mut self, record: Record) {
+        if record.revision().main >= self.compact_revision {
+            self.totals.history_hash = self.totals.history_hash.wrapping_add(record.hash());
             self.history.push(record);
         }
     }
@@ -307,17 +357,17 @@ impl Keys {
     /// removed with that pair.
     fn attach(&mut self, record: &Record) {
         if let Some(lease) = record.lease() {
-            self.leased.insert((lease, record.key.clone()));
+            self.leased.insert((lease, Bytes::copy_from_slice(record.key())));
         }
     }
 
     /// Removes the lease of a pair that is gone.
     pub(super) fn detach(&mut self, old: &Record) {
         let Some(lease) = old.lease() else { return };
-        let newest = self.live.get(&old.key).and_then(|newest| newest.lease());
+        let newest = self.live.get(old.key()).and_then(Record::lease);
         // The new pair may be attached to the same lease.
         if newest != Some(lease) {
-            self.leased.remove(&(lease, old.key.clone()));
+            self.leased.remove(&(lease, Bytes::copy_from_slice(old.key())));
         }
     }
 
@@ -333,19 +383,19 @@ impl Keys {
         (*of == lease).then_some(key)
     }
 
-    fn supersede(&mut self, old: &Arc<Record>) {
+    fn supersede(&mut self, old: &Record) {
         self.detach(old);
-        self.totals.live_hash = self.totals.live_hash.wrapping_sub(old.hash);
+        self.totals.live_hash = self.totals.live_hash.wrapping_sub(old.hash());
         self.totals.live_bytes -= old.size_bytes();
         self.totals.superseded_bytes += old.size_bytes();
-        if old.revision.main < self.compact_revision {
-            self.totals.bases_hash = self.totals.bases_hash.wrapping_add(old.hash);
-            self.bases.insert(old.revision, Arc::clone(old));
+        if old.revision().main < self.compact_revision {
+            self.totals.bases_hash = self.totals.bases_hash.wrapping_add(old.hash());
+            self.bases.insert(old.revision(), old.clone());
         }
     }
 
-    /// Refers to the previous change of `key`, for its next change.
-    pub(crate) fn previous_of(&self, key: &[u8]) -> Option<Previous> {
-        self.live.get(key).or_else(|| self.dead.get(key)).map(|newest| newest.as_previous())
+    /// The newest record of a key, present or deleted.
+    pub(crate) fn newest(&self, key: &[u8]) -> Option<&Record> {
+        self.live.get(key).or_else(|| self.dead.get(key))
     }
 }

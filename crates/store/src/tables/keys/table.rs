@@ -41,6 +41,10 @@ impl Table for Keys {
         restoring::restore(self, item, progress)
     }
 
+    fn end_part(&mut self, progress: &mut Progress) -> Result<(), CheckpointError> {
+        restoring::end_part(self, progress)
+    }
+
     fn verify(&self, item: &mut Reader<'_>, progress: &mut Progress) -> Result<(), CheckpointError> {
         restoring::verify(self, item, progress)
     }

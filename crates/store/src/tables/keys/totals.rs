@@ -1,7 +1,5 @@
 //! Sums over the records of the table of the keys: hashes and sizes.
 
-use std::sync::Arc;
-
 use imbl::OrdMap;
 
 use super::record::Record;
@@ -21,24 +19,29 @@ pub(crate) struct Totals {
 }
 
 impl Totals {
+    pub(super) fn add_live(&mut self, record: &Record) {
+        self.live_bytes += record.size_bytes();
+        self.live_hash = self.live_hash.wrapping_add(record.hash());
+    }
+
     pub(super) fn forget(&mut self, record: &Record) {
-        self.history_hash = self.history_hash.wrapping_sub(record.hash);
+        self.history_hash = self.history_hash.wrapping_sub(record.hash());
         if record.is_tombstone() {
             self.superseded_bytes -= record.size_bytes();
         }
     }
 
     pub(super) fn forget_predecessor(&mut self, record: &Record, compact_revision: i64) {
-        let Some(previous) = record.previous else { return };
+        let Some(previous) = record.previous() else { return };
         // At the compact revision itself, earlier records are dropped already.
-        if record.revision.main > compact_revision || previous.revision.main >= compact_revision {
-            self.superseded_bytes -= previous.superseded_bytes;
+        if record.revision().main > compact_revision || previous.revision.main >= compact_revision {
+            self.superseded_bytes -= previous.superseded_bytes();
         }
     }
 
-    pub(super) fn set_bases(&mut self, bases: &OrdMap<Revision, Arc<Record>>) {
-        self.bases_hash = bases.values().fold(0, |sum, base| sum.wrapping_add(base.hash));
-        self.superseded_bytes += bases.values().map(|base| base.size_bytes()).sum::<u64>();
+    pub(super) fn set_bases(&mut self, bases: &OrdMap<Revision, Record>) {
+        self.bases_hash = bases.values().fold(0, |sum, base| sum.wrapping_add(base.hash()));
+        self.superseded_bytes += bases.values().map(Record::size_bytes).sum::<u64>();
     }
 }
 
@@ -46,20 +49,20 @@ impl Totals {
     /// The sums computed from the records themselves. `superseded` are those that are not the newest put of their key.
     pub(super) fn from_scratch<'a>(
         live: &'a Tree,
-        bases: impl Iterator<Item = &'a Arc<Record>>,
-        history: impl Iterator<Item = &'a Arc<Record>>,
-        superseded: impl Iterator<Item = &'a Arc<Record>>,
+        bases: impl Iterator<Item = &'a Record>,
+        history: impl Iterator<Item = &'a Record>,
+        superseded: impl Iterator<Item = &'a Record>,
     ) -> Self {
         Self {
             live_hash: hash_sum(live.iter()),
             bases_hash: hash_sum(bases),
             history_hash: hash_sum(history),
-            live_bytes: live.iter().map(|record| record.size_bytes()).sum(),
-            superseded_bytes: superseded.map(|record| record.size_bytes()).sum(),
+            live_bytes: live.iter().map(Record::size_bytes).sum(),
+            superseded_bytes: superseded.map(Record::size_bytes).sum(),
         }
     }
 }
 
-fn hash_sum<'a>(records: impl Iterator<Item = &'a Arc<Record>>) -> u64 {
+fn hash_sum<'a>(records: impl Iterator<Item = &'a Record>) -> u64 {
     records.fold(0, |sum, record| sum.wrapping_add(record.hash_from_scratch()))
 }

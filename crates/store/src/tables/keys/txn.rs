@@ -120,14 +120,14 @@ fn holds(keys: &Keys, compare: &Compare, left: &mut usize) -> Result<bool, Rejec
 }
 
 fn holds_for(record: &Record, compare: &Compare) -> bool {
-    let Change::Put { create_revision, version, lease, value } = &record.change else {
+    let Change::Put { create_revision, version, lease, value } = record.change() else {
         unreachable!("a present key's newest record is a put");
     };
     let ordering = match &compare.operand {
         Operand::Version(given) => version.cmp(given),
         Operand::CreateRevision(given) => create_revision.cmp(given),
-        Operand::ModRevision(given) => record.revision.main.cmp(given),
-        Operand::Value(given) => value.cmp(given),
+        Operand::ModRevision(given) => record.revision().main.cmp(given),
+        Operand::Value(given) => value.cmp(&**given),
         Operand::Lease(given) => lease.cmp(given),
         Operand::Unknown => std::cmp::Ordering::Equal,
     };

@@ -90,23 +90,28 @@ impl<'a> Writer<'a> {
     /// The request must have passed [`check_put`].
     pub(crate) fn put(&mut self, request: &PutRequest) -> PutResponse {
         let next = self.next_revision();
-        let previous = self.keys.previous_of(&request.key);
-        let old = self.keys.latest(&request.key).cloned();
-        let old_kv = old.as_ref().and_then(|record| record.key_value());
-        let (create_revision, version) =
-            old_kv.as_ref().map_or((next.main, 1), |kv| (kv.create_revision, kv.version + 1));
-        let kept = |keep: bool| if keep { old_kv.as_ref() } else { None };
-        // A copy: a slice of the entry would keep the whole buffer in which it arrived.
-        let value = kept(request.ignore_value)
-            .map_or_else(|| Bytes::copy_from_slice(&request.value), |kv| kv.value.clone());
-        let lease = kept(request.ignore_lease).map_or(request.lease, |kv| kv.lease);
-        let key = old.as_ref().map_or_else(|| Bytes::copy_from_slice(&request.key), |old| old.key.clone());
-
-        let change = Change::Put { create_revision, version, lease, value };
+        let newest = self.keys.newest(&request.key).cloned();
+        let old = newest.as_ref().map(Record::change);
+        let change = match old {
+            Some(Change::Put { create_revision, version, lease, value }) => Change::Put {
+                create_revision,
+                version: version + 1,
+                lease: if request.ignore_lease { lease } else { request.lease },
+                value: if request.ignore_value { value } else { &request.value },
+            },
+            Some(Change::Delete) | None => Change::Put {
+                create_revision: next.main,
+                version: 1,
+                lease: request.lease,
+                value: &request.value,
+            },
+        };
+        let previous = newest.as_ref().map(Record::as_previous);
         self.kept = None;
-        self.keys.append(Record::new(next, key, change, previous));
+        self.keys.append(Record::new(next, &request.key, change, previous));
         self.changes += 1;
-        PutResponse { revision: self.revision(), prev_kv: old_kv.filter(|_| request.prev_kv) }
+        let prev_kv = newest.as_ref().filter(|_| request.prev_kv).and_then(Record::key_value);
+        PutResponse { revision: self.revision(), prev_kv }
     }
 
     pub(crate) fn delete_range(&mut self, request: &DeleteRangeRequest) -> DeleteRangeResponse {
@@ -114,7 +119,7 @@ impl<'a> Writer<'a> {
         let doomed: Vec<_> = self.keys.iter_latest(&interval).cloned().collect();
         self.delete(&doomed);
         let prev_kvs: Vec<KeyValue> = if request.prev_kv && self.answers != Answers::None {
-            doomed.iter().filter_map(|record| record.key_value()).collect()
+            doomed.iter().filter_map(Record::key_value).collect()
         } else {
             Vec::new()
         };
@@ -132,27 +137,27 @@ impl<'a> Writer<'a> {
     }
 
     /// Most deletes affect few keys.
-    fn discard(&mut self, doomed: Vec<Arc<Record>>) {
+    fn discard(&mut self, doomed: Vec<Record>) {
         if doomed.len() > SMALL.keys {
             self.garbage.push(Box::new(doomed));
         }
     }
 
     /// Deletes present pairs, given in the order of their keys.
-    fn delete(&mut self, doomed: &[Arc<Record>]) {
+    fn delete(&mut self, doomed: &[Record]) {
         self.kept = None;
         if let Some(taken_out) = self.keys.take_out(doomed) {
             self.garbage.push(Box::new(taken_out));
         }
         for some in doomed.chunks(DELETED_TOGETHER) {
-            let previous: Vec<_> = some.iter().map(|record| record.as_previous()).collect();
+            let previous: Vec<_> = some.iter().map(Record::as_previous).collect();
             let tombstones: Vec<_> = some
                 .iter()
                 .zip(previous)
                 .zip(self.changes..)
                 .map(|((record, previous), sub)| {
                     let revision = Revision { sub, ..self.next_revision() };
-                    Record::new(revision, record.key.clone(), Change::Delete, Some(previous))
+                    Record::new(revision, record.key(), Change::Delete, Some(previous))
                 })
                 .collect();
             self.changes += tombstones.len() as u32;

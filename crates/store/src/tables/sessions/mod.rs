@@ -22,14 +22,15 @@ use crate::checkpoint::part::{Header, Progress};
 use crate::hash::Hasher;
 use crate::table::{Items, Table};
 use crate::wire::{DecodeError, Reader, put_bytes, put_signed, put_varint};
-use crate::{Command, KeyCommand, LeaseCommand, Rejection, Response};
+use crate::{ClusterCommand, Command, KeyCommand, LeaseCommand, Rejection, Response};
 
 /// So many of its latest writes a session can repeat. Older serial numbers are refused.
 pub const SESSION_WINDOW: u64 = 32;
-/// How many answers are kept for all sessions together, and how many bytes they may take. Beyond that only the revisions are
-/// kept.
+/// How many answers are kept for all sessions together, and how many bytes they may take. Beyond that only short answers are
+/// kept, as all refusals are: a write that was refused must not seem done.
 const MAX_ANSWERS: usize = 1 << 20;
 const MAX_ANSWERS_BYTES: u64 = 64 << 20;
+const SHORT_ANSWER_BYTES: usize = 64;
 
 /// A write that is executed once, however often it is repeated.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,6 +51,7 @@ impl SessionCommand {
             Command::Leases(command) => {
                 matches!(command, LeaseCommand::Grant { .. } | LeaseCommand::Revoke { .. })
             }
+            Command::Cluster(ClusterCommand::NoSpace) => true,
             Command::Cluster(_) | Command::Sessions(_) | Command::Users(_) | Command::By(_) => false,
         };
         if self.serial > 0 && is_write { Ok(()) } else { Err(Rejection::InvalidSerial) }
@@ -107,8 +109,11 @@ impl Sessions {
         for key in &old {
             self.forget(key);
         }
-        let has_room = self.answer_bytes < MAX_ANSWERS_BYTES;
-        let answer = if has_room { answer::encode(result).into() } else { Bytes::new() };
+        let mut answer = answer::encode(result);
+        if self.answer_bytes >= MAX_ANSWERS_BYTES && answer.len() > SHORT_ANSWER_BYTES {
+            answer.clear();
+        }
+        let answer = answer.into();
         self.insert((session, serial), Kept { revision, answer });
     }
 

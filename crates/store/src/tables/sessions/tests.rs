@@ -133,3 +133,27 @@ fn an_answer_of_many_small_parts_can_be_too_long_to_be_kept() {
     assert!(client.once(1, Command::txn(txn.clone())).is_ok());
     assert_eq!(client.once(1, Command::txn(txn)), Err(Rejection::AnswerNotKept { revision: 2 }));
 }
+
+/// Else a refused write would seem done when it is repeated.
+#[test]
+fn short_answers_are_kept_even_when_there_is_no_room_for_others() {
+    let mut client = Client::new();
+    let unknown = Command::put(PutRequest { key: "k".into(), lease: 99, ..PutRequest::default() });
+    client.store = {
+        let mut state = client.store.into_state();
+        state.tables.sessions.answer_bytes += MAX_ANSWERS_BYTES;
+        Store::from_state(state)
+    };
+    let apply = |client: &mut Client, serial, command: &Command| {
+        let command = Box::new(command.clone());
+        client.apply(&Command::Sessions(SessionCommand { session: 7, serial, command }))
+    };
+    for _ in 0..2 {
+        assert_eq!(apply(&mut client, 1, &unknown), Err(Rejection::LeaseNotFound));
+    }
+    let long =
+        Command::put(PutRequest { value: vec![b'v'; 100].into(), key: "k".into(), ..PutRequest::default() });
+    apply(&mut client, 2, &long).unwrap();
+    apply(&mut client, 3, &put("a")).unwrap();
+    assert_eq!(apply(&mut client, 3, &put("a")), Err(Rejection::AnswerNotKept { revision: 3 }));
+}

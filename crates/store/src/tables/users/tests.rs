@@ -302,3 +302,43 @@ fn a_checkpoint_has_the_users_and_roles() {
     assert_eq!(restored.ann(), cluster.ann());
     assert_eq!((restored.may_read("a", ""), restored.may_read("a", "b")), (ALLOWED, DENIED));
 }
+
+#[test]
+fn a_session_belongs_to_the_user_who_began_it() {
+    let mut cluster = Cluster::with_ann(&[("rw", "b", "d")]);
+    cluster.change(UserCommand::AddUser { name: "bob".into(), password: None }).unwrap();
+    cluster.change(UserCommand::GrantRole { user: "bob".into(), role: "some".into() }).unwrap();
+    let bob = || Caller::User { name: "bob".into(), proof: Proof::Certificate };
+    let once = |serial, command| {
+        Command::Sessions(SessionCommand { session: 7, serial, command: Box::new(command) })
+    };
+    assert_eq!(cluster.as_ann(Command::Leases(LeaseCommand::Grant { id: 7, ttl_s: 9 })), ALLOWED);
+    assert_eq!(cluster.as_ann(once(1, Command::put(put("b")))), ALLOWED);
+    // Neither is he told her answer, nor can he take the number of her next write.
+    assert_eq!(cluster.run(bob(), once(1, Command::txn(TxnRequest::default()))), DENIED);
+    assert_eq!(cluster.run(bob(), once(2, Command::put(put("c")))), DENIED);
+    let revision = cluster.store.revision();
+    assert_eq!(cluster.as_ann(once(2, Command::put(put("b")))), ALLOWED);
+    assert_eq!(cluster.store.revision(), revision + 1, "it was executed");
+}
+
+/// etcd 3.7.3 refuses them with "revision of auth store is old", too.
+#[test]
+fn a_token_of_an_earlier_auth_revision_does_nothing_with_a_lease_that_has_keys() {
+    let mut cluster = Cluster::with_ann(&[("rw", "b", "d")]);
+    let old =
+        Caller::User { name: "ann".into(), proof: Proof::AuthRevision(cluster.store.users().revision()) };
+    for id in [1, 2] {
+        assert_eq!(cluster.as_ann(Command::Leases(LeaseCommand::Grant { id, ttl_s: 9 })), ALLOWED);
+    }
+    assert_eq!(cluster.as_ann(Command::put(PutRequest { lease: 1, ..put("b") })), ALLOWED);
+    cluster.change(UserCommand::AddRole { name: "other".into() }).unwrap();
+    let permit = |cluster: &Cluster, access| cluster.store.snapshot().permit(Some(&old), access);
+    let is_old = Err(Rejection::User(UserRejection::OldRevision));
+    assert_eq!(permit(&cluster, Access::KeysOfLease(1)), is_old);
+    assert_eq!(permit(&cluster, Access::Renewal(1)), is_old);
+    assert_eq!(permit(&cluster, Access::Renewal(2)), Ok(()), "it has no keys");
+    let revoke = |id| Command::Leases(LeaseCommand::Revoke { id });
+    assert_eq!(cluster.run(old.clone(), revoke(1)), Err(UserRejection::OldRevision));
+    assert_eq!(cluster.run(old.clone(), revoke(2)), ALLOWED);
+}

@@ -1,44 +1,45 @@
-//! Measures the systems alternately: A B A B, each time in a new folder.
+//! Measures the systems alternately, A B B A, each time in a new folder.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use super::super::report::Reported;
-use super::super::target::Target;
-use super::gap::{self, Blow, Noticed};
-use super::members::{Cluster, System};
-use super::scenario::SCENARIOS;
+use tokio::task::JoinSet;
 
-/// What is measured, and for how long.
+use super::super::pace::Pace;
+use super::super::tally::Tally;
+use super::super::target::Target;
+use super::figures::{Book, Figures};
+use super::gap::{self, Blow, Noticed};
+use super::members::{Cluster, MEMBERS, Origin, System};
+use super::{loads, many_keys};
+
+pub(crate) const IDLE: &str = "idle";
+pub(crate) const IDLE_CPU: &str = "CPU of a member, ms a second";
+pub(crate) const IDLE_MEMORY: &str = "memory of a member, MiB";
+pub(crate) const GAP: &str = "longest time without a write, ms";
+
+/// What is measured.
 #[derive(Debug)]
 pub(crate) struct Plan {
     pub(crate) systems: Vec<System>,
     pub(crate) rounds: u32,
+    pub(crate) base_port: u16,
+    pub(crate) sync_delay: Duration,
+    pub(crate) loads: Option<Loads>,
+    /// How often each fault is applied to the leader.
+    pub(crate) gaps: u32,
+    /// With how many keys members are restarted; 0: not at all.
+    pub(crate) keys: u32,
+}
+
+/// The loads, and for how long each is measured.
+#[derive(Clone, Debug)]
+pub(crate) struct Loads {
     pub(crate) seconds: u32,
     pub(crate) warm_up_seconds: u32,
     pub(crate) connections: usize,
     /// Only loads whose names contain this.
     pub(crate) only: Option<String>,
-    pub(crate) gaps: u32,
-    pub(crate) base_port: u16,
-}
-
-/// All results, by system.
-#[derive(Default)]
-pub(crate) struct Results {
-    pub(crate) systems: Vec<(&'static str, SystemResults)>,
-}
-
-/// The results of one system.
-#[derive(Default)]
-pub(crate) struct SystemResults {
-    /// For each of [`SCENARIOS`], the results of each round.
-    pub(crate) loads: [Vec<Vec<Reported>>; SCENARIOS.len()],
-    /// In milliseconds, of all rounds.
-    pub(crate) gaps_ms: BTreeMap<Blow, Vec<f64>>,
-    /// The longest wait of a request each time, in milliseconds.
-    pub(crate) waits_ms: BTreeMap<Blow, Vec<f64>>,
 }
 
 /// Runs the plan. `running` always holds the cluster that runs, so that the caller can stop it.
@@ -46,52 +47,98 @@ pub(crate) async fn run(
     plan: &Plan,
     folder: &Path,
     running: &mut Option<Cluster>,
-    results: &mut Results,
+    figures: &mut Figures,
 ) -> Result<(), String> {
-    results.systems = plan.systems.iter().map(|system| (system.name(), SystemResults::default())).collect();
     for round in 0..plan.rounds {
-        for (system, (name, results)) in plan.systems.iter().zip(&mut results.systems) {
-            eprintln!("round {} of {}: {name}", round + 1, plan.rounds);
-            let folder = folder.join(format!("{name}-{round}"));
-            let cluster = running.insert(Cluster::start(system, &folder, plan.base_port)?);
-            cluster.ready().await?;
-            run_loads(plan, cluster, results).await?;
-            run_gaps(plan, cluster, results).await?;
-            if let Some(cluster) = running.take() {
-                cluster.kill().await;
+        let mut order: Vec<usize> = (0..plan.systems.len()).collect();
+        // Neither is always the first.
+        if round % 2 == 1 {
+            order.reverse();
+        }
+        for number in order {
+            let system = &plan.systems[number];
+            eprintln!("round {} of {}: {}", round + 1, plan.rounds, system.name());
+            let folder = folder.join(format!("{}-{round}", system.name()));
+            let mut book = figures.book(number, round);
+            if plan.loads.is_some() || plan.gaps > 0 {
+                let cluster = start(plan, system, &folder.join("loads"), running).await?;
+                if let Some(loads) = &plan.loads {
+                    run_loads(loads, cluster, &mut book).await?;
+                }
+                run_gaps(plan.gaps, cluster, &mut book).await?;
+                stop(running).await;
+            }
+            if plan.keys > 0 {
+                let cluster = start(plan, system, &folder.join("keys"), running).await?;
+                let target = target(cluster, MEMBERS, 0, 0);
+                many_keys::measure(cluster, target, plan.keys, &mut book).await?;
+                stop(running).await;
             }
         }
     }
     Ok(())
 }
 
-async fn run_loads(plan: &Plan, cluster: &Cluster, results: &mut SystemResults) -> Result<(), String> {
-    for (runs, (name, scenario)) in results.loads.iter_mut().zip(SCENARIOS) {
-        if plan.only.as_ref().is_some_and(|only| !name.contains(only.as_str())) {
-            continue;
-        }
-        let target = Target {
-            endpoints: cluster.endpoints(),
-            connections: plan.connections,
-            pids: cluster.pids(),
-            warm_up: Duration::from_secs(plan.warm_up_seconds.into()),
-            duration: Duration::from_secs(plan.seconds.into()),
-        };
-        let run = scenario.run(target).await.map_err(|error| format!("{name}: {error}"))?;
-        eprintln!("  {name}: {:.0} /s", run[0].measurement.throughput());
-        runs.push(run);
+async fn start<'a>(
+    plan: &Plan,
+    system: &System,
+    folder: &Path,
+    running: &'a mut Option<Cluster>,
+) -> Result<&'a mut Cluster, String> {
+    let origin = Origin {
+        system: system.clone(),
+        folder: folder.to_owned(),
+        base_port: plan.base_port,
+        sync_delay: plan.sync_delay,
+    };
+    let cluster = running.insert(Cluster::start(origin)?);
+    cluster.ready().await?;
+    Ok(cluster)
+}
+
+async fn stop(running: &mut Option<Cluster>) {
+    if let Some(mut cluster) = running.take() {
+        cluster.kill_members().await;
     }
+}
+
+fn target(cluster: &Cluster, connections: usize, warm_up_seconds: u32, seconds: u32) -> Target {
+    Target {
+        endpoints: cluster.endpoints(),
+        connections,
+        pids: cluster.pids(),
+        warm_up: Duration::from_secs(warm_up_seconds.into()),
+        duration: Duration::from_secs(seconds.into()),
+    }
+}
+
+async fn run_loads(loads: &Loads, cluster: &Cluster, book: &mut Book<'_>) -> Result<(), String> {
+    let target = target(cluster, loads.connections, loads.warm_up_seconds, loads.seconds);
+    if loads.only.is_none() {
+        run_idle(&target, book).await?;
+    }
+    loads::measure(&target, loads.only.as_deref(), book).await
+}
+
+/// What members need that have nothing to do.
+async fn run_idle(target: &Target, book: &mut Book<'_>) -> Result<(), String> {
+    let [measurement] = target.measure(&Pace::start(None)?, [&Tally::new()], JoinSet::new()).await?;
+    let servers = measurement.servers.unwrap_or_default();
+    let cpu_ms = measurement.cores(servers.cpu_us) * 1e3 / MEMBERS as f64;
+    eprintln!("  {IDLE}: {cpu_ms:.1} ms a second");
+    book.add(IDLE, IDLE_CPU, cpu_ms);
+    book.add(IDLE, IDLE_MEMORY, (servers.memory_bytes >> 20) as f64 / MEMBERS as f64);
     Ok(())
 }
 
-async fn run_gaps(plan: &Plan, cluster: &mut Cluster, results: &mut SystemResults) -> Result<(), String> {
-    for _ in 0..plan.gaps {
+async fn run_gaps(gaps: u32, cluster: &mut Cluster, book: &mut Book<'_>) -> Result<(), String> {
+    for _ in 0..gaps {
         for blow in Blow::ALL {
             let Noticed { gap, longest_wait } = gap::measure(cluster, blow).await?;
             let [gap_ms, wait_ms] = [gap, longest_wait].map(|time| time.as_secs_f64() * 1e3);
-            eprintln!("  gap after {}: {gap_ms:.0} ms; longest wait: {wait_ms:.0} ms", blow.name());
-            results.gaps_ms.entry(blow).or_default().push(gap_ms);
-            results.waits_ms.entry(blow).or_default().push(wait_ms);
+            eprintln!("  {}: {gap_ms:.0} ms without a write; longest wait: {wait_ms:.0} ms", blow.name());
+            book.add(blow.name(), GAP, gap_ms);
+            book.add(blow.name(), "longest wait of a request, ms", wait_ms);
         }
     }
     Ok(())

@@ -14,8 +14,8 @@ use rustix::process::Signal;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
-use super::super::connection::{Connection, Head};
-use super::super::workload::{Operation, Requests};
+use super::super::connection::Connection;
+use super::super::workload::{Distribution, Keys, Operation, Requests, Values};
 use super::members::{Cluster, MEMBERS};
 
 /// How many clients.
@@ -49,10 +49,10 @@ impl Blow {
 
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Blow::None => "nothing",
-            Blow::Kill => "SIGKILL",
-            Blow::Stop => "SIGSTOP",
-            Blow::Terminate => "SIGTERM",
+            Blow::None => "no fault",
+            Blow::Kill => "SIGKILL to the leader",
+            Blow::Stop => "SIGSTOP to the leader",
+            Blow::Terminate => "SIGTERM to the leader",
         }
     }
 
@@ -137,22 +137,16 @@ async fn start_probes(cluster: &Cluster, leader: usize, record: &Rc<Record>) -> 
     for number in 0..CLIENTS {
         let survivor = survivors[number as usize % survivors.len()];
         let connection = Connection::open(&cluster.endpoint(survivor)).await?;
-        let head = connection.head(Operation::Put.rpc())?;
         let delay = INTERVAL * number / CLIENTS;
-        let requests = Requests::new(Operation::Put, 256, 1000, number.into());
-        probes.spawn_local(probe(connection, head, requests, delay, record.clone()));
+        let keys = Keys::new(1000, Distribution::Uniform, 0, 1);
+        let requests = Requests::new(Operation::Put, keys, Values::new(256.into()), number.into());
+        probes.spawn_local(probe(connection, requests, delay, record.clone()));
     }
     Ok(probes)
 }
 
 /// One client. When it is dropped, it ends, together with its pending writes.
-async fn probe(
-    connection: Connection,
-    head: Head,
-    mut requests: Requests,
-    delay: Duration,
-    record: Rc<Record>,
-) {
+async fn probe(connection: Connection, mut requests: Requests, delay: Duration, record: Rc<Record>) {
     let connection = Rc::new(connection);
     let mut writes = JoinSet::new();
     let mut ticks = tokio::time::interval_at(tokio::time::Instant::now() + delay, INTERVAL);
@@ -160,12 +154,11 @@ async fn probe(
     loop {
         ticks.tick().await;
         while writes.try_join_next().is_some() {}
-        let (connection, head, frame) = (connection.clone(), head.clone(), requests.next());
-        let record = record.clone();
+        let (connection, request, record) = (connection.clone(), requests.next(), record.clone());
         writes.spawn_local(async move {
             let number = record.on_sent();
             // A refused write, or one with an unknown outcome, was not acknowledged.
-            let is_acknowledged = connection.call(&head, frame).await.is_ok();
+            let is_acknowledged = connection.call(request.rpc, request.frame).await.is_ok();
             record.on_answer(number, is_acknowledged);
         });
     }

@@ -1,7 +1,8 @@
 //! Three members as child processes: start, readiness, signals, restart, stop.
 
+use std::ffi::OsStr;
 use std::fs::{self, File};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
@@ -39,42 +40,73 @@ impl System {
         }
     }
 
-    fn command(&self) -> Command {
+    /// The program, and its arguments that are not etcd's flags.
+    fn words(&self) -> Vec<&OsStr> {
         match self {
-            System::Tenure(program) => {
-                let mut command = Command::new(program);
-                command.arg("serve");
-                command
-            }
-            System::Etcd(program) => Command::new(program),
+            System::Tenure(program) => vec![program.as_os_str(), "serve".as_ref()],
+            System::Etcd(program) => vec![program.as_os_str()],
         }
+    }
+}
+
+/// How the members of a cluster are started.
+#[derive(Clone, Debug)]
+pub(crate) struct Origin {
+    pub(crate) system: System,
+    /// Empty at first.
+    pub(crate) folder: PathBuf,
+    /// The first of [`MEMBERS`] ports for clients; those for members follow.
+    pub(crate) base_port: u16,
+    /// How much longer each sync of the disk takes, as on a slower one.
+    pub(crate) sync_delay: Duration,
+}
+
+impl Origin {
+    /// The server's command. strace delays its syncs, if they are to be delayed; it runs in the background, so that the
+    /// child is the server itself.
+    fn command(&self) -> Command {
+        let mut words = Vec::new();
+        let delay = format!("inject=fsync,fdatasync:delay_exit={}", self.sync_delay.as_micros());
+        if !self.sync_delay.is_zero() {
+            words.extend(["strace", "-D", "-f", "--seccomp-bpf", "-qqq", "-o", "/dev/null"].map(OsStr::new));
+            words.extend(["-e", "trace=fsync,fdatasync", "-e", &delay].map(OsStr::new));
+        }
+        words.extend(self.system.words());
+        let mut command = Command::new(words[0]);
+        command.args(&words[1..]);
+        command
     }
 }
 
 /// A running cluster. When it is dropped, its processes are killed.
 pub(crate) struct Cluster {
-    system: System,
-    folder: PathBuf,
-    base_port: u16,
+    origin: Origin,
     members: Vec<Option<Child>>,
 }
 
 impl Cluster {
     /// Starts a cluster in an empty folder.
-    pub(crate) fn start(system: &System, folder: &Path, base_port: u16) -> Result<Cluster, String> {
+    pub(crate) fn start(origin: Origin) -> Result<Cluster, String> {
+        let folder = &origin.folder;
         fs::create_dir_all(folder).map_err(|error| format!("cannot create {}: {error}", folder.display()))?;
-        let mut cluster =
-            Cluster { system: system.clone(), folder: folder.to_owned(), base_port, members: Vec::new() };
-        for number in 0..MEMBERS {
-            let child = cluster.spawn(number)?;
-            cluster.members.push(Some(child));
-        }
+        let mut cluster = Cluster { origin, members: (0..MEMBERS).map(|_| None).collect() };
+        cluster.start_members()?;
         Ok(cluster)
+    }
+
+    /// Starts the members that do not run.
+    pub(crate) fn start_members(&mut self) -> Result<(), String> {
+        for number in 0..MEMBERS {
+            if self.members[number].is_none() {
+                self.members[number] = Some(self.spawn(number)?);
+            }
+        }
+        Ok(())
     }
 
     /// The client address of a member.
     pub(crate) fn endpoint(&self, number: usize) -> String {
-        format!("127.0.0.1:{}", self.base_port + number as u16)
+        format!("127.0.0.1:{}", self.origin.base_port + number as u16)
     }
 
     /// The client addresses of all members.
@@ -88,13 +120,13 @@ impl Cluster {
     }
 
     fn peer_url(&self, number: usize) -> String {
-        format!("http://127.0.0.1:{}", self.base_port + (MEMBERS + number) as u16)
+        format!("http://127.0.0.1:{}", self.origin.base_port + (MEMBERS + number) as u16)
     }
 
     /// Starts a member. Both systems take etcd's flags.
     fn spawn(&self, number: usize) -> Result<Child, String> {
         let name = format!("m{number}");
-        let log = self.folder.join(format!("{name}.log"));
+        let log = self.origin.folder.join(format!("{name}.log"));
         let log = File::options().create(true).append(true).open(&log);
         let log = log.map_err(|error| format!("cannot create the log of {name}: {error}"))?;
         let errors = log.try_clone().map_err(|error| format!("cannot open the log of {name}: {error}"))?;
@@ -102,8 +134,8 @@ impl Cluster {
         let peer_url = self.peer_url(number);
         let cluster: Vec<String> =
             (0..MEMBERS).map(|number| format!("m{number}={}", self.peer_url(number))).collect();
-        let mut command = self.system.command();
-        command.args(["--name", &name]).arg("--data-dir").arg(self.folder.join(&name));
+        let mut command = self.origin.command();
+        command.args(["--name", &name]).arg("--data-dir").arg(self.origin.folder.join(&name));
         command.args(["--listen-client-urls", &client_url, "--advertise-client-urls", &client_url]);
         command.args(["--listen-peer-urls", &peer_url, "--initial-advertise-peer-urls", &peer_url]);
         command.args(["--initial-cluster", &cluster.join(","), "--initial-cluster-state", "new"]);
@@ -116,7 +148,7 @@ impl Cluster {
         }
         command.env_remove(notify::VARIABLE);
         command.stdin(Stdio::null()).stdout(log).stderr(errors).kill_on_drop(true);
-        command.spawn().map_err(|error| format!("cannot start {}: {error}", self.system.name()))
+        command.spawn().map_err(|error| format!("cannot start {}: {error}", self.origin.system.name()))
     }
 
     /// Resolves when every member accepts writes and has caught up.
@@ -129,11 +161,14 @@ impl Cluster {
             };
             for (number, member) in self.members.iter_mut().enumerate() {
                 if let Some(status) = member.as_mut().and_then(|child| child.try_wait().ok().flatten()) {
-                    return Err(format!("member m{number} of {} ended: {status}", self.system.name()));
+                    return Err(format!("member m{number} of {} ended: {status}", self.origin.system.name()));
                 }
             }
             if Instant::now() > deadline {
-                return Err(format!("{} is not ready after {READY_TIMEOUT:?}: {why}", self.system.name()));
+                return Err(format!(
+                    "{} is not ready after {READY_TIMEOUT:?}: {why}",
+                    self.origin.system.name()
+                ));
             }
             tokio::time::sleep(READY_POLL).await;
         }
@@ -175,8 +210,7 @@ impl Cluster {
     async fn call(&self, number: usize, rpc: Rpc, message: &impl Message) -> Result<bytes::Bytes, String> {
         let call = async {
             let connection = Connection::open(&self.endpoint(number)).await?;
-            let head = connection.head(rpc)?;
-            connection.call(&head, frame(message)).await.map_err(|error| error.to_string())
+            connection.call(rpc, frame(message)).await.map_err(|error| error.to_string())
         };
         let answer = tokio::time::timeout(CALL_TIMEOUT, call).await;
         answer.map_err(|_| format!("m{number} does not answer within {CALL_TIMEOUT:?}"))?
@@ -201,11 +235,14 @@ impl Cluster {
         Ok(())
     }
 
-    /// Stops all members and waits until they have exited.
-    pub(crate) async fn kill(mut self) {
+    /// Kills all members at once, and waits until they have exited.
+    pub(crate) async fn kill_members(&mut self) {
         for member in self.members.iter_mut().flatten() {
             // It fails only if the process has exited already.
-            let _ = member.kill().await;
+            let _ = member.start_kill();
+        }
+        for mut member in self.members.iter_mut().filter_map(Option::take) {
+            let _ = member.wait().await;
         }
     }
 }

@@ -1,143 +1,171 @@
-//! The comparison, as text or JSON: medians over the rounds, and ours divided by etcd's.
+//! The comparison as text, as a table of a Markdown document, or as JSON: medians over the rounds, ours divided by etcd's,
+//! and how much that varied from round to round.
 
 use std::fmt::Write;
 
 use serde_json::{Value, json};
 
-use super::super::report::{self, Reported};
-use super::super::tally::{Measurement, ServersUsage};
-use super::compare::{Results, SystemResults};
-use super::gap::Blow;
-use super::scenario::SCENARIOS;
+use super::figures::{Figures, Row};
+use super::goals;
+use super::loads::BESIDE;
 
-/// The figures of a load: their names, and how they are read from a result.
-type Figure = (&'static str, fn(&Measurement) -> f64);
-
-const FIGURES: [Figure; 7] = [
-    ("throughput, /s", Measurement::throughput),
-    ("p50, µs", |measurement| measurement.latency_us.value_at_quantile(0.5) as f64),
-    ("p99, µs", |measurement| measurement.latency_us.value_at_quantile(0.99) as f64),
-    ("servers' CPU, µs each", |measurement| measurement.per_operation(usage(measurement).cpu_us)),
-    ("servers' memory, MiB", |measurement| (usage(measurement).memory_bytes >> 20) as f64),
-    ("own CPU, µs each", |measurement| measurement.per_operation(measurement.own_cpu_us)),
-    ("errors", |measurement| measurement.errors.values().sum::<u64>() as f64),
+/// Figures that a document need not show.
+const DETAILS: [&str; 6] = [
+    "p99.9, µs",
+    "servers' memory, MiB",
+    "servers' disks, bytes each",
+    "own CPU, µs each",
+    "errors",
+    "longest wait of a request, ms",
 ];
 
-/// The processes of a cluster are always known.
-fn usage(measurement: &Measurement) -> ServersUsage {
-    measurement.servers.unwrap_or(ServersUsage { cpu_us: 0, memory_bytes: 0 })
-}
-
 /// As text.
-pub(crate) fn text(results: &Results) -> String {
-    let mut out = format!("{:<32}", "medians over the rounds");
-    for (name, _) in &results.systems {
+pub(crate) fn text(figures: &Figures) -> String {
+    let mut out = format!("{:<44}", "medians over the rounds");
+    for name in &figures.systems {
         write!(out, "{name:>12}").expect("a string takes everything");
     }
-    out.push_str(if results.systems.len() == 2 { "       ratio\n" } else { "\n" });
-    for (number, (name, _)) in SCENARIOS.iter().enumerate() {
-        let runs = |system: &SystemResults| system.loads[number].clone();
-        let first = results.systems.iter().find_map(|(_, system)| runs(system).into_iter().next());
-        for (part, what) in first.iter().flatten().map(|reported| reported.what).enumerate() {
-            writeln!(out, "{name}: {what}").expect("a string takes everything");
-            for (figure, read) in FIGURES {
-                let read = |run: Vec<Reported>| read(&run[part].measurement);
-                let values =
-                    results.systems.iter().map(|(_, system)| median(runs(system).into_iter().map(read)));
-                row(&mut out, figure, &values.collect::<Vec<_>>());
-            }
+    out.push_str(if figures.systems.len() == 2 { "       ratio  from round to round\n" } else { "\n" });
+    let mut work = "";
+    for row in &figures.rows {
+        if row.work != work {
+            work = &row.work;
+            writeln!(out, "{work}").expect("a string takes everything");
         }
-    }
-    writeln!(out, "longest time without an acknowledged write").expect("a string takes everything");
-    for blow in Blow::ALL {
-        let of = |system: &SystemResults| median(system.gaps_ms.get(&blow).into_iter().flatten().copied());
-        let label = format!("after {} to the leader, ms", blow.name());
-        let values: Vec<_> = results.systems.iter().map(|(_, system)| of(system)).collect();
-        row(&mut out, &label, &values);
-    }
-    writeln!(out, "longest wait of a request, in all rounds").expect("a string takes everything");
-    for blow in Blow::ALL {
-        let of = |system: &SystemResults| {
-            let waits = system.waits_ms.get(&blow).into_iter().flatten().copied();
-            waits.max_by(f64::total_cmp)
-        };
-        let label = format!("with {} to the leader, ms", blow.name());
-        let values: Vec<_> = results.systems.iter().map(|(_, system)| of(system)).collect();
-        row(&mut out, &label, &values);
+        write!(out, "  {:<42}", row.figure).expect("a string takes everything");
+        for system in 0..figures.systems.len() {
+            write!(out, "{:>12}", number(row.median(system))).expect("a string takes everything");
+        }
+        if let Some(ratio) = row.ratio() {
+            let (least, most) = ratio.spread;
+            write!(out, "{:>12.2}  {least:.2} to {most:.2}", ratio.median)
+                .expect("a string takes everything");
+        }
+        out.push('\n');
     }
     out
 }
 
-fn row(out: &mut String, label: &str, values: &[Option<f64>]) {
-    write!(out, "  {label:<30}").expect("a string takes everything");
-    for value in values {
-        let value = value.map_or_else(|| "-".to_owned(), |value| format!("{value:.*}", digits(value)));
-        write!(out, "{value:>12}").expect("a string takes everything");
-    }
-    if let [Some(ours), Some(theirs)] = *values
-        && theirs > 0.0
-    {
-        write!(out, "{:>12.2}", ours / theirs).expect("a string takes everything");
-    }
-    out.push('\n');
-}
-
-/// The number of decimal places: three significant digits are enough.
-fn digits(value: f64) -> usize {
-    usize::from(value != 0.0 && value < 100.0)
-}
-
-/// The median; for an even number of values, the mean of the two in the middle.
-fn median(values: impl Iterator<Item = f64>) -> Option<f64> {
-    let mut values: Vec<f64> = values.collect();
-    values.sort_by(f64::total_cmp);
-    let upper = *values.get(values.len() / 2)?;
-    let lower = values[(values.len() - 1) / 2];
-    Some(f64::midpoint(lower, upper))
-}
-
-/// As JSON: every run.
-pub(crate) fn json(results: &Results) -> Value {
-    let systems = results.systems.iter().map(|(name, system)| {
-        let loads = SCENARIOS.iter().zip(&system.loads).map(|((name, _), runs)| {
-            let runs: Vec<Value> = runs.iter().flatten().map(report::json).collect();
-            ((*name).to_owned(), json!(runs))
+/// As a table of a Markdown document.
+pub(crate) fn markdown(figures: &Figures) -> String {
+    let mut out = format!(
+        "| | {} | ratio | from round to round | goal |\n|---|{}---:|---:|---|\n",
+        figures.systems.join(" | "),
+        "---:|".repeat(figures.systems.len())
+    );
+    let is_detail = |row: &Row| DETAILS.contains(&row.figure) || row.work.contains(BESIDE);
+    for row in figures.rows.iter().filter(|row| !is_detail(row)) {
+        write!(out, "| {}: {} |", row.work, row.figure).expect("a string takes everything");
+        for system in 0..figures.systems.len() {
+            write!(out, " {} |", number(row.median(system))).expect("a string takes everything");
+        }
+        let ratio = row.ratio();
+        let (median, spread) = ratio.map_or_else(Default::default, |ratio| {
+            let (least, most) = ratio.spread;
+            (format!("{:.2}", ratio.median), format!("{least:.2} to {most:.2}"))
         });
-        let gaps = system.gaps_ms.iter().map(|(blow, gaps)| (blow.name().to_owned(), json!(gaps)));
-        let waits = system.waits_ms.iter().map(|(blow, waits)| (blow.name().to_owned(), json!(waits)));
-        let loads: serde_json::Map<String, Value> = loads.collect();
-        let gaps: serde_json::Map<String, Value> = gaps.collect();
-        let waits: serde_json::Map<String, Value> = waits.collect();
-        ((*name).to_owned(), json!({ "loads": loads, "gaps_ms": gaps, "longest_waits_ms": waits }))
-    });
-    Value::Object(systems.collect())
+        let goal = goals::of(&row.work, row.figure).zip(row.median(0));
+        let goal = goal.map_or_else(String::new, |(goal, ours)| goal.text(ours, ratio));
+        writeln!(out, " {median} | {spread} | {goal} |").expect("a string takes everything");
+    }
+    out
+}
+
+/// With three digits or more, and commas between thousands.
+fn number(value: Option<f64>) -> String {
+    let Some(value) = value else { return "-".to_owned() };
+    if value != 0.0 && value < 100.0 {
+        return format!("{value:.1}");
+    }
+    let digits = format!("{value:.0}");
+    let mut out = String::new();
+    for (position, digit) in digits.chars().enumerate() {
+        if position > 0 && (digits.len() - position) % 3 == 0 {
+            out.push(',');
+        }
+        out.push(digit);
+    }
+    out
+}
+
+/// As JSON: all that was measured, by work, figure and system.
+pub(crate) fn json(figures: &Figures) -> Value {
+    let mut json = json!({});
+    for row in &figures.rows {
+        json[&row.work][row.figure] = values(figures, row);
+    }
+    json
+}
+
+fn values(figures: &Figures, row: &Row) -> Value {
+    let systems = figures.systems.iter().enumerate();
+    let values =
+        systems.map(|(system, name)| ((*name).to_owned(), json!(row.values(system).collect::<Vec<_>>())));
+    Value::Object(values.collect())
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::compare::GAP;
     use super::*;
 
-    #[test]
-    fn a_median_is_the_middle_one_or_between_the_two() {
-        assert_eq!(median([].into_iter()), None);
-        assert_eq!(median([3.0].into_iter()), Some(3.0));
-        assert_eq!(median([9.0, 1.0].into_iter()), Some(5.0));
-        assert_eq!(median([9.0, 1.0, 2.0].into_iter()), Some(2.0));
+    fn example(systems: Vec<&'static str>) -> Figures {
+        let mut figures = Figures::of(systems);
+        for system in 0..figures.systems.len() {
+            for round in 0..2 {
+                let throughput = 20_000.0 / (1.0 + system as f64) / (1.0 + f64::from(round));
+                figures.book(system, round).add("puts, 64 clients", "throughput, /s", throughput);
+                figures.book(system, round).add("SIGSTOP to the leader", GAP, 500.0 + 500.0 * system as f64);
+                figures.book(system, round).add("SIGSTOP to the leader", "errors", 0.0);
+            }
+        }
+        figures
     }
 
     #[test]
-    fn two_systems_have_a_ratio_and_one_has_none() {
-        let system = |gap_ms: f64| {
-            let mut results = SystemResults::default();
-            results.gaps_ms.insert(Blow::Kill, vec![gap_ms]);
-            results
-        };
-        let mut results = Results { systems: vec![("tenure", system(120.0)), ("etcd", system(1000.0))] };
-        let line = |text: &str| text.lines().find(|line| line.contains("SIGKILL")).map(str::to_owned);
-        let expected = "  after SIGKILL to the leader, ms         120        1000        0.12";
-        assert_eq!(line(&text(&results)).as_deref(), Some(expected));
-        results.systems.pop();
-        let expected = "  after SIGKILL to the leader, ms         120";
-        assert_eq!(line(&text(&results)).as_deref(), Some(expected));
+    fn two_systems_have_a_ratio() {
+        let expected = "\
+medians over the rounds                           tenure        etcd       ratio  from round to round
+puts, 64 clients
+  throughput, /s                                  15,000       7,500        2.00  2.00 to 2.00
+SIGSTOP to the leader
+  longest time without a write, ms                   500       1,000        0.50  0.50 to 0.50
+  errors                                               0           0
+";
+        assert_eq!(text(&example(vec!["tenure", "etcd"])), expected);
+    }
+
+    #[test]
+    fn one_system_has_none() {
+        let text = text(&example(vec!["tenure"]));
+        assert!(text.contains("  throughput, /s                                  15,000\n"), "{text}");
+        assert!(!text.contains("ratio"), "{text}");
+    }
+
+    #[test]
+    fn a_document_has_ratios_and_goals() {
+        let expected = "\
+| | tenure | etcd | ratio | from round to round | goal |
+|---|---:|---:|---:|---:|---|
+| puts, 64 clients: throughput, /s | 15,000 | 7,500 | 2.00 | 2.00 to 2.00 | 4.5, **missed** |
+| SIGSTOP to the leader: longest time without a write, ms | 500 | 1,000 | 0.50 | 0.50 to 0.50 | 450 here, **missed** |
+";
+        assert_eq!(markdown(&example(vec!["tenure", "etcd"])), expected);
+    }
+
+    #[test]
+    fn a_program_reads_all_that_was_measured() {
+        let json = json(&example(vec!["tenure", "etcd"]));
+        assert_eq!(json["puts, 64 clients"]["throughput, /s"]["etcd"], json!([10_000.0, 5_000.0]));
+    }
+
+    #[test]
+    fn numbers_have_commas() {
+        for (value, text) in
+            [(0.0, "0"), (7.25, "7.2"), (99.96, "100.0"), (640.2, "640"), (1_234_567.0, "1,234,567")]
+        {
+            assert_eq!(number(Some(value)), text);
+        }
+        assert_eq!(number(None), "-");
     }
 }

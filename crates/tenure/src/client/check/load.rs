@@ -120,7 +120,7 @@ impl Load {
     /// Runs it until its end, or until SIGINT or SIGTERM.
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let mut connections = Vec::new();
-        for endpoint in options.endpoints.iter().cycle().take(self.clients) {
+        for endpoint in options.endpoints()?.iter().cycle().take(self.clients) {
             let cannot = |status| Failure::new(exit::ERROR, format!("{endpoint}: {}", describe(&status)));
             connections.push(open(options, endpoint).await.map_err(cannot)?);
         }

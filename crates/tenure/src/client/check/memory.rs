@@ -3,10 +3,8 @@
 use std::io;
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tonic::codegen::http::Uri;
 
-use crate::client::connection::address;
+use crate::client::dial::Dialer;
 use crate::client::options::Options;
 use crate::client::{Failure, exit, print};
 
@@ -16,7 +14,7 @@ const MAX_ANSWER_BYTES: u64 = 16 << 20;
 
 /// The resident memory of the first endpoint, `when` seen from the puts.
 pub(super) async fn resident_bytes(options: &Options, when: &str) -> Result<f64, Failure> {
-    let endpoint = options.endpoints.first().map_or("", String::as_str);
+    let endpoint = options.endpoints()?.first().map_or("", String::as_str);
     let fetched = tokio::time::timeout(options.command_timeout, fetch(options, endpoint)).await;
     let found = match fetched {
         Err(_) => Err("no answer in time".to_owned()),
@@ -33,13 +31,9 @@ pub(super) async fn resident_bytes(options: &Options, when: &str) -> Result<f64,
 }
 
 async fn fetch(options: &Options, endpoint: &str) -> io::Result<String> {
-    let (is_encrypted, address) = address(options, endpoint).map_err(io::Error::other)?;
-    if is_encrypted {
-        let uri: Uri = format!("https://{address}").parse().map_err(io::Error::other)?;
-        get(options.tls.connect(&uri, b"http/1.1").await?, address).await
-    } else {
-        get(TcpStream::connect(address).await?, address).await
-    }
+    let dialer = Dialer::new(options, endpoint, b"http/1.1").map_err(io::Error::other)?;
+    let host = dialer.authority().to_owned();
+    get(dialer.dial().await?, &host).await
 }
 
 /// HTTP/1.0, whose answers have no chunks.

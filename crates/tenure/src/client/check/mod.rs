@@ -195,7 +195,7 @@ async fn clean_up(options: &Options, prefix: &str, wanted: CleanupArguments) -> 
         connection::request(options, Kind::Write, compact).await?;
         print(format!("Compacted with revision {revision}\n").as_bytes())?;
     }
-    for endpoint in options.endpoints.iter().filter(|_| wanted.auto_defrag) {
+    for endpoint in options.endpoints()?.iter().filter(|_| wanted.auto_defrag) {
         print(format!("Defragmenting {endpoint:?}\n").as_bytes())?;
         let defragment =
             async |connection| MaintenanceClient::new(connection).defragment(DefragmentRequest {}).await;

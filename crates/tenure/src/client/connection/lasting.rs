@@ -45,7 +45,7 @@ impl Lasting<'_> {
 
     async fn replace(&mut self) -> Result<(), Failure> {
         tokio::time::sleep(RETRY_PAUSE).await;
-        let endpoints = &self.options.endpoints;
+        let endpoints = self.options.endpoints()?;
         self.replaced += 1;
         match open(self.options, &endpoints[self.replaced % endpoints.len()]).await {
             Ok(connection) => self.connection = connection,

@@ -17,7 +17,6 @@ use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response};
 
 use super::*;
-use crate::client::options::tests::defaults;
 
 /// How a [`Member`] answers.
 #[derive(Clone, Copy)]
@@ -92,7 +91,7 @@ impl Kv for Member {
 }
 
 fn options_for(endpoints: &[&str]) -> Options {
-    Options { endpoints: endpoints.iter().map(ToString::to_string).collect(), ..defaults() }
+    Options { endpoints: endpoints.iter().map(ToString::to_string).collect(), ..Options::usual() }
 }
 
 async fn put(options: &Options) -> Result<Response<PutResponse>, Failure> {
@@ -193,9 +192,7 @@ async fn an_endpoint_that_nobody_listens_on_is_named() {
 
 #[tokio::test]
 async fn an_endpoint_without_a_port_is_told_so() {
-    for endpoint in
-        ["127.0.0.1", "http://localhost/", "127.0.0.1:99999", "127.0.0.1:", "127.0.0.1:0", "unix:/socket"]
-    {
+    for endpoint in ["127.0.0.1", "http://localhost/", "127.0.0.1:99999", "127.0.0.1:", "127.0.0.1:0"] {
         let failure = request(&options_for(&[endpoint]), Kind::Read, async |_| Ok(())).await;
         let text = failure.expect_err(endpoint).to_string();
         assert!(text.contains(&format!("{endpoint}: the port is missing")), "{text}");

@@ -8,7 +8,6 @@ use tenure_api::pb::etcdserverpb::{DowngradeInfo, Member, ResponseHeader, Respon
 use tenure_api::pb::mvccpb::KeyValue;
 
 use super::*;
-use crate::client::options::tests::defaults;
 
 const HEADER: ResponseHeader = ResponseHeader {
     cluster_id: 324_952_591_200_643_719,
@@ -22,7 +21,7 @@ const HEADER_HEX_FIELDS: &str =
     "\"ClusterID\" : 48276a8f75b6a87\n\"MemberID\" : 2e1259d415f2a040\n\"Revision\" : 14\n\"RaftTerm\" : 2\n";
 
 fn options(write_out: Format, hex: bool) -> Options {
-    Options { write_out, hex, ..defaults() }
+    Options { write_out, hex, ..Options::usual() }
 }
 
 fn kv_printer(write_out: Format, hex: bool) -> KvPrinter {

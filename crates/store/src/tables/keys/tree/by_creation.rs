@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
-use std::sync::Arc;
 
 use super::node::{Child, Node};
 use super::sum::Sum;
@@ -30,7 +29,7 @@ pub(crate) struct ByCreation<'a> {
 #[derive(Debug)]
 enum Candidate<'a> {
     Node(&'a Node),
-    Record(&'a Arc<Record>),
+    Record(&'a Record),
 }
 
 impl<'a> ByCreation<'a> {
@@ -78,7 +77,7 @@ impl<'a> ByCreation<'a> {
 }
 
 impl<'a> Iterator for ByCreation<'a> {
-    type Item = &'a Arc<Record>;
+    type Item = &'a Record;
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {

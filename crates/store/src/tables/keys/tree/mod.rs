@@ -10,12 +10,13 @@ mod node;
 mod range;
 mod sorted;
 mod sum;
-
-use std::sync::Arc;
+mod walk;
 
 pub(crate) use by_creation::{ByCreation, Order};
 use node::Child;
 pub(crate) use range::Range;
+pub(super) use sorted::{common_bytes, head};
+pub(crate) use walk::Walk;
 
 use super::interval::Interval;
 use super::record::Record;
@@ -27,17 +28,22 @@ pub(crate) struct Tree {
 }
 
 impl Tree {
+    /// A tree of these records, which must be in the order of their keys. Nothing is searched for.
+    pub(crate) fn of_sorted(records: Vec<Record>) -> Self {
+        Self { root: Child::of_sorted(records) }
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.root.sum.records
     }
 
-    pub(crate) fn get(&self, key: &[u8]) -> Option<&Arc<Record>> {
+    pub(crate) fn get(&self, key: &[u8]) -> Option<&Record> {
         let (records, at) = self.root.search(key);
         at.ok().map(|at| &records[at])
     }
 
     /// Returns the record of the same key that it replaces.
-    pub(crate) fn insert(&mut self, record: Arc<Record>) -> Option<Arc<Record>> {
+    pub(crate) fn insert(&mut self, record: Record) -> Option<Record> {
         let (old, split) = self.root.insert(record);
         if let Some(right) = split {
             self.root.grow(right);
@@ -45,7 +51,7 @@ impl Tree {
         old
     }
 
-    pub(crate) fn remove(&mut self, key: &[u8]) -> Option<Arc<Record>> {
+    pub(crate) fn remove(&mut self, key: &[u8]) -> Option<Record> {
         // Nothing is copied for a key that is not there.
         self.get(key)?;
         let removed = self.root.remove(key);
@@ -69,6 +75,11 @@ impl Tree {
                 Range::new(&self.root, interval.start(), self.ranks(interval).len())
             }
         }
+    }
+
+    /// The same, to be read later.
+    pub(crate) fn walk(&self, interval: &Interval<'_>) -> Walk {
+        Walk::new(&self.root, interval.start(), self.ranks(interval).len())
     }
 
     /// The records of an interval in the order in which their keys were created, as far as they are asked for. Only those
@@ -96,16 +107,6 @@ impl Tree {
     /// Panics if a node violates an invariant.
     pub(super) fn check_invariants(&self) {
         self.root.check_invariants();
-    }
-}
-
-impl FromIterator<Arc<Record>> for Tree {
-    fn from_iter<I: IntoIterator<Item = Arc<Record>>>(records: I) -> Self {
-        let mut tree = Self::default();
-        for record in records {
-            tree.insert(record);
-        }
-        tree
     }
 }
 

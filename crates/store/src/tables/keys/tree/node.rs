@@ -9,7 +9,7 @@ use crate::tables::keys::record::Record;
 
 #[derive(Debug, Clone)]
 pub(super) enum Node {
-    Leaf(Sorted<Arc<Record>>),
+    Leaf(Sorted<Record>),
     Inner(Sorted<Child>),
 }
 
@@ -22,9 +22,9 @@ pub(super) struct Child {
     pub(super) node: Arc<Node>,
 }
 
-impl Keyed for Arc<Record> {
+impl Keyed for Record {
     fn key(&self) -> &[u8] {
-        &self.key
+        Record::key(self)
     }
 }
 
@@ -50,8 +50,24 @@ impl Child {
         Self { from, sum: node.sum(), node: Arc::new(node) }
     }
 
+    /// The root of a tree of these records, which must be in the order of their keys.
+    pub(super) fn of_sorted(records: Vec<Record>) -> Self {
+        let mut level: Vec<Child> = Vec::new();
+        for records in Sorted::cut(records) {
+            let leaf = match level.last().map(|left| &*left.node) {
+                Some(Node::Leaf(left)) => after(left, records),
+                Some(Node::Inner(_)) | None => Self::new(records[0].key().into(), Node::Leaf(records)),
+            };
+            level.push(leaf);
+        }
+        while level.len() > 1 {
+            level = Sorted::cut(level).map(above).collect();
+        }
+        level.pop().unwrap_or_default()
+    }
+
     /// The leaf of a key, and where the key is in it, or would be.
-    pub(super) fn search(&self, key: &[u8]) -> (&Sorted<Arc<Record>>, Result<usize, usize>) {
+    pub(super) fn search(&self, key: &[u8]) -> (&Sorted<Record>, Result<usize, usize>) {
         let mut node = &self.node;
         loop {
             match &**node {
@@ -77,7 +93,7 @@ impl Child {
     }
 
     /// Returns the record that it replaces, and a node that has to follow this one if it had to be split.
-    pub(super) fn insert(&mut self, record: Arc<Record>) -> (Option<Arc<Record>>, Option<Child>) {
+    pub(super) fn insert(&mut self, record: Record) -> (Option<Record>, Option<Child>) {
         let added = Sum::of_record(&record);
         let (old, split) = Arc::make_mut(&mut self.node).insert(record);
         match &old {
@@ -88,7 +104,7 @@ impl Child {
         (old, split)
     }
 
-    pub(super) fn remove(&mut self, key: &[u8]) -> Option<Arc<Record>> {
+    pub(super) fn remove(&mut self, key: &[u8]) -> Option<Record> {
         let removed = Arc::make_mut(&mut self.node).remove(key)?;
         self.sum = self.sum.without(&removed).unwrap_or_else(|| self.node.sum());
         Some(removed)
@@ -142,7 +158,7 @@ impl Child {
 }
 
 impl Node {
-    fn width(&self) -> usize {
+    pub(super) fn width(&self) -> usize {
         match self {
             Self::Leaf(records) => records.len(),
             Self::Inner(children) => children.len(),
@@ -151,7 +167,7 @@ impl Node {
 
     fn sum(&self) -> Sum {
         match self {
-            Self::Leaf(records) => records.iter().map(|record| Sum::of_record(record)).collect(),
+            Self::Leaf(records) => records.iter().map(Sum::of_record).collect(),
             Self::Inner(children) => children.iter().map(|child| child.sum).collect(),
         }
     }
@@ -163,25 +179,25 @@ impl Node {
         }
     }
 
-    fn insert(&mut self, record: Arc<Record>) -> (Option<Arc<Record>>, Option<Child>) {
+    fn insert(&mut self, record: Record) -> (Option<Record>, Option<Child>) {
         match self {
-            Self::Leaf(records) => match records.search(&record.key) {
+            Self::Leaf(records) => match records.search(record.key()) {
                 Ok(at) => (Some(mem::replace(&mut records[at], record)), None),
                 Err(at) => (None, records.insert(at, record).map(|right| after(records, right))),
             },
             Self::Inner(children) => {
-                if *record.key < *children[0].from {
-                    let from = (*record.key).into();
+                if *record.key() < *children[0].from {
+                    let from = (*record.key()).into();
                     children.replace_first(Child { from, ..children[0].clone() });
                 }
-                let at = position(children, &record.key);
+                let at = position(children, record.key());
                 let (old, split) = children[at].insert(record);
                 (old, split.and_then(|right| children.insert(at + 1, right)).map(above))
             }
         }
     }
 
-    fn remove(&mut self, key: &[u8]) -> Option<Arc<Record>> {
+    fn remove(&mut self, key: &[u8]) -> Option<Record> {
         match self {
             Self::Leaf(records) => records.search(key).ok().map(|at| records.remove(at)),
             Self::Inner(children) => {
@@ -197,7 +213,7 @@ impl Node {
 }
 
 /// The leaf that follows another one. The shortest key between the two tells them apart.
-fn after(left: &Sorted<Arc<Record>>, right: Sorted<Arc<Record>>) -> Child {
+fn after(left: &Sorted<Record>, right: Sorted<Record>) -> Child {
     let (last, first) = (left[left.len() - 1].key(), right[0].key());
     let from = first[..=common_bytes(last, first)].into();
     Child::new(from, Node::Leaf(right))

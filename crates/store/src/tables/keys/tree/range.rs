@@ -1,7 +1,6 @@
 //! Records in the order of their keys.
 
 use std::slice;
-use std::sync::Arc;
 
 use super::node::{Child, Node, position};
 use super::sorted::Sorted;
@@ -12,12 +11,12 @@ use crate::tables::keys::record::Record;
 pub(crate) struct Range<'a> {
     /// What follows in the nodes above the leaf, from the root down.
     above: Vec<slice::Iter<'a, Child>>,
-    leaf: slice::Iter<'a, Arc<Record>>,
+    leaf: slice::Iter<'a, Record>,
     left: usize,
 }
 
 impl<'a> Range<'a> {
-    pub(super) fn one(records: &'a Sorted<Arc<Record>>, at: usize) -> Self {
+    pub(super) fn one(records: &'a Sorted<Record>, at: usize) -> Self {
         Self { above: Vec::new(), leaf: records.iter_from(at), left: 1 }
     }
 
@@ -64,7 +63,7 @@ impl<'a> Range<'a> {
 }
 
 impl<'a> Iterator for Range<'a> {
-    type Item = &'a Arc<Record>;
+    type Item = &'a Record;
 
     fn next(&mut self) -> Option<Self::Item> {
         self.left = self.left.checked_sub(1)?;

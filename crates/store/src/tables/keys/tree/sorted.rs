@@ -37,6 +37,16 @@ impl<T: Keyed> Sorted<T> {
         sorted
     }
 
+    /// Cuts entries in the order of their keys into nodes of equal width, which have room for more.
+    pub(super) fn cut(entries: Vec<T>) -> impl Iterator<Item = Self> {
+        let nodes = entries.len().div_ceil(MAX_WIDTH - MIN_WIDTH);
+        let mut rest = entries.into_iter();
+        (1..=nodes).rev().map(move |left| {
+            let width = rest.len().div_ceil(left);
+            Self::new(rest.by_ref().take(width).collect())
+        })
+    }
+
     pub(super) fn len(&self) -> usize {
         self.entries.len()
     }
@@ -148,12 +158,12 @@ impl<T> IndexMut<usize> for Sorted<T> {
 }
 
 /// How many bytes two keys have in common at the beginning.
-pub(super) fn common_bytes(one: &[u8], other: &[u8]) -> usize {
+pub(in super::super) fn common_bytes(one: &[u8], other: &[u8]) -> usize {
     one.iter().zip(other).take_while(|(one, other)| one == other).count()
 }
 
 /// The first eight bytes as a number, which is in the order of the keys. Zeros follow the end of a shorter key.
-fn head(key: &[u8]) -> u64 {
+pub(in super::super) fn head(key: &[u8]) -> u64 {
     let mut bytes = [0; 8];
     let count = key.len().min(bytes.len());
     bytes[..count].copy_from_slice(&key[..count]);

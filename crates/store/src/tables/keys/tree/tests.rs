@@ -20,9 +20,9 @@ fn key(number: u16) -> Bytes {
     text.into()
 }
 
-fn record(number: u16, created: i64) -> Arc<Record> {
-    let change = Change::Put { create_revision: created, version: 1, lease: 0, value: Bytes::new() };
-    Record::new(Revision { main: created, sub: 0 }, key(number), change, None)
+fn record(number: u16, created: i64) -> Record {
+    let change = Change::Put { create_revision: created, version: 1, lease: 0, value: b"" };
+    Record::new(Revision { main: created, sub: 0 }, &key(number), change, None)
 }
 
 #[derive(Debug, Clone)]
@@ -52,17 +52,24 @@ fn numbers(from: u16, count: u16, step: u16) -> impl Iterator<Item = u16> {
     (0..count).map(move |at| from.wrapping_add(at.wrapping_mul(step)))
 }
 
-fn check_reads(tree: &Tree, list: &BTreeMap<Bytes, Arc<Record>>, start: &[u8], end: &[u8]) {
+fn check_reads(tree: &Tree, list: &BTreeMap<Bytes, Record>, start: &[u8], end: &[u8]) {
     for interval in [Interval::Span(start, end), Interval::From(start), Interval::Point(start)] {
         let is_inside = |key: &[u8]| match interval {
             Interval::Point(only) => key == only,
             Interval::Span(start, end) => start <= key && key < end,
             Interval::From(start) => start <= key,
         };
-        let expected: Vec<_> = list.values().filter(|record| is_inside(&record.key)).cloned().collect();
+        let expected: Vec<_> = list.values().filter(|record| is_inside(record.key())).cloned().collect();
         let found = tree.range(&interval);
         assert_eq!(found.len(), expected.len());
         assert!(found.eq(expected.iter()), "the records of an interval, in order");
+        let mut walk = tree.walk(&interval);
+        assert_eq!(walk.len(), expected.len());
+        for record in &expected {
+            assert!(walk.peek() == Some(record), "the same, one after another");
+            walk.pass();
+        }
+        assert!(walk.peek().is_none());
         for order in [Order::FirstCreated, Order::LastCreated] {
             for created in [i64::MIN..=i64::MAX, 100..=200, i64::MIN..=-1] {
                 let mut expected = expected.clone();
@@ -82,7 +89,7 @@ fn check_reads(tree: &Tree, list: &BTreeMap<Bytes, Arc<Record>>, start: &[u8], e
 
 impl PartialEq for Record {
     fn eq(&self, other: &Self) -> bool {
-        (self.revision, &self.key) == (other.revision, &other.key)
+        (self.revision(), self.key()) == (other.revision(), other.key())
     }
 }
 
@@ -99,7 +106,7 @@ proptest! {
                     for (number, created) in numbers(from, count, step).zip(at as i64 * 100..) {
                         let record = record(number, created);
                         let old = tree.insert(record.clone());
-                        prop_assert_eq!(old, list.insert(record.key.clone(), record));
+                        prop_assert_eq!(old, list.insert(Bytes::copy_from_slice(record.key()), record));
                     }
                 }
                 Step::Remove { from, count, step } => {
@@ -109,6 +116,13 @@ proptest! {
                 }
             }
             tree.check_invariants();
+            let built = Tree::of_sorted(list.values().cloned().collect());
+            built.check_invariants();
+            prop_assert!(built.iter().eq(list.values()));
+            if at % 2 == 1 {
+                // The next steps change the one that was built at once.
+                tree = built;
+            }
             prop_assert!(tree.iter().eq(list.values()));
             let (start, end) = (key(bounds.0), key(bounds.1));
             prop_assert!([&start, &end].iter().all(|key| tree.get(key) == list.get(*key)));

@@ -1,0 +1,46 @@
+// What the reader has changed: interventions, settings, and how to begin.
+
+import { html, set } from './dom.js';
+import { Prompt } from './prompt.js';
+import { settings } from './settings.js';
+
+/**
+ * @typedef {import('./player.js').Player} Player
+ * @typedef {{intervene: (...steps: string[]) => Promise<unknown>, undo: () => void, compare: () => void, set: (set: string) => void}} Hands
+ */
+
+export class Changes {
+  /** @param {Player} player @param {Hands | null} hands None for a recorded page. */
+  constructor(player, hands) {
+    this.player = player;
+    const { added, script } = player.run;
+    const list = (/** @type {import('./recording.js').Step[]} */ all, name = '') => html('ol', { class: `steps ${name}` }, ...all.map(({ t, text }) =>
+      html('li', {}, html('button', { onclick: () => player.rest(t) }, html('time', {}, t.toFixed(0)), ` ${text}`))));
+    this.heal = html('button', { onclick: () => hands?.intervene('heal') }, 'Heal all links');
+    /** Only Raft's members know what etcdctl wants. */
+    this.prompt = hands && player.run.unknown.length === 0 ? new Prompt(player, hands.intervene) : null;
+    const hint = hands ? 'Choose a member or a link, and decide what happens to it now. The past stays as it is; the future is played again.'
+      : 'Choose a member or a message to see more. To intervene, run “tenure lab”.';
+    this.element = html('section', { class: 'box changes' },
+      html('h2', {}, added.length > 0 ? 'You did' : hands ? 'Break something' : 'Look closer'),
+      added.length > 0 ? list(added, 'added') : html('p', {}, hint),
+      player.other && html('p', { class: 'quiet' }, ...this.difference()),
+      hands && html('div', { class: 'choices' }, added.length > 0 && html('button', { onclick: hands.undo }, 'Undo the last'), added.length > 0 && html('button', { onclick: hands.compare, 'aria-pressed': String(player.isCompared) }, 'Two futures'), this.heal),
+      this.prompt && this.prompt.element,
+      script.length > 0 && html('details', {}, html('summary', {}, 'What the scene itself does'), list(script)),
+      hands && player.run.settings.length > 0 && settings(player.run.settings, hands.set));
+  }
+
+  draw() {
+    set(this.heal, { class: this.player.run.cutsAt(this.player.t).size ? '' : 'useless' });
+    this.prompt?.draw();
+  }
+
+  /** What the reader's last change has led to. @returns {import('./dom.js').Child[]} */
+  difference() {
+    const { player } = this;
+    if (!player.parting) return ['Your last change has changed nothing.'];
+    const { t, here, there } = player.parting;
+    return [html('button', { class: 'parting', onclick: () => player.rest(t) }, `After ${t.toFixed(0)} ms`), ` your last change makes a difference. First comes: ${here}${there ? `; without it: ${there}` : ''}.`];
+  }
+}

@@ -1,0 +1,162 @@
+// Leases, and the locks and elections that are built on them.
+//
+// Clients of etcd and Tenure claim a name with a key below it that is called after their lease: `NAME/LEASE`. The oldest of these
+// keys holds the lock, or leads the election, and its value says who that is, if the client has written it.
+
+import { html, set } from '../dom.js';
+import { Refusal, call } from './api.js';
+import { endOf, fromBase64, hex, of, shown, toBase64 } from './bytes.js';
+import { ask } from './dialog.js';
+import { Rows } from './rows.js';
+
+/**
+ * @typedef {import('./cluster.js').Cluster} Cluster
+ *
+ * @typedef {object} Lease
+ * @property {string} id In decimal.
+ * @property {number} granted How many seconds it lasts without a renewal.
+ * @property {number} ends When it ends, if it is not renewed.
+ * @property {string[] | null} keys Null if the user may not see them.
+ *
+ * @typedef {{name: string, holder: string, lease: string, revision: number, waiting: number}} Claim
+ */
+
+const ASK_MS = 2000;
+/** More leases are only counted. */
+const LEASES = 60;
+const KEYS = 5;
+
+/** @param {Cluster} cluster @param {string} id @returns {Promise<Lease | null>} */
+async function leaseOf(cluster, id) {
+  const ask = (/** @type {boolean} */ keys) => call(cluster.at, '/v3/lease/timetolive', { ID: id, keys });
+  const answer = await ask(true).catch((error) => {
+    if (error instanceof Refusal && error.isDenied) return ask(false).then((rest) => ({ ...rest, isDenied: true }));
+    throw error;
+  });
+  if (Number(answer.TTL ?? 0) < 0) return null;
+  return { id, granted: Number(answer.grantedTTL ?? 0), ends: Date.now() + Number(answer.TTL ?? 0) * 1000, keys: answer.isDenied ? null : (answer.keys ?? []).map(fromBase64) };
+}
+
+/** Who holds a name, and how many wait for it. @param {Cluster} cluster @param {string} name @returns {Promise<Claim | null>} */
+async function claimOf(cluster, name) {
+  const range = { key: toBase64(`${name}/`), range_end: toBase64(endOf(`${name}/`) ?? '\0') };
+  const { kvs = [], count = 0 } = await call(cluster.at, '/v3/kv/range', { ...range, sort_order: 'ASCEND', sort_target: 'CREATE', limit: 1 });
+  const [oldest] = kvs;
+  return oldest ? { name, holder: fromBase64(oldest.value), lease: oldest.lease ?? '0', revision: Number(oldest.create_revision), waiting: Number(count) - 1 } : null;
+}
+
+export class Claims {
+  /** @param {Cluster} cluster */
+  constructor(cluster) {
+    this.cluster = cluster;
+    /** @type {Lease[]} */
+    this.leases = [];
+    /** @type {Claim[]} */
+    this.claims = [];
+    this.count = 0;
+    this.locks = new Rows(html('ul', { class: 'claims' }), (/** @type {Claim} */ claim) => this.lock(claim));
+    this.list = new Rows(html('ul', { class: 'claims' }), (/** @type {Lease} */ lease) => this.lease(lease));
+    this.noLocks = html('p', { class: 'quiet' });
+    this.noLeases = html('p', { class: 'quiet' });
+    this.element = html('section', { class: 'box claims-box', 'aria-label': 'Locks and leases' }, html('h2', {}, 'Locks and elections'), this.locks.element, this.noLocks, html('h2', {}, 'Leases'), this.list.element, this.noLeases);
+  }
+
+  start() {
+    this.cluster.repeat(ASK_MS, () => this.look());
+  }
+
+  async look() {
+    const { cluster } = this;
+    if (!cluster.leader || !cluster.rights?.read.length) return;
+    const { leases = [] } = await call(cluster.at, '/v3/lease/leases');
+    this.count = leases.length;
+    const found = await Promise.all(leases.slice(0, LEASES).map((/** @type {{ID: string}} */ { ID }) => leaseOf(cluster, ID)));
+    this.leases = found.filter((lease) => lease !== null);
+    const names = this.leases.flatMap(({ id, keys }) => (keys ?? []).filter((key) => key.endsWith(`/${hex(id)}`)).map((key) => key.slice(0, key.lastIndexOf('/'))));
+    const claims = await Promise.all([...new Set(names)].sort().map((name) => claimOf(cluster, name)));
+    this.claims = claims.filter((claim) => claim !== null);
+    this.draw();
+  }
+
+  draw() {
+    this.locks.draw(this.claims.map((claim) => [claim.name, claim]));
+    this.list.draw(this.leases.map((lease) => [lease.id, lease]));
+    this.noLocks.hidden = this.claims.length > 0;
+    const none = this.cluster.leader ? 'There are none.' : 'Nobody can tell without a leader.';
+    const more = this.count - this.leases.length;
+    set(this.noLocks, { text: none });
+    set(this.noLeases, { text: !this.count ? none : this.count > LEASES ? `And ${of(more, 'other')}.` : '' });
+  }
+
+  get mayRevoke() {
+    return this.cluster.leader !== null && (this.cluster.rights?.write.length ?? 0) > 0;
+  }
+
+  /** @param {Claim} first */
+  lock({ name }) {
+    const [holder, about] = [html('b', {}), html('span', { class: 'quiet' })];
+    const button = html('button', { onclick: () => this.askToRelease(name) }, 'Release…');
+    const element = html('li', { class: 'claim' }, html('div', {}, html('span', { class: 'key' }, shown(name)), html('div', {}, holder, ' ', about)), button);
+    const draw = (/** @type {Claim} */ claim) => {
+      set(holder, { text: claim.holder ? shown(claim.holder) : `lease ${hex(claim.lease)}` });
+      set(about, { text: [`holds it since revision ${claim.revision}`, claim.waiting ? `${of(claim.waiting, 'other')} wait${claim.waiting === 1 ? 's' : ''}` : ''].filter(Boolean).join(' · ') });
+      button.hidden = !this.mayRevoke;
+    };
+    return { element, draw };
+  }
+
+  /** @param {Lease} first */
+  lease({ id }) {
+    const [time, keys] = [html('span', {}), html('span', { class: 'quiet key' })];
+    const left = html('progress', { max: 1, 'aria-label': 'Time left' });
+    const button = html('button', { onclick: () => this.askToRevoke(id) }, 'Revoke…');
+    const element = html('li', { class: 'claim' }, html('div', {}, html('span', { class: 'lease-id' }, hex(id)), ' ', time, left, keys), button);
+    const draw = (/** @type {Lease} */ lease) => {
+      const seconds = Math.max(0, (lease.ends - Date.now()) / 1000);
+      set(time, { text: `${Math.round(seconds)} of ${lease.granted} s left` });
+      set(keys, { text: lease.keys === null ? 'its keys are not for you to see' : namesOf(lease) });
+      left.value = lease.granted ? seconds / lease.granted : 0;
+      button.hidden = !this.mayRevoke || lease.keys === null;
+    };
+    return { element, draw };
+  }
+
+  /** @param {string} name */
+  askToRelease(name) {
+    const claim = this.claims.find((other) => other.name === name);
+    const lease = this.leases.find(({ id }) => id === claim?.lease);
+    if (!claim || !lease) return;
+    const next = claim.waiting ? 'The next one that waits gets it.' : 'Nobody waits for it.';
+    this.revoke(`Release ${shown(name)}?`, 'Release it', lease, [
+      `It is taken from ${claim.holder ? shown(claim.holder) : 'its holder'}, whose lease ends now. ${next}`,
+      'The holder may not know that yet, and go on as if it had the lock. What it writes to is only safe if it checks the revision above (the fencing token).',
+    ]);
+  }
+
+  /** @param {string} id */
+  askToRevoke(id) {
+    const lease = this.leases.find((other) => other.id === id);
+    if (lease) this.revoke(`Revoke the lease ${hex(id)}?`, 'Revoke it', lease, ['It ends now, as if its client had stopped to renew it.']);
+  }
+
+  /** @param {string} title @param {string} action @param {Lease} lease @param {string[]} about */
+  revoke(title, action, lease, about) {
+    const keys = lease.keys?.length ? `These keys are deleted: ${lease.keys.map(shown).join(', ')}.` : 'No keys are attached to it.';
+    ask({
+      title, action, isGrave: true,
+      about: [...about, keys].map((text) => html('p', {}, text)),
+      act: async () => {
+        await call(this.cluster.at, '/v3/lease/revoke', { ID: lease.id });
+        await this.look();
+        return 'The lease has ended.';
+      },
+    });
+  }
+}
+
+/** What a lease keeps: of a claim, the name. @param {Lease} lease */
+function namesOf({ id, keys }) {
+  if (!keys?.length) return 'no keys';
+  const names = keys.slice(0, KEYS).map((key) => shown(key.endsWith(`/${hex(id)}`) ? key.slice(0, key.lastIndexOf('/')) : key));
+  return names.join(', ') + (keys.length > KEYS ? ` and ${keys.length - KEYS} more` : '');
+}

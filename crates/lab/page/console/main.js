@@ -1,0 +1,85 @@
+// The console's page: a living cluster, its keys, and who holds what.
+
+import { html } from '../dom.js';
+import { Gone, hasKey } from './api.js';
+import { bytesOf, shown, textOf } from './bytes.js';
+import { Claims } from './claims.js';
+import { Cluster } from './cluster.js';
+import { teller } from './dialog.js';
+import { Keys } from './keys.js';
+import { follow } from './live.js';
+import { Members } from './members.js';
+import { Overview } from './overview.js';
+import { Value, askToCreate } from './value.js';
+
+const main = /** @type {HTMLElement} */ (document.querySelector('main'));
+const problem = /** @type {HTMLElement} */ (document.querySelector('.problem'));
+const user = /** @type {HTMLElement} */ (document.querySelector('.user'));
+
+/** However much changes at once, it is drawn once. */
+let isDue = false;
+function draw() {
+  if (isDue) return;
+  isDue = true;
+  requestAnimationFrame(() => {
+    isDue = false;
+    [overview, members, keys, value, claims].forEach((view) => view.draw());
+    problem.textContent = cluster.problem;
+    problem.hidden = !cluster.problem;
+    user.textContent = cluster.rights?.user ? `signed in as ${cluster.rights.user}` : '';
+    const { leader } = cluster;
+    document.title = `${leader ? `${leader.name} leads` : 'No leader'} · Tenure console`;
+  });
+}
+
+const cluster = new Cluster(draw);
+/** @param {string | null} id */
+const chooseMember = (id) => {
+  [overview.chosen, members.chosen] = [id, id];
+  draw();
+};
+/** @param {string} key */
+const chooseKey = (key) => {
+  keys.chosen = key;
+  history.replaceState(null, '', `#show=${encodeURIComponent(shown(key))}`);
+  value.show(key);
+  draw();
+};
+const overview = new Overview(cluster, (id) => chooseMember(overview.chosen === id ? null : id));
+const members = new Members(cluster, chooseMember);
+/** A new key begins like the chosen one. */
+const folder = () => textOf((keys.chosen ?? '').replace(/[^/]*$/, '')) ?? '';
+const keys = new Keys(cluster, chooseKey, () => askToCreate(cluster, folder(), chooseKey));
+const value = new Value(cluster);
+const claims = new Claims(cluster);
+
+addEventListener('keydown', (event) => {
+  const target = /** @type {HTMLElement} */ (event.target);
+  if (target.matches('input, textarea, select, dialog *') || event.ctrlKey || event.metaKey || event.altKey) return;
+  const member = cluster.members[Number(event.key) - 1];
+  if (event.key === '/') keys.input.focus();
+  else if (event.key === 'Escape') chooseMember(null);
+  else if (member) chooseMember(member.id);
+  else return;
+  event.preventDefault();
+});
+
+async function start() {
+  main.replaceChildren(html('div', { class: 'console' }, overview.head, overview.place, members.element, overview.pulse, keys.element, value.element, claims.element), teller());
+  draw();
+  await cluster.start();
+  claims.start();
+  follow(cluster, (changes) => {
+    keys.hear(changes);
+    value.hear(changes);
+  });
+  const wanted = new URLSearchParams(location.hash.slice(1)).get('show');
+  if (wanted) chooseKey(bytesOf(wanted));
+}
+
+if (hasKey()) {
+  start().catch((error) => {
+    if (!(error instanceof Gone)) throw error;
+    main.replaceChildren(html('p', { class: 'lost' }, error.message));
+  });
+} else main.replaceChildren(html('p', { class: 'lost' }, 'Open the whole address that “tenure console” has printed: what follows the # lets you in.'));

@@ -1,0 +1,165 @@
+// How the cluster is, at one look: a sentence, the members on the laboratory's ring, how much is written, and what has happened.
+
+import { canvas, html, set } from '../dom.js';
+import { Ring } from '../ring.js';
+import { colour, termColour } from '../theme.js';
+import { count, of, size } from './bytes.js';
+import { Rows } from './rows.js';
+
+/**
+ * @typedef {import('./cluster.js').Cluster} Cluster
+ * @typedef {import('./cluster.js').Member} Member
+ */
+
+/** Longer names do not fit into a circle. */
+const LETTERS = 7;
+/** How many of the last moments are shown. */
+const SHOWN = 4;
+
+/** The members as a run of the laboratory that has only one moment. */
+class Living {
+  /** @param {Cluster} cluster @param {(id: string) => void} choose */
+  constructor(cluster, choose) {
+    this.cluster = cluster;
+    this.choose = choose;
+    this.t = 0;
+    /** @type {any} */
+    this.selection = null;
+    this.run = {
+      machines: cluster.members.length, termName: 'term ', length: 0, requests: [],
+      stateAt: (/** @type {number} */ machine) => stateOf(cluster, cluster.members[machine]),
+      cutsAt: () => new Set(), flightsAt: () => [],
+    };
+  }
+
+  /** @param {any} selection */
+  select(selection) {
+    if (selection && 'machine' in selection) this.choose(this.cluster.members[selection.machine].id);
+  }
+}
+
+/** What a member does, in a word. @param {Cluster} cluster @param {Member} member */
+export function roleOf(cluster, member) {
+  if (member.isUp === null) return '…';
+  if (!member.isUp) return member.places.length ? 'silent' : 'not started';
+  if (!member.term) return 'answers';
+  if (member === cluster.leader) return 'leads';
+  if (member.isLearner) return 'learns';
+  return member.leader === '0' ? 'waits' : 'follows';
+}
+
+/** @param {Cluster} cluster @param {Member} member */
+function stateOf(cluster, member) {
+  const does = roleOf(cluster, member);
+  const name = member.name.length > LETTERS ? `…${member.name.slice(1 - LETTERS)}` : member.name;
+  return { name, does, health: member.isUp ? 'up' : does, role: does === 'leads' ? 'leader' : 'follower', term: member.isUp ? member.term : 0, timer: [0, 0] };
+}
+
+/** @param {number} up @param {number} all */
+const answering = (up, all) => `${up} of ${of(all, 'member')} ${up === 1 ? 'answers' : 'answer'}`;
+
+/** The cluster in a sentence. @param {Cluster} cluster */
+export function sentence(cluster) {
+  const { leader, members, voters } = cluster;
+  if (leader) return `${leader.name} leads term ${leader.term}`;
+  if (members.some((member) => member.isUp === null)) return 'Looking at the members…';
+  const up = voters.filter((member) => member.isUp).length;
+  if (!up) return 'No member answers';
+  // Members tell strangers nothing else.
+  if (members.every((member) => !member.term)) return 'The members answer, but not to you';
+  const majority = Math.floor(voters.length / 2) + 1;
+  return up < majority ? `No leader: ${answering(up, voters.length)}, and it takes ${majority}` : 'No leader yet: the members elect one';
+}
+
+/** What should be known, if anything. @param {Cluster} cluster */
+function warnings(cluster) {
+  const errors = new Set(cluster.members.filter((member) => member.isUp).flatMap((member) => member.errors).filter((error) => !/no leader/.test(error)));
+  return [...errors].map((error) => {
+    if (/NOSPACE/.test(error)) {
+      const fullest = [...cluster.members].sort((a, b) => b.bytes - a.bytes)[0];
+      const quota = fullest.quota ? `, and may take ${size(fullest.quota)}` : '';
+      return `There is no room: puts are refused, while reads and deletes go on. The state takes ${size(fullest.bytes)}${quota}. Delete keys and compact, or give it more room.`;
+    }
+    if (/CORRUPT/.test(error)) return `A member's data differ from the others': ${error}. See “A member with other data” in the manual for operators.`;
+    return error;
+  });
+}
+
+export class Overview {
+  /** @param {Cluster} cluster @param {(id: string) => void} choose */
+  constructor(cluster, choose) {
+    this.cluster = cluster;
+    this.choose = choose;
+    /** @type {string | null} */
+    this.chosen = null;
+    this.title = html('h1', { 'aria-live': 'polite' });
+    this.about = html('p', { class: 'quiet' });
+    this.warning = html('div', { class: 'warning', role: 'alert' });
+    this.place = html('div', { class: 'place' });
+    this.curve = canvas('Writes a second, over the last two minutes', (context, width, height) => this.plot(context, width, height));
+    this.pace = html('span', {});
+    this.story = new Rows(html('ol', { class: 'moments' }), (/** @type {import('./cluster.js').Moment} */ moment) => ({
+      element: html('li', { class: moment.kind }, html('time', {}, moment.at.toLocaleTimeString('en-GB')), moment.text), draw: () => {},
+    }));
+    /** @type {Ring | null} */
+    this.ring = null;
+    this.head = html('header', { class: 'state' }, this.title, this.about, this.warning);
+    this.pulse = html('section', { class: 'box pulse', 'aria-label': 'What has happened' },
+      html('figure', {}, html('figcaption', {}, this.pace), this.curve.element), this.story.element);
+  }
+
+  draw() {
+    const { cluster } = this;
+    const up = cluster.members.filter((member) => member.isUp).length;
+    set(this.title, { text: sentence(cluster) });
+    set(this.about, { text: [answering(up, cluster.members.length), `revision ${count(cluster.revision)}`, cluster.version].filter(Boolean).join(' · ') });
+    set(this.warning, { text: warnings(cluster).join(' ') });
+    set(this.pace, { text: `${count(cluster.rate)} writes a second` });
+    this.story.draw(cluster.moments.slice(0, SHOWN).map((moment) => [`${moment.at.getTime()} ${moment.text}`, moment]));
+    this.drawRing();
+    this.curve.redraw();
+  }
+
+  drawRing() {
+    const { cluster } = this;
+    if (this.ring?.player.run.machines !== cluster.members.length) {
+      const living = new Living(cluster, this.choose);
+      this.ring = new Ring(/** @type {any} */ (living));
+      // Links are only drawn: nobody here knows how they are.
+      this.ring.element.querySelector('.links')?.setAttribute('aria-hidden', 'true');
+      for (const { element } of this.ring.links) element.removeAttribute('tabindex');
+      this.place.replaceChildren(this.ring.element);
+    }
+    const machine = cluster.members.findIndex((member) => member.id === this.chosen);
+    this.ring.player.selection = machine < 0 ? null : { machine };
+    this.ring.draw();
+  }
+
+  /** @param {CanvasRenderingContext2D} context @param {number} width @param {number} height */
+  plot(context, width, height) {
+    const { points, leader } = this.cluster;
+    const rates = points.slice(1).map(({ at, revision }, index) => ({ at, rate: ((revision - points[index].revision) * 1000) / (at - points[index].at) }));
+    const most = Math.max(10, ...rates.map(({ rate }) => rate));
+    const now = points.at(-1)?.at ?? 0;
+    const x = (/** @type {number} */ at) => width - ((now - at) / 120_000) * width;
+    const y = (/** @type {number} */ rate) => height - 1 - (rate / most) * (height - 4);
+    context.strokeStyle = colour('line');
+    context.beginPath();
+    context.moveTo(0, height - 0.5);
+    context.lineTo(width, height - 0.5);
+    context.stroke();
+    if (!rates.length) return;
+    context.beginPath();
+    rates.forEach(({ at, rate }, index) => (index ? context.lineTo(x(at), y(rate)) : context.moveTo(x(at), y(rate))));
+    context.strokeStyle = termColour(leader?.term ?? 0);
+    context.lineWidth = 1.5;
+    context.lineJoin = 'round';
+    context.stroke();
+    context.lineTo(width, height);
+    context.lineTo(x(rates[0].at), height);
+    context.globalAlpha = 0.12;
+    context.fillStyle = context.strokeStyle;
+    context.fill();
+    context.globalAlpha = 1;
+  }
+}

@@ -1,0 +1,164 @@
+// What happened, as pictures. A picture of a stretch of time never changes, so each is painted once, and then only moved.
+
+import { lastUntil } from './recording.js';
+import { colour, termColour } from './theme.js';
+
+/**
+ * @typedef {import('./recording.js').Recording} Recording
+ * @typedef {import('./recording.js').Flight} Flight
+ * @typedef {{from: number, until: number, x: (t: number) => number}} Stretch
+ */
+
+/** The width of a picture, in CSS pixels. */
+const WIDE = 256;
+/** What is painted beyond the edges: dots and crosses of neighbours. */
+const BEYOND = 12;
+/** More pictures are not kept. */
+const MOST = 40;
+
+export class Strip {
+  /** @param {Recording} run */
+  constructor(run) {
+    this.run = run;
+    /** @type {Map<number, HTMLCanvasElement>} */
+    this.pictures = new Map();
+    this.key = '';
+    /** Pixels for a millisecond. */
+    this.pace = 1;
+    this.height = 1;
+    /** @type {(machine: number) => number} */
+    this.y = () => 0;
+    matchMedia('(prefers-color-scheme: dark)').addEventListener('change', () => this.pictures.clear());
+  }
+
+  /**
+   * Pictures of another size are painted anew.
+   * @param {number} pace
+   * @param {number} height
+   * @param {(machine: number) => number} y
+   */
+  resize(pace, height, y) {
+    const key = [pace, height, devicePixelRatio].join();
+    if (key === this.key) return;
+    this.key = key;
+    this.pictures.clear();
+    [this.pace, this.height, this.y] = [pace, height, y];
+  }
+
+  /**
+   * Puts the time from `from` to `until` at `left`.
+   * @param {CanvasRenderingContext2D} context
+   * @param {number} from
+   * @param {number} until
+   * @param {number} left
+   */
+  show(context, from, until, left) {
+    if (until <= from) return;
+    const scale = devicePixelRatio || 1;
+    const sharp = (/** @type {number} */ pixels) => Math.round(pixels * scale) / scale;
+    const [begin, end] = [from * this.pace, until * this.pace];
+    context.save();
+    context.beginPath();
+    context.rect(left, 0, end - begin, this.height);
+    context.clip();
+    for (let at = Math.floor(begin / WIDE); at * WIDE < end; at++) context.drawImage(this.picture(at), sharp(left + at * WIDE - begin), 0, WIDE, this.height);
+    context.restore();
+  }
+
+  /** The so many-th stretch of time. @param {number} at */
+  picture(at) {
+    const known = this.pictures.get(at);
+    if (known) return known;
+    if (this.pictures.size >= MOST) this.pictures.delete(/** @type {number} */ (this.pictures.keys().next().value));
+    const picture = document.createElement('canvas');
+    const scale = devicePixelRatio || 1;
+    [picture.width, picture.height] = [WIDE * scale, Math.round(this.height * scale)];
+    const context = /** @type {CanvasRenderingContext2D} */ (picture.getContext('2d'));
+    context.setTransform(scale, 0, 0, scale, 0, 0);
+    const x = (/** @type {number} */ t) => t * this.pace - at * WIDE;
+    this.paint(context, { from: (at * WIDE - BEYOND) / this.pace, until: ((at + 1) * WIDE + BEYOND) / this.pace, x });
+    this.pictures.set(at, picture);
+    return picture;
+  }
+
+  /** @param {CanvasRenderingContext2D} context @param {Stretch} stretch */
+  paint(context, stretch) {
+    const { run } = this;
+    for (let machine = 0; machine < run.machines; machine++) this.paintLane(context, stretch, machine);
+    for (const flight of run.flightsBetween(stretch.from, stretch.until)) this.paintFlight(context, stretch, flight);
+    for (const request of run.requests) this.paintRequest(context, stretch, request);
+  }
+
+  /** A leader's lane is thick, and where no process runs there is none. @param {CanvasRenderingContext2D} context @param {Stretch} stretch @param {number} machine */
+  paintLane(context, { from, until, x }, machine) {
+    const { run } = this;
+    const track = run.tracks[machine];
+    for (let at = Math.max(0, lastUntil(track, from)); at < track.length && track[at].t <= until; at++) {
+      const { t, state } = track[at];
+      if (state.health === 'down') continue;
+      context.strokeStyle = state.health === 'paused' ? colour('soft') : termColour(state.term);
+      context.lineWidth = state.role === 'leader' ? 7 : state.role === 'follower' ? 1.5 : 4;
+      const dashes = state.health === 'paused' ? [2, 4] : state.role === 'precandidate' ? [3, 2] : [];
+      context.setLineDash(dashes);
+      context.lineDashOffset = dashes.length ? (Math.max(t, from) - t) * this.pace : 0;
+      context.beginPath();
+      context.moveTo(x(Math.max(t, from)), this.y(machine));
+      context.lineTo(x(Math.min(track[at + 1]?.t ?? run.length, until)), this.y(machine));
+      context.stroke();
+    }
+    context.setLineDash([]);
+  }
+
+  /**
+   * A bar from the question to the answer, above the lane of the member that is asked; open if the client never knew.
+   * @param {CanvasRenderingContext2D} context
+   * @param {Stretch} stretch
+   * @param {import('./recording.js').Request} request
+   */
+  paintRequest(context, { from, until, x }, { asked, known, machine, text }) {
+    const end = Math.min(known, this.run.length);
+    if (end < from || asked > until) return;
+    const [left, y, width] = [x(asked), this.y(machine) - 11, x(end) - x(asked)];
+    context.fillStyle = colour('soft');
+    context.fillRect(left, y, Math.max(2, width), 3);
+    context.fillRect(left, y - 2, 2, 7);
+    if (known < Infinity) context.fillRect(left + width - 2, y - 2, 2, 7);
+    context.font = '10px system-ui, sans-serif';
+    context.textBaseline = 'bottom';
+    if (width > 20 && width > context.measureText(text).width + 4) context.fillText(text, left + 5, y - 1);
+  }
+
+  /**
+   * @param {CanvasRenderingContext2D} context
+   * @param {Stretch} stretch
+   * @param {Flight} flight
+   * @param {boolean} [isChosen]
+   */
+  paintFlight(context, { x }, flight, isChosen = false) {
+    const isRoutine = flight.kind.startsWith('Heartbeat');
+    const [x1, y1] = [x(flight.left), this.y(flight.from)];
+    const part = flight.isLost ? 0.5 : 1;
+    const [x2, y2] = [x1 + (x(flight.end) - x1) * part, y1 + (this.y(flight.to) - y1) * part];
+    context.globalAlpha = isRoutine && !isChosen ? 0.4 : 1;
+    context.strokeStyle = context.fillStyle = flight.isLost ? colour('fault') : termColour(flight.term);
+    context.lineWidth = isChosen ? 4 : flight.kind === 'AppendEntries' ? 2.2 : 1.2;
+    context.setLineDash(flight.kind.startsWith('PreVote') ? [4, 3] : []);
+    context.beginPath();
+    context.moveTo(x1, y1);
+    context.lineTo(x2, y2);
+    context.stroke();
+    context.setLineDash([]);
+    context.beginPath();
+    if (flight.isLost) {
+      for (const way of [1, -1]) {
+        context.moveTo(x2 - 4, y2 - 4 * way);
+        context.lineTo(x2 + 4, y2 + 4 * way);
+      }
+      context.stroke();
+    } else {
+      context.arc(x2, y2, isRoutine ? 1.8 : 3, 0, 7);
+      context.fill();
+    }
+    context.globalAlpha = 1;
+  }
+}

@@ -1,0 +1,68 @@
+// The run in words: what to watch, what happens, and what it shows.
+
+import { html, set } from './dom.js';
+import { lastUntil } from './recording.js';
+
+/** @typedef {import('./player.js').Player} Player */
+
+/** More moments than these are not listed at once. */
+const AROUND = 60;
+
+export class Captions {
+  /** @param {Player} player */
+  constructor(player) {
+    this.player = player;
+    const { run } = player;
+    this.items = run.captions.map((/** @type {{t: number, text: string}} */ { t, text }) =>
+      html('li', {}, html('button', { onclick: () => player.seek(t) }, text)));
+    this.element = html('section', { class: 'box words' },
+      this.items.length ? html('ol', { class: 'captions' }, ...this.items) : html('p', { class: 'quiet' }, `A run of the simulator, with the faults that its seed draws: nothing is arranged. “tenure sim” plays the same, with the trace ${run.hash}.${run.isCutShort ? ' The end is left out here, for its length.' : ''}`),
+      run.beside.length > 0 && html('p', { class: 'quiet' }, 'The same faults: ', ...run.beside.flatMap(([name, title], at) => [at ? ' · ' : '', html('a', { href: `#scene=${name}` }, title)])));
+  }
+
+  draw() {
+    const now = lastUntil(this.player.run.captions, this.player.t + 1e-6);
+    this.items.forEach((/** @type {Element} */ item, /** @type {number} */ at) => set(item, { class: at === now ? 'now' : at < now ? 'past' : '', 'aria-current': at === now ? 'step' : 'false' }));
+  }
+}
+
+export class Story {
+  /** @param {Player} player */
+  constructor(player) {
+    this.player = player;
+    this.list = html('ol', { class: 'story', tabindex: 0, 'aria-label': 'Events' });
+    const { facts, source, numbers } = player.run;
+    const proof = facts.map(({ text, holds }) =>
+      html('li', { class: holds ? 'holds' : 'fails' }, html('span', { class: 'sign', 'aria-label': holds ? 'yes:' : 'no:' }, holds ? '✓' : '✗'), text));
+    this.element = html('section', { class: 'box story-box' }, html('h2', {}, 'What happens'), this.list,
+      facts.length > 0 && html('div', { class: 'proof' }, html('h2', {}, 'What this run shows'), html('ul', { class: 'facts' }, ...proof), html('p', { class: 'source' }, [source, numbers.join(', ')].filter(Boolean).join(' · '))));
+    /** The first moment in the list. */
+    this.from = -1;
+    /** The current one. */
+    this.now = -2;
+    /** @type {HTMLElement[]} */
+    this.items = [];
+  }
+
+  draw() {
+    const { run, t } = this.player;
+    const now = lastUntil(run.moments, t + 1e-6);
+    const from = Math.max(0, Math.floor(now / AROUND) * AROUND - AROUND / 2);
+    if (from !== this.from) this.fill(from);
+    if (now === this.now) return;
+    this.now = now;
+    this.items.forEach((item, at) => set(item, { class: `${run.moments[from + at].kind}${from + at === now ? ' now' : from + at > now ? ' later' : ''}` }));
+    const item = this.items[Math.max(0, now - from)];
+    // Only the list scrolls, never the page.
+    if (item) this.list.scrollTop = item.offsetTop - this.list.clientHeight / 2;
+  }
+
+  /** @param {number} from */
+  fill(from) {
+    this.from = from;
+    this.now = -2;
+    const shown = this.player.run.moments.slice(from, from + 2 * AROUND);
+    this.items = shown.map(({ t, text }) => html('li', {}, html('button', { onclick: () => this.player.rest(t) }, html('time', {}, t.toFixed(0)), html('span', {}, text))));
+    this.list.replaceChildren(...this.items);
+  }
+}

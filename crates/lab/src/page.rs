@@ -1,0 +1,220 @@
+//! The page's files, what it fetches, and a run as one file that needs no server.
+
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use serde::Serialize;
+use tenure_protocols::Protocol;
+
+use crate::beside;
+use crate::decide::decide;
+use crate::order::{Order, Source};
+use crate::play::play;
+use crate::recording::Recording;
+use crate::scene::Scene;
+use crate::scenes::scenes;
+use crate::script::Step;
+use crate::settings::{Setting, settings_of};
+
+/// A file of the page.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct PageFile {
+    /// Its name below the page's address; the page itself has none.
+    pub name: &'static str,
+    /// Its type.
+    pub content_type: &'static str,
+    /// What it contains.
+    pub content: &'static str,
+}
+
+macro_rules! files {
+    ($content_type:literal: $($name:literal)*) => {
+        [$(PageFile { name: $name, content_type: $content_type, content: include_str!(concat!("../page/", $name)) },)*]
+    };
+}
+pub(crate) use files;
+
+const INDEX: &str = include_str!("../page/index.html");
+/// Where the page names its style and its first module.
+const STYLE_LINK: &str = "<link rel=\"stylesheet\" href=\"lab.css\">";
+const MAIN_SCRIPT: &str = "<script type=\"module\" src=\"main.js\"></script>";
+const STYLE: &str = include_str!("../page/lab.css");
+/// The scripts, as modules that import each other.
+const MODULES: [PageFile; 26] = files!(
+    "text/javascript; charset=utf-8":
+    "address.js" "changes.js" "dom.js" "etcdctl.js" "futures.js" "glyphs.js" "guide.js" "lanes.js" "list.js" "logs.js" "main.js" "now.js" "panel.js" "player.js" "prompt.js" "recording.js" "ring.js" "settings.js" "source.js" "strip.js" "text.js" "theme.js" "timeline.js" "tours.js" "twin.js" "verdict.js"
+);
+
+/// The file with this name.
+pub fn page_file(name: &str) -> Option<PageFile> {
+    match name {
+        "" => Some(PageFile { name: "", content_type: "text/html; charset=utf-8", content: INDEX }),
+        "lab.css" => {
+            Some(PageFile { name: "lab.css", content_type: "text/css; charset=utf-8", content: STYLE })
+        }
+        _ => MODULES.into_iter().find(|file| file.name == name),
+    }
+}
+
+/// A scene in the list.
+#[derive(Serialize)]
+struct Listed {
+    name: &'static str,
+    title: &'static str,
+    source: &'static str,
+    numbers: &'static [&'static str],
+    /// The leaders, and when they led: machine, term, from, to.
+    reigns: Vec<(usize, u64, u64, u64)>,
+    machines: usize,
+    length_us: u64,
+    /// Whether it shows another protocol than Raft.
+    is_beside: bool,
+}
+
+/// The list of all scenes, as JSON. To draw each in small, it plays them all.
+pub fn catalogue() -> String {
+    let listed = scenes().iter().map(|scene| {
+        let order = Order::parse([("scene", scene.name)]).expect("a test parses all scenes");
+        let run = play(&order);
+        Listed {
+            name: scene.name,
+            title: scene.title,
+            source: scene.source,
+            numbers: scene.numbers,
+            reigns: run.reigns(),
+            machines: run.machines,
+            length_us: run.length_us,
+            is_beside: scene.settings.protocol.is_some(),
+        }
+    });
+    serde_json::to_string(&listed.collect::<Vec<_>>()).expect("text and numbers are JSON")
+}
+
+/// The page with one run in it, as a file that needs no server.
+pub fn page_with(order: &Order) -> String {
+    // Inside a script, `<` could begin its end.
+    let run = shown(order).replace('<', "\\u003c");
+    one_file(&format!("<script type=\"application/json\" id=\"recorded\">{run}</script>"))
+}
+
+/// The page and all scenes, as files for a folder that needs no server: names, and what they contain.
+pub fn exported() -> Vec<(String, String)> {
+    let data = |name: &str, json: &str| {
+        (format!("data/{name}.js"), format!("(globalThis.tenureLab ??= {{}})[\"{name}\"] = {json};\n"))
+    };
+    let scene = |scene: &Scene| {
+        let order = Order::parse([("scene", scene.name)]).expect("a test parses all scenes");
+        data(scene.name, &shown(&order))
+    };
+    let page = ("index.html".to_owned(), one_file("<meta name=\"exported\">"));
+    [page, data("scenes", &catalogue())].into_iter().chain(scenes().iter().map(scene)).collect()
+}
+
+/// The page with its style and its modules in it.
+///
+/// A page that was opened from a disk can load no modules. So they are data URLs, which can only import each other by names that
+/// a map explains.
+fn one_file(more: &str) -> String {
+    let in_one_file = |source: &str| source.replace(" from './", " from 'lab/");
+    let modules: BTreeMap<String, String> = MODULES
+        .iter()
+        .map(|file| {
+            let content = BASE64_STANDARD.encode(in_one_file(file.content));
+            (format!("lab/{}", file.name), format!("data:text/javascript;base64,{content}"))
+        })
+        .collect();
+    let imports = serde_json::json!({ "imports": modules });
+    let scripts = format!(
+        "<script type=\"importmap\">{imports}</script>\n{more}\n<script type=\"module\">import 'lab/main.js'</script>"
+    );
+    INDEX.replace(STYLE_LINK, &format!("<style>{STYLE}</style>")).replace(MAIN_SCRIPT, &scripts)
+}
+
+/// What Raft calls it.
+const TERM_NAME: &str = "term ";
+
+/// What the page shows of a run.
+#[derive(Serialize)]
+struct Shown<'a> {
+    title: String,
+    source: &'a str,
+    numbers: &'a [&'a str],
+    captions: &'a [(u64, &'a str)],
+    settings: Vec<ShownSetting>,
+    /// The same faults in other scenes: the name of the scene, and its title.
+    beside: Vec<(&'a str, &'a str)>,
+    /// What stands before the number of a term.
+    term_name: &'a str,
+    /// Interventions that this scene does not know.
+    unknown: &'a [&'a str],
+    script: &'a [Step],
+    added: &'a [Step],
+    run: &'a Recording,
+}
+
+#[derive(Serialize)]
+struct ShownSetting {
+    name: &'static str,
+    about: &'static str,
+    least: u64,
+    most: u64,
+    usual: u64,
+    value: u64,
+}
+
+impl ShownSetting {
+    fn of(setting: &Setting, scene: &Scene, order: &Order) -> ShownSetting {
+        let Setting { name, about, least, most, .. } = *setting;
+        ShownSetting {
+            name,
+            about,
+            least,
+            most,
+            usual: setting.of(scene.settings),
+            value: setting.of(order.settings),
+        }
+    }
+}
+
+/// Plays a round of other futures of a run that fails: see [`decide`]. Returns them as JSON, or `null` if it does not fail.
+pub fn decided(order: &Order, round: u64) -> String {
+    serde_json::to_string(&decide(order, round)).expect("numbers are JSON")
+}
+
+/// Plays an order. Returns what the page shows of it, as JSON.
+pub fn shown(order: &Order) -> String {
+    let run = play(order);
+    let shown = match order.source {
+        Source::Scene(scene) => Shown {
+            title: scene.title.to_owned(),
+            source: scene.source,
+            numbers: scene.numbers,
+            captions: scene.captions,
+            settings: settings_of(scene.settings.protocol)
+                .iter()
+                .map(|setting| ShownSetting::of(setting, scene, order))
+                .collect(),
+            beside: beside::same_faults(scene),
+            term_name: scene.settings.protocol.map_or(TERM_NAME, Protocol::term_name),
+            unknown: if scene.settings.protocol.is_some() { &beside::UNKNOWN } else { &[] },
+            script: &order.script,
+            added: &order.added,
+            run: &run,
+        },
+        Source::Seed(seed) => Shown {
+            title: format!("Seed {seed}"),
+            source: "",
+            numbers: &[],
+            captions: &[],
+            settings: Vec::new(),
+            beside: Vec::new(),
+            term_name: TERM_NAME,
+            unknown: &[],
+            script: &order.script,
+            added: &order.added,
+            run: &run,
+        },
+    };
+    serde_json::to_string(&shown).expect("text and numbers are JSON")
+}

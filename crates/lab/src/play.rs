@@ -1,0 +1,72 @@
+//! Plays an order, and records it.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use tenure_sim::{Plan, Run};
+
+use crate::beside;
+use crate::order::{Order, Source};
+use crate::recorder::Recorder;
+use crate::recording::{Recording, Verdict};
+use crate::settings::NOT_JUDGED;
+
+/// The longest time that is recorded of a seed.
+const MAX_LENGTH_US: u64 = 120_000_000;
+/// How often the bounds are looked at.
+const LOOK_US: u64 = 10_000;
+
+/// A run of Raft's members before its first event, its plan, and the length of its recording.
+pub(crate) fn begin(order: &Order) -> (Run, Plan, u64) {
+    let (plan, length_us) = match order.source {
+        Source::Scene(_) => (order.settings.plan(), order.settings.length * 1_000),
+        Source::Seed(seed) => {
+            let mut plan = Plan::of_seed(seed);
+            if !order.added.is_empty() {
+                plan.rules_off.push(NOT_JUDGED);
+            }
+            (plan, MAX_LENGTH_US)
+        }
+    };
+    let mut run = Run::new(plan.clone());
+    for step in order.steps() {
+        run.intervene(step.at_us, step.intervention.clone());
+    }
+    (run, plan, length_us)
+}
+
+/// Plays an order. The same order always gives the same recording.
+pub fn play(order: &Order) -> Recording {
+    if let (Source::Scene(scene), Some(protocol)) = (order.source, order.settings.protocol) {
+        let mut recording = beside::play(order, protocol);
+        recording.facts = (scene.facts)(&recording);
+        return recording;
+    }
+    let (mut run, plan, length_us) = begin(order);
+    let mut recorder = Recorder::new(&plan, length_us);
+    recorder.expect(order.steps());
+    let recorder = Rc::new(RefCell::new(recorder));
+    let listener = Rc::clone(&recorder);
+    run.listen(Box::new(move |at_us, observation| listener.borrow_mut().take(at_us, observation)));
+    let mut verdict = None;
+    while run.now_us() < length_us && !recorder.borrow().is_full() {
+        let before_us = run.now_us();
+        if let Err(failure) = run.play_until((before_us + LOOK_US).min(length_us)) {
+            let (at_us, violation) = (failure.at_us, failure.violation);
+            verdict = Some(Verdict { at_us, judge: violation.judge, cause: violation.cause });
+            break;
+        }
+        if run.now_us() == before_us {
+            break;
+        }
+    }
+    let (end_us, hash) = (run.now_us().min(length_us), run.report().trace_hash);
+    drop(run);
+    let mut recording = recorder.take().finish(end_us);
+    recording.hash = format!("{hash:016x}");
+    recording.verdict = verdict;
+    if let Source::Scene(scene) = order.source {
+        recording.facts = (scene.facts)(&recording);
+    }
+    recording
+}

@@ -1,0 +1,372 @@
+//! Makes a recording of what the simulator reports.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tenure_disk::Crash;
+use tenure_raft::{Entry, EntryId, NodeId, Time};
+use tenure_replica::{LogJob, PeerMessage, RequestId};
+use tenure_sim::{
+    Action, Answer, Fault, LeaseAction, MemberView, Observation, OperationId, Plan, Response, machine_of,
+};
+
+use crate::labels::Names;
+use crate::recording::{Flight, Moment, Recording, Request};
+use crate::script::Step;
+use crate::state::{Health, Role, Seen, State};
+use crate::{labels, messages, story};
+
+/// A recording has so many messages and states at most: about 15 MB.
+const MAX_ITEMS: usize = 200_000;
+
+/// A recording that grows.
+#[derive(Default)]
+pub(crate) struct Recorder {
+    recording: Recording,
+    length_us: u64,
+    latest: Vec<Latest>,
+    entries: BTreeSet<EntryId>,
+    requests: BTreeMap<OperationId, usize>,
+    /// The same for requests about leases, by member and number.
+    lease_requests: BTreeMap<(NodeId, RequestId), (usize, LeaseAction)>,
+    /// How many cuts each link is part of.
+    cuts: BTreeMap<(usize, usize), u32>,
+    /// What was told of votes and members.
+    told: BTreeSet<String>,
+    /// Names of values that will be written: when, at which machine, and the name.
+    coming: Vec<(u64, usize, String)>,
+    names: Names,
+    /// Few things happen, so that each request and each commit is worth telling.
+    tells_all: bool,
+}
+
+/// The latest state of a machine.
+#[derive(Clone, Default)]
+struct Latest {
+    state: State,
+    /// When its election timer runs out, by its own clock.
+    deadline: Option<Time>,
+}
+
+impl Recorder {
+    pub(crate) fn new(plan: &Plan, length_us: u64) -> Recorder {
+        let machines = plan.machines();
+        Recorder {
+            recording: Recording { machines, ..Recording::default() },
+            length_us,
+            latest: vec![Latest::default(); machines],
+            tells_all: plan.clients.count == 0,
+            ..Recorder::default()
+        }
+    }
+
+    /// Some steps name the value that they write.
+    pub(crate) fn expect<'a>(&mut self, steps: impl Iterator<Item = &'a Step>) {
+        self.coming = steps
+            .filter_map(|step| Some((step.at_us, step.named.as_ref()?)))
+            .map(|(at_us, (machine, name))| (at_us, *machine, name.clone()))
+            .collect();
+    }
+
+    /// Whether it has reached its bounds.
+    pub(crate) fn is_full(&self) -> bool {
+        self.recording.states.len() + self.recording.flights.len() >= MAX_ITEMS
+    }
+
+    pub(crate) fn finish(self, end_us: u64) -> Recording {
+        let is_cut_short = self.is_full();
+        Recording { length_us: end_us, is_cut_short, ..self.recording }
+    }
+
+    /// Takes what has happened.
+    pub(crate) fn take(&mut self, at_us: u64, observation: &Observation<'_>) {
+        // The simulator goes on until the first event after the end.
+        if at_us > self.length_us || self.is_full() {
+            return;
+        }
+        match *observation {
+            Observation::Departed { from, to, message, at_us: arrives_us, again_at_us } => {
+                self.fly(at_us, arrives_us, (from, to), message);
+                if let Some(again_us) = again_at_us {
+                    self.fly(at_us, again_us, (from, to), message);
+                }
+            }
+            Observation::Lost { from, to, message } => self.fly(at_us, 0, (from, to), message),
+            Observation::Started { member, recovered, .. } => {
+                self.note_entries(&recovered.entries);
+                self.set_health(at_us, member.id(), Health::Up);
+                self.see(at_us, &member);
+                if at_us > 0 {
+                    self.tell(at_us, Some(member.id()), "healed", format!("{} starts", member.id()));
+                }
+            }
+            Observation::Settled { member, .. } => self.see(at_us, &member),
+            Observation::Crashed { member, crash, .. } => {
+                self.set_health(at_us, member, Health::Down);
+                let what = if crash == Crash::Power { "loses power" } else { "crashes" };
+                self.tell(at_us, Some(member), "fault", format!("{member} {what}"));
+            }
+            Observation::Fault { member, fault } => self.on_fault(at_us, member, fault),
+            Observation::LogJobBegun { job: LogJob::Write { entries, .. }, .. } => self.note_entries(entries),
+            Observation::Raft { member, event } => {
+                if let Some((kind, text)) = story::of_event(member.id(), event)
+                    && self.is_news(kind, &text)
+                {
+                    self.tell(at_us, Some(member.id()), kind, text);
+                }
+            }
+            Observation::Committed { entry, .. } if self.tells_all => {
+                let EntryId { index, term } = entry;
+                let content = self.recording.entry(index.0, term.0).to_owned();
+                self.tell(at_us, None, "log", format!("entry {index} ({content}) is committed"));
+            }
+            Observation::Cut { links, .. } => {
+                self.cut(at_us, links);
+                self.tell(
+                    at_us,
+                    None,
+                    "fault",
+                    story::of_cut(
+                        links,
+                        |link| self.cuts.get(&link).is_some_and(|cuts| *cuts > 0),
+                        self.latest.len(),
+                    ),
+                );
+            }
+            Observation::Healed { links, .. } => {
+                self.heal(at_us, links, false);
+                self.tell(at_us, None, "healed", story::of_healed(links, self.latest.len()));
+            }
+            Observation::MachinesHealed { machines, .. } => {
+                let pairs = machines.iter().flat_map(|&from| machines.iter().map(move |&to| (from, to)));
+                self.heal(at_us, &pairs.collect::<Vec<_>>(), true);
+                self.tell(at_us, None, "healed", observation.to_string());
+            }
+            Observation::Stopped { member, .. }
+            | Observation::RecoveryInterrupted { member }
+            | Observation::DamageFound { member, .. } => {
+                self.tell(at_us, Some(member), "fault", observation.to_string());
+            }
+            _ => self.on_request(at_us, observation),
+        }
+    }
+
+    // ---- Members ------------------------------------------------------------------------------------
+
+    fn see(&mut self, at_us: u64, member: &MemberView<'_>) {
+        let machine = machine_of(member.id());
+        let latest = &mut self.latest[machine];
+        let mut state = State::of(member, &latest.state);
+        let deadline = Some(member.node().next_deadline())
+            .filter(|&deadline| state.role != Role::Leader && deadline != Time::NEVER);
+        if deadline != latest.deadline {
+            latest.deadline = deadline;
+            let ends_us = |deadline: Time| at_us + deadline.since_us(member.clock);
+            state.timer = deadline.map_or((0, 0), |deadline| (at_us, ends_us(deadline)));
+        }
+        self.set(at_us, machine, state);
+    }
+
+    fn set(&mut self, at_us: u64, machine: usize, state: State) {
+        if self.latest[machine].state != state {
+            self.latest[machine].state = state.clone();
+            self.recording.states.push(Seen { at_us, machine, state });
+        }
+    }
+
+    fn set_health(&mut self, at_us: u64, member: NodeId, health: Health) {
+        let machine = machine_of(member);
+        let mut state = State { id: member.as_u64(), health, ..self.latest[machine].state.clone() };
+        if health == Health::Down {
+            // What a process only remembers is gone.
+            (state.role, state.leader, state.timer) = (Role::Follower, 0, (0, 0));
+            self.latest[machine].deadline = None;
+        }
+        self.set(at_us, machine, state);
+    }
+
+    fn on_fault(&mut self, at_us: u64, member: NodeId, fault: Fault<'_>) {
+        let (kind, what) = match fault {
+            Fault::Paused { .. } => {
+                self.set_health(at_us, member, Health::Paused);
+                ("fault", "is paused".to_owned())
+            }
+            Fault::Resumed => {
+                self.set_health(at_us, member, Health::Up);
+                ("healed", "goes on as if nothing had happened".to_owned())
+            }
+            Fault::DiskStalled { lasts_us, .. } => {
+                ("fault", format!("has a disk that stalls for {} ms", lasts_us / 1_000))
+            }
+            Fault::DiskHasRoom => ("healed", fault.to_string()),
+            // Its election timer was set off.
+            Fault::ClockChanged { jump_us, .. } if self.tells_all && jump_us > 0 => {
+                ("vote", "has waited long enough for a leader".to_owned())
+            }
+            Fault::ClockChanged { .. }
+            | Fault::DiskFails { .. }
+            | Fault::DiskFilled { .. }
+            | Fault::DiskRotted { .. }
+            | Fault::Gone => ("fault", fault.to_string()),
+        };
+        self.tell(at_us, Some(member), kind, format!("{member} {what}"));
+    }
+
+    fn note_entries(&mut self, entries: &[Entry]) {
+        for entry in entries {
+            if self.entries.insert(entry.id) {
+                let content = self.names.entry(&entry.payload);
+                self.recording.entries.push((entry.id.index.0, entry.id.term.0, content));
+            }
+        }
+    }
+
+    // ---- The network --------------------------------------------------------------------------------
+
+    fn fly(&mut self, left_us: u64, arrives_us: u64, (from, to): (NodeId, NodeId), message: &PeerMessage) {
+        let Some((kind, term, text)) = messages::of(message, &self.names) else { return };
+        let (from, to) = (machine_of(from), machine_of(to));
+        self.recording.flights.push(Flight { left_us, arrives_us, from, to, kind, term, text });
+    }
+
+    fn cut(&mut self, at_us: u64, links: &[(usize, usize)]) {
+        for &(from, to) in links {
+            let cuts = self.cuts.entry((from, to)).or_default();
+            *cuts += 1;
+            if *cuts == 1 {
+                self.recording.links.push((at_us, from, to, true));
+            }
+        }
+    }
+
+    fn heal(&mut self, at_us: u64, links: &[(usize, usize)], wholly: bool) {
+        for &(from, to) in links {
+            let cuts = self.cuts.entry((from, to)).or_default();
+            let was_cut = *cuts > 0;
+            *cuts = if wholly { 0 } else { cuts.saturating_sub(1) };
+            if was_cut && *cuts == 0 {
+                self.recording.links.push((at_us, from, to, false));
+            }
+        }
+    }
+
+    // ---- Clients ------------------------------------------------------------------------------------
+
+    fn on_request(&mut self, at_us: u64, observation: &Observation<'_>) {
+        match *observation {
+            Observation::Invoked { operation, action, member, .. } => {
+                self.on_invoked(at_us, operation, action, member);
+            }
+            Observation::Accepted { operation, .. } => {
+                self.change_request(operation, |request| request.received_us = at_us);
+            }
+            Observation::Answered { operation, action, response, .. } => {
+                let seen = match (action, response) {
+                    (Action::GetAll, Response::Read { result: Ok(range), .. }) => self.names.pairs(range),
+                    _ => String::new(),
+                };
+                self.change_request(operation, |request| {
+                    (request.answered_us, request.answer) = (at_us, seen);
+                    // A read of the member's own state is answered when it is received.
+                    if request.received_us == 0 {
+                        request.received_us = at_us;
+                    }
+                });
+            }
+            Observation::Completed { operation, action, answer, .. } => {
+                self.on_completed(at_us, operation, action, answer);
+            }
+            Observation::LeaseAsked { member, request, action } if !is_of_session(action) => {
+                let text = labels::lease_request(action);
+                if self.tells_all {
+                    self.tell(at_us, Some(member), "client", format!("{text} (at {member})"));
+                }
+                let id = self.recording.requests.len() as u32;
+                let times = Request { asked_us: at_us, received_us: at_us, ..Request::default() };
+                self.lease_requests.insert((member, request), (self.recording.requests.len(), action));
+                self.recording.requests.push(Request { id, text, machine: machine_of(member), ..times });
+            }
+            Observation::LeaseAnswered { member, request, reply } => {
+                let Some((at, action)) = self.lease_requests.remove(&(member, request)) else { return };
+                let text = labels::lease_answer(action, reply);
+                let request = &mut self.recording.requests[at];
+                (request.answered_us, request.known_us) = (at_us, at_us);
+                request.answer.clone_from(&text);
+                if self.tells_all {
+                    self.tell(at_us, None, "client", format!("{} → {text}", labels::lease_request(action)));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// A client asks for something, perhaps again.
+    fn on_invoked(&mut self, at_us: u64, operation: OperationId, action: Action, member: NodeId) {
+        let its = |(time_us, machine, _): &(u64, usize, String)| {
+            (*time_us, *machine) == (at_us, machine_of(member))
+        };
+        if let Some(at) = self.coming.iter().position(its) {
+            self.names.add(operation, self.coming.remove(at).2);
+        }
+        let text = self.names.request(operation, action);
+        let is_repeated = self.requests.contains_key(&operation);
+        self.change_request(operation, |request| {
+            if request.known_us == 0 {
+                (request.known_us, request.answer) = (at_us, "unknown".to_owned());
+            }
+        });
+        if self.tells_all {
+            let again = if is_repeated { " again" } else { "" };
+            let text = format!("a client asks {member}{again}: {text}");
+            self.tell(at_us, Some(member), "client", text);
+        }
+        let machine = machine_of(member);
+        let request = Request { id: operation.0, text, machine, asked_us: at_us, ..Request::default() };
+        self.requests.insert(operation, self.recording.requests.len());
+        self.recording.requests.push(request);
+    }
+
+    /// A client knows what has become of its request, or gives up.
+    fn on_completed(&mut self, at_us: u64, operation: OperationId, action: Action, answer: Answer) {
+        let mut text = self.names.answer(operation, action, answer);
+        self.change_request(operation, |request| {
+            request.known_us = at_us;
+            // What all keys contain was seen when the member answered.
+            if action == Action::GetAll && matches!(answer, Answer::Done { .. }) {
+                text.clone_from(&request.answer);
+            }
+            request.answer.clone_from(&text);
+        });
+        if self.tells_all {
+            let asked = self.names.request(operation, action);
+            let text = if answer == Answer::Unknown {
+                format!("the client of “{asked}” gives up, and does not know whether it was done")
+            } else {
+                format!("the client of “{asked}” is told: {text}")
+            };
+            self.tell(at_us, None, "client", text);
+        }
+    }
+
+    fn change_request(&mut self, operation: OperationId, change: impl FnOnce(&mut Request)) {
+        if let Some(&at) = self.requests.get(&operation) {
+            change(&mut self.recording.requests[at]);
+        }
+    }
+
+    /// Members without a leader ask the same again and again, and all members come to count the same ones.
+    fn is_news(&mut self, kind: &str, text: &str) -> bool {
+        match kind {
+            "vote" => self.told.insert(text.to_owned()),
+            "members" => self.told.insert(text.split_once(' ').map_or(text, |(_, rest)| rest).to_owned()),
+            _ => true,
+        }
+    }
+
+    fn tell(&mut self, at_us: u64, member: Option<NodeId>, kind: &'static str, text: String) {
+        self.recording.moments.push(Moment { at_us, machine: member.map(machine_of), kind, text });
+    }
+}
+
+fn is_of_session(action: LeaseAction) -> bool {
+    matches!(action, LeaseAction::Grant { ttl_s, .. } if ttl_s > labels::SESSION_S)
+}

@@ -1,0 +1,43 @@
+//! A scene: a claim about Raft, and a run that shows it.
+
+use serde::Serialize;
+
+use crate::recording::Recording;
+use crate::settings::Settings;
+
+/// Something that the run of a scene shows, and whether it does. Interventions may change that.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+pub struct Fact {
+    /// What.
+    pub text: &'static str,
+    /// Whether it is so.
+    pub holds: bool,
+}
+
+impl Fact {
+    /// A fact.
+    pub fn new(text: &'static str, holds: bool) -> Fact {
+        Fact { text, holds }
+    }
+}
+
+/// A scene. Each has a file in `scenes`.
+#[derive(Clone, Copy)]
+pub struct Scene {
+    /// Its name in links.
+    pub name: &'static str,
+    /// Its claim.
+    pub title: &'static str,
+    /// The behaviours of docs/behaviours.md that it shows.
+    pub numbers: &'static [&'static str],
+    /// Where they come from.
+    pub source: &'static str,
+    /// What to watch: from which time in milliseconds, and a sentence or two.
+    pub captions: &'static [(u64, &'static str)],
+    /// The cluster.
+    pub settings: Settings,
+    /// What is done to it, in the notation of [`Step`](crate::Step).
+    pub script: &'static str,
+    /// What the run shows. A test checks that all of it holds.
+    pub facts: fn(&Recording) -> Vec<Fact>,
+}

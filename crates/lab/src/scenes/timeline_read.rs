@@ -1,0 +1,36 @@
+//! Reads of one member's own state are old, perhaps, but in order.
+
+use crate::recording::Recording;
+use crate::scene::{Fact, Scene};
+use crate::settings::Settings;
+
+pub(super) const SCENE: Scene = Scene {
+    name: "timeline-read",
+    title: "Near and quick: an old state, but never an older one",
+    numbers: &["L1", "M6", "M1"],
+    source: "Rao, Shekita, Tata: Spinnaker (2011) §3",
+    captions: &[
+        (150, "A client writes a=1, and a little later a=2, at the leader n1."),
+        (
+            330,
+            "Spinnaker lets clients choose. A timeline read asks the nearest member, here n3, for what it has. n3 does not know yet that a=2 is committed: it says a=1.",
+        ),
+        (336, "A strong read at the same member has to wait for word from the leader. It sees a=2."),
+        (
+            450,
+            "The next timeline read at n3 sees a=2. All members execute the same writes in the same order, so one member never goes back.",
+        ),
+    ],
+    settings: Settings { length: 600, ..Settings::USUAL },
+    script: "20 timeout n1, 150 put n1 a, 300 put n1 a, 330 peek n3 a, 336 get n3 a, 450 peek n3 a",
+    facts,
+};
+
+fn facts(run: &Recording) -> Vec<Fact> {
+    let answer = |request: usize| run.request(request).answer;
+    vec![
+        Fact::new("The timeline read was quick, and old", answer(2) == "a=1"),
+        Fact::new("The strong read was not old", answer(3) == "a=2"),
+        Fact::new("The next timeline read did not go back", answer(4) == "a=2"),
+    ]
+}

@@ -1,0 +1,390 @@
+//! The notation of interventions, in scenes and in links: a time in milliseconds, what is done, and to whom.
+//!
+//! ```text
+//! 400 crash n1          the process dies; `power n1`: the machine loses power, and with it all that was not synced
+//! 900 start n1
+//! 400 pause n1          and `resume n1`
+//! 500 cut n1 n2         the link between them, both ways; `cut n1>n2`: only messages from n1 to n2
+//! 500 cut n1            all links of n1
+//! 500 mute n1           nobody hears n1; `deafen n1`: n1 hears nobody
+//! 500 split n1 n2       these members from all others
+//! 900 heal              everything, or like `cut`
+//! 300 timeout n3        n3 has waited long enough for a leader
+//! 600 put n1 a          a client asks n1 to write the key a, `get n1 a`: to read it, `peek n1 a`: from n1's own state
+//! 600 put n1 a red      the value is called red, which only people see
+//! 600 swap n1 a ver=0   write a only if it does not exist; also `mod`, `create` and `val`, `<`, `>`, `!=`, and a name
+//! 600 both n1 a b       it asks to write two keys at once; `delete n1 a`; `all n1`: to read all keys
+//! 600 raise n1 a 2      it asks to raise the counter a from 2 to 3
+//! 600 send n1 7 a       client 7, which can repeat its writes, asks n1 to write a; `again n2 7`: it sends that again
+//! 700 transfer n1 n2    n1, which leads, is to make n2 leader
+//! 700 stall n1 300      the disk of n1 does nothing for 300 ms
+//! 500 lease n1 7 2      client 7 asks n1 for a lease of 2 s; `renew n1 7`, `revoke n1 7`
+//! 600 claim n1 7        it claims the lock; `look n1 7`: does it have it?
+//! 700 use n1 7 2        it writes what the lock protects, with the fencing token 2; `release n1 7 2`
+//! 800 add n1 n4         n1 is asked to add n4; `remove n1 n3`
+//! ```
+//!
+//! Steps are separated by new lines or commas.
+
+use serde::Serialize;
+use tenure_disk::Crash;
+use tenure_raft::{Learner, NodeId};
+use tenure_replica::MemberChange;
+use tenure_sim::{Action, Expected, Intervention, LeaseAction, LockStep, OperationId, Side};
+use tenure_store::Relation;
+
+/// The most steps of a script.
+const MAX_STEPS: usize = 200;
+/// The longest script in bytes.
+const MAX_BYTES: usize = 10_000;
+/// The longest name of a value.
+const MAX_NAME: usize = 12;
+
+/// One intervention of a script.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+pub struct Step {
+    /// When, in simulated time.
+    #[serde(rename = "t")]
+    pub at_us: u64,
+    /// What, as it was written.
+    pub text: String,
+    #[serde(skip)]
+    pub(crate) intervention: Intervention,
+    /// The machine that is asked to write a value with a name, and the name.
+    #[serde(skip)]
+    pub(crate) named: Option<(usize, String)>,
+}
+
+/// A script that cannot be played.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum ScriptError {
+    /// A step is wrong.
+    #[error("“{step}”: {why}")]
+    Step {
+        /// The step.
+        step: String,
+        /// The reason.
+        why: String,
+    },
+    /// There is too much.
+    #[error("more than {MAX_STEPS} interventions")]
+    TooLong,
+}
+
+/// Parses a script for this many machines, of which the last step happens before `length_us`.
+pub(crate) fn parse(text: &str, machines: usize, length_us: u64) -> Result<Vec<Step>, ScriptError> {
+    let lines = text.split(['\n', ',']).map(str::trim).filter(|line| !line.is_empty());
+    if text.len() > MAX_BYTES || lines.clone().count() > MAX_STEPS {
+        return Err(ScriptError::TooLong);
+    }
+    let step = |line: &str| {
+        parse_step(line, machines, length_us).map_err(|why| ScriptError::Step { step: line.to_owned(), why })
+    };
+    lines.map(step).collect()
+}
+
+fn parse_step(line: &str, machines: usize, length_us: u64) -> Result<Step, String> {
+    let mut words = line.split_whitespace();
+    let at_us = words.next().and_then(parse_ms).ok_or("it begins with a time in milliseconds")?;
+    if at_us >= length_us {
+        return Err("that is after the end".to_owned());
+    }
+    let verb = words.next().ok_or("what is to be done?")?;
+    let words: Vec<&str> = words.collect();
+    let text = [verb, &words.join(" ")].join(" ").trim_end().to_owned();
+    let (words, name) = split_name(verb, &words)?;
+    let words = Words { words, machines };
+    let intervention = words.intervention(verb)?;
+    let named = name.map(|name| words.machine(0).map(|machine| (machine, name))).transpose()?;
+    Ok(Step { at_us, text, intervention, named })
+}
+
+/// What is written may have a name, as the last word.
+fn split_name<'a>(verb: &str, words: &'a [&'a str]) -> Result<(&'a [&'a str], Option<String>), String> {
+    let usual = match verb {
+        "put" => 2,
+        "swap" => 3,
+        _ => return Ok((words, None)),
+    };
+    let [needed @ .., name] = words else { return Ok((words, None)) };
+    if needed.len() != usual {
+        return Ok((words, None));
+    }
+    let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
+    if name.len() > MAX_NAME || !name.chars().all(is_allowed) {
+        return Err(format!("values have up to {MAX_NAME} letters and digits"));
+    }
+    Ok((needed, Some((*name).to_owned())))
+}
+
+/// Milliseconds with up to three decimals, as microseconds.
+fn parse_ms(word: &str) -> Option<u64> {
+    let (whole, part) = word.split_once('.').unwrap_or((word, ""));
+    let is_number = |digits: &str| digits.bytes().all(|byte| byte.is_ascii_digit());
+    if whole.is_empty() || whole.len() > 9 || part.len() > 3 || !is_number(whole) || !is_number(part) {
+        return None;
+    }
+    let thousandths: u64 = format!("{part:0<3}").parse().ok()?;
+    Some(whole.parse::<u64>().ok()? * 1_000 + thousandths)
+}
+
+/// The words after the verb.
+struct Words<'a> {
+    words: &'a [&'a str],
+    machines: usize,
+}
+
+impl Words<'_> {
+    fn intervention(&self, verb: &str) -> Result<Intervention, String> {
+        let only = || self.expect(1).and_then(|()| self.machine(0));
+        Ok(match verb {
+            "crash" => Intervention::Crash { machine: only()?, crash: Crash::Process },
+            "power" => Intervention::Crash { machine: only()?, crash: Crash::Power },
+            "start" => Intervention::Start { machine: only()? },
+            "pause" => Intervention::Pause { machine: only()? },
+            "resume" => Intervention::Resume { machine: only()? },
+            "timeout" => Intervention::EndTimer { machine: only()? },
+            "cut" => Intervention::Cut { links: self.links()? },
+            "heal" if self.words.is_empty() => Intervention::Heal { links: self.between(&self.all()) },
+            "heal" => Intervention::Heal { links: self.links()? },
+            "mute" => self.ways(|machine, (from, _)| from == machine)?,
+            "deafen" => self.ways(|machine, (_, to)| to == machine)?,
+            "split" => {
+                let side: Vec<usize> =
+                    (0..self.words.len()).map(|at| self.machine(at)).collect::<Result<_, _>>()?;
+                Intervention::Cut { links: self.between(&side) }
+            }
+            "put" => self.request(|key| Action::Put { key })?,
+            "get" => self.request(|key| Action::Get { key })?,
+            "peek" => self.request(|key| Action::GetStale { key })?,
+            "delete" => self.request(|key| Action::Delete { key })?,
+            "swap" => self.swap()?,
+            "all" => Intervention::Request { machine: only()?, action: Action::GetAll },
+            "both" => {
+                self.expect(3)?;
+                let action = Action::PutTwo { first: self.key(1)?, second: self.key(2)? };
+                Intervention::Request { machine: self.machine(0)?, action }
+            }
+            "raise" => {
+                self.expect(3)?;
+                let side = Side::Version(self.number(2)?);
+                let expected = Expected { relation: Relation::Equal, side };
+                let action = Action::CompareAndSwap { key: self.key(1)?, expected };
+                Intervention::Request { machine: self.machine(0)?, action }
+            }
+            "send" => {
+                self.expect(3)?;
+                let (client, action) = (self.number(1)? as u16, Action::Put { key: self.key(2)? });
+                Intervention::Send { machine: self.machine(0)?, client, action }
+            }
+            "again" => {
+                self.expect(2)?;
+                Intervention::SendAgain { machine: self.machine(0)?, client: self.number(1)? as u16 }
+            }
+            "lease" => self.lease(3, |id, ttl_s| LeaseAction::Grant { id, ttl_s })?,
+            "renew" => self.lease(2, |id, _| LeaseAction::Renew { id })?,
+            "revoke" => self.lease(2, |id, _| LeaseAction::Revoke { id })?,
+            "claim" => self.lease(2, |id, _| LeaseAction::Lock { id, step: LockStep::Claim })?,
+            "look" => self.lease(2, |id, _| LeaseAction::Lock { id, step: LockStep::Look })?,
+            "use" => self.lease(3, |id, token| LeaseAction::Lock { id, step: LockStep::Write { token } })?,
+            "release" => {
+                self.lease(3, |id, token| LeaseAction::Lock { id, step: LockStep::Release { token } })?
+            }
+            "transfer" => {
+                self.expect(2)?;
+                Intervention::Transfer { machine: self.machine(0)?, target: self.machine(1)? }
+            }
+            "stall" => {
+                self.expect(2)?;
+                let lasts_us = parse_ms(self.words[1]).ok_or("for how many milliseconds?")?;
+                Intervention::StallDisk { machine: self.machine(0)?, lasts_us }
+            }
+            "add" => self.change(|id| MemberChange::Add {
+                id,
+                peer_urls: vec![format!("http://{id}.example:1")],
+                learner: Learner::Joins { votes: 1 },
+            })?,
+            "remove" => self.change(|id| MemberChange::Remove { id })?,
+            _ => return Err(format!("nobody knows how to {verb}")),
+        })
+    }
+
+    fn expect(&self, count: usize) -> Result<(), String> {
+        let words = if count == 1 { "one word" } else { &format!("{count} words") };
+        if self.words.len() == count { Ok(()) } else { Err(format!("{words} must follow the verb")) }
+    }
+
+    fn all(&self) -> Vec<usize> {
+        (0..self.machines).collect()
+    }
+
+    fn machine(&self, at: usize) -> Result<usize, String> {
+        self.machine_of(self.words.get(at).ok_or("which member?")?)
+    }
+
+    fn machine_of(&self, word: &str) -> Result<usize, String> {
+        let number = word.strip_prefix('n').and_then(|digits| digits.parse::<usize>().ok());
+        let machine = number.filter(|number| (1..=self.machines).contains(number));
+        machine.map(|number| number - 1).ok_or_else(|| format!("there is no member {word}"))
+    }
+
+    /// `n1`, `n1 n2` or `n1>n2`.
+    fn links(&self) -> Result<Vec<(usize, usize)>, String> {
+        match self.words {
+            [link] => match link.split_once('>') {
+                Some((from, to)) => Ok(vec![(self.machine_of(from)?, self.machine_of(to)?)]),
+                None => Ok(self.between(&[self.machine_of(link)?])),
+            },
+            [_, _] => {
+                let (one, other) = (self.machine(0)?, self.machine(1)?);
+                Ok(vec![(one, other), (other, one)])
+            }
+            _ => Err("which link?".to_owned()),
+        }
+    }
+
+    /// All links between these and the others, both ways; if these are all, all links.
+    fn between(&self, side: &[usize]) -> Vec<(usize, usize)> {
+        let is_all = side.len() == self.machines;
+        let pairs = self.all().into_iter().flat_map(|from| self.all().into_iter().map(move |to| (from, to)));
+        let crosses =
+            |(from, to): &(usize, usize)| from != to && (is_all || side.contains(from) != side.contains(to));
+        pairs.filter(crosses).collect()
+    }
+
+    /// Cuts those links of a machine that lead in the wanted direction.
+    fn ways(&self, is_wanted: impl Fn(usize, (usize, usize)) -> bool) -> Result<Intervention, String> {
+        self.expect(1)?;
+        let machine = self.machine(0)?;
+        let links = self.between(&[machine]).into_iter().filter(|&link| is_wanted(machine, link));
+        Ok(Intervention::Cut { links: links.collect() })
+    }
+
+    fn request(&self, action: impl Fn(u8) -> Action) -> Result<Intervention, String> {
+        self.expect(2)?;
+        Ok(Intervention::Request { machine: self.machine(0)?, action: action(self.key(1)?) })
+    }
+
+    fn key(&self, at: usize) -> Result<u8, String> {
+        match self.words[at].as_bytes() {
+            [letter @ b'a'..=b'h'] => Ok(letter - b'a'),
+            _ => Err("keys are a to h".to_owned()),
+        }
+    }
+
+    /// A write that needs something to be so, as in `ver=0`.
+    fn swap(&self) -> Result<Intervention, String> {
+        self.expect(3)?;
+        let condition = self.words[2];
+        let at = condition.find(['=', '<', '>', '!']).ok_or("on which condition? For example ver=0")?;
+        let number = condition[at..].trim_start_matches(['=', '<', '>', '!']);
+        let relation = match &condition[at..condition.len() - number.len()] {
+            "=" => Relation::Equal,
+            "!=" => Relation::NotEqual,
+            "<" => Relation::Less,
+            ">" => Relation::Greater,
+            other => return Err(format!("there is no comparison {other}")),
+        };
+        let number: u32 = number.parse().map_err(|_| "what is compared with is a number")?;
+        let side = match &condition[..at] {
+            "ver" => Side::Version(number.into()),
+            "mod" => Side::ModRevision(number.into()),
+            "create" => Side::CreateRevision(number.into()),
+            // As people see them, values count from 1.
+            "val" => Side::Writer(OperationId(number.checked_sub(1).ok_or("values count from 1")?)),
+            other => return Err(format!("a key has no {other}")),
+        };
+        let action = Action::CompareAndSwap { key: self.key(1)?, expected: Expected { relation, side } };
+        Ok(Intervention::Request { machine: self.machine(0)?, action })
+    }
+
+    /// The number of a client, a time in seconds, a count.
+    fn number(&self, at: usize) -> Result<i64, String> {
+        const MOST: i64 = 9_999;
+        let number = self.words[at].parse().ok().filter(|number| (0..=MOST).contains(number));
+        number.ok_or_else(|| format!("{} is no number up to {MOST}", self.words[at]))
+    }
+
+    /// A member, the number of a client, and perhaps another number.
+    fn lease(&self, words: usize, action: impl Fn(i64, i64) -> LeaseAction) -> Result<Intervention, String> {
+        self.expect(words)?;
+        let number = |at: usize| if at < words { self.number(at) } else { Ok(1) };
+        let (client, other) = (number(1)?, number(2)?);
+        if client.min(other) < 1 {
+            return Err("clients, seconds and tokens count from 1".to_owned());
+        }
+        Ok(Intervention::Lease { machine: self.machine(0)?, action: action(client, other) })
+    }
+
+    fn change(&self, change: impl Fn(NodeId) -> MemberChange) -> Result<Intervention, String> {
+        self.expect(2)?;
+        let id = NodeId::new(self.machine(1)? as u64 + 1).ok_or("members count from one")?;
+        Ok(Intervention::Change { machine: self.machine(0)?, change: change(id) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn error(text: &str) -> String {
+        parse(text, 3, 1_000_000).expect_err("it is wrong").to_string()
+    }
+
+    #[test]
+    fn steps_have_a_time_a_verb_and_members() {
+        let steps = parse("400 crash n1, 500.25 cut n1>n2\n 600 split n3", 3, 1_000_000).expect("a script");
+        let times: Vec<u64> = steps.iter().map(|step| step.at_us).collect();
+        assert_eq!(times, [400_000, 500_250, 600_000]);
+        assert_eq!(steps[0].intervention, Intervention::Crash { machine: 0, crash: Crash::Process });
+        assert_eq!(steps[1].intervention, Intervention::Cut { links: vec![(0, 1)] });
+        assert_eq!(steps[2].intervention, Intervention::Cut { links: vec![(0, 2), (1, 2), (2, 0), (2, 1)] });
+        assert_eq!(steps[1].text, "cut n1>n2");
+    }
+
+    #[test]
+    fn a_value_may_have_a_name() {
+        let steps =
+            parse("1 put n2 a red, 2 swap n1 b ver!=3 blue, 3 put n1 a", 3, 1_000_000).expect("a script");
+        let named = |machine: usize, name: &str| Some((machine, name.to_owned()));
+        assert_eq!(steps[0].named, named(1, "red"));
+        assert_eq!(steps[1].named, named(0, "blue"));
+        assert_eq!(steps[2].named, None);
+        let expected = Expected { relation: Relation::NotEqual, side: Side::Version(3) };
+        let action = Action::CompareAndSwap { key: 1, expected };
+        assert_eq!(steps[1].intervention, Intervention::Request { machine: 0, action });
+        assert_eq!(steps[0].text, "put n2 a red");
+    }
+
+    #[test]
+    fn a_wrong_step_is_named_with_the_reason() {
+        for (text, why) in [
+            ("1 crash n4", "there is no member n4"),
+            ("1 crash n0", "there is no member n0"),
+            ("1 crash", "one word must follow the verb"),
+            ("1000 crash n1", "after the end"),
+            ("-1 crash n1", "time in milliseconds"),
+            ("1.2345 crash n1", "time in milliseconds"),
+            ("99999999999999999999 crash n1", "time in milliseconds"),
+            ("1 dance n1", "nobody knows how to dance"),
+            ("1 put n1 z", "keys are a to h"),
+            ("1 put n1 a <b>", "letters and digits"),
+            ("1 put n9 a red", "there is no member n9"),
+            ("1 put n1 a red green", "2 words must follow"),
+            ("1 swap n1 a", "3 words must follow"),
+            ("1 swap n1 a ver", "on which condition"),
+            ("1 swap n1 a age=3", "a key has no age"),
+            ("1 swap n1 a ver=<3", "no comparison =<"),
+            ("1 swap n1 a val=0", "values count from 1"),
+            ("1 cut n1>", "there is no member "),
+            ("1 both n1 a", "3 words must follow the verb"),
+            ("1 raise n1 a ten", "ten is no number"),
+            ("1 send n1 70000 a", "70000 is no number"),
+            ("1 lease n1 0 2", "count from 1"),
+        ] {
+            let error = error(text);
+            assert!(error.contains(why) && error.contains(text), "{text}: {error}");
+        }
+        assert_eq!(error(&"1 heal,".repeat(MAX_STEPS + 1)), ScriptError::TooLong.to_string());
+    }
+}

@@ -1,0 +1,125 @@
+//! The events of the Raft core in words, for readers who are learning them.
+
+use std::collections::BTreeMap;
+
+use tenure_raft::{Event, NodeId, StepDownReason, VoteRefusal};
+
+use crate::labels;
+
+/// What is cut between more members is not told one by one.
+const MAX_SENDERS: usize = 2;
+
+/// What kind of event it is, and what happened, if it is worth telling.
+pub(crate) fn of_event(member: NodeId, event: &Event) -> Option<(&'static str, String)> {
+    Some(match event {
+        Event::BecamePreCandidate { proposed_term } => {
+            ("vote", format!("{member} hears no leader, and asks whether it would win term {proposed_term}"))
+        }
+        Event::BecameCandidate { term } => {
+            ("vote", format!("{member} begins term {term}, votes for itself and asks the others"))
+        }
+        Event::BecameLeader { term, .. } => ("leader", format!("{member} leads term {term}")),
+        Event::SteppedDown { term, reason } => {
+            let why = match reason {
+                StepDownReason::HigherTerm => "it hears of a later term",
+                StepDownReason::LostQuorum => "no majority answers it",
+                StepDownReason::DiskStalled => "its disk stalls",
+                StepDownReason::Removed => "it is no longer a member",
+            };
+            ("leader", format!("{member} no longer leads term {term}: {why}"))
+        }
+        Event::VoteGranted { term, candidate } if *candidate != member => {
+            ("vote", format!("{member} votes for {candidate} in term {term}"))
+        }
+        Event::VoteRefused { candidate, why } => {
+            let why = match why {
+                VoteRefusal::LeaderAlive => "it has a leader",
+                VoteRefusal::AlreadyVoted => "it has voted in this term",
+                VoteRefusal::LogBehind => "its own log is more up to date",
+                VoteRefusal::TermBehind => "it knows a later term",
+            };
+            ("vote", format!("{member} refuses {candidate} its vote: {why}"))
+        }
+        Event::AppendRejected { prev } => {
+            ("log", format!("{member} refuses entries: it lacks entry {} of term {}", prev.index, prev.term))
+        }
+        Event::Truncated { first, .. } => {
+            ("log", format!("{member} drops its entries from {first} on: the leader has others"))
+        }
+        Event::SnapshotInstalled { last_included } => {
+            ("log", format!("{member} has a snapshot instead of the entries up to {}", last_included.index))
+        }
+        Event::SnapshotDamaged { .. } => ("log", format!("{member} finds a snapshot damaged")),
+        Event::TransferStarted { target } => {
+            ("leader", format!("{member} is handing its leadership to {target}"))
+        }
+        Event::TransferAborted { target } => {
+            ("leader", format!("{member} goes on leading: {target} has not taken over"))
+        }
+        Event::ConfigurationChanged { configuration } => {
+            ("members", format!("{member} now counts {}", labels::members(configuration)))
+        }
+        Event::VoteGranted { .. } | Event::BecameFollower { .. } | Event::CommitAdvanced { .. } => {
+            return None;
+        }
+    })
+}
+
+/// What it means that links were cut. `is_cut` tells the state of all links after it.
+pub(crate) fn of_cut(
+    links: &[(usize, usize)],
+    is_cut: impl Fn((usize, usize)) -> bool,
+    machines: usize,
+) -> String {
+    let all = || 0..machines;
+    // The first machine, and all that it still talks with.
+    let first = links.first().map_or(0, |link| link.0);
+    let side: Vec<usize> =
+        all().filter(|&other| other == first || !is_cut((first, other)) && !is_cut((other, first))).collect();
+    let others: Vec<usize> = all().filter(|other| !side.contains(other)).collect();
+    let is_split = !others.is_empty()
+        && all().all(|from| {
+            all().all(|to| from == to || is_cut((from, to)) == (side.contains(&from) != side.contains(&to)))
+        });
+    if is_split {
+        return format!("{} and {} no longer hear each other", names(&side), names(&others));
+    }
+    each_way(links, "no longer hears", "no longer hear")
+}
+
+/// What it means that links work again.
+pub(crate) fn of_healed(links: &[(usize, usize)], machines: usize) -> String {
+    if links.len() > machines {
+        "the network is whole again".to_owned()
+    } else {
+        each_way(links, "hears", "hear")
+    }
+}
+
+/// The receivers of each sender, or the senders of one receiver.
+fn each_way(links: &[(usize, usize)], hears: &str, hear: &str) -> String {
+    let mut by_sender: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
+    for &(from, to) in links {
+        by_sender.entry(from).or_default().push(to);
+    }
+    if let Some(&(_, receiver)) = links.first()
+        && links.iter().all(|&(_, to)| to == receiver)
+    {
+        return format!(
+            "{} {hears} {}",
+            names(&[receiver]),
+            names(&by_sender.into_keys().collect::<Vec<_>>())
+        );
+    }
+    if by_sender.len() > MAX_SENDERS {
+        return format!("some members {hear} some others");
+    }
+    let told = by_sender.iter().map(|(from, to)| {
+        format!("{} {} {}", names(to), if to.len() == 1 { hears } else { hear }, names(&[*from]))
+    });
+    told.collect::<Vec<_>>().join(", ")
+}
+
+fn names(machines: &[usize]) -> String {
+    machines.iter().map(|machine| format!("n{}", machine + 1)).collect::<Vec<_>>().join(" ")
+}

@@ -1,0 +1,93 @@
+//! Every scene shows what it claims, and what has no scene yet is known.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use tenure_lab::{Order, catalogue, console_file, page_file, page_with, play, scenes, shown};
+
+fn order(fields: &[(&str, &str)]) -> Order {
+    Order::parse(fields.iter().copied()).expect("it can be played")
+}
+
+#[test]
+fn every_scene_shows_what_it_claims() {
+    for scene in scenes() {
+        let run = play(&order(&[("scene", scene.name)]));
+        // Other protocols than Raft have mistakes, which a scene may make.
+        let is_right = scene.settings.mistakes.iter().all(|is_made| *is_made == 0);
+        assert!(run.verdict.is_none() || !is_right, "{}: {:?}", scene.name, run.verdict);
+        assert!(!run.facts.is_empty(), "{} shows something", scene.name);
+        for fact in &run.facts {
+            assert!(fact.holds, "{}: {}", scene.name, fact.text);
+        }
+        let times = scene.captions.iter().map(|(at_ms, _)| *at_ms);
+        assert!(times.clone().is_sorted() && times.max() < Some(scene.settings.length), "{}", scene.name);
+    }
+}
+
+/// Numbers of docs/behaviours.md without a scene must be listed in docs/laboratory.md, after “No scene yet: ”.
+#[test]
+fn what_has_no_scene_yet_is_listed() {
+    let read = |name: &str| {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(name);
+        std::fs::read_to_string(path).expect("the document is there")
+    };
+    let behaviours = read("behaviours.md");
+    let is_number = |word: &&str| {
+        word.starts_with(char::is_uppercase) && word.ends_with(|end: char| end.is_ascii_digit())
+    };
+    let all: BTreeSet<&str> = behaviours
+        .lines()
+        .filter_map(|line| line.strip_prefix("| ")?.split(' ').next())
+        .filter(is_number)
+        .collect();
+    let shown: BTreeSet<&str> = scenes().iter().flat_map(|scene| scene.numbers).copied().collect();
+    assert!(shown.is_subset(&all), "no such behaviour: {:?}", shown.difference(&all));
+    let laboratory = read("laboratory.md");
+    let open = laboratory.lines().find_map(|line| line.strip_prefix("No scene yet: "));
+    let listed: BTreeSet<&str> =
+        open.into_iter().flat_map(|open| open.trim_end_matches('.').split(", ")).collect();
+    assert_eq!(listed, all.difference(&shown).copied().collect(), "the list in docs/laboratory.md");
+}
+
+#[test]
+fn an_intervention_changes_the_future_and_not_the_past() {
+    let [before, after] = ["", "300 crash n1"]
+        .map(|added| play(&order(&[("scene", "bench"), ("do", added), ("set", "length:900")])));
+    let past = |run: &tenure_lab::Recording| -> Vec<_> {
+        run.flights.iter().filter(|flight| flight.left_us < 300_000).cloned().collect()
+    };
+    assert!(past(&before).len() > 10 && past(&before) == past(&after));
+    assert_ne!(before.hash, after.hash);
+}
+
+#[test]
+fn a_minute_under_load_is_small_enough_to_send() {
+    let json = shown(&order(&[("scene", "bench"), ("set", "length:60000,clients:5")]));
+    assert!((1 << 20..5 << 20).contains(&json.len()), "{} bytes", json.len());
+}
+
+#[test]
+fn a_seed_is_the_run_of_the_simulator() {
+    let run = play(&order(&[("seed", "1")]));
+    let report = tenure_sim::run(tenure_sim::Plan::of_seed(1)).expect("the seed passes");
+    assert_eq!(run.hash, format!("{:016x}", report.trace_hash));
+}
+
+#[test]
+fn the_page_has_all_its_files_and_can_be_one() {
+    assert!(catalogue().contains("figure-8"));
+    let index = page_file("").expect("the page").content;
+    assert!(index.contains("src=\"main.js\"") && page_file("main.js").is_some());
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("page");
+    for folder in ["", "console/"] {
+        for file in std::fs::read_dir(page.join(folder)).expect("the page") {
+            let name = folder.to_owned() + file.expect("a file").file_name().to_str().expect("text");
+            let is_page = name.ends_with("index.html") || name == "console";
+            assert!(is_page || console_file(&name).is_some(), "{name} is served");
+        }
+    }
+    let page = page_with(&order(&[("scene", "first-election")]));
+    assert!(!page.contains("src=") && !page.contains("lab.css"), "nothing is fetched");
+    assert!(page.contains("id=\"recorded\">{"));
+}

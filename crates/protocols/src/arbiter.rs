@@ -1,0 +1,295 @@
+//! One arbiter that chooses the primary of two replicas. Older systems did it so: the one master of GFS gives leases
+//! to primaries, and the view service of MIT's course numbers views.
+//!
+//! The arbiter is n1, and the replicas report to it. A view has a number, a primary and perhaps a backup. The primary
+//! serves clients as long as the arbiter answers its reports: a lease. When it has been silent for longer than that,
+//! the backup takes over.
+//!
+//! That is safe: one machine decides, so a partition never gives two primaries. But that machine is a single point of
+//! failure. When it dies, the lease runs out, and two healthy replicas with all the data serve nobody. Without it,
+//! each replica can only guess whether the other one is dead: [`NO_ARBITER`].
+
+use std::collections::BTreeMap;
+
+use crate::log::{Logged, answer_after, entries};
+use crate::server::{Answer, Id, Io, Mistake, Request, Server, Words};
+use crate::view::{Part, View};
+
+/// A replica that no longer hears the other one goes on alone.
+pub const NO_ARBITER: Mistake = Mistake { name: "no-arbiter", about: "replicas decide by themselves" };
+/// The primary answers before the backup has the write.
+pub const HASTY: Mistake = Mistake { name: "hasty", about: "answer before the backup knows" };
+
+const ARBITER: Id = Id(0);
+const REPLICAS: [Id; 2] = [Id(1), Id(2)];
+
+/// Which replica serves, and which one stands behind it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Roles {
+    number: u64,
+    primary: Id,
+    backup: Option<Id>,
+}
+
+const FIRST: Roles = Roles { number: 1, primary: REPLICAS[0], backup: Some(REPLICAS[1]) };
+
+/// What servers say to each other.
+#[derive(Clone, Debug)]
+pub enum Message {
+    /// “I live, and sent this at that time. In the view of this number the backup has got all data.”
+    Report(u64, u64),
+    /// The arbiter's answer: who serves, and the time in the report.
+    Roles(Roles, u64),
+    /// All data, from the primary of this view.
+    Copy(u64, Vec<Logged>),
+    /// “I have so much of it.”
+    Copied(u64, usize),
+}
+
+/// The arbiter keeps who serves, a replica its data.
+#[derive(Clone, Default, Debug)]
+pub struct Disk {
+    roles: Option<Roles>,
+    log: Vec<Logged>,
+}
+
+/// A server.
+pub enum Machine {
+    /// The one that decides.
+    Arbiter(Arbiter),
+    /// One of the two that serve.
+    Replica(Replica),
+}
+
+/// The one that decides.
+pub struct Arbiter {
+    roles: Roles,
+    heard_us: BTreeMap<Id, u64>,
+    /// The latest view in which the backup has got all data.
+    safe_view: u64,
+}
+
+/// One of the two that serve.
+pub struct Replica {
+    me: Id,
+    roles: Roles,
+    log: Vec<Logged>,
+    /// How much of the log is answered.
+    settled: usize,
+    /// Until when it may serve as primary.
+    lease_us: u64,
+    /// When it last heard the other replica.
+    heard_us: u64,
+    safe_view: u64,
+    /// Whether it served at its last heartbeat.
+    is_serving: bool,
+}
+
+impl Server for Machine {
+    type Message = Message;
+    type Disk = Disk;
+
+    fn start(disk: Disk, io: &mut Io<Machine>) -> Machine {
+        io.wait_us(io.times().heartbeat_us);
+        let (me, now_us) = (io.me(), io.now_us());
+        let roles = disk.roles.unwrap_or(FIRST);
+        if me == ARBITER {
+            // Everybody gets the time to report.
+            let heard_us = REPLICAS.into_iter().map(|id| (id, now_us)).collect();
+            return Machine::Arbiter(Arbiter { roles, heard_us, safe_view: 0 });
+        }
+        // It learns from the arbiter who serves now.
+        let lease_us = if now_us == 0 { io.times().patience_us } else { 0 };
+        let roles = if now_us == 0 { roles } else { Roles { number: 0, primary: ARBITER, backup: None } };
+        let (log, heard_us) = (disk.log, now_us);
+        Machine::Replica(Replica {
+            me,
+            roles,
+            log,
+            settled: 0,
+            lease_us,
+            heard_us,
+            safe_view: 0,
+            is_serving: false,
+        })
+    }
+
+    fn on_timer(&mut self, io: &mut Io<Machine>) {
+        match self {
+            Machine::Arbiter(arbiter) if !io.makes(NO_ARBITER) => arbiter.choose(io),
+            Machine::Arbiter(_) => {}
+            Machine::Replica(replica) => replica.report(io),
+        }
+        io.wait_us(io.times().heartbeat_us);
+    }
+
+    fn on_message(&mut self, from: Id, message: Message, io: &mut Io<Machine>) {
+        match (self, message) {
+            (Machine::Arbiter(arbiter), Message::Report(sent_us, safe_view)) => {
+                arbiter.heard_us.insert(from, io.now_us());
+                if from == arbiter.roles.primary {
+                    arbiter.safe_view = safe_view;
+                }
+                io.send(from, Message::Roles(arbiter.roles, sent_us));
+            }
+            (Machine::Replica(replica), message) => replica.on_message(from, message, io),
+            (Machine::Arbiter(_), _) => {}
+        }
+    }
+
+    fn on_request(&mut self, request: Request, io: &mut Io<Machine>) {
+        match self {
+            Machine::Arbiter(_) => io.answer(request, Answer::Refused),
+            Machine::Replica(replica) => replica.on_request(request, io),
+        }
+    }
+
+    fn view(&self) -> View {
+        match self {
+            Machine::Arbiter(Arbiter { roles, .. }) => {
+                View { does: "arbiter", term: roles.number, ..View::default() }
+            }
+            Machine::Replica(replica) => replica.view(),
+        }
+    }
+
+    fn describe(message: &Message) -> Words {
+        match message {
+            Message::Report(_, view) => Words::new("Heartbeat", *view, "I live"),
+            Message::Roles(roles, _) => {
+                Words::new("Heartbeat yes", roles.number, format!("{} is the primary", roles.primary))
+            }
+            Message::Copy(view, log) => {
+                Words::new("Copy", *view, format!("all that I have: {} entries", log.len()))
+            }
+            Message::Copied(view, length) => Words::new("Copy yes", *view, format!("I have {length}")),
+        }
+    }
+}
+
+impl Arbiter {
+    /// Looks who has been silent for too long.
+    fn choose(&mut self, io: &mut Io<Machine>) {
+        let is_alive = |id: &Id| io.now_us() <= self.heard_us[id] + io.times().patience_us;
+        let Roles { number, primary, backup } = self.roles;
+        let chosen = match backup {
+            // The backup of an unsafe view may lack something: then all wait for the primary.
+            Some(backup) if !is_alive(&primary) && self.safe_view == number => (backup, None),
+            Some(backup) if is_alive(&primary) && !is_alive(&backup) => (primary, None),
+            None => (
+                primary,
+                REPLICAS.into_iter().find(|id| *id != primary && is_alive(id) && is_alive(&primary)),
+            ),
+            Some(_) => return,
+        };
+        if chosen != (primary, backup) {
+            self.roles = Roles { number: number + 1, primary: chosen.0, backup: chosen.1 };
+            let backup = chosen.1.map_or("alone".to_owned(), |backup| format!("with {backup} as backup"));
+            io.tell("leader", format!("the arbiter makes {} the primary, {backup}", chosen.0));
+            io.write(Disk { roles: Some(self.roles), ..Disk::default() });
+        }
+    }
+}
+
+impl Replica {
+    fn report(&mut self, io: &mut Io<Machine>) {
+        let now_us = io.now_us();
+        io.send(ARBITER, Message::Report(now_us, self.safe_view));
+        if io.makes(NO_ARBITER)
+            && self.roles.backup.is_some()
+            && now_us > self.heard_us + io.times().patience_us
+        {
+            io.tell("leader", format!("{} no longer hears the other one, and goes on alone", self.me));
+            self.take(Roles { primary: self.me, backup: None, ..self.roles }, io);
+        }
+        self.copy(io);
+        let was_serving = self.is_serving;
+        self.is_serving = self.serves(io);
+        if was_serving && !self.is_serving {
+            io.tell("leader", format!("{} no longer serves: the arbiter does not answer it", self.me));
+        }
+    }
+
+    fn on_message(&mut self, from: Id, message: Message, io: &mut Io<Machine>) {
+        match message {
+            Message::Roles(roles, sent_us) if !io.makes(NO_ARBITER) && roles.number >= self.roles.number => {
+                self.lease_us = sent_us + io.times().patience_us;
+                if roles != self.roles {
+                    self.take(roles, io);
+                }
+            }
+            // A replica that has just started does not know yet whether that is an old primary.
+            Message::Copy(view, log)
+                if (1..=view).contains(&self.roles.number) && self.roles.primary != self.me =>
+            {
+                self.heard_us = io.now_us();
+                if log != self.log {
+                    self.log = log;
+                    io.write(Disk { roles: None, log: self.log.clone() });
+                }
+                io.send(from, Message::Copied(view, self.log.len()));
+            }
+            Message::Copied(view, length) if view == self.roles.number && self.roles.backup == Some(from) => {
+                self.heard_us = io.now_us();
+                self.safe_view = view;
+                self.settle(length, io);
+            }
+            _ => {}
+        }
+    }
+
+    /// Others serve now, or it does itself.
+    fn take(&mut self, roles: Roles, io: &mut Io<Machine>) {
+        self.roles = roles;
+        if roles.primary == self.me && roles.backup.is_none() {
+            self.safe_view = roles.number;
+            self.settle(self.log.len(), io);
+        }
+    }
+
+    fn serves(&self, io: &Io<Machine>) -> bool {
+        let has_lease = io.now_us() < self.lease_us || io.makes(NO_ARBITER);
+        self.roles.primary == self.me && self.safe_view == self.roles.number && has_lease
+    }
+
+    fn view(&self) -> View {
+        let (part, does) = match (self.roles.primary == self.me, self.is_serving) {
+            (true, true) => (Part::Leads, "primary"),
+            (true, false) => (Part::Tries, "not allowed"),
+            _ => (Part::Follows, if self.roles.backup == Some(self.me) { "backup" } else { "spare" }),
+        };
+        let (term, log) = (self.roles.number, entries(&self.log));
+        View { part, does, term, epoch: term, log, settled: self.settled, ..View::default() }
+    }
+
+    fn on_request(&mut self, request: Request, io: &mut Io<Machine>) {
+        if !self.serves(io) {
+            io.answer(request, Answer::Refused);
+        } else if request.value.is_none() {
+            // While its lease lasts, nobody else has written.
+            io.answer(request, answer_after(&self.log[..self.settled], request));
+        } else {
+            self.log.push(Logged { term: self.roles.number, request });
+            io.write(Disk { roles: None, log: self.log.clone() });
+            if self.roles.backup.is_none() || io.makes(HASTY) {
+                self.settle(self.log.len(), io);
+            }
+            self.copy(io);
+        }
+    }
+
+    /// Sends all data to the backup. Systems send what is new; this is shorter to read.
+    fn copy(&mut self, io: &mut Io<Machine>) {
+        if let Some(backup) = self.roles.backup.filter(|_| self.roles.primary == self.me) {
+            io.send(backup, Message::Copy(self.roles.number, self.log.clone()));
+        }
+    }
+
+    fn settle(&mut self, length: usize, io: &mut Io<Machine>) {
+        // Those who asked an earlier primary are answered, too. In a real system they would ask again.
+        for at in self.settled..length {
+            io.answer(self.log[at].request, Answer::Done);
+        }
+        self.settled = self.settled.max(length);
+    }
+}

@@ -1,0 +1,273 @@
+//! Chain replication (van Renesse and Schneider, 2004), with a configuration manager.
+//!
+//! Writes go to the head and down the chain. The tail is the last to have them, so what it has, all have: it answers
+//! writes, and reads. A chain cannot decide by itself who belongs to it. Here n1 does: it numbers the configurations,
+//! and drops a server that has been silent. In practice the manager is a group that runs Raft, such as Tenure; this
+//! one may also be crashed, to see what depends on it.
+//!
+//! CRAQ (Terrace and Freedman, 2009) lets all servers answer reads. One that has no write under way for the key answers
+//! at once. Another one asks the tail how much is done, and answers from that.
+//!
+//! Without a manager, both sides of a cut take the others for dead, and each makes a chain of its own:
+//! [`NO_MANAGER`]. (A server that was dropped stays out here. Real chains copy everything to it, and add it as the
+//! new tail.)
+
+use std::collections::BTreeMap;
+
+use crate::log::{Logged, answer_after, entries};
+use crate::server::{Answer, Id, Io, Mistake, Request, Server, Words};
+use crate::view::{Part, View};
+
+/// Each server drops those that it no longer hears.
+pub const NO_MANAGER: Mistake = Mistake { name: "no-manager", about: "each decides who is dead" };
+/// A server answers reads from what it has, which the tail may not have yet.
+pub const READ_ANYWHERE: Mistake = Mistake { name: "read-anywhere", about: "read at any server" };
+/// CRAQ: a server answers from a write that is still under way.
+pub const DIRTY: Mistake = Mistake { name: "dirty", about: "read what the tail may lack" };
+
+const MANAGER: Id = Id(0);
+
+/// A configuration.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Chain {
+    number: u64,
+    /// From head to tail.
+    order: Vec<Id>,
+}
+
+/// What servers say to each other.
+#[derive(Clone, Debug)]
+pub enum Message {
+    /// “I live, and sent this at that time.”
+    Report(u64),
+    /// The manager's answer: the chain, and the time in the report.
+    Chain(Chain, u64),
+    /// Down the chain of this number: everything that has been written.
+    Pass(u64, Vec<Logged>),
+    /// Up the chain: the tail has so much.
+    Settled(u64, usize),
+    /// A client's request, for the head or the tail.
+    Forward(Request),
+    /// CRAQ: “how much do you have?”, for this read.
+    Ask(u64, Request),
+    /// So much.
+    Has(u64, Request, usize),
+}
+
+/// A server: n1 manages, the others are the chain. It keeps its log on disk, and the manager the chain.
+pub struct Link<const CRAQ: bool> {
+    me: Id,
+    chain: Chain,
+    log: Vec<Logged>,
+    settled: usize,
+    /// The manager drops nobody before this time is over.
+    lease_us: u64,
+    heard_us: BTreeMap<Id, u64>,
+}
+
+impl<const CRAQ: bool> Server for Link<CRAQ> {
+    type Message = Message;
+    type Disk = (Option<Chain>, Vec<Logged>);
+
+    fn start((chain, log): Self::Disk, io: &mut Io<Link<CRAQ>>) -> Link<CRAQ> {
+        let now_us = io.now_us();
+        let first = Chain { number: 1, order: (1..io.servers()).map(Id).collect() };
+        // A server that comes back may have been dropped. Only the manager remembers.
+        let nobody = Chain { number: 0, order: Vec::new() };
+        let chain = chain.unwrap_or(if now_us == 0 { first } else { nobody });
+        let heard_us = (0..io.servers()).map(|at| (Id(at), now_us)).collect();
+        let lease_us = if now_us == 0 { io.times().patience_us } else { 0 };
+        io.wait_us(io.times().heartbeat_us);
+        Link { me: io.me(), chain, log, settled: 0, lease_us, heard_us }
+    }
+
+    fn on_timer(&mut self, io: &mut Io<Link<CRAQ>>) {
+        if (self.me == MANAGER) != io.makes(NO_MANAGER) {
+            self.drop_silent(io);
+        }
+        if io.makes(NO_MANAGER) {
+            io.send_all(&Message::Report(io.now_us()));
+        } else if self.me != MANAGER {
+            io.send(MANAGER, Message::Report(io.now_us()));
+        }
+        self.pass(io);
+        io.wait_us(io.times().heartbeat_us);
+    }
+
+    fn on_message(&mut self, from: Id, message: Message, io: &mut Io<Link<CRAQ>>) {
+        match message {
+            Message::Report(sent_us) => {
+                self.heard_us.insert(from, io.now_us());
+                if self.me == MANAGER && !io.makes(NO_MANAGER) {
+                    io.send(from, Message::Chain(self.chain.clone(), sent_us));
+                }
+            }
+            Message::Chain(chain, sent_us) if chain.number >= self.chain.number => {
+                // Those that were dropped get no lease.
+                if chain.order.contains(&self.me) {
+                    self.lease_us = sent_us + io.times().patience_us;
+                }
+                if chain != self.chain {
+                    self.chain = chain;
+                    self.pass(io);
+                }
+            }
+            Message::Pass(number, log) if number == self.chain.number && self.before() == Some(from) => {
+                if log.len() > self.log.len() {
+                    self.log = log;
+                    io.write((None, self.log.clone()));
+                }
+                self.pass(io);
+            }
+            Message::Settled(number, length) if number == self.chain.number => self.settle(length, io),
+            Message::Forward(request) => self.on_request(request, io),
+            Message::Ask(number, request) if number == self.chain.number && io.now_us() < self.lease_us => {
+                io.send(from, Message::Has(number, request, self.log.len()));
+            }
+            Message::Has(number, request, length) if number == self.chain.number => {
+                io.answer(request, answer_after(&self.log[..length.min(self.log.len())], request));
+            }
+            Message::Chain(..)
+            | Message::Pass(..)
+            | Message::Settled(..)
+            | Message::Ask(..)
+            | Message::Has(..) => {}
+        }
+    }
+
+    fn on_request(&mut self, request: Request, io: &mut Io<Link<CRAQ>>) {
+        let (head, tail) = (self.chain.order.first().copied(), self.chain.order.last().copied());
+        let responsible = if request.value.is_some() { head } else { tail };
+        let may_answer = io.now_us() < self.lease_us || io.makes(NO_MANAGER);
+        if request.value.is_none() && io.makes(READ_ANYWHERE) && self.me != MANAGER {
+            io.answer(request, answer_after(&self.log, request));
+        } else if CRAQ && request.value.is_none() && self.place().is_some() && may_answer {
+            self.read(request, io);
+        } else if responsible != Some(self.me) {
+            match responsible {
+                Some(other) => io.send(other, Message::Forward(request)),
+                None => io.answer(request, Answer::Refused),
+            }
+        } else if request.value.is_some() {
+            self.log.push(Logged { term: self.chain.number, request });
+            io.write((None, self.log.clone()));
+            self.pass(io);
+        } else if may_answer {
+            io.answer(request, answer_after(&self.log, request));
+        } else {
+            io.answer(request, Answer::Refused);
+        }
+    }
+
+    fn view(&self) -> View {
+        let order = &self.chain.order;
+        let (is_head, is_tail) = (order.first() == Some(&self.me), order.last() == Some(&self.me));
+        let does = match (is_head, is_tail) {
+            _ if self.me == MANAGER => "manager",
+            (true, true) => "alone",
+            (true, false) => "head",
+            (false, true) => "tail",
+            _ if order.contains(&self.me) => "middle",
+            _ => "out",
+        };
+        let part = if is_head { Part::Leads } else { Part::Follows };
+        let term = self.chain.number;
+        View {
+            part,
+            does,
+            term,
+            epoch: term,
+            log: entries(&self.log),
+            settled: self.settled,
+            ..View::default()
+        }
+    }
+
+    fn describe(message: &Message) -> Words {
+        match message {
+            Message::Report(_) => Words::new("Heartbeat", 0, "I live"),
+            Message::Chain(chain, _) => {
+                let order: Vec<String> = chain.order.iter().map(ToString::to_string).collect();
+                Words::new("Heartbeat yes", chain.number, format!("the chain is {}", order.join(" → ")))
+            }
+            Message::Pass(number, log) => Words::new("Pass", *number, format!("{} writes", log.len())),
+            Message::Settled(number, length) => {
+                Words::new("Pass yes", *number, format!("the tail has {length}"))
+            }
+            Message::Forward(request) => Words::new("Forward", 0, request.to_string()),
+            Message::Ask(number, request) => {
+                Words::new("Ask", *number, format!("how much do you have? For “{request}”"))
+            }
+            Message::Has(number, _, length) => Words::new("Ask yes", *number, format!("{length} writes")),
+        }
+    }
+}
+
+impl<const CRAQ: bool> Link<CRAQ> {
+    fn place(&self) -> Option<usize> {
+        self.chain.order.iter().position(|id| *id == self.me)
+    }
+
+    /// The server before it in the chain.
+    fn before(&self) -> Option<Id> {
+        self.chain.order.get(self.place()?.checked_sub(1)?).copied()
+    }
+
+    /// The server after it in the chain.
+    fn after(&self) -> Option<Id> {
+        self.chain.order.get(self.place()? + 1).copied()
+    }
+
+    /// CRAQ: answers a read, with the help of the tail if a write of the key is under way.
+    fn read(&self, request: Request, io: &mut Io<Link<CRAQ>>) {
+        let is_dirty = self.log.iter().skip(self.settled).any(|logged| logged.request.key == request.key);
+        match self.chain.order.last() {
+            Some(&tail) if is_dirty && tail != self.me && !io.makes(DIRTY) => {
+                io.send(tail, Message::Ask(self.chain.number, request));
+            }
+            _ => io.answer(request, answer_after(&self.log, request)),
+        }
+    }
+
+    fn drop_silent(&mut self, io: &mut Io<Link<CRAQ>>) {
+        let (me, now_us, patience_us) = (self.me, io.now_us(), io.times().patience_us);
+        let heard_us = &self.heard_us;
+        let is_alive = |id: &Id| *id == me || now_us <= heard_us[id] + patience_us;
+        let alive: Vec<Id> = self.chain.order.iter().copied().filter(is_alive).collect();
+        // With nobody alive, it waits for those that know the most.
+        if alive.is_empty() || alive.len() == self.chain.order.len() {
+            return;
+        }
+        let names: Vec<String> = alive.iter().map(ToString::to_string).collect();
+        io.tell("members", format!("{me} drops silent servers: the chain is {}", names.join(" → ")));
+        self.chain.order = alive;
+        // The manager alone can number the chains.
+        if me == MANAGER {
+            self.chain.number += 1;
+            io.write((Some(self.chain.clone()), Vec::new()));
+        }
+    }
+
+    /// Sends everything down the chain. The tail sends up how much that was.
+    fn pass(&mut self, io: &mut Io<Link<CRAQ>>) {
+        let number = self.chain.number;
+        match (self.place(), self.after()) {
+            (Some(_), Some(next)) => io.send(next, Message::Pass(number, self.log.clone())),
+            (Some(_), None) => self.settle(self.log.len(), io),
+            (None, _) => {}
+        }
+    }
+
+    fn settle(&mut self, length: usize, io: &mut Io<Link<CRAQ>>) {
+        if self.after().is_none() {
+            let length = length.min(self.log.len());
+            for Logged { request, .. } in &self.log[self.settled.min(length)..length] {
+                io.answer(*request, Answer::Done);
+            }
+        }
+        self.settled = self.settled.max(length);
+        if let Some(before) = self.before() {
+            io.send(before, Message::Settled(self.chain.number, length));
+        }
+    }
+}

@@ -1,0 +1,391 @@
+//! Frangipani (Thekkath, Mann and Lee, 1997): file servers that share one disk, and cache what they have locked.
+//!
+//! n1 is the shared disk, with the lock. The other servers do what clients ask in their caches. Before it may read or
+//! write, a server needs the lock. It keeps it until another one wants it: then it first writes back what it has
+//! changed. (Here one lock protects all files; Frangipani has many.)
+//!
+//! What a client was told must survive its server. So each server has a log on the shared disk, and answers when the
+//! change is there. All locks depend on a lease. When a server has been silent for that time, n1 plays back its log, and
+//! only then gives its lock away. Changes are numbered: what was written back long ago must not be done again.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use crate::server::{Answer, Id, Io, Mistake, Request, Server, Words};
+use crate::view::{Entry, Part, View};
+
+/// A server gives up the lock, and keeps the changes in its cache.
+pub const NO_WRITE_BACK: Mistake =
+    Mistake { name: "no-write-back", about: "give up a lock, not the changes" };
+/// The lock of a dead server is given away, and nobody looks at its log.
+pub const NO_RECOVERY: Mistake = Mistake { name: "no-recovery", about: "ignore the log of the dead" };
+/// All that is in a log is done again, though others have changed it since.
+pub const REPLAY_ALL: Mistake = Mistake { name: "replay-all", about: "replay old changes, too" };
+/// A server trusts its cache, however long it has heard nothing.
+pub const NO_LEASE: Mistake = Mistake { name: "no-lease", about: "trust the cache without a lease" };
+
+const DISK: Id = Id(0);
+
+/// All files after so many changes.
+#[derive(Clone, Default, Debug)]
+pub struct Files {
+    version: u64,
+    values: BTreeMap<char, u32>,
+}
+
+/// A change: the version that it leads to, and what is written.
+type Change = (u64, char, u32);
+
+/// What servers say to each other. The first number is that of the sender's session: servers begin a new one when they
+/// have lost their memory or their lease.
+#[derive(Clone, Debug)]
+pub enum Message {
+    /// “I live, at that time, and perhaps want the lock.”
+    Renew(u64, u64, bool),
+    /// In answer to what was sent at that time: “the lease goes on”.
+    Renewed(u64, u64),
+    /// “You have the lock, as the so many-th, and these are the files.”
+    Grant(u64, u64, Files),
+    /// “Another one wants the lock that you got as the so many-th.”
+    Revoke(u64),
+    /// “Here it is, and what I have changed.”
+    Release(u64, u64, Option<Files>),
+    /// “Write this to my log.”
+    Log(u64, Change),
+    /// “It is there.”
+    Logged(u64, u64),
+}
+
+/// What is on the shared disk.
+#[derive(Clone, Default, Debug)]
+pub struct Shared {
+    files: Files,
+    /// The session of each server, and its log.
+    logs: BTreeMap<Id, (u64, Vec<Change>)>,
+    /// The server that has the lock, and how often it was given.
+    holder: Option<Id>,
+    grants: u64,
+}
+
+/// A server.
+pub enum Machine {
+    /// n1.
+    Disk(Disk),
+    /// All others.
+    Cache(Cache),
+}
+
+/// The shared disk, with the lock.
+#[derive(Default)]
+pub struct Disk {
+    shared: Shared,
+    /// When the lease of each server ends.
+    until_us: BTreeMap<Id, u64>,
+    waiting: BTreeSet<Id>,
+}
+
+/// A file server.
+#[derive(Default)]
+pub struct Cache {
+    session: u64,
+    lease_us: u64,
+    /// The lock that it has, by its number.
+    lock: Option<u64>,
+    /// The last one that it has given up.
+    released: u64,
+    is_revoked: bool,
+    files: Files,
+    /// The version that was in the files when it got them.
+    clean: u64,
+    /// What clients want. The first one may be on its way to the log.
+    waiting: VecDeque<Request>,
+    change: Option<Change>,
+}
+
+impl Server for Machine {
+    type Message = Message;
+    type Disk = Shared;
+
+    fn start(shared: Shared, io: &mut Io<Machine>) -> Machine {
+        if io.me() == DISK {
+            // They may have renewed their leases until a moment ago.
+            let until_us = io.now_us() + io.times().patience_us;
+            let until_us = shared.logs.keys().map(|id| (*id, until_us)).collect();
+            io.wait_us(io.times().heartbeat_us);
+            Machine::Disk(Disk { shared, until_us, waiting: BTreeSet::new() })
+        } else {
+            let mut cache = Cache { session: io.now_us(), ..Cache::default() };
+            cache.renew(io);
+            Machine::Cache(cache)
+        }
+    }
+
+    fn on_timer(&mut self, io: &mut Io<Machine>) {
+        match self {
+            Machine::Disk(disk) => disk.end_leases(io),
+            Machine::Cache(cache) => {
+                cache.look(io);
+                cache.renew(io);
+            }
+        }
+    }
+
+    fn on_message(&mut self, from: Id, message: Message, io: &mut Io<Machine>) {
+        match self {
+            Machine::Disk(disk) => disk.on_message(from, message, io),
+            Machine::Cache(cache) => {
+                cache.look(io);
+                cache.on_message(message, io);
+            }
+        }
+    }
+
+    fn on_request(&mut self, request: Request, io: &mut Io<Machine>) {
+        match self {
+            Machine::Disk(_) => io.answer(request, Answer::Refused),
+            Machine::Cache(cache) => {
+                cache.look(io);
+                cache.waiting.push_back(request);
+                cache.work(io);
+            }
+        }
+    }
+
+    fn view(&self) -> View {
+        let (part, does, files, clean) = match self {
+            Machine::Disk(disk) => {
+                (Part::Follows, "shared disk", &disk.shared.files, disk.shared.files.version)
+            }
+            Machine::Cache(cache) => {
+                let (part, does) = if cache.lock.is_some() {
+                    (Part::Leads, "has the lock")
+                } else {
+                    (Part::Follows, "waits")
+                };
+                (part, does, &cache.files, cache.clean)
+            }
+        };
+        let entry = |(key, value): (&char, &u32)| Entry { term: 1, text: format!("{key}={value}") };
+        let log: Vec<Entry> = files.values.iter().map(entry).collect();
+        let settled = if files.version <= clean { log.len() } else { 0 };
+        View { part, does, term: 1 + u64::from(part == Part::Leads), log, settled, ..View::default() }
+    }
+
+    fn describe(message: &Message) -> Words {
+        match message {
+            Message::Renew(_, _, false) => Words::new("Heartbeat", 1, "I live"),
+            Message::Renew(_, _, true) => Words::new("Lock", 1, "I want the lock"),
+            Message::Renewed(..) => Words::new("Heartbeat yes", 1, "your lease goes on"),
+            Message::Grant(_, _, files) => {
+                Words::new("Lock yes", 2, format!("you have it, and {} files", files.values.len()))
+            }
+            Message::Revoke(_) => Words::new("Revoke", 2, "another one wants the lock"),
+            Message::Release(_, _, None) => Words::new("Revoke yes", 1, "here it is"),
+            Message::Release(_, _, Some(_)) => Words::new("Revoke yes", 1, "here it is, and all my changes"),
+            Message::Log(_, (_, key, value)) => Words::new("Write", 2, format!("to my log: {key}={value}")),
+            Message::Logged(..) => Words::new("Write yes", 2, "it is in your log"),
+        }
+    }
+}
+
+impl Disk {
+    fn on_message(&mut self, from: Id, message: Message, io: &mut Io<Machine>) {
+        let known = self.shared.logs.get(&from).map(|(session, _)| *session);
+        match message {
+            Message::Renew(session, sent_us, wants) if Some(session) >= known => {
+                if Some(session) > known {
+                    self.end_session(from, io);
+                    self.shared.logs.insert(from, (session, Vec::new()));
+                    io.write(self.shared.clone());
+                }
+                self.until_us.insert(from, io.now_us() + io.times().patience_us);
+                io.send(from, Message::Renewed(session, sent_us));
+                if wants {
+                    self.waiting.insert(from);
+                    self.grant(io);
+                }
+            }
+            Message::Log(session, change) if Some(session) == known => {
+                let log = self.shared.logs.entry(from).or_default();
+                if log.1.last().is_none_or(|(version, ..)| *version < change.0) {
+                    log.1.push(change);
+                    io.write(self.shared.clone());
+                }
+                io.send(from, Message::Logged(session, change.0));
+            }
+            Message::Release(session, number, files)
+                if (Some(session), Some(from), number) == (known, self.shared.holder, self.shared.grants) =>
+            {
+                if let Some(files) = files.filter(|files| files.version > self.shared.files.version) {
+                    self.shared.files = files;
+                }
+                self.shared.holder = None;
+                io.write(self.shared.clone());
+                self.grant(io);
+            }
+            _ => {}
+        }
+    }
+
+    /// Gives the lock to one that waits, or asks for it.
+    fn grant(&mut self, io: &mut Io<Machine>) {
+        let Some(&next) = self.waiting.first() else { return };
+        match self.shared.holder {
+            Some(holder) if holder != next => {
+                io.send(holder, Message::Revoke(self.shared.grants));
+                return;
+            }
+            // The answer was lost.
+            Some(_) => {}
+            None => {
+                self.shared.holder = Some(next);
+                self.shared.grants += 1;
+                io.write(self.shared.clone());
+            }
+        }
+        self.waiting.remove(&next);
+        let session = self.shared.logs.get(&next).map_or(0, |(session, _)| *session);
+        io.send(next, Message::Grant(session, self.shared.grants, self.shared.files.clone()));
+        // The one after it has to wait until it asks again.
+    }
+
+    fn end_leases(&mut self, io: &mut Io<Machine>) {
+        let now_us = io.now_us();
+        let over: Vec<Id> =
+            self.until_us.iter().filter(|(_, until_us)| **until_us <= now_us).map(|(id, _)| *id).collect();
+        for id in over {
+            self.end_session(id, io);
+            // Nothing that was sent in this session counts any more.
+            if let Some((session, _)) = self.shared.logs.get_mut(&id) {
+                *session += 1;
+            }
+            io.write(self.shared.clone());
+        }
+        self.grant(io);
+        io.wait_us(io.times().heartbeat_us);
+    }
+
+    /// A server has lost its memory, or its lease. What it has told its clients is in its log.
+    fn end_session(&mut self, id: Id, io: &mut Io<Machine>) {
+        self.until_us.remove(&id);
+        self.waiting.remove(&id);
+        let log = self.shared.logs.get_mut(&id).map(|(_, log)| std::mem::take(log)).unwrap_or_default();
+        let files = &mut self.shared.files;
+        let before = files.version;
+        for (version, key, value) in log.into_iter().filter(|_| !io.makes(NO_RECOVERY)) {
+            if version > files.version || io.makes(REPLAY_ALL) {
+                files.values.insert(key, value);
+                files.version = files.version.max(version);
+            }
+        }
+        if files.version > before {
+            io.tell("log", format!("n1 plays back the log of {id}: {} changes", files.version - before));
+        }
+        if self.shared.holder == Some(id) {
+            io.tell("leader", format!("n1 takes the lock from {id}, whose lease is over"));
+            self.shared.holder = None;
+        }
+    }
+}
+
+impl Cache {
+    /// Without a lease, what it has in memory may be old.
+    fn look(&mut self, io: &mut Io<Machine>) {
+        let now_us = io.now_us();
+        if now_us >= self.lease_us && self.lease_us > 0 && !io.makes(NO_LEASE) {
+            io.tell("log", format!("{} has no lease any more, and drops its cache", io.me()));
+            // Of a change that is on its way to the log nobody knows whether it gets there.
+            if self.change.is_some() {
+                self.waiting.pop_front();
+            }
+            let waiting = std::mem::take(&mut self.waiting);
+            *self = Cache { session: now_us, released: self.released, waiting, ..Cache::default() };
+        }
+    }
+
+    /// Says that it lives, and what it waits for.
+    fn renew(&mut self, io: &mut Io<Machine>) {
+        let (now_us, wants) = (io.now_us(), self.lock.is_none() && !self.waiting.is_empty());
+        // Perhaps n1 has ended a session that never got a lease.
+        if self.lease_us == 0 && now_us >= self.session + io.times().patience_us {
+            self.session = now_us;
+        }
+        io.send(DISK, Message::Renew(self.session, now_us, wants));
+        if let Some(change) = self.change {
+            io.send(DISK, Message::Log(self.session, change));
+        }
+        self.wait(io);
+    }
+
+    fn wait(&self, io: &mut Io<Machine>) {
+        let left_us = self.lease_us.saturating_sub(io.now_us());
+        let heartbeat_us = io.times().heartbeat_us;
+        io.wait_us(if left_us > 0 { heartbeat_us.min(left_us) } else { heartbeat_us });
+    }
+
+    fn on_message(&mut self, message: Message, io: &mut Io<Machine>) {
+        match message {
+            Message::Renewed(session, sent_us) if session == self.session => {
+                self.lease_us = self.lease_us.max(sent_us + io.times().patience_us);
+                self.wait(io);
+                self.work(io);
+            }
+            // Without a lease, or if it has given this one up already, the lock is not for it.
+            Message::Grant(session, number, files)
+                if session == self.session
+                    && number > self.released
+                    && self.lock.is_none()
+                    && self.lease_us > 0 =>
+            {
+                (self.lock, self.clean, self.files) = (Some(number), files.version, files);
+                self.work(io);
+            }
+            Message::Revoke(number) if self.lock.is_none_or(|lock| lock == number) => {
+                self.is_revoked = true;
+                if self.change.is_none() {
+                    self.release(number, io);
+                }
+            }
+            Message::Logged(session, version) if session == self.session => {
+                let is_it = |change: &mut Change| change.0 == version;
+                if let Some((version, key, value)) = self.change.take_if(is_it) {
+                    self.files.version = version;
+                    self.files.values.insert(key, value);
+                    if let Some(request) = self.waiting.pop_front() {
+                        io.answer(request, Answer::Done);
+                    }
+                    self.work(io);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn release(&mut self, number: u64, io: &mut Io<Machine>) {
+        (self.lock, self.is_revoked) = (None, false);
+        self.released = self.released.max(number);
+        let files = (!io.makes(NO_WRITE_BACK)).then(|| self.files.clone());
+        self.clean = self.files.version;
+        io.send(DISK, Message::Release(self.session, number, files));
+    }
+
+    /// Does what clients want, as long as it may.
+    fn work(&mut self, io: &mut Io<Machine>) {
+        while self.change.is_none() {
+            if let Some(number) = self.lock.filter(|_| self.is_revoked) {
+                self.release(number, io);
+            }
+            let Some(&request) = self.waiting.front() else { return };
+            if self.lock.is_none() {
+                return io.send(DISK, Message::Renew(self.session, io.now_us(), true));
+            }
+            if let Some(value) = request.value {
+                let change = (self.files.version + 1, request.key, value);
+                self.change = Some(change);
+                io.send(DISK, Message::Log(self.session, change));
+            } else {
+                self.waiting.pop_front();
+                io.answer(request, Answer::Value(self.files.values.get(&request.key).copied()));
+            }
+        }
+    }
+}

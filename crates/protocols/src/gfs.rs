@@ -1,0 +1,311 @@
+//! The Google File System (Ghemawat, Gobioff and Leung, 2003): one chunk of a file, to which many clients append.
+//!
+//! n1 is the master. It gives a lease to one of the replicas, the primary, which orders all records: the others write
+//! them in its order. A record is done when all replicas have it. The master drops a replica that is silent, and gives
+//! the chunk a new version. A replica that comes back with an older version is stale, and is read no more.
+//!
+//! A client that gets no answer appends its record again, so a record is there at least once. Readers ignore the copies:
+//! each record has a number. The server that is asked does here what is done by the client's library. (In GFS, what has
+//! failed can be read on some replicas. Here a new primary first gives its copy to all others, and all reads go to it.)
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::log::{Logged, answer_after, entries};
+use crate::server::{Answer, Id, Io, Mistake, Request, Server, Words};
+use crate::view::{Part, View};
+
+/// A replica is read whatever its version is.
+pub const READ_STALE: Mistake = Mistake { name: "read-stale", about: "read at stale replicas" };
+/// A reader takes a second copy for a new record.
+pub const NO_FILTER: Mistake = Mistake { name: "no-filter", about: "take copies for new records" };
+/// A primary that can no longer renew its lease goes on.
+pub const NO_LEASE: Mistake = Mistake { name: "no-lease", about: "lead on when the lease is over" };
+
+const MASTER: Id = Id(0);
+
+/// The version of the chunk, and its replicas. The first of them is the primary.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Chunk {
+    version: u64,
+    replicas: Vec<Id>,
+}
+
+/// What servers say to each other. Times are those of the question.
+#[derive(Clone, Debug)]
+pub enum Message {
+    /// To the master: “I live”.
+    Report(u64),
+    /// “These are the replicas, and their lease goes on.”
+    Lease(Chunk, u64),
+    /// The primary: “these are the records of this version”, and how many are done.
+    Write(u64, Vec<Logged>, usize),
+    /// “I have so many.”
+    Written(u64, usize),
+    /// A client's library: “append this record”, or “read this”.
+    Ask(Request),
+    /// “All replicas have it.”
+    Appended(Request),
+}
+
+/// What is on a disk: the master has the chunk's replicas, and a replica its copy, with its version.
+type Disk = (Chunk, u64, Vec<Logged>);
+
+/// A server.
+pub struct Machine {
+    me: Id,
+    chunk: Chunk,
+    /// The version of the records.
+    version: u64,
+    records: Vec<Logged>,
+    settled: usize,
+    lease_us: u64,
+    /// The master: when it has last heard each of the others.
+    heard_us: BTreeMap<Id, u64>,
+    /// The primary: how many records each replica has.
+    have: BTreeMap<Id, usize>,
+    /// The primary: what is answered when so many records are done, and to whom.
+    owed: Vec<(usize, Id, Request)>,
+    /// The library: what it wants to have appended, and since when.
+    wanted: BTreeMap<Request, u64>,
+}
+
+impl Server for Machine {
+    type Message = Message;
+    type Disk = Disk;
+
+    fn start((chunk, version, records): Disk, io: &mut Io<Machine>) -> Machine {
+        let now_us = io.now_us();
+        let first = Chunk { version: 1, replicas: (1..io.servers()).map(Id).collect() };
+        let is_first = io.me() == MASTER && chunk.version == 0;
+        io.wait_us(io.times().heartbeat_us);
+        Machine {
+            me: io.me(),
+            chunk: if is_first { first } else { chunk },
+            version,
+            records,
+            settled: 0,
+            lease_us: 0,
+            heard_us: (1..io.servers()).map(|at| (Id(at), now_us)).collect(),
+            have: BTreeMap::new(),
+            owed: Vec::new(),
+            wanted: BTreeMap::new(),
+        }
+    }
+
+    fn on_timer(&mut self, io: &mut Io<Machine>) {
+        io.wait_us(io.times().heartbeat_us);
+        if self.me == MASTER {
+            return self.drop_silent(io);
+        }
+        io.send(MASTER, Message::Report(io.now_us()));
+        // Without others, its records are done when they are on its disk.
+        self.settle(io);
+        self.write_all(io);
+        let (now_us, patience_us) = (io.now_us(), io.times().patience_us);
+        let late: Vec<Request> = self
+            .wanted
+            .iter()
+            .filter(|(_, since_us)| now_us >= **since_us + patience_us)
+            .map(|it| *it.0)
+            .collect();
+        for request in late {
+            io.tell("log", format!("nobody answers “{request}”: {} has it appended again", self.me));
+            self.append(request, io);
+        }
+    }
+
+    fn on_message(&mut self, from: Id, message: Message, io: &mut Io<Machine>) {
+        match message {
+            Message::Report(sent_us) => {
+                self.heard_us.insert(from, io.now_us());
+                io.send(from, Message::Lease(self.chunk.clone(), sent_us));
+            }
+            Message::Lease(chunk, sent_us) if chunk.version >= self.chunk.version => {
+                self.lease_us = self.lease_us.max(sent_us + io.times().patience_us);
+                if chunk != self.chunk {
+                    self.chunk = chunk;
+                    self.begin(io);
+                }
+            }
+            Message::Write(version, records, settled)
+                if version == self.chunk.version && self.primary() == Some(from) =>
+            {
+                // What only this replica has is dropped when a new version begins.
+                if version > self.version || records.len() > self.records.len() {
+                    (self.version, self.records) = (version, records);
+                    io.write((Chunk::default(), version, self.records.clone()));
+                }
+                self.settled = settled.min(self.records.len());
+                io.send(from, Message::Written(version, self.records.len()));
+            }
+            Message::Written(version, length) if version == self.chunk.version => {
+                self.have.insert(from, length);
+                self.settle(io);
+            }
+            Message::Ask(request) => self.on_asked(from, request, io),
+            Message::Appended(request) => {
+                if self.wanted.remove(&request).is_some() {
+                    io.answer(request, Answer::Done);
+                }
+            }
+            Message::Lease(..) | Message::Write(..) | Message::Written(..) => {}
+        }
+    }
+
+    fn on_request(&mut self, request: Request, io: &mut Io<Machine>) {
+        if self.me == MASTER {
+            io.answer(request, Answer::Refused);
+        } else if request.value.is_some() {
+            self.append(request, io);
+        } else if io.makes(READ_STALE) {
+            io.answer(request, self.answer(request, self.records.len(), io));
+        } else {
+            self.ask_primary(request, io);
+        }
+    }
+
+    fn view(&self) -> View {
+        let is_replica = self.chunk.replicas.contains(&self.me);
+        let (part, does) = match self.me {
+            MASTER => (Part::Follows, "master"),
+            me if self.primary() == Some(me) => (Part::Leads, "primary"),
+            _ if is_replica && self.version == self.chunk.version => (Part::Follows, "replica"),
+            _ => (Part::Follows, "stale"),
+        };
+        let term = if self.me == MASTER { self.chunk.version } else { self.version };
+        View {
+            part,
+            does,
+            term,
+            epoch: self.chunk.version,
+            log: entries(&self.records),
+            settled: self.settled,
+            is_agreed: true,
+            ..View::default()
+        }
+    }
+
+    fn describe(message: &Message) -> Words {
+        match message {
+            Message::Report(_) => Words::new("Heartbeat", 0, "I live"),
+            Message::Lease(Chunk { version, replicas }, _) => {
+                let names: Vec<String> = replicas.iter().map(ToString::to_string).collect();
+                let text = format!("the replicas are {}, and the first one is the primary", names.join(" "));
+                Words::new("Heartbeat yes", *version, text)
+            }
+            Message::Write(version, records, _) => {
+                Words::new("Write", *version, format!("{} records, in this order", records.len()))
+            }
+            Message::Written(version, length) => {
+                Words::new("Write yes", *version, format!("I have {length}"))
+            }
+            Message::Ask(request) => Words::new("Forward", 0, request.to_string()),
+            Message::Appended(request) => {
+                Words::new("Forward yes", 0, format!("all replicas have “{request}”"))
+            }
+        }
+    }
+}
+
+impl Machine {
+    fn primary(&self) -> Option<Id> {
+        self.chunk.replicas.first().copied()
+    }
+
+    // ---- The master -----------------------------------------------------------------------------
+
+    fn drop_silent(&mut self, io: &mut Io<Machine>) {
+        let is_alive = |id: &Id| io.now_us() <= self.heard_us[id] + io.times().patience_us;
+        let alive: Vec<Id> = self.chunk.replicas.iter().copied().filter(is_alive).collect();
+        // The last replica is never dropped: nobody else has everything.
+        if !alive.is_empty() && alive.len() < self.chunk.replicas.len() {
+            self.chunk = Chunk { version: self.chunk.version + 1, replicas: alive };
+            let (version, primary) = (self.chunk.version, self.chunk.replicas[0]);
+            io.tell(
+                "members",
+                format!("n1 drops silent replicas: {primary} is the primary of version {version}"),
+            );
+            io.write((self.chunk.clone(), 0, Vec::new()));
+        }
+    }
+
+    // ---- The primary ----------------------------------------------------------------------------
+
+    /// It has heard of other replicas.
+    fn begin(&mut self, io: &mut Io<Machine>) {
+        self.have.clear();
+        self.owed.clear();
+        if self.primary() == Some(self.me) {
+            self.version = self.chunk.version;
+            io.write((Chunk::default(), self.version, self.records.clone()));
+            self.write_all(io);
+        }
+    }
+
+    fn write_all(&mut self, io: &mut Io<Machine>) {
+        if self.primary() == Some(self.me) {
+            for other in self.chunk.replicas.iter().filter(|id| **id != self.me) {
+                io.send(*other, Message::Write(self.version, self.records.clone(), self.settled));
+            }
+        }
+    }
+
+    fn on_asked(&mut self, from: Id, request: Request, io: &mut Io<Machine>) {
+        if self.primary() != Some(self.me) {
+            return;
+        }
+        if request.value.is_some() {
+            self.records.push(Logged { term: self.version, request });
+            io.write((Chunk::default(), self.version, self.records.clone()));
+        }
+        self.owed.push((self.records.len(), from, request));
+        self.write_all(io);
+    }
+
+    /// What all replicas have is done.
+    fn settle(&mut self, io: &mut Io<Machine>) {
+        if self.primary() != Some(self.me) {
+            return;
+        }
+        self.have.insert(self.me, self.records.len());
+        let have = self.chunk.replicas.iter().map(|id| self.have.get(id).copied());
+        let Some(settled) = have.min().flatten() else { return };
+        self.settled = self.settled.max(settled);
+        let (due, owed) = self.owed.iter().partition(|(length, ..)| *length <= settled);
+        self.owed = owed;
+        for (_, to, request) in due {
+            // Without its lease it may have been replaced, and others have written since.
+            if request.value.is_none() && (io.now_us() < self.lease_us || io.makes(NO_LEASE)) {
+                io.answer(request, self.answer(request, settled, io));
+            } else if request.value.is_some() && to == self.me {
+                self.wanted.remove(&request);
+                io.answer(request, Answer::Done);
+            } else if request.value.is_some() {
+                io.send(to, Message::Appended(request));
+            }
+        }
+    }
+
+    // ---- The client's library -------------------------------------------------------------------
+
+    fn append(&mut self, request: Request, io: &mut Io<Machine>) {
+        self.wanted.insert(request, io.now_us());
+        self.ask_primary(request, io);
+    }
+
+    fn ask_primary(&mut self, request: Request, io: &mut Io<Machine>) {
+        match self.primary() {
+            Some(primary) if primary == self.me => self.on_asked(self.me, request, io),
+            Some(primary) => io.send(primary, Message::Ask(request)),
+            None => {}
+        }
+    }
+
+    /// What so many records say. Each counts where it is first.
+    fn answer(&self, request: Request, length: usize, io: &Io<Machine>) -> Answer {
+        let mut known = BTreeSet::new();
+        let is_new = |record: &Logged| known.insert(record.request) || io.makes(NO_FILTER);
+        let records: Vec<Logged> = self.records[..length].iter().copied().filter(is_new).collect();
+        answer_after(&records, request)
+    }
+}

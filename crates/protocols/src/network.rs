@@ -1,0 +1,463 @@
+//! The one network on which all protocols are played, with its machines, disks and clients.
+//!
+//! A run is a function of its [`Plan`]: there is no clock, no thread and no order but that of the event queue.
+//! Messages take some time and may be lost. A crash takes a server's memory, and a loss of power also what its disk
+//! was still writing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::judge::Judge;
+use crate::random::Random;
+use crate::server::{Answer, Done, Id, Io, Mistake, Request, Server, Times};
+use crate::trace::{Asked, Flight, Health, Moment, Seen, Trace};
+use crate::view::{Part, View};
+
+/// The way from a client to a server, and back.
+const CLIENT_US: u64 = 1_000;
+/// A run ends after so many events, whatever its length.
+const MAX_EVENTS: usize = 200_000;
+
+/// Everything that determines a run.
+#[derive(Clone, Debug)]
+pub struct Plan {
+    /// The number of servers.
+    pub servers: usize,
+    /// How long the run is.
+    pub length_us: u64,
+    /// The source of all random numbers.
+    pub seed: u64,
+    /// How long things take.
+    pub times: Times,
+    /// How many messages get lost, in percent.
+    pub loss: u64,
+    /// The mistakes that are switched on.
+    pub mistakes: Vec<Mistake>,
+    /// What happens to the servers, and what clients ask: when, and what.
+    pub acts: Vec<(u64, Act)>,
+}
+
+impl Plan {
+    /// Nothing but time passes, as fast as in the scenes of the laboratory.
+    pub fn usual(servers: usize, length_ms: u64) -> Plan {
+        let times = Times {
+            delay_us: 10_000,
+            sync_us: 2_000,
+            patience_us: 150_000,
+            spread_us: 150_000,
+            heartbeat_us: 50_000,
+        };
+        let (mistakes, acts) = (Vec::new(), Vec::new());
+        Plan { servers, length_us: length_ms * 1_000, seed: 1, times, loss: 0, mistakes, acts }
+    }
+}
+
+/// Something that is done to the servers.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Act {
+    /// A process dies.
+    Crash(Id),
+    /// A machine loses power, and with it what its disk was still writing.
+    Power(Id),
+    /// A process starts again.
+    Start(Id),
+    /// A process does nothing until it is resumed.
+    Pause(Id),
+    /// A paused process goes on.
+    Resume(Id),
+    /// A server's timer runs out now.
+    EndTimer(Id),
+    /// Messages from the one no longer get to the other.
+    Cut(Vec<(Id, Id)>),
+    /// They do again.
+    Heal(Vec<(Id, Id)>),
+    /// A client asks a server to write a key.
+    Put(Id, char),
+    /// A client asks a server to read a key.
+    Get(Id, char),
+    /// From now on all random numbers come from this seed: the run takes another course.
+    Reseed(u64),
+}
+
+/// What will happen.
+enum Event<S: Server> {
+    Act(Act),
+    Arrives {
+        from: Id,
+        to: Id,
+        message: S::Message,
+    },
+    Asks {
+        to: Id,
+        request: Request,
+    },
+    /// A timer that was set in this life of the server, as its so many-th.
+    TimerEnds {
+        of: Id,
+        life: u32,
+        count: u32,
+    },
+    /// The disk has written, and what had to wait for it goes out.
+    Written {
+        of: Id,
+        life: u32,
+        disk: Option<Kept<S::Disk>>,
+        done: Done<S>,
+    },
+    Answered {
+        by: Id,
+        request: Request,
+        answer: Answer,
+    },
+}
+
+/// What is on a disk, and how many entries of the server's log that is.
+#[derive(Clone, Default)]
+struct Kept<D> {
+    content: D,
+    entries: usize,
+}
+
+/// A machine with its disk, and the server on it.
+struct Machine<S: Server> {
+    server: Option<S>,
+    io: Io<S>,
+    /// What survives a loss of power.
+    disk: Kept<S::Disk>,
+    /// What the process has written. The disk may not have it yet.
+    written: Kept<S::Disk>,
+    /// When the disk will have written everything.
+    disk_ready_us: u64,
+    /// Counts the starts of the process: what belongs to an earlier one is dropped.
+    life: u32,
+    timers: u32,
+    /// What has come in since the process was paused.
+    held: Option<Vec<Event<S>>>,
+    seen: Seen,
+    /// Whether something has happened to it since it was last looked at.
+    is_touched: bool,
+}
+
+/// The machines and what is on its way between them.
+pub(crate) struct Network<S: Server> {
+    plan: Plan,
+    now_us: u64,
+    machines: Vec<Machine<S>>,
+    /// By time, and then in the order in which they were planned.
+    events: BTreeMap<(u64, u64), Event<S>>,
+    planned: u64,
+    cuts: BTreeSet<(Id, Id)>,
+    random: Random,
+    judge: Judge,
+    told: BTreeSet<String>,
+    trace: Trace,
+}
+
+impl<S: Server> Network<S> {
+    /// Plays a plan.
+    pub(crate) fn play(plan: &Plan) -> Trace {
+        let mut network = Network::<S>::new(plan.clone());
+        for machine in 0..plan.servers {
+            network.start(Id(machine));
+        }
+        for (at_us, act) in &plan.acts {
+            network.plan(*at_us, Event::Act(act.clone()));
+        }
+        let mut events = 0;
+        while let Some(((at_us, _), event)) = network.events.pop_first() {
+            events += 1;
+            if at_us > plan.length_us || events > MAX_EVENTS {
+                break;
+            }
+            network.now_us = at_us;
+            network.on_event(event);
+            network.look();
+        }
+        network.trace.is_cut_short = events > MAX_EVENTS;
+        network.trace.verdict = network.judge.verdict;
+        network.trace
+    }
+
+    fn new(plan: Plan) -> Network<S> {
+        let mut random = Random(plan.seed);
+        let machine = |me: usize| Machine {
+            server: None,
+            io: Io {
+                me: Id(me),
+                servers: plan.servers,
+                now_us: 0,
+                times: plan.times,
+                mistakes: plan.mistakes.clone(),
+                random: Random(random.below(u64::MAX)),
+                done: Done::default(),
+            },
+            disk: Kept::default(),
+            written: Kept::default(),
+            disk_ready_us: 0,
+            life: 0,
+            timers: 0,
+            held: None,
+            seen: Seen { machine: me, ..Seen::default() },
+            is_touched: true,
+        };
+        let machines = (0..plan.servers).map(machine).collect();
+        Network {
+            now_us: 0,
+            machines,
+            events: BTreeMap::new(),
+            planned: 0,
+            cuts: BTreeSet::new(),
+            random,
+            judge: Judge::default(),
+            told: BTreeSet::new(),
+            trace: Trace::default(),
+            plan,
+        }
+    }
+
+    fn plan(&mut self, at_us: u64, event: Event<S>) {
+        self.planned += 1;
+        self.events.insert((at_us, self.planned), event);
+    }
+
+    // ---- What happens ---------------------------------------------------------------------------
+
+    fn on_event(&mut self, event: Event<S>) {
+        match event {
+            Event::Act(act) => self.on_act(act),
+            Event::Arrives { to, .. } | Event::Asks { to, .. } => self.bring(to, event),
+            Event::TimerEnds { of, life, count } => {
+                let machine = &self.machines[of.0];
+                if (machine.life, machine.timers) == (life, count) {
+                    self.bring(of, event);
+                }
+            }
+            Event::Written { of, life, disk, done } if self.machines[of.0].life == life => {
+                if let Some(disk) = disk {
+                    self.machines[of.0].disk = disk;
+                    self.machines[of.0].is_touched = true;
+                }
+                self.let_out(of, done);
+            }
+            Event::Written { .. } => {}
+            Event::Answered { by, request, answer } => self.on_answered(by, request, answer),
+        }
+    }
+
+    /// Lets a server take a step, if it runs.
+    fn bring(&mut self, to: Id, event: Event<S>) {
+        if let Some(held) = &mut self.machines[to.0].held {
+            held.push(event);
+            return;
+        }
+        let now_us = self.now_us;
+        let Machine { server: Some(server), io, .. } = &mut self.machines[to.0] else { return };
+        io.now_us = now_us;
+        match event {
+            Event::Arrives { from, message, .. } => server.on_message(from, message, io),
+            Event::Asks { request, .. } => {
+                self.trace.asked[request.number as usize].received_us = now_us;
+                server.on_request(request, io);
+            }
+            _ => server.on_timer(io),
+        }
+        self.after_step(to);
+    }
+
+    fn on_act(&mut self, act: Act) {
+        match act {
+            Act::Crash(id) => self.crash(id, false),
+            Act::Power(id) => self.crash(id, true),
+            Act::Start(id) if self.machines[id.0].server.is_none() => {
+                self.tell(Some(id), "healed", format!("{id} starts"));
+                self.start(id);
+            }
+            Act::Pause(id) if self.machines[id.0].server.is_some() => {
+                self.machines[id.0].held.get_or_insert_default();
+                self.machines[id.0].is_touched = true;
+                self.tell(Some(id), "fault", format!("{id} is paused"));
+            }
+            Act::Resume(id) => {
+                let held = self.machines[id.0].held.take();
+                self.machines[id.0].is_touched = true;
+                if held.is_some() {
+                    self.tell(Some(id), "healed", format!("{id} goes on as if nothing had happened"));
+                }
+                // Its timer has run out as well: it sees that before anybody sees it.
+                held.into_iter().flatten().for_each(|event| self.on_event(event));
+            }
+            // A leader waits for nobody.
+            Act::EndTimer(id) if self.machines[id.0].seen.view.part != Part::Leads => {
+                let Machine { life, timers: count, .. } = self.machines[id.0];
+                self.tell(Some(id), "vote", format!("{id} has waited long enough"));
+                self.bring(id, Event::TimerEnds { of: id, life, count });
+            }
+            Act::Cut(links) => self.cuts.extend(links),
+            Act::Heal(links) => links.iter().for_each(|link| {
+                self.cuts.remove(link);
+            }),
+            Act::Put(to, key) => self.ask(to, key, true),
+            Act::Get(to, key) => self.ask(to, key, false),
+            Act::Reseed(seed) => {
+                self.random = Random(seed);
+                for machine in &mut self.machines {
+                    machine.io.random = Random(self.random.below(u64::MAX));
+                }
+            }
+            Act::Start(_) | Act::Pause(_) | Act::EndTimer(_) => {}
+        }
+    }
+
+    fn start(&mut self, id: Id) {
+        let machine = &mut self.machines[id.0];
+        machine.life += 1;
+        machine.io.now_us = self.now_us;
+        machine.io.done = Done::default();
+        machine.server = Some(S::start(machine.disk.content.clone(), &mut machine.io));
+        self.after_step(id);
+    }
+
+    fn crash(&mut self, id: Id, power: bool) {
+        let machine = &mut self.machines[id.0];
+        if machine.server.take().is_none() {
+            return;
+        }
+        machine.is_touched = true;
+        machine.held = None;
+        machine.disk_ready_us = 0;
+        if power {
+            machine.written = machine.disk.clone();
+        } else {
+            // The operating system still writes what the process has given it.
+            machine.disk = machine.written.clone();
+        }
+        machine.life += 1;
+        self.tell(Some(id), "fault", format!("{id} {}", if power { "loses power" } else { "crashes" }));
+    }
+
+    // ---- What a server does ---------------------------------------------------------------------
+
+    fn after_step(&mut self, id: Id) {
+        let now_us = self.now_us;
+        let machine = &mut self.machines[id.0];
+        machine.is_touched = true;
+        let mut done = std::mem::take(&mut machine.io.done);
+        let life = machine.life;
+        if let Some(time_us) = done.timer_us {
+            machine.timers += 1;
+            // Only those that wait for something are worth watching, not those that count their heartbeats.
+            let is_routine = time_us == self.plan.times.heartbeat_us;
+            machine.seen.timer = if is_routine { (0, 0) } else { (now_us, now_us + time_us) };
+            let count = machine.timers;
+            self.plan(now_us + time_us, Event::TimerEnds { of: id, life, count });
+        }
+        for (kind, text) in std::mem::take(&mut done.told) {
+            self.tell(Some(id), kind, text);
+        }
+        let machine = &mut self.machines[id.0];
+        let is_written = done.disk.is_some();
+        if let Some(content) = done.disk.take() {
+            let entries = machine.server.as_ref().map_or(0, |server| server.view().log.len());
+            machine.written = Kept { content, entries };
+            machine.disk_ready_us = machine.disk_ready_us.max(now_us) + self.plan.times.sync_us;
+        }
+        if machine.disk_ready_us > now_us {
+            let (at_us, written) = (machine.disk_ready_us, machine.written.clone());
+            self.plan(at_us, Event::Written { of: id, life, disk: is_written.then_some(written), done });
+        } else {
+            self.let_out(id, done);
+        }
+    }
+
+    fn let_out(&mut self, id: Id, done: Done<S>) {
+        for (to, message) in done.sent {
+            self.send(id, to, message);
+        }
+        for (request, answer) in done.answers {
+            self.trace.asked[request.number as usize].answered_us = self.now_us;
+            self.plan(self.now_us + CLIENT_US, Event::Answered { by: id, request, answer });
+        }
+    }
+
+    fn send(&mut self, from: Id, to: Id, message: S::Message) {
+        let delay_us = self.plan.times.delay_us;
+        let takes_us = delay_us + self.random.below(delay_us / 4 + 1);
+        let is_lost = self.cuts.contains(&(from, to)) || self.random.below(100) < self.plan.loss;
+        let words = S::describe(&message);
+        let arrives_us = if is_lost { 0 } else { self.now_us + takes_us };
+        self.trace.flights.push(Flight { left_us: self.now_us, arrives_us, from, to, words });
+        if !is_lost {
+            self.plan(arrives_us, Event::Arrives { from, to, message });
+        }
+    }
+
+    // ---- Clients --------------------------------------------------------------------------------
+
+    fn ask(&mut self, to: Id, key: char, writes: bool) {
+        let number = self.trace.asked.len() as u32;
+        let request = Request { number, key, value: writes.then_some(number + 1) };
+        self.judge.on_asked(self.now_us, request);
+        self.trace.asked.push(Asked::new(request, to, self.now_us));
+        self.tell(Some(to), "client", format!("a client asks {to}: {request}"));
+        self.plan(self.now_us + CLIENT_US, Event::Asks { to, request });
+    }
+
+    fn on_answered(&mut self, by: Id, request: Request, answer: Answer) {
+        let asked = &mut self.trace.asked[request.number as usize];
+        if asked.known_us > 0 {
+            return;
+        }
+        asked.known_us = self.now_us;
+        asked.answer = match answer {
+            Answer::Done => "done".to_owned(),
+            Answer::Value(Some(value)) => format!("{}={value}", request.key),
+            Answer::Value(None) => format!("there is no {}", request.key),
+            Answer::Refused => "refused".to_owned(),
+        };
+        let text = format!("the client of “{request}” is told by {by}: {}", asked.answer);
+        let asked_us = asked.asked_us;
+        self.judge.on_answer(self.now_us, asked_us, request, answer);
+        self.tell(None, "client", text);
+    }
+
+    // ---- What is seen ---------------------------------------------------------------------------
+
+    /// Records the servers that have changed, and lets the judge look at all that run.
+    fn look(&mut self) {
+        let (now_us, is_first) = (self.now_us, self.trace.seen.len() < self.plan.servers);
+        for machine in self.machines.iter_mut().filter(|machine| machine.is_touched || is_first) {
+            machine.is_touched = false;
+            let mut seen = machine.seen.clone();
+            seen.health = match (&machine.server, &machine.held) {
+                (None, _) => Health::Down,
+                (_, Some(_)) => Health::Paused,
+                _ => Health::Up,
+            };
+            seen.view = machine.server.as_ref().map_or_else(
+                // Of a server that is down, only its disk can be seen.
+                || View { does: "down", log: std::mem::take(&mut seen.view.log), ..View::default() },
+                Server::view,
+            );
+            seen.durable = machine.disk.entries.min(seen.view.log.len());
+            if seen.health == Health::Down {
+                seen.timer = (0, 0);
+                seen.view.log.truncate(seen.durable);
+            }
+            if seen != machine.seen || is_first {
+                machine.seen = seen.clone();
+                self.trace.seen.push(Seen { at_us: now_us, ..seen });
+            }
+        }
+        let running =
+            self.machines.iter().map(|machine| &machine.seen).filter(|seen| seen.health == Health::Up);
+        let running: Vec<(Id, &View)> = running.map(|seen| (Id(seen.machine), &seen.view)).collect();
+        self.judge.look(now_us, &running);
+    }
+
+    fn tell(&mut self, machine: Option<Id>, kind: &'static str, text: String) {
+        // Servers ask and wait again and again. The first time is worth telling.
+        let is_news = !matches!(kind, "vote" | "log") || self.told.insert(text.clone());
+        if is_news {
+            self.trace.moments.push(Moment { at_us: self.now_us, machine, kind, text });
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! Elections as in ZAB, the protocol of ZooKeeper (Junqueira, Reed and Serafini, 2011): as in
+//! [`bully`](crate::bully), but the server with the newest transactions is the strongest one, and a majority must
+//! agree.
+//!
+//! A number alone says nothing about what a server knows. If the highest one leads, it may have missed what was
+//! acknowledged, and all others take its log: [`BY_NUMBER`].
+//!
+//! Each leader has an epoch of its own, which a majority must promise to follow; a server promises each epoch once.
+//! The leader then sends its log, and a transaction is settled when a majority has it on disk. The real protocol
+//! sends differences; this model always sends the whole log, so that there is less to read.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::log::{Logged, answer_after, entries};
+use crate::server::{Answer, Id, Io, Mistake, Request, Server, Words};
+use crate::view::{Part, View};
+
+/// The highest number wins, whatever it has missed.
+pub const BY_NUMBER: Mistake = Mistake { name: "by-number", about: "elect by number alone" };
+/// A follower says that it has a transaction when it is only in memory.
+pub const NO_DISK: Mistake = Mistake { name: "no-disk", about: "answer before the disk has it" };
+
+/// How new a log is: the leader that sent it, and its length.
+type Newness = (u64, usize);
+
+/// What servers say to each other.
+#[derive(Clone, Debug)]
+pub enum Message {
+    /// “I want to lead this epoch, and my log is so new.”
+    Elect(u64, Newness),
+    /// “I follow you in it”, or “no, I know better”.
+    Vote(u64, bool),
+    /// “I lead this epoch. This is the log, and so much of it is settled.” Repeated as a heartbeat.
+    Lead(u64, Vec<Logged>, usize),
+    /// “I have so much of it.”
+    Have(u64, usize),
+    /// A client's request, for the leader.
+    Forward(Request),
+}
+
+/// What a server keeps on its disk.
+#[derive(Clone, Default, Debug)]
+pub struct Disk {
+    /// The latest epoch that it has promised to follow.
+    promised: u64,
+    /// The epoch of the leader that sent the log.
+    sent_in: u64,
+    log: Vec<Logged>,
+}
+
+/// A server.
+pub struct Zab {
+    me: Id,
+    disk: Disk,
+    part: Part,
+    leader: Option<Id>,
+    votes: BTreeSet<Id>,
+    /// How much of its log each follower has.
+    lengths: BTreeMap<Id, usize>,
+    settled: usize,
+}
+
+impl Server for Zab {
+    type Message = Message;
+    type Disk = Disk;
+
+    fn start(disk: Disk, io: &mut Io<Zab>) -> Zab {
+        io.wait_patiently();
+        let (votes, lengths) = (BTreeSet::new(), BTreeMap::new());
+        Zab { me: io.me(), disk, part: Part::Follows, leader: None, votes, lengths, settled: 0 }
+    }
+
+    fn on_timer(&mut self, io: &mut Io<Zab>) {
+        if self.part == Part::Leads { self.beat(io) } else { self.elect(io) }
+    }
+
+    fn on_message(&mut self, from: Id, message: Message, io: &mut Io<Zab>) {
+        match message {
+            Message::Elect(epoch, newness) => self.on_elect(from, epoch, newness, io),
+            Message::Vote(epoch, agrees) if epoch == self.disk.promised && self.part == Part::Tries => {
+                if agrees {
+                    self.votes.insert(from);
+                    self.count_votes(io);
+                } else {
+                    self.follow(None, io);
+                }
+            }
+            Message::Lead(epoch, log, settled) => self.on_lead(from, epoch, log, settled, io),
+            Message::Have(epoch, length) if epoch == self.disk.promised && self.part == Part::Leads => {
+                let known = self.lengths.entry(from).or_default();
+                *known = length.max(*known);
+                self.settle(io);
+            }
+            Message::Forward(request) => self.on_request(request, io),
+            Message::Vote(..) | Message::Have(..) => {}
+        }
+    }
+
+    /// A read is a transaction, too: so it sees all that came before it.
+    fn on_request(&mut self, request: Request, io: &mut Io<Zab>) {
+        match self.leader {
+            Some(leader) if leader == self.me => {
+                self.disk.log.push(Logged { term: self.disk.promised, request });
+                io.write(self.disk.clone());
+                self.beat(io);
+            }
+            Some(leader) => io.send(leader, Message::Forward(request)),
+            None => io.answer(request, Answer::Refused),
+        }
+    }
+
+    fn view(&self) -> View {
+        let does = match (self.part, self.leader) {
+            (Part::Leads, _) => "leads",
+            (Part::Tries, _) => "candidate",
+            (Part::Follows, Some(_)) => "follows",
+            (Part::Follows, None) => "waits",
+        };
+        let (term, log) = (self.disk.promised, entries(&self.disk.log));
+        View { part: self.part, does, term, epoch: term, log, settled: self.settled, ..View::default() }
+    }
+
+    fn describe(message: &Message) -> Words {
+        match message {
+            Message::Elect(epoch, (_, length)) => {
+                Words::new("Elect", *epoch, format!("follow me? I have {length} transactions"))
+            }
+            Message::Vote(epoch, true) => Words::new("Elect yes", *epoch, "I follow you"),
+            Message::Vote(epoch, false) => Words::new("Elect no", *epoch, "I know better"),
+            Message::Lead(epoch, log, settled) => {
+                let text = format!("the log has {} transactions, {settled} of them settled", log.len());
+                Words::new(if log.len() > *settled { "Log" } else { "Heartbeat" }, *epoch, text)
+            }
+            Message::Have(epoch, length) => Words::new("Log yes", *epoch, format!("I have {length}")),
+            Message::Forward(request) => Words::new("Forward", 0, request.to_string()),
+        }
+    }
+}
+
+impl Zab {
+    fn newness(&self) -> Newness {
+        (self.disk.sent_in, self.disk.log.len())
+    }
+
+    fn elect(&mut self, io: &mut Io<Zab>) {
+        self.disk.promised += 1;
+        io.write(self.disk.clone());
+        (self.part, self.leader, self.votes) = (Part::Tries, None, BTreeSet::from([self.me]));
+        io.tell("vote", format!("{} wants to lead epoch {}", self.me, self.disk.promised));
+        io.send_all(&Message::Elect(self.disk.promised, self.newness()));
+        io.wait_patiently();
+    }
+
+    /// Another server wants to lead. A stronger one refuses, and bullies it out of the way.
+    fn on_elect(&mut self, from: Id, epoch: u64, newness: Newness, io: &mut Io<Zab>) {
+        let is_stronger =
+            if io.makes(BY_NUMBER) { self.me > from } else { (self.newness(), self.me) > (newness, from) };
+        // Two may want the same epoch. Then the stronger one goes on to the next, and the other one votes for it
+        // there.
+        let is_late = epoch < self.disk.promised || epoch == self.disk.promised && self.part != Part::Tries;
+        if is_late || (epoch == self.disk.promised && !is_stronger) {
+            return;
+        }
+        if is_stronger {
+            io.tell("vote", format!("{} is stronger than {from}", self.me));
+            io.send(from, Message::Vote(epoch, false));
+            self.disk.promised = epoch;
+            self.elect(io);
+        } else {
+            self.disk.promised = epoch;
+            io.write(self.disk.clone());
+            io.send(from, Message::Vote(epoch, true));
+            self.follow(None, io);
+        }
+    }
+
+    fn follow(&mut self, leader: Option<Id>, io: &mut Io<Zab>) {
+        if self.part == Part::Leads {
+            io.tell("leader", format!("{} no longer leads", self.me));
+        }
+        (self.part, self.leader) = (Part::Follows, leader);
+        io.wait_patiently();
+    }
+
+    fn count_votes(&mut self, io: &mut Io<Zab>) {
+        if self.votes.len() > io.servers() / 2 {
+            io.tell("leader", format!("{} leads epoch {}", self.me, self.disk.promised));
+            (self.part, self.leader) = (Part::Leads, Some(self.me));
+            self.disk.sent_in = self.disk.promised;
+            self.lengths.clear();
+            io.write(self.disk.clone());
+            self.beat(io);
+        }
+    }
+
+    fn beat(&mut self, io: &mut Io<Zab>) {
+        self.lengths.insert(self.me, self.disk.log.len());
+        io.send_all(&Message::Lead(self.disk.promised, self.disk.log.clone(), self.settled));
+        io.wait_us(io.times().heartbeat_us);
+        self.settle(io);
+    }
+
+    fn on_lead(&mut self, from: Id, epoch: u64, log: Vec<Logged>, settled: usize, io: &mut Io<Zab>) {
+        // An earlier leader, or a message that others have overtaken.
+        let is_old =
+            epoch < self.disk.promised || epoch == self.disk.sent_in && log.len() < self.disk.log.len();
+        if is_old {
+            return;
+        }
+        if (epoch, &log) != (self.disk.sent_in, &self.disk.log) {
+            let has_lost = self.disk.log.iter().zip(&log).any(|(mine, new)| mine != new)
+                || self.disk.log.len() > log.len();
+            if has_lost {
+                io.tell("log", format!("{} drops transactions: {from} has others", self.me));
+            }
+            self.disk = Disk { promised: epoch, sent_in: epoch, log };
+            if !io.makes(NO_DISK) {
+                io.write(self.disk.clone());
+            }
+        }
+        self.settled = settled.min(self.disk.log.len());
+        io.send(from, Message::Have(epoch, self.disk.log.len()));
+        self.follow(Some(from), io);
+    }
+
+    /// What a majority has is settled, and answered.
+    fn settle(&mut self, io: &mut Io<Zab>) {
+        let mut lengths: Vec<usize> = self.lengths.values().copied().collect();
+        lengths.sort_unstable_by(|one, other| other.cmp(one));
+        let settled = lengths.get(io.servers() / 2).copied().unwrap_or(0).max(self.settled);
+        for at in self.settled..settled {
+            let Logged { term, request } = self.disk.log[at];
+            // What earlier leaders began was for them to answer.
+            if term == self.disk.promised {
+                io.answer(request, answer_after(&self.disk.log[..at], request));
+            }
+        }
+        self.settled = settled;
+    }
+}

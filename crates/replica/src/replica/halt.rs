@@ -1,0 +1,45 @@
+//! Why a member must stop although no operation failed.
+
+use super::{Loss, Replica};
+use crate::FeatureLevel;
+use crate::apply::NotUnderstood;
+
+/// Why a member must stop although no operation failed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Halt {
+    /// It has less than it acknowledged.
+    #[error(transparent)]
+    Loss(Loss),
+    /// It cannot execute an entry of a newer version.
+    #[error(transparent)]
+    NotUnderstood(NotUnderstood),
+    /// It does not understand the cluster's feature level.
+    #[error(
+        "the cluster uses feature level {cluster}, this member understands {own}: start it with a newer version"
+    )]
+    TooOld {
+        /// The cluster's level.
+        cluster: FeatureLevel,
+        /// What this member understands.
+        own: FeatureLevel,
+    },
+    /// Its state differs from the others'.
+    #[error(
+        "the state of this member differs from the one that a quorum agrees on: its memory may be damaged, or it was \
+         restored from another snapshot. Remove it from the cluster and add it again"
+    )]
+    Diverged,
+}
+
+impl Replica {
+    /// Why this member must stop, if it must.
+    pub fn halt(&self) -> Option<Halt> {
+        self.halt
+    }
+
+    /// The table of the cluster may say that this member must stop.
+    pub(super) fn check_table_of_cluster(&mut self) {
+        self.check_level();
+        self.check_alarms();
+    }
+}

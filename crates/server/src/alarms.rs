@@ -1,0 +1,79 @@
+//! Alarms, as clients see them: those in the state, and the members that lack room now.
+//!
+//! Lack of room appears and clears automatically, so an operator can disarm only what was raised as an alarm.
+
+use tenure_api::pb::etcdserverpb as pb;
+use tenure_api::pb::etcdserverpb::alarm_request::AlarmAction;
+use tenure_replica::ReplicaStatus;
+use tenure_store::{Access, Alarm, AlarmKind, ClusterCommand};
+use tonic::Status;
+
+use crate::handle::Handle;
+
+/// The alarms that a member knows of, without repetitions.
+pub(crate) fn active(status: &ReplicaStatus) -> Vec<pb::AlarmMember> {
+    let short = status.short.iter().map(|id| Alarm { kind: AlarmKind::NoSpace, member: id.as_u64() });
+    let mut shown: Vec<pb::AlarmMember> = Vec::new();
+    for alarm in short.chain(status.alarms.iter().copied()).map(show) {
+        if !shown.contains(&alarm) {
+            shown.push(alarm);
+        }
+    }
+    shown
+}
+
+fn show(Alarm { kind, member }: Alarm) -> pb::AlarmMember {
+    let alarm = match kind {
+        AlarmKind::NoSpace => pb::AlarmType::Nospace,
+        AlarmKind::Corrupt | AlarmKind::Diverged => pb::AlarmType::Corrupt,
+    };
+    pb::AlarmMember { member_id: member, alarm: alarm.into() }
+}
+
+/// Whether the data of this member is in doubt. If another member has diverged, that one stops, and this one serves on.
+pub(crate) fn is_corrupt(status: &ReplicaStatus) -> bool {
+    status.alarms.iter().any(|alarm| alarm.kind == AlarmKind::Corrupt)
+}
+
+/// etcd's text for an alarm in a status: the Go text form of a protobuf message.
+pub(crate) fn text(alarm: &pb::AlarmMember) -> String {
+    format!("memberID:{}  alarm:{}", alarm.member_id, alarm.alarm().as_str_name())
+}
+
+/// Lists alarms, raises one, or disarms one.
+pub(crate) async fn alarm(handle: &Handle, request: &pb::AlarmRequest) -> Result<pb::AlarmResponse, Status> {
+    let (action, member, wanted) = (request.action(), request.member_id, request.alarm());
+    let kinds: &[AlarmKind] = match wanted {
+        pb::AlarmType::None => &[],
+        pb::AlarmType::Nospace => &[AlarmKind::NoSpace],
+        pb::AlarmType::Corrupt => &[AlarmKind::Corrupt, AlarmKind::Diverged],
+    };
+    let access = if action == AlarmAction::Get { Access::AnyUser } else { Access::Root };
+    handle.permit_here(access).await?;
+    let status = handle.status().await?;
+    let alarms = match action {
+        AlarmAction::Get => {
+            let is_wanted =
+                |alarm: &pb::AlarmMember| wanted == pb::AlarmType::None || alarm.alarm() == wanted;
+            active(&status).into_iter().filter(is_wanted).collect()
+        }
+        AlarmAction::Activate => {
+            let raised = kinds.first().map(|&kind| Alarm { kind, member });
+            if let Some(alarm) = raised {
+                handle.execute(ClusterCommand::Raise(alarm), 0).await?;
+            }
+            raised.into_iter().map(show).collect()
+        }
+        AlarmAction::Deactivate => {
+            let ours = |alarm: &Alarm| alarm.member == member && kinds.contains(&alarm.kind);
+            // This member may not know the latest alarms.
+            let disarmed: Vec<Alarm> = handle.read().await?.state.alarms().filter(ours).collect();
+            for &alarm in &disarmed {
+                handle.execute(ClusterCommand::Disarm(alarm), 0).await?;
+            }
+            disarmed.into_iter().map(show).take(1).collect()
+        }
+    };
+    let header = Some(handle.responder_now().header(status.revision));
+    Ok(pb::AlarmResponse { header, alarms })
+}

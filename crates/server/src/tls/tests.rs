@@ -1,0 +1,137 @@
+//! Handshakes in memory, and certificates from files.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use rcgen::{
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, IsCa, Issuer, KeyIdMethod,
+    KeyPair, KeyUsagePurpose, RevokedCertParams, SerialNumber, date_time_ymd,
+};
+use rustls::{ClientConnection, Connection, HandshakeKind, ServerConnection};
+use tempfile::TempDir;
+
+use super::*;
+
+/// An authority.
+struct Authority {
+    issuer: Issuer<'static, KeyPair>,
+    pem: String,
+}
+
+impl Authority {
+    fn new() -> Authority {
+        let mut parameters = CertificateParams::default();
+        parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        parameters.distinguished_name.push(DnType::CommonName, "authority");
+        let key = KeyPair::generate().expect("a key");
+        let pem = parameters.self_signed(&key).expect("a certificate").pem();
+        Authority { issuer: Issuer::new(parameters, key), pem }
+    }
+
+    /// A certificate for `localhost`, and its key.
+    fn issue(&self, serial_number: u64) -> (rcgen::Certificate, KeyPair) {
+        let mut parameters = CertificateParams::new(["localhost".to_owned()]).expect("a name");
+        parameters.serial_number = Some(SerialNumber::from(serial_number));
+        let key = KeyPair::generate().expect("a key");
+        (parameters.signed_by(&key, &self.issuer).expect("a certificate"), key)
+    }
+
+    /// A list of one revoked certificate.
+    fn revoke(&self, serial_number: u64) -> rcgen::CertificateRevocationList {
+        let revoked = RevokedCertParams {
+            serial_number: SerialNumber::from(serial_number),
+            revocation_time: date_time_ymd(2026, 1, 1),
+            reason_code: None,
+            invalidity_date: None,
+        };
+        let list = CertificateRevocationListParams {
+            this_update: date_time_ymd(2026, 1, 1),
+            next_update: date_time_ymd(2999, 1, 1),
+            crl_number: SerialNumber::from(1),
+            issuing_distribution_point: None,
+            revoked_certs: vec![revoked],
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        list.signed_by(&self.issuer).expect("a list")
+    }
+}
+
+fn file(folder: &Path, name: &str, contents: impl AsRef<[u8]>) -> PathBuf {
+    let file = folder.join(name);
+    fs::write(&file, contents).expect("a file");
+    file
+}
+
+/// Sends all that one side has to say to the other.
+fn pass(from: &mut Connection, to: &mut Connection) {
+    let mut bytes = Vec::new();
+    while from.wants_write() {
+        from.write_tls(&mut bytes).expect("memory");
+    }
+    let mut bytes = bytes.as_slice();
+    while !bytes.is_empty() {
+        to.read_tls(&mut bytes).expect("memory");
+        to.process_new_packets().expect("both agree");
+    }
+}
+
+/// Connects, and returns whether the server took part in a whole handshake.
+fn connect(client: &Arc<ClientConfig>, server: &Arc<ServerConfig>) -> HandshakeKind {
+    let name = ServerName::try_from("localhost").expect("a name");
+    let mut client = Connection::Client(ClientConnection::new(client.clone(), name).expect("a client"));
+    let mut server = Connection::Server(ServerConnection::new(server.clone()).expect("a server"));
+    while client.wants_write() || server.wants_write() {
+        pass(&mut client, &mut server);
+        pass(&mut server, &mut client);
+    }
+    assert!(!client.is_handshaking() && !server.is_handshaking());
+    server.handshake_kind().expect("it is over")
+}
+
+#[test]
+fn who_needs_a_certificate_shows_it_on_every_connection() {
+    let (folder, authority) = (TempDir::new().expect("a folder"), Authority::new());
+    let (certificate, key) = authority.issue(1);
+    let without_authority = TlsSettings {
+        cert_file: Some(file(folder.path(), "own.pem", certificate.pem())),
+        key_file: Some(file(folder.path(), "own.key", key.serialize_pem())),
+        ..TlsSettings::default()
+    };
+    let trusted_ca_file = Some(file(folder.path(), "authority.pem", &authority.pem));
+    let with_authority = TlsSettings { trusted_ca_file, ..without_authority.clone() };
+    for speaks_tls12 in [true, false] {
+        let protocol = TlsProtocol { speaks_tls12, speaks_tls13: !speaks_tls12, cipher_suites: Vec::new() };
+        for (settings, second) in
+            [(&without_authority, HandshakeKind::Resumed), (&with_authority, HandshakeKind::Full)]
+        {
+            let Contents { server, client, .. } =
+                Contents::read(settings, &protocol, None).expect("valid files");
+            // A client that continues earlier sessions where it can, unlike a member.
+            let mut eager = ClientConfig::clone(&client);
+            eager.resumption = Resumption::in_memory_sessions(8);
+            let eager = Arc::new(eager);
+            assert_eq!(connect(&eager, &server), HandshakeKind::Full);
+            assert_eq!(connect(&eager, &server), second, "{protocol:?}");
+            assert_eq!([connect(&client, &server), connect(&client, &server)], [HandshakeKind::Full; 2]);
+        }
+    }
+}
+
+#[test]
+fn every_list_of_revoked_certificates_in_a_file_counts() {
+    let (folder, authorities) = (TempDir::new().expect("a folder"), [Authority::new(), Authority::new()]);
+    let lists = [authorities[0].revoke(1), authorities[1].revoke(2)];
+    let both = lists.iter().map(|list| list.pem().expect("text")).collect::<String>();
+    for (contents, revoked) in [(both.as_bytes(), &[1, 2][..]), (lists[1].der().as_ref(), &[2])] {
+        let crl_file = Some(file(folder.path(), "revoked.crl", contents));
+        let rules = Rules::read(&TlsSettings { crl_file, ..TlsSettings::default() }).expect("a valid file");
+        for serial_number in 1..=3 {
+            let (certificate, _) = authorities[0].issue(serial_number);
+            let is_accepted = rules.check(&[certificate.der().clone()]).is_ok();
+            assert_eq!(is_accepted, !revoked.contains(&serial_number), "{serial_number} of {revoked:?}");
+        }
+    }
+    let crl_file = Some(file(folder.path(), "revoked.crl", "hello"));
+    assert!(Rules::read(&TlsSettings { crl_file, ..TlsSettings::default() }).is_err());
+}

@@ -1,0 +1,140 @@
+//! The results of a comparison: figures of what was done, by system and round.
+
+use std::collections::BTreeMap;
+
+/// All results.
+#[derive(Debug, Default)]
+pub(crate) struct Figures {
+    /// The systems' names.
+    pub(crate) systems: Vec<&'static str>,
+    pub(crate) rows: Vec<Row>,
+}
+
+/// One figure of one work.
+#[derive(Debug)]
+pub(crate) struct Row {
+    /// What was done: `puts, 64 clients`.
+    pub(crate) work: String,
+    /// What was measured of it: `throughput, /s`.
+    pub(crate) figure: &'static str,
+    /// For each system and each round, what was measured.
+    values: Vec<BTreeMap<u32, Vec<f64>>>,
+}
+
+/// Ours divided by the others'.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Ratio {
+    /// The median of the rounds.
+    pub(crate) median: f64,
+    /// The smallest and the largest of any round.
+    pub(crate) spread: (f64, f64),
+}
+
+impl Figures {
+    pub(crate) fn of(systems: Vec<&'static str>) -> Figures {
+        Figures { systems, rows: Vec::new() }
+    }
+
+    /// Where the results of a system go in a round.
+    pub(crate) fn book(&mut self, system: usize, round: u32) -> Book<'_> {
+        Book { figures: self, system, round }
+    }
+
+    fn row(&mut self, work: &str, figure: &'static str) -> &mut Row {
+        let known = self.rows.iter().position(|row| row.work == work && row.figure == figure);
+        let position = known.unwrap_or_else(|| {
+            let values = vec![BTreeMap::new(); self.systems.len()];
+            self.rows.push(Row { work: work.to_owned(), figure, values });
+            self.rows.len() - 1
+        });
+        &mut self.rows[position]
+    }
+}
+
+/// Takes the results of one system in one round.
+pub(crate) struct Book<'a> {
+    figures: &'a mut Figures,
+    system: usize,
+    round: u32,
+}
+
+impl Book<'_> {
+    pub(crate) fn add(&mut self, work: &str, figure: &'static str, value: f64) {
+        let values = &mut self.figures.row(work, figure).values[self.system];
+        values.entry(self.round).or_default().push(value);
+    }
+}
+
+impl Row {
+    /// All that was measured of a system.
+    pub(crate) fn values(&self, system: usize) -> impl Iterator<Item = f64> {
+        self.values[system].values().flatten().copied()
+    }
+
+    /// The median of a system over all rounds.
+    pub(crate) fn median(&self, system: usize) -> Option<f64> {
+        median(self.values(system))
+    }
+
+    /// The ratio of two systems. Each round is compared by itself, since the machine may have become faster or slower in
+    /// between.
+    pub(crate) fn ratio(&self) -> Option<Ratio> {
+        let [ours, theirs] = &self.values[..] else { return None };
+        let ratios: Vec<f64> = ours
+            .iter()
+            .filter_map(|(round, ours)| {
+                let theirs = median(theirs.get(round)?.iter().copied())?;
+                Some(median(ours.iter().copied())? / theirs).filter(|ratio| ratio.is_finite())
+            })
+            .collect();
+        let least = ratios.iter().copied().min_by(f64::total_cmp)?;
+        let most = ratios.iter().copied().max_by(f64::total_cmp)?;
+        Some(Ratio { median: median(ratios.into_iter())?, spread: (least, most) })
+    }
+}
+
+/// The median; for an even number of values, the mean of the two in the middle.
+fn median(values: impl Iterator<Item = f64>) -> Option<f64> {
+    let mut values: Vec<f64> = values.collect();
+    values.sort_by(f64::total_cmp);
+    let upper = *values.get(values.len() / 2)?;
+    let lower = values[(values.len() - 1) / 2];
+    Some(f64::midpoint(lower, upper))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_median_is_the_middle_one_or_between_the_two() {
+        assert_eq!(median([].into_iter()), None);
+        assert_eq!(median([3.0].into_iter()), Some(3.0));
+        assert_eq!(median([9.0, 1.0].into_iter()), Some(5.0));
+        assert_eq!(median([9.0, 1.0, 2.0].into_iter()), Some(2.0));
+    }
+
+    #[test]
+    fn systems_are_compared_round_by_round() {
+        let mut figures = Figures::of(vec!["a", "b"]);
+        // The machine was ten times as fast in the second round.
+        for (round, ours, theirs) in [(0, 20.0, 10.0), (1, 300.0, 100.0), (2, 40.0, 10.0)] {
+            figures.book(0, round).add("puts", "throughput, /s", ours);
+            figures.book(1, round).add("puts", "throughput, /s", theirs);
+        }
+        // In a round that was not finished, there is nothing to compare with.
+        figures.book(0, 3).add("puts", "throughput, /s", 1.0);
+        let [row] = &figures.rows[..] else { panic!("{figures:?}") };
+        assert_eq!(row.median(1), Some(10.0));
+        assert_eq!(row.ratio(), Some(Ratio { median: 3.0, spread: (2.0, 4.0) }));
+    }
+
+    #[test]
+    fn nothing_is_divided_by_nothing() {
+        let mut figures = Figures::of(vec!["a", "b"]);
+        figures.book(0, 0).add("puts", "errors", 0.0);
+        assert_eq!(figures.rows[0].ratio(), None);
+        figures.book(1, 0).add("puts", "errors", 0.0);
+        assert_eq!(figures.rows[0].ratio(), None);
+    }
+}

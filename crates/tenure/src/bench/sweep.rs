@@ -1,0 +1,44 @@
+//! A load at one rate after the other, and a picture of the latencies: `--svg`.
+
+use std::fs;
+use std::path::Path;
+
+use super::chart::{Chart, Line};
+use super::load::{self, Load};
+use super::report::Reported;
+
+/// The rates, in hundredths of what a closed loop reaches. Latencies change most near the end.
+const SHARES: [u64; 9] = [10, 25, 40, 55, 70, 80, 90, 100, 110];
+/// The percentiles that are drawn.
+const QUANTILES: [(&str, f64); 4] = [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999), ("p99.99", 0.9999)];
+
+/// Runs the load at each rate, and draws the latencies into the file. Without rates, they follow from a closed loop, whose
+/// result is the first.
+pub(crate) async fn run(load: &Load, rates: &[u32], path: &Path) -> Result<Vec<Reported>, String> {
+    // Fail now, and not after minutes.
+    fs::write(path, "").map_err(|error| format!("cannot write to {}: {error}", path.display()))?;
+    let (mut results, mut rates) = (Vec::new(), rates.to_vec());
+    if rates.is_empty() {
+        let closed = load::run(load).await?;
+        let most = closed.measurement.throughput() as u64;
+        rates = SHARES.map(|share| (most * share / 100).max(1) as u32).to_vec();
+        results.push(closed);
+    }
+    let mut lines = QUANTILES.map(|(name, _)| Line { name, points: Vec::new() });
+    for rate in rates {
+        let reported = load::run(&Load { rate: Some(rate), ..load.clone() }).await?;
+        for (line, (_, quantile)) in lines.iter_mut().zip(QUANTILES) {
+            let latency_us = reported.measurement.latency_us.value_at_quantile(quantile);
+            line.points.push((rate.into(), latency_us as f64 / 1e3));
+        }
+        results.push(reported);
+    }
+    let chart = Chart {
+        title: format!("{}: latency over offered load", load.operation.name()),
+        across: "requests a second",
+        up: "ms",
+        lines: lines.to_vec(),
+    };
+    fs::write(path, chart.svg()).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
+    Ok(results)
+}

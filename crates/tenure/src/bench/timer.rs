@@ -1,0 +1,75 @@
+//! A timer that fires within some ten microseconds. tokio's has steps of a millisecond, which is longer than many
+//! requests take.
+
+use std::io;
+use std::time::Instant;
+
+/// Fires at any moment that it is given.
+pub(crate) struct Timer {
+    #[cfg(target_os = "linux")]
+    inner: tokio::io::unix::AsyncFd<rustix::fd::OwnedFd>,
+}
+
+#[cfg(target_os = "linux")]
+impl Timer {
+    pub(crate) fn new() -> io::Result<Timer> {
+        use rustix::time::{TimerfdClockId, TimerfdFlags, timerfd_create};
+        let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
+        let timer = timerfd_create(TimerfdClockId::Monotonic, flags)?;
+        #[expect(
+            deprecated,
+            reason = "its successor is `unsafe`, for types that might close their descriptor"
+        )]
+        let inner = tokio::io::unix::AsyncFd::new(timer)?;
+        Ok(Timer { inner })
+    }
+
+    /// Resolves at this moment, or at once if it has passed.
+    pub(crate) async fn at(&mut self, moment: Instant) -> io::Result<()> {
+        use rustix::time::{Itimerspec, TimerfdTimerFlags, Timespec, timerfd_settime};
+        let rest = moment.saturating_duration_since(Instant::now());
+        if rest.is_zero() {
+            return Ok(());
+        }
+        let never = Timespec { tv_sec: 0, tv_nsec: 0 };
+        let rest = Timespec { tv_sec: rest.as_secs() as i64, tv_nsec: rest.subsec_nanos().into() };
+        let setting = Itimerspec { it_interval: never, it_value: rest };
+        timerfd_settime(self.inner.get_ref(), TimerfdTimerFlags::empty(), &setting)?;
+        // Reading tells how often it has fired, and makes it ready for the next time.
+        let read = |timer: &rustix::fd::OwnedFd| Ok(rustix::io::read(timer, &mut [0_u8; 8])?);
+        self.inner.async_io(tokio::io::Interest::READABLE, read).await.map(drop)
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+impl Timer {
+    pub(crate) fn new() -> io::Result<Timer> {
+        Ok(Timer {})
+    }
+
+    /// Resolves at this moment, or up to two milliseconds later.
+    pub(crate) async fn at(&mut self, moment: Instant) -> io::Result<()> {
+        tokio::time::sleep_until(moment.into()).await;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn it_fires_at_the_moment_and_not_before() {
+        let mut timer = Timer::new().expect("the system has timers");
+        let began = Instant::now();
+        for number in 1..=20 {
+            let moment = began + Duration::from_micros(300) * number;
+            timer.at(moment).await.expect("it can be set");
+            assert!(Instant::now() >= moment);
+        }
+        // A moment that has passed is no reason to wait.
+        timer.at(began).await.expect("it need not be set");
+    }
+}

@@ -1,0 +1,138 @@
+//! Which keys a load uses, and how often each.
+
+use bytes::{Bytes, BytesMut};
+use clap::ValueEnum;
+
+use super::random::Random;
+
+/// How the keys are chosen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Distribution {
+    /// One after the other, in their order
+    Sequential,
+    /// Each as often as any other, at random
+    Uniform,
+    /// A few much more often than the others (Zipf's law): the second most frequent one half as often as the first
+    Zipf,
+}
+
+/// The keys of one of the clients of a load, without end.
+#[derive(Clone, Debug)]
+pub(crate) struct Keys {
+    pub(crate) space: u32,
+    pub(crate) distribution: Distribution,
+    /// The position of the next one, in sequential order.
+    next: u64,
+    /// How many clients there are, who share the sequence.
+    clients: u64,
+}
+
+impl Keys {
+    pub(crate) fn new(space: u32, distribution: Distribution, client: usize, clients: usize) -> Keys {
+        Keys { space, distribution, next: client as u64, clients: clients as u64 }
+    }
+
+    /// The next key's number.
+    pub(crate) fn next(&mut self, random: &mut Random) -> u32 {
+        match self.distribution {
+            Distribution::Sequential => {
+                let position = self.next;
+                self.next += self.clients;
+                (position % u64::from(self.space)) as u32
+            }
+            Distribution::Uniform => random.below(self.space),
+            Distribution::Zipf => scattered(zipf(random.fraction(), self.space).into(), self.space),
+        }
+    }
+}
+
+/// A rank that is drawn with a probability of about 1/(rank + 1): the integral of 1/x up to the next rank.
+fn zipf(fraction: f64, count: u32) -> u32 {
+    let rank = (f64::from(count) + 1.0).powf(fraction) as u32;
+    rank.clamp(1, count) - 1
+}
+
+/// Spreads positions over the key space: `count` positions in a row give each of the `count` keys once, and neighbours are
+/// far from each other.
+pub(crate) fn scattered(position: u64, count: u32) -> u32 {
+    /// A prime, larger than half of all numbers of 32 bits, so that it has no factor in common with any other of them.
+    const STEP: u64 = 2_654_435_761;
+    (position % u64::from(count) * STEP % u64::from(count)) as u32
+}
+
+/// `bench/` and eight digits or more.
+pub(crate) fn key(number: u32) -> Bytes {
+    const PREFIX: &[u8] = b"bench/00000000";
+    let mut key = BytesMut::from(PREFIX);
+    let mut rest = number;
+    for digit in key[b"bench/".len()..].iter_mut().rev() {
+        *digit = b'0' + (rest % 10) as u8;
+        rest /= 10;
+    }
+    // Key spaces beyond a hundred million keys are rare: there the number gets more digits at its
+    // end.
+    while rest > 0 {
+        key.extend_from_slice(&[b'0' + (rest % 10) as u8]);
+        rest /= 10;
+    }
+    key.freeze()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    fn drawn(distribution: Distribution, space: u32, count: usize) -> Vec<u32> {
+        let (mut keys, mut random) = (Keys::new(space, distribution, 0, 1), Random::new(3));
+        let mut drawn = vec![0; space as usize];
+        for _ in 0..count {
+            drawn[keys.next(&mut random) as usize] += 1;
+        }
+        drawn
+    }
+
+    #[test]
+    fn keys_of_large_spaces_stay_different() {
+        assert_eq!(key(99_999_999), "bench/99999999");
+        assert_eq!(key(100_000_000), "bench/000000001");
+        assert_ne!(key(4_294_967_295), key(94_967_295));
+    }
+
+    #[test]
+    fn clients_share_a_sequence() {
+        let mut random = Random::new(0);
+        let mut clients = [0, 1, 2].map(|client| Keys::new(7, Distribution::Sequential, client, 3));
+        let numbers: Vec<u32> =
+            (0..9).map(|position: usize| clients[position % 3].next(&mut random)).collect();
+        assert_eq!(numbers, [0, 1, 2, 3, 4, 5, 6, 0, 1]);
+    }
+
+    #[test]
+    fn uniform_keys_are_equally_frequent() {
+        let drawn = drawn(Distribution::Uniform, 10, 100_000);
+        assert!(drawn.iter().all(|&count| (9_500..10_500).contains(&count)), "{drawn:?}");
+    }
+
+    #[test]
+    fn the_most_frequent_key_of_zipfs_law_comes_twice_as_often_as_the_next() {
+        let mut drawn = drawn(Distribution::Zipf, 1000, 1_000_000);
+        drawn.sort_unstable_by(|a, b| b.cmp(a));
+        let share = |rank: usize| f64::from(drawn[rank]) / 1e6;
+        // ln(1 + 1/rank) / ln(1001)
+        for (rank, expected) in [(0, 0.1003), (1, 0.0587), (2, 0.0416), (99, 0.001_44)] {
+            assert!((share(rank) / expected - 1.0).abs() < 0.1, "rank {rank}: {} {expected}", share(rank));
+        }
+        assert!(drawn[999] > 0, "each key is used");
+    }
+
+    #[test]
+    fn scattered_positions_meet_each_key_once() {
+        for count in [1, 2, 1000, 65_536, 99_991] {
+            let keys: BTreeSet<u32> =
+                (0..u64::from(count)).map(|position| scattered(position, count)).collect();
+            assert_eq!(keys.len(), count as usize);
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! The sizes of the values of a load.
+
+use std::fmt;
+use std::str::FromStr;
+
+use bytes::Bytes;
+
+use super::random::Random;
+
+/// The largest value. Servers of the API refuse requests of more than 1.5 MiB.
+const MAX_BYTES: usize = 1_000_000;
+
+/// `256`, or `64-4096` for sizes between them, each as often as any other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Sizes {
+    pub(crate) least: usize,
+    pub(crate) most: usize,
+}
+
+impl From<usize> for Sizes {
+    fn from(bytes: usize) -> Sizes {
+        Sizes { least: bytes, most: bytes }
+    }
+}
+
+impl FromStr for Sizes {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Sizes, String> {
+        let (least, most) = text.split_once('-').unwrap_or((text, text));
+        let number = |text: &str| text.parse::<usize>().map_err(|_| format!("'{text}' is no size in bytes"));
+        let (least, most) = (number(least)?, number(most)?);
+        if least > most {
+            return Err(format!("{least} is more than {most}"));
+        }
+        if most > MAX_BYTES {
+            return Err(format!("a value has at most {MAX_BYTES} bytes"));
+        }
+        Ok(Sizes { least, most })
+    }
+}
+
+impl fmt::Display for Sizes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.least == self.most {
+            write!(f, "{}", self.least)
+        } else {
+            write!(f, "{}-{}", self.least, self.most)
+        }
+    }
+}
+
+/// Values of these sizes. They share their bytes, also among clients, so that there may be many clients and large values.
+#[derive(Clone, Debug)]
+pub(crate) struct Values {
+    pub(crate) sizes: Sizes,
+    longest: Bytes,
+}
+
+impl Values {
+    pub(crate) fn new(sizes: Sizes) -> Values {
+        // Incompressible, in case a server compresses.
+        let mut random = Random::new(0);
+        Values { sizes, longest: (0..sizes.most).map(|_| random.next() as u8).collect() }
+    }
+
+    pub(crate) fn next(&self, random: &mut Random) -> Bytes {
+        let Sizes { least, most } = self.sizes;
+        if least == most {
+            return self.longest.clone();
+        }
+        self.longest.slice(..least + random.below((most - least + 1) as u32) as usize)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn sizes_are_one_number_or_two() {
+        assert_eq!("256".parse(), Ok(Sizes::from(256)));
+        assert_eq!("64-4096".parse(), Ok(Sizes { least: 64, most: 4096 }));
+        for (text, error) in [
+            ("", "'' is no size in bytes"),
+            ("1-x", "'x' is no size in bytes"),
+            ("2-1", "2 is more than 1"),
+            ("1-1000001", "a value has at most 1000000 bytes"),
+        ] {
+            assert_eq!(text.parse::<Sizes>(), Err(error.to_owned()));
+        }
+        assert_eq!(Sizes { least: 1, most: 2 }.to_string(), "1-2");
+        assert_eq!(Sizes::from(7).to_string(), "7");
+    }
+
+    #[test]
+    fn values_have_all_sizes_of_the_range_and_no_others() {
+        let mut random = Random::new(0);
+        let values = Values::new(Sizes { least: 3, most: 6 });
+        let sizes: BTreeSet<usize> = (0..200).map(|_| values.next(&mut random).len()).collect();
+        assert_eq!(sizes, BTreeSet::from([3, 4, 5, 6]));
+    }
+}

@@ -1,0 +1,61 @@
+//! Connections to members, kept for the next call: the page asks each member every second.
+
+use std::collections::HashMap;
+use std::sync::{Mutex, PoisonError};
+
+use axum::body::Body;
+use hyper::body::Incoming;
+use hyper::client::conn::http1::{SendRequest, handshake};
+use hyper_util::rt::TokioIo;
+
+use super::calls::Kind;
+use crate::client::dial::Dialer;
+
+type Connection = SendRequest<Body>;
+
+/// Those that are open, by endpoint. One whose answer is still being read stays among them until it is ready.
+#[derive(Default)]
+pub(super) struct Connections(Mutex<HashMap<String, Vec<Connection>>>);
+
+impl Connections {
+    /// Sends a request. An error is the reason why there is no answer.
+    ///
+    /// A member may close a connection at the moment when a request is sent on it, and nobody knows then whether it was executed.
+    /// So only what can be repeated is sent on a connection that has been used before.
+    pub(super) async fn send(
+        &self,
+        endpoint: &str,
+        dialer: Dialer,
+        kind: Kind,
+        make: impl Fn() -> http::Request<Body>,
+    ) -> Result<http::Response<Incoming>, String> {
+        if kind != Kind::Write
+            && let Some(mut used) = self.take(endpoint)
+            && let Ok(answer) = used.send_request(make()).await
+        {
+            self.keep(endpoint, used);
+            return Ok(answer);
+        }
+        let stream = dialer.dial().await.map_err(|error| error.to_string())?;
+        let (mut new, connection) =
+            handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
+        // Its errors are those of the requests on it.
+        tokio::spawn(async { drop(connection.await) });
+        let answer = new.send_request(make()).await.map_err(|error| error.to_string())?;
+        self.keep(endpoint, new);
+        Ok(answer)
+    }
+
+    fn take(&self, endpoint: &str) -> Option<Connection> {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let open = all.get_mut(endpoint)?;
+        open.retain(|connection| !connection.is_closed());
+        let ready = open.iter().position(SendRequest::is_ready)?;
+        Some(open.swap_remove(ready))
+    }
+
+    fn keep(&self, endpoint: &str, connection: Connection) {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.entry(endpoint.to_owned()).or_default().push(connection);
+    }
+}

@@ -1,0 +1,101 @@
+//! `tenure console`: a living cluster, as a page on this machine.
+//!
+//! The page (`crates/lab/page/console`) asks the members by itself, over their JSON gateway and `/metrics`, so it works with etcd
+//! too. This module serves it, and passes its calls on: it adds the user and the encryption, which a page cannot have, and lets
+//! only those calls through that the page makes.
+//!
+//! Everybody that can use it can do what its user can, so being on this machine is not enough: each call must contain a secret. It
+//! is in the address that is printed, behind the `#`, and so never in a request for the page, nor in a log. (ADR 29)
+
+mod calls;
+mod cluster;
+mod connections;
+mod server;
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::process::ExitCode;
+
+use anyhow::Context;
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use ring::rand::{SecureRandom, SystemRandom};
+use tokio::net::TcpListener;
+
+use crate::client::options::Options;
+use crate::stdout::tell;
+use cluster::Cluster;
+
+const USUAL_PORT: u16 = 22334;
+const SECRET_BYTES: usize = 16;
+
+/// Arguments of `tenure console`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct ConsoleArguments {
+    /// The port on this machine; 0 for any that is free
+    #[arg(long, default_value_t = USUAL_PORT)]
+    port: u16,
+    #[command(flatten)]
+    options: Options,
+}
+
+/// Runs the command.
+pub(crate) fn main(arguments: ConsoleArguments) -> ExitCode {
+    let ConsoleArguments { port, options } = arguments;
+    // A missing password is asked for now, not when the page is opened.
+    let _ = options.credentials();
+    let endpoints = match options.endpoints() {
+        Ok(endpoints) => endpoints.to_vec(),
+        Err(failure) => {
+            eprintln!("{failure}");
+            return ExitCode::FAILURE;
+        }
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let result = runtime.context("cannot start").and_then(|runtime| {
+        runtime.block_on(async {
+            let console = Console::open(options, endpoints, port).await?;
+            tell(&format!("The console is at {} (Ctrl-C ends it)", console.address()));
+            console.serve().await
+        })
+    });
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("Error: {error:#}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// The server of the page, which listens.
+pub(crate) struct Console {
+    listener: TcpListener,
+    port: u16,
+    secret: String,
+    cluster: Cluster,
+}
+
+impl Console {
+    /// Listens at a port; 0 for any.
+    pub(crate) async fn open(options: Options, endpoints: Vec<String>, port: u16) -> anyhow::Result<Console> {
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+        let listener = TcpListener::bind(address).await;
+        let listener = listener.with_context(|| format!("cannot listen on {address} (see --port)"))?;
+        let port = listener.local_addr().context("the socket has no address")?.port();
+        let mut secret = [0; SECRET_BYTES];
+        SystemRandom::new().fill(&mut secret).ok().context("the system has no random numbers")?;
+        let secret = BASE64_URL_SAFE_NO_PAD.encode(secret);
+        Ok(Console { listener, port, secret, cluster: Cluster::new(options, endpoints) })
+    }
+
+    /// The address to open, with the secret.
+    pub(crate) fn address(&self) -> String {
+        format!("http://{}:{}/#key={}", Ipv4Addr::LOCALHOST, self.port, self.secret)
+    }
+
+    /// Serves until the process ends.
+    pub(crate) async fn serve(self) -> anyhow::Result<()> {
+        let Console { listener, port, secret, cluster } = self;
+        server::run(listener, port, &secret, cluster).await.context("the server failed")
+    }
+}

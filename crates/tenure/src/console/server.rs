@@ -1,0 +1,97 @@
+//! The page's files, and its calls.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use axum::Router;
+use axum::body::Bytes;
+use axum::extract::{DefaultBodyLimit, Path, Query, State};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
+use axum::response::Response;
+use axum::routing::{get, post};
+use ring::digest::{Digest, SHA256, digest};
+use tenure_lab::console_file;
+use tokio::net::TcpListener;
+
+use super::calls;
+use super::cluster::Cluster;
+use crate::local_page::{OwnNames, TEXT, answer, refused};
+
+const JSON: &str = "application/json";
+/// Values are at most as long as a request of a member, and longer in JSON.
+const MAX_REQUEST_BYTES: usize = 4 << 20;
+
+struct Server {
+    names: OwnNames,
+    /// The hash of the secret: how long it takes to compare it tells nothing.
+    secret: Digest,
+    cluster: Cluster,
+}
+
+/// Serves until the process ends.
+pub(super) async fn run(
+    listener: TcpListener,
+    port: u16,
+    secret: &str,
+    cluster: Cluster,
+) -> std::io::Result<()> {
+    let server = Server { names: OwnNames::at(port), secret: digest(&SHA256, secret.as_bytes()), cluster };
+    let router = Router::new()
+        .route("/session", post(session))
+        .route("/cluster/{*call}", post(pass_on))
+        .fallback(get(file))
+        .layer(DefaultBodyLimit::max(MAX_REQUEST_BYTES))
+        .with_state(Arc::new(server));
+    axum::serve(listener, router).await
+}
+
+async fn file(State(server): State<Arc<Server>>, uri: Uri, headers: HeaderMap) -> Response {
+    if !server.names.are_used_in(&headers) {
+        return refused();
+    }
+    match console_file(uri.path().trim_start_matches('/')) {
+        Some(file) => answer(StatusCode::OK, file.content_type, file.content),
+        None => answer(StatusCode::NOT_FOUND, TEXT, "there is no such page"),
+    }
+}
+
+async fn session(State(server): State<Arc<Server>>, headers: HeaderMap) -> Response {
+    if !server.admits(&headers) {
+        return refused();
+    }
+    answer(StatusCode::OK, JSON, server.cluster.describe().to_string())
+}
+
+async fn pass_on(
+    State(server): State<Arc<Server>>,
+    Path(path): Path<String>,
+    Query(fields): Query<Vec<(String, String)>>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Response {
+    if !server.admits(&headers) {
+        return refused();
+    }
+    let Some(call) = calls::find(&format!("/{path}")) else {
+        return answer(StatusCode::NOT_FOUND, TEXT, "the console does not make this call");
+    };
+    let endpoint = fields.iter().find(|(name, _)| name == "at").map_or("", |(_, endpoint)| endpoint);
+    let asked = Instant::now();
+    let given = server.cluster.ask(endpoint, call, &headers, body).await;
+    let mut response = answer(given.status, JSON, given.body);
+    // How long the member took, without the way to the browser.
+    let took = format!("member;dur={:.3}", asked.elapsed().as_secs_f64() * 1e3);
+    response.headers_mut().extend(HeaderValue::from_str(&took).ok().map(|took| (TIMING, took)));
+    response
+}
+
+const TIMING: header::HeaderName = header::HeaderName::from_static("server-timing");
+
+impl Server {
+    /// Whether a request is from the page, opened with the secret.
+    fn admits(&self, headers: &HeaderMap) -> bool {
+        let given = headers.get(header::AUTHORIZATION).and_then(|it| it.as_bytes().strip_prefix(b"Bearer "));
+        let is_right = given.is_some_and(|given| digest(&SHA256, given).as_ref() == self.secret.as_ref());
+        is_right && self.names.admit(headers)
+    }
+}

@@ -1,0 +1,85 @@
+//! What the servers of the laboratory and the console have in common: who may ask them, and what their pages may load.
+//!
+//! A request must name this server as its host (against names that others have resolved to this machine), and must not come from
+//! a page of another site.
+
+use axum::body::Body;
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+
+/// The content type of sentences.
+pub(crate) const TEXT: &str = "text/plain; charset=utf-8";
+/// What a page may load: its own files, and nothing from elsewhere.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; \
+                      base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+
+/// The names of a server on this machine.
+pub(crate) struct OwnNames([String; 2]);
+
+impl OwnNames {
+    pub(crate) fn at(port: u16) -> OwnNames {
+        OwnNames(["127.0.0.1", "localhost"].map(|host| format!("{host}:{port}")))
+    }
+
+    /// Whether a request calls the server by one of them.
+    pub(crate) fn are_used_in(&self, headers: &HeaderMap) -> bool {
+        self.are(headers.get(header::HOST).map(HeaderValue::as_bytes))
+    }
+
+    /// Whether a request comes from this server's page, or from no page at all.
+    pub(crate) fn admit(&self, headers: &HeaderMap) -> bool {
+        let is_own = |origin: &HeaderValue| self.are(origin.as_bytes().strip_prefix(b"http://"));
+        let site = headers.get("sec-fetch-site").map(HeaderValue::as_bytes);
+        self.are_used_in(headers)
+            && headers.get(header::ORIGIN).is_none_or(is_own)
+            && site.is_none_or(|site| site == b"same-origin" || site == b"none")
+    }
+
+    fn are(&self, host: Option<&[u8]>) -> bool {
+        self.0.iter().any(|known| host == Some(known.as_bytes()))
+    }
+}
+
+/// The answer to a request that is not admitted.
+pub(crate) fn refused() -> Response {
+    answer(StatusCode::FORBIDDEN, TEXT, "only this server's own page may ask for that")
+}
+
+/// An answer that no other page may embed, and no cache may keep.
+pub(crate) fn answer(status: StatusCode, content_type: &'static str, body: impl Into<Body>) -> Response {
+    let headers = [
+        (header::CONTENT_TYPE, content_type),
+        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (header::REFERRER_POLICY, "no-referrer"),
+        (header::CACHE_CONTROL, "no-store"),
+    ];
+    (status, headers, body.into()).into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_own_page_is_admitted() {
+        let names = OwnNames::at(7);
+        for (headers, is_admitted) in [
+            (vec![("host", "127.0.0.1:7")], true),
+            (vec![("host", "localhost:7"), ("origin", "http://localhost:7")], true),
+            (vec![("host", "localhost:7"), ("sec-fetch-site", "same-origin")], true),
+            (vec![], false),
+            (vec![("host", "example.com:7")], false),
+            (vec![("host", "localhost:8")], false),
+            (vec![("host", "localhost:7"), ("origin", "http://example.com")], false),
+            (vec![("host", "localhost:7"), ("origin", "null")], false),
+            (vec![("host", "localhost:7"), ("sec-fetch-site", "same-site")], false),
+            (vec![("host", "localhost:7"), ("sec-fetch-site", "cross-site")], false),
+        ] {
+            let given = headers
+                .iter()
+                .map(|&(name, value)| (name.parse().expect("a name"), HeaderValue::from_static(value)));
+            assert_eq!(names.admit(&given.collect()), is_admitted, "{headers:?}");
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! The load generator against a member.
+
+use std::process::{Output, Stdio};
+use std::time::Duration;
+
+use rustix::process::Signal;
+use serde_json::Value;
+
+use crate::cluster::Cluster;
+use crate::eventually;
+use crate::process::tenure;
+
+/// The results in the output of `bench … -w json`.
+fn results(Output { status, stdout, stderr }: Output) -> Vec<Value> {
+    let text = String::from_utf8(stdout).expect("text");
+    assert!(status.success(), "{status}\n{text}{}", String::from_utf8_lossy(&stderr));
+    text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
+}
+
+#[tokio::test]
+async fn every_load_runs_against_a_member() {
+    let mut cluster = Cluster::with_flags(1, &[]).await;
+    let pid = cluster.members[0].process().id().to_string();
+    let picture = tempfile::NamedTempFile::new().expect("a temporary file");
+    let picture = picture.path().to_str().expect("a path of letters");
+    for load in [
+        "put --fill --distribution zipf --value-bytes 1-1000",
+        "get",
+        "get --serializable --rate 200",
+        "range --range-keys 50 --distribution sequential",
+        "mixed --puts 50",
+        "txn --rate 200",
+        &format!("put --rates 100,200 --svg {picture}"),
+        "watch --watches 10 --rate 100",
+        "lease --rate 100",
+        "lock",
+    ] {
+        let mut command = tenure();
+        command.arg("bench").args(load.split(' ')).args([
+            "--endpoints",
+            &cluster.endpoints(),
+            "--pids",
+            &pid,
+        ]);
+        command.args(["--clients", "8", "--connections", "2", "--seconds", "1", "--warm-up-seconds", "0"]);
+        if !load.starts_with("lease") && !load.starts_with("lock") {
+            command.args(["--key-space", "500"]);
+        }
+        let results = results(command.args(["-w", "json"]).output().expect("it starts"));
+        assert_eq!(
+            results.len(),
+            if load.contains("watch") || load.contains("--svg") { 2 } else { 1 },
+            "{load}"
+        );
+        for result in results {
+            assert!(result["done"].as_u64() > Some(0), "{load}: {result}");
+            assert_eq!(result["errors"], serde_json::json!({}), "{load}: {result}");
+            assert!(result["servers_peak_memory_bytes"].as_u64() > Some(1 << 20), "{load}: {result}");
+        }
+    }
+    let picture = std::fs::read_to_string(picture).expect("it was written");
+    assert!(picture.starts_with("<svg") && picture.contains(">p99.99<"), "{picture}");
+}
+
+/// A member that stands still for a second keeps every request of that second waiting, not only one of each client.
+#[tokio::test]
+async fn an_open_loop_counts_every_request_that_fell_due_while_the_member_stood_still() {
+    let mut cluster = Cluster::with_flags(1, &[]).await;
+    let mut command = tenure();
+    command.args(["bench", "put", "--endpoints", &cluster.endpoints(), "--clients", "4", "--rate", "500"]);
+    command.args(["--seconds", "3", "--warm-up-seconds", "0", "-w", "json"]);
+    let bench = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
+    let client = cluster.members[0].client();
+    eventually("the load has begun", async || {
+        (client.status().await.ok()?.raft_applied_index > 100).then_some(())
+    })
+    .await;
+    cluster.members[0].process().signal(Signal::STOP);
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    cluster.members[0].process().signal(Signal::CONT);
+    let output = tokio::task::spawn_blocking(|| bench.wait_with_output()).await;
+    let [result] = &results(output.expect("no panic").expect("it ends"))[..] else { panic!("one load") };
+    // A third of the 1,500 requests fell due in that second; a closed loop would know of four.
+    let latency_us = |name: &str| result["latency_us"][name].as_u64().expect("a number");
+    assert!(latency_us("p90") >= 500_000, "{result}");
+    assert!(latency_us("max") >= 900_000, "{result}");
+}

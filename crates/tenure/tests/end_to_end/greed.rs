@@ -1,0 +1,249 @@
+//! Greedy clients: each takes whatever it gets, again and again. Others are served all the same, soon, by a member whose memory
+//! stays within what docs/operations.md says.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use h2::client::SendRequest;
+use prost::Message;
+use tenure_api::pb::etcdserverpb::request_op::Request;
+use tenure_api::pb::etcdserverpb::watch_request::RequestUnion;
+use tenure_api::pb::etcdserverpb::{
+    AuthenticateRequest, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseTimeToLiveRequest, PutRequest,
+    RangeRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchRequest,
+};
+use tokio::net::TcpStream;
+use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::timeout;
+
+use crate::cluster::{Cluster, Member};
+use crate::eventually;
+use crate::process::resident_bytes;
+use crate::users::{enable, sign_in};
+
+/// How long a request of an honest client may take. (The machine may be busy with other tests.)
+const SOON: Duration = Duration::from_secs(10);
+/// The memory for clients, with what they may take until others are closed; and as much as that again for what the allocator does
+/// not give back, and for the member itself.
+const MAX_MEMBER_BYTES: u64 = 2 * (576 << 20);
+
+/// A request as gRPC sends it.
+pub(crate) fn framed(message: &impl Message) -> Bytes {
+    let length = u32::try_from(message.encoded_len()).expect("it is short").to_be_bytes();
+    [&[0], &length[..], &message.encode_to_vec()].concat().into()
+}
+
+/// What a greedy client does on each of its connections.
+#[derive(Clone)]
+struct Greed {
+    path: &'static str,
+    /// What it sends of each request.
+    data: Bytes,
+    /// Whether that is all of it.
+    is_whole: bool,
+    /// How many requests it has at a time.
+    requests: usize,
+}
+
+impl Greed {
+    /// Starts with so many connections, each of which is opened again when it is closed.
+    fn begin(&self, port: u16, connections: usize) -> JoinSet<()> {
+        let mut tasks = JoinSet::new();
+        for _ in 0..connections {
+            let greed = self.clone();
+            tasks.spawn(async move {
+                loop {
+                    let _ = greed.connect(port).await;
+                    // It is greedy for memory, not for the processor.
+                    tokio::time::sleep(Duration::from_secs(1)).await;
+                }
+            });
+        }
+        tasks
+    }
+
+    /// Has all requests under way at once, on a connection that stays open.
+    async fn ask(&self, port: u16) -> impl Sized + use<> {
+        let greedy = TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
+        let (sender, connection) = h2::client::handshake(greedy).await.expect("it speaks HTTP/2");
+        let connection = tokio::spawn(connection);
+        let mut held = Vec::new();
+        for _ in 0..self.requests {
+            held.push(self.request(&sender).await.expect("a request"));
+        }
+        (connection, held)
+    }
+
+    /// Takes what one connection gets, and reads no answer, until the connection is closed.
+    async fn connect(&self, port: u16) -> Result<(), h2::Error> {
+        let stream = TcpStream::connect(("127.0.0.1", port)).await.map_err(|_| h2::Reason::CANCEL)?;
+        let (sender, connection) = h2::client::handshake(stream).await?;
+        let connection: JoinHandle<Result<(), h2::Error>> = tokio::spawn(connection);
+        let mut held = Vec::new();
+        for _ in 0..self.requests {
+            held.push(self.request(&sender).await?);
+        }
+        let _ = connection.await;
+        Ok(())
+    }
+
+    async fn request(&self, sender: &SendRequest<Bytes>) -> Result<impl Sized + use<>, h2::Error> {
+        let request = http::Request::post(format!("http://localhost{}", self.path));
+        let request = request.header("content-type", "application/grpc").header("te", "trailers");
+        let mut sender = sender.clone().ready().await?;
+        let (answer, mut body) = sender.send_request(request.body(()).expect("a request"), false)?;
+        body.send_data(self.data.clone(), self.is_whole)?;
+        Ok((answer, body))
+    }
+}
+
+/// Somebody else puts and gets, on new connections and on an old one.
+async fn assert_served(member: &Member) {
+    let old = member.client();
+    for number in 0..5 {
+        for client in [&old, &member.client()] {
+            let value = format!("{number}");
+            timeout(SOON, client.put("honest", &value)).await.expect("soon").expect("a put");
+            let found = timeout(SOON, client.get("honest")).await.expect("soon").expect("a get");
+            assert_eq!(found, Some(value));
+        }
+    }
+}
+
+/// A greedy client fills the memory for clients, and has to let others have some.
+async fn assert_unimpressed(cluster: &mut Cluster, greed: Greed, connections: usize) {
+    let member = &mut cluster.members[0];
+    let _greedy = greed.begin(member.client_port, connections);
+    eventually("the memory is full", async || {
+        member.log().contains("closed what takes the most").then_some(())
+    })
+    .await;
+    assert_served(member).await;
+    let bytes = resident_bytes(member.process().id());
+    assert!(bytes < MAX_MEMBER_BYTES, "{} MiB", bytes >> 20);
+}
+
+#[tokio::test]
+async fn requests_that_are_never_complete_keep_nobody_from_being_served() {
+    let mut cluster = Cluster::with_flags(1, &[]).await;
+    let mut data = framed(&PutRequest { value: vec![7; 1_500_000].into(), ..PutRequest::default() });
+    data.truncate(data.len() - 1);
+    let greed = Greed { path: "/etcdserverpb.KV/Put", data, is_whole: false, requests: 50 };
+    assert_unimpressed(&mut cluster, greed, 12).await;
+}
+
+#[tokio::test]
+async fn idle_streams_keep_nobody_from_being_served() {
+    let mut cluster = Cluster::with_flags(1, &[]).await;
+    let create = WatchCreateRequest { key: "k".into(), ..WatchCreateRequest::default() };
+    let data = framed(&WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) });
+    let greed = Greed { path: "/etcdserverpb.Watch/Watch", data, is_whole: false, requests: 1000 };
+    assert_unimpressed(&mut cluster, greed, 50).await;
+}
+
+#[tokio::test]
+async fn small_answers_that_nobody_reads_keep_nobody_from_being_served() {
+    let mut cluster = Cluster::with_flags(1, &[]).await;
+    cluster.members[0].client().put("k", &"v".repeat(200_000)).await.expect("a put");
+    let data = framed(&RangeRequest { key: "k".into(), ..RangeRequest::default() });
+    let greed = Greed { path: "/etcdserverpb.KV/Range", data, is_whole: true, requests: 300 };
+    assert_unimpressed(&mut cluster, greed, 15).await;
+}
+
+#[tokio::test]
+async fn large_reads_of_one_client_keep_nobody_from_reading_much() {
+    const KEYS: usize = 1500;
+    let mut cluster = Cluster::with_flags(1, &[]).await;
+    let member = &mut cluster.members[0];
+    let client = member.client();
+    for number in 0..KEYS {
+        client.put(&format!("large/{number:04}"), &"v".repeat(1000)).await.expect("a put");
+    }
+    let range = RangeRequest { key: "large/".into(), range_end: "large0".into(), ..RangeRequest::default() };
+    let greed =
+        Greed { path: "/etcdserverpb.KV/Range", data: framed(&range), is_whole: true, requests: 1000 };
+    let _held = greed.ask(member.client_port).await;
+    for _ in 0..10 {
+        let all = timeout(SOON, member.client().range("large/", "large0")).await.expect("soon");
+        assert_eq!(all.expect("a range").len(), KEYS);
+    }
+    assert_served(member).await;
+    assert!(resident_bytes(member.process().id()) < MAX_MEMBER_BYTES);
+}
+
+#[tokio::test]
+async fn long_lists_of_one_client_keep_nobody_from_being_served() {
+    const KEYS_OF_TXN: usize = 100;
+    let mut cluster = Cluster::with_flags(1, &[]).await;
+    let member = &mut cluster.members[0];
+    let mut client = member.client();
+    let grant = LeaseGrantRequest { ttl: 3600, id: 7 };
+    client.lease.lease_grant(grant).await.expect("a lease");
+    for number in 0..1000 {
+        let put = |key| {
+            let key = format!("{number}/{key}").into();
+            let put = PutRequest { key, lease: 7, ..PutRequest::default() };
+            RequestOp { request: Some(Request::RequestPut(put)) }
+        };
+        let txn = TxnRequest { success: (0..KEYS_OF_TXN).map(put).collect(), ..TxnRequest::default() };
+        client.kv.txn(txn).await.expect("a transaction");
+    }
+    let data = framed(&LeaseTimeToLiveRequest { id: 7, keys: true });
+    let path = "/etcdserverpb.Lease/LeaseTimeToLive";
+    let _held = Greed { path, data, is_whole: true, requests: 1000 }.ask(member.client_port).await;
+    assert_served(member).await;
+    let list = LeaseTimeToLiveRequest { id: 7, keys: true };
+    let list = timeout(SOON, member.client().lease.lease_time_to_live(list)).await.expect("soon");
+    assert_eq!(list.expect("a list").get_ref().keys.len(), 1000 * KEYS_OF_TXN);
+}
+
+/// Each stream is held up, because nobody reads its answers, and its further requests stay in the member's memory.
+#[tokio::test]
+async fn requests_behind_unread_answers_keep_nobody_from_being_served() {
+    let mut cluster = Cluster::with_flags(1, &[]).await;
+    let data = framed(&LeaseKeepAliveRequest { id: 1 }).repeat(150_000).into();
+    let greed = Greed { path: "/etcdserverpb.Lease/LeaseKeepAlive", data, is_whole: false, requests: 4 };
+    assert_unimpressed(&mut cluster, greed, 160).await;
+}
+
+#[tokio::test]
+async fn large_writes_of_one_client_keep_nobody_from_writing() {
+    let cluster = Cluster::of_three().await;
+    let put = PutRequest { key: "greedy".into(), value: vec![7; 1_400_000].into(), ..PutRequest::default() };
+    let mut greedy = JoinSet::new();
+    for _ in 0..4 {
+        let client = cluster.members[0].client();
+        for _ in 0..40 {
+            let (mut kv, put) = (client.kv.clone(), put.clone());
+            greedy.spawn(async move {
+                loop {
+                    let _ = kv.put(put.clone()).await;
+                }
+            });
+        }
+    }
+    eventually("they write", async || cluster.members[0].client().get("greedy").await.ok().flatten()).await;
+    for _ in 0..5 {
+        for member in &cluster.members {
+            assert_served(member).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn who_tries_passwords_keeps_nobody_from_signing_in() {
+    let cluster = Cluster::with_flags(1, &[]).await;
+    let port = cluster.members[0].client_port;
+    enable(port).await;
+    let guess = AuthenticateRequest { name: "root".into(), password: "guess".into() };
+    let greed = Greed {
+        path: "/etcdserverpb.Auth/Authenticate",
+        data: framed(&guess),
+        is_whole: true,
+        requests: 1000,
+    };
+    let _greedy = greed.begin(port, 2);
+    for _ in 0..5 {
+        timeout(SOON, sign_in(port, "ann", "ann's")).await.expect("soon").expect("a token");
+    }
+}

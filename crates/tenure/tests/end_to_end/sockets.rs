@@ -1,0 +1,125 @@
+//! Sockets that are files, for clients, members and probes; and a port for HTTP alone.
+
+use std::path::Path;
+use std::process::{Command, Output};
+
+use rustix::process::Signal;
+use tempfile::TempDir;
+use tenure_client::Client;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::UnixStream;
+
+use crate::eventually;
+use crate::process::{Process, tenure};
+
+/// Members without a port. Their sockets are in one folder, in which all processes work.
+struct Members {
+    folder: TempDir,
+    names: &'static [&'static str],
+}
+
+impl Members {
+    fn new(names: &'static [&'static str]) -> Members {
+        Members { folder: tempfile::tempdir().expect("a folder"), names }
+    }
+
+    fn tenure(&self) -> Command {
+        let mut command = tenure();
+        command.current_dir(self.folder.path());
+        command
+    }
+
+    /// Listens at `NAME:1` for clients, and at `NAME:2` for members.
+    fn serve(&self, name: &str) -> Command {
+        let member = |name: &&str| format!("{name}=unix://{name}:2");
+        let members = self.names.iter().map(member).collect::<Vec<_>>().join(",");
+        let mut command = self.tenure();
+        command.arg("serve").args(["--name", name, "--initial-cluster", &members]);
+        command.arg(format!("--listen-client-urls=unix://{name}:1"));
+        command.arg(format!("--advertise-client-urls=unix://{name}:1"));
+        command.arg(format!("--listen-peer-urls=unix://{name}:2"));
+        command.arg(format!("--initial-advertise-peer-urls=unix://{name}:2"));
+        command
+    }
+
+    fn start(&self, name: &str) -> Process {
+        Process::start(self.serve(name), &self.folder.path().join(format!("{name}.log")))
+    }
+
+    /// Runs a client command until it succeeds; returns its output.
+    async fn run(&self, words: &str) -> String {
+        eventually(words, async || {
+            let Output { status, stdout, .. } =
+                self.tenure().args(words.split(' ')).output().expect("it starts");
+            status.success().then(|| String::from_utf8(stdout).expect("text"))
+        })
+        .await
+    }
+
+    fn has(&self, socket: &str) -> bool {
+        self.folder.path().join(socket).exists()
+    }
+}
+
+/// The status line and the body of an answer to `GET`.
+async fn get(socket: &Path, path: &str) -> String {
+    let mut stream = UnixStream::connect(socket).await.expect("somebody listens");
+    let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+    stream.write_all(request.as_bytes()).await.expect("it reads");
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).await.expect("it answers");
+    answer
+}
+
+#[tokio::test]
+async fn a_cluster_needs_no_port() {
+    let members = Members::new(&["n1", "n2", "n3"]);
+    let [first, second, third] = ["n1", "n2", "n3"].map(|name| members.start(name));
+    assert_eq!(members.run("put k v --endpoints unix://n1:1").await, "OK\n");
+    assert_eq!(members.run("get k --print-value-only --endpoints unix:n2:1").await, "v\n");
+    let status = members.run("endpoint health --cluster --endpoints unix://n3:1").await;
+    assert_eq!(status.matches(" is healthy").count(), 3, "{status}");
+
+    let second_server = members.serve("n1").args(["--data-dir", "other"]).output().expect("it starts");
+    let said = String::from_utf8_lossy(&second_server.stderr);
+    assert!(said.contains("cannot listen for peers at unix://n1:2"), "{said}");
+
+    // What a killed member leaves is replaced.
+    first.kill();
+    assert!(members.has("n1:1") && members.has("n1:2"));
+    let mut first = members.start("n1");
+    assert_eq!(members.run("get k --print-value-only --endpoints unix://n1:1").await, "v\n");
+    let endpoint = format!("unix://{}", members.folder.path().join("n1:1").display());
+    let pair = Client::new([endpoint]).expect("an endpoint").get("k").await.expect("an answer");
+    assert_eq!(pair.expect("it was put").value, "v");
+
+    first.signal(Signal::TERM);
+    assert!(first.ended().await.success(), "{}", first.log());
+    assert!(!members.has("n1:1") && !members.has("n1:2"), "a member that stops removes its sockets");
+    drop((second, third));
+}
+
+#[tokio::test]
+async fn http_and_probes_may_have_sockets_of_their_own() {
+    let members = Members::new(&["n"]);
+    let mut command = members.serve("n");
+    command.args(["--listen-client-http-urls=unix://http", "--listen-metrics-urls=unix://metrics"]);
+    let _member = Process::start(command, &members.folder.path().join("log"));
+    assert_eq!(members.run("put k v --endpoints unix://n:1").await, "OK\n");
+
+    let [grpc, http, metrics] = ["n:1", "http", "metrics"].map(|socket| members.folder.path().join(socket));
+    for (socket, path, status) in [
+        (&grpc, "/health", 404),
+        (&http, "/health", 200),
+        (&http, "/version", 200),
+        (&metrics, "/health", 200),
+        (&metrics, "/version", 404),
+    ] {
+        let answer = get(socket, path).await;
+        assert!(answer.starts_with(&format!("HTTP/1.1 {status} ")), "{}{path}: {answer}", socket.display());
+    }
+    let mut put = members.tenure();
+    let Output { status, .. } =
+        put.args(["put", "k", "v", "--endpoints", "unix://http"]).output().expect("it starts");
+    assert!(!status.success(), "no gRPC is served there");
+}

@@ -1,0 +1,113 @@
+//! A majority is lost for good: `--force-new-cluster` makes a survivor the only member, and others are added to it.
+
+use std::fs;
+
+use crate::cluster::Cluster;
+use crate::load::Load;
+use crate::members::{REMOVED, ask, await_voter, endpoint, id_of};
+
+/// How much is written between two faults.
+const WRITES: u64 = 50;
+
+/// Starts a member with the flag.
+fn launch_forced(cluster: &mut Cluster, position: usize) {
+    let mut command = cluster.command(position);
+    command.arg("--force-new-cluster");
+    cluster.members[position].launch(command);
+}
+
+/// Makes a lease with a key, and a user; returns the lease.
+async fn prepare(at: &str) -> String {
+    let granted = ask(at, &["lease", "grant", "6000"]).await.expect("a lease");
+    let lease = granted.split(' ').nth(1).expect("the second word is its id").to_owned();
+    ask(at, &["put", "leased", "v", "--lease", &lease]).await.expect("a put");
+    for words in ["user add root:secret", "role add root", "user grant-role root root"] {
+        ask(at, &words.split(' ').collect::<Vec<_>>()).await.expect("it is done");
+    }
+    lease
+}
+
+/// Starts a lost member, which must learn that it is none any more, and stop.
+async fn assert_turned_away(cluster: &mut Cluster, position: usize) {
+    cluster.launch(position);
+    let member = &mut cluster.members[position];
+    assert!(member.ended().await.success(), "it stops in good order");
+    assert!(member.log().contains(REMOVED), "{}", member.log());
+}
+
+/// Adds a lost member again, with an empty disk.
+async fn add_anew(cluster: &mut Cluster, at: &str, position: usize) {
+    let member = &cluster.members[position];
+    fs::remove_dir_all(&member.data_dir).expect("its data");
+    let (name, url) = (member.name.clone(), member.peer_url());
+    ask(at, &["member", "add", &name, "--peer-urls", &url]).await.expect("a new member");
+    cluster.launch_joining(position);
+    await_voter(cluster, position).await;
+}
+
+#[tokio::test]
+async fn a_survivor_goes_on_with_everything_and_others_join_it() {
+    let mut cluster = Cluster::with_flags(3, &["--bcrypt-cost", "4", "--snapshot-count", "100"]).await;
+    let leader = cluster.leader().await;
+    let (survivor, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let at = endpoint(&cluster, survivor);
+    let (id, lease) = (id_of(&cluster, survivor).await, prepare(&at).await);
+    let load = Load::start(&cluster.clients());
+    load.progress(4 * WRITES).await;
+    // From here on the survivor has all that is acknowledged: nothing is without it.
+    cluster.members[other].kill();
+    load.progress(WRITES).await;
+    cluster.members[leader].kill();
+    fs::remove_dir_all(&cluster.members[leader].data_dir).expect("its data");
+    let written = load.finish().await;
+    cluster.members[survivor].kill();
+
+    launch_forced(&mut cluster, survivor);
+    cluster.healthy().await;
+    let client = cluster.members[survivor].client();
+    written.assert_kept(&client).await;
+    let listed = ask(&at, &["member", "list"]).await.expect("a list");
+    let name = cluster.members[survivor].name.clone();
+    assert!(
+        listed.starts_with(&format!("{id}, started, {name}, ")) && listed.lines().count() == 1,
+        "{listed}"
+    );
+    let leased = ask(&at, &["lease", "timetolive", &lease, "--keys"]).await.expect("the lease");
+    assert!(leased.contains("granted with TTL(6000s)") && leased.contains("[leased]"), "{leased}");
+
+    // One lost member comes back with its data, the other with an empty disk and the flags of a new cluster.
+    for lost in [other, leader] {
+        assert_turned_away(&mut cluster, lost).await;
+    }
+    written.assert_kept(&client).await;
+    for lost in [other, leader] {
+        add_anew(&mut cluster, &at, lost).await;
+    }
+    cluster.assert_equal().await;
+
+    // The flag is left in place.
+    cluster.members[survivor].kill();
+    launch_forced(&mut cluster, survivor);
+    cluster.healthy().await;
+    assert!(cluster.members[survivor].log().contains("--force-new-cluster is ignored"));
+    let listed = ask(&at, &["member", "list"]).await.expect("a list");
+    assert_eq!(listed.lines().count(), 3, "nobody is thrown out: {listed}");
+    ask(&at, &["auth", "enable"]).await.expect("there is a root");
+    let got = ask(&at, &["get", "leased", "--print-value-only", "--user", "root:secret"]).await;
+    assert_eq!(got.as_deref(), Ok("v\n"));
+}
+
+#[tokio::test]
+async fn a_member_does_not_leave_others_that_run() {
+    let mut cluster = Cluster::of_three().await;
+    let position = (cluster.leader().await + 1) % 3;
+    cluster.members[position].kill();
+    launch_forced(&mut cluster, position);
+    assert_eq!(cluster.members[position].ended().await.code(), Some(1));
+    let said = cluster.members[position].log();
+    for member in cluster.members.iter().filter(|member| member.is_running()) {
+        assert!(said.contains(&format!("{} at {}", member.name, member.peer_url())), "{said}");
+    }
+    cluster.start().await;
+    cluster.assert_equal().await;
+}

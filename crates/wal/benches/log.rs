@@ -1,0 +1,82 @@
+//! What the log costs on a real disk, for batches of 1, 64 and 1,024 entries: `cargo bench -p tenure-wal`. The files are in
+//! the folder for temporary files: `TMPDIR=/var/lib/tenure` measures another disk.
+
+use bytes::Bytes;
+use divan::Bencher;
+use divan::counter::ItemsCount;
+use tempfile::TempDir;
+use tenure_disk::RealDisk;
+use tenure_wal::{HardState, Options, Position, Record, Wal};
+
+/// How many entries are written together.
+const BATCHES: [u64; 3] = [1, 64, 1024];
+/// About what a put of 256 bytes has.
+const ENTRY_BYTES: usize = 300;
+/// The log is compacted when it has become so large, as a member does after each checkpoint.
+const MAX_LOG_BYTES: u64 = 256 << 20;
+
+fn main() {
+    divan::main();
+}
+
+/// A log that always takes another batch.
+struct Log {
+    wal: Wal<RealDisk>,
+    last_index: u64,
+    /// Removed at the end.
+    folder: TempDir,
+}
+
+impl Log {
+    fn new() -> Log {
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let (mut wal, _) = Wal::open(disk(&folder), Options::default()).expect("a new log");
+        wal.append(Some(HardState { current_term: 1, voted_for: None }), &[]).expect("the disk has room");
+        Log { wal, last_index: 0, folder }
+    }
+
+    fn append(&mut self, count: u64) {
+        let record =
+            |index| Record { index, term: 1, time: 0, kind: 0, data: Bytes::from_static(&[7; ENTRY_BYTES]) };
+        let records: Vec<Record> = (self.last_index + 1..=self.last_index + count).map(record).collect();
+        self.wal.append(None, &records).expect("the disk has room");
+        self.last_index += count;
+        if self.wal.size_bytes() > MAX_LOG_BYTES {
+            self.wal.compact(Position { index: self.last_index, term: 1 }).expect("it is the last entry");
+        }
+    }
+}
+
+fn disk(folder: &TempDir) -> RealDisk {
+    RealDisk::open_for_log(folder.path().join("log")).expect("nobody else uses it")
+}
+
+#[divan::bench(args = BATCHES)]
+fn append(bencher: Bencher<'_, '_>, count: u64) {
+    let mut log = Log::new();
+    bencher.counter(ItemsCount::new(count)).bench_local(|| log.append(count));
+}
+
+#[divan::bench(args = BATCHES)]
+fn append_and_sync(bencher: Bencher<'_, '_>, count: u64) {
+    let mut log = Log::new();
+    bencher.counter(ItemsCount::new(count)).bench_local(|| {
+        log.append(count);
+        log.wal.sync().expect("the disk works");
+    });
+}
+
+/// What a restart reads: a log of 100,000 entries.
+#[divan::bench(sample_count = 5, sample_size = 1)]
+fn open(bencher: Bencher<'_, '_>) {
+    const ENTRIES: u64 = 100_000;
+    let mut log = Log::new();
+    (0..ENTRIES).step_by(100).for_each(|_| log.append(100));
+    let Log { wal, folder, .. } = log;
+    wal.close().expect("the disk works");
+    bencher.counter(ItemsCount::new(ENTRIES)).bench_local(|| {
+        let (wal, recovered) = Wal::open(disk(&folder), Options::default()).expect("our own log");
+        assert_eq!(recovered.entries.len() as u64, ENTRIES);
+        wal
+    });
+}

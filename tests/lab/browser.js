@@ -1,0 +1,48 @@
+// What the tests of both pages need: the binary, a browser, and how to wait for either.
+
+import assert from 'node:assert/strict';
+import { execFileSync, spawn } from 'node:child_process';
+import { resolve } from 'node:path';
+import { chromium } from 'playwright-core';
+
+export const BINARY = resolve(process.env.TENURE ?? '../../target/release/tenure');
+const CHROMIUM = execFileSync('which', ['chromium'], { encoding: 'utf8' }).trim();
+const FLAGS = ['--disable-gpu', '--disable-quic', '--no-first-run', '--disable-background-networking', '--disable-component-update', '--disable-sync', '--no-sandbox'];
+
+export const launch = () => chromium.launch({ executablePath: CHROMIUM, args: FLAGS });
+
+/** Starts a command of the binary, and waits until it has printed something. Returns the process and all it has printed by then. */
+export async function start(args, expected) {
+  const server = spawn(BINARY, args, { stdio: ['ignore', 'pipe', 'inherit'] });
+  const printed = await new Promise((found, failed) => {
+    let text = '';
+    server.once('error', failed);
+    server.once('exit', () => failed(new Error(`tenure ${args[0]} does not start: ${text}`)));
+    server.stdout.on('data', (more) => {
+      text += more;
+      if (expected.test(text)) found(text);
+    });
+  });
+  return { server, printed };
+}
+
+/** Opens a page, and fails the test if the page has an error. */
+export async function open(browser, t, url, options = {}) {
+  const page = await browser.newPage({ viewport: { width: 1280, height: 800 }, reducedMotion: 'reduce', ...options });
+  const errors = [];
+  page.on('pageerror', (error) => errors.push(error.stack));
+  page.on('console', (message) => message.type() === 'error' && errors.push(message.text()));
+  t.after(async () => {
+    await page.close();
+    // The browser also notes each answer that says no, or ends too early, as those of a dead member do.
+    assert.deepEqual(errors.filter((error) => !/^Failed to load resource: .*(\b50[234]\b|INCOMPLETE)/.test(error)), []);
+  });
+  await page.goto(url);
+  return page;
+}
+
+/** Presses a key, and waits until the page has drawn what it did. */
+export async function press(page, key) {
+  await page.keyboard.press(key);
+  await page.evaluate(() => new Promise((drawn) => requestAnimationFrame(() => requestAnimationFrame(drawn))));
+}

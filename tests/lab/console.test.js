@@ -1,0 +1,258 @@
+// The page of `tenure console` in Chromium, with the cluster of `tenure dev`: what it shows, and what it changes.
+
+import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
+import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
+import { request } from 'node:http';
+import { tmpdir } from 'node:os';
+import { join, resolve } from 'node:path';
+import { after, before, test } from 'node:test';
+import { BINARY, launch, open as openIn, press, start } from './browser.js';
+
+const PORT = Number(process.env.BASE_PORT ?? 23379);
+const ENDPOINTS = [0, 2, 4].map((more) => `127.0.0.1:${PORT + more}`);
+const CONSOLE = /http:\S+#key=\S+/;
+
+let cluster, browser, address;
+const scratch = mkdtempSync(join(tmpdir(), 'tenure-console-'));
+const open = (t, url = address, options = {}) => openIn(browser, t, url, options);
+/** Runs a client command, as others do while the page is open. A password takes its time on a machine with much to do. */
+const tenure = (...args) => execFileSync(BINARY, [...args, '--endpoints', ENDPOINTS.join(), '--command-timeout', '1m'], { encoding: 'utf8' }).trim();
+
+before(async () => {
+  cluster = await start(['dev', '--data', join(scratch, 'data'), '--base-port', String(PORT)], / leads term /);
+  [address] = cluster.printed.match(CONSOLE);
+  browser = await launch();
+});
+
+after(async () => {
+  await browser?.close();
+  if (cluster) {
+    const ended = new Promise((done) => cluster.server.once('exit', done));
+    cluster.server.kill('SIGINT');
+    await ended;
+  }
+  rmSync(scratch, { recursive: true });
+});
+
+/** The JSON gateway, as any client has it. */
+async function call(path, body) {
+  const answer = await fetch(`http://${ENDPOINTS[0]}/v3/${path}`, { method: 'POST', body: JSON.stringify(body) });
+  return answer.json();
+}
+
+const key = (page, name) => page.getByRole('treeitem', { name });
+const button = (page, name) => page.getByRole('button', { name, exact: true });
+
+/** Waits for the sentence at the top, and returns the name in it. */
+async function leader(page, other = '') {
+  const title = page.getByRole('heading', { level: 1 }).filter({ hasText: /^n\d leads term \d+$/, hasNotText: other || 'nobody' });
+  return (await title.textContent()).split(' ')[0];
+}
+
+/** Goes on with Tab until something has the focus. */
+async function reach(page, element) {
+  for (let presses = 0; !(await element.evaluate((it) => it === document.activeElement)); presses++) {
+    assert.ok(presses < 80, 'it can be reached');
+    await press(page, 'Tab');
+  }
+}
+
+test('it shows the leader and all members', async (t) => {
+  const page = await open(t);
+  const name = await leader(page);
+  await page.locator('.ring .member.leader').filter({ hasText: name }).waitFor();
+  await page.getByText('3 of 3 members answer').waitFor();
+  assert.equal(await page.getByRole('row').count(), 4);
+  assert.ok(!page.url().includes('key='), 'the secret does not stay in the address');
+  await page.reload();
+  assert.equal(await leader(page), name);
+});
+
+test('a key is put, changed and deleted, each after a confirmation', async (t) => {
+  const page = await open(t);
+  await button(page, 'New key…').click();
+  await page.getByRole('textbox', { name: 'Key' }).fill('shop/door');
+  await page.getByRole('textbox', { name: 'Value' }).fill('the door is open');
+  await button(page, 'Put it').click();
+  const value = page.locator('.value');
+  await value.filter({ hasText: 'the door is open' }).waitFor();
+  assert.equal(tenure('get', 'shop/door', '--print-value-only'), 'the door is open');
+
+  await button(page, 'Edit…').click();
+  await page.getByLabel('The new value').fill('the door is shut');
+  await button(page, 'Cancel').click();
+  assert.equal(tenure('get', 'shop/door', '--print-value-only'), 'the door is open');
+  await button(page, 'Edit…').click();
+  await page.getByLabel('The new value').fill('the door is shut');
+  await button(page, 'Put it').click();
+  await value.filter({ hasText: 'the door is shut' }).waitFor();
+
+  await button(page, 'What it changed').click();
+  assert.equal(await value.locator('del').textContent(), 'open');
+  assert.equal(await value.locator('ins').textContent(), 'shut');
+  assert.equal(await page.locator('.versions button').count(), 2);
+
+  await button(page, 'Delete…').click();
+  await button(page, 'Delete it').click();
+  await key(page, 'shop/').waitFor({ state: 'detached' });
+  assert.equal(tenure('get', 'shop/door'), '');
+});
+
+test('a change that somebody else has made is not overwritten', async (t) => {
+  tenure('put', 'shared', 'one');
+  const page = await open(t);
+  await key(page, 'shared').click();
+  await button(page, 'Edit…').click();
+  tenure('put', 'shared', 'two');
+  await page.getByLabel('The new value').fill('three');
+  await button(page, 'Put it').click();
+  await page.getByRole('alert').filter({ hasText: 'somebody else has changed the key' }).waitFor();
+  assert.equal(tenure('get', 'shared', '--print-value-only'), 'two');
+  await button(page, 'Cancel').click();
+  await page.locator('.value').filter({ hasText: 'two' }).waitFor();
+});
+
+test('the holder of a lock is shown, and its lock can be released', async (t) => {
+  const lease = async () => (await call('lease/grant', { TTL: 600 })).ID;
+  const name = btoa('jobs/nightly');
+  const [first, second] = [await lease(), await lease()];
+  await call('lock/lock', { name, lease: first });
+  const next = call('lock/lock', { name, lease: second });
+  const page = await open(t);
+  const lock = page.getByRole('listitem').filter({ hasText: 'holds it since' });
+  await lock.filter({ hasText: `lease ${BigInt(first).toString(16)}` }).filter({ hasText: '1 other waits' }).waitFor();
+  await lock.getByRole('button', { name: 'Release…' }).click();
+  await page.getByText('The next one that waits gets it').waitFor();
+  await button(page, 'Release it').click();
+  await lock.filter({ hasText: `lease ${BigInt(second).toString(16)}` }).waitFor();
+  assert.ok((await next).key, 'the next one has it');
+});
+
+test('the keyboard alone is enough', async (t) => {
+  tenure('put', 'by/hand', 'before');
+  const page = await open(t);
+  await key(page, 'by/').waitFor();
+  await press(page, '/');
+  await page.keyboard.type('hand');
+  await key(page, 'by/hand').waitFor();
+  await press(page, 'ArrowDown');
+  await press(page, 'Enter');
+  await page.locator('.value').filter({ hasText: 'before' }).waitFor();
+  await reach(page, button(page, 'Edit…'));
+  await press(page, 'Enter');
+  await press(page, 'ControlOrMeta+a');
+  await page.keyboard.type('after');
+  await reach(page, button(page, 'Put it'));
+  await press(page, 'Enter');
+  await page.locator('.value').filter({ hasText: 'after' }).waitFor();
+  assert.equal(tenure('get', 'by/hand', '--print-value-only'), 'after');
+});
+
+test('members are added and removed, and leadership moves', async (t) => {
+  const page = await open(t);
+  const old = await leader(page);
+  const next = old === 'n1' ? 'n2' : 'n1';
+  await page.getByRole('row').getByRole('button', { name: next }).click();
+  await button(page, 'Make it the leader…').click();
+  await button(page, 'Hand over').click();
+  assert.equal(await leader(page, old), next);
+
+  await button(page, 'Add a member…').click();
+  await page.getByLabel('Its name').fill('n4');
+  await page.getByLabel('Its address for the other members').fill('http://127.0.0.1:1');
+  await page.getByLabel('Only as a learner').check();
+  await button(page, 'Add it').click();
+  await page.locator('dialog pre').filter({ hasText: 'n4=http://127.0.0.1:1' }).waitFor();
+  await button(page, 'Done').click();
+  await page.getByRole('row').getByRole('button', { name: '127.0.0.1:1' }).click();
+  await button(page, 'Remove…').click();
+  await button(page, 'Remove 127.0.0.1:1').click();
+  await page.getByText('3 of 3 members answer').waitFor();
+});
+
+test('a user sees what the user may see', async (t) => {
+  tenure('put', 'app/colour', 'blue');
+  tenure('put', 'secret/code', '4711');
+  tenure('role', 'add', 'reader');
+  tenure('role', 'grant-permission', 'reader', 'read', 'app/', '--prefix');
+  tenure('user', 'add', 'ann:pass');
+  tenure('user', 'grant-role', 'ann', 'reader');
+  tenure('user', 'add', 'root:pass');
+  tenure('user', 'grant-role', 'root', 'root');
+  tenure('auth', 'enable');
+  const consoles = [];
+  t.after(async () => {
+    // The pages first: they would miss their consoles.
+    await Promise.all(browser.contexts().map((context) => context.close()));
+    consoles.forEach(({ server }) => server.kill());
+    tenure('auth', 'disable', '--user', 'root:pass');
+  });
+  const serve = async (...user) => {
+    consoles.push(await start(['console', '--port', '0', '--endpoints', ENDPOINTS.join(), ...user], CONSOLE));
+    return consoles.at(-1).printed.match(CONSOLE)[0];
+  };
+
+  const hers = await open(t, await serve('--user', 'ann:pass'));
+  await leader(hers);
+  await key(hers, 'app/').click();
+  await key(hers, 'colour').click();
+  await hers.locator('.value').filter({ hasText: 'blue' }).waitFor();
+  await hers.getByText('You see only what the role reader may read').waitFor();
+  assert.equal(await key(hers, 'secret/').count(), 0);
+  for (const name of ['Edit…', 'Delete…', 'New key…', 'Add a member…']) assert.equal(await button(hers, name).isVisible(), false, name);
+
+  const nobodys = await browser.newPage();
+  await nobodys.goto(await serve());
+  await nobodys.getByText('Start it again with --user NAME').waitFor();
+  assert.equal(await nobodys.getByRole('treeitem').count(), 0);
+});
+
+test('other origins get nothing, nor does anybody without the secret', async () => {
+  const secret = address.split('#key=')[1];
+  const status = (headers, path = 'session') => new Promise((done) => request(address.split('#')[0] + path, { method: 'POST', headers }, (answer) => done(answer.resume().statusCode)).end());
+  const authorization = `Bearer ${secret}`;
+  assert.equal(await status({ authorization }), 200);
+  assert.equal(await status({}), 403);
+  assert.equal(await status({ authorization: 'Bearer x' }), 403);
+  assert.equal(await status({ authorization, host: 'example.com' }), 403);
+  assert.equal(await status({ authorization, origin: 'http://example.com' }), 403);
+  assert.equal(await status({ authorization, 'sec-fetch-site': 'cross-site' }), 403);
+  assert.equal(await status({ authorization }, `cluster/v3/auth/disable?at=${ENDPOINTS[0]}`), 404);
+  assert.equal(await status({ authorization }, 'cluster/health?at=example.com:80'), 502);
+});
+
+test('nothing is wider than the screen', async (t) => {
+  for (const width of [360, 768, 1280, 2000]) {
+    const page = await open(t, address, { viewport: { width, height: 800 } });
+    await leader(page);
+    await page.getByRole('treeitem').first().waitFor();
+    assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${width} pixels`);
+  }
+});
+
+test('pictures', { skip: !process.env.SHOTS }, async (t) => {
+  const shots = resolve(process.env.SHOTS);
+  mkdirSync(shots, { recursive: true });
+  for (const value of ['black', 'white', 'black and white']) tenure('put', 'zebra', value);
+  for (const colorScheme of ['light', 'dark']) {
+    const page = await open(t, address, { colorScheme });
+    await leader(page);
+    await key(page, 'zebra').click();
+    await page.locator('.value').waitFor();
+    await page.screenshot({ path: join(shots, `console-${colorScheme}.png`) });
+  }
+});
+
+test('it sees a leader killed, and a majority lost', async (t) => {
+  const page = await open(t);
+  const old = await leader(page);
+  const kill = (name) => process.kill(Number(cluster.printed.match(new RegExp(`${name}  pid (\\d+)`))[1]), 'SIGKILL');
+  kill(old);
+  const next = await leader(page, old);
+  await page.getByText(`${old} does not answer`).waitFor();
+  await page.getByText('2 of 3 members answer').waitFor();
+  kill(next);
+  await page.getByRole('heading', { name: 'No leader: 1 of 3 members answers, and it takes 2' }).waitFor();
+  assert.equal(await button(page, 'New key…').isVisible(), false);
+});
