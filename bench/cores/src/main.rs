@@ -1,0 +1,37 @@
+//! `cores CORE IN_FLIGHT ENTRIES`: three nodes in one thread agree on entries of 128 bytes, so many at a time. Messages arrive and
+//! writes finish at once, so only the core works. `run` counts its instructions.
+
+mod openraft;
+mod raft_rs;
+mod tenure;
+
+use bytes::Bytes;
+
+const COMMAND: &[u8] = &[b'x'; 128];
+/// Between two rounds passes this time: a second has 1,000 of them.
+const ROUND_US: u64 = 1_000;
+
+/// Three nodes and what is on its way between them.
+trait Cluster {
+    /// Proposes the commands at the leader, all at once, and returns when they are applied on all nodes.
+    fn commit(&mut self, commands: Vec<Bytes>);
+}
+
+fn main() {
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let [core, in_flight, entries] = arguments.as_slice() else {
+        panic!("cores CORE IN_FLIGHT ENTRIES");
+    };
+    let (in_flight, entries): (usize, usize) =
+        (in_flight.parse().expect("a number"), entries.parse().expect("a number"));
+    let mut cluster: Box<dyn Cluster> = match core.as_str() {
+        "tenure" => Box::new(tenure::Tenure::new()),
+        "openraft" => Box::new(openraft::OpenRaft::new()),
+        "raft-rs" => Box::new(raft_rs::RaftRs::new()),
+        other => panic!("no core {other}"),
+    };
+    let command = Bytes::from_static(COMMAND);
+    for _ in 0..entries / in_flight {
+        cluster.commit(vec![command.clone(); in_flight]);
+    }
+}
