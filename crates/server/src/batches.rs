@@ -11,7 +11,7 @@ use tenure_store::Snapshot;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
-use crate::input::{Asked, MAX_WAITING, WriteReply};
+use crate::input::{Asked, MAX_WAITING, RenewalReply, WriteReply};
 
 /// How many requests one batch has at most.
 const MAX_BATCH: usize = 1024;
@@ -25,7 +25,7 @@ pub(crate) enum Answer {
     /// To a linearizable read.
     Read(oneshot::Sender<Result<ReadPoint, Failure>>, Result<ReadPoint, Failure>),
     /// To the renewal of a lease.
-    KeepAlive(oneshot::Sender<Result<KeptAlive, Failure>>, Result<KeptAlive, Failure>),
+    KeepAlive(RenewalReply, Result<KeptAlive, Failure>),
     /// To a change of the members.
     Change(oneshot::Sender<Result<Changed, ChangeFailure>>, Result<Changed, ChangeFailure>),
     /// To a serializable read.
@@ -53,7 +53,7 @@ impl Answer {
         match self {
             Answer::Write(waiting, outcome) => waiting.give(outcome),
             Answer::Read(waiting, outcome) => drop(waiting.send(outcome)),
-            Answer::KeepAlive(waiting, outcome) => drop(waiting.send(outcome)),
+            Answer::KeepAlive(waiting, outcome) => waiting.give(outcome),
             Answer::Change(waiting, outcome) => drop(waiting.send(outcome)),
             Answer::State(waiting, state) => drop(waiting.send(state)),
             Answer::Status(waiting, status) => drop(waiting.send(*status)),

@@ -257,7 +257,7 @@ impl Claimant {
         }
         loop {
             sleep(RENEWAL_INTERVAL).await;
-            if let Ok(renewed) = self.handle.ask_to_keep_alive(self.lease).await {
+            if let Ok(renewed) = self.handle.ask_to_keep_alive(self.lease, None).await {
                 // Failed renewals are tried again.
                 let _ = renewed.await;
             }

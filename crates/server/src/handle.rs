@@ -10,14 +10,14 @@ use tenure_replica::{
     ChangeFailure, Changed, Failure, Identity, KeptAlive, MemberChange, ReadPoint, ReplicaStatus, Written,
 };
 use tenure_store::{Access, Caller, CallerCommand, Command, Limits, Operation, Snapshot, Users};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tonic::{Request, Status};
 
 use crate::compaction_hashes::CompactionHashes;
 use crate::core::Leadership;
 use crate::etcd::{Responder, failed, refused_change, rejected};
 use crate::heavy::Heavy;
-use crate::input::{Asked, WriteReply};
+use crate::input::{Asked, RenewalReply, WriteReply};
 use crate::lease_ids::LeaseIds;
 use crate::metrics::Metrics;
 use crate::session::Serial;
@@ -156,8 +156,10 @@ impl Handle {
     pub(crate) async fn ask_to_keep_alive(
         &self,
         lease: i64,
+        under_way: Option<OwnedSemaphorePermit>,
     ) -> Result<oneshot::Receiver<Result<KeptAlive, Failure>>, ApiError> {
         let (reply, answer) = oneshot::channel();
+        let reply = RenewalReply { reply, under_way };
         self.requests.send(Asked::KeepAlive { lease, reply }).await.map_err(|_| ApiError::Stopped)?;
         Ok(answer)
     }

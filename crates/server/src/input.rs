@@ -9,7 +9,7 @@ use tenure_replica::{
     PeerMessage, ReadPoint, ReplicaStatus, Written,
 };
 use tenure_store::{Command, Snapshot};
-use tokio::sync::oneshot;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use crate::url::Url;
 use crate::writes::UnderWay;
@@ -24,7 +24,7 @@ pub(crate) enum Asked {
     /// A linearizable read.
     Read { reply: oneshot::Sender<Result<ReadPoint, Failure>> },
     /// The renewal of a lease.
-    KeepAlive { lease: i64, reply: oneshot::Sender<Result<KeptAlive, Failure>> },
+    KeepAlive { lease: i64, reply: RenewalReply },
     /// A serializable read: the state, and this member's term.
     State { reply: oneshot::Sender<(Snapshot, u64)> },
     /// The member's status.
@@ -39,16 +39,21 @@ pub(crate) enum Asked {
     },
 }
 
-/// The sender that waits for the answer to a write. The write counts as under way until it is answered, even if its client is gone.
-pub(crate) struct WriteReply {
-    pub(crate) reply: oneshot::Sender<Result<Written, Failure>>,
-    pub(crate) under_way: UnderWay,
+/// The sender that waits for the answer to a request, and the request's place among those that are under way. It keeps the place
+/// until it is answered: also if its client is gone, and no longer if its client does not read.
+pub(crate) struct PlacedReply<T, Place> {
+    pub(crate) reply: oneshot::Sender<Result<T, Failure>>,
+    pub(crate) under_way: Place,
 }
 
-impl WriteReply {
+pub(crate) type WriteReply = PlacedReply<Written, UnderWay>;
+/// The only renewal of a stream needs no place.
+pub(crate) type RenewalReply = PlacedReply<KeptAlive, Option<OwnedSemaphorePermit>>;
+
+impl<T, Place> PlacedReply<T, Place> {
     /// Delivers the answer, if somebody still waits for it.
-    pub(crate) fn give(self, outcome: Result<Written, Failure>) {
-        let WriteReply { reply, under_way } = self;
+    pub(crate) fn give(self, outcome: Result<T, Failure>) {
+        let PlacedReply { reply, under_way } = self;
         let _ = reply.send(outcome);
         drop(under_way);
     }

@@ -1,6 +1,7 @@
 //! The Lease service.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use tenure_api::ApiError;
@@ -9,7 +10,7 @@ use tenure_api::pb::etcdserverpb::lease_server::Lease;
 use tenure_replica::{Failure, KeptAlive, ReadPoint};
 use tenure_store::{Access, LeaseCommand, LeaseResponse, Snapshot};
 use tokio::sync::mpsc::error::TrySendError;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -22,6 +23,9 @@ use crate::session::Serial;
 /// How many renewals of one stream may be under way. The renewals of a client with many leases
 /// share log entries.
 const MAX_RENEWALS: usize = 4096;
+/// How many renewals of all streams may be under way, besides the first of each. This is far below the replica's own limit, beyond
+/// which it refuses those of every client.
+const MAX_SHARED_RENEWALS: usize = 4 * MAX_RENEWALS;
 /// How many answers of a stream may wait to be sent.
 const MAX_ANSWERS: usize = 64;
 const MICROS: u64 = 1_000_000;
@@ -29,7 +33,15 @@ const MICROS: u64 = 1_000_000;
 /// The Lease service.
 #[derive(Clone)]
 pub(crate) struct LeaseService {
-    pub(crate) handle: Handle,
+    handle: Handle,
+    /// One for each of the [`MAX_SHARED_RENEWALS`]. Streams that wait get one each, in turn.
+    places: Arc<Semaphore>,
+}
+
+impl LeaseService {
+    pub(crate) fn new(handle: Handle) -> LeaseService {
+        LeaseService { handle, places: Arc::new(Semaphore::new(MAX_SHARED_RENEWALS)) }
+    }
 }
 
 /// Grants a lease; with the id 0, one with an id that is free. Returns the id, and how long it lasts in seconds.
@@ -85,7 +97,11 @@ impl Lease for LeaseService {
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
         self.handle.admit(&request)?;
         let (answers, stream) = mpsc::channel(MAX_ANSWERS);
-        let renewing = Renewing { handle: self.handle.of(&request), under_way: VecDeque::new() };
+        let renewing = Renewing {
+            handle: self.handle.of(&request),
+            places: self.places.clone(),
+            under_way: VecDeque::new(),
+        };
         clients::spawn(renewing.run(request.into_inner(), answers));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
@@ -134,6 +150,7 @@ impl Lease for LeaseService {
 /// The renewals of one stream, answered in the order of the requests.
 struct Renewing {
     handle: Handle,
+    places: Arc<Semaphore>,
     under_way: VecDeque<(i64, oneshot::Receiver<Result<KeptAlive, Failure>>)>,
 }
 
@@ -166,7 +183,8 @@ impl Renewing {
                     match request? {
                         Some(pb::LeaseKeepAliveRequest { id }) => {
                             self.handle.permit_here(Access::Renewal(id)).await?;
-                            self.under_way.push_back((id, self.handle.ask_to_keep_alive(id).await?));
+                            let place = self.find_place().await?;
+                            self.under_way.push_back((id, self.handle.ask_to_keep_alive(id, place).await?));
                         }
                         None => asks_for_more = false,
                     }
@@ -180,6 +198,18 @@ impl Renewing {
             }
         }
         Ok(())
+    }
+
+    /// Waits until one more renewal may be under way.
+    async fn find_place(&self) -> Result<Option<OwnedSemaphorePermit>, ApiError> {
+        if self.under_way.is_empty() {
+            return Ok(None);
+        }
+        if let Ok(place) = self.places.clone().try_acquire_owned() {
+            return Ok(Some(place));
+        }
+        let _unread = clients::unread()?;
+        self.places.clone().acquire_owned().await.map(Some).map_err(|_| ApiError::Stopped)
     }
 }
 

@@ -80,8 +80,7 @@ impl Services {
             snapshots: Snapshots::default(),
         };
         let cluster = ClusterService { handle: handle.clone() };
-        let lease =
-            LeaseServer::new(LeaseService { handle: handle.clone() }).max_decoding_message_size(max_bytes);
+        let lease = LeaseServer::new(LeaseService::new(handle.clone())).max_decoding_message_size(max_bytes);
         let lock =
             LockServer::new(LockService { handle: handle.clone() }).max_decoding_message_size(max_bytes);
         let election = ElectionServer::new(ElectionService { handle: handle.clone() })

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use tenure_replica::{ChangeFailure, Changed, Failure, KeptAlive, ReadPoint, Reply, RequestId};
+use tenure_replica::{ChangeFailure, Changed, Failure, ReadPoint, Reply, RequestId};
 use tokio::sync::oneshot;
 
 use crate::batches::Answer;
-use crate::input::WriteReply;
+use crate::input::{RenewalReply, WriteReply};
 
 /// The pending requests of one kind.
 type WaitingFor<T> = BTreeMap<RequestId, oneshot::Sender<T>>;
@@ -16,7 +16,7 @@ type WaitingFor<T> = BTreeMap<RequestId, oneshot::Sender<T>>;
 pub(crate) struct Waiting {
     pub(crate) writes: BTreeMap<RequestId, WriteReply>,
     pub(crate) reads: WaitingFor<Result<ReadPoint, Failure>>,
-    pub(crate) keep_alives: WaitingFor<Result<KeptAlive, Failure>>,
+    pub(crate) keep_alives: BTreeMap<RequestId, RenewalReply>,
     pub(crate) changes: WaitingFor<Result<Changed, ChangeFailure>>,
 }
 

@@ -1,7 +1,7 @@
 //! Greedy clients: each takes whatever it gets, again and again. Others are served all the same, soon, by a member whose memory
 //! stays within what docs/operations.md says.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use h2::client::SendRequest;
@@ -113,8 +113,12 @@ async fn assert_served(member: &Member) {
 /// A greedy client fills the memory for clients, and has to let others have some.
 async fn assert_unimpressed(cluster: &mut Cluster, greed: Greed, connections: usize) {
     let member = &mut cluster.members[0];
-    let _greedy = greed.begin(member.client_port, connections);
+    let (mut greedy, began) = (Vec::new(), Instant::now());
     eventually("the memory is full", async || {
+        // On a slow machine the first requests time out before the last ones have arrived. Then more are needed.
+        if began.elapsed() >= 3 * SOON * greedy.len() as u32 {
+            greedy.push(greed.begin(member.client_port, connections));
+        }
         member.log().contains("closed what takes the most").then_some(())
     })
     .await;
@@ -204,6 +208,27 @@ async fn requests_behind_unread_answers_keep_nobody_from_being_served() {
     let data = framed(&LeaseKeepAliveRequest { id: 1 }).repeat(150_000).into();
     let greed = Greed { path: "/etcdserverpb.Lease/LeaseKeepAlive", data, is_whole: false, requests: 4 };
     assert_unimpressed(&mut cluster, greed, 160).await;
+}
+
+/// Without a quorum nothing is answered, so the renewals of one client pile up: more than a member takes at a time.
+#[tokio::test]
+async fn renewals_of_one_client_do_not_get_those_of_others_refused() {
+    let mut cluster = Cluster::of_three().await;
+    cluster.members[1..].iter_mut().for_each(Member::kill);
+    let member = &cluster.members[0];
+    let data = framed(&LeaseKeepAliveRequest { id: 1 }).repeat(4000).into();
+    let greed = Greed { path: "/etcdserverpb.Lease/LeaseKeepAlive", data, is_whole: false, requests: 40 };
+    let _held = greed.ask(member.client_port).await;
+    // Somebody else tries again and again, until the first of the tries ends.
+    let mut tries = JoinSet::new();
+    let end = eventually("a renewal ends", async || {
+        let mut lease = member.client().lease;
+        let renewal = tonic::codegen::tokio_stream::once(LeaseKeepAliveRequest { id: 2 });
+        tries.spawn(async move { lease.lease_keep_alive(renewal).await?.into_inner().message().await });
+        timeout(SOON / 50, tries.join_next()).await.ok().flatten()
+    });
+    let status = end.await.expect("it ran").expect_err("there is no quorum");
+    assert_eq!(status.code(), tonic::Code::Unavailable, "{status}");
 }
 
 #[tokio::test]
