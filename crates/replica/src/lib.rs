@@ -66,5 +66,5 @@ pub use message::{
 };
 pub use options::Options;
 pub use recovery::{RecoveryError, Start, Started, begin_with, prepare_log, start};
-pub use replica::{Halt, Loss, Replica, ReplicaStatus};
+pub use replica::{Halt, Lag, Loss, Replica, ReplicaStatus};
 pub use survivor::Survivor;

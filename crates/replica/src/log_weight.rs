@@ -47,6 +47,15 @@ impl LogWeight {
         self.marks.get(light).map_or(covered, |mark| mark.index.min(covered))
     }
 
+    /// The size of the entries after `index`. Those between two marks count as equally large.
+    pub(crate) fn bytes_after(&self, index: u64) -> u64 {
+        let at = self.marks.partition_point(|mark| mark.index <= index);
+        let above = self.marks.get(at).unwrap_or(&self.last);
+        let below = &self.marks[at.saturating_sub(1)];
+        let entry_bytes = (above.bytes - below.bytes) / (above.index - below.index).max(1);
+        self.last.bytes - above.bytes + above.index.saturating_sub(index) * entry_bytes
+    }
+
     /// The log begins after `start` now.
     pub(crate) fn forget_through(&mut self, start: u64) {
         while self.marks.len() > 1 && self.marks[1].index <= start {

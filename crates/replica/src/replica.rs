@@ -32,7 +32,7 @@ use self::comparison::Comparison;
 pub use self::halt::Halt;
 use self::leases::LeaseKeeping;
 use self::members::Publication;
-pub use self::status::ReplicaStatus;
+pub use self::status::{Lag, ReplicaStatus};
 
 use crate::apply::changes_users;
 use crate::change_requests::ChangeRequests;

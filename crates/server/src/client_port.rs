@@ -25,6 +25,7 @@ use crate::clients::{Client, Clients, STREAM_WINDOW_BYTES, host};
 use crate::config::Config;
 use crate::crowd::{Crowd, Place};
 use crate::gathered::Gathered;
+use crate::handle::Shared;
 use crate::metrics::Metrics;
 use crate::seldom::Seldom;
 use crate::services::{ConnectionServices, Scope, Services};
@@ -68,7 +69,7 @@ pub(crate) struct ClientPort {
     /// One permit per connection.
     descriptors: Arc<Semaphore>,
     limit: usize,
-    metrics: Metrics,
+    metrics: Arc<Metrics>,
     scope: Scope,
     /// The connections that make room when all permits are taken.
     crowd: Arc<Crowd>,
@@ -82,19 +83,19 @@ const PROBES: usize = 16;
 
 impl ClientPort {
     /// A port that accepts this many connections at a time.
-    pub(crate) fn new(services: Services, connections: usize, metrics: Metrics, config: &Config) -> Self {
-        metrics.set_max_clients(connections);
+    pub(crate) fn new(services: Services, connections: usize, shared: &Shared, config: &Config) -> Self {
+        shared.metrics.max_clients.set(connections as i64);
         let descriptors = Arc::new(Semaphore::new(connections));
         ClientPort {
             services: Arc::new(services),
             http: http(config),
             descriptors,
             limit: connections,
-            metrics,
+            metrics: shared.metrics.clone(),
             scope: Scope::All,
             crowd: Arc::default(),
             crowded: Arc::default(),
-            clients: Arc::default(),
+            clients: shared.clients.clone(),
             failed_handshakes: Arc::default(),
         }
     }
@@ -256,7 +257,7 @@ impl ClientPort {
         }
         let times = self.failed_handshakes.lock().unwrap_or_else(PoisonError::into_inner).again();
         if let Some(times) = times {
-            tracing::warn!(address = %caller, %error, times, "a client's TLS handshake failed");
+            tracing::warn!(address = %caller, %error, times, "rejected connection on client endpoint");
         }
         None
     }

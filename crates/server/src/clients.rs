@@ -84,6 +84,12 @@ pub(crate) fn unread() -> Result<Option<Taken>, ApiError> {
     Ok(taken)
 }
 
+/// How much is taken of something that has a limit.
+pub(crate) struct Use {
+    pub(crate) bytes: usize,
+    pub(crate) max_bytes: usize,
+}
+
 /// All clients.
 #[derive(Default)]
 pub(crate) struct Clients {
@@ -114,6 +120,11 @@ pub(crate) struct Client {
 impl Clients {
     fn lock(&self) -> MutexGuard<'_, Connected> {
         self.connected.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The memory that all of them take.
+    pub(crate) fn used(&self) -> Use {
+        Use { bytes: self.taken_bytes.load(Ordering::Relaxed), max_bytes: MAX_BYTES }
     }
 
     /// Serves a client until its connection ends, or has to be closed because it takes too much memory.

@@ -92,6 +92,10 @@ pub struct Config {
     pub grpc_keepalive_timeout: Duration,
     /// How often watches that asked for it get progress notifications while there are no events.
     pub watch_progress_notify_interval: Duration,
+    /// Whether the metrics have a histogram of the durations of each call.
+    pub are_calls_timed: bool,
+    /// A request that takes longer is logged.
+    pub slow_request: Duration,
     /// After how many entries a checkpoint is taken.
     pub snapshot_count: u64,
     /// How many entries before a checkpoint are kept for followers that are a little behind.

@@ -23,7 +23,7 @@ use crate::compaction_hashes::CompactionHashes;
 use crate::gate::{Gate, REMOVAL_GRACE_PERIOD};
 use crate::heavy::Heavy;
 use crate::input::{Asked, Input, Stop};
-use crate::metrics::Metrics;
+use crate::metrics::{Elections, Metrics};
 use crate::peer::Peers;
 use crate::roster::Roster;
 use crate::waiting::Waiting;
@@ -60,7 +60,7 @@ pub(crate) struct CoreContext {
     /// The members that a joining server was given.
     pub(crate) contacts: BTreeMap<NodeId, MemberInfo>,
     pub(crate) leadership: watch::Sender<Leadership>,
-    pub(crate) metrics: Metrics,
+    pub(crate) metrics: Arc<Metrics>,
     pub(crate) compaction_hashes: Arc<CompactionHashes>,
     pub(crate) heavy: Arc<Heavy>,
     pub(crate) changes: ChangesSlot,
@@ -72,6 +72,7 @@ struct Core {
     context: CoreContext,
     waiting: Waiting,
     alarm: Alarm,
+    elections: Elections,
     /// The version of the member list that the gate and the peers have.
     roster_version: Option<u64>,
     /// It knows that it was removed, and is about to stop.
@@ -103,6 +104,7 @@ pub(crate) async fn run(
     replica.publish(own_info);
     let mut core = Core {
         replica,
+        elections: context.metrics.elections.clone(),
         context,
         waiting: Waiting::default(),
         alarm: Alarm::new(),
@@ -173,8 +175,9 @@ impl Core {
 
     /// Processes the replies among a peer's messages.
     fn take_answers(&mut self, now: Time, input: &mut Input) {
-        let Input::Peer { from, messages, .. } = input else { return };
+        let Input::Peer { from, messages, bytes, .. } = input else { return };
         let from = *from;
+        self.context.peers.count_received(now, from, messages, *bytes);
         if self.context.peers.is_known(from) {
             for message in messages.extract_if(.., |message| message.is_answer()) {
                 self.replica.on_peer(now, from, message);
@@ -218,7 +221,7 @@ impl Core {
     fn on_input(&mut self, now: Time, input: Input) {
         match input {
             Input::Heard { peer, urls } => self.context.peers.hear(peer, &urls),
-            Input::Peer { from, urls, messages } => {
+            Input::Peer { from, urls, messages, .. } => {
                 for message in messages {
                     // If messages from a process that is not a member here are accepted, it must also get answers.
                     let peers = &mut self.context.peers;
@@ -230,6 +233,9 @@ impl Core {
             }
             Input::Unreachable { peer } => {
                 self.note_acknowledged();
+                if self.replica.node().leader_id() == Some(peer) {
+                    self.elections.on_leader_unreachable(now);
+                }
                 self.replica.on_unreachable(now, peer);
             }
             Input::NotSent { message } => self.replica.on_not_sent(now, message),
@@ -269,7 +275,7 @@ impl Core {
                         self.context.gate.look();
                     }
                     crate::events::log(self.replica.node().id(), &event);
-                    self.context.metrics.on_event(&event);
+                    self.elections.on_event(&event, || self.context.clock.now());
                 }
                 Job::Compacted { before, revision, is_recovered } => {
                     if let Some(surplus) = self.context.changes.keep(before.history()) {
@@ -277,6 +283,7 @@ impl Core {
                     }
                     // Like etcd, it does not know the hashes of compactions from before its start.
                     if !is_recovered {
+                        tracing::info!("compact-revision" = revision, "finished scheduled compaction");
                         self.context.compaction_hashes.begin(before, revision);
                     }
                 }

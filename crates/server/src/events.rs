@@ -4,7 +4,7 @@ use tenure_raft::{Event, NodeId};
 
 /// Logs the events that matter to an operator at their levels; the rest is for debugging.
 pub(crate) fn log(member: NodeId, event: &Event) {
-    let member = format_args!("{:x}", member.as_u64()).to_string();
+    let member = format_args!("{:x}", member.as_u64());
     match event {
         Event::BecameLeader { .. }
         | Event::BecameFollower { .. }

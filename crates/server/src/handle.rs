@@ -13,6 +13,7 @@ use tenure_store::{Access, Caller, CallerCommand, Command, Limits, Operation, Sn
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tonic::{Request, Status};
 
+use crate::clients::Clients;
 use crate::compaction_hashes::CompactionHashes;
 use crate::core::Leadership;
 use crate::etcd::{Responder, failed, refused_change, rejected};
@@ -40,9 +41,10 @@ pub(crate) struct Shared {
     pub(crate) limits: Limits,
     pub(crate) max_request_bytes: usize,
     pub(crate) leadership: watch::Receiver<Leadership>,
-    pub(crate) metrics: Metrics,
+    pub(crate) metrics: Arc<Metrics>,
     pub(crate) heavy: Arc<Heavy>,
     pub(crate) writes: Writes,
+    pub(crate) clients: Arc<Clients>,
     pub(crate) compaction_hashes: Arc<CompactionHashes>,
     pub(crate) watches: Hub,
     /// The users as of the last entry that this member has applied.

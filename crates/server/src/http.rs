@@ -11,9 +11,9 @@ use serde_json::json;
 use tenure_api::ApiError;
 
 use crate::alarms;
-use crate::exposition;
 use crate::grpc;
 use crate::handle::Handle;
+use crate::metrics::{self, Moment};
 use crate::version::{API_VERSION, VERSION, storage_version};
 
 /// The header that Go's server sends with every error, and etcd with every answer of a probe.
@@ -99,8 +99,11 @@ async fn health(State(handle): State<Handle>, Query(query): Query<Vec<(String, S
 async fn metrics(State(handle): State<Handle>) -> Response {
     match handle.status().await {
         Ok(status) => {
-            let text = handle.shared.metrics.text(&status);
-            ([(header::CONTENT_TYPE, exposition::CONTENT_TYPE)], text).into_response()
+            let shared = &handle.shared;
+            let auth_revision = shared.users.borrow().revision();
+            let (writes, clients) = (shared.writes.used(), shared.clients.used());
+            let text = shared.metrics.text(&Moment { status, auth_revision, writes, clients });
+            ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], text).into_response()
         }
         Err(error) => (StatusCode::SERVICE_UNAVAILABLE, error.to_string()).into_response(),
     }

@@ -63,8 +63,8 @@ impl<T, Place> PlacedReply<T, Place> {
 pub(crate) enum Input {
     /// A peer has reported its address.
     Heard { peer: NodeId, urls: Arc<[Url]> },
-    /// Messages of a peer, and the address that it reports.
-    Peer { from: NodeId, urls: Arc<[Url]>, messages: Vec<PeerMessage> },
+    /// Messages of a peer, the address that it reports, and the size of the messages on the wire.
+    Peer { from: NodeId, urls: Arc<[Url]>, messages: Vec<PeerMessage>, bytes: usize },
     /// The connection to a peer broke.
     Unreachable { peer: NodeId },
     /// An outgoing message was never sent.

@@ -20,7 +20,7 @@ use tonic::Status;
 use crate::clients::Taken;
 
 /// A message is given up if nothing more of it arrives for this long.
-const MAX_PAUSE: Duration = Duration::from_secs(30);
+pub(crate) const MAX_PAUSE: Duration = Duration::from_secs(30);
 /// The prefix of a message: the compression flag, and the length as four bytes, big-endian.
 const PREFIX_BYTES: usize = 5;
 /// The largest expansion by gzip, in bytes per byte.

@@ -22,6 +22,7 @@ use crate::cluster::own_info;
 use crate::compaction_hashes::CompactionHashes;
 use crate::config::{Config, ConfigError};
 use crate::core::{self, CoreContext, Leadership};
+use crate::debugging::OnLogLevel;
 use crate::descriptors::{Descriptors, TooFewDescriptors};
 use crate::handle::{Handle, Shared};
 use crate::heavy::Heavy;
@@ -37,7 +38,7 @@ use crate::socket::Door;
 use crate::tls::{Listener, Tls, TlsError, TlsSettings};
 use crate::url::Url;
 use crate::users::{AcceptedTokens, Jwt, Passwords, draw_secret, learn_users};
-use crate::version::{API_VERSION, VERSION};
+use crate::version::VERSION;
 use crate::watching::HubSides;
 use crate::workers::{Ended, LOG_THREAD, Workers};
 use crate::writes::Writes;
@@ -164,6 +165,7 @@ pub async fn serve(
     config: Config,
     shutdown: impl Future<Output = ()>,
     on_phase: OnPhase,
+    on_log_level: OnLogLevel,
 ) -> Result<(), ServeError> {
     config.check()?;
     let founders = read_flags(&config)?;
@@ -184,7 +186,7 @@ pub async fn serve(
     let origin = find_origin(&config, founders, peer_tls.as_deref()).await?;
     let opened = open(&config, &origin, clock, peer_tls.as_ref()).await?;
     let mut running = Running::start(&config, clock, opened, descriptors, peer_listeners, peer_tls, jwt)?;
-    running.serve_clients(&config, descriptors, client_listeners).await;
+    running.serve_clients(&config, descriptors, client_listeners, on_log_level).await;
     running.announce(&config, on_phase.clone());
     let end = tokio::select! {
         result = &mut running.core => Some(of_core(result)),
@@ -225,14 +227,13 @@ impl Running {
         let Started { replica, log, checkpoints, .. } = started;
         let identity = *replica.identity();
         let (inputs, queue) = mpsc::channel(MAX_WAITING);
-        let metrics = Metrics::new(API_VERSION);
-        metrics.set_quota(config.quota_bytes);
+        let metrics = Metrics::new(identity.member_id, config);
         let thread_error = |source| ServeError::Io { what: "cannot start a thread", source };
         let (ends, ended) = mpsc::unbounded_channel();
         let workers = Workers::start(log, checkpoints, pins, &inputs, ends.clone(), metrics.clone());
         let workers = workers.map_err(thread_error)?;
         let core_runtime = core_runtime().map_err(thread_error)?;
-        let peers = Peers::new(gate.clone(), inputs.clone(), peer_tls);
+        let peers = Peers::new(gate.clone(), inputs.clone(), peer_tls, metrics.peers.clone());
         let mut tasks = JoinSet::new();
         let (requests, clients) = batches::start(&mut tasks);
         for listener in peer_listeners {
@@ -249,7 +250,7 @@ impl Running {
             leadership_seen.clone(),
             stop_clients.subscribe(),
             ends,
-            metrics.watches(),
+            metrics.watches.clone(),
         )
         .map_err(thread_error)?;
         let heavy = Heavy::start().map_err(thread_error)?;
@@ -270,6 +271,7 @@ impl Running {
             users_known: users_known_seen,
             heavy: heavy.clone(),
             writes: Writes::default(),
+            clients: Arc::default(),
             compaction_hashes: compaction_hashes.clone(),
             watches: hub,
             lease_ids: LeaseIds::start().map_err(|error| thread_error(error.into()))?,
@@ -315,11 +317,13 @@ impl Running {
         config: &Config,
         descriptors: Descriptors,
         listeners: Vec<(Scope, Listener)>,
+        on_log_level: OnLogLevel,
     ) {
-        let services = Services::new(&self.handle, config).await;
-        let metrics = self.handle.shared.metrics.clone();
-        let port = ClientPort::new(services, descriptors.clients, metrics, config);
+        let services = Services::new(&self.handle, config, on_log_level).await;
+        let port = ClientPort::new(services, descriptors.clients, &self.handle.shared, config);
         for (scope, listener) in listeners {
+            let address = listener.door.address().map(tracing::field::display);
+            tracing::info!(address, traffic = ?scope, tls = listener.tls.is_some(), "serving client traffic");
             self.clients.spawn(port.with_scope(scope).serve(listener, self.stop_clients.subscribe()));
         }
     }
@@ -333,6 +337,7 @@ impl Running {
             member = format!("{:x}", identity.member_id.as_u64()),
             cluster = format!("{:x}", identity.cluster_id),
             data_dir = %config.data_dir.display(),
+            "snapshot-catchup-entries" = config.snapshot_catchup_entries,
             "started"
         );
         let urls = texts(&config.advertise_client_urls);

@@ -31,6 +31,7 @@ use crate::clients::{Client, Taken};
 use crate::cluster::ClusterService;
 use crate::config::Config;
 use crate::crowd::Place;
+use crate::debugging::{self, OnLogLevel};
 use crate::election::ElectionService;
 use crate::gateway::{self, Input};
 use crate::handle::Handle;
@@ -38,6 +39,7 @@ use crate::kv::KvService;
 use crate::lease::LeaseService;
 use crate::lock::LockService;
 use crate::maintenance::MaintenanceService;
+use crate::metrics::Metered;
 use crate::requests::Counted;
 use crate::saved_snapshot::Snapshots;
 use crate::tls::Stream;
@@ -68,7 +70,7 @@ pub(crate) struct Services {
 }
 
 impl Services {
-    pub(crate) async fn new(handle: &Handle, config: &Config) -> Services {
+    pub(crate) async fn new(handle: &Handle, config: &Config, on_log_level: OnLogLevel) -> Services {
         let max_bytes = oversize::max_message_bytes(config.max_request_bytes);
         let kv = KvServer::new(KvService { handle: handle.clone() }).max_decoding_message_size(max_bytes);
         let transfer_timeout = Duration::from_millis(config.election_timeout_ms * 2);
@@ -89,7 +91,9 @@ impl Services {
         reporter.set_service_status("", tonic_health::ServingStatus::Serving).await;
         let health = HealthServer::new(HealthService::from_health_reporter(reporter));
         let encoding = grpc::ENCODING;
-        let endpoints = http::router(handle.clone()).merge(health::router(handle.clone()));
+        let endpoints = http::router(handle.clone())
+            .merge(health::router(handle.clone()))
+            .merge(debugging::router(handle.clone(), on_log_level));
         let auth =
             AuthServer::new(AuthService { handle: handle.clone() }).max_decoding_message_size(max_bytes);
         Services {
@@ -131,9 +135,8 @@ impl Services {
         request: Request<Input>,
     ) -> Response<Body> {
         let handle = &self.handle;
-        let calls = handle.shared.metrics.calls();
-        let method = calls.begin(request.uri().path());
-        let call = async |mut request: Request<Counted<Input>>| {
+        let counted = handle.shared.metrics.calls.begin(request.uri().path());
+        let call = async |mut request: Request<Metered<Counted<Input>>>| {
             match identify(handle, request.uri().path(), request.headers(), common_name).await {
                 Ok(Some(caller)) => drop(request.extensions_mut().insert(Arc::new(caller))),
                 Ok(None) => {}
@@ -142,10 +145,14 @@ impl Services {
             let Ok(response) = service.call(request).await;
             large::unfold(response)
         };
-        let request = request.map(|body| Counted::new(body, taken, self.max_message_bytes));
+        let request = request.map(|body| {
+            Metered::request(Counted::new(body, taken, self.max_message_bytes), counted.as_ref())
+        });
         let response = deadline::kept(request, |request| grpc::as_grpc_go(request, call)).await;
-        calls.end(method, &response);
-        response
+        match counted {
+            Some(call) => call.answer(response),
+            None => response,
+        }
     }
 
     /// The service in a path, if it exists.
@@ -182,7 +189,7 @@ enum Service {
 }
 
 impl Service {
-    fn call(self, request: Request<Counted<Input>>) -> Call {
+    fn call(self, request: Request<Metered<Counted<Input>>>) -> Call {
         match self {
             Service::Auth(mut auth) => auth.call(request),
             Service::Kv(mut kv) => kv.call(request),

@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
 use std::time::{Duration, Instant};
 
@@ -62,11 +63,11 @@ impl Workers {
         pins: PinKeeper,
         inputs: &mpsc::Sender<Input>,
         ends: mpsc::UnboundedSender<Ended>,
-        metrics: Metrics,
+        metrics: Arc<Metrics>,
     ) -> io::Result<Workers> {
         let workers = Workers {
-            log: start_log(log, inputs.clone(), metrics, ends.clone())?,
-            checkpoints: start_checkpoints(checkpoints, inputs.clone(), ends.clone())?,
+            log: start_log(log, inputs.clone(), metrics.clone(), ends.clone())?,
+            checkpoints: start_checkpoints(checkpoints, inputs.clone(), metrics, ends.clone())?,
             apply: start_apply(inputs.clone(), ends.clone())?,
             garbage: start_garbage(ends.clone())?,
         };
@@ -79,7 +80,7 @@ impl Workers {
 fn start_log(
     worker: LogWorker<RealDisk>,
     inputs: mpsc::Sender<Input>,
-    metrics: Metrics,
+    metrics: Arc<Metrics>,
     ends: mpsc::UnboundedSender<Ended>,
 ) -> io::Result<Worker<LogJob>> {
     let (jobs, queue) = channel();
@@ -97,7 +98,7 @@ struct LogThread {
     /// Jobs that were taken from the queue, and wait behind one that waits for space.
     given: VecDeque<LogJob>,
     inputs: mpsc::Sender<Input>,
-    metrics: Metrics,
+    metrics: Arc<Metrics>,
     /// What was reported to the core.
     lacks_room: bool,
     /// When it last tried to get space.
@@ -176,12 +177,17 @@ impl LogThread {
 fn start_checkpoints(
     mut worker: CheckpointWorker<RealDisk>,
     inputs: mpsc::Sender<Input>,
+    metrics: Arc<Metrics>,
     ends: mpsc::UnboundedSender<Ended>,
 ) -> io::Result<Worker<CheckpointJob>> {
     let (jobs, queue) = channel();
     let run = move || {
         for job in queue {
+            let started = Instant::now();
             let done = worker.run(job).map_err(|error| error.to_string())?;
+            if let CheckpointDone::Taken { .. } = done {
+                metrics.on_checkpoint(started.elapsed());
+            }
             complain(&done);
             if inputs.blocking_send(Input::CheckpointDone(done)).is_err() {
                 return Ok(());

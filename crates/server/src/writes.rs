@@ -17,7 +17,7 @@ use tenure_store::{Command, KeyCommand, RequestOp, TxnRequest};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use crate::clients::Origin;
+use crate::clients::{Origin, Use};
 
 /// How much may be under way; one write may be larger. Eight members together stay below the leader's limit for uncommitted
 /// entries.
@@ -137,6 +137,11 @@ pub(crate) struct UnderWay {
 impl Writes {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// How much is under way.
+    pub(crate) fn used(&self) -> Use {
+        Use { bytes: self.0.under_way_bytes.load(SeqCst), max_bytes: MAX_BYTES }
     }
 
     /// Waits until a write that costs this much may be made.

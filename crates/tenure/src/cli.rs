@@ -101,7 +101,8 @@ fn is_called_etcd(words: &[OsString]) -> bool {
 }
 
 fn try_parse(mut words: Vec<OsString>) -> Result<Parsed, clap::Error> {
-    if is_called_etcd(&words) {
+    let is_etcd = is_called_etcd(&words);
+    if is_etcd {
         words.insert(1, "serve".into());
     }
     if words.get(1).is_some_and(|word| ["--version", "-version", "-V"].iter().any(|version| word == version))
@@ -125,6 +126,7 @@ fn try_parse(mut words: Vec<OsString>) -> Result<Parsed, clap::Error> {
     let mut command = cli.command;
     if let Command::Serve(serve) = &mut command {
         serve.warnings = warnings;
+        serve.log_format = serve.log_format.or(is_etcd.then_some(serve::flags::LogFormat::Json));
     }
     Ok(Parsed::Command(Box::new(command)))
 }

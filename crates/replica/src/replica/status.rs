@@ -1,6 +1,6 @@
 //! What a member tells of itself.
 
-use tenure_raft::{Configuration, NodeId, Status};
+use tenure_raft::{Configuration, Index, NodeId, Status};
 use tenure_store::{Alarm, AlarmKind, ApiVersion};
 
 use super::Replica;
@@ -15,10 +15,26 @@ pub struct ReplicaStatus {
     pub configuration: Configuration,
     /// The store's revision.
     pub revision: i64,
+    /// The revision of its last compaction; -1 if there was none.
+    pub compact_revision: i64,
+    /// How many keys are present.
+    pub keys: usize,
+    /// How many leases there are.
+    pub leases: usize,
+    /// The last entry that is in a checkpoint.
+    pub checkpoint_index: Index,
+    /// At the leader: how far each follower is behind.
+    pub lags: Vec<Lag>,
     /// What the cluster is to be downgraded to.
     pub downgrade: Option<ApiVersion>,
     /// The approximate size of the store in memory.
     pub store_bytes: u64,
+    /// The part of it that a compaction would leave.
+    pub live_bytes: u64,
+    /// How much the store may take.
+    pub quota_bytes: Option<u64>,
+    /// The size of the entries that are in memory.
+    pub recent_log_bytes: usize,
     /// The members whose disks are short of room, or whose state is larger than allowed, as far as is known here.
     pub short: Vec<NodeId>,
     /// The alarms in force.
@@ -29,6 +45,17 @@ pub struct ReplicaStatus {
     pub pending_writes: usize,
     /// How many reads of clients are pending.
     pub pending_reads: usize,
+}
+
+/// What a follower lacks of the leader's log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Lag {
+    /// The follower.
+    pub follower: NodeId,
+    /// How many entries.
+    pub entries: u64,
+    /// The approximate size of those that the leader has applied, and still has in its log.
+    pub bytes: u64,
 }
 
 impl Replica {
@@ -46,12 +73,26 @@ impl Replica {
     /// The current status.
     pub fn status(&self) -> ReplicaStatus {
         let (pending_writes, pending_reads) = self.pending();
+        let log = self.node.log();
+        let lag = |(follower, Index(matched))| Lag {
+            follower,
+            entries: log.last_index().0.saturating_sub(matched),
+            bytes: self.log_weight.bytes_after(matched),
+        };
         ReplicaStatus {
             raft: self.node.status(),
             configuration: self.applied_configuration().clone(),
             revision: self.store.revision(),
+            compact_revision: self.store.compact_revision(),
+            keys: self.store.key_count(),
+            leases: self.store.lease_count(),
+            checkpoint_index: log.snapshot().last_included.index,
+            lags: self.node.match_indexes().map(lag).collect(),
             downgrade: self.store.downgrade(),
             store_bytes: self.store.size_bytes(),
+            live_bytes: self.store.live_bytes(),
+            quota_bytes: self.options.quota_bytes,
+            recent_log_bytes: log.recent_bytes(),
             short: self.short_members(),
             alarms: self.store.alarms().collect(),
             refuses_puts: self.refuses_puts()

@@ -115,7 +115,7 @@ async fn greet(
         // Probes and scans only check whether the port is open.
         tracing::debug!(address = %caller, %error, "a connection at the peer port said nothing");
     } else {
-        warn_of(caller, &error);
+        tracing::warn!(address = %caller, %error, "rejected connection on peer endpoint");
     }
     None
 }
@@ -124,10 +124,6 @@ async fn greet(
 fn is_end(error: &io::Error) -> bool {
     use io::ErrorKind::{ConnectionAborted, ConnectionReset, TimedOut, UnexpectedEof};
     matches!(error.kind(), UnexpectedEof | ConnectionReset | ConnectionAborted | TimedOut)
-}
-
-fn warn_of(caller: Caller, error: &io::Error) {
-    tracing::warn!(address = %caller, %error, "a connection at the peer port was closed");
 }
 
 /// A connection that a peer opened.
@@ -145,7 +141,7 @@ impl Connection {
         let messages = read_messages(&mut self.stream, &mut self.decoder, &self.guest, &gate, &inputs);
         tokio::select! {
             result = messages => if let Err(error) = result {
-                warn_of(self.caller, &error);
+                tracing::warn!(address = %self.caller, %error, "a connection at the peer port was closed");
             },
             // It is told when it connects again.
             () = removed(&gate, from) => {}
@@ -176,7 +172,7 @@ async fn read_messages(
             is_member = true;
             decoder.accept_messages();
         }
-        let mut messages = Vec::new();
+        let (mut messages, read_bytes) = (Vec::new(), decoder.buffer().len());
         while let Some(frame) = decoder.next_frame().map_err(invalid)? {
             match decode_frame(frame).map_err(invalid)? {
                 Frame::Message(message) => messages.push(message),
@@ -187,8 +183,8 @@ async fn read_messages(
             }
         }
         if !messages.is_empty() {
-            let (from, urls) = (guest.from, guest.urls.clone());
-            if inputs.send(Input::Peer { from, urls, messages }).await.is_err() {
+            let (from, urls, bytes) = (guest.from, guest.urls.clone(), read_bytes - decoder.buffer().len());
+            if inputs.send(Input::Peer { from, urls, messages, bytes }).await.is_err() {
                 return Ok(());
             }
         }

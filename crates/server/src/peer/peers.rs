@@ -13,6 +13,7 @@ use super::queue::{Entrance, queue};
 use super::sender::Sender;
 use crate::gate::Gate;
 use crate::input::Input;
+use crate::metrics::{Link, PeerMetrics, RoundTrips};
 use crate::roster::Roster;
 use crate::tls::Tls;
 use crate::url::Url;
@@ -38,6 +39,7 @@ pub(crate) struct Peers {
     guests: VecDeque<(NodeId, Vec<Url>)>,
     /// Tasks that end when this is dropped.
     tasks: JoinSet<()>,
+    metrics: PeerMetrics,
 }
 
 /// One peer: its queues and its addresses.
@@ -45,10 +47,17 @@ struct Peer {
     urgent: Entrance,
     bulk: Entrance,
     urls: watch::Sender<Vec<Url>>,
+    link: Link,
+    round_trips: RoundTrips,
 }
 
 impl Peers {
-    pub(crate) fn new(gate: Arc<Gate>, inputs: mpsc::Sender<Input>, tls: Option<Arc<Tls>>) -> Peers {
+    pub(crate) fn new(
+        gate: Arc<Gate>,
+        inputs: mpsc::Sender<Input>,
+        tls: Option<Arc<Tls>>,
+        metrics: PeerMetrics,
+    ) -> Peers {
         Peers {
             gate,
             inputs,
@@ -58,20 +67,32 @@ impl Peers {
             said: BTreeMap::new(),
             guests: VecDeque::new(),
             tasks: JoinSet::new(),
+            metrics,
         }
     }
 
     /// Puts a message into its queue, or returns it if the queue is full, which Raft tolerates.
-    pub(crate) fn send(&self, now: Time, to: NodeId, message: PeerMessage) -> Option<PeerMessage> {
+    pub(crate) fn send(&mut self, now: Time, to: NodeId, message: PeerMessage) -> Option<PeerMessage> {
         let lane = Lane::of(&message);
-        let Some(peer) = self.known.get(&to) else { return Some(message) };
+        let Some(peer) = self.known.get_mut(&to) else { return Some(message) };
+        peer.round_trips.on_sent(now, &message, peer.link.is_connected.get() == 1);
         let queue = match lane {
             Lane::Urgent => &peer.urgent,
             Lane::Bulk => &peer.bulk,
         };
         let refused = queue.push(now, message)?;
         tracing::debug!(peer = %to, ?lane, "the queue is full: a message is not sent");
+        peer.link.not_sent.inc();
         Some(refused)
+    }
+
+    /// Messages have arrived, of so many bytes.
+    pub(crate) fn count_received(&mut self, now: Time, from: NodeId, messages: &[PeerMessage], bytes: usize) {
+        let Some(peer) = self.known.get_mut(&from) else { return };
+        peer.link.received_bytes.inc_by(bytes as u64);
+        for message in messages {
+            peer.round_trips.on_received(now, message);
+        }
     }
 
     /// Whether there is a connection to a peer.
@@ -129,7 +150,9 @@ impl Peers {
         }
         wanted.retain(|_, urls| !urls.is_empty());
         // The messages in a dropped queue are still sent.
-        self.known.retain(|id, _| wanted.contains_key(id));
+        for (id, _) in self.known.extract_if(.., |id, _| !wanted.contains_key(id)) {
+            self.metrics.remove(id);
+        }
         // Those of removed peers have ended.
         while self.tasks.try_join_next().is_some() {}
         for (id, urls) in wanted {
@@ -148,17 +171,18 @@ impl Peers {
 
     fn start(&mut self, peer: NodeId, urls: Vec<Url>) -> Peer {
         let (urls, known_urls) = watch::channel(urls);
+        let (link, round_trips) = self.metrics.add(peer);
         let mut lane = |lane| {
             let (queue, messages) = queue(match lane {
                 Lane::Urgent => LaneBounds::URGENT,
                 Lane::Bulk => LaneBounds::BULK,
             });
             let (gate, inputs, urls) = (self.gate.clone(), self.inputs.clone(), known_urls.clone());
-            let tls = self.tls.clone();
-            self.tasks.spawn(Sender { peer, lane, urls, gate, inputs, tls, messages }.run());
+            let (tls, link) = (self.tls.clone(), link.clone());
+            self.tasks.spawn(Sender { peer, lane, urls, gate, inputs, tls, messages, link }.run());
             queue
         };
-        Peer { urgent: lane(Lane::Urgent), bulk: lane(Lane::Bulk), urls }
+        Peer { urgent: lane(Lane::Urgent), bulk: lane(Lane::Bulk), urls, link, round_trips }
     }
 }
 

@@ -16,6 +16,7 @@ use super::handshake::introduce;
 use super::queue::Exit;
 use crate::gate::Gate;
 use crate::input::Input;
+use crate::metrics::Link;
 use crate::tls::{Stream, Tls};
 use crate::url::Url;
 
@@ -35,6 +36,7 @@ pub(crate) struct Sender {
     pub(crate) inputs: mpsc::Sender<Input>,
     pub(crate) tls: Option<Arc<Tls>>,
     pub(crate) messages: Exit,
+    pub(crate) link: Link,
 }
 
 impl Sender {
@@ -52,7 +54,9 @@ impl Sender {
                 Ok(stream) => {
                     tracing::debug!(peer = %self.peer, lane = ?self.lane, %url, "connected");
                     (retry, complained) = (FIRST_RETRY, false);
+                    self.show_connected(true);
                     let error = self.pump(stream).await;
+                    self.show_connected(false);
                     let Some(error) = error else { return };
                     tracing::debug!(peer = %self.peer, lane = ?self.lane, %error, "the connection broke");
                     if self.inputs.send(Input::Unreachable { peer: self.peer }).await.is_err() {
@@ -69,6 +73,13 @@ impl Sender {
                 return;
             }
             retry = (retry * 2).min(LAST_RETRY);
+        }
+    }
+
+    /// The lane of the heartbeats stands for both.
+    fn show_connected(&self, is_connected: bool) {
+        if self.lane == Lane::Urgent {
+            self.link.is_connected.set(is_connected.into());
         }
     }
 
@@ -104,7 +115,7 @@ impl Sender {
                     if !is_more {
                         return None;
                     }
-                    write_messages(&mut stream, &mut messages, &mut out).await.err()
+                    write_messages(&mut stream, &mut messages, &mut out, &self.link).await.err()
                 }
                 error = closed(&mut stream) => Some(error),
             };
@@ -133,6 +144,7 @@ impl Sender {
 
     /// Reports messages as not sent. Returns whether the member still runs.
     async fn give_back(&self, messages: &mut Vec<PeerMessage>) -> bool {
+        self.link.not_sent.inc_by(messages.len() as u64);
         for message in messages.drain(..) {
             if is_missed(&message) && self.inputs.send(Input::NotSent { message }).await.is_err() {
                 return false;
@@ -162,6 +174,7 @@ async fn write_messages(
     stream: &mut Stream,
     messages: &mut Vec<PeerMessage>,
     out: &mut BytesMut,
+    link: &Link,
 ) -> io::Result<()> {
     /// Frees the additional memory of a buffer that grew in a burst.
     const KEPT_BYTES: usize = 1 << 20;
@@ -173,6 +186,7 @@ async fn write_messages(
     stream.write_all(out).await?;
     // TLS may keep the end of it otherwise.
     stream.flush().await?;
+    link.sent_bytes.inc_by(out.len() as u64);
     out.clear();
     if out.capacity() > KEPT_BYTES {
         *out = BytesMut::new();

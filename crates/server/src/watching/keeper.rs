@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use prometheus_client::metrics::gauge::Gauge;
 use tenure_store::watch::{Changes, StreamId, WatchBounds, WatchResponse, Watches};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
@@ -22,6 +21,7 @@ use super::hub::{Fate, Hub, Order};
 use super::slot::{ChangesSlot, PublishedChanges};
 use crate::clients::Taken;
 use crate::core::Leadership;
+use crate::metrics::WatchGauges;
 use crate::workers::{self, Ended};
 
 /// No more requests are read from a client with this many waiting answers.
@@ -30,6 +30,8 @@ const MAX_WAITING_ANSWERS: usize = 256;
 const MAX_ORDERS: usize = 256;
 /// How many streams are served before the same. A stream may cost a pass over a part of the history.
 const MAX_SERVED: usize = 64;
+/// How old the number of cursors in the metrics may be.
+const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The parts of the hub for the core and for the services.
 pub(crate) struct HubSides {
@@ -46,7 +48,7 @@ impl HubSides {
         leadership: watch::Receiver<Leadership>,
         stopping: watch::Receiver<bool>,
         ends: mpsc::UnboundedSender<Ended>,
-        counted: Gauge,
+        counted: WatchGauges,
     ) -> io::Result<HubSides> {
         let (hub, orders) = Hub::new();
         let watches = Watches::new(WatchBounds::default(), first.clone());
@@ -63,6 +65,7 @@ impl HubSides {
             notify_interval,
             notify_at: Instant::now() + notify_interval,
             counted,
+            count_at: None,
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
         workers::spawn("watches", ends, move || {
@@ -97,7 +100,9 @@ struct Keeper {
     notify_interval: Duration,
     notify_at: Instant,
     /// How many watches there are, for the metrics.
-    counted: Gauge,
+    counted: WatchGauges,
+    /// When the cursors are counted next; none if nothing has happened since the last time.
+    count_at: Option<Instant>,
 }
 
 impl Keeper {
@@ -117,9 +122,9 @@ impl Keeper {
             for order in orders.drain(..) {
                 self.obey(order);
             }
-            self.counted.set(self.watches.len() as i64);
             self.look_at_the_clock();
             has_more = self.fill_outboxes();
+            self.update_gauges();
             if has_more {
                 // So that other streams are served too.
                 while orders.len() < MAX_ORDERS
@@ -133,7 +138,7 @@ impl Keeper {
 
     /// Waits; false when all senders are gone.
     async fn await_something(&mut self, orders: &mut Vec<Order>) -> bool {
-        let alarm = self.leaderless_until.map_or(self.notify_at, |until| until.min(self.notify_at));
+        let alarm = self.leaderless_until.into_iter().chain(self.count_at).fold(self.notify_at, Instant::min);
         tokio::select! {
             taken = self.orders.recv_many(orders, MAX_ORDERS) => taken > 0,
             is_open = self.changes.wait() => is_open,
@@ -214,6 +219,15 @@ impl Keeper {
         let taken = self.streams.get_mut(&stream).and_then(|outlet| outlet.taken.as_mut());
         if taken.is_some_and(|taken| taken.set(bytes).is_err()) {
             self.end(stream, tenure_api::ApiError::TooManyRequests.into());
+        }
+    }
+
+    fn update_gauges(&mut self) {
+        self.counted.set(&self.watches);
+        let now = Instant::now();
+        if *self.count_at.get_or_insert(now + COUNT_INTERVAL) <= now {
+            self.count_at = None;
+            self.counted.count_cursors(&self.watches);
         }
     }
 
@@ -300,7 +314,7 @@ mod tests {
         let (stopping, long) = (watch::Sender::new(false), Duration::from_mins(10));
         let (ends, _ended) = mpsc::unbounded_channel();
         let (leadership, stopping, counted) =
-            (leadership.subscribe(), stopping.subscribe(), Gauge::default());
+            (leadership.subscribe(), stopping.subscribe(), WatchGauges::default());
         let sides = HubSides::start(store.changes(), long, long, leadership, stopping, ends, counted.clone());
         let HubSides { hub, slot } = sides.expect("a thread");
         let request = WatchRequest { key: "k".into(), ..WatchRequest::default() };
@@ -329,6 +343,6 @@ mod tests {
                 }
             }
         }
-        assert_eq!(counted.get(), WATCHES as i64);
+        assert_eq!(counted.watches.get(), WATCHES as i64);
     }
 }

@@ -153,7 +153,7 @@ pub(crate) const FLAGS: &[EtcdFlag] = &[
     flag("auto-compaction-mode", Kind::Word(&["periodic", "revision"]), Effect::Ours),
     // Profiling and metrics.
     flag("enable-pprof", Kind::Bool, Effect::None),
-    flag("metrics", Kind::Text, Effect::None),
+    flag("metrics", Kind::Text, Effect::Ours),
     flag("enable-distributed-tracing", Kind::Bool, OFF),
     flag("distributed-tracing-address", Kind::Text, Effect::None),
     flag("distributed-tracing-service-name", Kind::Text, Effect::None),
@@ -172,7 +172,7 @@ pub(crate) const FLAGS: &[EtcdFlag] = &[
     flag("watch-progress-notify-interval", Kind::Duration, Effect::Ours),
     flag("downgrade-check-time", Kind::Duration, Effect::None),
     flag("warning-apply-duration", Kind::Duration, Effect::None),
-    flag("warning-unary-request-duration", Kind::Duration, Effect::None),
+    flag("warning-unary-request-duration", Kind::Duration, Effect::Ours),
     flag("memory-mlock", Kind::Bool, OFF),
     flag("bootstrap-defrag-threshold-megabytes", UINT, Effect::None),
     flag("max-learners", Kind::Signed, Effect::Ours),
@@ -181,7 +181,7 @@ pub(crate) const FLAGS: &[EtcdFlag] = &[
     flag("unsafe-no-fsync", Kind::Bool, Effect::None),
     flag("force-new-cluster", Kind::Bool, Effect::Ours),
     flag("feature-gates", Kind::FeatureGates, Effect::NoneIf(are_no_features)),
-    flag("config-file", Kind::Text, Effect::None),
+    flag("config-file", Kind::Text, Effect::Ours),
     flag("v2-deprecation", Kind::Words(V2_STAGES), Effect::None),
     flag("version", Kind::Bool, Effect::Ours),
     // Flags that etcd itself ignores.
@@ -320,6 +320,20 @@ pub(crate) fn contradiction<'a>(value_of: impl Fn(&str) -> Option<&'a str>) -> O
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_document_says_what_each_flag_does() {
+        let document = include_str!("../../../../docs/flags.md");
+        for EtcdFlag { name, effect, .. } in FLAGS {
+            let here = match effect {
+                Effect::Ours => "works",
+                Effect::None => "no effect",
+                Effect::NoneIf(_) => "refused",
+            };
+            assert!(document.contains(&format!("| `--{name}` | {here} |")), "{name}: {here}");
+        }
+        assert_eq!(document.matches("| `--").count(), FLAGS.len());
+    }
 
     #[test]
     fn no_flag_is_there_twice() {

@@ -24,6 +24,7 @@ const DEFAULT_CONCURRENT_STREAMS: u32 = 1 << 10;
 
 /// What 0 stands for, as in etcd.
 const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
+const DEFAULT_SLOW_REQUEST: Duration = Duration::from_millis(300);
 const DEFAULT_SNAPSHOT_COUNT: u64 = 10_000;
 const DEFAULT_CATCHUP_ENTRIES: u64 = 5_000;
 
@@ -149,9 +150,15 @@ pub(crate) struct ServeArguments {
     /// When a file of the log is replaced, in MB, and how long (in days) and how many old files are kept; 0 for all
     #[arg(long, value_name = "JSON", default_value = DEFAULT_ROTATION)]
     log_rotation_config_json: String,
-    /// The format of the log
-    #[arg(long, value_name = "FORMAT", default_value = "console")]
-    pub(crate) log_format: LogFormat,
+    /// `extensive` adds a histogram of the durations of each call to the metrics
+    #[arg(long, value_name = "DETAIL", default_value = "basic")]
+    metrics: String,
+    /// Log requests that take longer than this
+    #[arg(long, value_name = "DURATION", default_value = "300ms", value_parser = keepalive)]
+    warning_unary_request_duration: Duration,
+    /// The format of the log [default: console; json if this program is called `etcd`]
+    #[arg(long, value_name = "FORMAT")]
+    pub(crate) log_format: Option<LogFormat>,
     /// The lowest level of log lines to write
     #[arg(long, value_name = "LEVEL", default_value = "info", ignore_case = true)]
     pub(crate) log_level: LogLevel,
@@ -301,6 +308,11 @@ impl ServeArguments {
             grpc_keepalive_interval: self.grpc_keepalive_interval,
             grpc_keepalive_timeout: self.grpc_keepalive_timeout,
             watch_progress_notify_interval: self.watch_progress_notify_interval,
+            are_calls_timed: self.metrics == "extensive",
+            slow_request: match self.warning_unary_request_duration {
+                Duration::ZERO => DEFAULT_SLOW_REQUEST,
+                duration => duration,
+            },
             snapshot_count: or_default(self.snapshot_count, DEFAULT_SNAPSHOT_COUNT),
             snapshot_catchup_entries: or_default(self.snapshot_catchup_entries, DEFAULT_CATCHUP_ENTRIES),
         })

@@ -3,26 +3,33 @@
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::{self, IsTerminal, Write};
 use std::panic;
+use std::sync::Arc;
 
 use anyhow::Context;
+use tenure_server::OnLogLevel;
 use tracing_subscriber::filter::{LevelFilter, Targets};
-use tracing_subscriber::fmt;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::Registry;
+use tracing_subscriber::{fmt, reload};
 
 use super::flags::{LogFormat, LogLevel};
 use super::log_file::LogFile;
+use super::log_json::JsonLines;
 use super::log_outputs::Output;
 use super::log_queue::LogQueue;
 
 /// The log as long as the process runs.
 #[derive(Clone)]
-pub(crate) struct Log(LogQueue);
+pub(crate) struct Log {
+    queue: LogQueue,
+    /// Changes its level.
+    pub(super) on_level: OnLogLevel,
+}
 
 impl Log {
     /// Waits a moment for the last lines.
     pub(crate) fn flush(&self) {
-        self.0.flush();
+        self.queue.flush();
     }
 }
 
@@ -58,6 +65,11 @@ impl Write for Outputs {
     }
 }
 
+/// Only warnings and errors of the libraries are logged.
+fn filter(level: LevelFilter) -> Targets {
+    Targets::new().with_default(level.min(LevelFilter::WARN)).with_target("tenure", level)
+}
+
 /// From now on, writes lines of at least `level` to the outputs.
 pub(super) fn start(outputs: &[Output], format: LogFormat, level: LogLevel) -> anyhow::Result<Log> {
     let queue = LogQueue::start(Outputs::open(outputs)?, |lines| {
@@ -71,18 +83,17 @@ pub(super) fn start(outputs: &[Output], format: LogFormat, level: LogLevel) -> a
         LogLevel::Warn => LevelFilter::WARN,
         LogLevel::Error => LevelFilter::ERROR,
     };
-    // Only warnings and errors of the libraries are logged.
-    let filter = Targets::new().with_default(level.min(LevelFilter::WARN)).with_target("tenure", level);
-    let registry = Registry::default().with(filter);
+    let (first, reload) = reload::Layer::new(filter(level));
+    let registry = Registry::default().with(first);
     let lines = fmt::layer().with_writer(queue.clone()).with_target(false);
     let started = match format {
         LogFormat::Console => {
             let is_terminal = outputs == [Output::Stderr] && io::stderr().is_terminal();
             tracing::subscriber::set_global_default(registry.with(lines.with_ansi(is_terminal)))
         }
-        LogFormat::Json => tracing::subscriber::set_global_default(
-            registry.with(lines.with_ansi(false).json().flatten_event(true).with_current_span(false)),
-        ),
+        LogFormat::Json => {
+            tracing::subscriber::set_global_default(registry.with(lines.event_format(JsonLines)))
+        }
     };
     started.expect("the log is started once");
     // The standard library's own hook would block on standard error.
@@ -94,5 +105,7 @@ pub(super) fn start(outputs: &[Output], format: LogFormat, level: LogLevel) -> a
             tracing::error!("{panic}");
         }
     }));
-    Ok(Log(queue))
+    // That fails only if there is no log.
+    let on_level = Arc::new(move |level: tracing::Level| drop(reload.reload(filter(level.into()))));
+    Ok(Log { queue, on_level })
 }

@@ -11,6 +11,7 @@ mod etcd_flags;
 pub(crate) mod flags;
 mod go;
 mod log_file;
+mod log_json;
 mod log_outputs;
 mod log_queue;
 mod logging;
@@ -44,7 +45,11 @@ pub(crate) fn main(arguments: &ServeArguments) -> ExitCode {
             return ExitCode::from(BAD_COMMAND_LINE);
         }
     };
-    let log = match logging::start(&outputs, arguments.log_format, arguments.log_level) {
+    let log = match logging::start(
+        &outputs,
+        arguments.log_format.unwrap_or(flags::LogFormat::Console),
+        arguments.log_level,
+    ) {
         Ok(log) => log,
         Err(error) => {
             eprintln!("{error:#}");
@@ -97,7 +102,9 @@ fn run(arguments: &ServeArguments, log: &Log) -> anyhow::Result<()> {
     let stop_with_stdin = arguments.stop_with_stdin;
     let result = runtime.block_on(async {
         let stop = shutdown::requested(stop_with_stdin, log.clone()).context("cannot listen for signals")?;
-        tenure_server::serve(config, stop, notify::systemd()).await.map_err(anyhow::Error::from)
+        tenure_server::serve(config, stop, notify::systemd(), log.on_level.clone())
+            .await
+            .map_err(anyhow::Error::from)
     });
     // Only reads that no client waits for still run.
     runtime.shutdown_background();

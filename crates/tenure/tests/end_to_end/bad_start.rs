@@ -107,9 +107,9 @@ fn in_json_an_error_is_an_object_too() {
     let lines: Vec<serde_json::Value> =
         said.lines().map(|line| serde_json::from_str(line).expect("every line is an object")).collect();
     let levels: Vec<_> = lines.iter().map(|line| line["level"].as_str().expect("a level")).collect();
-    assert_eq!(levels, ["WARN", "WARN", "ERROR"]);
-    assert_eq!(lines[0]["message"], "unrecognized environment variable ETCD_FROBNICATE");
-    assert_eq!(lines[2]["message"], "--max-txn-ops must be at least 1");
+    assert_eq!(levels, ["warn", "warn", "error"]);
+    assert_eq!(lines[0]["msg"], "unrecognized environment variable ETCD_FROBNICATE");
+    assert_eq!(lines[2]["msg"], "--max-txn-ops must be at least 1");
 }
 
 #[test]

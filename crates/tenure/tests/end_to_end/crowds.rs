@@ -188,10 +188,10 @@ async fn whoever_only_looks_whether_a_member_listens_is_no_line_of_its_log() {
     let mut noise = TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
     noise.write_all(b"GET / HTTP/1.1\r\n\r\n").await.expect("it reads");
     let _ = noise.read_to_end(&mut Vec::new()).await;
-    let line = "a connection at the peer port was closed";
+    let line = "rejected connection on peer endpoint";
     let log =
         eventually("a line", async || Some(cluster.members[0].log()).filter(|log| log.contains(line))).await;
-    assert_eq!(log.matches("at the peer port").count(), 1, "{log}");
+    assert_eq!(log.matches(line).count(), 1, "{log}");
     cluster.healthy().await;
 }
 

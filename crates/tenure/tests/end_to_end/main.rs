@@ -33,6 +33,7 @@ mod load;
 mod locks;
 mod members;
 mod moving;
+mod observing;
 mod older_copies;
 mod ports;
 mod process;

@@ -58,7 +58,7 @@ fn from_open_metrics(open_metrics: &str) -> String {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use std::collections::BTreeSet;
 
     use prometheus_client::metrics::counter::Counter;
@@ -82,7 +82,7 @@ pub(crate) mod tests {
     }
 
     /// Checks the rules of the format, and returns every family's name and type.
-    pub(crate) fn families(text: &str) -> BTreeSet<(&str, &str)> {
+    fn families(text: &str) -> BTreeSet<(&str, &str)> {
         assert!(text.ends_with('\n'), "the last line ends, too");
         let mut families = BTreeSet::new();
         let mut names = BTreeSet::new();

@@ -8,6 +8,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
+use rustix::process::{Resource, getrlimit};
 use rustix::time::{ClockId, clock_gettime};
 
 /// Reads the numbers of this process at each scrape.
@@ -34,13 +35,21 @@ impl Collector for ProcessMetrics {
         let cpu = clock_gettime(ClockId::ProcessCPUTime);
         let cpu_s = ConstCounter::new(cpu.tv_sec as f64 + cpu.tv_nsec as f64 / 1e9);
         add("process_cpu_seconds", "Processor time that the process has used", &cpu_s)?;
-        match resident_bytes(&fs::read_to_string("/proc/self/status").unwrap_or_default()) {
-            Some(bytes) => {
-                add("process_resident_memory_bytes", "Memory that the process takes", &ConstGauge::new(bytes))
-            }
-            // Only Linux has this file.
-            None => Ok(()),
+        let max_fds =
+            ConstGauge::new(getrlimit(Resource::Nofile).current.map_or(f64::INFINITY, |most| most as f64));
+        add("process_max_fds", "How many files the process may have open", &max_fds)?;
+        // Only Linux has these files.
+        if let Ok(open) = fs::read_dir("/proc/self/fd") {
+            add(
+                "process_open_fds",
+                "Files that the process has open",
+                &ConstGauge::new(open.count() as i64),
+            )?;
         }
+        if let Some(bytes) = resident_bytes(&fs::read_to_string("/proc/self/status").unwrap_or_default()) {
+            add("process_resident_memory_bytes", "Memory that the process takes", &ConstGauge::new(bytes))?;
+        }
+        Ok(())
     }
 }
 

@@ -1,0 +1,271 @@
+//! The gRPC calls: how many there were, what they carried and how they ended, under the names that grpc-go's servers use. etcd's
+//! alerts rest on them, and its dashboard takes the calls that have begun and not ended for the open streams.
+
+use std::collections::HashMap;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
+
+use axum::http::{HeaderMap, Response};
+use bytes::Bytes;
+use http_body::{Body as HttpBody, Frame, SizeHint};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::histogram::Histogram;
+use prometheus_client::registry::Registry;
+use prost_reflect::MethodDescriptor;
+use tonic::body::Body;
+use tonic::{Code, Status};
+
+use crate::grpc::DESCRIPTORS;
+use crate::seldom::Seldom;
+
+/// The usual buckets of Prometheus, in seconds.
+const BUCKETS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
+/// These wait for other clients, so they may take any time.
+const WAITING: [&str; 2] = ["Lock", "Campaign"];
+
+type Labels = Vec<(&'static str, String)>;
+type Counters = Family<Labels, Counter>;
+
+/// The counters of all calls, by their paths.
+pub(crate) struct CallMetrics(HashMap<String, Arc<Method>>);
+
+/// Those of one method. The common ones are at hand, since every request counts.
+struct Method {
+    path: String,
+    labels: Labels,
+    started: Counter,
+    succeeded: Counter,
+    handled: Counters,
+    received: Traffic,
+    sent: Traffic,
+    seconds: Option<Histogram>,
+    /// A call that takes longer is logged.
+    slow: Duration,
+    slow_calls: Mutex<Seldom>,
+}
+
+/// One direction.
+struct Traffic {
+    messages: Counter,
+    bytes: Counter,
+}
+
+impl CallMetrics {
+    /// Registers counters for each method of the API, and histograms if the calls `are_timed`.
+    pub(super) fn register(registry: &mut Registry, are_timed: bool, slow: Duration) -> CallMetrics {
+        let [started, handled, received, sent] = [(); 4].map(|()| Counters::default());
+        let [received_bytes, sent_bytes] = [(); 2].map(|()| Counter::default());
+        let seconds = Family::<Labels, Histogram>::new_with_constructor(|| Histogram::new(BUCKETS));
+        let metrics_of = |method: MethodDescriptor| {
+            let service = method.parent_service().full_name().to_owned();
+            let path = format!("/{service}/{}", method.name());
+            let labels = vec![
+                ("grpc_method", method.name().to_owned()),
+                ("grpc_service", service),
+                ("grpc_type", kind(&method).to_owned()),
+            ];
+            let may_last = method.is_server_streaming() || WAITING.contains(&method.name());
+            let metrics = Method {
+                path: path.clone(),
+                started: started.get_or_create_owned(&labels),
+                succeeded: handled.get_or_create_owned(&with_code(&labels, Code::Ok)),
+                handled: handled.clone(),
+                received: Traffic {
+                    messages: received.get_or_create_owned(&labels),
+                    bytes: received_bytes.clone(),
+                },
+                sent: Traffic { messages: sent.get_or_create_owned(&labels), bytes: sent_bytes.clone() },
+                seconds: are_timed.then(|| seconds.get_or_create_owned(&labels)),
+                slow: if may_last { Duration::MAX } else { slow },
+                slow_calls: Mutex::default(),
+                labels,
+            };
+            (path, Arc::new(metrics))
+        };
+        let methods = DESCRIPTORS.services().flat_map(|service| service.methods().collect::<Vec<_>>());
+        let methods = methods.map(metrics_of).collect();
+        registry.register("grpc_server_started", "Calls that have begun", started);
+        registry.register("grpc_server_handled", "Calls that have ended", handled);
+        registry.register("grpc_server_msg_received", "Messages from clients", received);
+        registry.register("grpc_server_msg_sent", "Messages to clients", sent);
+        registry.register("etcd_network_client_grpc_received_bytes", "Bytes from clients", received_bytes);
+        registry.register("etcd_network_client_grpc_sent_bytes", "Bytes to clients", sent_bytes);
+        registry.register(
+            "grpc_server_handling_seconds",
+            "With --metrics=extensive: how long calls take",
+            seconds,
+        );
+        CallMetrics(methods)
+    }
+
+    /// Counts a call that begins, if its method exists.
+    pub(crate) fn begin(&self, path: &str) -> Option<Call> {
+        let method = self.0.get(path)?.clone();
+        method.started.inc();
+        Some(Call { method, began: Instant::now(), code: Code::Cancelled })
+    }
+}
+
+/// A call under way. It has ended when this is dropped; if it has no status by then, its client has given it up.
+pub(crate) struct Call {
+    method: Arc<Method>,
+    began: Instant,
+    code: Code,
+}
+
+impl Call {
+    /// Takes the status from the trailers of an answer, or from the headers of a refusal.
+    fn look_for_status(&mut self, headers: &HeaderMap) {
+        if let Some(code) = headers.get(Status::GRPC_STATUS) {
+            self.code = Code::from_bytes(code.as_bytes());
+        }
+    }
+
+    /// The call lasts as long as its answer.
+    pub(crate) fn answer(mut self, answer: Response<Body>) -> Response<Body> {
+        self.look_for_status(answer.headers());
+        answer
+            .map(|body| Body::new(Metered { body, side: Side::Answer(self), messages: Messages::default() }))
+    }
+}
+
+impl Drop for Call {
+    fn drop(&mut self) {
+        let (method, took) = (&self.method, self.began.elapsed());
+        match self.code {
+            Code::Ok => method.succeeded.inc(),
+            code => method.handled.get_or_create(&with_code(&method.labels, code)).inc(),
+        };
+        if let Some(seconds) = &method.seconds {
+            seconds.observe(took.as_secs_f64());
+        }
+        if took > method.slow
+            && let Some(times) = method.slow_calls.lock().unwrap_or_else(PoisonError::into_inner).again()
+        {
+            tracing::warn!(call = method.path, ?took, code = ?self.code, times, "request stats");
+        }
+    }
+}
+
+/// The body of a request or of an answer, whose messages are counted.
+pub(crate) struct Metered<B> {
+    body: B,
+    side: Side,
+    messages: Messages,
+}
+
+enum Side {
+    /// None if there is no such method.
+    Request(Option<Arc<Method>>),
+    Answer(Call),
+}
+
+impl<B> Metered<B> {
+    pub(crate) fn request(body: B, call: Option<&Call>) -> Metered<B> {
+        let side = Side::Request(call.map(|call| call.method.clone()));
+        Metered { body, side, messages: Messages::default() }
+    }
+
+    fn count(&mut self, frame: &Result<Frame<Bytes>, Status>) {
+        let traffic = match &mut self.side {
+            Side::Request(None) => return,
+            Side::Request(Some(method)) => &method.received,
+            Side::Answer(call) => {
+                match frame.as_ref().map(Frame::trailers_ref) {
+                    Ok(Some(trailers)) => call.look_for_status(trailers),
+                    Ok(None) => {}
+                    Err(status) => call.code = status.code(),
+                }
+                &call.method.sent
+            }
+        };
+        if let Ok(Some(data)) = frame.as_ref().map(Frame::data_ref) {
+            traffic.messages.inc_by(self.messages.begun_in(data));
+            traffic.bytes.inc_by(data.len() as u64);
+        }
+    }
+}
+
+impl<B: HttpBody<Data = Bytes, Error = Status> + Unpin> HttpBody for Metered<B> {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        Poll::Ready(ready!(Pin::new(&mut self.body).poll_frame(cx)).inspect(|frame| self.count(frame)))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+/// Finds the messages in a body. Each has a prefix: a flag, and its length in four bytes.
+#[derive(Default)]
+struct Messages {
+    prefix_bytes: u8,
+    /// The last four bytes of the prefix so far.
+    length: u32,
+    /// What is still to come of the last message.
+    missing_bytes: usize,
+}
+
+impl Messages {
+    /// How many messages begin in the next piece of the body.
+    fn begun_in(&mut self, mut data: &[u8]) -> u64 {
+        let mut count = 0;
+        while let Some(&byte) = data.get(self.missing_bytes) {
+            data = &data[self.missing_bytes + 1..];
+            count += u64::from(self.prefix_bytes == 0);
+            self.length = self.length << 8 | u32::from(byte);
+            self.prefix_bytes = (self.prefix_bytes + 1) % 5;
+            self.missing_bytes = if self.prefix_bytes == 0 { self.length as usize } else { 0 };
+        }
+        self.missing_bytes -= data.len();
+        count
+    }
+}
+
+fn kind(method: &MethodDescriptor) -> &'static str {
+    match (method.is_client_streaming(), method.is_server_streaming()) {
+        (false, false) => "unary",
+        (false, true) => "server_stream",
+        (true, false) => "client_stream",
+        (true, true) => "bidi_stream",
+    }
+}
+
+/// The labels with a code, by its name in Go.
+fn with_code(labels: &Labels, code: Code) -> Labels {
+    let name = match code {
+        Code::Ok => "OK".to_owned(),
+        Code::Cancelled => "Canceled".to_owned(),
+        code => format!("{code:?}"),
+    };
+    let mut labels = labels.clone();
+    labels.insert(0, ("grpc_code", name));
+    labels
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_are_counted_however_they_are_cut() {
+        let body = [&[0, 0, 0, 0, 3, 7, 7, 7][..], &[0; 5], &[1, 0, 0, 1, 0], &[0; 256], &[0; 5]].concat();
+        for piece_bytes in 1..=body.len() {
+            let mut messages = Messages::default();
+            assert_eq!(body.chunks(piece_bytes).map(|piece| messages.begun_in(piece)).sum::<u64>(), 4);
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! How often leaders change, and why.
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::registry::Registry;
+use tenure_raft::{Event, StepDownReason, Time};
+
+/// A pre-vote that begins this soon after the connection to the leader broke is caused by that (ADR 6).
+const SOON_US: u64 = 100_000;
+
+type ByCause = Family<[(&'static str, &'static str); 1], Counter>;
+
+/// The counters, and what the core remembers to tell the causes apart.
+#[derive(Clone, Default)]
+pub(crate) struct Elections {
+    leader_changes: Counter,
+    campaigns: ByCause,
+    step_downs: ByCause,
+    leader_unreachable_at: Option<Time>,
+    /// Why this member asks for pre-votes, if it does. Only a transfer needs none.
+    cause: Option<&'static str>,
+}
+
+impl Elections {
+    pub(super) fn register(registry: &mut Registry) -> Elections {
+        let elections = Elections::default();
+        let Elections { leader_changes, campaigns, step_downs, .. } = elections.clone();
+        // A rate shows the first of a kind only if there was a sample before it.
+        for cause in ["timeout", "broken_connection", "transfer"] {
+            drop(campaigns.get_or_create(&[("cause", cause)]));
+        }
+        for cause in ["higher_term", "lost_quorum", "disk_stalled", "removed"] {
+            drop(step_downs.get_or_create(&[("cause", cause)]));
+        }
+        registry.register("etcd_server_leader_changes_seen", "Leaders that were seen", leader_changes);
+        registry.register("tenure_elections", "Elections that this member has begun", campaigns);
+        registry.register("tenure_step_downs", "How often this member has stopped leading", step_downs);
+        elections
+    }
+
+    pub(crate) fn on_leader_unreachable(&mut self, now: Time) {
+        self.leader_unreachable_at = Some(now);
+    }
+
+    pub(crate) fn on_event(&mut self, event: &Event, now: impl FnOnce() -> Time) {
+        match event {
+            Event::BecamePreCandidate { .. } => {
+                let is_early = self.leader_unreachable_at.is_some_and(|at| now().since_us(at) < SOON_US);
+                self.cause.get_or_insert(if is_early { "broken_connection" } else { "timeout" });
+            }
+            Event::BecameCandidate { .. } => {
+                self.campaigns.get_or_create(&[("cause", self.cause.unwrap_or("transfer"))]).inc();
+            }
+            Event::BecameLeader { .. } | Event::BecameFollower { leader_id: Some(_), .. } => {
+                self.cause = None;
+                self.leader_changes.inc();
+            }
+            Event::SteppedDown { reason, .. } => {
+                let cause = match reason {
+                    StepDownReason::HigherTerm => "higher_term",
+                    StepDownReason::LostQuorum => "lost_quorum",
+                    StepDownReason::DiskStalled => "disk_stalled",
+                    StepDownReason::Removed => "removed",
+                };
+                self.step_downs.get_or_create(&[("cause", cause)]).inc();
+            }
+            _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_raft::{EntryId, Term};
+
+    use super::*;
+
+    #[test]
+    fn an_election_counts_by_what_came_before_it() {
+        let term = Term(1);
+        let events = [
+            Event::BecamePreCandidate { proposed_term: term },
+            Event::BecameCandidate { term },
+            Event::BecameLeader { term, last: EntryId::ZERO },
+        ];
+        let mut elections = Elections::default();
+        elections.on_leader_unreachable(Time(0));
+        for (cause, first, at_us) in
+            [("broken_connection", 0, 1), ("transfer", 1, 2), ("timeout", 0, SOON_US)]
+        {
+            for event in &events[first..] {
+                elections.on_event(event, || Time(at_us));
+            }
+            assert_eq!(elections.campaigns.get_or_create(&[("cause", cause)]).get(), 1, "{cause}");
+        }
+    }
+}

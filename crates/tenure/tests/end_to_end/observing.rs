@@ -1,0 +1,180 @@
+//! What an operator sees of a member: its metrics, its log and its variables.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write;
+
+use serde_json::Value;
+
+use crate::cluster::Cluster;
+use crate::eventually;
+use crate::gateway::send;
+use crate::http::get;
+use crate::users::{enable, sign_in};
+use crate::watches::{Watcher, prefix};
+
+const OF_ETCD: &str = include_str!("../etcd_3_7_3_metrics.tsv");
+const DOCUMENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/metrics.md");
+const TABLE_HEAD: &str = "| metric | type | labels | |\n|---|---|---|---|\n";
+
+/// One answer of `/metrics`.
+struct Scrape(String);
+
+impl Scrape {
+    async fn of(port: u16) -> Scrape {
+        Scrape(get(port, "/metrics").await.1)
+    }
+
+    /// The sum of a metric's samples that have this among their labels.
+    fn sum(&self, name: &str, labels: &str) -> u64 {
+        let samples = self.0.lines().filter_map(|line| line.strip_prefix(name)?.rsplit_once(' '));
+        let samples = samples.filter(|(found, _)| !found.starts_with('_') && found.contains(labels));
+        samples.map(|(_, value)| value.parse::<u64>().expect("a number")).sum()
+    }
+
+    /// The type, the labels and the help of each metric that has a sample.
+    fn families(&self) -> BTreeMap<&str, (&str, String, &str)> {
+        let families = self.0.split("# HELP ").filter_map(|family| {
+            let mut lines = family.lines();
+            let (name, help) = lines.next()?.split_once(' ')?;
+            let (_, kind) = lines.next()?.rsplit_once(' ')?;
+            let labels = lines.next()?.split(['{', ',']).filter_map(|label| Some(label.split_once('=')?.0));
+            let labels: BTreeSet<&str> = labels.filter(|label| *label != "le").collect();
+            Some((name, (kind, Vec::from_iter(labels).join(","), help)))
+        });
+        families.collect()
+    }
+}
+
+/// Waits until a sum is at least so large.
+async fn reaches(port: u16, name: &str, labels: &str, least: u64) {
+    eventually(name, async || (Scrape::of(port).await.sum(name, labels) >= least).then_some(())).await;
+}
+
+/// Waits until the metrics of the member that leads are as expected.
+async fn at_leader(cluster: &Cluster, what: &str, is_expected: impl Fn(&Scrape) -> bool) -> Scrape {
+    eventually(what, async || {
+        let leader = &cluster.members[cluster.leader().await];
+        leader.client().get("k").await.ok()?;
+        Some(Scrape::of(leader.client_port).await).filter(&is_expected)
+    })
+    .await
+}
+
+/// `UPDATE_GOLDENFILES=1` writes the table in the document.
+#[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "some metrics are read from /proc")]
+async fn each_metric_of_etcd_is_there_as_in_etcd_or_left_out_for_a_reason() {
+    let cluster = Cluster::with_flags(3, &["--metrics=extensive"]).await;
+    let scrape = at_leader(&cluster, "it leads", |it| it.sum("etcd_server_is_leader", "") == 1).await;
+    let mut ours = scrape.families();
+    let mut table = String::new();
+    for (name, (kind, labels, help)) in &ours {
+        writeln!(table, "| `{name}` | {kind} | {} | {help} |", labels.replace(',', ", ")).expect("a String");
+    }
+    for line in OF_ETCD.lines().filter(|line| !line.starts_with('#')) {
+        let [name, kind, labels, here] = line.split('\t').collect::<Vec<_>>()[..] else { panic!("{line}") };
+        let found = ours.remove(name).map(|(kind, labels, _)| (kind, labels));
+        assert_eq!(found, (here == "the same").then(|| (kind, labels.to_owned())), "{line}");
+    }
+    assert!(ours.keys().all(|name| name.starts_with("tenure_")), "etcd lacks some of {:?}", ours.keys());
+
+    let document = std::fs::read_to_string(DOCUMENT).expect("a document");
+    let (text, written) = document.split_once(TABLE_HEAD).expect("a table");
+    if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
+        std::fs::write(DOCUMENT, [text, TABLE_HEAD, &table].concat()).expect("it can be written");
+    } else {
+        assert_eq!(written, table, "docs/metrics.md");
+    }
+}
+
+#[tokio::test]
+async fn a_call_counts_by_its_end_so_that_open_streams_are_seen() {
+    let cluster = Cluster::with_flags(1, &[]).await;
+    let (port, client) = (cluster.members[0].client_port, cluster.members[0].client());
+    let mut watcher = Watcher::open(port).await.expect("a stream");
+    watcher.create(prefix("a", 0));
+    watcher.expect().await;
+    client.put("a/1", &"v".repeat(5000)).await.expect("a put");
+    client.put("", "v").await.expect_err("no key");
+    watcher.expect().await;
+    let handled = "grpc_server_handled_total";
+    reaches(port, handled, r#""OK",grpc_method="Put""#, 1).await;
+    reaches(port, handled, r#""InvalidArgument",grpc_method="Put""#, 1).await;
+    let scrape = Scrape::of(port).await;
+    let of_watch = ["started", "handled", "msg_received", "msg_sent"]
+        .map(|what| scrape.sum(&format!("grpc_server_{what}_total"), "etcdserverpb.Watch"));
+    assert_eq!(of_watch, [1, 0, 1, 2]);
+    for way in ["received", "sent"] {
+        assert!(scrape.sum(&format!("etcd_network_client_grpc_{way}_bytes_total"), "") > 5000, "{way}");
+    }
+    drop(watcher);
+    reaches(port, handled, "etcdserverpb.Watch", 1).await;
+}
+
+#[tokio::test]
+async fn a_dead_member_is_seen_in_the_metrics_of_the_leader() {
+    let mut cluster = Cluster::of_three().await;
+    let dead = cluster.leader().await;
+    let header = cluster.members[dead].client().status().await.expect("a status").header;
+    let id = format!("{:x}", header.expect("a header").member_id);
+    cluster.members[dead].kill();
+    let (client, value) = (cluster.members[cluster.leader().await].client(), "v".repeat(100_000));
+    for _ in 0..10 {
+        eventually("a put", async || client.put("k", &value).await.ok()).await;
+    }
+    at_leader(&cluster, "the metrics show it", |it| {
+        it.sum("tenure_follower_lag_entries", &id) >= 10
+            && it.sum("tenure_follower_lag_bytes", &id) >= 1_000_000
+            && it.sum("etcd_network_peer_sent_failures_total", &id) > 0
+            && it.sum("etcd_network_active_peers", "") == 1
+            && it.sum("etcd_network_peer_sent_bytes_total", "") > 0
+            && it.sum("etcd_network_peer_received_bytes_total", "") > 0
+            && it.sum("etcd_network_peer_round_trip_time_seconds_count", "") > 0
+            && it.sum("tenure_elections_total", "") > 0
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_log_has_etcds_fields_and_root_changes_its_level() {
+    let flags = ["--log-format=json", "--warning-unary-request-duration=1ns", "--bcrypt-cost=4"];
+    let cluster = Cluster::with_flags(1, &flags).await;
+    let (member, port) = (&cluster.members[0], cluster.members[0].client_port);
+    let logged = async |text: &str| {
+        let find =
+            async || serde_json::from_str::<Value>(member.log().lines().find(|it| it.contains(text))?).ok();
+        eventually(text, find).await
+    };
+    let revision = member.client().put("k", "v").await.expect("a put");
+    member.client().compact(revision).await.expect("a compaction");
+    let line = logged(r#""msg":"finished scheduled compaction""#).await;
+    assert_eq!((&line["level"], &line["compact-revision"]), (&"info".into(), &revision.into()));
+    assert!(line["ts"].is_string() && line["caller"].is_string(), "{line}");
+    assert_eq!(logged("/etcdserverpb.KV/Put").await["msg"], "request stats");
+
+    enable(port).await;
+    let set = async |user: &str, level: &str| {
+        let token = sign_in(port, user, &format!("{user}'s")).await.expect("a token");
+        let (header, body) = (format!("Authorization: {token}\r\n"), format!(r#"{{"Level":"{level}"}}"#));
+        send(port, "PUT", "/config/local/log", &header, &body).await.0
+    };
+    assert_eq!(send(port, "PUT", "/config/local/log", "", r#"{"Level":"DEBUG"}"#).await.0, 400);
+    assert_eq!([set("ann", "DEBUG").await, set("root", "loud").await], [403, 400]);
+    assert!(!member.log().contains("the level of the log is changed"));
+    assert_eq!(set("root", "DEBUG").await, 204);
+    drop(std::net::TcpStream::connect(member.peer_url().trim_start_matches("http://")));
+    logged(r#""level":"debug""#).await;
+    assert!(!member.log().contains(r#""level":"error""#));
+}
+
+#[tokio::test]
+async fn the_variables_say_how_a_member_was_started_and_what_it_is() {
+    let cluster =
+        Cluster::with_flags(1, &["--discovery-password", "sesame", "--discovery-password=sesame"]).await;
+    let (_, text) = get(cluster.members[0].client_port, "/debug/vars").await;
+    let variables: Value = serde_json::from_str(&text).expect("JSON");
+    let raft = &variables["raft.status"];
+    assert_eq!((&raft["raftState"], &raft["lead"]), (&"StateLeader".into(), &raft["id"]));
+    assert_eq!(variables["cmdline"][1], "serve");
+    assert!(!text.contains("sesame"), "{text}");
+}
