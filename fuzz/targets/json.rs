@@ -16,7 +16,7 @@ static INPUTS: LazyLock<Vec<MessageDescriptor>> = LazyLock::new(|| {
         .collect()
 });
 
-/// The first byte chooses the call; the objects follow.
+// The first byte chooses the call; the objects follow.
 fuzz_target!(|bytes: &[u8]| {
     let Some((&call, mut text)) = bytes.split_first() else { return };
     let input = &INPUTS[usize::from(call) % INPUTS.len()];

@@ -10,6 +10,8 @@ mod config_file;
 mod etcd_flags;
 #[path = "../../crates/tenure/src/serve/go.rs"]
 mod go;
+#[path = "../../crates/tenure/src/serve/log_outputs.rs"]
+mod log_outputs;
 
 fuzz_target!(|bytes: &[u8]| {
     let Ok(text) = std::str::from_utf8(bytes) else { return };

@@ -5,6 +5,7 @@
 //! [`Rules`], which know the names that are allowed and the certificates that were revoked.
 
 mod files;
+mod names;
 mod rules;
 mod settings;
 mod stream;
@@ -14,9 +15,9 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use rustls::client::danger::ServerCertVerifier;
-use rustls::client::{Resumption, WebPkiServerVerifier, verify_server_name};
-use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
+use rustls::client::{Resumption, WebPkiServerVerifier};
+use rustls::pki_types::ServerName;
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{ClientConfig, ServerConfig};
 pub use tenure_tls::TlsError;
 use tenure_tls::{authorities, trust_anybody};
@@ -167,12 +168,6 @@ impl Contents {
         client.resumption = Resumption::disabled();
         Ok(Contents { server: Arc::new(server), client: Arc::new(client), rules: Rules::read(settings)? })
     }
-}
-
-/// Whether a certificate is for this host name or address.
-fn is_for(certificate: &CertificateDer<'_>, host: &str) -> bool {
-    let Ok(parsed) = ParsedCertificate::try_from(certificate) else { return false };
-    ServerName::try_from(host).is_ok_and(|name| verify_server_name(&parsed, &name).is_ok())
 }
 
 #[cfg(test)]

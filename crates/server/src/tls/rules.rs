@@ -9,9 +9,8 @@ use tenure_tls::{TlsError, read};
 use x509_cert::Certificate;
 use x509_cert::crl::CertificateList;
 use x509_cert::der::Decode;
-use x509_cert::der::oid::db::rfc4519::COMMON_NAME;
 
-use super::is_for;
+use super::names::{common_name, is_for};
 use super::settings::TlsSettings;
 
 pub(super) struct Rules {
@@ -66,13 +65,4 @@ impl Rules {
         }
         Ok(())
     }
-}
-
-/// The common name in a certificate, if there is one.
-pub(super) fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
-    let certificate = Certificate::from_der(certificate).ok()?;
-    let names = certificate.tbs_certificate.subject.0;
-    let mut attributes = names.iter().flat_map(|name| name.0.iter());
-    let value = &attributes.find(|attribute| attribute.oid == COMMON_NAME)?.value;
-    String::from_utf8(value.value().to_vec()).ok()
 }

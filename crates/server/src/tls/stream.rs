@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsStream;
 
-use super::rules::common_name;
+use super::names::common_name;
 use crate::socket::Socket;
 
 /// A connection of clients or members.

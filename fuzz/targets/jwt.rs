@@ -1,0 +1,37 @@
+//! A token: as a stranger has made it, and with a valid signature, since only then its header and its claims are read.
+#![no_main]
+#![allow(dead_code, reason = "tokens are only checked")]
+
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use jwt::{Jwt, JwtSettings, SignMethod};
+use libfuzzer_sys::fuzz_target;
+use ring::hmac;
+
+#[path = "../../crates/server/src/users/jwt/mod.rs"]
+mod jwt;
+mod tokens {
+    /// No token is remembered, so that an input always takes the same way.
+    pub(crate) const MAX_ACCEPTED: usize = 0;
+}
+
+const SECRET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/server/tests/jwt/secret.pem");
+
+static KEYS: LazyLock<(Jwt, hmac::Key)> = LazyLock::new(|| {
+    let method = SignMethod::named("HS256").expect("a method");
+    let settings = JwtSettings { method, public_key: None, private_key: Some(SECRET.into()), ttl: Duration::ZERO };
+    let key = hmac::Key::new(hmac::HMAC_SHA256, &std::fs::read(SECRET).expect("a secret"));
+    (Jwt::new(&settings).expect("a key"), key)
+});
+
+fuzz_target!(|bytes: &[u8]| {
+    let (jwt, key) = &*KEYS;
+    assert_eq!(jwt.check(&String::from_utf8_lossy(bytes)), None, "a token without the key");
+    // A line for each part.
+    let parts: Vec<_> = bytes.split(|&byte| byte == b'\n').map(|part| URL_SAFE_NO_PAD.encode(part)).collect();
+    let signed = parts.join(".");
+    let _ = jwt.check(&format!("{signed}.{}", URL_SAFE_NO_PAD.encode(hmac::sign(key, signed.as_bytes()))));
+});
