@@ -273,6 +273,8 @@ fn http(config: &Config) -> auto::Builder<TokioExecutor> {
     http2.timer(TokioTimer::new());
     http2.initial_stream_window_size(STREAM_WINDOW_BYTES).adaptive_window(false);
     http2.initial_connection_window_size(CONNECTION_WINDOW_BYTES);
+    // grpc-go sends none either.
+    http2.auto_date_header(false);
     http2.max_concurrent_streams(config.max_concurrent_streams);
     http2.max_pending_accept_reset_streams(MAX_CANCELLED_UNSEEN);
     http2.max_local_error_reset_streams(MAX_LATE_FRAMES);

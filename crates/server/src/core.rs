@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use tenure_raft::{Event, NodeId, Time};
 use tenure_replica::{CheckpointDone, Job, MemberInfo, Replica};
-use tenure_store::Users;
+use tenure_store::{Snapshot, Users};
 use tokio::sync::{mpsc, watch};
 
 use crate::batches::{Answer, CoreSide};
@@ -138,8 +138,10 @@ pub(crate) async fn run(
         if deadline <= now {
             core.replica.on_time(now);
         }
+        // Requests change nothing before the jobs are done, so the reads of a turn share one state.
+        let mut state = None;
         for request in turn.requests.drain(..) {
-            core.on_request(now, request);
+            core.on_request(now, request, &mut state);
         }
     }
 }
@@ -185,7 +187,7 @@ impl Core {
         }
     }
 
-    fn on_request(&mut self, now: Time, request: Asked) {
+    fn on_request(&mut self, now: Time, request: Asked, state: &mut Option<Snapshot>) {
         match request {
             Asked::Write { command, reply } => {
                 let request = self.replica.write(now, &command);
@@ -200,7 +202,8 @@ impl Core {
                 self.waiting.keep_alives.insert(request, reply);
             }
             Asked::State { reply } => {
-                let state = (self.replica.state(), self.replica.node().current_term().0);
+                let state = state.get_or_insert_with(|| self.replica.state()).clone();
+                let state = (state, self.replica.node().current_term().0);
                 self.context.clients.answer(Answer::State(reply, state));
             }
             Asked::Status { reply } => {

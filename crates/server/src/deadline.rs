@@ -6,27 +6,26 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::body::{Bytes, HttpBody};
-use axum::http::{HeaderMap, HeaderValue, Request, Response};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Response};
 use http_body::Frame;
 use tokio::time::{Instant, Sleep, sleep_until, timeout_at};
 use tonic::Status;
 use tonic::body::Body;
 
-const GRPC_TIMEOUT: &str = "grpc-timeout";
+const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 /// The most digits allowed.
 const MAX_DIGITS: usize = 8;
 
+/// When the time of a request is over, if it has a limit.
+pub(crate) fn of(headers: &HeaderMap) -> Result<Option<Instant>, Status> {
+    let Some(text) = headers.get(GRPC_TIMEOUT) else { return Ok(None) };
+    let timeout = parse(text).ok_or_else(|| Status::internal(format!("malformed grpc-timeout: {text:?}")))?;
+    Ok(Instant::now().checked_add(timeout))
+}
+
 /// Wraps all services: enforces the time limit of a request.
-pub(crate) async fn kept<B, F>(request: Request<B>, next: impl FnOnce(Request<B>) -> F) -> Response<Body>
-where
-    F: Future<Output = Response<Body>>,
-{
-    let Some(text) = request.headers().get(GRPC_TIMEOUT) else { return next(request).await };
-    let Some(timeout) = parse(text) else {
-        return Status::internal(format!("malformed grpc-timeout: {text:?}")).into_http();
-    };
-    let Some(until) = Instant::now().checked_add(timeout) else { return next(request).await };
-    match timeout_at(until, next(request)).await {
+pub(crate) async fn kept(until: Instant, answer: impl Future<Output = Response<Body>>) -> Response<Body> {
+    match timeout_at(until, answer).await {
         Ok(response) => response.map(|body| Body::new(Limited { body, until, alarm: None, is_over: false })),
         Err(_) => expired().into_http(),
     }
@@ -126,27 +125,24 @@ mod tests {
     }
 
     /// What a client with a limit of 50 ms receives when `next` produces the body.
-    async fn answer<F>(next: impl FnOnce(Request<()>) -> F) -> Response<Body>
-    where
-        F: Future<Output = Response<Body>>,
-    {
-        let request = Request::builder().header(GRPC_TIMEOUT, "50m").body(());
-        kept(request.expect("a request"), next).await
+    async fn answer(next: impl Future<Output = Response<Body>>) -> Response<Body> {
+        let headers = HeaderMap::from_iter([(GRPC_TIMEOUT, HeaderValue::from_static("50m"))]);
+        kept(of(&headers).expect("it is well formed").expect("a limit"), next).await
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_request_waits_no_longer_than_its_client() {
-        let response = answer(|_| std::future::pending()).await;
+        let response = answer(std::future::pending()).await;
         let status = Status::from_header_map(response.headers()).expect("a status");
         assert_eq!((status.code(), status.message()), (Code::DeadlineExceeded, "context deadline exceeded"));
 
-        let mut body = answer(async |_| Response::new(Body::new(NeverEnds))).await.into_body();
+        let mut body = answer(async { Response::new(Body::new(NeverEnds)) }).await.into_body();
         let frame = std::future::poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await;
         let trailers = frame.expect("a frame").expect("no error").into_trailers().expect("trailers");
         assert_eq!(Status::from_header_map(&trailers).expect("a status").code(), Code::DeadlineExceeded);
         assert!(std::future::poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await.is_none());
 
-        let at_once = async |_| Response::new(Body::new("done".to_owned()));
+        let at_once = async { Response::new(Body::new("done".to_owned())) };
         let mut body = answer(at_once).await.into_body();
         let frame = std::future::poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await;
         assert_eq!(frame.expect("a frame").expect("no error").into_data().expect("data"), "done");

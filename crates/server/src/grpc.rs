@@ -3,7 +3,7 @@
 
 use std::sync::LazyLock;
 
-use axum::http::{HeaderMap, HeaderValue, Request, Response, Version, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, Response, Version, header};
 use prost_reflect::DescriptorPool;
 use tonic::body::Body;
 use tonic::codec::CompressionEncoding;
@@ -19,7 +19,7 @@ pub(crate) static DESCRIPTORS: LazyLock<DescriptorPool> = LazyLock::new(|| {
     DescriptorPool::decode(tenure_api::DESCRIPTORS).expect("the build has checked the descriptors")
 });
 
-const GRPC_ENCODING: &str = "grpc-encoding";
+const GRPC_ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 const GRPC_ACCEPT_ENCODING: &str = "grpc-accept-encoding";
 
 /// Whether a request is a call of gRPC: over HTTP/2, with gRPC's content type. Other types, such as
@@ -31,7 +31,12 @@ pub(crate) fn is_call(version: Version, headers: &HeaderMap) -> bool {
     version == Version::HTTP_2 && matches!(rest, Some([] | [b'+' | b';', ..]))
 }
 
-/// Wraps all services: a request may be compressed, and then its answer is too; the error for an unknown method names
+/// Whether a request is not compressed.
+pub(crate) fn is_plain(headers: &HeaderMap) -> bool {
+    headers.get(GRPC_ENCODING).is_none_or(|encoding| encoding == "identity")
+}
+
+/// Wraps the library's services: a request may be compressed, and then its answer is too; the error for an unknown method names
 /// it; and a message that is too long is refused with etcd's text.
 pub(crate) async fn as_grpc_go<B, F>(
     mut request: Request<B>,

@@ -10,15 +10,15 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::http::Response;
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use http_body::{Frame, SizeHint};
+use tonic::Status;
 use tonic::body::Body;
-use tonic::metadata::MetadataMap;
-use tonic::{Code, Status};
 
 use crate::etcd::Pieces;
 use crate::heavy::{Heavy, Turn};
 use crate::paced::{self, Paced, STALL_TIMEOUT, Source};
+use crate::unary::{ok_trailers, put_prefix};
 
 /// The size of a piece: much more than a packet, but little memory.
 const PIECE_BYTES: usize = 128 << 10;
@@ -105,7 +105,11 @@ impl http_body::Body for LargeBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let (frame, next) = match self.next {
-            Next::Prefix => (Ok(Frame::data(prefix(self.left_bytes))), Next::Piece),
+            Next::Prefix => {
+                let mut prefix = Vec::new();
+                put_prefix(self.left_bytes, &mut prefix);
+                (Ok(Frame::data(prefix.into())), Next::Piece)
+            }
             Next::Piece if self.left_bytes > 0 => match ready!(self.poll_piece(context)) {
                 Ok(piece) => (Ok(Frame::data(piece)), Next::Piece),
                 Err(status) => (Err(status), Next::Nothing),
@@ -124,20 +128,6 @@ impl http_body::Body for LargeBody {
     fn size_hint(&self) -> SizeHint {
         SizeHint::default()
     }
-}
-
-/// The flag for "not compressed", and the length.
-fn prefix(message_bytes: usize) -> Bytes {
-    let mut prefix = BytesMut::with_capacity(5);
-    prefix.put_u8(0);
-    prefix.put_u32(u32::try_from(message_bytes).expect("no longer message is made"));
-    prefix.freeze()
-}
-
-fn ok_trailers() -> axum::http::HeaderMap {
-    let mut trailers = MetadataMap::new().into_headers();
-    Status::new(Code::Ok, "").add_header(&mut trailers).expect("an empty text is a header");
-    trailers
 }
 
 #[cfg(test)]
@@ -216,7 +206,7 @@ mod tests {
         }
         assert!(frame(&mut body).await.is_some_and(|made_before| made_before.is_ok()));
         let late = frame(&mut body).await.expect("an end").map(drop).map_err(|status| status.code());
-        assert_eq!(late, Err(Code::DeadlineExceeded));
+        assert_eq!(late, Err(tonic::Code::DeadlineExceeded));
         assert!(frame(&mut body).await.is_none());
     }
 

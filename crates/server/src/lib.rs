@@ -77,6 +77,7 @@ mod socket;
 mod survivor;
 mod tls;
 mod turns;
+mod unary;
 mod url;
 mod users;
 mod version;

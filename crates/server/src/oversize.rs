@@ -1,8 +1,10 @@
 //! Messages that are too long for gRPC: refused by their length, before anything is decoded, with etcd's text.
 //!
 //! A message that is short on the wire can be long in memory (an empty operation of a transaction takes two
-//! bytes there, and a hundred and fifty here), so the limit has to be checked before decoding. Only the library
-//! can do that, and it has its own error texts.
+//! bytes there, and a hundred and fifty here), so the limit has to be checked before decoding. The library
+//! does that, but it has its own error texts.
+
+use std::fmt::Display;
 
 use tonic::{Code, Status};
 
@@ -31,5 +33,10 @@ pub(crate) fn in_etcds_words(status: &Status) -> Option<Status> {
     }
     let rest = status.message().strip_prefix(FOUND).filter(|_| status.code() == Code::OutOfRange)?;
     let (found, limit) = rest.strip_suffix(" bytes")?.split_once(LIMIT)?;
-    Some(Status::resource_exhausted(format!("grpc: received message larger than max ({found} vs. {limit})")))
+    Some(too_long(found, limit))
+}
+
+/// etcd's error for a message that is too long.
+pub(crate) fn too_long(found: impl Display, limit: impl Display) -> Status {
+    Status::resource_exhausted(format!("grpc: received message larger than max ({found} vs. {limit})"))
 }

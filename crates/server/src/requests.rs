@@ -22,7 +22,7 @@ use crate::clients::Taken;
 /// A message is given up if nothing more of it arrives for this long.
 pub(crate) const MAX_PAUSE: Duration = Duration::from_secs(30);
 /// The prefix of a message: the compression flag, and the length as four bytes, big-endian.
-const PREFIX_BYTES: usize = 5;
+pub(crate) const PREFIX_BYTES: usize = 5;
 /// The largest expansion by gzip, in bytes per byte.
 const MAX_EXPANSION: usize = 1032;
 

@@ -12,7 +12,7 @@ use axum::http::{Request, Response};
 use hyper::body::Incoming;
 use tenure_api::pb::etcdserverpb::auth_server::AuthServer;
 use tenure_api::pb::etcdserverpb::cluster_server::ClusterServer;
-use tenure_api::pb::etcdserverpb::kv_server::KvServer;
+use tenure_api::pb::etcdserverpb::kv_server::{Kv, KvServer};
 use tenure_api::pb::etcdserverpb::lease_server::LeaseServer;
 use tenure_api::pb::etcdserverpb::maintenance_server::MaintenanceServer;
 use tenure_api::pb::etcdserverpb::watch_server::SERVICE_NAME as WATCH;
@@ -43,9 +43,11 @@ use crate::metrics::Metered;
 use crate::requests::Counted;
 use crate::saved_snapshot::Snapshots;
 use crate::tls::Stream;
-use crate::users::{AuthService, identify};
+use crate::users::{AuthService, identify, is_anybody};
 use crate::watching::WatchServer;
-use crate::{deadline, grpc, health, http, large, oversize};
+use crate::{deadline, grpc, health, http, large, oversize, unary};
+
+type CallRequest = Request<Metered<Counted<Input>>>;
 
 /// The services and endpoints.
 #[derive(Clone)]
@@ -53,6 +55,8 @@ pub(crate) struct Services {
     handle: Handle,
     auth: AuthServer<AuthService>,
     kv: KvServer<KvService>,
+    /// The handlers of `kv`.
+    keys: Arc<KvService>,
     maintenance: MaintenanceServer<MaintenanceService>,
     cluster: ClusterServer<ClusterService>,
     watch: WatchServer,
@@ -72,7 +76,8 @@ pub(crate) struct Services {
 impl Services {
     pub(crate) async fn new(handle: &Handle, config: &Config, on_log_level: OnLogLevel) -> Services {
         let max_bytes = oversize::max_message_bytes(config.max_request_bytes);
-        let kv = KvServer::new(KvService { handle: handle.clone() }).max_decoding_message_size(max_bytes);
+        let keys = Arc::new(KvService { handle: handle.clone() });
+        let kv = KvServer::from_arc(keys.clone()).max_decoding_message_size(max_bytes);
         let transfer_timeout = Duration::from_millis(config.election_timeout_ms * 2);
         let quota_bytes = config.quota_bytes.map_or(0, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX));
         let maintenance = MaintenanceService {
@@ -100,6 +105,7 @@ impl Services {
             handle: handle.clone(),
             auth: auth.accept_compressed(encoding).send_compressed(encoding),
             kv: kv.accept_compressed(encoding).send_compressed(encoding),
+            keys,
             maintenance: MaintenanceServer::new(maintenance)
                 .accept_compressed(encoding)
                 .send_compressed(encoding),
@@ -118,40 +124,88 @@ impl Services {
     }
 
     /// Answers a request of the JSON gateway. As in etcd, the client's certificate names no user there.
-    async fn answer_json(&self, taken: Arc<Taken>, request: Request<Incoming>) -> Response<Body> {
+    async fn answer_json(self: &Arc<Self>, taken: Arc<Taken>, request: Request<Incoming>) -> Response<Body> {
         let call = async |request: Request<Input>| match self.find(request.uri().path()) {
-            Some(service) => self.answer(service, taken.clone(), None, request).await,
+            Some(service) => {
+                let Ok(response) = self.answer(service, taken.clone(), None, request).await;
+                response
+            }
             None => grpc::unknown_service(request.uri().path()).into_http(),
         };
         gateway::serve(&self.handle.shared.heavy, &taken, self.max_message_bytes, request, call).await
     }
 
     /// The steps around each gRPC call, from the outermost on.
-    async fn answer(
-        &self,
+    ///
+    /// This is no `async fn`, and the steps do not wrap each other: each such layer would have room for the whole request once more,
+    /// and copying that room took a tenth of a small read.
+    fn answer(
+        self: &Arc<Self>,
         service: Service,
         taken: Arc<Taken>,
-        common_name: Option<&str>,
+        common_name: Option<Arc<str>>,
         request: Request<Input>,
-    ) -> Response<Body> {
-        let handle = &self.handle;
-        let counted = handle.shared.metrics.calls.begin(request.uri().path());
-        let call = async |mut request: Request<Metered<Counted<Input>>>| {
-            match identify(handle, request.uri().path(), request.headers(), common_name).await {
-                Ok(Some(caller)) => drop(request.extensions_mut().insert(Arc::new(caller))),
-                Ok(None) => {}
-                Err(status) => return status.into_http(),
-            }
-            let Ok(response) = service.call(request).await;
-            large::unfold(response)
-        };
+    ) -> Call {
+        let counted = self.handle.shared.metrics.calls.begin(request.uri().path());
+        let until = deadline::of(request.headers());
         let request = request.map(|body| {
             Metered::request(Counted::new(body, taken, self.max_message_bytes), counted.as_ref())
         });
-        let response = deadline::kept(request, |request| grpc::as_grpc_go(request, call)).await;
-        match counted {
-            Some(call) => call.answer(response),
-            None => response,
+        let call = if is_anybody(&self.handle, request.headers()) {
+            self.call(service, request)
+        } else {
+            Box::pin(self.clone().call_as_user(service, common_name, request))
+        };
+        Box::pin(async move {
+            let answer = async {
+                let Ok(response) = call.await;
+                large::unfold(response)
+            };
+            let response = match until {
+                Ok(None) => answer.await,
+                Ok(Some(until)) => deadline::kept(until, answer).await,
+                Err(status) => status.into_http(),
+            };
+            Ok(match counted {
+                Some(call) => call.answer(response),
+                None => response,
+            })
+        })
+    }
+
+    async fn call_as_user(
+        self: Arc<Self>,
+        service: Service,
+        common_name: Option<Arc<str>>,
+        mut request: CallRequest,
+    ) -> Result<Response<Body>, Infallible> {
+        match identify(&self.handle, request.uri().path(), request.headers(), common_name.as_deref()).await {
+            Ok(Some(caller)) => drop(request.extensions_mut().insert(Arc::new(caller))),
+            Ok(None) => {}
+            Err(status) => return Ok(status.into_http()),
+        }
+        self.call(service, request).await
+    }
+
+    /// Passes a request to its handler: the most frequent ones directly, the others through the library.
+    fn call(&self, service: Service, request: CallRequest) -> Call {
+        let (kv, max_bytes) = (self.keys.clone(), self.max_message_bytes);
+        match request
+            .uri()
+            .path()
+            .strip_prefix("/etcdserverpb.KV/")
+            .filter(|_| grpc::is_plain(request.headers()))
+        {
+            Some("Range") => unary::call(request, max_bytes, |it| async move { kv.range(it).await }),
+            Some("Put") => unary::call(request, max_bytes, |it| async move { kv.put(it).await }),
+            Some("Txn") => unary::call(request, max_bytes, |it| async move { kv.txn(it).await }),
+            Some(_) | None => {
+                let call = async |request| {
+                    let Ok(response) = service.call(request).await;
+                    response
+                };
+                Box::pin(async { Ok(grpc::as_grpc_go(request, call).await) })
+            }
         }
     }
 
@@ -189,7 +243,7 @@ enum Service {
 }
 
 impl Service {
-    fn call(self, request: Request<Metered<Counted<Input>>>) -> Call {
+    fn call(self, request: CallRequest) -> Call {
         match self {
             Service::Auth(mut auth) => auth.call(request),
             Service::Kv(mut kv) => kv.call(request),
@@ -249,14 +303,6 @@ impl ConnectionServices {
         }
     }
 
-    /// Answers a call of gRPC.
-    fn answer_call(&self, service: Service, taken: Arc<Taken>, request: Request<Incoming>) -> Call {
-        let (services, name) = (self.services.clone(), self.common_name.clone());
-        Box::pin(async move {
-            Ok(services.answer(service, taken, name.as_deref(), request.map(Input::Grpc)).await)
-        })
-    }
-
     /// Answers a request of HTTP, for the JSON gateway or an endpoint.
     fn answer_page(&self, taken: Arc<Taken>, request: Request<Incoming>) -> Call {
         let services = self.services.clone();
@@ -281,7 +327,7 @@ impl ConnectionServices {
             return Box::pin(async { Ok(http::no_page().map(Body::new)) });
         }
         if let Some(service) = service {
-            return self.answer_call(service, taken, request);
+            return self.services.answer(service, taken, self.common_name.clone(), request.map(Input::Grpc));
         }
         if self.scope == Scope::Probes {
             return self.answer_page(taken, request);

@@ -1,6 +1,6 @@
 //! Which user a request comes from: the token in its metadata, or else the client's certificate.
 
-use axum::http::HeaderMap;
+use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb::watch_server::SERVICE_NAME as WATCH;
 use tenure_replica::ReadPoint;
@@ -15,6 +15,18 @@ use crate::claims::as_etcd;
 use crate::etcd::rejected;
 use crate::grpc;
 use crate::handle::Handle;
+
+fn token(headers: &HeaderMap) -> Option<&HeaderValue> {
+    const TOKEN: HeaderName = HeaderName::from_static("token");
+    headers.get(TOKEN).or_else(|| headers.get(header::AUTHORIZATION))
+}
+
+/// Whether there is nobody to identify: users are known to be disabled, and no token says that they may be enabled by now.
+pub(crate) fn is_anybody(handle: &Handle, headers: &HeaderMap) -> bool {
+    *handle.shared.users_known.borrow()
+        && !handle.shared.users.borrow().is_enabled()
+        && token(headers).is_none()
+}
 
 /// The caller of a gRPC call, if it has shown a token. Refuses a call that its caller may not make, whatever the request says.
 pub(crate) async fn identify(
@@ -60,7 +72,7 @@ async fn caller(
     headers: &HeaderMap,
     common_name: Option<&str>,
 ) -> Result<Option<Caller>, Status> {
-    let Some(text) = headers.get("token").or_else(|| headers.get("authorization")) else {
+    let Some(text) = token(headers) else {
         let common_name = common_name.filter(|_| handle.shared.users.borrow().is_enabled());
         let by_certificate = |name: &str| Caller::User { name: name.to_owned(), proof: Proof::Certificate };
         return Ok(common_name.map(by_certificate));

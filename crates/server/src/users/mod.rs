@@ -12,7 +12,7 @@ mod secret;
 mod service;
 mod tokens;
 
-pub(crate) use caller::identify;
+pub(crate) use caller::{identify, is_anybody};
 pub(crate) use jwt::Jwt;
 pub use jwt::{JwtSettings, SignMethod};
 pub(crate) use known::learn as learn_users;
