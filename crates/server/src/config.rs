@@ -54,6 +54,8 @@ pub struct Config {
     pub heartbeat_interval_ms: u64,
     /// How long a follower waits for the leader, in milliseconds.
     pub election_timeout_ms: u64,
+    /// Whether a follower gives up sooner on a leader that was punctual and has fallen silent.
+    pub suspects_silent_leader: bool,
     /// The largest request, in bytes.
     pub max_request_bytes: usize,
     /// The most operations of a transaction.

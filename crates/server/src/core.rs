@@ -26,6 +26,7 @@ use crate::input::{Asked, Input, Stop};
 use crate::metrics::{Elections, Metrics};
 use crate::peer::Peers;
 use crate::roster::Roster;
+use crate::silence::Silence;
 use crate::waiting::Waiting;
 use crate::watching::ChangesSlot;
 use crate::workers::Workers;
@@ -64,6 +65,8 @@ pub(crate) struct CoreContext {
     pub(crate) compaction_hashes: Arc<CompactionHashes>,
     pub(crate) heavy: Arc<Heavy>,
     pub(crate) changes: ChangesSlot,
+    /// None if only the election timeout is to end the wait for a leader.
+    pub(crate) silence: Option<Silence>,
     pub(crate) users: watch::Sender<Users>,
 }
 
@@ -122,7 +125,8 @@ pub(crate) async fn run(
             return Err(Stop::Failed(halt.to_string()));
         }
         let deadline = core.replica.next_deadline();
-        core.await_turn(deadline, &mut turn).await;
+        let suspicion = core.context.silence.as_ref().map_or(Time::NEVER, Silence::deadline);
+        core.await_turn(deadline.min(suspicion), &mut turn).await;
         let now = core.context.clock.now();
         turn.inputs.iter_mut().for_each(|input| core.take_answers(now, input));
         for input in turn.inputs.drain(..) {
@@ -135,6 +139,7 @@ pub(crate) async fn run(
                 input => core.on_input(now, input),
             }
         }
+        core.judge_silence(now);
         if deadline <= now {
             core.replica.on_time(now);
         }
@@ -175,10 +180,27 @@ impl Core {
         }
     }
 
+    /// Treats a leader that has fallen silent like one whose connection broke.
+    fn judge_silence(&mut self, now: Time) {
+        let Some(silence) = &mut self.context.silence else { return };
+        let node = self.replica.node();
+        silence.follow(now, node.leader_id().filter(|&leader| leader != node.id()));
+        if now.since_us(silence.deadline()) > LATE_US {
+            silence.excuse(now);
+        } else if let Some(leader) = silence.suspect(now) {
+            tracing::info!(%leader, "the leader has fallen silent");
+            self.elections.on_leader_silent(now);
+            self.replica.on_unreachable(now, leader);
+        }
+    }
+
     /// Processes the replies among a peer's messages.
     fn take_answers(&mut self, now: Time, input: &mut Input) {
         let Input::Peer { from, messages, bytes, .. } = input else { return };
         let from = *from;
+        if let Some(silence) = &mut self.context.silence {
+            silence.hear(now, from);
+        }
         self.context.peers.count_received(now, from, messages, *bytes);
         if self.context.peers.is_known(from) {
             for message in messages.extract_if(.., |message| message.is_answer()) {

@@ -73,6 +73,7 @@ mod seldom;
 mod serve;
 mod services;
 mod session;
+mod silence;
 mod socket;
 mod survivor;
 mod tls;

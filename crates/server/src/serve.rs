@@ -34,6 +34,7 @@ use crate::peer::Peers;
 use crate::readiness::{OnPhase, Phase};
 use crate::restored_snapshot::RestoreError;
 use crate::services::{Scope, Services};
+use crate::silence::Silence;
 use crate::socket::Door;
 use crate::tls::{Listener, Tls, TlsError, TlsSettings};
 use crate::url::Url;
@@ -293,6 +294,9 @@ impl Running {
             compaction_hashes,
             heavy,
             changes: slot,
+            silence: config
+                .suspects_silent_leader
+                .then(|| Silence::new(config.heartbeat_interval_ms, config.election_timeout_ms)),
             users,
         };
         let own_info = own_info(config, identity.directory_id);

@@ -5,7 +5,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 use tenure_raft::{Event, StepDownReason, Time};
 
-/// A pre-vote that begins this soon after the connection to the leader broke is caused by that (ADR 6).
+/// A pre-vote that begins this soon after a hint that the leader is gone is caused by that (ADR 6, ADR 30).
 const SOON_US: u64 = 100_000;
 
 type ByCause = Family<[(&'static str, &'static str); 1], Counter>;
@@ -16,7 +16,7 @@ pub(crate) struct Elections {
     leader_changes: Counter,
     campaigns: ByCause,
     step_downs: ByCause,
-    leader_unreachable_at: Option<Time>,
+    hint: Option<(Time, &'static str)>,
     /// Why this member asks for pre-votes, if it does. Only a transfer needs none.
     cause: Option<&'static str>,
 }
@@ -26,7 +26,7 @@ impl Elections {
         let elections = Elections::default();
         let Elections { leader_changes, campaigns, step_downs, .. } = elections.clone();
         // A rate shows the first of a kind only if there was a sample before it.
-        for cause in ["timeout", "broken_connection", "transfer"] {
+        for cause in ["timeout", "broken_connection", "silence", "transfer"] {
             drop(campaigns.get_or_create(&[("cause", cause)]));
         }
         for cause in ["higher_term", "lost_quorum", "disk_stalled", "removed"] {
@@ -39,14 +39,18 @@ impl Elections {
     }
 
     pub(crate) fn on_leader_unreachable(&mut self, now: Time) {
-        self.leader_unreachable_at = Some(now);
+        self.hint = Some((now, "broken_connection"));
+    }
+
+    pub(crate) fn on_leader_silent(&mut self, now: Time) {
+        self.hint = Some((now, "silence"));
     }
 
     pub(crate) fn on_event(&mut self, event: &Event, now: impl FnOnce() -> Time) {
         match event {
             Event::BecamePreCandidate { .. } => {
-                let is_early = self.leader_unreachable_at.is_some_and(|at| now().since_us(at) < SOON_US);
-                self.cause.get_or_insert(if is_early { "broken_connection" } else { "timeout" });
+                let hint = self.hint.filter(|&(at, _)| now().since_us(at) < SOON_US);
+                self.cause.get_or_insert(hint.map_or("timeout", |(_, cause)| cause));
             }
             Event::BecameCandidate { .. } => {
                 self.campaigns.get_or_create(&[("cause", self.cause.unwrap_or("transfer"))]).inc();

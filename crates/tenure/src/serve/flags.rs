@@ -84,6 +84,9 @@ pub(crate) struct ServeArguments {
     /// How long a follower waits for the leader, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 1000)]
     election_timeout: u64,
+    /// Wait only a third of that, and at least three heartbeats, for a leader that has been punctual
+    #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set)]
+    suspect_silent_leader: bool,
     /// Take a checkpoint after this many entries
     #[arg(long, value_name = "ENTRIES", default_value_t = DEFAULT_SNAPSHOT_COUNT)]
     snapshot_count: u64,
@@ -286,6 +289,7 @@ impl ServeArguments {
             max_learners: self.max_learners,
             heartbeat_interval_ms: self.heartbeat_interval,
             election_timeout_ms: self.election_timeout,
+            suspects_silent_leader: self.suspect_silent_leader,
             max_request_bytes: self.max_request_bytes,
             max_txn_ops: self.max_txn_ops,
             quota_bytes: match self.quota_backend_bytes {

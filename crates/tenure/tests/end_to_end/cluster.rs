@@ -230,6 +230,8 @@ impl Member {
         let mut command = tenure();
         command
             .args(["serve", "--name", &self.name])
+            // Tests count terms, and an unoptimized leader beside other tests is often late.
+            .arg("--suspect-silent-leader=false")
             .arg("--data-dir")
             .arg(&self.data_dir)
             .args(["--listen-client-urls", &self.client_url(), "--advertise-client-urls", &self.client_url()])

@@ -1,6 +1,7 @@
 //! Repeated `kill -9` under load: no acknowledged write is lost, and all members converge.
 
 use crate::cluster::Cluster;
+use crate::eventually;
 use crate::load::Load;
 
 /// How much is written between two kills.
@@ -76,4 +77,20 @@ async fn without_a_quorum_nothing_is_acknowledged() {
     cluster.start().await;
     client.put("together", "v").await.expect("a quorum again");
     cluster.assert_equal().await;
+}
+
+#[tokio::test]
+async fn a_leader_that_falls_silent_is_suspected_before_the_election_timeout() {
+    // A follower that is late itself suspects nobody, so a busy machine may need another try.
+    eventually("a follower suspects it", async || {
+        let mut cluster =
+            Cluster::with_flags(3, &["--suspect-silent-leader=true", "--election-timeout=3000"]).await;
+        let leader = cluster.leader().await;
+        cluster.members[leader].process().signal(rustix::process::Signal::STOP);
+        let follower = &cluster.members[(leader + 1) % 3];
+        eventually("a put", async || follower.client().put("k", "v").await.ok()).await;
+        // After the timeout there would have been no leader to suspect.
+        follower.log().find("the leader has fallen silent")
+    })
+    .await;
 }
