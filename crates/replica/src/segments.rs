@@ -8,7 +8,8 @@
 //! more of their data is dead. So it replaces its predecessor while that is no larger than what is written anyway, like
 //! a log-structured merge tree with tiers (O'Neil et al., "The Log-Structured Merge-Tree", 1996; Bentley and Saxe's
 //! logarithmic method of 1980). There are about as many files as the number of checkpoints has binary digits, and no
-//! record is written more often than that. When more data is dead than alive, everything is written again.
+//! record is written more often than that. Large files wait until there are several of their size. When
+//! more data is dead than alive, everything is written again.
 
 use tenure_raft::EntryId;
 use tenure_store::Snapshot;
@@ -16,6 +17,11 @@ use tenure_store::Snapshot;
 /// The maximum number of files of a checkpoint. It is reached only if small files could not be merged because the
 /// deletes between them are forgotten.
 pub(crate) const MAX_SEGMENTS: usize = 32;
+/// Files of this size are merged [`FAN_OUT`] at a time instead of two: that writes about half as much in all…
+const LARGE_BYTES: u64 = 1 << 20;
+const FAN_OUT: u64 = 8;
+/// …unless there are this many files already.
+const MANY_SEGMENTS: usize = 22;
 
 /// A file with parts of a checkpoint.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -36,14 +42,17 @@ pub(crate) fn kept_segments(segments: &[Segment], state: &Snapshot, max_dead_byt
         return 0;
     }
     let mut written_bytes = state.part_bytes(last.revision);
-    let mut kept = segments.len();
+    let (mut kept, mut later_bytes) = (segments.len(), written_bytes);
     // The first segment holds the complete older state: it is replaced only when everything is written again.
-    while kept > 1
-        && segments[kept - 1].len_bytes <= written_bytes
-        && state.can_build_on(segments[kept - 2].revision)
-    {
-        written_bytes += segments[kept - 1].len_bytes;
-        kept -= 1;
+    for at in (1..segments.len()).rev().take_while(|&at| state.can_build_on(segments[at - 1].revision)) {
+        let len_bytes = segments[at].len_bytes;
+        let is_eager = len_bytes < LARGE_BYTES || at >= MANY_SEGMENTS;
+        if len_bytes * if is_eager { 1 } else { FAN_OUT - 1 } <= later_bytes {
+            (kept, written_bytes) = (at, later_bytes + len_bytes);
+        } else if len_bytes < LARGE_BYTES {
+            break;
+        }
+        later_bytes += len_bytes;
     }
     let kept_bytes: u64 = segments[..kept].iter().map(|segment| segment.len_bytes).sum();
     let max_bytes = (2 * state.checkpoint_bytes()).saturating_add(max_dead_bytes);
@@ -144,6 +153,20 @@ mod tests {
         let most = 8 * changed_bytes + whole_bytes;
         assert!(machine.written_bytes < most, "{} bytes for {changed_bytes}", machine.written_bytes);
         assert!(machine.written_bytes > changed_bytes, "nothing is missing");
+    }
+
+    #[test]
+    fn large_files_are_written_again_less_often() {
+        const CHECKPOINTS: u64 = 20;
+        let mut machine = Machine::new();
+        let value = Bytes::from(vec![7; LARGE_BYTES as usize]);
+        let put = Command::put(PutRequest { key: "k".into(), value, ..PutRequest::default() });
+        for _ in 0..CHECKPOINTS {
+            machine.apply(&put);
+            machine.checkpoint();
+            assert!(machine.segments.len() <= 10, "{} files", machine.segments.len());
+        }
+        assert!(machine.written_bytes < 2 * CHECKPOINTS * LARGE_BYTES, "{} bytes", machine.written_bytes);
     }
 
     #[test]
