@@ -13,29 +13,36 @@ use crate::{KeyValue, Revision};
 
 /// A put, or the tombstone that a delete leaves. A clone is the same record.
 #[derive(Clone)]
-pub(crate) struct Record(ThinArc<Numbers, u8>);
+pub(crate) struct Record(ThinArc<Head, u8>);
 
-/// What a record has besides its key and value. Each byte here is there a million times: so there are no nested structures,
-/// whose padding would be there too.
-struct Numbers {
+/// The numbers that every record has. Each byte here is there a million times.
+///
+/// The bytes after it are: the length of the record's [`Word`]s, these words, the key, and the value.
+#[derive(Clone, Copy)]
+struct Head {
     main: i64,
     sub: u32,
     key_bytes: u32,
-    /// 0 for a tombstone.
-    version: i64,
-    create_revision: i64,
-    lease: i64,
     /// Covers the revision, the key and the change; see [`crate::StateHash`].
     hash: u64,
-    /// The key's previous change; `main` is 0 if there is none.
-    previous_main: i64,
-    previous_sub: u32,
-    previous_bytes: u32,
-    milestone_main: i64,
-    milestone_sub: u32,
-    /// How many changes of the key came before, in the numbers of 32 bits.
-    changes_before: u32,
 }
+
+/// The other numbers, of eight bytes each. The first put of a key has none of them, unless it has a lease: they all follow from its
+/// revision. That saves a sixth of the memory of a pair of 270 bytes (ADR 26).
+#[derive(Clone, Copy)]
+enum Word {
+    /// 0 for a tombstone.
+    Version,
+    CreateRevision,
+    Lease,
+    /// This and the rest are [`Previous`]; 0 if there is none.
+    PreviousMain,
+    MilestoneMain,
+    Subs,
+    Counts,
+}
+
+const WORDS: usize = Word::Counts as usize + 1;
 
 /// The key's previous change, if this member has it; a compaction may have dropped the record. Not part of the state that
 /// members compare: it only speeds up lookups.
@@ -88,15 +95,12 @@ impl Previous {
     pub(crate) fn superseded_bytes(&self) -> u64 {
         if self.data_bytes == 0 { 0 } else { u64::from(self.data_bytes) + RECORD_OVERHEAD_BYTES }
     }
-}
 
-impl Numbers {
-    fn follow(&mut self, previous: Previous) {
-        let Previous { revision, data_bytes, changes_before, milestone } = previous;
-        (self.previous_main, self.previous_sub, self.previous_bytes) =
-            (revision.main, revision.sub, data_bytes);
-        (self.milestone_main, self.milestone_sub) = (milestone.main, milestone.sub);
-        self.changes_before = changes_before.wrapping_add(1);
+    /// Its [`Word`]s.
+    fn words(&self) -> [i64; 4] {
+        let Previous { revision, data_bytes, changes_before, milestone } = *self;
+        let pair = |high: u32, low: u32| i64::from(high) << 32 | i64::from(low);
+        [revision.main, milestone.main, pair(revision.sub, milestone.sub), pair(data_bytes, changes_before)]
     }
 }
 
@@ -116,83 +120,98 @@ impl Record {
         };
         let is_short = u32::try_from(key.len() + value.len()).is_ok();
         assert!(is_short, "no message is long enough for a pair of 4 GiB");
-        let mut numbers = Numbers {
-            main: revision.main,
-            sub: revision.sub,
-            key_bytes: key.len() as u32,
-            version,
-            create_revision,
-            lease,
-            hash: hash(revision, key, change),
-            previous_main: 0,
-            previous_sub: 0,
-            previous_bytes: 0,
-            milestone_main: 0,
-            milestone_sub: 0,
-            changes_before: 0,
-        };
-        if let Some(previous) = previous {
-            numbers.follow(previous);
-        }
+        let Revision { main, sub } = revision;
+        let head = Head { main, sub, key_bytes: key.len() as u32, hash: hash(revision, key, change) };
         // The library takes one slice, so there is a copy for a moment.
-        Self(ThinArc::from_header_and_slice(numbers, &[key, value].concat()))
+        let mut bytes = Vec::with_capacity(1 + 8 * WORDS + key.len() + value.len());
+        if (version, create_revision, lease, previous) == (1, main, 0, None) {
+            bytes.push(0);
+        } else {
+            bytes.push(8 * WORDS as u8);
+            let of_previous = previous.map_or([0; 4], |previous| previous.words());
+            bytes.extend_from_slice([version, create_revision, lease].map(i64::to_ne_bytes).as_flattened());
+            bytes.extend_from_slice(of_previous.map(i64::to_ne_bytes).as_flattened());
+        }
+        bytes.extend_from_slice(key);
+        bytes.extend_from_slice(value);
+        Self(ThinArc::from_header_and_slice(head, &bytes))
     }
 
-    fn numbers(&self) -> &Numbers {
+    fn head(&self) -> &Head {
         &self.0.header.header
     }
 
+    /// The words; and the key with the value.
+    fn parts(&self) -> (&[u8], &[u8]) {
+        let bytes = &self.0.slice;
+        bytes[1..].split_at(usize::from(bytes[0]))
+    }
+
+    fn word(&self, word: Word) -> Option<i64> {
+        self.parts().0.as_chunks().0.get(word as usize).copied().map(i64::from_ne_bytes)
+    }
+
+    fn data(&self) -> &[u8] {
+        self.parts().1
+    }
+
     pub(crate) fn revision(&self) -> Revision {
-        let Numbers { main, sub, .. } = *self.numbers();
+        let Head { main, sub, .. } = *self.head();
         Revision { main, sub }
     }
 
     pub(crate) fn key(&self) -> &[u8] {
-        &self.0.slice[..self.numbers().key_bytes as usize]
+        &self.data()[..self.head().key_bytes as usize]
     }
 
     /// The value; empty for a tombstone.
     pub(crate) fn value(&self) -> &[u8] {
-        &self.0.slice[self.numbers().key_bytes as usize..]
+        &self.data()[self.head().key_bytes as usize..]
     }
 
     pub(crate) fn hash(&self) -> u64 {
-        self.numbers().hash
+        self.head().hash
     }
 
     pub(crate) fn change(&self) -> Change<'_> {
-        let Numbers { version, create_revision, lease, .. } = *self.numbers();
         if self.is_tombstone() {
             return Change::Delete;
         }
-        Change::Put { create_revision, version, lease, value: self.value() }
+        let (version, lease) = (self.word(Word::Version).unwrap_or(1), self.lease().unwrap_or(0));
+        Change::Put { create_revision: self.create_revision(), version, lease, value: self.value() }
     }
 
     pub(crate) fn previous(&self) -> Option<Previous> {
-        let numbers = self.numbers();
-        (numbers.previous_main != 0).then(|| Previous {
-            revision: Revision { main: numbers.previous_main, sub: numbers.previous_sub },
-            data_bytes: numbers.previous_bytes,
-            changes_before: numbers.changes_before.wrapping_sub(1),
-            milestone: Revision { main: numbers.milestone_main, sub: numbers.milestone_sub },
-        })
+        let main = self.word(Word::PreviousMain).filter(|&main| main != 0)?;
+        let pair = |word| self.word(word).map(|both| ((both >> 32) as u32, both as u32));
+        let ((sub, milestone_sub), (data_bytes, changes_before)) = (pair(Word::Subs)?, pair(Word::Counts)?);
+        let milestone = Revision { main: self.word(Word::MilestoneMain)?, sub: milestone_sub };
+        Some(Previous { revision: Revision { main, sub }, data_bytes, changes_before, milestone })
     }
 
     /// What the key's next change must store about this one.
     pub(crate) fn as_previous(&self) -> Previous {
-        let Numbers { changes_before, milestone_main: main, milestone_sub: sub, .. } = *self.numbers();
+        let (revision, previous) = (self.revision(), self.previous());
+        let changes_before = previous.map_or(0, |previous| previous.changes_before.wrapping_add(1));
         let is_milestone = changes_before.is_multiple_of(MILESTONE_CHANGES);
-        let milestone = if is_milestone { self.revision() } else { Revision { main, sub } };
-        let data_bytes = if self.is_tombstone() { 0 } else { self.0.slice.len() as u32 };
-        Previous { revision: self.revision(), data_bytes, changes_before, milestone }
+        let milestone = previous.filter(|_| !is_milestone).map_or(revision, |previous| previous.milestone);
+        let data_bytes = if self.is_tombstone() { 0 } else { self.data().len() as u32 };
+        Previous { revision, data_bytes, changes_before, milestone }
     }
 
     /// Says which change of its key came before. Nobody else may have the record yet.
     pub(super) fn follow(&mut self, before: &Self) {
         let previous = before.as_previous();
+        if self.word(Word::PreviousMain).is_none() {
+            // The key was deleted, and is created again.
+            *self = Self::new(self.revision(), self.key(), self.change(), Some(previous));
+            return;
+        }
         self.0.with_arc_mut(|record| {
             let record = Arc::get_mut(record).expect("nobody else has it");
-            record.header_mut().follow(previous);
+            let (words, _) = record.slice_mut()[1..].as_chunks_mut();
+            words[Word::PreviousMain as usize..WORDS]
+                .copy_from_slice(&previous.words().map(i64::to_ne_bytes));
         });
     }
 
@@ -207,39 +226,37 @@ impl Record {
 
     /// Whether both are the same one in memory.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
-        std::ptr::eq(self.numbers(), other.numbers())
+        std::ptr::eq(self.head(), other.head())
     }
 
     pub(crate) fn is_tombstone(&self) -> bool {
-        self.numbers().version == 0
+        self.word(Word::Version) == Some(0)
     }
 
     /// The revision that created the key; 0 for a tombstone.
     pub(crate) fn create_revision(&self) -> i64 {
-        self.numbers().create_revision
+        self.word(Word::CreateRevision).unwrap_or(self.head().main)
     }
 
     /// The lease that the pair is attached to.
     pub(crate) fn lease(&self) -> Option<i64> {
-        Some(self.numbers().lease).filter(|&lease| lease != 0)
+        self.word(Word::Lease).filter(|&lease| lease != 0)
     }
 
     /// The approximate size of the record in memory.
     pub(crate) fn size_bytes(&self) -> u64 {
-        self.0.slice.len() as u64 + RECORD_OVERHEAD_BYTES
+        self.data().len() as u64 + RECORD_OVERHEAD_BYTES
     }
 
     /// The size of its key and value in an answer.
     pub(crate) fn pair_bytes(&self, keys_only: bool) -> usize {
-        if keys_only { self.key().len() } else { self.0.slice.len() }
+        if keys_only { self.key().len() } else { self.data().len() }
     }
 
     /// The pair that a put created, whose key and value are not copied; `None` for a tombstone.
     pub(crate) fn key_value(&self) -> Option<KeyValue> {
-        let Numbers { version, create_revision, lease, main: mod_revision, key_bytes, .. } = *self.numbers();
-        if self.is_tombstone() {
-            return None;
-        }
+        let Change::Put { create_revision, version, lease, .. } = self.change() else { return None };
+        let Head { main: mod_revision, key_bytes, .. } = *self.head();
         let mut key = Bytes::from_owner(Data(self.clone()));
         let value = key.split_off(key_bytes as usize);
         Some(KeyValue { key, create_revision, mod_revision, version, value, lease })
@@ -262,7 +279,7 @@ struct Data(Record);
 
 impl AsRef<[u8]> for Data {
     fn as_ref(&self) -> &[u8] {
-        &self.0.0.slice
+        self.0.data()
     }
 }
 
@@ -309,10 +326,11 @@ mod tests {
     fn a_record_whose_bytes_have_changed_is_not_intact() {
         let record = put(FIRST, 1, None);
         assert!(record.is_intact());
-        let damaged = ThinArc::from_header_and_slice(Numbers { lease: 8, ..*record.numbers() }, b"keyvalue");
-        assert!(!Record(damaged).is_intact());
-        let damaged = ThinArc::from_header_and_slice(Numbers { ..*record.numbers() }, b"kezvalue");
-        assert!(!Record(damaged).is_intact());
+        for at in [1 + 8 * Word::Lease as usize, 1 + 8 * WORDS] {
+            let mut bytes = record.0.slice.to_vec();
+            bytes[at] ^= 1;
+            assert!(!Record(ThinArc::from_header_and_slice(*record.head(), &bytes)).is_intact());
+        }
     }
 
     #[test]
@@ -329,6 +347,18 @@ mod tests {
             Record::new(Revision { main: 4, sub: 0 }, b"key", Change::Delete, Some(second.as_previous()));
         assert_eq!((tombstone.change(), tombstone.key_value()), (Change::Delete, None));
         assert_eq!(tombstone.as_previous().superseded_bytes(), 0);
-        assert_eq!(size_of::<Numbers>(), 80, "there are as many as changes");
+    }
+
+    #[test]
+    fn a_first_put_is_small_and_can_still_be_told_what_came_before() {
+        let before = Record::new(Revision { main: 1, sub: u32::MAX }, b"key", Change::Delete, None);
+        for (lease, bytes) in [(0, 25), (7, 81)] {
+            let change = Change::Put { create_revision: 2, version: 1, lease, value: b"value" };
+            let mut record = Record::new(FIRST, b"key", change, None);
+            assert_eq!(size_of::<Head>() + record.0.slice.len() - record.data().len(), bytes);
+            assert_eq!((record.change(), record.previous()), (change, None));
+            record.follow(&before);
+            assert_eq!((record.change(), record.previous()), (change, Some(before.as_previous())));
+        }
     }
 }
