@@ -7,13 +7,13 @@ import { chromium } from 'playwright-core';
 
 export const BINARY = resolve(process.env.TENURE ?? '../../target/release/tenure');
 const CHROMIUM = execFileSync('which', ['chromium'], { encoding: 'utf8' }).trim();
-const FLAGS = ['--disable-gpu', '--disable-quic', '--no-first-run', '--disable-background-networking', '--disable-component-update', '--disable-sync', '--no-sandbox'];
+const FLAGS = ['--disable-gpu', '--disable-quic', '--no-first-run', '--disable-background-networking', '--disable-component-update', '--disable-sync'];
 
 export const launch = () => chromium.launch({ executablePath: CHROMIUM, args: FLAGS });
 
 /** Starts a command of the binary, and waits until it has printed something. Returns the process and all it has printed by then. */
-export async function start(args, expected) {
-  const server = spawn(BINARY, args, { stdio: ['ignore', 'pipe', 'inherit'] });
+export async function start(args, expected, binary = BINARY, variables = {}) {
+  const server = spawn(binary, args, { env: { ...process.env, ...variables }, stdio: ['ignore', 'pipe', 'inherit'] });
   const printed = await new Promise((found, failed) => {
     let text = '';
     server.once('error', failed);

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
-import { mkdtempSync, mkdirSync, rmSync } from 'node:fs';
+import { mkdtempSync, mkdirSync, readFileSync, rmSync } from 'node:fs';
 import { request } from 'node:http';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
@@ -218,6 +218,47 @@ test('a folder shows all scenes without a server', async (t) => {
     await page.goBack();
     await page.locator('.cards').first().waitFor();
   }
+});
+
+const NO_ENGINE = !process.env.ENGINE && 'ENGINE names no build of crates/lab/wasm';
+
+test('a folder with the engine can be intervened in, without a server', { skip: NO_ENGINE }, async (t) => {
+  const folder = join(scratch, 'engine');
+  execFileSync(BINARY, ['lab', '--export', folder, '--engine', process.env.ENGINE]);
+  const site = pathToFileURL(join(folder, 'index.html')).href;
+  const page = await open(t, `${site}#scene=first-election&at=450`);
+  await page.locator('.ring .leader').click();
+  await page.getByRole('button', { name: 'Crash', exact: true }).click();
+  await page.locator('.added li').waitFor();
+  const served = await open(t, address + new URL(page.url()).hash);
+  await served.locator('.added li').waitFor();
+  assert.deepEqual(await page.locator('.story li').allTextContents(), await served.locator('.story li').allTextContents());
+  const wrong = await open(t, `${site}#scene=first-election&do=5+crash+n9`);
+  await wrong.getByRole('alert').filter({ hasText: 'there is no member n9' }).waitFor();
+  const failed = await open(t, `${site}#scene=two-phase&set=impatient:1,loss:10,seed:3&at=100`);
+  await failed.getByRole('button', { name: 'Which moment decided it?' }).click();
+  await failed.getByRole('button', { name: /^Between \d+ and \d+ ms$/ }).waitFor();
+});
+
+test('the engine plays all scenes and 200 seeds as the binary does', { skip: NO_ENGINE }, async () => {
+  const { instance } = await WebAssembly.instantiate(readFileSync(process.env.ENGINE));
+  const { memory, tenure_buffer, tenure_ask } = instance.exports;
+  const buffer = (length, at = tenure_buffer(length)) => Buffer.from(memory.buffer, at, length);
+  const scenes = (await (await fetch(`${address}data/scenes`)).json()).map(({ name }) => ['scene', name]);
+  for (const field of [...scenes, ...Array.from({ length: 200 }, (_, seed) => ['seed', String(seed + 1)])]) {
+    const native = await (await fetch(`${address}data/run?${field.join('=')}`)).text();
+    const question = JSON.stringify(['run', [field]]);
+    buffer(question.length).write(question);
+    // The whole recording, with the hash of its trace.
+    assert.ok(buffer(tenure_ask()).toString() === `{"Ok":${native}}`, field.join(' '));
+  }
+});
+
+test('without the rule of the own term, figure 8 ends badly', { skip: !process.env.PLANTED && 'PLANTED names no binary' }, async (t) => {
+  const planted = await start(['lab', '--port', '0'], /http:\S+/, process.env.PLANTED, { TENURE_PLANTED: 'commit-by-counting' });
+  t.after(() => planted.server.kill());
+  const page = await open(t, `${planted.printed.match(/http:\S+/)[0]}#scene=figure-8`);
+  await page.locator('.judged').filter({ hasText: 'A rule was broken' }).waitFor();
 });
 
 test('a wrong link is explained', async (t) => {

@@ -1,6 +1,7 @@
 // Where runs come from: the server of `tenure lab`, a folder that it has written (`--export`), or this very file (`--record`).
 
 import { query } from './address.js';
+import { Engine } from './engine.js';
 
 /**
  * @typedef {import('./address.js').Place} Place
@@ -24,13 +25,19 @@ async function fetched(path) {
   return response.json();
 }
 
-/** @type {Source} */
-const served = {
+/**
+ * @param {Source['scenes']} scenes
+ * @param {(question: string, query: string) => Promise<any>} ask
+ * @returns {Source}
+ */
+const playing = (scenes, ask) => ({
   plays: true,
-  scenes: () => fetched('data/scenes'),
-  run: (place) => fetched(`data/run?${query(place)}`),
-  branches: (place, round) => fetched(`data/decide?${query(place)}&round=${round}`),
-};
+  scenes,
+  run: (place) => ask('run', query(place)),
+  branches: (place, round) => ask('decide', `${query(place)}&round=${round}`),
+});
+
+const served = playing(() => fetched('data/scenes'), (question, fields) => fetched(`data/${question}?${fields}`));
 
 const isLost = () => Promise.reject(new Error('This copy has recorded scenes only. “tenure lab” plays them again with your changes.'));
 
@@ -55,9 +62,17 @@ const exported = {
   branches: isLost,
 };
 
+/** @type {Promise<Engine> | undefined} */
+let engine;
+const withEngine = playing(exported.scenes, async (question, fields) => {
+  engine ??= loaded('engine').then((code) => new Engine(code));
+  return (await engine).ask(question, fields);
+});
+
 /** The one run of this file. */
 export const recorded = document.getElementById('recorded')?.textContent;
 
-export const source = document.querySelector('meta[name=exported]') ? exported : served;
+const folder = document.querySelector('meta[name=exported]')?.getAttribute('content');
+export const source = folder === 'engine' ? withEngine : folder ? exported : served;
 /** Whether the reader can intervene. */
 export const plays = source.plays && !recorded;

@@ -41,7 +41,7 @@ mod page;
 pub use console::console_file;
 pub use decide::{Branches, decide};
 pub use order::{Order, OrderError, Source};
-pub use page::{PageFile, catalogue, decided, exported, page_file, page_with, shown};
+pub use page::{PageFile, Question, catalogue, exported, page_file, page_with, shown};
 pub use play::play;
 pub use recording::{Flight, Moment, Recording, Request, Verdict};
 pub use scene::{Fact, Scene};

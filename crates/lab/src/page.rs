@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use tenure_protocols::Protocol;
 
 use crate::beside;
 use crate::decide::decide;
-use crate::order::{Order, Source};
+use crate::order::{Order, OrderError, Source};
 use crate::play::play;
 use crate::recording::Recording;
 use crate::scene::Scene;
@@ -41,9 +41,9 @@ const STYLE_LINK: &str = "<link rel=\"stylesheet\" href=\"lab.css\">";
 const MAIN_SCRIPT: &str = "<script type=\"module\" src=\"main.js\"></script>";
 const STYLE: &str = include_str!("../page/lab.css");
 /// The scripts, as modules that import each other.
-const MODULES: [PageFile; 26] = files!(
+const MODULES: [PageFile; 27] = files!(
     "text/javascript; charset=utf-8":
-    "address.js" "changes.js" "dom.js" "etcdctl.js" "futures.js" "glyphs.js" "guide.js" "lanes.js" "list.js" "logs.js" "main.js" "now.js" "panel.js" "player.js" "prompt.js" "recording.js" "ring.js" "settings.js" "source.js" "strip.js" "text.js" "theme.js" "timeline.js" "tours.js" "twin.js" "verdict.js"
+    "address.js" "changes.js" "dom.js" "engine.js" "etcdctl.js" "futures.js" "glyphs.js" "guide.js" "lanes.js" "list.js" "logs.js" "main.js" "now.js" "panel.js" "player.js" "prompt.js" "recording.js" "ring.js" "settings.js" "source.js" "strip.js" "text.js" "theme.js" "timeline.js" "tours.js" "twin.js" "verdict.js"
 );
 
 /// The file with this name.
@@ -99,7 +99,8 @@ pub fn page_with(order: &Order) -> String {
 }
 
 /// The page and all scenes, as files for a folder that needs no server: names, and what they contain.
-pub fn exported() -> Vec<(String, String)> {
+/// With an `engine` (`crates/lab/wasm`) the page plays the runs itself, so the reader can intervene; otherwise they are recorded.
+pub fn exported(engine: Option<&[u8]>) -> Vec<(String, String)> {
     let data = |name: &str, json: &str| {
         (format!("data/{name}.js"), format!("(globalThis.tenureLab ??= {{}})[\"{name}\"] = {json};\n"))
     };
@@ -107,8 +108,12 @@ pub fn exported() -> Vec<(String, String)> {
         let order = Order::parse([("scene", scene.name)]).expect("a test parses all scenes");
         data(scene.name, &shown(&order))
     };
-    let page = ("index.html".to_owned(), one_file("<meta name=\"exported\">"));
-    [page, data("scenes", &catalogue())].into_iter().chain(scenes().iter().map(scene)).collect()
+    let (kind, runs) = match engine {
+        Some(engine) => ("engine", vec![data("engine", &format!("\"{}\"", BASE64_STANDARD.encode(engine)))]),
+        None => ("recordings", scenes().iter().map(scene).collect()),
+    };
+    let page = ("index.html".to_owned(), one_file(&format!("<meta name=\"exported\" content=\"{kind}\">")));
+    [page, data("scenes", &catalogue())].into_iter().chain(runs).collect()
 }
 
 /// The page with its style and its modules in it.
@@ -177,9 +182,28 @@ impl ShownSetting {
     }
 }
 
-/// Plays a round of other futures of a run that fails: see [`decide`]. Returns them as JSON, or `null` if it does not fail.
-pub fn decided(order: &Order, round: u64) -> String {
-    serde_json::to_string(&decide(order, round)).expect("numbers are JSON")
+/// What the page asks about a run: of the server, or of the engine in the browser.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Question {
+    /// What happens: see [`shown`].
+    Run,
+    /// The field `round` of its other futures, or `null` if it does not fail: see [`decide`].
+    Decide,
+}
+
+impl Question {
+    /// The answer as JSON, for the run that these fields of an address describe.
+    pub fn answer(self, fields: &[(String, String)]) -> Result<String, OrderError> {
+        let order = Order::parse(fields.iter().map(|(name, value)| (name.as_str(), value.as_str())))?;
+        let round = fields.iter().find(|(name, _)| name == "round").and_then(|(_, value)| value.parse().ok());
+        Ok(match self {
+            Question::Run => shown(&order),
+            Question::Decide => {
+                serde_json::to_string(&decide(&order, round.unwrap_or(0))).expect("numbers are JSON")
+            }
+        })
+    }
 }
 
 /// Plays an order. Returns what the page shows of it, as JSON.

@@ -37,9 +37,12 @@ pub(crate) struct LabArguments {
     /// The file for --record
     #[arg(short, long, value_name = "FILE", requires = "record")]
     output: Option<PathBuf>,
-    /// Write the page and all scenes into a folder, for any web server or none; they cannot be changed there
+    /// Write the page and all scenes into a folder, for any web server or none
     #[arg(long, value_name = "DIR", conflicts_with_all = ["record", "tell"])]
     export: Option<PathBuf>,
+    /// Put this build of crates/lab/wasm into the folder, so that runs can be changed there too
+    #[arg(long, value_name = "FILE", requires = "export")]
+    engine: Option<PathBuf>,
     /// Print what happens in a run, in words
     #[arg(long, value_name = "SCENE|SEED", conflicts_with = "record")]
     tell: Option<String>,
@@ -67,7 +70,7 @@ pub(crate) fn main(arguments: &LabArguments) -> ExitCode {
     } else if let Some(run) = &arguments.tell {
         arguments.order(run).map_err(Into::into).and_then(|order| tell_run(&order))
     } else if let Some(folder) = &arguments.export {
-        export(folder)
+        export(folder, arguments.engine.as_deref())
     } else if let Some(run) = &arguments.decide {
         arguments.order(run).map_err(Into::into).and_then(|order| print_curve(&order))
     } else if let (Some(run), Some(output)) = (&arguments.record, &arguments.output) {
@@ -127,10 +130,16 @@ fn record(order: &Order, output: &Path) -> anyhow::Result<()> {
     std::fs::write(output, page_with(order)).with_context(|| format!("cannot write {}", output.display()))
 }
 
-fn export(folder: &Path) -> anyhow::Result<()> {
+fn export(folder: &Path, engine: Option<&Path>) -> anyhow::Result<()> {
+    let read = |file: &Path| {
+        let code = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
+        anyhow::ensure!(code.starts_with(b"\0asm"), "{} is no WebAssembly", file.display());
+        Ok(code)
+    };
+    let engine = engine.map(read).transpose()?;
     std::fs::create_dir_all(folder.join("data"))
         .with_context(|| format!("cannot create {}", folder.display()))?;
-    for (name, content) in exported() {
+    for (name, content) in exported(engine.as_deref()) {
         let path = folder.join(name);
         std::fs::write(&path, content).with_context(|| format!("cannot write {}", path.display()))?;
     }

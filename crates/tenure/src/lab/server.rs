@@ -6,11 +6,11 @@
 use std::sync::{Arc, OnceLock};
 
 use axum::Router;
-use axum::extract::{Query, State};
+use axum::extract::{Path, Query, State};
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::Response;
 use axum::routing::get;
-use tenure_lab::{Order, catalogue, decided, page_file, shown};
+use tenure_lab::{Question, catalogue, page_file};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 
@@ -30,8 +30,7 @@ pub(super) async fn run(listener: TcpListener, port: u16) -> std::io::Result<()>
     let lab = Lab { names: OwnNames::at(port), runs: Semaphore::new(MAX_RUNS), catalogue: OnceLock::new() };
     let router = Router::new()
         .route("/data/scenes", get(list))
-        .route("/data/run", get(play))
-        .route("/data/decide", get(branch))
+        .route("/data/{question}", get(ask))
         .fallback(get(file))
         .with_state(Arc::new(lab));
     axum::serve(listener, router).await
@@ -52,27 +51,13 @@ async fn list(State(lab): State<Arc<Lab>>, headers: HeaderMap) -> Response {
     lab.work(&headers, move || Ok(asked.catalogue.get_or_init(catalogue).clone())).await
 }
 
-async fn play(
+async fn ask(
     State(lab): State<Arc<Lab>>,
+    Path(question): Path<Question>,
     Query(fields): Query<Vec<(String, String)>>,
     headers: HeaderMap,
 ) -> Response {
-    lab.work(&headers, move || order_of(&fields).map(|order| shown(&order))).await
-}
-
-/// One round of branches from a run that fails, as JSON; `null` if it does not fail.
-async fn branch(
-    State(lab): State<Arc<Lab>>,
-    Query(fields): Query<Vec<(String, String)>>,
-    headers: HeaderMap,
-) -> Response {
-    let round = fields.iter().find(|(name, _)| name == "round").and_then(|(_, value)| value.parse().ok());
-    lab.work(&headers, move || order_of(&fields).map(|order| decided(&order, round.unwrap_or(0)))).await
-}
-
-fn order_of(fields: &[(String, String)]) -> Result<Order, String> {
-    let fields = fields.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-    Order::parse(fields).map_err(|error| error.to_string())
+    lab.work(&headers, move || question.answer(&fields).map_err(|error| error.to_string())).await
 }
 
 impl Lab {
