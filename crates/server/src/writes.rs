@@ -15,7 +15,7 @@ use std::time::Duration;
 use tenure_api::ApiError;
 use tenure_store::{Command, KeyCommand, RequestOp, TxnRequest};
 use tokio::sync::oneshot;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::clients::{Origin, Use};
 
@@ -30,6 +30,8 @@ const RANGE_BYTES: usize = 64 << 10;
 const CREDIT_BYTES: u64 = 1 << 20;
 /// After this time a write is refused: it is certainly not done.
 const MAX_WAIT: Duration = Duration::from_secs(5);
+/// While a write has waited this long, further ones of its connection are refused at once: they would only wait longer.
+const LONG_WAIT: Duration = Duration::from_secs(2);
 /// How many shares are remembered before those are looked for that are no longer needed.
 const FEW_SHARES: usize = 1024;
 
@@ -72,6 +74,8 @@ struct State {
     last_number: u64,
     shares: Shares<Option<IpAddr>>,
     hosts: BTreeMap<Option<IpAddr>, Host>,
+    /// When each [`Place`] was taken, by connection and number.
+    since: BTreeMap<(u64, u64), Instant>,
 }
 
 /// A host whose writes wait, or did a moment ago.
@@ -165,7 +169,11 @@ impl Writes {
     }
 
     async fn wait(&self, bytes: usize) -> Result<UnderWay, ApiError> {
-        let mut place = self.join(Origin::served(), bytes);
+        let origin = Origin::served();
+        if self.lock().has_waited_long(origin.connection) {
+            return Err(ApiError::TooManyRequests);
+        }
+        let mut place = self.join(origin, bytes);
         match timeout(MAX_WAIT, &mut place.turn).await {
             Ok(turn) => turn.map_err(|_| ApiError::Stopped),
             Err(_) => Err(ApiError::TooManyRequests),
@@ -178,13 +186,14 @@ impl Writes {
         // First of all: if there is no room then, the next write that ends finds that somebody waits.
         self.0.waiting.fetch_add(1, SeqCst);
         let number = state.last_number;
+        state.since.insert((origin.connection, number), Instant::now());
         let host = state.hosts.entry(origin.host).or_default();
         let position = Position { begin: host.shares.begin(&origin.connection), bytes, number };
         host.shares.give(origin.connection, bytes);
         let (sender, turn) = oneshot::channel();
         host.waiting.insert(position, sender);
         self.hand_out(&mut state);
-        Place { writes: self.clone(), host: origin.host, position, turn }
+        Place { writes: self.clone(), origin, position, turn }
     }
 
     /// Lets those begin whose turn it is.
@@ -209,6 +218,11 @@ impl Writes {
 }
 
 impl State {
+    fn has_waited_long(&self, connection: u64) -> bool {
+        let oldest = self.since.range((connection, 0)..=(connection, u64::MAX)).next();
+        oldest.is_some_and(|(_, since)| since.elapsed() >= LONG_WAIT)
+    }
+
     /// When the next turn begins, of which length and whose it is.
     fn next(&self) -> Option<(u64, usize, Option<IpAddr>)> {
         let first = |(host, it): (&Option<IpAddr>, &Host)| {
@@ -240,7 +254,7 @@ impl Drop for UnderWay {
 /// A place among those that wait, which is left however the wait ends.
 struct Place {
     writes: Writes,
-    host: Option<IpAddr>,
+    origin: Origin,
     position: Position,
     turn: oneshot::Receiver<UnderWay>,
 }
@@ -249,7 +263,8 @@ impl Drop for Place {
     /// The receiver is dropped after this, and with it a turn that has come too late.
     fn drop(&mut self) {
         let mut state = self.writes.lock();
-        let waiting = state.hosts.get_mut(&self.host).map(|host| &mut host.waiting);
+        state.since.remove(&(self.origin.connection, self.position.number));
+        let waiting = state.hosts.get_mut(&self.origin.host).map(|host| &mut host.waiting);
         if waiting.and_then(|waiting| waiting.remove(&self.position)).is_some() {
             self.writes.0.waiting.fetch_sub(1, SeqCst);
             // It may have been too large for what is free.
@@ -355,6 +370,19 @@ mod tests {
         assert!(bytes > LARGE, "they do not wait for it either");
         drop(under_way.remove(0));
         assert!(next.turn.try_recv().is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_that_is_far_behind_is_refused_at_once_and_no_other() {
+        let writes = Writes::default();
+        let _full = writes.begin(MAX_BYTES).await.expect("there is room");
+        for (behind, waits) in [(Origin::served(), Duration::ZERO), (from(1, 7), MAX_WAIT)] {
+            let _place = writes.join(behind, LARGE);
+            tokio::time::advance(LONG_WAIT).await;
+            let asked = Instant::now();
+            assert_eq!(writes.begin(1).await.err(), Some(ApiError::TooManyRequests));
+            assert_eq!(asked.elapsed(), waits);
+        }
     }
 
     #[tokio::test(start_paused = true)]
