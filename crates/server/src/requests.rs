@@ -41,8 +41,10 @@ pub(crate) struct Counted<B> {
     /// The longest message that is not refused.
     max_message_bytes: usize,
     message: Message,
-    /// What was taken for the current message.
+    /// What the current message needs so far.
     message_bytes: usize,
+    /// What was taken: enough for the largest message. It may still be there when the next one begins, or the buffer that it was in.
+    taken_bytes: usize,
     /// Whether a message has begun to arrive.
     has_begun: bool,
     /// Fires when nothing has arrived for too long in the middle of a message, or before the first.
@@ -53,25 +55,32 @@ impl<B> Counted<B> {
     /// The body of a request for which this was taken.
     pub(crate) fn new(body: B, taken: Arc<Taken>, max_message_bytes: usize) -> Self {
         let message = Message::default();
-        Counted { body, taken, max_message_bytes, message, message_bytes: 0, has_begun: false, alarm: None }
+        Counted {
+            body,
+            taken,
+            max_message_bytes,
+            message,
+            message_bytes: 0,
+            taken_bytes: 0,
+            has_begun: false,
+            alarm: None,
+        }
     }
 
     fn count(&mut self, mut data: &[u8]) -> Result<(), ApiError> {
         self.alarm = None;
         self.has_begun |= !data.is_empty();
-        let Counted { taken, message_bytes, .. } = self;
+        let (message_bytes, mut largest_bytes) = (&mut self.message_bytes, self.taken_bytes);
         let Message { prefix, prefix_bytes, missing_bytes } = &mut self.message;
         while !data.is_empty() {
             if *prefix_bytes == PREFIX_BYTES {
                 let bytes = data.len().min(*missing_bytes);
-                taken.take(bytes)?;
                 *message_bytes += bytes;
                 *missing_bytes -= bytes;
                 data = &data[bytes..];
             } else {
-                if *prefix_bytes == 0 && *message_bytes > 0 {
-                    // The messages before this one have been handled.
-                    taken.give_back(std::mem::take(message_bytes));
+                if *prefix_bytes == 0 {
+                    *message_bytes = 0;
                 }
                 let bytes = data.len().min(PREFIX_BYTES - *prefix_bytes);
                 prefix[*prefix_bytes..*prefix_bytes + bytes].copy_from_slice(&data[..bytes]);
@@ -84,14 +93,17 @@ impl<B> Counted<B> {
                 *missing_bytes = u32::from_be_bytes(length) as usize;
                 if compression != 0 {
                     // Its largest possible size when decompressed, up to the longest allowed message.
-                    let expanded = missing_bytes.saturating_mul(MAX_EXPANSION).min(self.max_message_bytes);
-                    taken.take(expanded)?;
-                    *message_bytes += expanded;
+                    *message_bytes += missing_bytes.saturating_mul(MAX_EXPANSION).min(self.max_message_bytes);
                 }
             }
             if *prefix_bytes == PREFIX_BYTES && *missing_bytes == 0 {
                 *prefix_bytes = 0;
             }
+            largest_bytes = largest_bytes.max(*message_bytes);
+        }
+        if largest_bytes > self.taken_bytes {
+            self.taken.take(largest_bytes - self.taken_bytes)?;
+            self.taken_bytes = largest_bytes;
         }
         Ok(())
     }
@@ -201,9 +213,10 @@ mod tests {
                 body.count(piece).expect("there is room");
             }
             assert!(!body.is_amid_a_message());
-            assert_eq!(client.taken(), of_request + 9, "what was handled is not counted");
+            assert_eq!(client.taken(), of_request + 9, "only the largest counts");
             body.count(&[0]).expect("there is room");
             assert!(body.is_amid_a_message());
+            assert_eq!(client.taken(), of_request + 9, "also when another one follows");
         }
         assert_eq!(client.taken(), 0);
     }
