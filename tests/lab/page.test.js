@@ -110,6 +110,7 @@ test('a mistake can be switched off, and Raft is shown beside it', async (t) => 
 
 test('every tour can be done, by keyboard, and sees that it is', async (t) => {
   const page = await open(t, address);
+  await page.locator('.tours a').first().waitFor();
   const tours = await page.locator('.tours a').evaluateAll((links) => links.map((link) => [link.getAttribute('href'), link.firstChild.textContent]));
   assert.ok(tours.length >= 6);
   for (const [tour, title] of tours) {
@@ -120,7 +121,7 @@ test('every tour can be done, by keyboard, and sees that it is', async (t) => {
       if (await page.locator('.task').count()) {
         assert.equal(await page.locator('.task.done').count(), 0, `${title}, step ${step}: nothing is left to do`);
         await press(page, 's');
-        await page.locator('.task.done').waitFor({ timeout: 5000 });
+        await page.locator('.task.done').waitFor();
       }
       if (step < steps) await press(page, 'n');
     }

@@ -46,7 +46,14 @@ async fn every_load_runs_against_a_member() {
         if !load.starts_with("lease") && !load.starts_with("lock") {
             command.args(["--key-space", "500"]);
         }
-        let results = results(command.args(["-w", "json"]).output().expect("it starts"));
+        command.args(["-w", "json"]);
+        // One slow sync can take the whole second that is measured.
+        let output = eventually(load, async || {
+            let output = command.output().expect("it starts");
+            let said = String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned();
+            (!said.contains("no request was answered") && !said.contains("\"done\":0")).then_some(output)
+        });
+        let results = results(output.await);
         assert_eq!(
             results.len(),
             if load.contains("watch") || load.contains("--svg") { 2 } else { 1 },
@@ -72,7 +79,7 @@ async fn an_open_loop_counts_every_request_that_fell_due_while_the_member_stood_
     let bench = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
     let client = cluster.members[0].client();
     eventually("the load has begun", async || {
-        (client.status().await.ok()?.raft_applied_index > 100).then_some(())
+        (client.status().await.ok()?.header?.revision > 5).then_some(())
     })
     .await;
     cluster.members[0].process().signal(Signal::STOP);

@@ -53,7 +53,8 @@ impl Console {
 async fn the_console_adds_encryption_and_a_user_for_who_knows_its_secret() {
     let folder = TempDir::new().expect("a folder");
     let mut cluster = Cluster::of(1, &[]);
-    let command = encrypted(&cluster, 0, &["--auto-tls".to_owned(), "--peer-auto-tls".to_owned()]);
+    let command =
+        encrypted(&cluster, 0, &["--auto-tls", "--peer-auto-tls", "--bcrypt-cost=4"].map(str::to_owned));
     cluster.members[0].launch(command);
     let port = cluster.members[0].client_port;
     let trusting = ["--insecure-skip-tls-verify".to_owned()];

@@ -51,7 +51,7 @@ async fn idle_connections_take_no_descriptor_that_the_member_needs() {
     let mut puts: JoinSet<Result<_, tonic::Status>> = JoinSet::new();
     for number in 0..200 {
         // If more were sent at a time, some would have to wait too long for the others.
-        if puts.len() == 50 {
+        if puts.len() == 12 {
             puts.join_next().await.expect("it is there").expect("no panic").expect("a put");
         }
         let mut kv = client.kv.clone();

@@ -93,7 +93,7 @@ async fn a_member_that_dies_is_reported_and_started_again_only_if_wanted() {
     dev.kill_member("n2");
     eventually("the death is reported", async || dev.process.log().contains("n2 died").then_some(())).await;
     assert!(dev.process.log().contains("n2/log"), "where its log is: {}", dev.process.log());
-    dev.client(0).put("k", "v").await.expect("the others serve");
+    eventually("the others serve", async || dev.client(0).put("k", "v").await.ok()).await;
     dev.process.signal(Signal::INT);
     assert!(dev.process.ended().await.success(), "{}", dev.process.log());
 

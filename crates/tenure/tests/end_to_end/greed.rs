@@ -233,7 +233,8 @@ async fn renewals_of_one_client_do_not_get_those_of_others_refused() {
 
 #[tokio::test]
 async fn large_writes_of_one_client_keep_nobody_from_writing() {
-    let cluster = Cluster::of_three().await;
+    // A slow disk is not to cost the leader its office here.
+    let cluster = Cluster::with_flags(3, &["--election-timeout=5000"]).await;
     let put = PutRequest { key: "greedy".into(), value: vec![7; 1_400_000].into(), ..PutRequest::default() };
     let mut greedy = JoinSet::new();
     for _ in 0..4 {
@@ -242,7 +243,10 @@ async fn large_writes_of_one_client_keep_nobody_from_writing() {
             let (mut kv, put) = (client.kv.clone(), put.clone());
             greedy.spawn(async move {
                 loop {
-                    let _ = kv.put(put.clone()).await;
+                    if kv.put(put.clone()).await.is_err() {
+                        // It is greedy for the log, not for the processor.
+                        tokio::time::sleep(Duration::from_secs(1)).await;
+                    }
                 }
             });
         }

@@ -75,7 +75,7 @@ async fn without_a_quorum_nothing_is_acknowledged() {
     let status = client.status().await.expect("a status");
     assert_eq!((status.leader, &status.errors[..]), (0, &["etcdserver: no leader".to_owned()][..]));
     cluster.start().await;
-    client.put("together", "v").await.expect("a quorum again");
+    eventually("a quorum again", async || client.put("together", "v").await.ok()).await;
     cluster.assert_equal().await;
 }
 

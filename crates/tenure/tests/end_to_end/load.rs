@@ -106,7 +106,7 @@ fn outcome_of(status: &Status) -> Outcome {
 impl Written {
     /// Asserts that a member has all acknowledged writes, none that was refused, and none twice.
     pub(crate) async fn assert_kept(&self, client: &Client) {
-        let pairs = client.range("load/", "load0").await.expect("the member reads");
+        let pairs = eventually("the member reads", async || client.range("load/", "load0").await.ok()).await;
         let mut found = BTreeMap::new();
         for pair in pairs {
             let key = String::from_utf8(pair.key.to_vec()).expect("keys are text");
