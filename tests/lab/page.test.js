@@ -73,6 +73,21 @@ test('an intervention changes the future and not the past, and undo takes it bac
   assert.deepEqual(await story(), before);
 });
 
+test('every button of a member and of a link is an intervention that can be played', async (t) => {
+  for (const chosen of ['.ring .leader', '.ring .link']) {
+    for (let at = 0, count = 1; at < count; at++) {
+      const page = await open(t, `${address}#scene=bench&set=members:3,spares:1&do=20+timeout+n1,200+learner+n1+n4&at=900`);
+      await page.locator(chosen).first().dispatchEvent('click');
+      const buttons = page.locator('.dock .choices button');
+      await buttons.filter({ hasText: /Replace by n4|Reorder/ }).waitFor();
+      count = await buttons.count();
+      await buttons.nth(at).click();
+      await page.locator('.added li').nth(2).waitFor();
+      await page.close();
+    }
+  }
+});
+
 test('a link restores the run and its moment', async (t) => {
   const first = await open(t, `${address}#scene=first-election&do=300+crash+n3&at=200`);
   await first.locator('.added li').waitFor();

@@ -21,10 +21,12 @@ export class Changes {
     this.prompt = hands && player.run.unknown.length === 0 ? new Prompt(player, hands.intervene) : null;
     const hint = hands ? 'Choose a member or a link, and decide what happens to it now. The past stays as it is; the future is played again.'
       : 'Choose a member or a message to see more. To intervene, run “tenure lab”.';
+    const later = script.filter(({ t }) => t >= (added.at(-1)?.t ?? Infinity));
     this.element = html('section', { class: 'box changes' },
       html('h2', {}, added.length > 0 ? 'You did' : hands ? 'Break something' : 'Look closer'),
       added.length > 0 ? list(added, 'added') : html('p', {}, hint),
       player.other && html('p', { class: 'quiet' }, ...this.difference()),
+      later.length > 0 && html('p', { class: 'quiet' }, `The scene goes on with its own steps until ${Math.max(...later.map(({ t }) => t)).toFixed(0)} ms, and may undo yours.`),
       hands && html('div', { class: 'choices' }, added.length > 0 && html('button', { onclick: hands.undo }, 'Undo the last'), added.length > 0 && html('button', { onclick: hands.compare, 'aria-pressed': String(player.isCompared) }, 'Two futures'), this.heal),
       this.prompt && this.prompt.element,
       script.length > 0 && html('details', {}, html('summary', {}, 'What the scene itself does'), list(script)),
@@ -41,6 +43,6 @@ export class Changes {
     const { player } = this;
     if (!player.parting) return ['Your last change has changed nothing.'];
     const { t, here, there } = player.parting;
-    return [html('button', { class: 'parting', onclick: () => player.rest(t) }, `After ${t.toFixed(0)} ms`), ` your last change makes a difference. First comes: ${here}${there ? `; without it: ${there}` : ''}.`];
+    return [html('button', { class: 'parting', onclick: () => player.rest(t) }, `After ${t.toFixed(0)} ms`), ` the run differs by your last change. The first event that shows it: ${here}${there ? `; without it: ${there}` : ''}.`];
   }
 }

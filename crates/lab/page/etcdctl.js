@@ -19,8 +19,8 @@ import { roleOf } from './ring.js';
 
 /** What can be typed, with an example. */
 export const COMMANDS = [
-  'put a red', 'get a', 'get a --consistency=s', 'del a', 'txn ver("a") = "0" put a red', 'lock jobs', 'lease grant 2', 'lease keep-alive 7', 'lease revoke 7',
-  'member list', 'member add n4', 'member remove n2', 'move-leader n2', 'endpoint status', 'endpoint health',
+  'put a red', 'get a', 'get a --consistency=s', 'del a', 'compaction 2', 'txn ver("a") = "0" put a red', 'lock jobs', 'lease grant 2', 'lease keep-alive 7', 'lease revoke 7',
+  'member list', 'member add n4', 'member add n4 --learner', 'member promote n4', 'member remove n2', 'move-leader n2', 'endpoint status', 'endpoint health',
 ];
 const KEY = /^[a-h]$/;
 /** An answer takes about so long, so that the next question of the same client can follow. */
@@ -72,6 +72,7 @@ const MEANINGS = {
     return { steps: [`${flags.includes('--consistency=s') ? 'peek' : 'get'} n${machine + 1} ${keyOf(key)}`] };
   },
   del: ([key], { machine }) => ({ steps: [`delete n${machine + 1} ${keyOf(key)}`] }),
+  compaction: ([revision = ''], { machine }) => ({ steps: [`compact n${machine + 1} ${revision}`] }),
   txn(_, { machine, run }, __, command) {
     const parts = /\b(ver|version|mod|create|val|value)\("?([a-h])"?\)\s*(=|!=|<|>)\s*"?([\w.-]+)"?\W+put\s+([a-h])\s+"?([\w.-]+)"?/.exec(command);
     if (!parts || parts[2] !== parts[5]) throw new Error('here a txn compares one key and then writes it: txn ver("a") = "0" put a red');
@@ -91,12 +92,13 @@ const MEANINGS = {
     if (!verb || !Number(id)) throw new Error('lease grant SECONDS, lease keep-alive ID or lease revoke ID');
     return { steps: [verb === 'lease' ? `lease ${name} ${newClient(run)} ${id}` : `${verb} ${name} ${id}`] };
   },
-  member([what, id], context) {
+  member([what, id], context, flags) {
     const { machine, run } = context;
     if (what === 'list') return { output: members(context) };
     const other = `n${memberOf(id, run) + 1}`;
-    if (what !== 'add' && what !== 'remove') throw new Error('member list, member add NAME or member remove NAME');
-    return { steps: [`${what} n${machine + 1} ${other}`], heard: 'now counts' };
+    if (!['add', 'promote', 'remove'].includes(what)) throw new Error('member list, or member add, promote or remove NAME');
+    const verb = what === 'add' && flags.includes('--learner') ? 'learner' : what;
+    return { steps: [`${verb} n${machine + 1} ${other}`], heard: 'now counts' };
   },
   'move-leader'([id], { run, t }) {
     const target = `n${memberOf(id, run) + 1}`;

@@ -19,6 +19,7 @@ import { Verdict } from './verdict.js';
 
 const main = /** @type {HTMLElement} */ (document.querySelector('main'));
 const problem = /** @type {HTMLElement} */ (document.querySelector('.problem'));
+const KEY = 'Choose a member or a link. A grey arc is a timer running down, a dot a message; a red bar is at the end of a link where nothing arrives.';
 /** @type {Player | null} */
 let player = null;
 /** @type {Guide | null} */
@@ -148,7 +149,7 @@ function open(run, wanted, before = null, other = before?.run ?? null) {
   const top = scrollY;
   main.replaceChildren(html('div', { class: 'run' },
     html('h1', {}, title, !recorded && copier()),
-    html('div', { class: 'stage' }, ring, second), html('div', { class: 'beside' }, words, verdict, story), logs, changes, html('div', { class: 'over-time' }, ...lanes.map((view) => view.element))), bar);
+    html('div', { class: 'stage' }, ring, second, html('p', { class: 'quiet key' }, KEY)), html('div', { class: 'beside' }, words, verdict, story), logs, changes, html('div', { class: 'over-time' }, ...lanes.map((view) => view.element))), bar);
   bar.prepend(dock);
   scrollTo(0, before ? top : 0);
   its.draw();
@@ -172,10 +173,10 @@ function beside({ run, other, isCompared }, wanted) {
 /** Copies the address, which holds everything. */
 function copier() {
   const button = html('button', { class: 'copy', onclick: async () => {
-    player?.onrest();
+    player?.rest();
     await navigator.clipboard.writeText(location.href);
-    button.textContent = 'Copied';
-    setTimeout(() => (button.textContent = 'Copy link'), 1500);
+    button.textContent = location.hostname === '127.0.0.1' ? 'Copied: it opens wherever “tenure lab” runs' : 'Copied';
+    setTimeout(() => (button.textContent = 'Copy link'), 3000);
   } }, 'Copy link');
   return button;
 }

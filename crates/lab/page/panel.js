@@ -62,7 +62,10 @@ export class Panel {
     }
     if (machines > 1) choices.push(isCut ? ['Connect', `heal ${name}`] : ['Cut off', `cut ${name}`]);
     choices.push(...this.membership(name));
-    return [`${name} ${facts} ${isCut} ${choices.length}`, () => [html('h2', {}, name), html('p', {}, facts.join(' · ')), this.buttons(choices)]];
+    /** @type {[string, string][]} */
+    const rare = state.health !== 'up' ? [] : [['Take a snapshot', `snapshot ${name}`], ['Fill its disk', `fill ${name} 1000`], ['Rot its disk', `rot ${name}`],
+      ['Slow clock', `drift ${name} 20`], ['Fast clock', `drift ${name} 500`], ['Right clock', `drift ${name} 100`]];
+    return [`${name} ${facts} ${isCut} ${choices.length}`, () => [html('h2', {}, name), html('p', {}, facts.join(' · ')), this.buttons([...choices, ...rare])]];
   }
 
   /** Any running member can be asked for a change. @param {string} name @returns {[string, string][]} */
@@ -72,7 +75,12 @@ export class Panel {
     const asked = states.find((state) => state.health === 'up' && state.members);
     if (!asked) return [];
     const isMember = asked.members.split(/[^n0-9]+/).includes(name);
-    return [isMember ? ['Remove it', `remove n${asked.id} ${name}`] : ['Add it', `add n${asked.id} ${name}`]];
+    if (!isMember) return [['Add it', `add n${asked.id} ${name}`], ['Add as learner', `learner n${asked.id} ${name}`]];
+    const learners = /; (.*) without a vote/.exec(asked.members)?.[1].split(' ') ?? [];
+    /** @type {[string, string][]} */
+    const votes = learners.includes(name) ? [['Promote it', `promote n${asked.id} ${name}`]]
+      : learners.map((learner) => [`Replace by ${learner}`, `replace n${asked.id} ${learner} ${name}`]);
+    return [['Remove it', `remove n${asked.id} ${name}`], ...votes];
   }
 
   /** @param {number} a @param {number} b @returns {[string, () => Node[]]} */
@@ -85,8 +93,9 @@ export class Panel {
     if (!forth || !back) choices.push(['Cut', `cut ${one} ${other}`]);
     if (!forth) choices.push([`Cut ${one} → ${other}`, `cut ${one}>${other}`]);
     if (!back) choices.push([`Cut ${other} → ${one}`, `cut ${other}>${one}`]);
-    if (forth || back) choices.push(['Heal', `heal ${one} ${other}`]);
-    const how = forth && back ? 'Nothing gets through.' : forth ? `${other} does not hear ${one}.` : back ? `${one} does not hear ${other}.` : 'Messages get through, both ways.';
+    if (!forth || !back) for (const verb of ['Lose', 'Delay', 'Double', 'Reorder']) choices.push([`${verb} messages`, `${verb.toLowerCase()} ${one} ${other}`]);
+    choices.push(['Heal', `heal ${one} ${other}`]);
+    const how = forth && back ? 'Nothing gets through.' : forth ? `${other} does not hear ${one}; the other direction works.` : back ? `${one} does not hear ${other}; the other direction works.` : 'Neither direction is cut.';
     return [`${one} ${other} ${how}`, () => [html('h2', {}, `${one} – ${other}`), html('p', {}, how), this.buttons(choices)]];
   }
 

@@ -17,9 +17,10 @@ use crate::state::{Health, Role, Seen, State};
 use crate::story;
 
 /// The interventions that only Raft's members know.
-pub(crate) const UNKNOWN: [&str; 19] = [
+pub(crate) const UNKNOWN: [&str; 31] = [
     "stall", "peek", "transfer", "lease", "renew", "revoke", "claim", "look", "use", "release", "add",
-    "remove", "delete", "swap", "all", "both", "raise", "send", "again",
+    "remove", "delete", "swap", "all", "both", "raise", "send", "again", "lose", "delay", "double",
+    "reorder", "fill", "rot", "drift", "snapshot", "compact", "learner", "promote", "replace",
 ];
 
 /// Other scenes with the same script. If one is of Raft and one is not, they show what difference that makes.
@@ -242,6 +243,18 @@ mod tests {
             "raise n1 a 2",
             "send n1 7 a",
             "again n1 7",
+            "lose n1",
+            "delay n1",
+            "double n1",
+            "reorder n1",
+            "fill n1 9",
+            "rot n1",
+            "drift n1 50",
+            "snapshot n1",
+            "compact n1 2",
+            "learner n1 n2",
+            "promote n1 n2",
+            "replace n1 n2 n3",
         ];
         let is_unknown = |step: &&str| {
             let steps =

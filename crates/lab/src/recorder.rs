@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tenure_disk::Crash;
-use tenure_raft::{Entry, EntryId, NodeId, Time};
-use tenure_replica::{LogJob, PeerMessage, RequestId};
+use tenure_raft::{Entry, EntryId, NodeId, Payload, Time};
+use tenure_replica::{CheckpointDone, LogJob, PeerMessage, RequestId};
 use tenure_sim::{
     Action, Answer, Fault, LeaseAction, MemberView, Observation, OperationId, Plan, Response, machine_of,
 };
@@ -144,7 +144,16 @@ impl Recorder {
             Observation::Stopped { member, .. }
             | Observation::RecoveryInterrupted { member }
             | Observation::DamageFound { member, .. } => {
-                self.tell(at_us, Some(member), "fault", observation.to_string());
+                self.tell(at_us, Some(member), "fault", story::of_disk_error(&observation.to_string()));
+            }
+            Observation::CheckpointJobDone {
+                member, done: CheckpointDone::Taken { snapshot, .. }, ..
+            } if self.tells_all => {
+                let text = format!(
+                    "{member} takes a snapshot of the entries up to {}",
+                    snapshot.last_included.index
+                );
+                self.tell(at_us, Some(member), "log", text);
             }
             _ => self.on_request(at_us, observation),
         }
@@ -197,15 +206,19 @@ impl Recorder {
             Fault::DiskStalled { lasts_us, .. } => {
                 ("fault", format!("has a disk that stalls for {} ms", lasts_us / 1_000))
             }
-            Fault::DiskHasRoom => ("healed", fault.to_string()),
+            Fault::DiskHasRoom | Fault::Link { how: None, .. } => ("healed", fault.to_string()),
             // Its election timer was set off.
             Fault::ClockChanged { jump_us, .. } if self.tells_all && jump_us > 0 => {
                 ("vote", "has waited long enough for a leader".to_owned())
+            }
+            Fault::ClockChanged { rate_ppm, .. } if self.tells_all => {
+                ("fault", format!("has a clock that runs at {} %", rate_ppm / 10_000))
             }
             Fault::ClockChanged { .. }
             | Fault::DiskFails { .. }
             | Fault::DiskFilled { .. }
             | Fault::DiskRotted { .. }
+            | Fault::Link { .. }
             | Fault::Gone => ("fault", fault.to_string()),
         };
         self.tell(at_us, Some(member), kind, format!("{member} {what}"));
@@ -214,7 +227,10 @@ impl Recorder {
     fn note_entries(&mut self, entries: &[Entry]) {
         for entry in entries {
             if self.entries.insert(entry.id) {
-                let content = self.names.entry(&entry.payload);
+                // While there are leases, a leader also writes empty entries that only carry its time.
+                let before = EntryId { index: entry.id.index.previous(), ..entry.id };
+                let is_time = entry.payload == Payload::Empty && self.entries.contains(&before);
+                let content = if is_time { "time".to_owned() } else { self.names.entry(&entry.payload) };
                 self.recording.entries.push((entry.id.index.0, entry.id.term.0, content));
             }
         }

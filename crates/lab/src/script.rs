@@ -8,6 +8,7 @@
 //! 500 cut n1            all links of n1
 //! 500 mute n1           nobody hears n1; `deafen n1`: n1 hears nobody
 //! 500 split n1 n2       these members from all others
+//! 500 lose n1 n2        the link, named as for `cut`, loses half of its messages; also `delay`, `double` and `reorder`
 //! 900 heal              everything, or like `cut`
 //! 300 timeout n3        n3 has waited long enough for a leader
 //! 600 put n1 a          a client asks n1 to write the key a, `get n1 a`: to read it, `peek n1 a`: from n1's own state
@@ -17,11 +18,15 @@
 //! 600 raise n1 a 2      it asks to raise the counter a from 2 to 3
 //! 600 send n1 7 a       client 7, which can repeat its writes, asks n1 to write a; `again n2 7`: it sends that again
 //! 700 transfer n1 n2    n1, which leads, is to make n2 leader
-//! 700 stall n1 300      the disk of n1 does nothing for 300 ms
+//! 700 stall n1 300      the disk of n1 does nothing for 300 ms; `fill n1 300`: it is full for so long
+//! 700 rot n1            n1 loses power, and a bit or a file of its disk (if the others can do without n1)
+//! 700 drift n1 150      its clock runs at 150 %
+//! 700 snapshot n1       it replaces its log by a snapshot; `compact n1 3`: a client asks to forget what was before revision 3
 //! 500 lease n1 7 2      client 7 asks n1 for a lease of 2 s; `renew n1 7`, `revoke n1 7`
 //! 600 claim n1 7        it claims the lock; `look n1 7`: does it have it?
 //! 700 use n1 7 2        it writes what the lock protects, with the fencing token 2; `release n1 7 2`
 //! 800 add n1 n4         n1 is asked to add n4; `remove n1 n3`
+//! 800 learner n1 n4     to add n4 without a vote; `promote n1 n4`: to give it one; `replace n1 n4 n3`: that of n3, which goes
 //! ```
 //!
 //! Steps are separated by new lines or commas.
@@ -30,7 +35,7 @@ use serde::Serialize;
 use tenure_disk::Crash;
 use tenure_raft::{Learner, NodeId};
 use tenure_replica::MemberChange;
-use tenure_sim::{Action, Expected, Intervention, LeaseAction, LockStep, OperationId, Side};
+use tenure_sim::{Action, Disturbance, Expected, Intervention, LeaseAction, LockStep, OperationId, Side};
 use tenure_store::Relation;
 
 /// The most steps of a script.
@@ -136,14 +141,14 @@ struct Words<'a> {
 
 impl Words<'_> {
     fn intervention(&self, verb: &str) -> Result<Intervention, String> {
-        let only = || self.expect(1).and_then(|()| self.machine(0));
+        let disturb = |how| self.links().map(|links| Intervention::Disturb { links, how });
         Ok(match verb {
-            "crash" => Intervention::Crash { machine: only()?, crash: Crash::Process },
-            "power" => Intervention::Crash { machine: only()?, crash: Crash::Power },
-            "start" => Intervention::Start { machine: only()? },
-            "pause" => Intervention::Pause { machine: only()? },
-            "resume" => Intervention::Resume { machine: only()? },
-            "timeout" => Intervention::EndTimer { machine: only()? },
+            "crash" => Intervention::Crash { machine: self.only()?, crash: Crash::Process },
+            "power" => Intervention::Crash { machine: self.only()?, crash: Crash::Power },
+            "start" => Intervention::Start { machine: self.only()? },
+            "pause" => Intervention::Pause { machine: self.only()? },
+            "resume" => Intervention::Resume { machine: self.only()? },
+            "timeout" => Intervention::EndTimer { machine: self.only()? },
             "cut" => Intervention::Cut { links: self.links()? },
             "heal" if self.words.is_empty() => Intervention::Heal { links: self.between(&self.all()) },
             "heal" => Intervention::Heal { links: self.links()? },
@@ -154,12 +159,34 @@ impl Words<'_> {
                     (0..self.words.len()).map(|at| self.machine(at)).collect::<Result<_, _>>()?;
                 Intervention::Cut { links: self.between(&side) }
             }
+            "lose" => disturb(Disturbance::Loses)?,
+            "delay" => disturb(Disturbance::Delays)?,
+            "double" => disturb(Disturbance::Doubles)?,
+            "reorder" => disturb(Disturbance::Reorders)?,
+            "stall" => Intervention::StallDisk { lasts_us: self.lasts_us()?, machine: self.machine(0)? },
+            "fill" => Intervention::FillDisk { lasts_us: self.lasts_us()?, machine: self.machine(0)? },
+            "rot" => Intervention::RotDisk { machine: self.only()? },
+            "snapshot" => Intervention::Checkpoint { machine: self.only()? },
+            "drift" => {
+                self.expect(2)?;
+                let percent @ 10..=1000 = self.number(1)? else {
+                    return Err("a clock runs at 10 to 1000 %".to_owned());
+                };
+                Intervention::Drift { machine: self.machine(0)?, rate_ppm: percent as u64 * 10_000 }
+            }
+            _ => self.of_client(verb)?,
+        })
+    }
+
+    /// What a client or an operator asks of a member.
+    fn of_client(&self, verb: &str) -> Result<Intervention, String> {
+        Ok(match verb {
             "put" => self.request(|key| Action::Put { key })?,
             "get" => self.request(|key| Action::Get { key })?,
             "peek" => self.request(|key| Action::GetStale { key })?,
             "delete" => self.request(|key| Action::Delete { key })?,
             "swap" => self.swap()?,
-            "all" => Intervention::Request { machine: only()?, action: Action::GetAll },
+            "all" => Intervention::Request { machine: self.only()?, action: Action::GetAll },
             "both" => {
                 self.expect(3)?;
                 let action = Action::PutTwo { first: self.key(1)?, second: self.key(2)? };
@@ -194,19 +221,32 @@ impl Words<'_> {
                 self.expect(2)?;
                 Intervention::Transfer { machine: self.machine(0)?, target: self.machine(1)? }
             }
-            "stall" => {
+            "compact" => {
                 self.expect(2)?;
-                let lasts_us = parse_ms(self.words[1]).ok_or("for how many milliseconds?")?;
-                Intervention::StallDisk { machine: self.machine(0)?, lasts_us }
+                let action = Action::Compact { revision: self.number(1)? };
+                Intervention::Request { machine: self.machine(0)?, action }
             }
-            "add" => self.change(|id| MemberChange::Add {
-                id,
-                peer_urls: vec![format!("http://{id}.example:1")],
-                learner: Learner::Joins { votes: 1 },
-            })?,
-            "remove" => self.change(|id| MemberChange::Remove { id })?,
+            "add" => self.add(Learner::Joins { votes: 1 })?,
+            "learner" => self.add(Learner::Waits)?,
+            "promote" => self.change(2, |id| MemberChange::Promote { id, votes: None, replaces: None })?,
+            "replace" => {
+                let replaces = Some(self.member(2)?);
+                self.change(3, |id| MemberChange::Promote { id, votes: None, replaces })?
+            }
+            "remove" => self.change(2, |id| MemberChange::Remove { id })?,
             _ => return Err(format!("nobody knows how to {verb}")),
         })
+    }
+
+    /// A member, and nothing else.
+    fn only(&self) -> Result<usize, String> {
+        self.expect(1).and_then(|()| self.machine(0))
+    }
+
+    /// The time after a member.
+    fn lasts_us(&self) -> Result<u64, String> {
+        self.expect(2)?;
+        Ok(parse_ms(self.words[1]).ok_or("for how many milliseconds?")?)
     }
 
     fn expect(&self, count: usize) -> Result<(), String> {
@@ -316,10 +356,21 @@ impl Words<'_> {
         Ok(Intervention::Lease { machine: self.machine(0)?, action: action(client, other) })
     }
 
-    fn change(&self, change: impl Fn(NodeId) -> MemberChange) -> Result<Intervention, String> {
-        self.expect(2)?;
-        let id = NodeId::new(self.machine(1)? as u64 + 1).ok_or("members count from one")?;
-        Ok(Intervention::Change { machine: self.machine(0)?, change: change(id) })
+    fn member(&self, at: usize) -> Result<NodeId, String> {
+        Ok(NodeId::new(self.machine(at)? as u64 + 1).ok_or("members count from one")?)
+    }
+
+    fn add(&self, learner: Learner) -> Result<Intervention, String> {
+        self.change(2, |id| MemberChange::Add {
+            id,
+            peer_urls: vec![format!("http://{id}.example:1")],
+            learner,
+        })
+    }
+
+    fn change(&self, words: usize, change: impl Fn(NodeId) -> MemberChange) -> Result<Intervention, String> {
+        self.expect(words)?;
+        Ok(Intervention::Change { machine: self.machine(0)?, change: change(self.member(1)?) })
     }
 }
 
@@ -380,6 +431,8 @@ mod tests {
             ("1 both n1 a", "3 words must follow the verb"),
             ("1 raise n1 a ten", "ten is no number"),
             ("1 send n1 70000 a", "70000 is no number"),
+            ("1 drift n1 0", "10 to 1000"),
+            ("1 replace n1 n2", "which member"),
             ("1 lease n1 0 2", "count from 1"),
         ] {
             let error = error(text);

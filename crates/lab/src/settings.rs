@@ -222,8 +222,8 @@ impl Settings {
         replica.request_timeout_us = 5_000 * MILLISECOND_US;
         // Members also compare their states and tell each other how far they are; that would only distract.
         (replica.acknowledged_us, replica.compare_entries) = (NEVER, NEVER);
-        (replica.checkpoint_entries, replica.catch_up_entries) =
-            if self.checkpoint == 0 { (NEVER, NEVER) } else { (self.checkpoint, 0) };
+        replica.checkpoint_entries = if self.checkpoint == 0 { NEVER } else { self.checkpoint };
+        replica.catch_up_entries = 0;
         plan.other_catch_up_entries = replica.catch_up_entries;
     }
 }

@@ -65,6 +65,14 @@ pub(crate) fn of_event(member: NodeId, event: &Event) -> Option<(&'static str, S
     })
 }
 
+/// Replaces the system's words for the errors of a simulated disk: they differ between systems, and a browser has none.
+pub(crate) fn of_disk_error(text: &str) -> String {
+    let errors = [(5, "the disk has failed"), (24, "too many files are open"), (28, "the disk is full")];
+    errors.into_iter().fold(text.to_owned(), |text, (code, ours)| {
+        text.replace(&std::io::Error::from_raw_os_error(code).to_string(), ours)
+    })
+}
+
 /// What it means that links were cut. `is_cut` tells the state of all links after it.
 pub(crate) fn of_cut(
     links: &[(usize, usize)],
@@ -82,7 +90,11 @@ pub(crate) fn of_cut(
             all().all(|to| from == to || is_cut((from, to)) == (side.contains(&from) != side.contains(&to)))
         });
     if is_split {
-        return format!("{} and {} no longer hear each other", names(&side), names(&others));
+        return format!(
+            "the network splits, with {} on one side and {} on the other",
+            names(&side),
+            names(&others)
+        );
     }
     each_way(links, "no longer hears", "no longer hear")
 }

@@ -34,8 +34,8 @@ pub(crate) struct Checkpointing {
     compact_revision: i64,
     /// The three values before the checkpoint that is being written.
     before: (u64, u64, i64),
-    /// The newest checkpoint cannot be read any more: a new one is written as soon as it would cover anything new.
-    is_unreadable: bool,
+    /// A new checkpoint is written as soon as it would cover anything new.
+    is_asked_for: bool,
     /// How many checkpoints in a row failed because the disk was full, and when the next attempt may begin.
     failures: u32,
     not_before: Time,
@@ -51,7 +51,7 @@ impl Checkpointing {
             bytes_since: 0,
             compact_revision: store.compact_revision(),
             before: (covered_index, 0, store.compact_revision()),
-            is_unreadable: false,
+            is_asked_for: false,
             failures: 0,
             not_before: Time(0),
         }
@@ -68,7 +68,7 @@ impl Checkpointing {
         let delay = if due.is_held { options.max_checkpoint_delay } else { 1 };
         let is_wanted = due.is_urgent
             || due.is_short && store.compact_revision() > self.compact_revision
-            || self.is_unreadable
+            || self.is_asked_for
             || entries >= options.checkpoint_entries.saturating_mul(delay)
             || self.bytes_since >= options.checkpoint_bytes.saturating_mul(delay);
         is_wanted && entries > 0 && !self.is_running && self.not_before <= due.now
@@ -85,7 +85,7 @@ impl Checkpointing {
     /// The checkpoint is written.
     pub(crate) fn finish(&mut self) {
         self.is_running = false;
-        self.is_unreadable = false;
+        self.is_asked_for = false;
         self.on_room();
     }
 
@@ -104,9 +104,9 @@ impl Checkpointing {
         (self.failures, self.not_before) = (0, Time(0));
     }
 
-    /// The newest checkpoint cannot be read any more.
-    pub(crate) fn on_unreadable(&mut self) {
-        self.is_unreadable = true;
+    /// One is wanted though it is not due: the newest cannot be read any more, say.
+    pub(crate) fn ask(&mut self) {
+        self.is_asked_for = true;
     }
 
     /// A checkpoint from another member has replaced the state.
@@ -219,7 +219,7 @@ mod tests {
         checkpointing.fail(NOW.now, &options);
         assert!(checkpointing.is_due(&store, Due { now: Time(u64::MAX), ..short }, &options), "as before");
         checkpointing.on_room();
-        checkpointing.on_unreadable();
+        checkpointing.ask();
         assert!(checkpointing.is_due(&store, NOW, &options));
     }
 }

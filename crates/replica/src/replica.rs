@@ -397,7 +397,7 @@ impl Replica {
             CheckpointDone::Unavailable { to, last_included, unreadable } => {
                 self.jobs.extend(self.loads.end(to).map(Job::Checkpoint));
                 if unreadable.is_some() {
-                    self.checkpoint.on_unreadable();
+                    self.checkpoint.ask();
                 }
                 self.node.on_snapshot_unavailable(self.now, to, last_included);
             }

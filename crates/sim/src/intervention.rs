@@ -4,6 +4,7 @@
 use tenure_disk::Crash;
 use tenure_replica::MemberChange;
 
+use crate::plan::Disturbance;
 use crate::workload::{Action, LeaseAction};
 
 /// One intervention. Machines are numbered from 0, as in [`Observation::Cut`](crate::Observation::Cut). Where it makes no
@@ -37,7 +38,14 @@ pub enum Intervention {
         /// The links.
         links: Vec<(usize, usize)>,
     },
-    /// Links work again, however often they were cut.
+    /// Links treat their messages badly, until they are healed.
+    Disturb {
+        /// The links.
+        links: Vec<(usize, usize)>,
+        /// In which way. It replaces an earlier one.
+        how: Disturbance,
+    },
+    /// Links work again, however they were cut or disturbed.
     Heal {
         /// The links.
         links: Vec<(usize, usize)>,
@@ -48,6 +56,31 @@ pub enum Intervention {
         machine: usize,
         /// For how long.
         lasts_us: u64,
+    },
+    /// Other programs take all free space of a disk.
+    FillDisk {
+        /// The machine.
+        machine: usize,
+        /// For how long.
+        lasts_us: u64,
+    },
+    /// A machine loses power, a bit or a file of its disk is lost, and it starts again. Nothing happens if the cluster could not do
+    /// without the member.
+    RotDisk {
+        /// The machine.
+        machine: usize,
+    },
+    /// A clock runs at another rate.
+    Drift {
+        /// The machine.
+        machine: usize,
+        /// The rate, above 0: 1,000,000 is exact.
+        rate_ppm: u64,
+    },
+    /// A member takes a checkpoint, though none is due.
+    Checkpoint {
+        /// The machine.
+        machine: usize,
     },
     /// A member that waits for a leader, or for votes, has waited long enough: its clock jumps to the end of the election
     /// timeout.
@@ -110,6 +143,10 @@ impl Intervention {
             | Intervention::Pause { machine }
             | Intervention::Resume { machine }
             | Intervention::StallDisk { machine, .. }
+            | Intervention::FillDisk { machine, .. }
+            | Intervention::RotDisk { machine }
+            | Intervention::Drift { machine, .. }
+            | Intervention::Checkpoint { machine }
             | Intervention::EndTimer { machine }
             | Intervention::Request { machine, .. }
             | Intervention::Send { machine, .. }
@@ -117,9 +154,9 @@ impl Intervention {
             | Intervention::Lease { machine, .. }
             | Intervention::Change { machine, .. } => vec![*machine],
             Intervention::Transfer { machine, target } => vec![*machine, *target],
-            Intervention::Cut { links } | Intervention::Heal { links } => {
-                links.iter().flat_map(|&(from, to)| [from, to]).collect()
-            }
+            Intervention::Cut { links }
+            | Intervention::Disturb { links, .. }
+            | Intervention::Heal { links } => links.iter().flat_map(|&(from, to)| [from, to]).collect(),
         }
     }
 }

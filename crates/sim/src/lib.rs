@@ -48,7 +48,7 @@ pub use judges::{Violation, rules};
 pub use observation::{
     Detail, DiskPart, Fault, Goal, MemberError, MemberView, Observation, Recovered, Sending,
 };
-pub use plan::{ClientPlan, DiskPlan, FaultPlan, NetworkPlan, Plan, Weights};
+pub use plan::{ClientPlan, DiskPlan, Disturbance, FaultPlan, NetworkPlan, Plan, Weights};
 pub use run::{Failure, Report, Run, Sink, run, run_traced};
 pub use shrink::{Setting, Shrunk, UnknownSetting, shrink};
 pub use workload::{

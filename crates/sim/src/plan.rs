@@ -147,6 +147,19 @@ pub struct Weights {
     pub compact: u64,
 }
 
+/// What one link does to its messages, in addition to what the [`NetworkPlan`] does to all.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Disturbance {
+    /// Half of them are lost.
+    Loses,
+    /// Each takes about five times as long.
+    Delays,
+    /// Each arrives twice.
+    Doubles,
+    /// Each takes up to ten times as long, so that they overtake each other.
+    Reorders,
+}
+
 /// The network's properties.
 #[derive(Clone, Debug)]
 pub struct NetworkPlan {

@@ -9,7 +9,7 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "figure-7",
-    title: "Six ways to differ, one way to agree",
+    title: "Figure 7: six ways to differ, one way to agree",
     numbers: &["R7", "R2", "R3", "R4", "R1", "T1"],
     source: "Raft paper §5.3, figure 7",
     captions: &[

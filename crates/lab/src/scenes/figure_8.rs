@@ -6,7 +6,7 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "figure-8",
-    title: "On a majority, and still not safe",
+    title: "Figure 8: on a majority, and still not safe",
     numbers: &["R6"],
     source: "Raft paper §5.4.2, figure 8",
     captions: &[

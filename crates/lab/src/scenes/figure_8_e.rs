@@ -6,7 +6,7 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "figure-8-e",
-    title: "One entry of its own makes the leader's past safe",
+    title: "Figure 8 (e): one entry of its own makes the leader's past safe",
     numbers: &["R6", "R9"],
     source: "Raft paper §5.4.2, figure 8",
     captions: &[

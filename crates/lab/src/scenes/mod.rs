@@ -13,6 +13,7 @@ mod craq;
 mod deaf_leader;
 mod disk_first;
 mod failover;
+mod fast_backup;
 mod fencing_token;
 mod figure_7;
 mod figure_8;
@@ -24,9 +25,11 @@ mod gfs_twice;
 mod half_kept;
 mod half_sent;
 mod hand_over;
+mod herd;
 mod impatience;
 mod joint_split;
 mod lease_clocks;
+mod lease_failover;
 mod log_behind;
 mod lone_master;
 mod lossy;
@@ -74,6 +77,7 @@ pub fn scenes() -> &'static [Scene] {
         half_sent::SCENE,
         half_kept::SCENE,
         figure_7::SCENE,
+        fast_backup::SCENE,
         figure_8::SCENE,
         figure_8_e::SCENE,
         disk_first::SCENE,
@@ -92,7 +96,9 @@ pub fn scenes() -> &'static [Scene] {
         sent_again::SCENE,
         counter::SCENE,
         ready_flag::SCENE,
+        herd::SCENE,
         fencing_token::SCENE,
+        lease_failover::SCENE,
         bench::SCENE,
         bully::SCENE,
         bully_split::SCENE,

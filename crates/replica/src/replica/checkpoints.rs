@@ -61,6 +61,11 @@ impl Replica {
         self.let_go_of_log();
     }
 
+    /// Has a checkpoint taken as soon as it would cover anything new.
+    pub fn ask_for_checkpoint(&mut self) {
+        self.checkpoint.ask();
+    }
+
     /// Starts a checkpoint of the applied state.
     fn take_checkpoint(&mut self) {
         let snapshot = self.node.log().applied_snapshot();

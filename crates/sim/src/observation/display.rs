@@ -5,6 +5,7 @@ use std::fmt;
 use tenure_replica::{CheckpointJob, LogJob};
 
 use super::{Fault, Observation, Sending, ShownMessage};
+use crate::plan::Disturbance;
 use crate::workload::Content;
 
 impl fmt::Display for Observation<'_> {
@@ -166,6 +167,16 @@ impl fmt::Display for Fault<'_> {
             Fault::DiskFilled { lasts_us } => write!(f, "disk is full for {lasts_us} us"),
             Fault::DiskHasRoom => write!(f, "disk has room"),
             Fault::DiskRotted { what } => write!(f, "disk rots: {what}"),
+            Fault::Link { to, how } => {
+                let does = match how {
+                    Some(Disturbance::Loses) => "loses half of the messages",
+                    Some(Disturbance::Delays) => "is slow",
+                    Some(Disturbance::Doubles) => "delivers each message twice",
+                    Some(Disturbance::Reorders) => "lets messages overtake each other",
+                    None => "works well again",
+                };
+                write!(f, "has a link to {to} that {does}")
+            }
             Fault::Gone => write!(f, "is lost"),
             Fault::ClockChanged { rate_ppm, jump_us } => {
                 write!(f, "clock runs at {rate_ppm} ppm, after a jump of {jump_us} us")

@@ -20,6 +20,7 @@ use tenure_replica::{
 use tenure_store::Caller;
 use tenure_store::watch::WatchResponse;
 
+use crate::plan::Disturbance;
 use crate::workload::{Action, Answer, Content, LeaseAction, OperationId, Response};
 
 pub(crate) use message::ShownMessage;
@@ -488,6 +489,13 @@ pub enum Fault<'a> {
         rate_ppm: u64,
         /// The size of the jump.
         jump_us: u64,
+    },
+    /// Its link to another member is disturbed, or no longer.
+    Link {
+        /// The other member.
+        to: NodeId,
+        /// In which way.
+        how: Option<Disturbance>,
     },
 }
 

@@ -50,7 +50,10 @@ impl World {
                 self.begin_change(leader);
             }
             FaultKind::DiskLoss => self.lose_disk(leader),
-            FaultKind::Rot => self.rot(leader),
+            FaultKind::Rot => {
+                let member = self.nemesis.victim(leader);
+                self.rot(member);
+            }
             FaultKind::FullDisk => self.fill_disks(leader),
             FaultKind::Stranger => self.speak_as_stranger(leader),
             FaultKind::ClockChange => {
@@ -62,7 +65,7 @@ impl World {
     }
 
     /// A fault of a member that is shown in the trace.
-    fn show_fault(&mut self, member: NodeId, fault: Fault<'_>) {
+    pub(super) fn show_fault(&mut self, member: NodeId, fault: Fault<'_>) {
         self.audience.observe(self.now_us, &Observation::Fault { member, fault });
     }
 
@@ -243,7 +246,7 @@ impl World {
     }
 
     /// Other programs take all free space of a member's disk.
-    fn fill(&mut self, member: usize, lasts_us: u64) {
+    pub(super) fn fill(&mut self, member: usize, lasts_us: u64) {
         let it = &mut self.members[member];
         if it.process.is_none() && it.start == 0 || it.is_lost {
             return;

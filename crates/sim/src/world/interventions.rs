@@ -8,7 +8,8 @@ use super::event::Event;
 use super::network::Cut;
 use super::process::LeaseWaiter;
 use crate::intervention::Intervention;
-use crate::observation::DiskPart;
+use crate::observation::{DiskPart, Fault};
+use crate::plan::Disturbance;
 
 impl World {
     /// It will happen at `at_us`, or now if that is past.
@@ -26,8 +27,13 @@ impl World {
             Intervention::Pause { machine } => self.pause(machine, u64::MAX),
             Intervention::Resume { machine } => self.resume(machine),
             Intervention::Cut { links } => self.cut_links(links),
+            Intervention::Disturb { links, how } => self.disturb(&links, Some(how)),
             Intervention::Heal { links } => self.heal_links(links),
             Intervention::StallDisk { machine, lasts_us } => self.stall(machine, DiskPart::Log, lasts_us),
+            Intervention::FillDisk { machine, lasts_us } => self.fill(machine, lasts_us),
+            Intervention::RotDisk { machine } => self.rot(machine),
+            Intervention::Drift { machine, rate_ppm } => self.change_clock(machine, rate_ppm, 0),
+            Intervention::Checkpoint { machine } => self.take_checkpoint(machine),
             Intervention::EndTimer { machine } => self.end_timer(machine),
             Intervention::Request { machine, action } => {
                 let client = self.clients.add_errand(machine, action);
@@ -72,7 +78,16 @@ impl World {
         }
     }
 
+    fn disturb(&mut self, links: &[(usize, usize)], how: Option<Disturbance>) {
+        for &(from, to) in links {
+            if self.network.disturb(from, to, how) {
+                self.show_fault(self.members[from].id, Fault::Link { to: self.members[to].id, how });
+            }
+        }
+    }
+
     fn heal_links(&mut self, mut links: Vec<(usize, usize)>) {
+        self.disturb(&links, None);
         loop {
             links.retain(|&(from, to)| self.network.is_cut(from, to));
             if links.is_empty() {
@@ -80,6 +95,13 @@ impl World {
             }
             self.mend(&Cut::of(links.clone()));
         }
+    }
+
+    fn take_checkpoint(&mut self, machine: usize) {
+        let it = &mut self.members[machine];
+        let Some(process) = it.process.as_mut().filter(|_| it.held.is_none()) else { return };
+        process.replica.ask_for_checkpoint();
+        self.wake(machine);
     }
 
     /// Only members that do not lead wait for an election timeout.

@@ -137,8 +137,7 @@ impl World {
 
     /// A disk returns corrupted data. If the member detects it at its start, it reports it and never starts again, and
     /// the cluster has to tolerate its loss; if the member does start, no data may be missing.
-    pub(super) fn rot(&mut self, leader: Option<usize>) {
-        let member = self.nemesis.victim(leader);
+    pub(super) fn rot(&mut self, member: usize) {
         if !self.can_be_lost(member) {
             return;
         }

@@ -8,8 +8,8 @@
 use tenure_raft::{NodeId, Time};
 use tenure_replica::{Lane, LaneBounds, PeerMessage};
 
-use crate::plan::NetworkPlan;
-use crate::random::Random;
+use crate::plan::{Disturbance, NetworkPlan};
+use crate::random::{CERTAIN_PPM, Random};
 
 /// What happens to a transmitted message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -82,6 +82,7 @@ pub(super) struct Network {
     links: Vec<[Link; 2]>,
     /// How many cuts each link is part of.
     cuts: Vec<u32>,
+    disturbances: Vec<Option<Disturbance>>,
 }
 
 impl Network {
@@ -89,7 +90,7 @@ impl Network {
         let count = members * members;
         let links =
             (0..count).map(|_| [false, true].map(|is_bulk| Link::new(bounds(&plan, is_bulk)))).collect();
-        Network { plan, random, members, links, cuts: vec![0; count] }
+        Network { plan, random, members, links, cuts: vec![0; count], disturbances: vec![None; count] }
     }
 
     /// From now on the randomness takes another course.
@@ -152,7 +153,28 @@ impl Network {
             let again_at_us = doubled.then(|| at_us + delay_us(&self.plan, &mut self.random));
             Fate::Arrives { at_us, again_at_us }
         };
-        Some(Departure { from, to, message, fate, next_us })
+        Some(Departure { from, to, message, fate: self.disturbed(way, fate), next_us })
+    }
+
+    /// Sets what a link does to its messages. Returns whether that is a change.
+    pub(super) fn disturb(&mut self, from: usize, to: usize, how: Option<Disturbance>) -> bool {
+        let link = self.link(from, to);
+        std::mem::replace(&mut self.disturbances[link], how) != how
+    }
+
+    fn disturbed(&mut self, way: Way, fate: Fate) -> Fate {
+        let how = self.disturbances[self.link(way.from, way.to)];
+        let (Some(how), Fate::Arrives { at_us, again_at_us }) = (how, fate) else { return fate };
+        let usual_us = self.plan.min_delay_us + self.plan.mean_extra_delay_us;
+        match how {
+            Disturbance::Loses if self.random.chance(CERTAIN_PPM / 2) => Fate::Lost,
+            Disturbance::Loses => fate,
+            Disturbance::Delays => Fate::Arrives { at_us: at_us + 4 * usual_us, again_at_us },
+            Disturbance::Doubles => Fate::Arrives { at_us, again_at_us: Some(at_us + usual_us) },
+            Disturbance::Reorders => {
+                Fate::Arrives { at_us: at_us + self.random.below(9 * usual_us + 1), again_at_us }
+            }
+        }
     }
 
     fn arrival_us(&mut self, way: Way, left_us: u64) -> u64 {
@@ -230,6 +252,7 @@ impl Network {
 
     /// Ends all random disturbances of messages except ordinary delays. Cuts stay, and so do queued messages.
     pub(super) fn calm_down(&mut self) {
+        self.disturbances.fill(None);
         self.plan.tail_ppm = 0;
         self.plan.loss_ppm = 0;
         self.plan.duplication_ppm = 0;
