@@ -12,6 +12,8 @@ use std::sync::{Arc, Mutex, RwLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use rart::keys::KeyTrait;
+use tenure_store::{Command, PutRequest, RangeRequest, Snapshot, Store};
 
 const KEYS: u64 = 1_000_000;
 const BATCH: u64 = 100;
@@ -24,7 +26,6 @@ type Value = Arc<(Bytes, [u64; 6])>;
 /// A map with one writer and many readers. `publish` makes the batch visible (if the map has views).
 trait Candidate: Send + Sync + 'static {
     fn name(&self) -> &'static str;
-    fn load(&self, pairs: Vec<(Bytes, Value)>);
     fn write(&self, batch: Vec<(Bytes, Value)>);
     /// Visits at most `limit` pairs from `from` on, in one consistent view if the map can give one.
     fn read(&self, from: &[u8], limit: usize) -> usize;
@@ -36,10 +37,6 @@ struct Imbl(Mutex<imbl::OrdMap<Bytes, Value>>, Mutex<imbl::OrdMap<Bytes, Value>>
 impl Candidate for Imbl {
     fn name(&self) -> &'static str {
         "imbl::OrdMap, a clone per batch"
-    }
-
-    fn load(&self, pairs: Vec<(Bytes, Value)>) {
-        self.write(pairs);
     }
 
     fn write(&self, batch: Vec<(Bytes, Value)>) {
@@ -95,10 +92,6 @@ impl Candidate for ImblSet {
         "imbl::OrdSet of shared pairs, a clone per batch"
     }
 
-    fn load(&self, pairs: Vec<(Bytes, Value)>) {
-        self.write(pairs);
-    }
-
     fn write(&self, batch: Vec<(Bytes, Value)>) {
         let mut set = self.0.lock().expect("no panics");
         for pair in batch {
@@ -121,10 +114,6 @@ struct Rpds(Mutex<rpds::RedBlackTreeMapSync<Bytes, Value>>, Mutex<rpds::RedBlack
 impl Candidate for Rpds {
     fn name(&self) -> &'static str {
         "rpds::RedBlackTreeMapSync, a clone per batch"
-    }
-
-    fn load(&self, pairs: Vec<(Bytes, Value)>) {
-        self.write(pairs);
     }
 
     fn write(&self, batch: Vec<(Bytes, Value)>) {
@@ -151,10 +140,6 @@ impl Candidate for Locked {
         "BTreeMap behind a RwLock, held for a batch or a read"
     }
 
-    fn load(&self, pairs: Vec<(Bytes, Value)>) {
-        self.write(pairs);
-    }
-
     fn write(&self, batch: Vec<(Bytes, Value)>) {
         let mut map = self.0.write().expect("no panics");
         for (key, value) in batch {
@@ -178,10 +163,6 @@ impl Candidate for Skiplist {
         "crossbeam_skiplist::SkipMap, no views"
     }
 
-    fn load(&self, pairs: Vec<(Bytes, Value)>) {
-        self.write(pairs);
-    }
-
     fn write(&self, batch: Vec<(Bytes, Value)>) {
         for (key, value) in batch {
             self.0.insert(key, value);
@@ -191,6 +172,57 @@ impl Candidate for Skiplist {
     fn read(&self, from: &[u8], limit: usize) -> usize {
         let range = (std::ops::Bound::Included(from), std::ops::Bound::Unbounded);
         self.0.range::<[u8], _>(range).take(limit).map(|entry| black_box(entry).key().len()).count()
+    }
+}
+
+type RadixTree = rart::VersionedAdaptiveRadixTree<rart::VectorKey, Value>;
+
+struct Radix(Mutex<RadixTree>, Mutex<RadixTree>);
+
+impl Candidate for Radix {
+    fn name(&self) -> &'static str {
+        "rart::VersionedAdaptiveRadixTree, a snapshot per batch"
+    }
+
+    fn write(&self, batch: Vec<(Bytes, Value)>) {
+        let mut tree = self.0.lock().expect("no panics");
+        for (key, value) in batch {
+            tree.insert_k(&rart::VectorKey::new_from_slice(&key), value);
+        }
+        let old = std::mem::replace(&mut *self.1.lock().expect("no panics"), tree.snapshot());
+        drop(old);
+    }
+
+    fn read(&self, from: &[u8], limit: usize) -> usize {
+        let view = self.1.lock().expect("no panics").snapshot();
+        view.range(rart::VectorKey::new_from_slice(from)..).take(limit).map(black_box).count()
+    }
+}
+
+/// The store as it is. It does more than a map: it copies and hashes each pair, and keeps the history.
+struct Ours(Mutex<Store>, Mutex<Snapshot>);
+
+impl Candidate for Ours {
+    fn name(&self) -> &'static str {
+        "the whole store, a snapshot per batch"
+    }
+
+    fn write(&self, batch: Vec<(Bytes, Value)>) {
+        let mut store = self.0.lock().expect("no panics");
+        for (key, value) in batch {
+            let put = Command::put(PutRequest { key, value: value.0.clone(), ..PutRequest::default() });
+            let index = store.applied_index() + 1;
+            store.apply(index, &put).result.expect("a put");
+        }
+        let old = std::mem::replace(&mut *self.1.lock().expect("no panics"), store.snapshot());
+        drop(old);
+    }
+
+    fn read(&self, from: &[u8], limit: usize) -> usize {
+        let view = self.1.lock().expect("no panics").clone();
+        let (key, limit) = (Bytes::copy_from_slice(from.max(b"\0")), i64::try_from(limit).unwrap_or(0));
+        let request = RangeRequest { key, range_end: "\0".into(), limit, ..RangeRequest::default() };
+        view.range(&request).expect("a range").kvs.len()
     }
 }
 
@@ -213,8 +245,12 @@ fn value(number: u64) -> Value {
 }
 
 fn measure(candidate: Arc<dyn Candidate>) {
+    // Arguments choose candidates by a part of their names.
+    if std::env::args().len() > 1 && !std::env::args().skip(1).any(|part| candidate.name().contains(&part)) {
+        return;
+    }
     let loaded = Instant::now();
-    candidate.load((0..KEYS).map(|number| (key(number), value(number))).collect());
+    candidate.write((0..KEYS).map(|number| (key(number), value(number))).collect());
     println!("{}: loaded in {:.2} s", candidate.name(), loaded.elapsed().as_secs_f64());
     for (reader, limit) in [("none", 0), ("ranges", RANGE_KEYS), ("walks", usize::MAX)] {
         run(&candidate, reader, limit);
@@ -270,4 +306,6 @@ fn main() {
     measure(Arc::new(Rpds(Mutex::default(), Mutex::default())));
     measure(Arc::new(Locked(RwLock::default())));
     measure(Arc::new(Skiplist(crossbeam_skiplist::SkipMap::new())));
+    measure(Arc::new(Radix(Mutex::default(), Mutex::default())));
+    measure(Arc::new(Ours(Mutex::new(Store::new()), Mutex::new(Store::new().snapshot()))));
 }
