@@ -173,7 +173,7 @@ test('members are added and removed, and leadership moves', async (t) => {
 
 test('a user sees what the user may see', async (t) => {
   tenure('put', 'app/colour', 'blue');
-  tenure('put', 'secret/code', '4711');
+  tenure('put', 'secret/code', '4711', '--lease', tenure('lease', 'grant', '600').split(' ')[1]);
   tenure('role', 'add', 'reader');
   tenure('role', 'grant-permission', 'reader', 'read', 'app/', '--prefix');
   tenure('user', 'add', 'ann:pass');
@@ -199,7 +199,9 @@ test('a user sees what the user may see', async (t) => {
   await key(hers, 'colour').click();
   await hers.locator('.value').filter({ hasText: 'blue' }).waitFor();
   await hers.getByText('You see only what the role reader may read').waitFor();
-  assert.equal(await key(hers, 'secret/').count(), 0);
+  // Nor does she see it among the keys of its lease.
+  await hers.waitForResponse((answer) => answer.url().includes('/lease/timetolive') && answer.status() === 403);
+  assert.equal(await hers.getByText('secret/').count(), 0);
   for (const name of ['Edit…', 'Delete…', 'New key…', 'Add a member…']) assert.equal(await button(hers, name).isVisible(), false, name);
 
   const nobodys = await browser.newPage();
