@@ -3,18 +3,24 @@
 
 mod openraft;
 mod raft_rs;
+#[path = "../../../crates/raft/benches/core/three_nodes.rs"]
 mod tenure;
 
 use bytes::Bytes;
+use tenure::ROUND_US;
 
 const COMMAND: &[u8] = &[b'x'; 128];
-/// Between two rounds passes this time: a second has 1,000 of them.
-const ROUND_US: u64 = 1_000;
 
 /// Three nodes and what is on its way between them.
 trait Cluster {
     /// Proposes the commands at the leader, all at once, and returns when they are applied on all nodes.
     fn commit(&mut self, commands: Vec<Bytes>);
+}
+
+impl Cluster for tenure::Tenure {
+    fn commit(&mut self, commands: Vec<Bytes>) {
+        tenure::Tenure::commit(self, commands);
+    }
 }
 
 fn main() {

@@ -130,7 +130,7 @@ impl Flow {
         };
         let known = self.round_trip_us;
         let round_trip_us = known.before.into_iter().chain(known.now).min().unwrap_or(0);
-        let bytes = u128::from(rate) * u128::from(QUEUE_US.max(2 * round_trip_us)) / 1_000_000;
+        let bytes = rate.saturating_mul(QUEUE_US.max(2 * round_trip_us)) / 1_000_000;
         usize::try_from(bytes).unwrap_or(usize::MAX).max(MIN_WINDOW_BYTES).min(max_bytes)
     }
 

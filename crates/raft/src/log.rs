@@ -164,6 +164,9 @@ impl RaftLog {
         if index < self.start.index || index > self.last_index {
             return None;
         }
+        if let Some(run) = self.terms.last().filter(|run| run.first <= index) {
+            return Some(run.term);
+        }
         let following = self.terms.partition_point(|run| run.first <= index);
         Some(self.terms[following - 1].term)
     }
@@ -301,7 +304,7 @@ impl RaftLog {
 
     /// Returns the entries that were appended and not yet passed to the caller to be written.
     pub(crate) fn take_unwritten(&mut self) -> Vec<Entry> {
-        let entries = self.recent_from(self.submitted_index.next()).cloned().collect();
+        let entries = self.copy_recent(self.submitted_index.next(), self.last_index, usize::MAX);
         self.submitted_index = self.last_index;
         entries
     }
@@ -320,15 +323,7 @@ impl RaftLog {
         if self.applying_index >= end {
             return Vec::new();
         }
-        let mut bytes = 0;
-        let mut entries = Vec::new();
-        for entry in self.recent_from(self.applying_index.next()) {
-            if entry.id.index > end || (bytes > 0 && bytes + entry.size_bytes() > max_bytes) {
-                break;
-            }
-            bytes += entry.size_bytes();
-            entries.push(entry.clone());
-        }
+        let entries = self.copy_recent(self.applying_index.next(), end, max_bytes);
         if let Some(entry) = entries.last() {
             self.applying_index = entry.id.index;
         }
@@ -341,16 +336,26 @@ impl RaftLog {
         if first <= self.last_index && self.recent.front().is_none_or(|entry| entry.id.index > first) {
             return None;
         }
+        Some(self.copy_recent(first, self.last_index, max_bytes))
+    }
+
+    /// The entries from `first` to `last`, which are in memory: at most `max_bytes`, but at least one.
+    fn copy_recent(&self, first: Index, last: Index, max_bytes: usize) -> Vec<Entry> {
+        let position = |index: Index| self.recent.len() - (self.last_index.next().0 - index.0) as usize;
+        if first > last {
+            return Vec::new();
+        }
+        let positions = position(first)..position(last) + 1;
+        let mut entries = Vec::with_capacity(positions.len().min(max_bytes / size_of::<Entry>()));
         let mut bytes = 0;
-        let mut entries = Vec::new();
-        for entry in self.recent_from(first) {
-            if bytes > 0 && bytes + entry.size_bytes() > max_bytes {
+        for entry in positions.map(|at| &self.recent[at]) {
+            bytes += entry.size_bytes();
+            if bytes > max_bytes && !entries.is_empty() {
                 break;
             }
-            bytes += entry.size_bytes();
             entries.push(entry.clone());
         }
-        Some(entries)
+        entries
     }
 
     /// The bytes of the entries in memory from `first` to `last`.

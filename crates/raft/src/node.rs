@@ -245,7 +245,9 @@ impl Node {
 
     /// The entries up to `index` have been applied.
     pub fn on_applied(&mut self, now: Time, index: Index) {
-        self.observe(now);
+        self.now = self.now.max(now);
+        // Only further entries and a snapshot wait for this.
+        self.has_input |= index < self.log.commit_index || self.incoming.is_some();
         self.log.applied(index);
         self.log.shrink(self.options.max_recent_bytes);
     }
@@ -287,6 +289,7 @@ impl Node {
 
     /// The next effect. Call this until it returns none, after one or more inputs.
     #[must_use]
+    #[inline]
     pub fn poll_effect(&mut self) -> Option<Effect> {
         if self.outbox.is_empty() && self.has_input {
             self.has_input = false;
@@ -449,7 +452,8 @@ impl Node {
 
     /// One batch at a time: the next is returned when this one is applied.
     fn apply(&mut self) {
-        if self.log.applying_index > self.log.last_applied || self.is_installing() {
+        let RaftLog { last_applied, applying_index, commit_index, .. } = self.log;
+        if applying_index > last_applied || applying_index == commit_index || self.is_installing() {
             return;
         }
         let entries = self.log.take_unapplied(self.options.max_apply_bytes);

@@ -91,6 +91,7 @@ impl Outbox {
         self.push(Effect::Event(event));
     }
 
+    #[inline]
     pub(crate) fn pop(&mut self) -> Option<Effect> {
         self.effects.pop_front()
     }
@@ -112,6 +113,9 @@ impl Outbox {
     /// Sends the messages that waited for a write that is now done. Most messages are part of the write itself; these
     /// were added while it was in progress.
     pub(crate) fn send_what_waited(&mut self, log: &RaftLog) {
+        if self.after_disk.is_empty() {
+            return;
+        }
         for envelope in std::mem::take(&mut self.after_disk) {
             if self.may_leave(log, &envelope.message) {
                 self.push(Effect::Send(envelope));
@@ -139,6 +143,7 @@ impl Outbox {
     // ---- The disk -----------------------------------------------------------------------------------
 
     /// Requests a write, if there is anything to write.
+    #[inline]
     pub(crate) fn persist(&mut self, now: Time, log: &mut RaftLog) {
         let hard_state = (self.submitted_hard_state != self.hard_state).then_some(self.hard_state);
         if hard_state.is_none() && !log.has_unwritten() {

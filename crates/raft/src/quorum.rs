@@ -30,7 +30,14 @@ fn half_value<T: Ord + Copy + Default>(
         reached_by.map(|(_, votes)| u64::from(votes)).sum::<u64>() >= quorum_votes
     };
     // For the few voters of a cluster this is faster than sorting the values, which needs an allocation.
-    voters.iter().map(|(id, _)| value_of(id)).filter(is_reached).max().unwrap_or_default()
+    let mut largest = None;
+    for (id, _) in voters.iter() {
+        let value = value_of(id);
+        if Some(value) > largest && is_reached(&value) {
+            largest = Some(value);
+        }
+    }
+    largest.unwrap_or_default()
 }
 
 /// The state of an election.

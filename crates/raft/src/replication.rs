@@ -29,7 +29,9 @@ impl Replication<'_> {
     /// Sends as much as the follower's window allows.
     pub(crate) fn replicate(&mut self) {
         while self.send_next() {}
-        self.continue_snapshot();
+        if let ProgressState::Snapshot(_) = self.progress.state {
+            self.continue_snapshot();
+        }
     }
 
     /// Sends the next append, if there is anything to send and room in the window. Returns whether it did.
@@ -39,6 +41,10 @@ impl Replication<'_> {
             return false;
         }
         let first = self.progress.next_index;
+        let is_streaming = matches!(self.progress.state, ProgressState::Replicate { .. });
+        if is_streaming && first > self.log.last_index() {
+            return self.send_commit_notice();
+        }
         let Some(prev) = self.log.find(first.previous()) else {
             self.progress.become_snapshot(self.now, self.log.snapshot.clone());
             return false;
@@ -47,10 +53,6 @@ impl Replication<'_> {
             self.send_append(prev, Vec::new());
             return true;
         };
-        let is_streaming = matches!(self.progress.state, ProgressState::Replicate { .. });
-        if is_streaming && first > self.log.last_index() {
-            return self.send_commit_notice();
-        }
         match self.log.recent_slice(first, max_bytes) {
             Some(entries) => self.send_append(prev, entries),
             None if is_streaming => {

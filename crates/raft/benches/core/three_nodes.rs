@@ -1,13 +1,14 @@
-//! Three nodes of `tenure-raft`.
+//! Three nodes of `tenure-raft` in one thread. Messages arrive and writes finish at once. `bench/cores` uses this file, too.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 use tenure_raft::{Configuration, Effect, Envelope, Node, NodeId, Options, Restored, Time};
 
-use crate::Cluster;
+/// Between two rounds passes this time: a second has 1,000 of them.
+pub(crate) const ROUND_US: u64 = 1_000;
 
-pub struct Tenure {
+pub(crate) struct Tenure {
     nodes: Vec<Node>,
     leader: usize,
     applied: [usize; 3],
@@ -16,7 +17,7 @@ pub struct Tenure {
 }
 
 impl Tenure {
-    pub fn new() -> Tenure {
+    pub(crate) fn new() -> Tenure {
         let ids = [1, 2, 3].map(|id| NodeId::new(id).expect("not zero"));
         let disk = Restored::bootstrap(Configuration::of_voters(ids));
         let start = |id: NodeId| Node::new(id, Options::default(), id.as_u64(), disk.clone(), Time(0));
@@ -64,12 +65,11 @@ impl Tenure {
             self.drain(to);
         }
     }
-}
 
-impl Cluster for Tenure {
-    fn commit(&mut self, commands: Vec<Bytes>) {
+    /// Proposes the commands at the leader, and returns when they are applied on all nodes.
+    pub(crate) fn commit(&mut self, commands: Vec<Bytes>) {
         let goal = self.applied[0] + commands.len();
-        self.now = self.now.after(crate::ROUND_US);
+        self.now = self.now.after(ROUND_US);
         for command in commands {
             self.nodes[self.leader].propose(self.now, command).expect("it leads, and has room");
         }
