@@ -53,6 +53,13 @@ impl Snapshot {
         &self.state
     }
 
+    /// No more than a part of a checkpoint after `since` needs: it may be of no use for reads.
+    pub(crate) fn for_part(self, since: i64) -> Self {
+        let mut state = Arc::unwrap_or_clone(self.state);
+        state.tables.keys.keep_for_part(since);
+        Self::new(state)
+    }
+
     fn keys(&self) -> &Keys {
         self.state.keys()
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::error::{CheckpointError, require};
+use crate::tables::keys::history::Run;
 use crate::tables::keys::record::Record;
 use crate::wire::{Reader, put_varint};
 use crate::{Revision, StateHash};
@@ -116,6 +117,8 @@ pub(crate) struct Progress {
     pub(crate) last_revision: Revision,
     /// Records that are put into the table together, at the end of the part.
     pub(crate) gathered: Vec<Record>,
+    /// The next records of the history, for a verifier to compare.
+    pub(crate) expected: Option<Run>,
     pub(super) counts: ItemCounts,
     position: u64,
 }
@@ -126,7 +129,15 @@ impl Progress {
         // The first revision that is ever written is 2: 1 is the empty store.
         let last_revision = Revision { main: header_since.max(1), sub: u32::MAX };
         let counts = ItemCounts::default();
-        Self { since, is_known: false, last_revision, gathered: Vec::new(), counts, position: 0 }
+        Self {
+            since,
+            is_known: false,
+            last_revision,
+            gathered: Vec::new(),
+            expected: None,
+            counts,
+            position: 0,
+        }
     }
 
     /// Whether it is the first part, which begins with nothing.

@@ -28,7 +28,7 @@ impl Verifier {
     /// For a part that turns the state at the revision `since` (0 for none) into that of `snapshot`.
     pub fn new(snapshot: Snapshot, since: i64) -> Self {
         Self {
-            snapshot,
+            snapshot: snapshot.for_part(since),
             since,
             next_block: 0,
             part_crc: 0,

@@ -51,7 +51,7 @@ impl Writer {
 
     fn of(snapshot: Snapshot, since: i64) -> Self {
         Self {
-            snapshot,
+            snapshot: snapshot.for_part(since),
             since,
             stage: Stage::Header,
             pending: Vec::new(),

@@ -126,3 +126,16 @@ fn a_value_of_many_blocks_is_not_moved_for_each_of_them() {
     assert!(written.len() < 10, "it is encoded once, and lies where it is: {written:?}");
     assert!(grown.len() < 20, "what is put together grows by much at a time: {grown:?}");
 }
+
+#[test]
+fn a_write_copies_no_node_for_a_part_of_the_history() {
+    let mut store = Store::new();
+    let _ = store.apply(1, &put("a"));
+    let (writer, mut verifier) = (Writer::new(store.snapshot()), Verifier::new(store.snapshot(), 0));
+    let place = |store: &Store| store.snapshot().state().keys().latest(b"a").map(std::ptr::from_ref);
+    let before = place(&store);
+    let _ = store.apply(2, &put("a"));
+    assert_eq!(place(&store), before, "the leaf was changed where it is");
+    writer.for_each(|block| verifier.push(&block).expect("the state before the write"));
+    assert_eq!(verifier.finish(), Ok(()));
+}

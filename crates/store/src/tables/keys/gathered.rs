@@ -24,7 +24,7 @@ pub(super) fn record(revision: Revision, key: &[u8], change: Change<'_>) -> Resu
     if let Change::Put { version, .. } = change {
         require((1..=MAX_COUNT).contains(&version), "a pair has impossible revisions")?;
     }
-    Ok(Record::new(revision, key, change, None))
+    Ok(Record::unlinked(revision, key, change))
 }
 
 /// Adds records to the table, which are in the order of their revisions. Unless the table is empty, all are above the compact

@@ -17,6 +17,7 @@ pub(crate) mod interval;
 pub(crate) mod invariants;
 pub(crate) mod items;
 pub(crate) mod later;
+mod numbers;
 pub(crate) mod overlap;
 pub(crate) mod plausible;
 pub(crate) mod range;

@@ -8,6 +8,7 @@ use std::fmt;
 use bytes::Bytes;
 use triomphe::{Arc, ThinArc};
 
+use super::numbers::{Number, Numbers};
 use crate::hash::Hasher;
 use crate::{KeyValue, Revision};
 
@@ -15,34 +16,18 @@ use crate::{KeyValue, Revision};
 #[derive(Clone)]
 pub(crate) struct Record(ThinArc<Head, u8>);
 
-/// The numbers that every record has. Each byte here is there a million times.
+/// Each byte here is there a million times.
 ///
-/// The bytes after it are: the length of the record's [`Word`]s, these words, the key, and the value.
+/// The bytes after it are: the length of the record's [`Numbers`], these numbers, the key, and the value.
 #[derive(Clone, Copy)]
 struct Head {
     main: i64,
-    sub: u32,
-    key_bytes: u32,
     /// Covers the revision, the key and the change; see [`crate::StateHash`].
     hash: u64,
 }
 
-/// The other numbers, of eight bytes each. The first put of a key has none of them, unless it has a lease: they all follow from its
-/// revision. That saves a sixth of the memory of a pair of 270 bytes (ADR 26).
-#[derive(Clone, Copy)]
-enum Word {
-    /// 0 for a tombstone.
-    Version,
-    CreateRevision,
-    Lease,
-    /// This and the rest are [`Previous`]; 0 if there is none.
-    PreviousMain,
-    MilestoneMain,
-    Subs,
-    Counts,
-}
-
-const WORDS: usize = Word::Counts as usize + 1;
+/// What the numbers of a [`Previous`] seldom exceed.
+const PREVIOUS_BYTES: usize = 11;
 
 /// The key's previous change, if this member has it; a compaction may have dropped the record. Not part of the state that
 /// members compare: it only speeds up lookups.
@@ -96,11 +81,16 @@ impl Previous {
         if self.data_bytes == 0 { 0 } else { u64::from(self.data_bytes) + RECORD_OVERHEAD_BYTES }
     }
 
-    /// Its [`Word`]s.
-    fn words(&self) -> [i64; 4] {
+    /// Enters it among the numbers of a record of the revision `main`.
+    fn enter(&self, main: i64, numbers: &mut Numbers) {
         let Previous { revision, data_bytes, changes_before, milestone } = *self;
-        let pair = |high: u32, low: u32| i64::from(high) << 32 | i64::from(low);
-        [revision.main, milestone.main, pair(revision.sub, milestone.sub), pair(data_bytes, changes_before)]
+        assert!(milestone <= revision && revision.main <= main, "previous changes come before");
+        numbers.set(Number::SincePrevious, (main - revision.main) as u64 + 1);
+        numbers.set(Number::PreviousSub, revision.sub.into());
+        numbers.set(Number::PreviousBytes, data_bytes.into());
+        numbers.set(Number::ChangesBefore, changes_before.into());
+        numbers.set(Number::SinceMilestone, (revision.main - milestone.main) as u64);
+        numbers.set(Number::MilestoneSub, milestone.sub.into());
     }
 }
 
@@ -110,6 +100,22 @@ impl Record {
         key: &[u8],
         change: Change<'_>,
         previous: Option<Previous>,
+    ) -> Self {
+        Self::with_room(revision, key, change, previous, 0)
+    }
+
+    /// A record that [`Self::follow`] will probably not have to copy.
+    pub(super) fn unlinked(revision: Revision, key: &[u8], change: Change<'_>) -> Self {
+        let is_first = matches!(change, Change::Put { version: 1, .. });
+        Self::with_room(revision, key, change, None, if is_first { 0 } else { PREVIOUS_BYTES })
+    }
+
+    fn with_room(
+        revision: Revision,
+        key: &[u8],
+        change: Change<'_>,
+        previous: Option<Previous>,
+        room_bytes: usize,
     ) -> Self {
         let (create_revision, version, lease, value) = match change {
             Change::Put { create_revision, version, lease, value } => {
@@ -121,17 +127,23 @@ impl Record {
         let is_short = u32::try_from(key.len() + value.len()).is_ok();
         assert!(is_short, "no message is long enough for a pair of 4 GiB");
         let Revision { main, sub } = revision;
-        let head = Head { main, sub, key_bytes: key.len() as u32, hash: hash(revision, key, change) };
-        // The library takes one slice, so there is a copy for a moment.
-        let mut bytes = Vec::with_capacity(1 + 8 * WORDS + key.len() + value.len());
-        if (version, create_revision, lease, previous) == (1, main, 0, None) {
-            bytes.push(0);
-        } else {
-            bytes.push(8 * WORDS as u8);
-            let of_previous = previous.map_or([0; 4], |previous| previous.words());
-            bytes.extend_from_slice([version, create_revision, lease].map(i64::to_ne_bytes).as_flattened());
-            bytes.extend_from_slice(of_previous.map(i64::to_ne_bytes).as_flattened());
+        let head = Head { main, hash: hash(revision, key, change) };
+        let mut numbers = Numbers::default();
+        numbers.set(Number::KeyBytes, key.len() as u64);
+        numbers.set(Number::Sub, sub.into());
+        numbers.set(Number::Version, version as u64 ^ 1);
+        // A checkpoint may say anything here, and is checked later.
+        numbers.set(Number::SinceCreation, main.wrapping_sub(create_revision) as u64);
+        numbers.set(Number::Lease, lease as u64);
+        if let Some(previous) = previous {
+            previous.enter(main, &mut numbers);
         }
+        // The library takes one slice, so there is a copy for a moment.
+        let mut bytes = Vec::with_capacity(1 + Numbers::MAX_BYTES + key.len() + value.len());
+        bytes.push(0);
+        numbers.encode(&mut bytes);
+        bytes.resize(bytes.len() + room_bytes, 0);
+        bytes[0] = (bytes.len() - 1) as u8;
         bytes.extend_from_slice(key);
         bytes.extend_from_slice(value);
         Self(ThinArc::from_header_and_slice(head, &bytes))
@@ -141,14 +153,20 @@ impl Record {
         &self.0.header.header
     }
 
-    /// The words; and the key with the value.
+    /// The numbers; and the key with the value.
     fn parts(&self) -> (&[u8], &[u8]) {
         let bytes = &self.0.slice;
         bytes[1..].split_at(usize::from(bytes[0]))
     }
 
-    fn word(&self, word: Word) -> Option<i64> {
-        self.parts().0.as_chunks().0.get(word as usize).copied().map(i64::from_ne_bytes)
+    #[inline]
+    fn number(&self, number: Number) -> u64 {
+        number.read(self.parts().0)
+    }
+
+    /// 0 for a tombstone.
+    fn version(&self) -> i64 {
+        self.number(Number::Version) as i64 ^ 1
     }
 
     fn data(&self) -> &[u8] {
@@ -156,17 +174,16 @@ impl Record {
     }
 
     pub(crate) fn revision(&self) -> Revision {
-        let Head { main, sub, .. } = *self.head();
-        Revision { main, sub }
+        Revision { main: self.head().main, sub: self.number(Number::Sub) as u32 }
     }
 
     pub(crate) fn key(&self) -> &[u8] {
-        &self.data()[..self.head().key_bytes as usize]
+        &self.data()[..self.number(Number::KeyBytes) as usize]
     }
 
     /// The value; empty for a tombstone.
     pub(crate) fn value(&self) -> &[u8] {
-        &self.data()[self.head().key_bytes as usize..]
+        &self.data()[self.number(Number::KeyBytes) as usize..]
     }
 
     pub(crate) fn hash(&self) -> u64 {
@@ -177,16 +194,21 @@ impl Record {
         if self.is_tombstone() {
             return Change::Delete;
         }
-        let (version, lease) = (self.word(Word::Version).unwrap_or(1), self.lease().unwrap_or(0));
+        let (version, lease) = (self.version(), self.lease().unwrap_or(0));
         Change::Put { create_revision: self.create_revision(), version, lease, value: self.value() }
     }
 
     pub(crate) fn previous(&self) -> Option<Previous> {
-        let main = self.word(Word::PreviousMain).filter(|&main| main != 0)?;
-        let pair = |word| self.word(word).map(|both| ((both >> 32) as u32, both as u32));
-        let ((sub, milestone_sub), (data_bytes, changes_before)) = (pair(Word::Subs)?, pair(Word::Counts)?);
-        let milestone = Revision { main: self.word(Word::MilestoneMain)?, sub: milestone_sub };
-        Some(Previous { revision: Revision { main, sub }, data_bytes, changes_before, milestone })
+        let numbers = Numbers::decode(self.parts().0);
+        let small = |number| numbers.get(number) as u32;
+        let main = self.head().main - numbers.get(Number::SincePrevious).checked_sub(1)? as i64;
+        let milestone_main = main - numbers.get(Number::SinceMilestone) as i64;
+        Some(Previous {
+            revision: Revision { main, sub: small(Number::PreviousSub) },
+            data_bytes: small(Number::PreviousBytes),
+            changes_before: small(Number::ChangesBefore),
+            milestone: Revision { main: milestone_main, sub: small(Number::MilestoneSub) },
+        })
     }
 
     /// What the key's next change must store about this one.
@@ -202,16 +224,18 @@ impl Record {
     /// Says which change of its key came before. Nobody else may have the record yet.
     pub(super) fn follow(&mut self, before: &Self) {
         let previous = before.as_previous();
-        if self.word(Word::PreviousMain).is_none() {
-            // The key was deleted, and is created again.
+        let (room, mut encoded) = (self.parts().0, Vec::with_capacity(Numbers::MAX_BYTES));
+        let mut numbers = Numbers::decode(room);
+        previous.enter(self.head().main, &mut numbers);
+        numbers.encode(&mut encoded);
+        if encoded.len() > room.len() {
             *self = Self::new(self.revision(), self.key(), self.change(), Some(previous));
             return;
         }
+        encoded.resize(room.len(), 0);
         self.0.with_arc_mut(|record| {
             let record = Arc::get_mut(record).expect("nobody else has it");
-            let (words, _) = record.slice_mut()[1..].as_chunks_mut();
-            words[Word::PreviousMain as usize..WORDS]
-                .copy_from_slice(&previous.words().map(i64::to_ne_bytes));
+            record.slice_mut()[1..=encoded.len()].copy_from_slice(&encoded);
         });
     }
 
@@ -230,17 +254,17 @@ impl Record {
     }
 
     pub(crate) fn is_tombstone(&self) -> bool {
-        self.word(Word::Version) == Some(0)
+        self.version() == 0
     }
 
     /// The revision that created the key; 0 for a tombstone.
     pub(crate) fn create_revision(&self) -> i64 {
-        self.word(Word::CreateRevision).unwrap_or(self.head().main)
+        self.head().main.wrapping_sub(self.number(Number::SinceCreation) as i64)
     }
 
     /// The lease that the pair is attached to.
     pub(crate) fn lease(&self) -> Option<i64> {
-        self.word(Word::Lease).filter(|&lease| lease != 0)
+        Some(self.number(Number::Lease) as i64).filter(|&lease| lease != 0)
     }
 
     /// The approximate size of the record in memory.
@@ -256,9 +280,9 @@ impl Record {
     /// The pair that a put created, whose key and value are not copied; `None` for a tombstone.
     pub(crate) fn key_value(&self) -> Option<KeyValue> {
         let Change::Put { create_revision, version, lease, .. } = self.change() else { return None };
-        let Head { main: mod_revision, key_bytes, .. } = *self.head();
+        let mod_revision = self.head().main;
         let mut key = Bytes::from_owner(Data(self.clone()));
-        let value = key.split_off(key_bytes as usize);
+        let value = key.split_off(self.key().len());
         Some(KeyValue { key, create_revision, mod_revision, version, value, lease })
     }
 }
@@ -313,6 +337,8 @@ fn hash(revision: Revision, key: &[u8], change: Change<'_>) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
 
     const FIRST: Revision = Revision { main: 2, sub: 0 };
@@ -326,7 +352,7 @@ mod tests {
     fn a_record_whose_bytes_have_changed_is_not_intact() {
         let record = put(FIRST, 1, None);
         assert!(record.is_intact());
-        for at in [1 + 8 * Word::Lease as usize, 1 + 8 * WORDS] {
+        for at in [1 + Number::Lease as usize, 2 + Number::Lease as usize] {
             let mut bytes = record.0.slice.to_vec();
             bytes[at] ^= 1;
             assert!(!Record(ThinArc::from_header_and_slice(*record.head(), &bytes)).is_intact());
@@ -349,10 +375,36 @@ mod tests {
         assert_eq!(tombstone.as_previous().superseded_bytes(), 0);
     }
 
+    /// Of all lengths.
+    fn number() -> impl Strategy<Value = i64> {
+        (0..i64::MAX / 2, 0..64).prop_map(|(number, shift)| number >> shift)
+    }
+
+    proptest! {
+        #[test]
+        fn numbers_of_any_size_come_back(
+            [first, step, create_revision, version, lease, sub] in proptest::array::uniform6(number()),
+            sign in -1..=1_i64,
+            key_bytes in 1..300_usize,
+        ) {
+            let (key, sub) = (vec![b'k'; key_bytes], sub as u32);
+            let before = Record::new(Revision { main: first, sub: sub / 2 }, &key, Change::Delete, None);
+            let revision = Revision { main: first + step, sub };
+            let change = Change::Put { create_revision, version: version + 1, lease: sign * lease, value: b"v" };
+            let mut restored = Record::unlinked(revision, &key, change);
+            prop_assert_eq!(restored.previous(), None);
+            restored.follow(&before);
+            for record in [restored, Record::new(revision, &key, change, Some(before.as_previous()))] {
+                prop_assert_eq!((record.revision(), record.key(), record.change()), (revision, &key[..], change));
+                prop_assert_eq!(record.previous(), Some(before.as_previous()));
+            }
+        }
+    }
+
     #[test]
     fn a_first_put_is_small_and_can_still_be_told_what_came_before() {
         let before = Record::new(Revision { main: 1, sub: u32::MAX }, b"key", Change::Delete, None);
-        for (lease, bytes) in [(0, 25), (7, 81)] {
+        for (lease, bytes) in [(0, 18), (7, 28)] {
             let change = Change::Put { create_revision: 2, version: 1, lease, value: b"value" };
             let mut record = Record::new(FIRST, b"key", change, None);
             assert_eq!(size_of::<Head>() + record.0.slice.len() - record.data().len(), bytes);

@@ -84,29 +84,31 @@ pub(super) fn verify(
     if change == Change::Delete && revision.main < keys.compact_revision() {
         // For a delete below the compact revision, only the position is still known.
         check_change(keys.compact_revision(), progress.since, revision, change, None)?;
+    } else if revision.main <= keys.compact_revision() {
+        let record = same(keys.find(revision).or_else(|| keys.latest(key)), revision, key, change)?;
+        check_change(keys.compact_revision(), progress.since, revision, change, predecessor(keys, record))?;
     } else {
-        let record = find(keys, revision, key, change)?;
         // Above the compact revision, the table checked the predecessor when it appended the record.
-        if revision.main <= keys.compact_revision() {
-            let old = predecessor(keys, record);
-            check_change(keys.compact_revision(), progress.since, revision, change, old)?;
-        }
+        let next = progress.expected.as_mut().and_then(Iterator::next).or_else(|| {
+            progress.expected = keys.run_from(revision);
+            progress.expected.as_mut()?.next()
+        });
+        same(next.as_ref(), revision, key, change)?;
     }
     progress.last_revision = revision;
     Ok(())
 }
 
-/// The table's record at `revision`, which must equal this one.
-fn find<'a>(
-    keys: &'a Keys,
+/// The table's record, which must equal this one.
+fn same<'a>(
+    record: Option<&'a Record>,
     revision: Revision,
     key: &[u8],
     change: Change<'_>,
 ) -> Result<&'a Record, CheckpointError> {
     let is_this =
         |record: &&Record| record.revision() == revision && record.key() == key && record.change() == change;
-    let record = keys.find(revision).or_else(|| keys.latest(key)).filter(is_this);
-    record.ok_or(CheckpointError::Invalid { why: "a record is not as the state has it" })
+    record.filter(is_this).ok_or(CheckpointError::Invalid { why: "a record is not as the state has it" })
 }
 
 /// The pair that a record of the table has replaced.

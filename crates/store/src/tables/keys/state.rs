@@ -248,6 +248,14 @@ impl Keys {
         both.into_iter().flatten().filter(move |record| between.contains(&record.revision().main))
     }
 
+    /// Lets go of the trees if the history has all records after `since`. As long as a copy has them, each write copies nodes: a long
+    /// checkpoint would double their memory (docs/benchmarks.md, "Growth").
+    pub(crate) fn keep_for_part(&mut self, since: i64) {
+        if since >= self.compact_revision {
+            self.take_newest();
+        }
+    }
+
     pub(crate) fn compacted_tombstones(&self) -> &CompactedTombstones {
         &self.compacted_tombstones
     }

@@ -1,7 +1,7 @@
 //! The entries of a node, in the order of their keys.
 //!
-//! A key is somewhere else in memory, and reading it takes longer than everything else in a search. So a node has eight bytes of
-//! each key itself: those after the beginning that all its keys have in common. They decide nearly every comparison. (Graefe,
+//! A key is somewhere else in memory, and reading it takes longer than everything else in a search. So a node itself has the
+//! beginning that all its keys have in common, and the next four bytes of each. They decide nearly every comparison. (Graefe,
 //! "Modern B-Tree Techniques", 2011, §3.6, calls them poor man's normalized keys.)
 
 use std::ops::{Index, IndexMut};
@@ -13,6 +13,8 @@ pub(super) const MAX_WIDTH: usize = 32;
 pub(super) const MIN_WIDTH: usize = MAX_WIDTH / 4;
 /// If the entries fill their memory, it grows by so many: few nodes ever need twice as much.
 const GROWTH: usize = 4;
+/// A longer common beginning is read from a key.
+const PREFIX_BYTES: usize = 36;
 
 /// What a node consists of.
 pub(super) trait Keyed {
@@ -24,15 +26,17 @@ pub(super) trait Keyed {
 pub(super) struct Sorted<T> {
     /// All keys begin with the same bytes, at least this many.
     shared_bytes: usize,
+    /// These bytes, if they fit.
+    prefix: [u8; PREFIX_BYTES],
     /// What follows in each key, as a number.
-    heads: [u64; MAX_WIDTH + 1],
+    heads: [u32; MAX_WIDTH + 1],
     entries: Vec<T>,
 }
 
 impl<T: Keyed> Sorted<T> {
     /// The entries must be in the order of their keys.
     pub(super) fn new(entries: Vec<T>) -> Self {
-        let mut sorted = Self { shared_bytes: 0, heads: [0; _], entries };
+        let mut sorted = Self { shared_bytes: 0, prefix: [0; _], heads: [0; _], entries };
         sorted.read_keys();
         sorted
     }
@@ -60,16 +64,21 @@ impl<T: Keyed> Sorted<T> {
         self.entries.iter()
     }
 
-    /// Where the key is, or where it would be. Reads one key, unless eight bytes do not tell them apart.
+    /// The common beginning of the keys, if there are any.
+    fn shared(&self) -> Option<&[u8]> {
+        let first = self.entries.first()?;
+        Some(self.prefix.get(..self.shared_bytes).unwrap_or_else(|| &first.key()[..self.shared_bytes]))
+    }
+
+    /// Where the key is, or where it would be. Reads only keys that four bytes do not tell from it.
     pub(super) fn search(&self, key: &[u8]) -> Result<usize, usize> {
-        let all = &self.heads[..self.len()];
-        let wanted = head(key.get(self.shared_bytes..).unwrap_or_default());
-        let from = all.partition_point(|&other| other < wanted);
-        let Some(near) = self.entries.get(from).or(self.entries.last()) else { return Err(0) };
-        let shared = &near.key()[..self.shared_bytes];
-        if !key.starts_with(shared) {
+        let Some(shared) = self.shared() else { return Err(0) };
+        let Some(rest) = key.strip_prefix(shared) else {
             return Err(if key < shared { 0 } else { self.len() });
-        }
+        };
+        let (all, wanted) = (&self.heads[..self.len()], short_head(rest));
+        // Unlike a binary search, this does not wait for one line of the cache after another.
+        let from = all.iter().filter(|&&other| other < wanted).count();
         let alike = all[from..].iter().take_while(|&&other| other == wanted).count();
         let found = self.entries[from..from + alike].binary_search_by(|entry| entry.key().cmp(key));
         found.map(|at| from + at).map_err(|at| from + at)
@@ -78,11 +87,10 @@ impl<T: Keyed> Sorted<T> {
     /// Inserts an entry at the place where [`Self::search`] has not found it. If there are too many then, returns some of the
     /// last ones. Keys that come in order fill their nodes.
     pub(super) fn insert(&mut self, at: usize, entry: T) -> Option<Self> {
-        let shared = self.entries.first().map(|first| &first.key()[..self.shared_bytes]);
-        let begins_alike = shared.is_some_and(|shared| entry.key().starts_with(shared));
+        let begins_alike = self.shared().is_some_and(|shared| entry.key().starts_with(shared));
         if begins_alike {
             self.heads.copy_within(at..self.entries.len(), at + 1);
-            self.heads[at] = head(&entry.key()[self.shared_bytes..]);
+            self.heads[at] = short_head(&entry.key()[self.shared_bytes..]);
         }
         if self.entries.len() == self.entries.capacity() {
             self.entries.reserve_exact(GROWTH);
@@ -118,6 +126,10 @@ impl<T: Keyed> Sorted<T> {
 
     fn split_off(&mut self, at: usize) -> Self {
         let right = self.entries.split_off(at);
+        // A copy: the allocator would not give up the rest of this memory.
+        let mut left = Vec::with_capacity(at + GROWTH);
+        left.append(&mut self.entries);
+        self.entries = left;
         self.read_keys();
         Self::new(right)
     }
@@ -126,8 +138,11 @@ impl<T: Keyed> Sorted<T> {
     fn read_keys(&mut self) {
         let (Some(first), Some(last)) = (self.entries.first(), self.entries.last()) else { return };
         self.shared_bytes = common_bytes(first.key(), last.key());
+        if let Some(prefix) = self.prefix.get_mut(..self.shared_bytes) {
+            prefix.copy_from_slice(&first.key()[..self.shared_bytes]);
+        }
         for (number, entry) in self.heads.iter_mut().zip(&self.entries) {
-            *number = head(&entry.key()[self.shared_bytes..]);
+            *number = short_head(&entry.key()[self.shared_bytes..]);
         }
     }
 
@@ -136,8 +151,11 @@ impl<T: Keyed> Sorted<T> {
         let keys = || self.entries.iter().map(T::key);
         assert!(keys().zip(keys().skip(1)).all(|(key, next)| key < next), "the keys of a node ascend");
         for (key, &number) in keys().zip(&self.heads) {
-            let shared = &self.entries[0].key()[..self.shared_bytes];
-            assert!(key.strip_prefix(shared).map(head) == Some(number), "a node has eight bytes of each key");
+            let shared = self.shared().expect("there is a key");
+            assert!(
+                key.strip_prefix(shared).map(short_head) == Some(number),
+                "a node has four bytes of each key"
+            );
         }
     }
 }
@@ -160,6 +178,11 @@ impl<T> IndexMut<usize> for Sorted<T> {
 /// How many bytes two keys have in common at the beginning.
 pub(in super::super) fn common_bytes(one: &[u8], other: &[u8]) -> usize {
     one.iter().zip(other).take_while(|(one, other)| one == other).count()
+}
+
+/// The first half of [`head`].
+fn short_head(key: &[u8]) -> u32 {
+    u32::from_be_bytes(std::array::from_fn(|at| key.get(at).copied().unwrap_or(0)))
 }
 
 /// The first eight bytes as a number, which is in the order of the keys. Zeros follow the end of a shorter key.

@@ -1,5 +1,6 @@
 //! A place in a tree that can be kept.
 
+use std::hint;
 use std::sync::Arc;
 
 use super::node::{Child, Node, position};
@@ -79,6 +80,10 @@ impl Walk {
             let first = Arc::clone(&children[0].node);
             self.above.push((node, 1));
             node = first;
+        }
+        if let Node::Leaf(records) = &*node {
+            // Has the processor fetch them from memory all at once, instead of waiting for one after another.
+            hint::black_box(records.iter().fold(0, |sum, record| sum ^ record.hash()));
         }
         (self.leaf, self.at) = (node, 0);
     }
