@@ -35,6 +35,9 @@ use crate::sending::Sending;
 const KEPT_CHECKPOINTS: usize = 2;
 /// The maximum size of a manifest.
 const MAX_MANIFEST_BYTES: u64 = 1 << 20;
+/// A long file is synced after every so many bytes. The log's syncs wait behind whatever the disk is given at once
+/// (docs/benchmarks.md, "Growth").
+const SYNC_BYTES: u64 = 4 << 20;
 
 /// Why a checkpoint cannot be written or read.
 #[derive(Debug, thiserror::Error)]
@@ -248,6 +251,9 @@ impl<D: Disk> CheckpointWorker<D> {
             self.write(&mut file, offset, &block).map_err(fault("write", path.clone()))?;
             checksum = crc32c::crc32c_append(checksum, &block);
             offset += block.len() as u64;
+            if offset % SYNC_BYTES < block.len() as u64 {
+                file.sync().map_err(fault("sync", path.clone()))?;
+            }
         }
         verifier.finish().map_err(unreadable)?;
         file.sync().map_err(fault("sync", path))?;

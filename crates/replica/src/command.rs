@@ -80,13 +80,11 @@ pub(crate) fn encode(id: ProposalId, command: &Command) -> Bytes {
 /// The same command, as another attempt. Copies it only if the bytes are shared.
 pub(crate) fn with_id(command: Bytes, id: ProposalId) -> Bytes {
     let mut bytes = command.try_into_mut().unwrap_or_else(|shared| BytesMut::from(&shared[..]));
-    let mut encoded = Vec::with_capacity(FIXED_BYTES - ID_OFFSET);
-    put_id(&mut encoded, id);
-    bytes[ID_OFFSET..FIXED_BYTES].copy_from_slice(&encoded);
+    put_id(&mut bytes[ID_OFFSET..FIXED_BYTES], id);
     bytes.freeze()
 }
 
-fn put_id(out: &mut Vec<u8>, id: ProposalId) {
+fn put_id(mut out: impl BufMut, id: ProposalId) {
     out.put_u64_le(id.member.as_u64());
     out.put_u64_le(id.boot);
     out.put_u64_le(id.attempt);

@@ -50,7 +50,11 @@ impl LogIndex {
         if index == self.start.index {
             return Some(self.start.term);
         }
-        self.spans_from(index).next().filter(|span| span.first_index <= index).map(|span| span.term)
+        // Each append asks for the last one.
+        let last = self.spans.back().filter(|span| span.last_index == index);
+        last.or_else(|| self.spans_from(index).next())
+            .filter(|span| span.first_index <= index)
+            .map(|span| span.term)
     }
 
     /// The spans that contain `index` or come after it.

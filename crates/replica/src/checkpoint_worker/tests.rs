@@ -1,6 +1,6 @@
-//! Checkpoints on a disk that is almost full.
+//! Checkpoints on a disk that is almost full, and long ones.
 
-use tenure_disk::{Crash, MemoryDisk};
+use tenure_disk::{Crash, MemoryDisk, Operation};
 use tenure_raft::{ClusterTime, Configuration, Index, Term};
 use tenure_store::{Command, PutRequest};
 
@@ -44,4 +44,16 @@ fn a_checkpoint_that_there_is_hardly_room_for_is_whole_or_not_there() {
         assert_eq!(snapshot.last_included.index.0, if is_taken { 3 } else { 2 }, "with {room} bytes");
     }
     assert!((1..2_000).contains(&taken), "both ends were seen: {taken}");
+}
+
+#[test]
+fn a_long_file_is_synced_in_steps() {
+    let syncs = |value_bytes| {
+        let (disk, mut store) = (MemoryDisk::new(), Store::new());
+        let (mut worker, _) = CheckpointWorker::open(disk.clone(), 0).expect("an empty disk");
+        put(&mut store, value_bytes);
+        take(&mut worker, &store);
+        disk.count(Operation::Sync)
+    };
+    assert_eq!(syncs(3 * SYNC_BYTES as usize), syncs(1) + 3);
 }
