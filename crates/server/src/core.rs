@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use tenure_raft::{Event, NodeId, Time};
 use tenure_replica::{CheckpointDone, Job, MemberInfo, Replica};
-use tenure_store::{Snapshot, Users};
+use tenure_store::Users;
 use tokio::sync::{mpsc, watch};
 
 use crate::batches::{Answer, CoreSide};
@@ -26,6 +26,7 @@ use crate::input::{Asked, Input, Stop};
 use crate::metrics::{Elections, Metrics};
 use crate::peer::Peers;
 use crate::roster::Roster;
+use crate::shown_state::{Showing, ShownState};
 use crate::silence::Silence;
 use crate::waiting::Waiting;
 use crate::watching::ChangesSlot;
@@ -61,6 +62,7 @@ pub(crate) struct CoreContext {
     /// The members that a joining server was given.
     pub(crate) contacts: BTreeMap<NodeId, MemberInfo>,
     pub(crate) leadership: watch::Sender<Leadership>,
+    pub(crate) state: ShownState,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) compaction_hashes: Arc<CompactionHashes>,
     pub(crate) heavy: Arc<Heavy>,
@@ -121,12 +123,15 @@ pub(crate) async fn run(
     let mut turn = Turn::default();
     loop {
         core.do_jobs();
+        let showing = core.show_state();
+        core.context.clients.flush();
         if let Some(halt) = core.replica.halt() {
             return Err(Stop::Failed(halt.to_string()));
         }
         let deadline = core.replica.next_deadline();
         let suspicion = core.context.silence.as_ref().map_or(Time::NEVER, Silence::deadline);
         core.await_turn(deadline.min(suspicion), &mut turn).await;
+        drop(showing);
         let now = core.context.clock.now();
         turn.inputs.iter_mut().for_each(|input| core.take_answers(now, input));
         for input in turn.inputs.drain(..) {
@@ -143,10 +148,8 @@ pub(crate) async fn run(
         if deadline <= now {
             core.replica.on_time(now);
         }
-        // Requests change nothing before the jobs are done, so the reads of a turn share one state.
-        let mut state = None;
         for request in turn.requests.drain(..) {
-            core.on_request(now, request, &mut state);
+            core.on_request(now, request);
         }
     }
 }
@@ -209,7 +212,7 @@ impl Core {
         }
     }
 
-    fn on_request(&mut self, now: Time, request: Asked, state: &mut Option<Snapshot>) {
+    fn on_request(&mut self, now: Time, request: Asked) {
         match request {
             Asked::Write { command, reply } => {
                 let request = self.replica.write(now, &command);
@@ -223,11 +226,7 @@ impl Core {
                 let request = self.replica.keep_alive(now, lease);
                 self.waiting.keep_alives.insert(request, reply);
             }
-            Asked::State { reply } => {
-                let state = state.get_or_insert_with(|| self.replica.state()).clone();
-                let state = (state, self.replica.node().current_term().0);
-                self.context.clients.answer(Answer::State(reply, state));
-            }
+            Asked::State { reply } => self.waiting.states.push(reply),
             Asked::Status { reply } => {
                 let status = Box::new(self.replica.status());
                 self.context.clients.answer(Answer::Status(reply, status));
@@ -276,6 +275,18 @@ impl Core {
         }
     }
 
+    /// Answers those who have asked for the state, and leaves it for those who will.
+    fn show_state(&mut self) -> Option<Showing> {
+        if self.waiting.states.is_empty() {
+            return None;
+        }
+        let state = (self.replica.state(), self.replica.node().current_term().0);
+        for reply in self.waiting.states.drain(..) {
+            self.context.clients.answer(Answer::State(reply, state.clone()));
+        }
+        Some(self.context.state.show(state))
+    }
+
     fn do_jobs(&mut self) {
         while let Some(job) = self.replica.poll_job() {
             match job {
@@ -318,7 +329,6 @@ impl Core {
         // event.
         self.show_changes();
         self.show_users();
-        self.context.clients.flush();
         self.show();
         self.show_room();
         self.sync_members();

@@ -22,6 +22,7 @@ use crate::input::{Asked, RenewalReply, WriteReply};
 use crate::lease_ids::LeaseIds;
 use crate::metrics::Metrics;
 use crate::session::Serial;
+use crate::shown_state::ShownState;
 use crate::users::{AcceptedTokens, Jwt, Passwords};
 use crate::watching::Hub;
 use crate::writes::{self, Writes};
@@ -41,6 +42,7 @@ pub(crate) struct Shared {
     pub(crate) limits: Limits,
     pub(crate) max_request_bytes: usize,
     pub(crate) leadership: watch::Receiver<Leadership>,
+    pub(crate) state: ShownState,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) heavy: Arc<Heavy>,
     pub(crate) writes: Writes,
@@ -181,7 +183,10 @@ impl Handle {
 
     /// This member's current state, which may be outdated.
     pub(crate) async fn state(&self) -> Result<(Snapshot, Responder), ApiError> {
-        let (state, raft_term) = self.ask(|reply| Asked::State { reply }).await?;
+        let (state, raft_term) = match self.shared.state.get() {
+            Some(state) => state,
+            None => self.ask(|reply| Asked::State { reply }).await?,
+        };
         Ok((state, self.responder(raft_term)))
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use tenure_replica::{ChangeFailure, Changed, Failure, ReadPoint, Reply, RequestId};
+use tenure_store::Snapshot;
 use tokio::sync::oneshot;
 
 use crate::batches::Answer;
@@ -18,6 +19,8 @@ pub(crate) struct Waiting {
     pub(crate) reads: WaitingFor<Result<ReadPoint, Failure>>,
     pub(crate) keep_alives: BTreeMap<RequestId, RenewalReply>,
     pub(crate) changes: WaitingFor<Result<Changed, ChangeFailure>>,
+    /// Serializable reads, which wait for the end of the turn only.
+    pub(crate) states: Vec<oneshot::Sender<(Snapshot, u64)>>,
 }
 
 impl Waiting {

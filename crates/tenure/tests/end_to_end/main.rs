@@ -41,6 +41,7 @@ mod quotas;
 mod readiness;
 mod recipes;
 mod restarts;
+mod serializable;
 mod sockets;
 mod strangers;
 mod survivors;

@@ -1,0 +1,39 @@
+//! The state for serializable reads, while the core waits.
+//!
+//! A read that asks the core for the state wakes two threads. So the core leaves the state here when it has been asked, and takes it
+//! back before it does anything else: no reader finds an older state than the core has, and no write has to copy what it changes for a
+//! state that nobody reads.
+
+use std::sync::{Arc, PoisonError, RwLock};
+
+use tenure_store::Snapshot;
+
+/// The member's current state and term, or nothing. A clone is the same place.
+#[derive(Clone, Default)]
+pub(crate) struct ShownState(Arc<RwLock<Option<(Snapshot, u64)>>>);
+
+impl ShownState {
+    pub(crate) fn get(&self) -> Option<(Snapshot, u64)> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Shows a state until the result is dropped.
+    pub(crate) fn show(&self, state: (Snapshot, u64)) -> Showing {
+        self.set(Some(state));
+        Showing(self.clone())
+    }
+
+    fn set(&self, state: Option<(Snapshot, u64)>) {
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = state;
+    }
+}
+
+/// See [`ShownState::show`].
+#[must_use]
+pub(crate) struct Showing(ShownState);
+
+impl Drop for Showing {
+    fn drop(&mut self) {
+        self.0.set(None);
+    }
+}
