@@ -11,6 +11,7 @@ use h2::{RecvStream, SendStream};
 use http::uri::Authority;
 use http::{HeaderMap, Request, Uri};
 use prost::Message;
+use tokio::io::BufWriter;
 use tokio::net::TcpStream;
 use tokio::task::AbortHandle;
 
@@ -18,6 +19,9 @@ use tokio::task::AbortHandle;
 const PREFIX_BYTES: usize = 5;
 /// So large that no answer waits for the flow-control window.
 const WINDOW_BYTES: u32 = 1 << 30;
+/// Requests that are ready together are written together, up to this size, as grpc-go does it. h2 alone makes a system call for each
+/// message of 256 bytes or more.
+const WRITE_BYTES: usize = 32 << 10;
 
 /// The called method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,7 +121,7 @@ impl Connection {
             .initial_window_size(WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES)
             .enable_push(false)
-            .handshake(stream)
+            .handshake(BufWriter::with_capacity(WRITE_BYTES, stream))
             .await
             .map_err(|error| failed(&error))?;
         // Each call notices by itself when the connection breaks.

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::random::Random;
 
 /// The largest value. Servers of the API refuse requests of more than 1.5 MiB.
-const MAX_BYTES: usize = 1_000_000;
+const MAX_BYTES: usize = 1_572_000;
 
 /// `256`, or `64-4096` for sizes between them, each as often as any other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,7 +87,7 @@ mod tests {
             ("", "'' is no size in bytes"),
             ("1-x", "'x' is no size in bytes"),
             ("2-1", "2 is more than 1"),
-            ("1-1000001", "a value has at most 1000000 bytes"),
+            ("1-1572001", "a value has at most 1572000 bytes"),
         ] {
             assert_eq!(text.parse::<Sizes>(), Err(error.to_owned()));
         }
