@@ -341,12 +341,14 @@ impl RaftLog {
 
     /// The entries from `first` to `last`, which are in memory: at most `max_bytes`, but at least one.
     fn copy_recent(&self, first: Index, last: Index, max_bytes: usize) -> Vec<Entry> {
+        /// Of a long backlog only a few entries may fit.
+        const USUAL_BATCH: usize = 64;
         let position = |index: Index| self.recent.len() - (self.last_index.next().0 - index.0) as usize;
         if first > last {
             return Vec::new();
         }
         let positions = position(first)..position(last) + 1;
-        let mut entries = Vec::with_capacity(positions.len().min(max_bytes / size_of::<Entry>()));
+        let mut entries = Vec::with_capacity(positions.len().min(USUAL_BATCH));
         let mut bytes = 0;
         for entry in positions.map(|at| &self.recent[at]) {
             bytes += entry.size_bytes();

@@ -5,6 +5,9 @@ use std::io;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::oneshot;
 
+/// How many tasks of peers may run before the core, when another thread has woken it.
+const MAX_TASKS_AHEAD: u32 = 8;
+
 /// The thread. When this is dropped its tasks end, and nobody waits for that.
 pub(crate) struct CoreThread {
     pub(crate) runtime: Handle,
@@ -22,7 +25,8 @@ impl CoreThread {
             }
         })?;
         // Not a pool of one worker, which looks for work to steal and keeps statistics each time it is woken.
-        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let runtime =
+            Builder::new_current_thread().global_queue_interval(MAX_TASKS_AHEAD).enable_all().build()?;
         let thread = CoreThread { runtime: runtime.handle().clone(), _alive: alive };
         give.send(runtime).expect("the thread waits for it");
         Ok(thread)

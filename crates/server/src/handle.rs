@@ -190,6 +190,11 @@ impl Handle {
         Ok((state, self.responder(raft_term)))
     }
 
+    /// A serializable read that the core itself has to answer: it shows that the core's thread runs.
+    pub(crate) async fn probe(&self) -> Result<(), ApiError> {
+        self.ask(|reply| Asked::State { reply }).await.map(drop)
+    }
+
     /// This member's status.
     pub(crate) async fn status(&self) -> Result<ReplicaStatus, ApiError> {
         self.ask(|reply| Asked::Status { reply }).await

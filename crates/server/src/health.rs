@@ -72,7 +72,7 @@ impl Check {
 
     async fn run(self, handle: &Handle) -> Result<(), String> {
         match self {
-            Check::SerializableRead => handle.state().await.map(drop).map_err(|error| error.to_string()),
+            Check::SerializableRead => handle.probe().await.map_err(|error| error.to_string()),
             Check::LinearizableRead => handle.read().await.map(drop).map_err(|error| error.to_string()),
             Check::NonLearner if handle.shared.leadership.borrow().is_learner => {
                 Err("not supported for learner".to_owned())

@@ -77,9 +77,8 @@ async fn health(State(handle): State<Handle>, Query(query): Query<Vec<(String, S
     } else if handle.shared.leadership.borrow().leader_id.is_none() && !is_serializable {
         Some("RAFT NO LEADER".to_owned())
     } else {
-        let read = async {
-            if is_serializable { handle.state().await.map(drop) } else { handle.read().await.map(drop) }
-        };
+        let read =
+            async { if is_serializable { handle.probe().await } else { handle.read().await.map(drop) } };
         match tokio::time::timeout(HEALTH_TIMEOUT, read).await {
             Ok(Ok(())) => None,
             Ok(Err(error)) => Some(format!("RANGE ERROR:{error}")),

@@ -14,7 +14,8 @@ fn key(number: u16) -> Bytes {
     let text = match number % 4 {
         0 => format!("/registry/pods/{:05}", number / 4),
         1 => format!("/registry/pods/{:05}/status", number / 4),
-        2 if number % 8 == 2 => format!("/more/in/common/than/fits/into/a/{number:06}/node"),
+        2 if number % 16 == 2 => format!("/about/as/much/as/fits/into/a/node{number:05}"),
+        2 if number % 16 == 6 => format!("/far/more/in/common/than/fits/into/a/node/{number}"),
         2 => format!("/{number}"),
         _ => "\0".repeat(usize::from(number / 4 % 40)),
     };
