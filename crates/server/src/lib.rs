@@ -29,7 +29,6 @@ mod cluster;
 mod compaction_hashes;
 mod config;
 mod core;
-mod core_thread;
 mod crowd;
 mod damage;
 mod deadline;

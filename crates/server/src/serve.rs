@@ -12,6 +12,7 @@ use tenure_replica::identity::IdentityError;
 use tenure_replica::{RecoveryError, Started};
 use tenure_store::Limits;
 use tenure_wal::WalError;
+use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 
@@ -21,7 +22,6 @@ use crate::cluster::own_info;
 use crate::compaction_hashes::CompactionHashes;
 use crate::config::{Config, ConfigError};
 use crate::core::{self, CoreContext, Leadership};
-use crate::core_thread::CoreThread;
 use crate::debugging::OnLogLevel;
 use crate::descriptors::{Descriptors, TooFewDescriptors};
 use crate::handle::{Handle, Shared};
@@ -202,7 +202,8 @@ pub async fn serve(
 /// A running member: its core, and what has to be notified or awaited when it stops.
 struct Running {
     core: JoinHandle<Result<(), Stop>>,
-    core_thread: CoreThread,
+    /// The runtime of the core and of the connections to the peers.
+    core_runtime: Runtime,
     inputs: mpsc::Sender<Input>,
     handle: Handle,
     leadership: watch::Receiver<Leadership>,
@@ -233,13 +234,13 @@ impl Running {
         let (ends, ended) = mpsc::unbounded_channel();
         let workers = Workers::start(log, checkpoints, pins, &inputs, ends.clone(), metrics.clone());
         let workers = workers.map_err(thread_error)?;
-        let core_thread = CoreThread::start().map_err(thread_error)?;
+        let core_runtime = core_runtime().map_err(thread_error)?;
         let peers = Peers::new(gate.clone(), inputs.clone(), peer_tls, metrics.peers.clone());
         let mut tasks = JoinSet::new();
         let (requests, clients) = batches::start(&mut tasks);
         for listener in peer_listeners {
             let accept = peer::accept(listener, descriptors, gate.clone(), inputs.clone());
-            tasks.spawn_on(accept, &core_thread.runtime);
+            tasks.spawn_on(accept, core_runtime.handle());
         }
         let first = Leadership { leader_id: None, raft_term: 0, is_leader: false, is_learner: false };
         let (leadership, leadership_seen) = watch::channel(first);
@@ -306,8 +307,8 @@ impl Running {
         let alone_after = Duration::from_millis(2 * config.election_timeout_ms);
         tasks.spawn(learn_users(handle.clone(), users_known, has_all_users, alone_after));
         Ok(Running {
-            core: core_thread.runtime.spawn(core::run(replica, own_info, context)),
-            core_thread,
+            core: core_runtime.spawn(core::run(replica, own_info, context)),
+            core_runtime,
             handle,
             inputs,
             leadership: leadership_seen,
@@ -377,7 +378,7 @@ impl Running {
                 threads = Err("the disk does not answer: stopped without closing the log".to_owned());
             }
         }
-        drop(self.core_thread);
+        self.core_runtime.shutdown_background();
         end.and(threads.map_err(Stop::Failed))
     }
 
@@ -397,6 +398,12 @@ fn why_stopped(stop: Stop, config: &Config) -> ServeError {
         Stop::Removed => ServeError::Removed { data_dir: config.data_dir.clone() },
         Stop::Failed(why) => ServeError::Stopped(why),
     }
+}
+
+/// A thread only for the core and its peers, whatever the number of processor cores: client requests must never
+/// delay a heartbeat.
+fn core_runtime() -> io::Result<Runtime> {
+    Builder::new_multi_thread().worker_threads(1).thread_name("core").enable_all().build()
 }
 
 /// How the core's task ended.
