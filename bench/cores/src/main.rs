@@ -7,7 +7,6 @@ mod raft_rs;
 mod tenure;
 
 use bytes::Bytes;
-use tenure::ROUND_US;
 
 const COMMAND: &[u8] = &[b'x'; 128];
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tenure_raft::{Configuration, Effect, Envelope, Node, NodeId, Options, Restored, Time};
 
 /// Between two rounds passes this time: a second has 1,000 of them.
-pub(crate) const ROUND_US: u64 = 1_000;
+const ROUND_US: u64 = 1_000;
 
 pub(crate) struct Tenure {
     nodes: Vec<Node>,
