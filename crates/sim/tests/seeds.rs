@@ -66,3 +66,9 @@ fn p2_a_member_far_behind_catches_up_under_load() {
         assert!(took_us < 60_000_000, "seed {seed}: equal only after {took_us} us");
     }
 }
+
+/// A member that joins takes a put in the very turn in which it installs its first snapshot, which is over the quota.
+#[test]
+fn a_member_is_not_blamed_for_a_put_from_before_it_has_judged_its_state() {
+    run(Plan::of_seed(7_100_013_525)).unwrap_or_else(|failure| panic!("{failure}"));
+}

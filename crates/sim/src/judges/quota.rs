@@ -22,6 +22,8 @@ const REFUSED: &str = "puts-need-room";
 struct Known {
     /// No quorum has room.
     is_full: bool,
+    /// The members that have none.
+    short: Vec<NodeId>,
     /// The puts that it has received since, and not answered.
     taken: BTreeSet<OperationId>,
 }
@@ -89,8 +91,12 @@ impl Quota {
         let is_full = !status.short.is_empty() && !is_quorum(configuration, Quorum::Commit, has_room);
         let known = self.members.entry(member.id()).or_default();
         let taken = std::mem::take(&mut known.taken);
+        // In one turn a snapshot may bring other voters, and a state that is found too large only at the end of that turn.
+        let had_room = |id| has_room(id) || !known.short.contains(&id);
+        let stayed_full = is_full && !is_quorum(configuration, Quorum::Commit, had_room);
         known.is_full = is_full;
-        require(REFUSED, !is_full || taken.is_empty(), || {
+        known.short.clone_from(&status.short);
+        require(REFUSED, !stayed_full || taken.is_empty(), || {
             format!("{} takes {taken:?}, and knows that {:?} have no room", member.id(), status.short)
         })
     }
