@@ -20,7 +20,7 @@ use crate::replication::Replication;
 use crate::role::{Follower, Role};
 use crate::{
     AppendReply, Configuration, Effect, Entry, EntryId, Envelope, Event, HardState, Index, Message, NodeId,
-    Options, Payload, RaftLog, Snapshot, SnapshotReply, StepDownReason, Time, WriteToken,
+    Options, Payload, RaftLog, Round, Snapshot, SnapshotReply, StepDownReason, Time, WriteToken,
 };
 
 /// What a server finds on its disk when it starts.
@@ -412,7 +412,9 @@ impl Node {
                 prev: slice.prev(),
                 hint: self.log.last(),
             }),
-            Message::Heartbeat { round, .. } => Message::HeartbeatReply { round: *round },
+            // Not its round: the sender may lead our term by now, where rounds begin again, and would take the reply for the
+            // confirmation of a later read (thesis §6.4). Round 0 confirms none.
+            Message::Heartbeat { .. } => Message::HeartbeatReply { round: Round(0) },
             Message::InstallSnapshot { snapshot, .. } => Message::InstallSnapshotReply {
                 last_included: snapshot.last_included,
                 reply: SnapshotReply::Received { next_offset: 0, above: Index(0) },

@@ -72,3 +72,9 @@ fn p2_a_member_far_behind_catches_up_under_load() {
 fn a_member_is_not_blamed_for_a_put_from_before_it_has_judged_its_state() {
     run(Plan::of_seed(7_100_013_525)).unwrap_or_else(|failure| panic!("{failure}"));
 }
+
+/// A leader is elected again, paused and replaced. Then it gets replies to the heartbeats of its earlier term.
+#[test]
+fn l3_a_reply_to_a_heartbeat_of_an_earlier_term_confirms_no_read() {
+    run(Plan::of_seed(7_100_014_094)).unwrap_or_else(|failure| panic!("{failure}"));
+}
