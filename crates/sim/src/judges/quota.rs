@@ -92,8 +92,8 @@ impl Quota {
         let known = self.members.entry(member.id()).or_default();
         let taken = std::mem::take(&mut known.taken);
         // In one turn a snapshot may bring other voters, and a state that is found too large only at the end of that turn.
-        let had_room = |id| has_room(id) || !known.short.contains(&id);
-        let stayed_full = is_full && !is_quorum(configuration, Quorum::Commit, had_room);
+        let was_free = |id| has_room(id) || !known.short.contains(&id);
+        let stayed_full = is_full && !is_quorum(configuration, Quorum::Commit, was_free);
         known.is_full = is_full;
         known.short.clone_from(&status.short);
         require(REFUSED, !stayed_full || taken.is_empty(), || {
