@@ -26,8 +26,11 @@ fn half_value<T: Ord + Copy + Default>(
 ) -> T {
     let quorum_votes = voters.quorum_votes(quorum);
     let is_reached = |value: &T| {
-        let reached_by = voters.iter().filter(|&(id, _)| value_of(id) >= *value);
-        reached_by.map(|(_, votes)| u64::from(votes)).sum::<u64>() >= quorum_votes
+        let mut sum = 0;
+        voters.iter().filter(|&(id, _)| value_of(id) >= *value).any(|(_, votes)| {
+            sum += u64::from(votes);
+            sum >= quorum_votes
+        })
     };
     // For the few voters of a cluster this is faster than sorting the values, which needs an allocation.
     let mut largest = None;
