@@ -279,11 +279,11 @@ impl Node {
         }
     }
 
-    /// The reply has our term, so it answers our only campaign in that term.
+    /// A vote with our term is for our only campaign in that term. A refusal may also be that of an earlier campaign.
     pub(crate) fn on_request_vote_reply(&mut self, from: NodeId, granted: bool) {
         let Role::Candidate(campaign) = &mut self.role else { return };
         let is_first_refusal = !granted && campaign.votes.values().all(|&granted| granted);
-        campaign.votes.entry(from).or_insert(granted);
+        *campaign.votes.entry(from).or_default() |= granted;
         if is_first_refusal {
             // Its PreVote was granted, so the voter has just voted for a rival. If the rival wins, it will be heard at
             // once. After a split vote, waiting for a full timeout gains nothing. The next attempt comes within ten

@@ -34,9 +34,10 @@ impl<'a> Leading<'a> {
 
     /// A follower has answered a heartbeat.
     pub(crate) fn on_heartbeat_reply(self, from: NodeId, round: Round) {
-        // A reply cannot name a round that has not begun.
-        let round = round.min(self.leader.reads.round());
-        if let Some(mut replication) = self.follower(from) {
+        // A round that has not begun is not ours, and says nothing about the one under way.
+        if round <= self.leader.reads.round()
+            && let Some(mut replication) = self.follower(from)
+        {
             replication.on_heartbeat_reply(round);
         }
     }

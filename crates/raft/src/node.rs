@@ -20,7 +20,7 @@ use crate::replication::Replication;
 use crate::role::{Follower, Role};
 use crate::{
     AppendReply, Configuration, Effect, Entry, EntryId, Envelope, Event, HardState, Index, Message, NodeId,
-    Options, Payload, RaftLog, Round, Snapshot, SnapshotReply, StepDownReason, Time, WriteToken,
+    Options, Payload, RaftLog, Round, Snapshot, StepDownReason, Time, WriteToken,
 };
 
 /// What a server finds on its disk when it starts.
@@ -402,6 +402,8 @@ impl Node {
     }
 
     /// A message of an old term has no effect; the reply tells its sender our term (paper §5.1, behaviour T2).
+    ///
+    /// The sender may lead our term by now, and then takes the reply for a current one. So it must promise nothing.
     fn answer_stale(&mut self, envelope: &Envelope) {
         let reply = match &envelope.message {
             Message::PreVote { proposed_term, .. } => {
@@ -412,13 +414,10 @@ impl Node {
                 prev: slice.prev(),
                 hint: self.log.last(),
             }),
-            // Not its round: the sender may lead our term by now, where rounds begin again, and would take the reply for the
-            // confirmation of a later read (thesis §6.4). Round 0 confirms none.
-            Message::Heartbeat { .. } => Message::HeartbeatReply { round: Round(0) },
-            Message::InstallSnapshot { snapshot, .. } => Message::InstallSnapshotReply {
-                last_included: snapshot.last_included,
-                reply: SnapshotReply::Received { next_offset: 0, above: Index(0) },
-            },
+            // Rounds and transfers begin again in each term. Round 0 confirms no read (thesis §6.4).
+            Message::Heartbeat { .. } | Message::InstallSnapshot { .. } => {
+                Message::HeartbeatReply { round: Round(0) }
+            }
             Message::ReadIndex { read } => Message::ReadIndexReply { read: *read, index: None },
             Message::TimeoutNow
             | Message::PreVoteReply { .. }

@@ -61,6 +61,7 @@ transcripts! {
     a_deposed_leader_does_not_answer_reads
     a_doubled_vote_counts_once
     a_follower_reads_with_an_index_of_its_leader
+    a_heartbeat_of_an_earlier_term_confirms_no_read
     a_hole_behind_a_filled_one_is_filled_too
     a_hole_is_filled_from_the_disk
     a_hole_larger_than_an_append_is_filled_piece_by_piece
@@ -85,6 +86,7 @@ transcripts! {
     a_probe_is_not_sent_again_with_every_round_of_reads
     a_read_of_a_follower_fails_when_its_leader_is_gone
     a_read_waits_for_the_first_own_entry
+    a_refusal_of_an_earlier_campaign_hides_no_vote
     a_refused_pre_vote_teaches_the_higher_term
     a_removed_server_disturbs_nobody
     a_restarted_server_may_have_to_lead_though_it_has_left

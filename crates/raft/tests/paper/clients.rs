@@ -126,6 +126,8 @@ fn l3_nobody_answers_a_round_before_it_begins() {
     leader.receive(2, term, Message::HeartbeatReply { round: Round(99) });
     leader.input(tenure_raft::Node::read_index).expect("it leads");
     assert_eq!(leader.reads_ready, []);
+    leader.receive(2, term, Message::HeartbeatReply { round: Round(2) });
+    assert_eq!(leader.reads_ready, [], "nor while another one is under way");
     leader.receive(2, term, Message::HeartbeatReply { round: Round(1) });
     assert_eq!(leader.reads_ready.len(), 1);
 }
