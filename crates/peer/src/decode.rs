@@ -294,7 +294,7 @@ pub(crate) fn node_id(id: u64) -> Result<NodeId, DecodeError> {
     NodeId::new(id).ok_or(DecodeError::ZeroId)
 }
 
-fn term(term: u64) -> Result<Term, DecodeError> {
+pub(crate) fn term(term: u64) -> Result<Term, DecodeError> {
     let term = Term(term);
     if term > Term::LIMIT { Err(DecodeError::OutOfRange("a term")) } else { Ok(term) }
 }

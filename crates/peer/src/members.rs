@@ -5,7 +5,7 @@ use tenure_replica::{
     ChangeAnswer, ChangeMembers, ChangeRefusal, MemberChange, MemberInfo, MembersChanged, RequestId,
 };
 
-use crate::decode::{index, node_id};
+use crate::decode::{index, node_id, term};
 use crate::pb;
 use crate::{DecodeError, MemberAddress, Members};
 
@@ -51,7 +51,7 @@ pub(crate) fn change_members(asked: &ChangeMembers) -> pb::ChangeMembers {
         }
     };
     let (boot, number, force) = (asked.boot, asked.number.0, asked.force);
-    pb::ChangeMembers { boot, number, force, change: Some(change) }
+    pb::ChangeMembers { term: asked.term.0, boot, number, force, change: Some(change) }
 }
 
 pub(crate) fn parse_change_members(asked: pb::ChangeMembers) -> Result<ChangeMembers, DecodeError> {
@@ -78,7 +78,13 @@ pub(crate) fn parse_change_members(asked: pb::ChangeMembers) -> Result<ChangeMem
             MemberChange::Publish { id: node_id(publish.id)?, info }
         }
     };
-    Ok(ChangeMembers { boot: asked.boot, number: RequestId(asked.number), change, force: asked.force })
+    Ok(ChangeMembers {
+        term: term(asked.term)?,
+        boot: asked.boot,
+        number: RequestId(asked.number),
+        change,
+        force: asked.force,
+    })
 }
 
 pub(crate) fn members_changed(changed: &MembersChanged) -> pb::MembersChanged {
@@ -87,7 +93,12 @@ pub(crate) fn members_changed(changed: &MembersChanged) -> pb::MembersChanged {
         ChangeAnswer::Done(index) => Answer::Done(index.0),
         ChangeAnswer::Refused(why) => Answer::Refused(refusal(why)),
     };
-    pb::MembersChanged { boot: changed.boot, number: changed.number.0, answer: Some(answer) }
+    pb::MembersChanged {
+        term: changed.term.0,
+        boot: changed.boot,
+        number: changed.number.0,
+        answer: Some(answer),
+    }
 }
 
 fn refusal(why: &ChangeRefusal) -> pb::ChangeRefused {
@@ -113,7 +124,12 @@ pub(crate) fn parse_members_changed(changed: pb::MembersChanged) -> Result<Membe
         Answer::Done(at) => ChangeAnswer::Done(index(at)?),
         Answer::Refused(refused) => ChangeAnswer::Refused(parse_refusal(refused)?),
     };
-    Ok(MembersChanged { boot: changed.boot, number: RequestId(changed.number), answer })
+    Ok(MembersChanged {
+        term: term(changed.term)?,
+        boot: changed.boot,
+        number: RequestId(changed.number),
+        answer,
+    })
 }
 
 fn parse_refusal(refused: pb::ChangeRefused) -> Result<ChangeRefusal, DecodeError> {

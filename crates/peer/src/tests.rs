@@ -208,8 +208,8 @@ fn any_change_members() -> impl Strategy<Value = PeerMessage> {
         (any_node(), votes, proptest::option::of(any_node()))
             .prop_map(|(id, votes, replaces)| MemberChange::Promote { id, votes, replaces }),
     ];
-    (any::<(u64, u64, bool)>(), change).prop_map(|((boot, number, force), change)| {
-        PeerMessage::ChangeMembers(ChangeMembers { boot, number: RequestId(number), change, force })
+    (any_term(), any::<(u64, u64, bool)>(), change).prop_map(|(term, (boot, number, force), change)| {
+        PeerMessage::ChangeMembers(ChangeMembers { term, boot, number: RequestId(number), change, force })
     })
 }
 
@@ -227,8 +227,8 @@ fn any_members_changed() -> impl Strategy<Value = PeerMessage> {
     ];
     let answer =
         prop_oneof![any_index().prop_map(ChangeAnswer::Done), refusal.prop_map(ChangeAnswer::Refused)];
-    (any::<(u64, u64)>(), answer).prop_map(|((boot, number), answer)| {
-        PeerMessage::MembersChanged(MembersChanged { boot, number: RequestId(number), answer })
+    (any_term(), any::<(u64, u64)>(), answer).prop_map(|(term, (boot, number), answer)| {
+        PeerMessage::MembersChanged(MembersChanged { term, boot, number: RequestId(number), answer })
     })
 }
 
@@ -442,7 +442,7 @@ fn addresses_that_are_too_long_are_left_out() {
 fn a_promotion_to_no_vote_is_refused() {
     let promote = pb::PromoteMember { id: 1, votes: Some(0), replaces: None };
     let change = Some(pb::change_members::Change::Promote(promote));
-    let asked = pb::ChangeMembers { boot: 1, number: 1, force: false, change };
+    let asked = pb::ChangeMembers { term: 1, boot: 1, number: 1, force: false, change };
     let refused = decoded(pb::frame::Body::ChangeMembers(asked));
     assert_eq!(refused, Err(DecodeError::OutOfRange("a number of votes")));
 }

@@ -3,8 +3,11 @@
 //! The asked member sends a request to the leader, again and again, until the leader answers or the client's request
 //! times out. The leader keeps a task for each request until it can be answered. If leadership changes, the next leader
 //! is asked, and finds in the configuration what was done before.
+//!
+//! A copy of a request may arrive after its client was answered, and must have no effect then. So each copy is for the leader of
+//! one term, that leader repeats the answer that it gave, and only the answer of the leader that was asked last counts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use tenure_raft::{Index, NodeId, Term, Time};
 
@@ -13,6 +16,8 @@ use crate::member_changes::{ChangeAnswer, ChangeRefusal, MemberChange};
 
 /// How many requests may wait at the asked member, and how many tasks at the leader.
 const MAX_CHANGES: usize = 64;
+/// How many answers a leader remembers: far more than it gives while a message is on its way.
+const MAX_ANSWERS: usize = 4_096;
 
 /// A change that this member was asked for.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -43,7 +48,9 @@ pub(crate) struct ChangeTask {
 pub(crate) struct ChangeRequests {
     pending: BTreeMap<RequestId, PendingChange>,
     tasks: BTreeMap<Requester, ChangeTask>,
-    /// The term that the tasks belong to.
+    /// The answers of finished tasks, the oldest first.
+    answers: VecDeque<(Requester, ChangeAnswer)>,
+    /// The term that the tasks and answers belong to.
     term: Term,
 }
 
@@ -102,9 +109,17 @@ impl ChangeRequests {
         .collect()
     }
 
-    /// A leader has answered. Returns the reason if it refuses; then the request is finished.
-    pub(crate) fn on_answer(&mut self, request: RequestId, answer: ChangeAnswer) -> Option<ChangeRefusal> {
+    /// The leader of `term` has answered. Returns the reason if it refuses; then the request is finished.
+    pub(crate) fn on_answer(
+        &mut self,
+        request: RequestId,
+        term: Term,
+        answer: ChangeAnswer,
+    ) -> Option<ChangeRefusal> {
         let pending = self.pending.get_mut(&request)?;
+        if pending.last_sent.is_none_or(|(_, asked)| asked != term) {
+            return None;
+        }
         match answer {
             ChangeAnswer::Done(index) => {
                 pending.done_at = Some(index);
@@ -156,11 +171,26 @@ impl ChangeRequests {
     pub(crate) fn add_task(&mut self, term: Term, requester: Requester, task: ChangeTask) {
         if self.term != term {
             self.tasks.clear();
+            self.answers.clear();
             self.term = term;
         }
         if self.tasks.len() < MAX_CHANGES {
             self.tasks.entry(requester).or_insert(task);
         }
+    }
+
+    /// A task that was taken out is answered.
+    pub(crate) fn finish_task(&mut self, requester: Requester, answer: ChangeAnswer) {
+        if self.answers.len() == MAX_ANSWERS {
+            self.answers.pop_front();
+        }
+        self.answers.push_back((requester, answer));
+    }
+
+    /// The answer that this request got from the leader of `term`, this member.
+    pub(crate) fn answer_given(&self, term: Term, requester: Requester) -> Option<ChangeAnswer> {
+        let (_, answer) = self.answers.iter().find(|(to, _)| *to == requester)?;
+        (self.term == term).then(|| answer.clone())
     }
 
     /// Takes the tasks of this term out, to look at each; those that are not finished must be added again.

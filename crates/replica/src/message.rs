@@ -120,6 +120,8 @@ pub struct ForwardLacked {
 /// A change of the members that a client requested from the sender. Only the leader answers.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ChangeMembers {
+    /// The term whose leader is asked.
+    pub term: Term,
     /// The start of the sender.
     pub boot: u64,
     /// The sender's number for it.
@@ -133,6 +135,8 @@ pub struct ChangeMembers {
 /// The answer to a [`ChangeMembers`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MembersChanged {
+    /// The term whose leader answers.
+    pub term: Term,
     /// The start of the receiver.
     pub boot: u64,
     /// The receiver's number for the change.

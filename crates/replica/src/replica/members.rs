@@ -142,7 +142,7 @@ impl Replica {
         let Identity { member_id, boot, .. } = self.identity;
         let (term, repeat_us) = (self.node.current_term(), self.options.forward_repeat_us);
         for (number, change, force) in self.change_requests.take_due(self.now, term, repeat_us) {
-            let asked = ChangeMembers { boot, number, change, force };
+            let asked = ChangeMembers { term, boot, number, change, force };
             if leader_id == member_id {
                 self.on_change_members(member_id, asked);
             } else {
@@ -153,11 +153,11 @@ impl Replica {
     }
 
     pub(super) fn on_members_changed(&mut self, changed: MembersChanged) {
-        let MembersChanged { boot, number, answer } = changed;
+        let MembersChanged { term, boot, number, answer } = changed;
         if boot != self.identity.boot {
             return;
         }
-        if let Some(why) = self.change_requests.on_answer(number, answer) {
+        if let Some(why) = self.change_requests.on_answer(number, term, answer) {
             self.end_change(number, Err(ChangeFailure::Refused(why)));
         }
     }
@@ -192,10 +192,15 @@ impl Replica {
 
     /// A member, perhaps this one, asks the leader for a change. Servers that are not members get no answer.
     pub(super) fn on_change_members(&mut self, from: NodeId, asked: ChangeMembers) {
-        let ChangeMembers { boot, number, change, force } = asked;
-        if self.node.role() == RoleKind::Leader && self.node.configuration().is_member(from) {
-            let task = ChangeTask { change, force };
-            self.change_requests.add_task(self.node.current_term(), (from, boot, number), task);
+        let ChangeMembers { term, boot, number, change, force } = asked;
+        let leads = self.node.role() == RoleKind::Leader && self.node.current_term() == term;
+        if !leads || !self.node.configuration().is_member(from) {
+            return;
+        }
+        let requester = (from, boot, number);
+        match self.change_requests.answer_given(term, requester) {
+            Some(answer) => self.answer_change(requester, answer),
+            None => self.change_requests.add_task(term, requester, ChangeTask { change, force }),
         }
     }
 
@@ -206,7 +211,10 @@ impl Replica {
         let term = self.node.current_term();
         for (requester, task) in self.change_requests.take_tasks(term) {
             match self.advance(&task) {
-                Some(answer) => self.answer_change(requester, answer),
+                Some(answer) => {
+                    self.change_requests.finish_task(requester, answer.clone());
+                    self.answer_change(requester, answer);
+                }
                 None => self.change_requests.add_task(term, requester, task),
             }
         }
@@ -230,7 +238,10 @@ impl Replica {
             Ok(None) => Some(ChangeAnswer::Done(log.last_applied())),
             Ok(Some(next)) => self.configure(&next, task.force),
             // A server that has stepped down may have missed later changes. The next leader is asked.
-            Err(why) => (node.role() == RoleKind::Leader).then_some(ChangeAnswer::Refused(why)),
+            Err(_) if node.role() != RoleKind::Leader => None,
+            // Until an entry of this term is committed, what an earlier leader appended for the request may still be.
+            Err(_) if log.term_at(log.last_applied()) != Some(node.current_term()) => None,
+            Err(why) => Some(ChangeAnswer::Refused(why)),
         }
     }
 
@@ -256,7 +267,7 @@ impl Replica {
     }
 
     fn answer_change(&mut self, (to, boot, number): Requester, answer: ChangeAnswer) {
-        let changed = MembersChanged { boot, number, answer };
+        let changed = MembersChanged { term: self.node.current_term(), boot, number, answer };
         if to == self.identity.member_id {
             self.on_members_changed(changed);
         } else {

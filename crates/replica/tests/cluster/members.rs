@@ -261,6 +261,41 @@ fn a_request_that_is_lost_on_the_way_is_made_again() {
     assert_eq!(change(&mut cluster, at, remove(gone), false), Ok(()));
 }
 
+#[test]
+fn a_late_copy_of_a_request_that_was_answered_changes_nothing() {
+    let (mut cluster, mut leader) = cluster();
+    let at = follower_of(leader);
+    let (sender, copies) = std::sync::mpsc::channel();
+    cluster.network = Box::new(move |_, _, message| {
+        if let PeerMessage::ChangeMembers(_) = message {
+            sender.send(message.clone()).unwrap();
+        }
+        1
+    });
+    let update = |member, address| MemberChange::Update { id: id(member), peer_urls: url(address) };
+    assert_eq!(change(&mut cluster, at, update(1, 7), false), Ok(()));
+    assert_eq!(change(&mut cluster, at, update(2, 1), false), Ok(()));
+    assert_eq!(change(&mut cluster, at, update(3, 1), false), Err(ChangeRefusal::PeerUrlExists));
+    let copies: Vec<PeerMessage> = copies.try_iter().collect();
+    assert_eq!(change(&mut cluster, at, update(1, 8), false), Ok(()));
+    assert_eq!(change(&mut cluster, at, update(2, 9), false), Ok(()));
+    // In their own term, and in a later one.
+    for _ in 0..2 {
+        for copy in copies.iter().rev() {
+            cluster.deliver(at, leader, copy.clone());
+            put(&mut cluster, leader, "meanwhile");
+            assert_eq!([1, 2, 3].map(|of| cluster.info(leader, of).peer_urls), [8, 9, 3].map(url));
+        }
+        loop {
+            cluster.restart(leader);
+            leader = cluster.await_leader();
+            if leader != at {
+                break;
+            }
+        }
+    }
+}
+
 /// A cluster of three whose third member is dead, which the leader knows.
 fn cluster_with_a_dead_member() -> (Cluster, [u64; 3]) {
     let (mut cluster, leader) = cluster();

@@ -77,12 +77,18 @@ fn lie(replica: &Replica, from: NodeId, random: &mut Random) -> PeerMessage {
         }
         2 => {
             let change = MemberChange::Remove { id: to };
-            PeerMessage::ChangeMembers(ChangeMembers { boot: 1, number: RequestId(1), change, force: true })
+            PeerMessage::ChangeMembers(ChangeMembers {
+                term,
+                boot: 1,
+                number: RequestId(1),
+                change,
+                force: true,
+            })
         }
         3 => {
             let number = RequestId(random.below(NUMBERS));
             let answer = ChangeAnswer::Done(last.index);
-            PeerMessage::MembersChanged(MembersChanged { boot, number, answer })
+            PeerMessage::MembersChanged(MembersChanged { term, boot, number, answer })
         }
         _ => {
             let ahead = random.pick(&[0, 1, 2, 1 << 20, 1 << 32, 1 << 33, 1 << 62]);
