@@ -301,7 +301,12 @@ impl Run {
             Phase::Led => world.agreed_leader().is_some(),
             // An earlier request may still remove the member.
             Phase::Changing => self.moved.is_none_or(|(id, before)| {
-                world.changes_made() != before || !world.audience().history.configuration().is_member(id)
+                // It answers when it has applied the change, which may reach it in a checkpoint.
+                let may_be_late =
+                    LONGEST_TRANSFER * world.checkpoint_us() > world.plan().replica.request_timeout_us;
+                world.changes_made() != before
+                    || may_be_late && world.has_moved(id)
+                    || !world.audience().history.configuration().is_member(id)
             }),
             Phase::Resting => world.is_at_rest(),
             Phase::Before | Phase::Faults | Phase::LastChange | Phase::Over => true,

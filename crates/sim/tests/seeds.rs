@@ -78,3 +78,9 @@ fn a_member_is_not_blamed_for_a_put_from_before_it_has_judged_its_state() {
 fn l3_a_reply_to_a_heartbeat_of_an_earlier_term_confirms_no_read() {
     run(Plan::of_seed(7_100_014_094)).unwrap_or_else(|failure| panic!("{failure}"));
 }
+
+/// The change is committed at once, but reaches the asked member in a checkpoint that takes longer than a request may.
+#[test]
+fn a_member_is_not_blamed_for_a_change_that_waits_for_its_slow_disk() {
+    run(Plan::of_seed(8_200_018_857)).unwrap_or_else(|failure| panic!("{failure}"));
+}

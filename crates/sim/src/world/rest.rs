@@ -2,7 +2,7 @@
 //! pending.
 
 use tenure_raft::{Learner, NodeId, Status};
-use tenure_replica::{MemberChange, ReplicaStatus};
+use tenure_replica::{MemberChange, MemberInfo, ReplicaStatus};
 
 use super::member::{Member, peer_urls};
 use super::{World, views};
@@ -120,6 +120,11 @@ impl World {
         let change = MemberChange::Update { id, peer_urls: peer_urls(id, LAST_ADDRESS) };
         self.ask(follower, &change, false);
         Some(id)
+    }
+
+    /// Whether the change that [`World::move_follower`] asked for is committed.
+    pub(crate) fn has_moved(&self, id: NodeId) -> bool {
+        MemberInfo::of(self.audience.history.configuration(), id).peer_urls == peer_urls(id, LAST_ADDRESS)
     }
 
     /// The number of changes that were reported to operators as done.
