@@ -98,7 +98,7 @@ pub struct Config {
     pub are_calls_timed: bool,
     /// A request that takes longer is logged.
     pub slow_request: Duration,
-    /// After how many entries a checkpoint is taken.
+    /// After how many entries a checkpoint is taken, give or take an eighth: each member has its own interval.
     pub snapshot_count: u64,
     /// How many entries before a checkpoint are kept for followers that are a little behind.
     pub snapshot_catchup_entries: u64,

@@ -128,7 +128,7 @@ pub(crate) async fn open(
         identity,
         first_configuration,
         contacts: contacts.keys().copied().collect(),
-        options: options(config),
+        options: options(config, identity.member_id),
         log_options,
         seed: random("cannot draw a seed")?,
     };
@@ -245,7 +245,7 @@ fn refuse_etcds(folder: &Path) -> Result<(), ServeError> {
 }
 
 /// The settings of the lower layers. Timeouts follow etcd's: a request waits five seconds and two election timeouts.
-fn options(config: &Config) -> Options {
+fn options(config: &Config, id: NodeId) -> Options {
     let mut options = Options::default();
     let election_us = config.election_timeout_ms * 1000;
     // The election timeout in the settings is the longest that a follower waits, not the shortest.
@@ -259,10 +259,17 @@ fn options(config: &Config) -> Options {
         options.feature_level = level;
     }
     options.max_learners = config.max_learners;
-    options.checkpoint_entries = config.snapshot_count;
+    options.checkpoint_entries = staggered(config.snapshot_count, id);
     options.quota_bytes = config.quota_bytes;
     options.catch_up_entries = config.snapshot_catchup_entries;
     options
+}
+
+/// A member's own interval between checkpoints, within an eighth of the given one. With equal intervals all members write theirs
+/// at the same moment, and no quorum is quick then: the p99 of 64 clients' puts was a tenth higher.
+fn staggered(entries: u64, id: NodeId) -> u64 {
+    let spread = entries / 8;
+    (entries - spread).saturating_add(id.as_u64() % (2 * spread + 1))
 }
 
 /// Upgrade tests use this to make a member behave like an older version. No release has this switch.

@@ -87,7 +87,7 @@ pub(crate) struct ServeArguments {
     /// Wait only a third of that, and at least three heartbeats, for a leader that has been punctual
     #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set)]
     suspect_silent_leader: bool,
-    /// Take a checkpoint after this many entries
+    /// Take a checkpoint after about this many entries
     #[arg(long, value_name = "ENTRIES", default_value_t = DEFAULT_SNAPSHOT_COUNT)]
     snapshot_count: u64,
     /// Keep this many entries before a checkpoint, for members that are a little behind
