@@ -57,13 +57,13 @@ pub(crate) async fn run(load: &Load) -> Result<Reported, String> {
 async fn client(connections: Vec<Rc<Connection>>, mut requests: Requests, pace: Rc<Pace>, tally: Rc<Tally>) {
     for connection in connections.iter().cycle() {
         let Some(due) = pace.turn().await else { return };
-        let request = requests.next();
+        let (request, sent) = (requests.next(), Instant::now());
         match connection.skim(request.rpc, request.frame.clone()).await {
             Ok(answer) => match request.complaint(&answer) {
                 None => tally.on_done(due),
                 Some(complaint) => tally.on_error(complaint.to_owned()),
             },
-            Err(error @ CallError::Refused(_)) => tally.on_error(error.to_string()),
+            Err(error @ CallError::Refused(_)) => tally.on_refused(sent, error.to_string()),
             Err(error @ CallError::Broken(_)) => {
                 tally.on_error(error.to_string());
                 return;

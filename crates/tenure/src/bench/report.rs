@@ -56,6 +56,9 @@ pub(crate) fn text(reported: &Reported) -> String {
     for (error, count) in &measurement.errors {
         row("errors", format!("{count} times: {error}"));
     }
+    if !measurement.refusal_us.is_empty() {
+        row("  refused after", latencies(&measurement.refusal_us));
+    }
     out
 }
 
@@ -97,6 +100,7 @@ pub(crate) fn json(reported: &Reported) -> Value {
         "servers_peak_memory_bytes": servers.map(|servers| servers.peak_memory_bytes),
         "servers_written_bytes": servers.and_then(|servers| servers.written_bytes),
         "own_cpu_us_each": measurement.per_operation(measurement.own_cpu_us),
+        "refusal_us": (!measurement.refusal_us.is_empty()).then(|| latencies_json(&measurement.refusal_us)),
         "errors": measurement.errors,
     });
     for (name, value) in parameters {
@@ -129,6 +133,7 @@ mod tests {
             window: Duration::from_secs(2),
             done: 1000,
             late_us: Some(latency_us.clone()),
+            refusal_us: latency_us.clone(),
             latency_us,
             errors: BTreeMap::from([("etcdserver: too many requests".to_owned(), 7)]),
             servers: Some(Usage {
@@ -160,6 +165,7 @@ put: clients 4, value bytes 64-256, connections 8, endpoints 2
   servers' disks  300 bytes written each
   own CPU         10.0 µs each (0.01 cores)
   errors          7 times: etcdserver: too many requests
+    refused after min 1, mean 500, p50 500, p90 900, p99 990, p99.9 999, p99.99 1000, max 1000 µs
 ";
         assert_eq!(text(&example()), expected);
     }

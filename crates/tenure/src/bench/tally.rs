@@ -21,6 +21,8 @@ pub(crate) struct Measurement {
     pub(crate) latency_us: Histogram<u64>,
     /// How late requests were sent, in an open loop. Their latency includes it.
     pub(crate) late_us: Option<Histogram<u64>>,
+    /// The times from sending to a refusal, of the requests that were sent in the window.
+    pub(crate) refusal_us: Histogram<u64>,
     /// How often each error occurred, including the warm-up.
     pub(crate) errors: BTreeMap<String, u64>,
     /// What the servers used in the window, and their memory at its end; `None` if their process ids were not given.
@@ -51,6 +53,7 @@ pub(crate) struct Tally {
     closed: Cell<Option<Instant>>,
     done: Cell<u64>,
     latency_us: RefCell<Histogram<u64>>,
+    refusal_us: RefCell<Histogram<u64>>,
     errors: RefCell<BTreeMap<String, u64>>,
 }
 
@@ -61,6 +64,7 @@ impl Tally {
             closed: Cell::new(None),
             done: Cell::new(0),
             latency_us: RefCell::new(Histogram::new(3).expect("three digits are allowed")),
+            refusal_us: RefCell::new(Histogram::new(3).expect("three digits are allowed")),
             errors: RefCell::default(),
         }
     }
@@ -90,20 +94,26 @@ impl Tally {
         if self.is_measured(now) {
             self.done.set(self.done.get() + 1);
         }
-        self.record(due, now);
+        self.record(&self.latency_us, due, now);
     }
 
     /// A request that was due at this moment was never sent. It would have taken this long at least.
     pub(crate) fn on_unsent(&self, due: Instant, now: Instant) {
-        self.record(due, now);
+        self.record(&self.latency_us, due, now);
     }
 
-    fn record(&self, due: Instant, now: Instant) {
+    fn record(&self, times_us: &RefCell<Histogram<u64>>, due: Instant, now: Instant) {
         if self.is_measured(due) {
             let latency_us = now.saturating_duration_since(due).as_micros() as u64;
             // It grows as needed, so that there is a bucket for every value.
-            self.latency_us.borrow_mut().record(latency_us).expect("the histogram grows");
+            times_us.borrow_mut().record(latency_us).expect("the histogram grows");
         }
+    }
+
+    /// A request that was sent at this moment has just been refused.
+    pub(crate) fn on_refused(&self, sent: Instant, error: String) {
+        self.record(&self.refusal_us, sent, Instant::now());
+        self.on_error(error);
     }
 
     pub(crate) fn on_error(&self, error: String) {
@@ -128,6 +138,7 @@ impl Tally {
             done: self.done.get(),
             latency_us: self.latency_us.borrow().clone(),
             late_us,
+            refusal_us: self.refusal_us.borrow().clone(),
             errors: self.errors.borrow().clone(),
             servers,
             own_cpu_us,
