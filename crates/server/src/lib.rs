@@ -19,6 +19,7 @@ mod alarms;
 mod answers;
 mod authority;
 mod auto_compaction;
+mod backlog;
 mod batches;
 mod browsers;
 mod claims;

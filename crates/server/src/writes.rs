@@ -17,6 +17,7 @@ use tenure_store::{Command, KeyCommand, RequestOp, TxnRequest};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
+use crate::backlog::Backlog;
 use crate::clients::{Origin, Use};
 
 /// How much may be under way; one write may be larger. Eight members together stay below the leader's limit for uncommitted
@@ -30,8 +31,6 @@ const RANGE_BYTES: usize = 64 << 10;
 const CREDIT_BYTES: u64 = 1 << 20;
 /// After this time a write is refused: it is certainly not done.
 const MAX_WAIT: Duration = Duration::from_secs(5);
-/// While a write has waited this long, further ones of its connection are refused at once: they would only wait longer.
-const LONG_WAIT: Duration = Duration::from_secs(2);
 /// How many shares are remembered before those are looked for that are no longer needed.
 const FEW_SHARES: usize = 1024;
 
@@ -74,8 +73,6 @@ struct State {
     last_number: u64,
     shares: Shares<Option<IpAddr>>,
     hosts: BTreeMap<Option<IpAddr>, Host>,
-    /// When each [`Place`] was taken, by connection and number.
-    since: BTreeMap<(u64, u64), Instant>,
 }
 
 /// A host whose writes wait, or did a moment ago.
@@ -84,6 +81,7 @@ struct Host {
     /// By connection.
     shares: Shares<u64>,
     waiting: BTreeMap<Position, oneshot::Sender<UnderWay>>,
+    backlog: Backlog,
 }
 
 /// The order at a host: of those whose turn begins at the same time, the smallest is first.
@@ -92,6 +90,7 @@ struct Position {
     begin: u64,
     bytes: usize,
     number: u64,
+    connection: u64,
 }
 
 /// How much each of several has had. The time is measured in bytes.
@@ -118,6 +117,13 @@ impl<K: Ord> Shares<K> {
     fn give(&mut self, who: K, bytes: usize) {
         let end = self.ends.entry(who).or_default();
         *end = self.now.max(*end) + bytes as u64;
+    }
+
+    /// A turn that was given is not used.
+    fn take_back(&mut self, who: &K, bytes: usize) {
+        if let Some(end) = self.ends.get_mut(who) {
+            *end = end.saturating_sub(bytes as u64);
+        }
     }
 
     /// A turn has begun. Returns whether shares were forgotten that make no difference any more.
@@ -169,31 +175,30 @@ impl Writes {
     }
 
     async fn wait(&self, bytes: usize) -> Result<UnderWay, ApiError> {
-        let origin = Origin::served();
-        if self.lock().has_waited_long(origin.connection) {
-            return Err(ApiError::TooManyRequests);
-        }
-        let mut place = self.join(origin, bytes);
+        let mut place = self.join(Origin::served(), bytes).ok_or(ApiError::TooManyRequests)?;
         match timeout(MAX_WAIT, &mut place.turn).await {
             Ok(turn) => turn.map_err(|_| ApiError::Stopped),
             Err(_) => Err(ApiError::TooManyRequests),
         }
     }
 
-    fn join(&self, origin: Origin, bytes: usize) -> Place {
+    /// A place among those that wait, unless the wait would be too long.
+    fn join(&self, origin: Origin, bytes: usize) -> Option<Place> {
         let mut state = self.lock();
         state.last_number += 1;
-        // First of all: if there is no room then, the next write that ends finds that somebody waits.
-        self.0.waiting.fetch_add(1, SeqCst);
-        let number = state.last_number;
-        state.since.insert((origin.connection, number), Instant::now());
+        let (number, connection) = (state.last_number, origin.connection);
         let host = state.hosts.entry(origin.host).or_default();
-        let position = Position { begin: host.shares.begin(&origin.connection), bytes, number };
-        host.shares.give(origin.connection, bytes);
+        if !host.backlog.admit(Instant::now(), connection, bytes) {
+            return None;
+        }
+        // Before room is looked for: if there is none then, the next write that ends finds that somebody waits.
+        self.0.waiting.fetch_add(1, SeqCst);
+        let position = Position { begin: host.shares.begin(&connection), bytes, number, connection };
+        host.shares.give(connection, bytes);
         let (sender, turn) = oneshot::channel();
         host.waiting.insert(position, sender);
         self.hand_out(&mut state);
-        Place { writes: self.clone(), origin, position, turn }
+        Some(Place { writes: self.clone(), host: origin.host, position, turn })
     }
 
     /// Lets those begin whose turn it is.
@@ -201,7 +206,7 @@ impl Writes {
         while let Some((begin, bytes, host)) = state.next()
             && let Some(under_way) = self.take(bytes)
         {
-            let (_, turn) = state.hosts.get_mut(&host).and_then(Host::pop).expect("its write is the next");
+            let turn = state.hosts.get_mut(&host).and_then(Host::pop).expect("its write is the next");
             self.0.waiting.fetch_sub(1, SeqCst);
             state.shares.give(host, bytes);
             if state.shares.go_on(begin) {
@@ -218,11 +223,6 @@ impl Writes {
 }
 
 impl State {
-    fn has_waited_long(&self, connection: u64) -> bool {
-        let oldest = self.since.range((connection, 0)..=(connection, u64::MAX)).next();
-        oldest.is_some_and(|(_, since)| since.elapsed() >= LONG_WAIT)
-    }
-
     /// When the next turn begins, of which length and whose it is.
     fn next(&self) -> Option<(u64, usize, Option<IpAddr>)> {
         let first = |(host, it): (&Option<IpAddr>, &Host)| {
@@ -234,10 +234,11 @@ impl State {
 }
 
 impl Host {
-    fn pop(&mut self) -> Option<(Position, oneshot::Sender<UnderWay>)> {
-        let first = self.waiting.pop_first()?;
-        self.shares.go_on(first.0.begin);
-        Some(first)
+    fn pop(&mut self) -> Option<oneshot::Sender<UnderWay>> {
+        let (Position { begin, bytes, connection, .. }, turn) = self.waiting.pop_first()?;
+        self.shares.go_on(begin);
+        self.backlog.begin(Instant::now(), connection, bytes);
+        Some(turn)
     }
 }
 
@@ -254,7 +255,7 @@ impl Drop for UnderWay {
 /// A place among those that wait, which is left however the wait ends.
 struct Place {
     writes: Writes,
-    origin: Origin,
+    host: Option<IpAddr>,
     position: Position,
     turn: oneshot::Receiver<UnderWay>,
 }
@@ -263,9 +264,12 @@ impl Drop for Place {
     /// The receiver is dropped after this, and with it a turn that has come too late.
     fn drop(&mut self) {
         let mut state = self.writes.lock();
-        state.since.remove(&(self.origin.connection, self.position.number));
-        let waiting = state.hosts.get_mut(&self.origin.host).map(|host| &mut host.waiting);
-        if waiting.and_then(|waiting| waiting.remove(&self.position)).is_some() {
+        if let Some(host) = state.hosts.get_mut(&self.host)
+            && host.waiting.remove(&self.position).is_some()
+        {
+            let Position { connection, bytes, .. } = self.position;
+            host.backlog.remove(connection, bytes);
+            host.shares.take_back(&connection, bytes);
             self.writes.0.waiting.fetch_sub(1, SeqCst);
             // It may have been too large for what is free.
             self.writes.hand_out(&mut state);
@@ -283,6 +287,10 @@ mod tests {
 
     fn from(host: u8, connection: u64) -> Origin {
         Origin { host: Some([10, 0, 0, host].into()), connection }
+    }
+
+    fn join(writes: &Writes, origin: Origin, bytes: usize) -> Place {
+        writes.join(origin, bytes).expect("it may wait")
     }
 
     /// Lets writes end, the first first, until the one of this place begins. Returns how many bytes have begun until then.
@@ -306,7 +314,7 @@ mod tests {
     fn flood(writes: &Writes, connections: u64, each: usize) -> (Vec<UnderWay>, Vec<Place>) {
         let under_way = std::iter::from_fn(|| writes.begin_at_once(LARGE)).collect();
         let requests = (0..connections).flat_map(|connection| std::iter::repeat_n(connection, each));
-        (under_way, requests.map(|connection| writes.join(from(1, connection), LARGE)).collect())
+        (under_way, requests.map(|connection| join(writes, from(1, connection), LARGE)).collect())
     }
 
     #[test]
@@ -316,7 +324,7 @@ mod tests {
                 let writes = Writes::default();
                 let (mut under_way, mut others) = flood(&writes, connections, each);
                 for _ in 0..100 {
-                    let mut small = writes.join(from(host, 1000), 2000);
+                    let mut small = join(&writes, from(host, 1000), 2000);
                     let bytes = bytes_before(&mut small, &mut under_way, &mut others);
                     assert!(bytes <= LARGE, "{connections} connections, host {host}: {bytes}");
                 }
@@ -343,10 +351,19 @@ mod tests {
     }
 
     #[test]
+    fn writes_that_were_given_up_do_not_count_against_their_connection() {
+        let writes = Writes::default();
+        let (mut under_way, mut others) = flood(&writes, 3, 100);
+        (0..50).for_each(|_| drop(join(&writes, from(1, 1000), LARGE)));
+        let mut small = join(&writes, from(1, 1000), 2000);
+        assert_eq!(bytes_before(&mut small, &mut under_way, &mut others), 0);
+    }
+
+    #[test]
     fn hosts_write_as_much_as_each_other() {
         let writes = Writes::default();
         let (mut under_way, mut others) = flood(&writes, 300, 1);
-        let mut honest: Vec<Place> = (0..20).map(|_| writes.join(from(2, 1000), LARGE)).collect();
+        let mut honest: Vec<Place> = (0..20).map(|_| join(&writes, from(2, 1000), LARGE)).collect();
         let mut last = honest.pop().expect("there are several");
         others.append(&mut honest);
         let bytes = bytes_before(&mut last, &mut under_way, &mut others);
@@ -357,14 +374,14 @@ mod tests {
     fn a_large_write_does_not_wait_forever_for_small_ones() {
         let writes = Writes::default();
         let (mut under_way, _) = flood(&writes, 0, 0);
-        let (mut first, mut next) = (writes.join(from(1, 1), LARGE), writes.join(from(1, 1), LARGE));
+        let (mut first, mut next) = (join(&writes, from(1, 1), LARGE), join(&writes, from(1, 1), LARGE));
         drop(under_way.remove(0));
         under_way.push(first.turn.try_recv().expect("there is room"));
-        let mut small: Vec<Place> = (2..12).map(|number| writes.join(from(1, number), 2000)).collect();
+        let mut small: Vec<Place> = (2..12).map(|number| join(&writes, from(1, number), 2000)).collect();
         let mut bytes = 0;
         while let Some(place) = small.iter_mut().find(|place| !place.turn.is_empty()) {
             bytes += place.turn.try_recv().expect("it is there").bytes;
-            *place = writes.join(from(1, 2 + bytes as u64 % 10), 2000);
+            *place = join(&writes, from(1, 2 + bytes as u64 % 10), 2000);
             assert!(bytes < 100 * LARGE);
         }
         assert!(bytes > LARGE, "they do not wait for it either");
@@ -377,8 +394,8 @@ mod tests {
         let writes = Writes::default();
         let _full = writes.begin(MAX_BYTES).await.expect("there is room");
         for (behind, waits) in [(Origin::served(), Duration::ZERO), (from(1, 7), MAX_WAIT)] {
-            let _place = writes.join(behind, LARGE);
-            tokio::time::advance(LONG_WAIT).await;
+            let _place = join(&writes, behind, MAX_BYTES);
+            tokio::time::advance(crate::backlog::PERIOD).await;
             let asked = Instant::now();
             assert_eq!(writes.begin(1).await.err(), Some(ApiError::TooManyRequests));
             assert_eq!(asked.elapsed(), waits);
@@ -390,11 +407,11 @@ mod tests {
         let writes = Writes::default();
         let under_way = writes.begin(2 * MAX_BYTES).await.expect("the first may be larger");
         assert_eq!(writes.begin(1).await.err(), Some(ApiError::TooManyRequests));
-        let mut place = writes.join(from(1, 1), LARGE);
-        drop(writes.join(from(1, 2), 1));
+        let mut place = join(&writes, from(1, 1), LARGE);
+        drop(join(&writes, from(1, 2), 1));
         drop(under_way);
         let begun = place.turn.try_recv().expect("its turn");
-        drop((place, writes.join(from(1, 3), 1), begun));
+        drop((place, join(&writes, from(1, 3), 1), begun));
         let Desk { under_way_bytes, waiting, .. } = &*writes.0;
         assert_eq!((under_way_bytes.load(SeqCst), waiting.load(SeqCst)), (0, 0));
         assert!(writes.lock().hosts.is_empty());
