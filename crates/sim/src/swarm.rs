@@ -250,8 +250,9 @@ fn quiet_network() -> NetworkPlan {
 fn draw_apart(plan: &mut Plan) {
     fill_disks(plan);
     plan.disks.checkpoint_bytes_per_s = slow_checkpoints(plan.seed);
-    if plan.disks.checkpoint_bytes_per_s < FAST_BYTES_PER_S {
-        // If the log is compacted before a checkpoint can be installed, no follower ever catches up.
+    let has_slow_links = plan.network.bandwidth_bytes_per_s <= SLOW_BYTES_PER_S;
+    if has_slow_links || plan.disks.checkpoint_bytes_per_s < FAST_BYTES_PER_S {
+        // If the log is compacted before a checkpoint can be sent and installed, no follower ever catches up.
         plan.replica.max_held_log_bytes = 1 << 30;
     }
     (plan.watchers, plan.lessees, plan.sessions) = waiting_clients(plan.seed);
@@ -260,7 +261,7 @@ fn draw_apart(plan: &mut Plan) {
         // The answers that sessions keep count, too, and no delete removes them.
         plan.sessions = 0;
     }
-    if plan.network.bandwidth_bytes_per_s <= SLOW_BYTES_PER_S {
+    if has_slow_links {
         // Each part of a checkpoint contains the answers to all sessions. While many of them are sent over a slow link,
         // clients write more than that.
         plan.sessions = plan.sessions.min(1);

@@ -84,3 +84,9 @@ fn l3_a_reply_to_a_heartbeat_of_an_earlier_term_confirms_no_read() {
 fn a_member_is_not_blamed_for_a_change_that_waits_for_its_slow_disk() {
     run(Plan::of_seed(8_200_018_857)).unwrap_or_else(|failure| panic!("{failure}"));
 }
+
+/// Two of seven members commit, and go on while the others are sent checkpoints, which takes many seconds.
+#[test]
+fn members_behind_slow_links_catch_up_from_the_log_that_was_held() {
+    run(Plan::of_seed(9_300_014_154)).unwrap_or_else(|failure| panic!("{failure}"));
+}
