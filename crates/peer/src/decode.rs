@@ -253,8 +253,10 @@ fn parse_install_snapshot_reply(message: pb::InstallSnapshotReply) -> Result<Mes
 
 fn parse_acknowledged(acknowledged: pb::Acknowledged) -> Result<Acknowledged, DecodeError> {
     let pb::Acknowledged { term: number, members } = acknowledged;
+    let started = members.iter().filter(|member| member.boot > 0);
+    let boots = started.filter_map(|member| Some((NodeId::new(member.id)?, member.boot))).collect();
     let members = members.into_iter().map(|member| Ok((node_id(member.id)?, index(member.index)?)));
-    Ok(Acknowledged { term: term(number)?, members: members.collect::<Result<_, DecodeError>>()? })
+    Ok(Acknowledged { term: term(number)?, boots, members: members.collect::<Result<_, DecodeError>>()? })
 }
 
 fn parse_forward(forward: pb::Forward) -> Result<Forward, DecodeError> {

@@ -249,8 +249,11 @@ fn forward(forward: &Forward) -> pb::Forward {
 }
 
 fn acknowledged(message: &Acknowledged) -> pb::Acknowledged {
-    let member =
-        |&(id, index): &(NodeId, Index)| pb::acknowledged::Member { id: id.as_u64(), index: index.0 };
+    let member = |&(id, index): &(NodeId, Index)| pb::acknowledged::Member {
+        id: id.as_u64(),
+        index: index.0,
+        boot: message.boots.get(&id).copied().unwrap_or(0),
+    };
     pb::Acknowledged { term: message.term.0, members: message.members.iter().map(member).collect() }
 }
 

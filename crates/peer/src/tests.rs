@@ -177,8 +177,10 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
             PeerMessage::ForwardRefused(ForwardRefused { term, boot, attempts, why })
         });
     let room = any::<bool>().prop_map(|is_short| PeerMessage::Room { is_short });
-    let acknowledged = (any_term(), vec((any_node(), any_index()), 0..5))
-        .prop_map(|(term, members)| PeerMessage::Acknowledged(Acknowledged { term, members }));
+    let acknowledged = (any_term(), vec((any_node(), any_index()), 0..5)).prop_map(|(term, members)| {
+        let boots = members.iter().skip(1).map(|&(id, _)| id).zip(1..).collect();
+        PeerMessage::Acknowledged(Acknowledged { term, members, boots })
+    });
     let state_hash = (any::<u64>(), any::<u64>())
         .prop_map(|(index, hash)| PeerMessage::StateHash { index, hash: StateHash(hash) });
     let members = prop_oneof![any_change_members(), any_members_changed()];

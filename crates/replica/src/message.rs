@@ -1,5 +1,7 @@
 //! The messages between members: Raft's messages, and what a follower forwards to the leader.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use tenure_raft::{Envelope, Index, Message, NodeId, Term};
 use tenure_store::StateHash;
@@ -48,6 +50,8 @@ pub struct Acknowledged {
     pub term: Term,
     /// Up to where each member has the log durably, as far as the leader knows.
     pub members: Vec<(NodeId, Index)>,
+    /// Their latest starts that the leader has met. Handshakes tell these, so the replica leaves them to its caller.
+    pub boots: BTreeMap<NodeId, u64>,
 }
 
 /// Writes that a follower received from clients, on their way to the leader.

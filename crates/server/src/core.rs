@@ -205,6 +205,9 @@ impl Core {
             silence.hear(now, from);
         }
         self.context.peers.count_received(now, from, messages, *bytes);
+        for message in messages.iter_mut() {
+            self.context.gate.drop_unmet(message);
+        }
         if self.context.peers.is_known(from) {
             for message in messages.extract_if(.., |message| message.is_answer()) {
                 self.replica.on_peer(now, from, message);
@@ -290,7 +293,8 @@ impl Core {
     fn do_jobs(&mut self) {
         while let Some(job) = self.replica.poll_job() {
             match job {
-                Job::Send { to, message } => {
+                Job::Send { to, mut message } => {
+                    self.context.gate.add_boots(&mut message);
                     let now = self.context.clock.now();
                     if let Some(message) = self.context.peers.send(now, to, message) {
                         self.replica.on_not_sent(now, message);

@@ -4,14 +4,14 @@
 //! catches up by accepting messages from the others (thesis §4.2.2). So the gate rejects only members that were removed by
 //! a configuration that is committed and applied here; they are told so, and stop.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tenure_peer::{Handshake, HandshakeRefusal, HandshakeReply, Lane, Members, PROTOCOL_VERSION};
 use tenure_raft::{EntryId, NodeId};
-use tenure_replica::Identity;
 use tenure_replica::peers::{NotTheSame, Standing};
+use tenure_replica::{Acknowledged, Identity, PeerMessage};
 use tokio::sync::watch;
 
 use crate::input::Stop;
@@ -22,7 +22,7 @@ use crate::roster::Roster;
 /// messages.
 pub(crate) const REMOVAL_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
-/// Checks handshakes. It is not involved in any message after the first.
+/// Checks handshakes, and keeps what is needed for that.
 pub(crate) struct Gate {
     identity: Identity,
     /// What we send about this start.
@@ -39,6 +39,8 @@ struct Known {
     roster: Roster,
     /// The members that reject our data directory.
     disowned_by: BTreeSet<NodeId>,
+    /// The latest start of each member that was let in. The pins learn it a moment later.
+    boots: BTreeMap<NodeId, u64>,
 }
 
 impl Gate {
@@ -50,7 +52,7 @@ impl Gate {
         roster: Roster,
         pins: Pins,
     ) -> Gate {
-        let known = Mutex::new(Known { roster, disowned_by: BTreeSet::new() });
+        let known = Mutex::new(Known { roster, disowned_by: BTreeSet::new(), boots: BTreeMap::new() });
         Gate { identity, standing, own_peer_urls, known, pins, removed: watch::Sender::default() }
     }
 
@@ -72,6 +74,22 @@ impl Gate {
     /// Records up to which index others have acknowledged the log. Does not block.
     pub(crate) fn note(&self, acknowledged: Vec<(NodeId, EntryId)>) {
         self.pins.note(acknowledged);
+    }
+
+    /// Adds to a leader's report of acknowledgements which starts may have made them.
+    pub(crate) fn add_boots(&self, message: &mut PeerMessage) {
+        if let PeerMessage::Acknowledged(report) = message {
+            report.boots.clone_from(&self.known().boots);
+        }
+    }
+
+    /// Drops from such a report the starts that this member has not met. When they connect, they say what they began with,
+    /// which is rightly less than what they have acknowledged since.
+    pub(crate) fn drop_unmet(&self, message: &mut PeerMessage) {
+        if let PeerMessage::Acknowledged(Acknowledged { members, boots, .. }) = message {
+            let is_met = |id| boots.get(&id).is_none_or(|&boot| self.pins.has_met(id, boot));
+            members.retain(|&(id, _)| id == self.identity.member_id || is_met(id));
+        }
     }
 
     /// Requests an immediate check that the data directory is still ours.
@@ -179,7 +197,11 @@ impl Gate {
             let (member, found) = (peer.as_u64(), directory_id);
             return Err(NotTheSame::Directory { member, pinned, found }.into());
         }
-        self.pins.pin(peer, directory_id, standing).await
+        self.pins.pin(peer, directory_id, standing).await?;
+        let mut known = self.known();
+        let boot = known.boots.entry(peer).or_default();
+        *boot = standing.boot.max(*boot);
+        Ok(())
     }
 
     /// A peer rejected us. Returns the reason to stop, if there is one: most of the others know this member with another

@@ -99,6 +99,11 @@ impl Pins {
         lock(&self.known).check(peer, directory_id, standing)
     }
 
+    /// Whether a peer has been seen in this start or a later one.
+    pub(crate) fn has_met(&self, peer: NodeId, boot: u64) -> bool {
+        lock(&self.known).has_met(peer, boot)
+    }
+
     /// Pins a peer to its directory, and returns when that is durable: at once if it is pinned already. Its start number
     /// is written soon after.
     pub(crate) async fn pin(

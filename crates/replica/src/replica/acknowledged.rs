@@ -67,7 +67,7 @@ impl Replica {
         let own_id = self.node.id();
         let own = (own_id, self.durable().index);
         let members = self.followers_indexes().chain([own]).collect();
-        let message = Acknowledged { term: self.node.current_term(), members };
+        let message = Acknowledged { term: self.node.current_term(), members, boots: BTreeMap::new() };
         if self.acknowledgements.said.as_ref() == Some(&message) {
             return;
         }
@@ -90,7 +90,7 @@ impl Replica {
 
     /// The leader says up to where each member has the log.
     pub(super) fn on_acknowledged(&mut self, from: NodeId, acknowledged: Acknowledged) {
-        let Acknowledged { term, members } = acknowledged;
+        let Acknowledged { term, members, .. } = acknowledged;
         let is_leader = self.node.leader_id() == Some(from) && self.node.current_term() == term;
         if !is_leader {
             return;

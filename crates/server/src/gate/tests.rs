@@ -4,6 +4,7 @@ use std::thread::JoinHandle;
 
 use tempfile::TempDir;
 use tenure_disk::RealDisk;
+use tenure_raft::{Index, Term};
 use tenure_replica::MemberInfo;
 use tenure_replica::peers::PinnedPeers;
 
@@ -201,4 +202,24 @@ async fn a_start_that_was_met_is_remembered() {
     let gate = gate(&folder);
     assert_eq!(refusal(&gate, &comes(4)).await, HandshakeRefusal::PutBack);
     assert!(matches!(gate.answer(&comes(5)).await.unwrap(), HandshakeReply::Accepted { .. }));
+}
+
+#[tokio::test]
+async fn a_start_is_not_refused_for_what_it_has_acknowledged_before_it_reaches_us() {
+    let next = Standing { boot: 3, start_id: 33, began: EntryId::new(Index(50), Term(4)) };
+    for (acknowledging, is_put_back) in [(next, false), (STANDING, true)] {
+        let folders = [TempDir::new().unwrap(), TempDir::new().unwrap()];
+        let (leader, follower) = (gate(&folders[0]), gate(&folders[1]));
+        follower.meet(member(2), 20, STANDING).await.unwrap();
+        leader.meet(member(2), 20, acknowledging).await.unwrap();
+        let (term, members) = (Term(4), vec![(member(2), Index(70))]);
+        let mut message = PeerMessage::Acknowledged(Acknowledged { term, members, boots: BTreeMap::new() });
+        leader.add_boots(&mut message);
+        follower.drop_unmet(&mut message);
+        let PeerMessage::Acknowledged(report) = message else { unreachable!() };
+        follower.note(report.members.iter().map(|&(id, index)| (id, EntryId { term, index })).collect());
+        // A new pin waits for the jobs before it.
+        follower.meet(member(3), 30, STANDING).await.unwrap();
+        assert_eq!(follower.meet(member(2), 20, next).await.is_err(), is_put_back);
+    }
 }

@@ -44,7 +44,7 @@ impl fmt::Display for ShownMessage<'_> {
                 let room = if *is_short { "is short of room" } else { "has room" };
                 write!(f, "{} → {} {room}", self.from, self.to)
             }
-            PeerMessage::Acknowledged(Acknowledged { term, members }) => {
+            PeerMessage::Acknowledged(Acknowledged { term, members, .. }) => {
                 write!(f, "{}@{term} → {} Acknowledged", self.from, self.to)?;
                 members.iter().try_for_each(|(id, index)| write!(f, " {id} {index}"))
             }
