@@ -50,6 +50,16 @@ pub(crate) async fn alarm(handle: &Handle, request: &pb::AlarmRequest) -> Result
     };
     let access = if action == AlarmAction::Get { Access::AnyUser } else { Access::Root };
     handle.permit_here(access).await?;
+    // This member may not know the latest alarms; in etcd, even a list of them goes through the log. But a full disk can keep a
+    // member from catching up, and is then what the operator has to be told.
+    let has_to_catch_up = match action {
+        AlarmAction::Get => handle.status().await?.short.is_empty(),
+        AlarmAction::Activate => false,
+        AlarmAction::Deactivate => true,
+    };
+    if has_to_catch_up {
+        handle.read().await?;
+    }
     let status = handle.status().await?;
     let alarms = match action {
         AlarmAction::Get => {
@@ -66,8 +76,7 @@ pub(crate) async fn alarm(handle: &Handle, request: &pb::AlarmRequest) -> Result
         }
         AlarmAction::Deactivate => {
             let ours = |alarm: &Alarm| alarm.member == member && kinds.contains(&alarm.kind);
-            // This member may not know the latest alarms.
-            let disarmed: Vec<Alarm> = handle.read().await?.state.alarms().filter(ours).collect();
+            let disarmed: Vec<Alarm> = status.alarms.iter().copied().filter(ours).collect();
             for &alarm in &disarmed {
                 handle.execute(ClusterCommand::Disarm(alarm), 0).await?;
             }

@@ -86,6 +86,7 @@ async fn an_alarm_that_an_operator_raises_holds_on_all_members_until_it_is_disar
         let raised = vec![AlarmMember { member_id: 7, alarm: alarm.into() }];
         let answer = one.alarm(request(AlarmAction::Activate, alarm, 7)).await.expect("it is raised");
         assert_eq!(answer, raised);
+        assert_eq!(three.alarm(AlarmRequest::default()).await.expect("a list"), raised);
         let refused = two.put("key", "").await.expect_err("it is refused");
         assert_eq!(refused.message(), said);
         let deleted = run(cluster.members[1].client_port, &["del", "key"]).await;
@@ -94,11 +95,6 @@ async fn an_alarm_that_an_operator_raises_holds_on_all_members_until_it_is_disar
             Err(said) => assert!(deleted.expect_err("it is refused").contains(said)),
         }
         three.get("key").await.expect("it is read");
-        eventually("each member lists it", async || {
-            let listed = three.alarm(AlarmRequest::default()).await.ok()?;
-            (listed == raised).then_some(())
-        })
-        .await;
         // As in etcd, 0 does not stand for all members.
         assert_eq!(one.alarm(request(AlarmAction::Deactivate, alarm, 0)).await.expect("an answer"), []);
         two.put("key", "").await.expect_err("it is still refused");
@@ -106,4 +102,22 @@ async fn an_alarm_that_an_operator_raises_holds_on_all_members_until_it_is_disar
         assert_eq!(answer, raised);
         two.put("key", "").await.expect("it is accepted again");
     }
+}
+
+#[tokio::test]
+async fn a_member_that_may_have_missed_an_alarm_does_not_say_that_there_is_none() {
+    let mut cluster = Cluster::of_three().await;
+    cluster.members[2].kill();
+    let raise =
+        AlarmRequest { action: AlarmAction::Activate.into(), member_id: 7, alarm: AlarmType::Corrupt.into() };
+    eventually("it is raised", async || cluster.members[0].client().alarm(raise).await.ok()).await;
+    (0..2).for_each(|position| cluster.members[position].kill());
+    cluster.launch(2);
+    eventually("it listens", async || cluster.members[2].client().status().await.ok()).await;
+    let list = ["alarm", "list", "--command-timeout=1s"];
+    let port = cluster.members[2].client_port;
+    run(port, &list).await.expect_err("it cannot know");
+    cluster.launch(0);
+    let listed = eventually("it has a leader", async || run(port, &list).await.ok()).await;
+    assert_eq!(listed, "memberID:7 alarm:CORRUPT\n");
 }
