@@ -29,16 +29,21 @@ pub(crate) struct Backlog {
 }
 
 impl Backlog {
-    /// Adds a write, unless there is too much and its connection would have more than an equal share. Returns whether it did.
-    pub(crate) fn admit(&mut self, now: Instant, connection: u64, bytes: usize) -> bool {
-        self.observe(now);
+    /// Whether there is too much, and with such a write its connection would have more than an equal share.
+    pub(crate) fn refuses(&self, connection: u64, bytes: usize) -> bool {
         let own_bytes = self.bytes_by_connection.get(&connection).unwrap_or(&0) + bytes;
         let share_of = |max: usize| (max / self.bytes_by_connection.len()).max(MIN_SHARE_BYTES);
-        if self.max_bytes.is_some_and(|max| self.bytes > max && own_bytes > share_of(max)) {
+        self.max_bytes.is_some_and(|max| self.bytes > max && own_bytes > share_of(max))
+    }
+
+    /// Adds a write, unless it is refused. Returns whether it did.
+    pub(crate) fn admit(&mut self, now: Instant, connection: u64, bytes: usize) -> bool {
+        self.observe(now);
+        if self.refuses(connection, bytes) {
             return false;
         }
         self.bytes += bytes;
-        self.bytes_by_connection.insert(connection, own_bytes);
+        *self.bytes_by_connection.entry(connection).or_default() += bytes;
         true
     }
 

@@ -46,7 +46,7 @@ const KEEPALIVE_PROBES: u32 = 9;
 /// How many requests may have been cancelled before the server has looked at them. After a pause of any kind it looks at
 /// all of them at once, and must not treat the whole connection as hostile then.
 const MAX_CANCELLED_UNSEEN: usize = 16 << 10;
-/// How many frames may arrive for requests that are already over. Each upload that is refused as too large leaves
+/// How many frames may arrive for requests that are over and forgotten. An upload that is refused can leave
 /// dozens, and they are counted over the whole life of the connection.
 const MAX_LATE_FRAMES: usize = 1 << 20;
 /// How much unread request data a connection may have in flight.

@@ -37,6 +37,11 @@ pub(crate) fn in_etcds_words(status: &Status) -> Option<Status> {
 }
 
 /// etcd's error for a message that is too long.
-pub(crate) fn too_long(found: impl Display, limit: impl Display) -> Status {
+fn too_long(found: impl Display, limit: impl Display) -> Status {
     Status::resource_exhausted(format!("grpc: received message larger than max ({found} vs. {limit})"))
+}
+
+/// Refuses a message of more than `max_bytes`.
+pub(crate) fn check(length: usize, max_bytes: usize) -> Result<(), Status> {
+    if length > max_bytes { Err(too_long(length, max_bytes)) } else { Ok(()) }
 }

@@ -190,15 +190,20 @@ impl Services {
     /// Passes a request to its handler: the most frequent ones directly, the others through the library.
     fn call(&self, service: Service, request: CallRequest) -> Call {
         let (kv, max_bytes) = (self.keys.clone(), self.max_message_bytes);
+        let fits = move |length| oversize::check(length, max_bytes);
+        let has_room = || {
+            let writes = self.handle.shared.writes.clone();
+            move |length| fits(length).and_then(|()| Ok(writes.check_arriving(length)?))
+        };
         match request
             .uri()
             .path()
             .strip_prefix("/etcdserverpb.KV/")
             .filter(|_| grpc::is_plain(request.headers()))
         {
-            Some("Range") => unary::call(request, max_bytes, |it| async move { kv.range(it).await }),
-            Some("Put") => unary::call(request, max_bytes, |it| async move { kv.put(it).await }),
-            Some("Txn") => unary::call(request, max_bytes, |it| async move { kv.txn(it).await }),
+            Some("Range") => unary::call(request, fits, |it| async move { kv.range(it).await }),
+            Some("Put") => unary::call(request, has_room(), |it| async move { kv.put(it).await }),
+            Some("Txn") => unary::call(request, has_room(), |it| async move { kv.txn(it).await }),
             Some(_) | None => {
                 let call = async |request| {
                     let Ok(response) = service.call(request).await;

@@ -17,13 +17,13 @@ use tonic::body::Body;
 use tonic::metadata::{GRPC_CONTENT_TYPE, MetadataMap};
 
 use crate::answers::Call;
-use crate::oversize;
 use crate::requests::PREFIX_BYTES;
 
-/// Reads a request of up to `max_bytes`, has it handled, and encodes the answer.
+/// Reads a request, has it handled, and encodes the answer. `admit` is told the message's length with each piece that arrives,
+/// and may refuse it.
 pub(crate) fn call<B, In, Out, F>(
     request: Request<B>,
-    max_bytes: usize,
+    admit: impl Fn(usize) -> Result<(), Status> + Send + 'static,
     handler: impl FnOnce(tonic::Request<In>) -> F + Send + 'static,
 ) -> Call
 where
@@ -35,7 +35,7 @@ where
     let (head, mut body) = request.into_parts();
     let (metadata, extensions) = (MetadataMap::from_headers(head.headers), head.extensions);
     Box::pin(async move {
-        let message = match read(&mut body, max_bytes).await {
+        let message = match read(&mut body, admit).await {
             Ok(message) => message,
             Err(status) => return Ok(status.into_http()),
         };
@@ -45,7 +45,7 @@ where
 }
 
 /// Reads a body to its end, and returns its first message.
-async fn read<B, In>(body: &mut B, max_bytes: usize) -> Result<In, Status>
+async fn read<B, In>(body: &mut B, admit: impl Fn(usize) -> Result<(), Status>) -> Result<In, Status>
 where
     B: HttpBody<Data = Bytes, Error = Status> + Unpin,
     In: Message + Default,
@@ -56,7 +56,7 @@ where
             && length.is_none()
         {
             bytes.extend_from_slice(&data);
-            length = whole_length(&bytes, max_bytes)?;
+            length = whole_length(&bytes, &admit)?;
         }
     }
     let length = length.ok_or_else(|| Status::internal("the request ends before its message does"))?;
@@ -66,7 +66,7 @@ where
 }
 
 /// The length of the message that these bytes begin with, if it is all there.
-fn whole_length(bytes: &[u8], max_bytes: usize) -> Result<Option<usize>, Status> {
+fn whole_length(bytes: &[u8], admit: impl Fn(usize) -> Result<(), Status>) -> Result<Option<usize>, Status> {
     let Some((&[compression, length @ ..], rest)) = bytes.split_first_chunk::<PREFIX_BYTES>() else {
         return Ok(None);
     };
@@ -74,9 +74,7 @@ fn whole_length(bytes: &[u8], max_bytes: usize) -> Result<Option<usize>, Status>
     if compression != 0 {
         return Err(Status::internal("the message is compressed, but the request has no grpc-encoding"));
     }
-    if length > max_bytes {
-        return Err(oversize::too_long(length, max_bytes));
-    }
+    admit(length)?;
     Ok((rest.len() >= length).then_some(length))
 }
 
@@ -141,6 +139,7 @@ mod tests {
     use tonic_prost::ProstDecoder;
 
     use super::*;
+    use crate::oversize;
 
     const MAX_BYTES: usize = 8;
 
@@ -169,7 +168,8 @@ mod tests {
                 Err(status) => Err(oversize::in_etcds_words(&status).unwrap_or(status).code()),
             };
             for piece_bytes in 1..20 {
-                let found = read(&mut in_pieces(bytes, piece_bytes), MAX_BYTES).await;
+                let admit = |length| oversize::check(length, MAX_BYTES);
+                let found = read(&mut in_pieces(bytes, piece_bytes), admit).await;
                 assert_eq!(found.map_err(|status| status.code()), expected, "{what} in {piece_bytes}s");
             }
         }

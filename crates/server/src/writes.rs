@@ -31,6 +31,8 @@ const RANGE_BYTES: usize = 64 << 10;
 const CREDIT_BYTES: u64 = 1 << 20;
 /// After this time a write is refused: it is certainly not done.
 const MAX_WAIT: Duration = Duration::from_secs(5);
+/// A transaction of this size is taken for a write before that can be known.
+const LARGE_BYTES: usize = 256 << 10;
 /// How many shares are remembered before those are looked for that are no longer needed.
 const FEW_SHARES: usize = 1024;
 
@@ -152,6 +154,21 @@ impl Writes {
     /// How much is under way.
     pub(crate) fn used(&self) -> Use {
         Use { bytes: self.0.under_way_bytes.load(SeqCst), max_bytes: MAX_BYTES }
+    }
+
+    /// Refuses a large request that is still arriving, if as a write it would be refused now. Receiving all of them whole would
+    /// take the processors, and with that a refusal seconds (ADR 28).
+    pub(crate) fn check_arriving(&self, size_bytes: usize) -> Result<(), ApiError> {
+        if size_bytes < LARGE_BYTES || self.0.waiting.load(SeqCst) == 0 {
+            return Ok(());
+        }
+        let Origin { host, connection } = Origin::served();
+        let refuses = |host: &Host| host.backlog.refuses(connection, size_bytes);
+        if self.lock().hosts.get(&host).is_some_and(refuses) {
+            Err(ApiError::TooManyRequests)
+        } else {
+            Ok(())
+        }
     }
 
     /// Waits until a write that costs this much may be made.

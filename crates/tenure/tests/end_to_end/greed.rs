@@ -4,7 +4,8 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use h2::client::SendRequest;
+use h2::SendStream;
+use h2::client::{ResponseFuture, SendRequest};
 use prost::Message;
 use tenure_api::pb::etcdserverpb::request_op::Request;
 use tenure_api::pb::etcdserverpb::watch_request::RequestUnion;
@@ -87,7 +88,10 @@ impl Greed {
         Ok(())
     }
 
-    async fn request(&self, sender: &SendRequest<Bytes>) -> Result<impl Sized + use<>, h2::Error> {
+    async fn request(
+        &self,
+        sender: &SendRequest<Bytes>,
+    ) -> Result<(ResponseFuture, SendStream<Bytes>), h2::Error> {
         let request = http::Request::post(format!("http://localhost{}", self.path));
         let request = request.header("content-type", "application/grpc").header("te", "trailers");
         let mut sender = sender.clone().ready().await?;
@@ -257,6 +261,29 @@ async fn large_writes_of_one_client_keep_nobody_from_writing() {
             assert_served(member).await;
         }
     }
+}
+
+#[tokio::test]
+async fn a_large_write_that_could_not_wait_is_refused_before_it_has_arrived() {
+    let mut cluster = Cluster::of_three().await;
+    // Nothing gets done without a quorum.
+    cluster.members[1..].iter_mut().for_each(Member::kill);
+    let port = cluster.members[0].client_port;
+    let put = PutRequest { key: "greedy".into(), value: vec![7; 1_400_000].into(), ..PutRequest::default() };
+    let whole = Greed { path: "/etcdserverpb.KV/Put", data: framed(&put), is_whole: true, requests: 1 };
+    let begun = Greed { data: whole.data.slice(..100), is_whole: false, ..whole.clone() };
+    let stream = TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
+    let (sender, connection) = h2::client::handshake(stream).await.expect("it speaks HTTP/2");
+    tokio::spawn(connection);
+    let mut waiting = Vec::new();
+    let answer = eventually("it is answered", async || {
+        waiting.push(whole.request(&sender).await.expect("a request"));
+        let (answer, _rest) = begun.request(&sender).await.expect("a request");
+        timeout(Duration::from_millis(250), answer).await.ok()
+    })
+    .await;
+    let status = tonic::Status::from_header_map(answer.expect("an answer").headers()).expect("a status");
+    assert_eq!(status.message(), "etcdserver: too many requests");
 }
 
 #[tokio::test]
