@@ -32,6 +32,7 @@ pub struct Entry {
 
 impl Entry {
     /// The size that counts towards bounds in bytes: the payload and a fixed overhead for its frame.
+    #[inline]
     pub fn size_bytes(&self) -> usize {
         const OVERHEAD_BYTES: usize = 32;
         OVERHEAD_BYTES

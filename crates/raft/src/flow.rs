@@ -13,6 +13,11 @@ use crate::Time;
 /// The window covers at least this time: a follower replies after its disk has synced, to several appends at
 /// once.
 const QUEUE_US: u64 = 100_000;
+/// For a follower that is far behind, it covers this time. If all disks are equally fast and fully used, that follower gains on
+/// the others only by writing more for each sync than they do (docs/adr/0032-reading-ahead.md).
+const CATCH_UP_QUEUE_US: u64 = 300_000;
+/// Larger writes than this would gain nothing more.
+const MAX_CATCH_UP_BYTES: u64 = 32 << 20;
 /// The window before anything was measured.
 const INITIAL_WINDOW_BYTES: usize = 64 << 20;
 /// The smallest window.
@@ -123,6 +128,19 @@ impl Flow {
         known.now = Some(known.now.map_or(sample, |known| known.max(sample)));
     }
 
+    /// Whether more may be sent while so much is in flight.
+    #[inline]
+    pub(crate) fn has_room(&self, bytes: usize, max_bytes: usize, is_far_behind: bool) -> bool {
+        // This is asked after every input, and mostly no window needs to be computed.
+        bytes < MIN_WINDOW_BYTES.min(max_bytes)
+            || bytes
+                < if is_far_behind {
+                    self.catch_up_window_bytes(max_bytes)
+                } else {
+                    self.window_bytes(max_bytes)
+                }
+    }
+
     /// How many bytes may be in flight.
     pub(crate) fn window_bytes(&self, max_bytes: usize) -> usize {
         let Some(rate) = self.rate.before.max(self.rate.now) else {
@@ -132,6 +150,13 @@ impl Flow {
         let round_trip_us = known.before.into_iter().chain(known.now).min().unwrap_or(0);
         let bytes = rate.saturating_mul(QUEUE_US.max(2 * round_trip_us)) / 1_000_000;
         usize::try_from(bytes).unwrap_or(usize::MAX).max(MIN_WINDOW_BYTES).min(max_bytes)
+    }
+
+    /// How many bytes may be in flight to a follower that is far behind.
+    fn catch_up_window_bytes(&self, max_bytes: usize) -> usize {
+        let rate = self.rate.before.max(self.rate.now).unwrap_or(0);
+        let bytes = (rate.saturating_mul(CATCH_UP_QUEUE_US) / 1_000_000).min(MAX_CATCH_UP_BYTES);
+        (bytes as usize).clamp(self.window_bytes(max_bytes), max_bytes)
     }
 
     /// How large an append may be: several fit into a window, so that replies come steadily.
@@ -184,6 +209,16 @@ mod tests {
     fn a_slow_link_gets_a_small_window() {
         // The first appends were large: each had a round trip of one second.
         assert!(window_over(1 << 20, 1_000, 400) <= 9 * MIN_WINDOW_BYTES / 4);
+    }
+
+    #[test]
+    fn a_follower_that_is_far_behind_gets_more_unless_its_link_is_slow_or_its_window_large() {
+        for (mib_per_s, usual_mib, behind_mib) in [(1, 1, 1), (50, 5, 15), (200, 20, 32), (1_000, 100, 100)] {
+            let rate = Lately { now: Some(mib_per_s << 20), ..Lately::default() };
+            let flow = Flow { rate, ..Flow::default() };
+            let full_at = |is_behind| (0..1024).find(|mib| !flow.has_room(mib << 20, 1 << 30, is_behind));
+            assert_eq!([false, true].map(full_at), [Some(usual_mib), Some(behind_mib)]);
+        }
     }
 
     #[test]

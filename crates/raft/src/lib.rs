@@ -84,6 +84,7 @@ mod inspect;
 mod leading;
 mod membership;
 mod node;
+mod read_ahead;
 mod read_index;
 mod replication;
 mod snapshot_transfer;

@@ -333,10 +333,12 @@ impl RaftLog {
     /// Entries from `first` on that are in memory, at most `max_bytes` (but at least one). None if they have been
     /// dropped from memory.
     pub(crate) fn recent_slice(&self, first: Index, max_bytes: usize) -> Option<Vec<Entry>> {
-        if first <= self.last_index && self.recent.front().is_none_or(|entry| entry.id.index > first) {
-            return None;
-        }
-        Some(self.copy_recent(first, self.last_index, max_bytes))
+        (!self.has_dropped(first)).then(|| self.copy_recent(first, self.last_index, max_bytes))
+    }
+
+    /// Whether the entry at `index` has been dropped from memory.
+    pub(crate) fn has_dropped(&self, index: Index) -> bool {
+        index.0 + self.recent.len() as u64 <= self.last_index.0
     }
 
     /// The entries from `first` to `last`, which are in memory: at most `max_bytes`, but at least one.

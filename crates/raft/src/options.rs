@@ -29,7 +29,8 @@ pub struct Options {
     pub max_command_bytes: usize,
     /// How many bytes of entries are applied in one batch.
     pub max_apply_bytes: usize,
-    /// How many bytes of applied entries stay in memory for followers that are a little behind.
+    /// How many bytes of applied entries stay in memory for followers that are a little behind. For each that is
+    /// further behind, up to about as much is read ahead from the disk.
     pub max_recent_bytes: usize,
     /// How many bytes of out-of-order appends a follower keeps.
     pub max_out_of_order_bytes: usize,

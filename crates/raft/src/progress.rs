@@ -17,6 +17,7 @@
 use std::collections::VecDeque;
 
 use crate::flow::{Flow, Sample};
+use crate::read_ahead::ReadAhead;
 use crate::snapshot_stream::SnapshotStream;
 use crate::{EntryId, Index, Round, Snapshot, SnapshotChunk, Time};
 
@@ -94,6 +95,7 @@ pub(crate) enum ProgressState {
         gap: Option<Gap>,
         /// When the follower was last asked how far it has come.
         asked_at: Time,
+        read_ahead: ReadAhead,
     },
     /// Receiving a snapshot.
     Snapshot(SnapshotStream),
@@ -236,7 +238,8 @@ impl Progress {
     }
 
     fn become_replicate(&mut self, now: Time) {
-        self.state = ProgressState::Replicate { inflights: Inflights::default(), gap: None, asked_at: now };
+        let (inflights, read_ahead) = Default::default();
+        self.state = ProgressState::Replicate { inflights, gap: None, asked_at: now, read_ahead };
         self.answered(now);
     }
 
@@ -339,12 +342,13 @@ impl Progress {
     }
 
     /// Whether another append may be sent now.
+    #[inline]
     pub(crate) fn may_send(&mut self, max_messages: usize, max_bytes: usize) -> bool {
         match &self.state {
             ProgressState::Probe { sent_at } => sent_at.is_none(),
-            ProgressState::Replicate { inflights, .. } => {
+            ProgressState::Replicate { inflights, read_ahead, .. } => {
                 let has_room = inflights.appends.len() < max_messages
-                    && inflights.bytes < self.flow.window_bytes(max_bytes);
+                    && self.flow.has_room(inflights.bytes, max_bytes, !read_ahead.is_empty());
                 self.flow.limited(!has_room);
                 has_room && !self.is_held
             }

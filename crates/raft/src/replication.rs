@@ -5,6 +5,7 @@
 
 use crate::outbox::Outbox;
 use crate::progress::{Gap, Loading, Progress, ProgressState};
+use crate::read_ahead::fitting;
 use crate::{
     AppendReply, Effect, Entry, EntryId, Index, LogSlice, Message, NodeId, Options, RaftLog, Round, Time,
 };
@@ -53,10 +54,18 @@ impl Replication<'_> {
             self.send_append(prev, Vec::new());
             return true;
         };
+        if let ProgressState::Replicate { read_ahead, .. } = &mut self.progress.state
+            && !read_ahead.is_empty()
+            && let Some(entries) = read_ahead.take(first, max_bytes)
+        {
+            self.send_append(prev, entries);
+            self.read_ahead(max_bytes);
+            return true;
+        }
         match self.log.recent_slice(first, max_bytes) {
             Some(entries) => self.send_append(prev, entries),
             None if is_streaming => {
-                self.load_entries(first, max_bytes);
+                self.read_ahead(max_bytes);
                 return false;
             }
             // Nothing needs to be read from the disk before it is known what the follower lacks.
@@ -86,6 +95,20 @@ impl Replication<'_> {
         is_news
     }
 
+    /// Has the stream's next entries read, unless they are in memory: one append, and twice as much as is being written.
+    fn read_ahead(&mut self, append_bytes: usize) {
+        if let ProgressState::Replicate { read_ahead, .. } = &self.progress.state
+            && let Some(first) = read_ahead.next_read(self.progress.next_index)
+            && self.log.has_dropped(first)
+            && self.progress.loading.is_none()
+        {
+            let written = self.log.commit_index.min(self.log.persisted_index);
+            let pending_bytes = self.log.bytes_between(written.next(), self.log.last_index());
+            let ahead_bytes = (2 * pending_bytes).min(self.options.max_recent_bytes / 2);
+            self.load_entries(first, append_bytes.saturating_add(ahead_bytes));
+        }
+    }
+
     fn load_entries(&mut self, first: Index, max_bytes: usize) {
         if self.progress.loading.is_none() {
             self.progress.loading = Some(Loading::Entries { since: self.now });
@@ -97,16 +120,14 @@ impl Replication<'_> {
     /// The entries that [`Effect::LoadEntries`] requested have been read. Meanwhile the follower may need others.
     pub(crate) fn on_entries_loaded(&mut self, entries: Vec<Entry>) {
         self.progress.loading = None;
-        let Options { max_inflight_messages, max_inflight_bytes, .. } = *self.options;
-        let ProgressState::Replicate { gap, .. } = self.progress.state else { return };
+        let next_index = self.progress.next_index;
+        let ProgressState::Replicate { gap, read_ahead, .. } = &mut self.progress.state else { return };
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return };
         if self.log.matches(last.id)
             && let Some(prev) = self.log.find(first.id.index.previous())
         {
-            if prev.index.next() == self.progress.next_index {
-                if self.progress.may_send(max_inflight_messages, max_inflight_bytes) {
-                    self.send_append(prev, entries);
-                }
+            if prev.index.next() >= next_index {
+                read_ahead.extend(next_index, entries);
             } else if let Some(gap) = gap.filter(|gap| gap.filled == prev.index) {
                 self.send_into_gap(prev, entries, gap.end);
             }
@@ -222,6 +243,7 @@ impl Replication<'_> {
 
     fn send_into_gap(&mut self, have: EntryId, mut entries: Vec<Entry>, end: Index) {
         entries.retain(|entry| entry.id.index <= end);
+        entries.truncate(fitting(&entries, self.options.max_append_bytes));
         if let Some(last) = entries.last() {
             self.note_gap(last.id.index, end);
         }

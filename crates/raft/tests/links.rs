@@ -64,6 +64,11 @@ enum Event {
         token: tenure_raft::WriteToken,
         then_send: Vec<Envelope>,
     },
+    Loaded {
+        server: usize,
+        to: NodeId,
+        entries: Vec<Entry>,
+    },
     Stored {
         server: usize,
         last_included: EntryId,
@@ -80,6 +85,8 @@ struct Rig {
     nodes: Vec<Node>,
     /// All entries on each server's disk.
     disks: Vec<Vec<Entry>>,
+    /// For each server: if not 0, its disk is busy, and finishes all that waits for it only at multiples of this time.
+    sync_periods_us: [u64; 3],
     /// The links from the leader, the first server, to each server.
     links: Vec<Link>,
     now_us: u64,
@@ -107,6 +114,7 @@ impl Rig {
         let mut rig = Rig {
             nodes: (1..=3).map(node).collect(),
             disks: vec![Vec::new(); 3],
+            sync_periods_us: [0; 3],
             links: links.to_vec(),
             now_us: 0,
             events: BTreeMap::new(),
@@ -132,6 +140,13 @@ impl Rig {
     fn add(&mut self, at_us: u64, event: Event) {
         self.events.insert((at_us, self.next_event), event);
         self.next_event += 1;
+    }
+
+    /// When a server's disk has done something that takes `idle_us` if it is not busy.
+    fn done_at_us(&self, server: usize, idle_us: u64) -> u64 {
+        (self.now_us + 1)
+            .checked_next_multiple_of(self.sync_periods_us[server])
+            .unwrap_or(self.now_us + idle_us)
     }
 
     fn leader(&self) -> &Node {
@@ -177,7 +192,7 @@ impl Rig {
                         self.disks[server].truncate(first.id.index.0 as usize - 1);
                         self.disks[server].extend(entries);
                     }
-                    self.add(self.now_us + DISK_US, Event::Written { server, token, then_send });
+                    self.add(self.done_at_us(server, DISK_US), Event::Written { server, token, then_send });
                 }
                 Effect::Apply(entries) => {
                     let last = entries.last().expect("entries are applied").id.index;
@@ -185,7 +200,7 @@ impl Rig {
                 }
                 Effect::LoadEntries { to, first, last, max_bytes } => {
                     let entries = self.load(server, first, last, max_bytes);
-                    self.nodes[server].on_entries_loaded(Time(self.now_us), to, entries);
+                    self.add(self.done_at_us(server, 0), Event::Loaded { server, to, entries });
                 }
                 Effect::LoadSnapshotChunk { to, last_included, above, offset, max_bytes } => {
                     self.snapshots.insert(last_included);
@@ -246,6 +261,10 @@ impl Rig {
                     self.send(envelope);
                 }
                 self.nodes[server].on_persisted(now, token);
+                server
+            }
+            Event::Loaded { server, to, entries } => {
+                self.nodes[server].on_entries_loaded(now, to, entries);
                 server
             }
             Event::Stored { server, last_included } => {
@@ -388,6 +407,23 @@ fn a_gibibyte_over_a_fast_long_link() {
         check(Row { mib_per_s, behind_mib: 1024, load_percent: 0, round_trip_ms });
     }
     check(Row { mib_per_s: 1_000, behind_mib: 1024, load_percent: 80, round_trip_ms: 20 });
+}
+
+/// Each read for the follower waits for one of the leader's writes, which are much larger than an append.
+#[test]
+fn a_follower_catches_up_with_a_leader_whose_disk_is_busy() {
+    for (period_ms, load_mib_per_s) in [(10, 200), (40, 100), (80, 50)] {
+        let mut rig = Rig::new([Link::new(10_000, 50); 3]);
+        rig.links[1].is_cut = true;
+        rig.nodes[0].on_unreachable(Time(rig.now_us), n(2));
+        rig.take(100 * MIB);
+        rig.links[1].is_cut = false;
+        rig.sync_periods_us = [period_ms * 1_000; 3];
+        // It gains at least half as fast as the log grows.
+        rig.run_under_load(load_mib_per_s * MIB, 1, 0, 500_000 + 200_000_000 / load_mib_per_s);
+        let needed: usize = rig.disks[0].iter().map(Entry::size_bytes).sum();
+        assert!(rig.links[1].sent_bytes <= needed as u64 + (64 << 10), "nothing is sent twice");
+    }
 }
 
 /// A follower that needs compacted entries is sent a snapshot in the time that its link needs. Meanwhile the log after
