@@ -383,9 +383,9 @@ impl RaftLog {
         self.id_at(index)
     }
 
-    /// Drops applied and durable entries from memory, oldest first, down to `max_bytes`.
-    pub(crate) fn shrink(&mut self, max_bytes: usize) {
-        let droppable = self.last_applied.min(self.persisted_index);
+    /// Drops applied and durable entries up to `last` from memory, oldest first, down to `max_bytes`.
+    pub(crate) fn shrink(&mut self, last: Index, max_bytes: usize) {
+        let droppable = last.min(self.last_applied).min(self.persisted_index);
         while self.recent_bytes > max_bytes
             && let Some(entry) = self.recent.pop_front_if(|entry| entry.id.index <= droppable)
         {

@@ -238,7 +238,6 @@ impl Node {
         self.observe(now);
         let Some(durable_index) = self.outbox.on_persisted(token) else { return };
         self.log.persisted_index = self.log.persisted_index.max(durable_index);
-        self.log.shrink(self.options.max_recent_bytes);
         self.count_own_vote();
         self.outbox.send_what_waited(&self.log);
     }
@@ -249,7 +248,21 @@ impl Node {
         // Only further entries and a snapshot wait for this.
         self.has_input |= index < self.log.commit_index || self.incoming.is_some();
         self.log.applied(index);
-        self.log.shrink(self.options.max_recent_bytes);
+        if self.log.recent_bytes() > self.options.spare_recent_bytes() {
+            self.shrink_log();
+        }
+    }
+
+    /// Drops applied entries from memory, unless a follower is known to lack them. That saves a busy member 12 MiB
+    /// (docs/benchmarks.md, "Memory").
+    fn shrink_log(&mut self) {
+        let lacked_after = match &self.role {
+            Role::Leader(leader) => leader.progress.values().map(|follower| follower.match_index).min(),
+            Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => None,
+        };
+        let applied = self.log.last_applied;
+        self.log.shrink(lacked_after.unwrap_or(applied), self.options.spare_recent_bytes());
+        self.log.shrink(applied, self.options.max_recent_bytes);
     }
 
     /// The connection to `peer` broke: a hint, which may be wrong or late.

@@ -30,7 +30,8 @@ pub struct Options {
     /// How many bytes of entries are applied in one batch.
     pub max_apply_bytes: usize,
     /// How many bytes of applied entries stay in memory for followers that are a little behind. For each that is
-    /// further behind, up to about as much is read ahead from the disk.
+    /// further behind, up to about as much is read ahead from the disk. Of entries that no follower is known to lack, a
+    /// thirty-second of this stays.
     pub max_recent_bytes: usize,
     /// How many bytes of out-of-order appends a follower keeps.
     pub max_out_of_order_bytes: usize,
@@ -80,6 +81,12 @@ impl Options {
             self.max_waiting_reads,
         ];
         if bounds.contains(&0) { Err(OptionsError::ZeroBound) } else { Ok(()) }
+    }
+
+    /// How many bytes of applied entries stay in memory though no follower is known to lack them: a server may become the
+    /// leader of others that are a moment behind it.
+    pub(crate) fn spare_recent_bytes(&self) -> usize {
+        self.max_recent_bytes / 32
     }
 
     /// How long a follower may leave everything unanswered before it is asked how far it has come.

@@ -102,8 +102,10 @@ impl Replication<'_> {
             && self.log.has_dropped(first)
             && self.progress.loading.is_none()
         {
-            let written = self.log.commit_index.min(self.log.persisted_index);
-            let pending_bytes = self.log.bytes_between(written.next(), self.log.last_index());
+            let (persisted, last) = (self.log.persisted_index, self.log.last_index());
+            // What only waits for this follower takes no time of the disk; and a long read may count as a stall.
+            let written = if persisted == last { last } else { persisted.min(self.log.commit_index) };
+            let pending_bytes = self.log.bytes_between(written.next(), last);
             let ahead_bytes = (2 * pending_bytes).min(self.options.max_recent_bytes / 2);
             self.load_entries(first, append_bytes.saturating_add(ahead_bytes));
         }

@@ -87,6 +87,8 @@ struct Rig {
     disks: Vec<Vec<Entry>>,
     /// For each server: if not 0, its disk is busy, and finishes all that waits for it only at multiples of this time.
     sync_periods_us: [u64; 3],
+    /// The most bytes that one read was allowed to bring.
+    largest_read_bytes: usize,
     /// The links from the leader, the first server, to each server.
     links: Vec<Link>,
     now_us: u64,
@@ -115,6 +117,7 @@ impl Rig {
             nodes: (1..=3).map(node).collect(),
             disks: vec![Vec::new(); 3],
             sync_periods_us: [0; 3],
+            largest_read_bytes: 0,
             links: links.to_vec(),
             now_us: 0,
             events: BTreeMap::new(),
@@ -199,6 +202,7 @@ impl Rig {
                     self.nodes[server].on_applied(Time(self.now_us), last);
                 }
                 Effect::LoadEntries { to, first, last, max_bytes } => {
+                    self.largest_read_bytes = self.largest_read_bytes.max(max_bytes);
                     let entries = self.load(server, first, last, max_bytes);
                     self.add(self.done_at_us(server, 0), Event::Loaded { server, to, entries });
                 }
@@ -424,6 +428,38 @@ fn a_follower_catches_up_with_a_leader_whose_disk_is_busy() {
         let needed: usize = rig.disks[0].iter().map(Entry::size_bytes).sum();
         assert!(rig.links[1].sent_bytes <= needed as u64 + (64 << 10), "nothing is sent twice");
     }
+}
+
+/// On a slow disk long reads would depose the only server that can lead, again and again.
+#[test]
+fn a_leader_whose_entries_wait_for_the_follower_that_is_behind_reads_one_append_at_a_time() {
+    let mut rig = Rig::new([Link::new(10_000, 50); 3]);
+    rig.links[1].is_cut = true;
+    rig.nodes[0].on_unreachable(Time(rig.now_us), n(2));
+    rig.take(100 * MIB);
+    rig.links[2].is_cut = true;
+    rig.propose(256);
+    rig.run_for(10_000);
+    rig.links[1].is_cut = false;
+    rig.run_under_load(0, 1, 0, 1_000_000);
+    assert_eq!(rig.largest_read_bytes, Options::default().max_append_bytes);
+}
+
+#[test]
+fn entries_stay_in_memory_while_a_follower_lacks_them() {
+    let mut rig = Rig::new([Link::new(10_000, 50); 3]);
+    let recent_mib = |rig: &Rig, server: usize| rig.nodes[server].log().recent_bytes() as u64 / MIB;
+    rig.links[1].is_cut = true;
+    rig.nodes[0].on_unreachable(Time(rig.now_us), n(2));
+    rig.take(24 * MIB);
+    rig.run_for(10_000);
+    assert_eq!([0, 2].map(|server| recent_mib(&rig, server)), [24, 0]);
+    rig.links[1].is_cut = false;
+    rig.run_under_load(0, 1, 0, 1_000_000);
+    rig.propose(1);
+    rig.run_for(10_000);
+    assert_eq!([0, 1, 2].map(|server| recent_mib(&rig, server)), [0; 3]);
+    assert_eq!(rig.largest_read_bytes, 0);
 }
 
 /// A follower that needs compacted entries is sent a snapshot in the time that its link needs. Meanwhile the log after

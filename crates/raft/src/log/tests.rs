@@ -299,7 +299,7 @@ impl Pair {
             Action::Compact { back } => {
                 log.compact(Index(log.snapshot().last_included.index.0.saturating_sub(back)));
             }
-            Action::Shrink { max_bytes } => log.shrink(max_bytes),
+            Action::Shrink { max_bytes } => log.shrink(log.last_index(), max_bytes),
             Action::Restart { unread } => self.restart(unread),
         }
     }
