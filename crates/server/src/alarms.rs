@@ -50,17 +50,18 @@ pub(crate) async fn alarm(handle: &Handle, request: &pb::AlarmRequest) -> Result
     };
     let access = if action == AlarmAction::Get { Access::AnyUser } else { Access::Root };
     handle.permit_here(access).await?;
+    let mut status = handle.status().await?;
     // This member may not know the latest alarms; in etcd, even a list of them goes through the log. But a full disk can keep a
     // member from catching up, and is then what the operator has to be told.
     let has_to_catch_up = match action {
-        AlarmAction::Get => handle.status().await?.short.is_empty(),
+        AlarmAction::Get => status.short.is_empty(),
         AlarmAction::Activate => false,
         AlarmAction::Deactivate => true,
     };
     if has_to_catch_up {
         handle.read().await?;
+        status = handle.status().await?;
     }
-    let status = handle.status().await?;
     let alarms = match action {
         AlarmAction::Get => {
             let is_wanted =
