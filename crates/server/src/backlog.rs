@@ -36,6 +36,11 @@ impl Backlog {
         self.max_bytes.is_some_and(|max| self.bytes > max && own_bytes > share_of(max))
     }
 
+    /// Whether a write of this connection waits.
+    pub(crate) fn has(&self, connection: u64) -> bool {
+        self.bytes_by_connection.contains_key(&connection)
+    }
+
     /// Adds a write, unless it is refused. Returns whether it did.
     pub(crate) fn admit(&mut self, now: Instant, connection: u64, bytes: usize) -> bool {
         self.observe(now);

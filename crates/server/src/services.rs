@@ -192,8 +192,11 @@ impl Services {
         let (kv, max_bytes) = (self.keys.clone(), self.max_message_bytes);
         let fits = move |length| oversize::check(length, max_bytes);
         let has_room = || {
-            let writes = self.handle.shared.writes.clone();
-            move |length| fits(length).and_then(|()| Ok(writes.check_arriving(length)?))
+            let (writes, mut is_first_piece) = (self.handle.shared.writes.clone(), true);
+            move |length| {
+                fits(length)?;
+                Ok(writes.check_arriving(length, std::mem::take(&mut is_first_piece))?)
+            }
         };
         match request
             .uri()

@@ -23,7 +23,7 @@ use crate::requests::PREFIX_BYTES;
 /// and may refuse it.
 pub(crate) fn call<B, In, Out, F>(
     request: Request<B>,
-    admit: impl Fn(usize) -> Result<(), Status> + Send + 'static,
+    admit: impl FnMut(usize) -> Result<(), Status> + Send + 'static,
     handler: impl FnOnce(tonic::Request<In>) -> F + Send + 'static,
 ) -> Call
 where
@@ -45,7 +45,7 @@ where
 }
 
 /// Reads a body to its end, and returns its first message.
-async fn read<B, In>(body: &mut B, admit: impl Fn(usize) -> Result<(), Status>) -> Result<In, Status>
+async fn read<B, In>(body: &mut B, mut admit: impl FnMut(usize) -> Result<(), Status>) -> Result<In, Status>
 where
     B: HttpBody<Data = Bytes, Error = Status> + Unpin,
     In: Message + Default,
@@ -56,7 +56,7 @@ where
             && length.is_none()
         {
             bytes.extend_from_slice(&data);
-            length = whole_length(&bytes, &admit)?;
+            length = whole_length(&bytes, &mut admit)?;
         }
     }
     let length = length.ok_or_else(|| Status::internal("the request ends before its message does"))?;
@@ -66,7 +66,10 @@ where
 }
 
 /// The length of the message that these bytes begin with, if it is all there.
-fn whole_length(bytes: &[u8], admit: impl Fn(usize) -> Result<(), Status>) -> Result<Option<usize>, Status> {
+fn whole_length(
+    bytes: &[u8],
+    mut admit: impl FnMut(usize) -> Result<(), Status>,
+) -> Result<Option<usize>, Status> {
     let Some((&[compression, length @ ..], rest)) = bytes.split_first_chunk::<PREFIX_BYTES>() else {
         return Ok(None);
     };

@@ -158,12 +158,17 @@ impl Writes {
 
     /// Refuses a large request that is still arriving, if as a write it would be refused now. Receiving all of them whole would
     /// take the processors, and with that a refusal seconds (ADR 28).
-    pub(crate) fn check_arriving(&self, size_bytes: usize) -> Result<(), ApiError> {
+    ///
+    /// After its first piece it is refused only if other writes of its connection wait: an overloaded host is over its limit
+    /// at some moment of every slow upload.
+    pub(crate) fn check_arriving(&self, size_bytes: usize, is_first_piece: bool) -> Result<(), ApiError> {
         if size_bytes < LARGE_BYTES || self.0.waiting.load(SeqCst) == 0 {
             return Ok(());
         }
         let Origin { host, connection } = Origin::served();
-        let refuses = |host: &Host| host.backlog.refuses(connection, size_bytes);
+        let refuses = |Host { backlog, .. }: &Host| {
+            (is_first_piece || backlog.has(connection)) && backlog.refuses(connection, size_bytes)
+        };
         if self.lock().hosts.get(&host).is_some_and(refuses) {
             Err(ApiError::TooManyRequests)
         } else {
@@ -416,6 +421,20 @@ mod tests {
             let asked = Instant::now();
             assert_eq!(writes.begin(1).await.err(), Some(ApiError::TooManyRequests));
             assert_eq!(asked.elapsed(), waits);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_upload_that_has_begun_is_refused_only_behind_others_of_its_connection() {
+        let own = Origin::served();
+        for (behind, goes_on) in [(own, false), (Origin { connection: own.connection + 1, ..own }, true)] {
+            let writes = Writes::default();
+            let _full = writes.begin(MAX_BYTES).await.expect("there is room");
+            let _place = join(&writes, behind, 2 * MAX_BYTES);
+            tokio::time::advance(crate::backlog::PERIOD).await;
+            assert!(writes.join(behind, LARGE).is_none());
+            assert!(writes.check_arriving(MAX_BYTES, true).is_err());
+            assert_eq!(writes.check_arriving(MAX_BYTES, false).is_ok(), goes_on);
         }
     }
 
