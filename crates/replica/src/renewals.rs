@@ -42,6 +42,11 @@ impl Renewals {
         self.waiting.len() + self.under_way.as_ref().map_or(0, |batch| batch.renewals.len())
     }
 
+    /// Whether some wait for the next entry.
+    pub(crate) fn are_collected(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
     /// When there may be something to do.
     pub(crate) fn next_deadline(&self) -> Time {
         if self.under_way.is_some() || self.waiting.is_empty() { Time::NEVER } else { self.not_before }

@@ -22,7 +22,7 @@ use crate::clock::{Alarm, Clock};
 use crate::compaction_hashes::CompactionHashes;
 use crate::gate::{Gate, REMOVAL_GRACE_PERIOD};
 use crate::heavy::Heavy;
-use crate::input::{Asked, Input, Stop};
+use crate::input::{Asked, Input, Renewal, Stop};
 use crate::metrics::{Elections, Metrics};
 use crate::peer::Peers;
 use crate::roster::Roster;
@@ -55,6 +55,7 @@ pub(crate) struct CoreContext {
     pub(crate) clock: Clock,
     pub(crate) inputs: mpsc::Receiver<Input>,
     pub(crate) clients: CoreSide,
+    pub(crate) renewals: mpsc::Receiver<Renewal>,
     pub(crate) workers: Workers,
     pub(crate) inputs_of_core: mpsc::Sender<Input>,
     pub(crate) gate: Arc<Gate>,
@@ -151,6 +152,10 @@ pub(crate) async fn run(
         for request in turn.requests.drain(..) {
             core.on_request(now, request);
         }
+        for Renewal { lease, reply } in turn.renewals.drain(..) {
+            let request = core.replica.keep_alive(now, lease);
+            core.waiting.keep_alives.insert(request, reply);
+        }
     }
 }
 
@@ -159,17 +164,20 @@ pub(crate) async fn run(
 struct Turn {
     inputs: Vec<Input>,
     requests: Vec<Asked>,
+    renewals: Vec<Renewal>,
 }
 
 impl Core {
     /// Waits for inputs, until `deadline` at the latest, and takes those that are there.
     async fn await_turn(&mut self, deadline: Time, turn: &mut Turn) {
-        let Core { context: CoreContext { inputs, clients, clock, .. }, alarm, .. } = self;
+        let Core { context: CoreContext { inputs, clients, renewals, clock, .. }, alarm, replica, .. } = self;
         let instant = clock.instant(deadline);
         tokio::select! {
             biased;
             _ = inputs.recv_many(&mut turn.inputs, MAX_TURN) => {}
             Some(requests) = clients.next_requests() => turn.requests = requests,
+            // A turn for each renewal took a quarter of their processor time (docs/benchmarks.md, "Keep-alives").
+            Some(renewal) = renewals.recv(), if !replica.collects_renewals() => turn.renewals.push(renewal),
             () = alarm.ring(instant) => {}
         }
         if clock.now().since_us(deadline) > LATE_US {
@@ -181,6 +189,9 @@ impl Core {
         {
             turn.inputs.push(input);
         }
+        // All of them: their entry may be made in this turn.
+        let waiting = renewals.len();
+        turn.renewals.extend(std::iter::from_fn(|| renewals.try_recv().ok()).take(waiting));
     }
 
     /// Treats a leader that has fallen silent like one whose connection broke.
@@ -224,10 +235,6 @@ impl Core {
             Asked::Read { reply } => {
                 let request = self.replica.read(now);
                 self.waiting.reads.insert(request, reply);
-            }
-            Asked::KeepAlive { lease, reply } => {
-                let request = self.replica.keep_alive(now, lease);
-                self.waiting.keep_alives.insert(request, reply);
             }
             Asked::State { reply } => self.waiting.states.push(reply),
             Asked::Status { reply } => {

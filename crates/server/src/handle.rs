@@ -18,7 +18,7 @@ use crate::compaction_hashes::CompactionHashes;
 use crate::core::Leadership;
 use crate::etcd::{Responder, failed, refused_change, rejected};
 use crate::heavy::Heavy;
-use crate::input::{Asked, RenewalReply, WriteReply};
+use crate::input::{Asked, Renewal, RenewalReply, WriteReply};
 use crate::lease_ids::LeaseIds;
 use crate::metrics::Metrics;
 use crate::session::Serial;
@@ -43,6 +43,7 @@ pub(crate) struct Shared {
     pub(crate) max_request_bytes: usize,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) state: ShownState,
+    pub(crate) renewals: mpsc::Sender<Renewal>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) heavy: Arc<Heavy>,
     pub(crate) writes: Writes,
@@ -164,7 +165,7 @@ impl Handle {
     ) -> Result<oneshot::Receiver<Result<KeptAlive, Failure>>, ApiError> {
         let (reply, answer) = oneshot::channel();
         let reply = RenewalReply { reply, under_way };
-        self.requests.send(Asked::KeepAlive { lease, reply }).await.map_err(|_| ApiError::Stopped)?;
+        self.shared.renewals.send(Renewal { lease, reply }).await.map_err(|_| ApiError::Stopped)?;
         Ok(answer)
     }
 

@@ -23,8 +23,6 @@ pub(crate) enum Asked {
     Write { command: Command, reply: WriteReply },
     /// A linearizable read.
     Read { reply: oneshot::Sender<Result<ReadPoint, Failure>> },
-    /// The renewal of a lease.
-    KeepAlive { lease: i64, reply: RenewalReply },
     /// A serializable read: the state, and this member's term.
     State { reply: oneshot::Sender<(Snapshot, u64)> },
     /// The member's status.
@@ -37,6 +35,12 @@ pub(crate) enum Asked {
         force: bool,
         reply: oneshot::Sender<Result<Changed, ChangeFailure>>,
     },
+}
+
+/// A client's request to renew a lease. Unlike the others it does not always wake the core.
+pub(crate) struct Renewal {
+    pub(crate) lease: i64,
+    pub(crate) reply: RenewalReply,
 }
 
 /// The sender that waits for the answer to a request, and the request's place among those that are under way. It keeps the place

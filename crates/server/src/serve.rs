@@ -238,6 +238,7 @@ impl Running {
         let peers = Peers::new(gate.clone(), inputs.clone(), peer_tls, metrics.peers.clone());
         let mut tasks = JoinSet::new();
         let (requests, clients) = batches::start(&mut tasks);
+        let (renewing, renewals) = mpsc::channel(MAX_WAITING);
         for listener in peer_listeners {
             let accept = peer::accept(listener, descriptors, gate.clone(), inputs.clone());
             tasks.spawn_on(accept, core_runtime.handle());
@@ -266,6 +267,7 @@ impl Running {
             max_request_bytes: config.max_request_bytes,
             leadership: leadership_seen.clone(),
             state: ShownState::default(),
+            renewals: renewing,
             metrics: metrics.clone(),
             passwords: Passwords::new(heavy.clone(), config.bcrypt_cost),
             tokens: AcceptedTokens::new(config.auth_token_ttl),
@@ -286,6 +288,7 @@ impl Running {
             clock,
             inputs: queue,
             clients,
+            renewals,
             inputs_of_core: inputs.clone(),
             workers,
             gate,

@@ -55,6 +55,12 @@ impl Replica {
         request
     }
 
+    /// Whether renewals wait for their entry. Further ones then lose no time if they are passed in only with the next input or
+    /// deadline.
+    pub fn collects_renewals(&self) -> bool {
+        self.renewals.are_collected()
+    }
+
     /// Proposes an entry with the collected renewals, if it is due.
     pub(super) fn renew_leases(&mut self) {
         if self.renewals.next_deadline() > self.now {
