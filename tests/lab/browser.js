@@ -43,8 +43,13 @@ export async function open(browser, t, url, options = {}) {
   return page;
 }
 
+/** Waits until the page has drawn what was done to it. */
+export async function drawn(page) {
+  await page.evaluate(() => new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done))));
+}
+
 /** Presses a key, and waits until the page has drawn what it did. */
 export async function press(page, key) {
   await page.keyboard.press(key);
-  await page.evaluate(() => new Promise((drawn) => requestAnimationFrame(() => requestAnimationFrame(drawn))));
+  await drawn(page);
 }

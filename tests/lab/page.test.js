@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { after, before, test } from 'node:test';
 import { pathToFileURL } from 'node:url';
-import { BINARY, launch, open as openIn, press, start } from './browser.js';
+import { BINARY, drawn, launch, open as openIn, press, start } from './browser.js';
 
 let server, browser, address;
 const scratch = mkdtempSync(join(tmpdir(), 'tenure-lab-'));
@@ -40,7 +40,10 @@ async function show(page, scene, title) {
   await page.getByRole('heading', { level: 1, name: title }).waitFor();
 }
 
-const moment = async (page) => Number.parseFloat(await page.locator('.time').textContent());
+async function moment(page) {
+  await drawn(page);
+  return Number.parseFloat(await page.locator('.time').textContent());
+}
 
 test('every scene opens, plays and shows what it claims', async (t) => {
   const page = await open(t, address);
@@ -117,9 +120,11 @@ test('a mistake can be switched off, and Raft is shown beside it', async (t) => 
   const page = await open(t, `${address}#scene=bully-split&at=720`);
   await page.locator('.verdict').waitFor();
   await page.locator('.twin .member.leader').waitFor();
+  await drawn(page);
   assert.equal(await page.locator('.stage > .ring .member.leader').count(), 2);
   await page.getByLabel('win without a majority').uncheck();
   await page.locator('.verdict').waitFor({ state: 'detached' });
+  await drawn(page);
   assert.equal(await page.locator('.stage > .ring .member.leader').count(), 1);
 });
 
