@@ -12,7 +12,7 @@
 //!
 //! All of these can be violated for a long time before an entry is lost; the judge detects it at once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tenure_raft::{AppendReply, EntryId, Envelope, HardState, Index, Message, Node, NodeId, RoleKind, Term};
 use tenure_replica::PeerMessage;
@@ -32,8 +32,8 @@ const STRANGERS_STEP: u64 = 1 << 20;
 #[derive(Clone, Default, Debug)]
 struct Shown {
     through: Index,
-    /// Appends that arrived before the entries that they follow: `(prev, last)`.
-    early: Vec<(Index, Index)>,
+    /// Appends that arrived before the entries that they follow: `(prev, last)`. A faulty leader may repeat one millions of times.
+    early: BTreeSet<(Index, Index)>,
 }
 
 /// The entries sent to all followers.
@@ -163,7 +163,7 @@ impl Agreement {
                 if log.matches(prev) || prev.index <= shown.through {
                     shown.through = shown.through.max(last);
                 } else {
-                    shown.early.push((prev.index, last));
+                    shown.early.insert((prev.index, last));
                 }
                 shown.take_early();
             }
@@ -219,14 +219,12 @@ impl Agreement {
 
 impl Shown {
     fn take_early(&mut self) {
-        self.early.sort_unstable();
-        for &(prev, last) in &self.early {
-            if prev <= self.through {
-                self.through = self.through.max(last);
-            }
+        while let Some(&(prev, last)) = self.early.first()
+            && prev <= self.through
+        {
+            self.early.pop_first();
+            self.through = self.through.max(last);
         }
-        let through = self.through;
-        self.early.retain(|(prev, _)| *prev > through);
     }
 }
 
