@@ -1,6 +1,7 @@
 //! Restores a snapshot: a file of etcd's database, from etcd or from Tenure, becomes the beginning of a new cluster.
 
 use std::collections::BTreeMap;
+use std::pin::Pin;
 
 use bytes::Bytes;
 use prost::Message;
@@ -58,9 +59,16 @@ pub enum RestoreError {
 
 /// Makes the data directory of a new member from a snapshot. The settings say which cluster the member belongs to; all its members
 /// must be restored from the same file, with the same options.
-pub async fn restore(config: &Config, file: Vec<u8>, options: RestoreOptions) -> Result<(), ServeError> {
-    let store = store_of(file, options)?;
-    opening::found_with(config, &store).await
+pub fn restore(
+    config: &Config,
+    file: Vec<u8>,
+    options: RestoreOptions,
+) -> Pin<Box<dyn Future<Output = Result<(), ServeError>> + '_>> {
+    // Boxed for the same reason as `serve`.
+    Box::pin(async move {
+        let store = store_of(file, options)?;
+        opening::found_with(config, &store).await
+    })
 }
 
 fn store_of(file: Vec<u8>, options: RestoreOptions) -> Result<Store, RestoreError> {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::future::Future;
 use std::io;
 use std::path::PathBuf;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -163,7 +164,18 @@ pub enum ServeError {
 }
 
 /// Runs a member until `shutdown` resolves, then transfers its leadership and stops.
-pub async fn serve(
+pub fn serve(
+    config: Config,
+    shutdown: Pin<Box<dyn Future<Output = ()>>>,
+    on_phase: OnPhase,
+    on_log_level: OnLogLevel,
+) -> Pin<Box<dyn Future<Output = Result<(), ServeError>>>> {
+    // An `async fn` is compiled in the crate that polls it, with all that it spawns. Boxed, the server is compiled
+    // once, here, with this crate's optimization level (ADR 34).
+    Box::pin(run(config, shutdown, on_phase, on_log_level))
+}
+
+async fn run(
     config: Config,
     shutdown: impl Future<Output = ()>,
     on_phase: OnPhase,

@@ -3,7 +3,7 @@
 //! `serve` takes etcd's flags in all their forms, which [`arguments`](crate::serve::arguments) rewrites first.
 //! The client commands take etcdctl's arguments, so that existing scripts still work. Forms that etcdctl's
 //! parser accepts and clap does not (options before the command, `--flag=true`) are rewritten by
-//! [`arguments`](crate::client::arguments) first.
+//! [`arguments`](tenure_ctl::arguments) first.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -12,9 +12,9 @@ use std::process::ExitCode;
 use clap::error::ErrorKind;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
+use tenure_bench::BenchCommand;
+use tenure_ctl::{ClientCommand, exit};
 
-use crate::bench::BenchCommand;
-use crate::client::{self, ClientCommand, exit};
 use crate::console::ConsoleArguments;
 use crate::dev::DevArguments;
 use crate::lab::LabArguments;
@@ -109,7 +109,7 @@ fn try_parse(mut words: Vec<OsString>) -> Result<Parsed, clap::Error> {
     {
         return Ok(Parsed::Version);
     }
-    let mut definition = client::options::with_environment(Cli::command());
+    let mut definition = tenure_ctl::options::with_environment(Cli::command());
     definition.build();
     let mut warnings = Vec::new();
     if words.get(1).is_some_and(|word| word == "serve") {
@@ -120,7 +120,7 @@ fn try_parse(mut words: Vec<OsString>) -> Result<Parsed, clap::Error> {
         words.extend(rewritten.words);
         warnings = rewritten.warnings;
     }
-    let arguments = client::arguments::rewrite(&definition, words);
+    let arguments = tenure_ctl::arguments::rewrite(&definition, words);
     let mut matches = definition.clone().try_get_matches_from(arguments)?;
     let cli = Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut definition))?;
     let mut command = cli.command;
@@ -150,7 +150,7 @@ fn version_lines() -> String {
 /// `serve` has a parser of its own, and reads the environment.
 fn rewrite_serve(definition: &mut clap::Command, flags: Vec<OsString>) -> Result<Rewritten, clap::Error> {
     let serve = definition.find_subcommand_mut("serve").expect("it is defined above");
-    let is_elsewhere = client::options::is_variable;
+    let is_elsewhere = tenure_ctl::options::is_variable;
     serve::arguments::rewrite(serve, flags, std::env::vars_os(), is_elsewhere)
 }
 
@@ -219,7 +219,7 @@ mod tests {
                 panic!("{words}: another command");
             };
             assert_eq!(put.options.endpoints.last().map(String::as_str), Some("127.0.0.1:1"), "{words}");
-            assert_eq!(put.options.write_out, client::output::Format::Json, "{words}");
+            assert_eq!(put.options.write_out, tenure_ctl::Format::Json, "{words}");
             assert_eq!(put.arguments.key_and_value, ["k", "v"], "{words}");
         }
     }

@@ -6,23 +6,20 @@
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
-mod bench;
 mod cli;
-mod client;
 mod console;
 mod dev;
-mod discovery;
 mod lab;
 mod local_page;
 mod manual;
 mod restore;
 mod serve;
 mod sim;
-mod stdout;
 
 use std::process::ExitCode;
 
 use cli::Command;
+use tenure_ctl::stdout;
 
 /// Memory of all sizes is freed on other threads than it was allocated on, which this allocator
 /// handles well.
@@ -37,8 +34,8 @@ fn main() -> ExitCode {
     match command {
         Command::Serve(arguments) => serve::main(&arguments),
         Command::Dev(arguments) => dev::main(&arguments),
-        Command::Client(command) => client::main(command),
-        Command::Bench(command) => bench::main(command),
+        Command::Client(command) => tenure_ctl::main(command, |it| Box::pin(restore::restore(it))),
+        Command::Bench(command) => tenure_bench::main(command),
         Command::Sim(arguments) => sim::main(&arguments),
         Command::Lab(arguments) => lab::main(&arguments),
         Command::Console(arguments) => console::main(*arguments),

@@ -2,47 +2,15 @@
 
 use std::ffi::OsString;
 use std::fs;
-use std::path::PathBuf;
 
 use clap::{Args, Command, FromArgMatches};
+use tenure_ctl::RestoreArguments;
 use tenure_server::RestoreOptions;
 
 use crate::serve::ServeArguments;
 
-/// Arguments of `snapshot restore`: those of etcdutl.
-#[derive(Clone, Debug, Args)]
-pub(crate) struct RestoreArguments {
-    /// The snapshot, of etcd or of Tenure
-    #[arg(value_name = "FILE")]
-    file: PathBuf,
-    /// The directory to make [default: NAME.tenure]
-    #[arg(long, value_name = "DIR")]
-    data_dir: Option<OsString>,
-    /// Name of the member
-    #[arg(long, value_name = "NAME", default_value = "default")]
-    name: OsString,
-    /// All members of the new cluster: name=url,name=url [default: this member alone]
-    #[arg(long, value_name = "MEMBERS")]
-    initial_cluster: Option<OsString>,
-    /// Distinguishes clusters with the same members [default: etcd-cluster]
-    #[arg(long, value_name = "TOKEN")]
-    initial_cluster_token: Option<OsString>,
-    /// The peer URLs that the member advertises [default: http://localhost:2380]
-    #[arg(long, value_name = "URLS")]
-    initial_advertise_peer_urls: Option<OsString>,
-    /// Accept a file without a checksum, which was copied from a data directory
-    #[arg(long)]
-    skip_hash_check: bool,
-    /// Raise the revision by this much, so that no client sees a revision again
-    #[arg(long, value_name = "COUNT", default_value_t = 0, requires = "mark_compacted")]
-    bump_revision: u64,
-    /// Have everything up to the new revision count as compacted, so that watches begin again
-    #[arg(long)]
-    mark_compacted: bool,
-}
-
 /// Restores a snapshot. An error is a sentence.
-pub(crate) async fn restore(arguments: &RestoreArguments) -> Result<(), String> {
+pub(crate) async fn restore(arguments: RestoreArguments) -> Result<(), String> {
     let words = [
         ("--data-dir", arguments.data_dir.as_ref()),
         ("--name", Some(&arguments.name)),

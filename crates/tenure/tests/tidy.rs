@@ -29,7 +29,7 @@ const BANNED: [&str; 14] = [
     "libc",
 ];
 /// The crates that read a clock.
-const WITH_CLOCK: [&str; 3] = ["client", "server", "tenure"];
+const WITH_CLOCK: [&str; 6] = ["bench", "client", "ctl", "discovery", "server", "tenure"];
 /// The one file of those crates that is a real disk.
 const REAL_DISK: &str = "crates/disk/src/real_disk.rs";
 /// A longer file should be split.
@@ -113,15 +113,14 @@ fn only_clients_the_server_and_the_binary_read_a_clock() {
 /// A client of the API links neither Raft, nor the log, nor the store.
 #[test]
 fn clients_need_nothing_but_the_api() {
-    let manifest = fs::read_to_string(root().join("crates/api/Cargo.toml")).expect("there is an api");
-    let ours: Vec<&str> = manifest.lines().filter(|line| line.starts_with("tenure-")).collect();
-    assert!(ours.is_empty(), "the api depends on {}", ours.join(", "));
-    for (file, source) in rust_files_below(&root().join("crates/tenure/src/client")) {
-        for (line, text) in code_lines(&source) {
-            // The two others are libraries of their own, which know nothing of the rest.
-            let is_allowed = |rest: &str| ["api", "tls", "bolt"].iter().any(|name| rest.starts_with(name));
-            let others = text.split("tenure_").skip(1).find(|rest| !is_allowed(rest));
-            assert!(others.is_none(), "{file}:{line} needs more of Tenure than the api: {text}");
+    /// The libraries beside the API know nothing of the rest either.
+    const FOR_CLIENTS: [&str; 7] = ["api", "bench", "bolt", "client", "ctl", "discovery", "tls"];
+    for name in FOR_CLIENTS {
+        let manifest = fs::read_to_string(root().join("crates").join(name).join("Cargo.toml"));
+        for line in manifest.expect("a manifest").lines() {
+            let needed = line.strip_prefix("tenure-").and_then(|rest| rest.split(['.', ' ']).next());
+            let is_allowed = |needed| name != "api" && FOR_CLIENTS.contains(&needed);
+            assert!(needed.is_none_or(is_allowed), "{name} depends on {line}");
         }
     }
 }

@@ -42,6 +42,7 @@ const MAIN: &str = "
 mod lab;
 mod local_page;
 mod sim;
+#[path = \"../../ctl/src/stdout.rs\"]
 mod stdout;
 
 #[global_allocator]

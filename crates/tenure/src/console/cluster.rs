@@ -10,8 +10,8 @@ use tenure_api::ApiError;
 
 use super::calls::{AUTHENTICATE, Call, Kind, MEMBER_LIST};
 use super::connections::Connections;
-use crate::client::dial::Dialer;
-use crate::client::options::Options;
+use tenure_ctl::dial::Dialer;
+use tenure_ctl::options::Options;
 
 /// Answers that are read here, instead of being passed on as they come, are short.
 const MAX_READ_BYTES: usize = 4 << 20;

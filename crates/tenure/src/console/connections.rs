@@ -9,7 +9,7 @@ use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
 
 use super::calls::Kind;
-use crate::client::dial::Dialer;
+use tenure_ctl::dial::Dialer;
 
 type Connection = SendRequest<Body>;
 

@@ -21,9 +21,9 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use ring::rand::{SecureRandom, SystemRandom};
 use tokio::net::TcpListener;
 
-use crate::client::options::Options;
 use crate::stdout::tell;
 use cluster::Cluster;
+use tenure_ctl::options::Options;
 
 const USUAL_PORT: u16 = 22334;
 const SECRET_BYTES: usize = 16;

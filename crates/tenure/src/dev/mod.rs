@@ -19,11 +19,11 @@ use anyhow::{Context, bail};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::client::options::Options;
 use crate::console::Console;
 use members::Members;
 use plan::Plan;
 use status::{Display, Watcher};
+use tenure_ctl::options::Options;
 
 /// How often the status is updated, and a dead member is restarted.
 const TICK: Duration = Duration::from_secs(1);

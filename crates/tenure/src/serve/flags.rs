@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use clap::builder::PossibleValue;
 use clap::{ArgAction, Args, ValueEnum};
+use tenure_discovery::Domain;
 use tenure_server::{AutoCompaction, Config, ConfigError, Url};
 
 use super::auth_token::AuthToken;
 use super::go;
 use super::log_outputs::{self, DEFAULT_OUTPUTS, DEFAULT_ROTATION, Output};
 use super::tls::TlsArguments;
-use crate::discovery::Domain;
 
 /// etcd's default addresses for clients and peers.
 const DEFAULT_CLIENT_URL: &str = "http://localhost:2379";

@@ -6,7 +6,6 @@
 pub(crate) mod arguments;
 mod auth_token;
 mod config_file;
-mod discovered;
 mod etcd_flags;
 pub(crate) mod flags;
 mod go;
@@ -25,13 +24,12 @@ use std::process::ExitCode;
 use std::thread;
 
 use anyhow::Context;
+use tenure_discovery::{Resolver, initial_cluster};
 use tenure_server::ServeError;
 use tokio::runtime::{Builder, Runtime};
 
 pub(crate) use flags::ServeArguments;
 use logging::Log;
-
-use crate::discovery::Resolver;
 
 /// The exit code if the flags, or the variables that replace them, are invalid.
 pub(crate) const BAD_COMMAND_LINE: u8 = 2;
@@ -91,9 +89,9 @@ fn run(arguments: &ServeArguments, log: &Log) -> anyhow::Result<()> {
         Err(why) => return Err(ServeError::from(why).into()),
     };
     if let Some(domain) = arguments.domain().filter(|_| !config.has_begun()) {
-        let found = Resolver::of_system().and_then(|resolver| {
-            discovered::cluster(&resolver, domain, &config.name, &config.advertised_peer_urls())
-        });
+        let urls: Vec<String> = config.advertised_peer_urls().iter().map(ToString::to_string).collect();
+        let found = Resolver::of_system()
+            .and_then(|resolver| initial_cluster(&resolver, domain, &config.name, &urls));
         let members = found.map_err(anyhow::Error::msg).context("--discovery-srv")?;
         tracing::info!(domain = domain.name, members, "DNS lists the members of the new cluster");
         config.initial_cluster = Some(members);
@@ -102,7 +100,7 @@ fn run(arguments: &ServeArguments, log: &Log) -> anyhow::Result<()> {
     let stop_with_stdin = arguments.stop_with_stdin;
     let result = runtime.block_on(async {
         let stop = shutdown::requested(stop_with_stdin, log.clone()).context("cannot listen for signals")?;
-        tenure_server::serve(config, stop, notify::systemd(), log.on_level.clone())
+        tenure_server::serve(config, Box::pin(stop), notify::systemd(), log.on_level.clone())
             .await
             .map_err(anyhow::Error::from)
     });

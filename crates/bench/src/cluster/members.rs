@@ -1,0 +1,248 @@
+//! Three members as child processes: start, readiness, signals, restart, stop.
+
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use prost::Message;
+use rustix::process::{Pid, Signal, kill_process};
+use tenure_api::pb::etcdserverpb as pb;
+use tokio::process::{Child, Command};
+
+use super::super::connection::{Connection, Rpc, frame};
+
+/// How many members a cluster has.
+pub(crate) const MEMBERS: usize = 3;
+/// The time limit for a cluster to become ready.
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often readiness is checked.
+const READY_POLL: Duration = Duration::from_millis(50);
+/// How long a call of that check may take.
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a member may take to stop when it is asked to.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The server, and its program.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum System {
+    Tenure(PathBuf),
+    Etcd(PathBuf),
+}
+
+impl System {
+    pub(crate) fn name(&self) -> &'static str {
+        match self {
+            System::Tenure(_) => "tenure",
+            System::Etcd(_) => "etcd",
+        }
+    }
+
+    /// The program, and its arguments that are not etcd's flags.
+    fn words(&self) -> Vec<&OsStr> {
+        match self {
+            System::Tenure(program) => vec![program.as_os_str(), "serve".as_ref()],
+            System::Etcd(program) => vec![program.as_os_str()],
+        }
+    }
+}
+
+/// How the members of a cluster are started.
+#[derive(Clone, Debug)]
+pub(crate) struct Origin {
+    pub(crate) system: System,
+    /// Empty at first.
+    pub(crate) folder: PathBuf,
+    /// The first of [`MEMBERS`] ports for clients; those for members follow.
+    pub(crate) base_port: u16,
+    /// How much longer each sync of the disk takes, as on a slower one.
+    pub(crate) sync_delay: Duration,
+}
+
+impl Origin {
+    /// The server's command. strace delays its syncs, if they are to be delayed; it runs in the background, so that the
+    /// child is the server itself.
+    fn command(&self) -> Command {
+        let mut words = Vec::new();
+        let delay = format!("inject=fsync,fdatasync:delay_exit={}", self.sync_delay.as_micros());
+        if !self.sync_delay.is_zero() {
+            words.extend(["strace", "-D", "-f", "--seccomp-bpf", "-qqq", "-o", "/dev/null"].map(OsStr::new));
+            words.extend(["-e", "trace=fsync,fdatasync", "-e", &delay].map(OsStr::new));
+        }
+        words.extend(self.system.words());
+        let mut command = Command::new(words[0]);
+        command.args(&words[1..]);
+        command
+    }
+}
+
+/// A running cluster. When it is dropped, its processes are killed.
+pub(crate) struct Cluster {
+    origin: Origin,
+    members: Vec<Option<Child>>,
+}
+
+impl Cluster {
+    /// Starts a cluster in an empty folder.
+    pub(crate) fn start(origin: Origin) -> Result<Cluster, String> {
+        let folder = &origin.folder;
+        fs::create_dir_all(folder).map_err(|error| format!("cannot create {}: {error}", folder.display()))?;
+        let mut cluster = Cluster { origin, members: (0..MEMBERS).map(|_| None).collect() };
+        cluster.start_members()?;
+        Ok(cluster)
+    }
+
+    /// Starts the members that do not run.
+    pub(crate) fn start_members(&mut self) -> Result<(), String> {
+        for number in 0..MEMBERS {
+            if self.members[number].is_none() {
+                self.members[number] = Some(self.spawn(number)?);
+            }
+        }
+        Ok(())
+    }
+
+    /// The client address of a member.
+    pub(crate) fn endpoint(&self, number: usize) -> String {
+        format!("127.0.0.1:{}", self.origin.base_port + number as u16)
+    }
+
+    /// The client addresses of all members.
+    pub(crate) fn endpoints(&self) -> Vec<String> {
+        (0..MEMBERS).map(|number| self.endpoint(number)).collect()
+    }
+
+    /// The process ids of the running members.
+    pub(crate) fn pids(&self) -> Vec<u32> {
+        self.members.iter().flatten().filter_map(Child::id).collect()
+    }
+
+    fn peer_url(&self, number: usize) -> String {
+        format!("http://127.0.0.1:{}", self.origin.base_port + (MEMBERS + number) as u16)
+    }
+
+    /// Starts a member. Both systems take etcd's flags.
+    fn spawn(&self, number: usize) -> Result<Child, String> {
+        let name = format!("m{number}");
+        let log = self.origin.folder.join(format!("{name}.log"));
+        let log = File::options().create(true).append(true).open(&log);
+        let log = log.map_err(|error| format!("cannot create the log of {name}: {error}"))?;
+        let errors = log.try_clone().map_err(|error| format!("cannot open the log of {name}: {error}"))?;
+        let client_url = format!("http://{}", self.endpoint(number));
+        let peer_url = self.peer_url(number);
+        let cluster: Vec<String> =
+            (0..MEMBERS).map(|number| format!("m{number}={}", self.peer_url(number))).collect();
+        let mut command = self.origin.command();
+        command.args(["--name", &name]).arg("--data-dir").arg(self.origin.folder.join(&name));
+        command.args(["--listen-client-urls", &client_url, "--advertise-client-urls", &client_url]);
+        command.args(["--listen-peer-urls", &peer_url, "--initial-advertise-peer-urls", &peer_url]);
+        command.args(["--initial-cluster", &cluster.join(","), "--initial-cluster-state", "new"]);
+        // The settings in our own environment must not change the measurement.
+        for (variable, _) in std::env::vars_os() {
+            let name = variable.to_string_lossy();
+            if name.starts_with("ETCD_") || name.starts_with("TENURE_") {
+                command.env_remove(&variable);
+            }
+        }
+        // Nor may a member report to the systemd service that runs the benchmark.
+        command.env_remove("NOTIFY_SOCKET");
+        command.stdin(Stdio::null()).stdout(log).stderr(errors).kill_on_drop(true);
+        command.spawn().map_err(|error| format!("cannot start {}: {error}", self.origin.system.name()))
+    }
+
+    /// Resolves when every member accepts writes and has caught up.
+    pub(crate) async fn ready(&mut self) -> Result<(), String> {
+        let deadline = Instant::now() + READY_TIMEOUT;
+        loop {
+            let why = match self.is_ready().await {
+                Ok(()) => return Ok(()),
+                Err(why) => why,
+            };
+            for (number, member) in self.members.iter_mut().enumerate() {
+                if let Some(status) = member.as_mut().and_then(|child| child.try_wait().ok().flatten()) {
+                    return Err(format!("member m{number} of {} ended: {status}", self.origin.system.name()));
+                }
+            }
+            if Instant::now() > deadline {
+                return Err(format!(
+                    "{} is not ready after {READY_TIMEOUT:?}: {why}",
+                    self.origin.system.name()
+                ));
+            }
+            tokio::time::sleep(READY_POLL).await;
+        }
+    }
+
+    async fn is_ready(&self) -> Result<(), String> {
+        let mut newest = 0;
+        for number in 0..MEMBERS {
+            let put = pb::PutRequest { key: "bench/ready".into(), ..pb::PutRequest::default() };
+            self.call(number, Rpc::Put, &put).await?;
+            newest = newest.max(self.status(number).await?.raft_index);
+        }
+        for number in 0..MEMBERS {
+            let status = self.status(number).await?;
+            if status.leader == 0 || status.raft_applied_index < newest {
+                return Err(format!("member m{number} is behind"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Which member leads.
+    pub(crate) async fn leader(&self) -> Result<usize, String> {
+        for number in 0..MEMBERS {
+            let status = self.status(number).await?;
+            let id = status.header.map_or(0, |header| header.member_id);
+            if id != 0 && id == status.leader {
+                return Ok(number);
+            }
+        }
+        Err("no member says that it leads".to_owned())
+    }
+
+    async fn status(&self, number: usize) -> Result<pb::StatusResponse, String> {
+        let answer = self.call(number, Rpc::Status, &pb::StatusRequest::default()).await?;
+        pb::StatusResponse::decode(answer).map_err(|error| format!("a status that cannot be read: {error}"))
+    }
+
+    async fn call(&self, number: usize, rpc: Rpc, message: &impl Message) -> Result<bytes::Bytes, String> {
+        let call = async {
+            let connection = Connection::open(&self.endpoint(number)).await?;
+            connection.call(rpc, frame(message)).await.map_err(|error| error.to_string())
+        };
+        let answer = tokio::time::timeout(CALL_TIMEOUT, call).await;
+        answer.map_err(|_| format!("m{number} does not answer within {CALL_TIMEOUT:?}"))?
+    }
+
+    /// Sends a member a signal.
+    pub(crate) fn signal(&self, number: usize, signal: Signal) -> Result<(), String> {
+        let pid = self.members[number].as_ref().and_then(Child::id);
+        let pid = pid.and_then(|pid| Pid::from_raw(pid as i32));
+        let pid = pid.ok_or_else(|| format!("member m{number} does not run"))?;
+        kill_process(pid, signal).map_err(|error| format!("cannot signal member m{number}: {error}"))
+    }
+
+    /// Waits until a member that was told to stop has exited, and restarts it on its data.
+    pub(crate) async fn restart(&mut self, number: usize) -> Result<(), String> {
+        if let Some(mut child) = self.members[number].take()
+            && tokio::time::timeout(STOP_TIMEOUT, child.wait()).await.is_err()
+        {
+            return Err(format!("member m{number} does not stop within {STOP_TIMEOUT:?}"));
+        }
+        self.members[number] = Some(self.spawn(number)?);
+        Ok(())
+    }
+
+    /// Kills all members at once, and waits until they have exited.
+    pub(crate) async fn kill_members(&mut self) {
+        for member in self.members.iter_mut().flatten() {
+            // It fails only if the process has exited already.
+            let _ = member.start_kill();
+        }
+        for mut member in self.members.iter_mut().filter_map(Option::take) {
+            let _ = member.wait().await;
+        }
+    }
+}

@@ -1,0 +1,211 @@
+//! `tenure bench cluster`, `failover` and `restart`: clusters of three members on this machine, ours and etcd's in turn,
+//! under the same loads and the same faults, so that all compared figures come from one run.
+//!
+//! Everything is on loopback, in fresh folders of one disk. Every process that was started is stopped at the
+//! end, also after an error or Ctrl-C.
+
+mod compare;
+mod figures;
+mod gap;
+mod goals;
+mod loads;
+mod many_keys;
+mod members;
+mod table;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use tokio::signal::unix::{SignalKind, signal};
+
+use self::compare::{Loads, Plan};
+use self::figures::Figures;
+use self::members::{Cluster, System};
+use tenure_ctl::stdout::tell;
+
+/// The arguments of `bench cluster`.
+#[derive(Debug, Args)]
+pub struct ClusterArguments {
+    #[command(flatten)]
+    servers: ServersArguments,
+    /// How long each load is measured
+    #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
+    seconds: u32,
+    /// How long each load runs before that, as an uncounted warm-up
+    #[arg(long, value_name = "SECONDS", default_value_t = 2)]
+    warm_up_seconds: u32,
+    /// How many connections the clients share, spread over the members
+    #[arg(long, value_name = "N", default_value_t = 12, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    connections: u32,
+    /// Only the loads whose names contain this text, and neither faults nor restarts
+    #[arg(long, value_name = "TEXT")]
+    only: Option<String>,
+    /// How often each fault is applied to the leader, each time a system is measured
+    #[arg(long, value_name = "N", default_value_t = 3)]
+    gaps: u32,
+    /// With how many keys all members are killed and restarted; 0: not at all
+    #[arg(long, value_name = "KEYS", default_value_t = 100_000)]
+    keys: u32,
+}
+
+/// The arguments of `bench failover`.
+#[derive(Debug, Args)]
+pub struct FailoverArguments {
+    #[command(flatten)]
+    servers: ServersArguments,
+    /// How often each fault is applied to the leader, each time a system is measured
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
+    gaps: u32,
+}
+
+/// The arguments of `bench restart`.
+#[derive(Debug, Args)]
+pub struct RestartArguments {
+    #[command(flatten)]
+    servers: ServersArguments,
+    /// How many keys the members have
+    #[arg(long, value_name = "KEYS", default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1..))]
+    keys: u32,
+}
+
+/// How the result is printed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Output {
+    /// As text
+    Table,
+    /// As a table of a Markdown document, with what Tenure wants to reach
+    Markdown,
+    /// As JSON: all that was measured
+    Json,
+}
+
+/// The servers that are compared.
+#[derive(Debug, Args)]
+struct ServersArguments {
+    /// An etcd server to compare with; without it only Tenure is measured
+    #[arg(long, value_name = "PATH")]
+    etcd_binary: Option<PathBuf>,
+    /// The Tenure to measure [default: this program]
+    #[arg(long, value_name = "PATH")]
+    tenure_binary: Option<PathBuf>,
+    /// How often each system is started and measured, in turn
+    #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..))]
+    rounds: u32,
+    /// Let each sync of the disk take so much longer, as on a slower disk (needs strace)
+    #[arg(long, value_name = "MILLISECONDS", default_value_t = 0, value_parser = clap::value_parser!(u32).range(..=1000))]
+    sync_delay_ms: u32,
+    /// Where the members keep their data, in a new folder that is removed at the end
+    #[arg(long, value_name = "FOLDER", default_value = "tenure-bench")]
+    data: PathBuf,
+    /// The first of six ports on loopback
+    #[arg(long, value_name = "PORT", default_value_t = 25_400, value_parser = clap::value_parser!(u16).range(20_001..65_500))]
+    base_port: u16,
+    /// How to print the result
+    #[arg(long, short, value_name = "FORMAT", default_value = "table")]
+    write_out: Output,
+}
+
+impl ServersArguments {
+    fn systems(&self) -> Result<Vec<System>, String> {
+        let own = || std::env::current_exe().map_err(|error| format!("cannot find this program: {error}"));
+        let tenure = self.tenure_binary.clone().map_or_else(own, Ok)?;
+        // Fail now, and not after the first system has been measured for minutes.
+        for binary in [Some(&tenure), self.etcd_binary.as_ref()].into_iter().flatten() {
+            if !binary.is_file() {
+                return Err(format!("there is no program at {}", binary.display()));
+            }
+        }
+        let etcd = self.etcd_binary.clone().map(System::Etcd);
+        Ok([Some(System::Tenure(tenure)), etcd].into_iter().flatten().collect())
+    }
+
+    /// A plan in which nothing is measured yet.
+    fn plan(&self) -> Result<Plan, String> {
+        Ok(Plan {
+            systems: self.systems()?,
+            rounds: self.rounds,
+            base_port: self.base_port,
+            sync_delay: Duration::from_millis(self.sync_delay_ms.into()),
+            loads: None,
+            gaps: 0,
+            keys: 0,
+        })
+    }
+}
+
+/// Loads, faults and restarts.
+pub(crate) async fn main(arguments: &ClusterArguments) -> Result<(), String> {
+    let loads = Loads {
+        seconds: arguments.seconds,
+        warm_up_seconds: arguments.warm_up_seconds,
+        connections: arguments.connections as usize,
+        only: arguments.only.clone(),
+    };
+    let [gaps, keys] =
+        if arguments.only.is_none() { [arguments.gaps, arguments.keys] } else { Default::default() };
+    let plan = Plan { loads: Some(loads), gaps, keys, ..arguments.servers.plan()? };
+    run(&plan, &arguments.servers).await
+}
+
+/// Faults of the leader.
+pub(crate) async fn failover(arguments: &FailoverArguments) -> Result<(), String> {
+    let plan = Plan { gaps: arguments.gaps, ..arguments.servers.plan()? };
+    run(&plan, &arguments.servers).await
+}
+
+/// Many keys, and a restart of all members.
+pub(crate) async fn restart(arguments: &RestartArguments) -> Result<(), String> {
+    let plan = Plan { keys: arguments.keys, ..arguments.servers.plan()? };
+    run(&plan, &arguments.servers).await
+}
+
+/// Measures and prints.
+async fn run(plan: &Plan, arguments: &ServersArguments) -> Result<(), String> {
+    let folder = arguments.data.join(format!("run-{}", std::process::id()));
+    fs::create_dir_all(&folder).map_err(|error| format!("cannot create {}: {error}", folder.display()))?;
+    let mut running = None;
+    let mut figures = Figures::of(plan.systems.iter().map(System::name).collect());
+    let done = tokio::select! {
+        done = compare::run(plan, &folder, &mut running, &mut figures) => done,
+        interrupted = interrupted() => Err(interrupted),
+    };
+    // We have to stop what `compare` started, however it ended.
+    if let Some(mut cluster) = running.take() {
+        Cluster::kill_members(&mut cluster).await;
+    }
+    match &done {
+        Ok(()) => remove(&arguments.data, &folder),
+        Err(_) => eprintln!("the members' logs are in {}", folder.display()),
+    }
+    match arguments.write_out {
+        Output::Table => tell(table::text(&figures).trim_end()),
+        Output::Markdown => tell(table::markdown(&figures).trim_end()),
+        Output::Json => tell(&table::json(&figures).to_string()),
+    }
+    done
+}
+
+/// Resolves when the user wants this to end.
+async fn interrupted() -> String {
+    let (Ok(mut interrupt), Ok(mut terminate)) =
+        (signal(SignalKind::interrupt()), signal(SignalKind::terminate()))
+    else {
+        return "cannot listen for signals".to_owned();
+    };
+    tokio::select! {
+        _ = interrupt.recv() => {}
+        _ = terminate.recv() => {}
+    }
+    "interrupted".to_owned()
+}
+
+/// The run's folder, and the one around it if nothing else is in it.
+fn remove(data: &Path, folder: &Path) {
+    if let Err(error) = fs::remove_dir_all(folder) {
+        eprintln!("cannot remove {}: {error}", folder.display());
+    }
+    // It may contain the folders of other runs.
+    let _ = fs::remove_dir(data);
+}

@@ -1,0 +1,152 @@
+//! The load generator: `tenure bench put`, `get`, `range`, `mixed`, `txn`, `watch`, `lease`, `lock`; and `cluster`, `failover`
+//! and `restart`, which start whole clusters and compare them.
+//!
+//! It uses the etcd v3 API, so it can measure any server of that API, in one of two ways (`pace.rs`). In a closed loop each
+//! client sends its next request when the previous one was answered: the rate is the servers' maximum throughput, and the latency
+//! belongs to that rate. In an open loop the rate is given, and the latency counts from the moment when a request was due.
+//!
+//! It shares the machine with the servers, so it has to be cheap: one thread, HTTP/2 without the layers of a
+//! gRPC library, requests encoded directly into the frame. Its own CPU time is measured and shown.
+//!
+//! Not supported: TLS, users.
+
+#![forbid(unsafe_code)]
+#![warn(missing_docs)]
+
+mod arguments;
+mod chart;
+mod cluster;
+mod connection;
+mod load;
+mod locking;
+mod pace;
+mod progress;
+mod renewing;
+mod report;
+mod sweep;
+mod tally;
+mod target;
+mod timer;
+mod usage;
+mod watching;
+mod workload;
+
+use std::process::ExitCode;
+
+use clap::Subcommand;
+
+use self::arguments::{
+    CommonArguments, GetArguments, LeaseArguments, LoadArguments, LockArguments, MixedArguments,
+    OutputFormat, PutArguments, RangeArguments, TxnArguments, WatchArguments,
+};
+use self::cluster::{ClusterArguments, FailoverArguments, RestartArguments};
+use self::locking::Locking;
+use self::renewing::Renewing;
+use self::report::Reported;
+use self::watching::Watching;
+use self::workload::Operation;
+use tenure_ctl::stdout::tell;
+
+/// What to measure.
+#[derive(Debug, Subcommand)]
+pub enum BenchCommand {
+    /// Put keys of a key space, again and again
+    Put(PutArguments),
+    /// Get keys of a key space, after putting them all
+    Get(GetArguments),
+    /// Read many keys in a row with each request, after putting them all
+    Range(RangeArguments),
+    /// Get and put keys, after putting them all
+    Mixed(MixedArguments),
+    /// Put keys in transactions that compare them first, after putting them all
+    Txn(TxnArguments),
+    /// Put random keys that are watched, and measure how their events arrive
+    Watch(WatchArguments),
+    /// Keep leases alive
+    Lease(LeaseArguments),
+    /// Contend for one lock
+    Lock(LockArguments),
+    /// Compare clusters of three members on this machine, this program and etcd, under all loads and faults
+    Cluster(ClusterArguments),
+    /// Kill, pause and stop the leader of such clusters, and measure how long nothing is written
+    Failover(FailoverArguments),
+    /// Fill such clusters with keys, kill all members, and measure when they answer again
+    Restart(RestartArguments),
+}
+
+/// Runs the command on its own runtime: one thread, whatever the machine has.
+pub fn main(command: BenchCommand) -> ExitCode {
+    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => runtime,
+        Err(error) => return fail(&format!("cannot start: {error}")),
+    };
+    let done = tokio::task::LocalSet::new().block_on(&runtime, run(command));
+    done.map_or_else(|message| fail(&message), |()| ExitCode::SUCCESS)
+}
+
+fn fail(message: &str) -> ExitCode {
+    eprintln!("Error: {message}");
+    ExitCode::FAILURE
+}
+
+async fn run(command: BenchCommand) -> Result<(), String> {
+    match command {
+        BenchCommand::Put(PutArguments { fill, load }) => requests(Operation::Put, fill, &load).await,
+        BenchCommand::Get(GetArguments { serializable, load }) => {
+            requests(Operation::Get { serializable }, true, &load).await
+        }
+        BenchCommand::Range(RangeArguments { range_keys, serializable, load }) => {
+            requests(Operation::Range { keys: range_keys, serializable }, true, &load).await
+        }
+        BenchCommand::Mixed(MixedArguments { puts, load }) => {
+            requests(Operation::Mixed { puts }, true, &load).await
+        }
+        BenchCommand::Txn(TxnArguments { load }) => requests(Operation::Txn, true, &load).await,
+        BenchCommand::Watch(WatchArguments { watches, key_space, value_bytes, rate, common }) => {
+            let load = Watching {
+                target: common.target(),
+                watches: watches as usize,
+                key_space,
+                value_bytes: value_bytes as usize,
+                clients: common.clients as usize,
+                rate: rate.rate,
+            };
+            print(&common, &watching::run(&load).await?)
+        }
+        BenchCommand::Lease(LeaseArguments { rate, common }) => {
+            let load =
+                Renewing { target: common.target(), clients: common.clients as usize, rate: rate.rate };
+            print(&common, &[renewing::run(&load).await?])
+        }
+        BenchCommand::Lock(LockArguments { common }) => {
+            let load = Locking { target: common.target(), clients: common.clients as usize };
+            print(&common, &[locking::run(&load).await?])
+        }
+        BenchCommand::Cluster(arguments) => cluster::main(&arguments).await,
+        BenchCommand::Failover(arguments) => cluster::failover(&arguments).await,
+        BenchCommand::Restart(arguments) => cluster::restart(&arguments).await,
+    }
+}
+
+/// A load of requests, or the same at several rates.
+async fn requests(operation: Operation, fill: bool, arguments: &LoadArguments) -> Result<(), String> {
+    let load = arguments.load(operation);
+    if fill {
+        load::fill(&load, None).await?;
+    }
+    match &arguments.svg {
+        Some(path) => print(&arguments.common, &sweep::run(&load, &arguments.rates, path).await?),
+        None => print(&arguments.common, &[load::run(&load).await?]),
+    }
+}
+
+fn print(arguments: &CommonArguments, results: &[Reported]) -> Result<(), String> {
+    for reported in results {
+        match arguments.write_out {
+            OutputFormat::Table => tell(report::text(reported).trim_end()),
+            OutputFormat::Json => tell(&report::json(reported).to_string()),
+        }
+    }
+    let is_idle = results.iter().all(|reported| reported.measurement.done == 0);
+    if is_idle { Err("no request was answered".to_owned()) } else { Ok(()) }
+}

@@ -1,0 +1,62 @@
+//! How much memory a server takes: it says so in its metrics.
+
+use std::io;
+
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+
+use crate::dial::Dialer;
+use crate::options::Options;
+use crate::{Failure, exit, print};
+
+const NAME: &str = "process_resident_memory_bytes";
+/// Metrics are some hundred lines.
+const MAX_ANSWER_BYTES: u64 = 16 << 20;
+
+/// The resident memory of the first endpoint, `when` seen from the puts.
+pub(super) async fn resident_bytes(options: &Options, when: &str) -> Result<f64, Failure> {
+    let endpoint = options.endpoints()?.first().map_or("", String::as_str);
+    let fetched = tokio::time::timeout(options.command_timeout, fetch(options, endpoint)).await;
+    let found = match fetched {
+        Err(_) => Err("no answer in time".to_owned()),
+        Ok(Err(error)) => Err(error.to_string()),
+        Ok(Ok(answer)) => value(&answer).ok_or_else(|| format!("could not find: {NAME}")),
+    };
+    match found {
+        Ok(bytes) => Ok(bytes),
+        Err(why) => {
+            print(format!("{why}\nFAIL: Could not read {NAME} {when} the put operations.\n").as_bytes())?;
+            Err(Failure::silent(exit::ERROR))
+        }
+    }
+}
+
+async fn fetch(options: &Options, endpoint: &str) -> io::Result<String> {
+    let dialer = Dialer::new(options, endpoint, b"http/1.1").map_err(io::Error::other)?;
+    let host = dialer.authority().to_owned();
+    get(dialer.dial().await?, &host).await
+}
+
+/// HTTP/1.0, whose answers have no chunks.
+async fn get(mut stream: impl AsyncRead + AsyncWrite + Unpin, host: &str) -> io::Result<String> {
+    stream.write_all(format!("GET /metrics HTTP/1.0\r\nHost: {host}\r\n\r\n").as_bytes()).await?;
+    let mut answer = Vec::new();
+    stream.take(MAX_ANSWER_BYTES).read_to_end(&mut answer).await?;
+    Ok(String::from_utf8_lossy(&answer).into_owned())
+}
+
+fn value(answer: &str) -> Option<f64> {
+    answer.lines().find_map(|line| line.strip_prefix(NAME)?.trim().parse().ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_value_is_found_among_others() {
+        let answer =
+            format!("HTTP/1.0 200 OK\r\n\r\n# TYPE {NAME} gauge\n{NAME}_total 3\n{NAME} 2.5e+07\nother 1\n");
+        assert_eq!(value(&answer), Some(2.5e7));
+        assert_eq!(value("HTTP/1.0 404 Not Found\r\n\r\n"), None);
+    }
+}

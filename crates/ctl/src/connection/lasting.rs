@@ -1,0 +1,69 @@
+//! A connection for many requests, each of which is repeated until it is answered.
+
+use tonic::{Code, Status};
+
+use super::{Connection, Kind, RETRY_PAUSE, describe, exit_code, is_timeout, open, request, with_deadline};
+use crate::Failure;
+use crate::options::Options;
+
+/// A connection to one endpoint after another.
+pub(crate) struct Lasting<'a> {
+    options: &'a Options,
+    connection: Connection,
+    /// How often it was replaced.
+    replaced: usize,
+}
+
+impl Lasting<'_> {
+    /// Connects to the first endpoint that answers.
+    pub(crate) async fn begin(options: &Options) -> Result<Lasting<'_>, Failure> {
+        let connection = request(options, Kind::Read, async |connection| Ok(connection)).await?;
+        Ok(Lasting { options, connection, replaced: 0 })
+    }
+
+    /// Sends a request until it is answered, on one endpoint after another. It may be executed twice, which must make no
+    /// difference.
+    pub(crate) async fn request<T>(
+        &mut self,
+        call: impl AsyncFn(Connection) -> Result<T, Status>,
+    ) -> Result<T, Failure> {
+        self.answer(call).await?.map_err(|status| failure(&status))
+    }
+
+    /// The same, for a caller that wants to know how the request was refused.
+    pub(crate) async fn answer<T>(
+        &mut self,
+        call: impl AsyncFn(Connection) -> Result<T, Status>,
+    ) -> Result<Result<T, Status>, Failure> {
+        loop {
+            match with_deadline(self.options.command_timeout, call(self.connection.clone())).await {
+                Err(status) if is_passing(&status) => self.replace().await?,
+                answer => return Ok(answer),
+            }
+        }
+    }
+
+    async fn replace(&mut self) -> Result<(), Failure> {
+        tokio::time::sleep(RETRY_PAUSE).await;
+        let endpoints = self.options.endpoints()?;
+        self.replaced += 1;
+        match open(self.options, &endpoints[self.replaced % endpoints.len()]).await {
+            Ok(connection) => self.connection = connection,
+            // The old connection may work again.
+            Err(status) if is_passing(&status) => {}
+            Err(status) => return Err(failure(&status)),
+        }
+        Ok(())
+    }
+}
+
+fn failure(status: &Status) -> Failure {
+    Failure::new(exit_code(status), describe(status))
+}
+
+/// Whether the request may succeed later. A token ends when its server has restarted.
+fn is_passing(status: &Status) -> bool {
+    matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Unauthenticated)
+        || std::error::Error::source(status).is_some()
+        || is_timeout(status)
+}

@@ -1,0 +1,139 @@
+//! Connections to endpoints: of TCP, or through sockets that are files; encrypted or not.
+
+use std::io;
+
+use rustls::pki_types::ServerName;
+use tokio::net::{TcpStream, UnixStream};
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use tokio_util::either::Either;
+use tonic::codegen::http::uri::Authority;
+
+use super::options::Options;
+
+/// A connection of either kind.
+type Socket = Either<TcpStream, UnixStream>;
+/// A connection that is encrypted if the endpoint says so.
+pub type Stream = Either<Socket, TlsStream<Socket>>;
+
+/// Connects to one endpoint.
+#[derive(Clone)]
+pub struct Dialer {
+    place: Place,
+    /// For an encrypted connection: how, and the name in the server's certificate.
+    tls: Option<(TlsConnector, ServerName<'static>)>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum Place {
+    Network(Authority),
+    /// The path of a socket.
+    File(String),
+}
+
+impl Dialer {
+    /// For connections on which this protocol is spoken: `h2`, or `http/1.1`.
+    pub fn new(options: &Options, endpoint: &str, protocol: &[u8]) -> Result<Dialer, String> {
+        let (place, is_encrypted) = place(endpoint, options.tls.is_wanted())?;
+        if !is_encrypted {
+            return Ok(Dialer { place, tls: None });
+        }
+        let connector = options.tls.connector(protocol).map_err(|error| error.to_string())?;
+        let host = options.discovery.trusted_host().unwrap_or_else(|| place.host());
+        let name = ServerName::try_from(host.to_owned()).map_err(|error| format!("{host:?}: {error}"))?;
+        Ok(Dialer { place, tls: Some((connector, name)) })
+    }
+
+    /// What requests name as their server.
+    pub fn authority(&self) -> &str {
+        match &self.place {
+            Place::Network(authority) => authority.as_str(),
+            Place::File(_) => "localhost",
+        }
+    }
+
+    /// Whether the connection will be encrypted.
+    pub fn is_encrypted(&self) -> bool {
+        self.tls.is_some()
+    }
+
+    /// Connects, and checks the server's certificate.
+    pub async fn dial(self) -> io::Result<Stream> {
+        let socket = match &self.place {
+            Place::Network(authority) => {
+                let port = authority.port_u16().unwrap_or_default();
+                let stream = TcpStream::connect((self.place.host(), port)).await?;
+                stream.set_nodelay(true)?;
+                Either::Left(stream)
+            }
+            Place::File(path) => Either::Right(UnixStream::connect(path).await?),
+        };
+        match self.tls {
+            None => Ok(Either::Left(socket)),
+            Some((connector, name)) => connector.connect(name, socket).await.map(Either::Right),
+        }
+    }
+}
+
+impl Place {
+    /// The host, as certificates name it. For a socket, as in etcd, the file's name up to a colon.
+    fn host(&self) -> &str {
+        match self {
+            Place::Network(authority) => authority.host().trim_matches(['[', ']']),
+            Place::File(path) => {
+                let name = path.rsplit('/').next().unwrap_or_default();
+                name.rsplit_once(':').map_or(name, |(host, _)| host)
+            }
+        }
+    }
+}
+
+/// Where an endpoint is, and whether connections to it are encrypted: `host:port`, `http://host:port`, `https://host:port`,
+/// `unix://path` or `unixs://path`.
+fn place(endpoint: &str, is_tls_wanted: bool) -> Result<(Place, bool), String> {
+    let endpoint = endpoint.trim();
+    for (scheme, is_encrypted) in [("unix:", false), ("unixs:", true)] {
+        if let Some(path) = endpoint.strip_prefix(scheme) {
+            let path = path.strip_prefix("//").unwrap_or(path);
+            return Ok((Place::File(path.to_owned()), is_encrypted));
+        }
+    }
+    let (is_encrypted, address) = match endpoint.split_once("://") {
+        None => (is_tls_wanted, endpoint),
+        Some(("http", address)) => (false, address),
+        Some(("https", address)) => (true, address),
+        Some((scheme, _)) => {
+            return Err(format!("{scheme}:// is not supported, use http://, https://, unix:// or unixs://"));
+        }
+    };
+    let address = address.split('/').next().unwrap_or_default();
+    let authority: Authority = address.parse().map_err(|error| format!("{error}"))?;
+    // HTTP's default port, 80, is never intended.
+    if authority.port_u16().is_none_or(|port| port == 0) {
+        return Err("the port is missing: expected host:port".to_owned());
+    }
+    Ok((Place::Network(authority), is_encrypted))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_endpoint_is_an_address_or_the_path_of_a_socket() {
+        for (endpoint, host, is_encrypted) in [
+            (" 127.0.0.1:1", "127.0.0.1", false),
+            ("http://[::1]:1/", "::1", false),
+            ("https://a:1", "a", true),
+            ("unix://localhost:2379", "localhost", false),
+            ("unix:///run/a.sock", "a.sock", false),
+            ("unixs:a/b:1", "b", true),
+        ] {
+            let (place, found) = place(endpoint, false).expect(endpoint);
+            assert_eq!((place.host(), found), (host, is_encrypted), "{endpoint}");
+        }
+        assert_eq!(place("unix://a:1", true), Ok((Place::File("a:1".to_owned()), false)));
+        assert!(place("a:1", true).expect("an address").1, "with certificates, TLS is meant");
+        assert!(place("ftp://a:1", false).is_err());
+    }
+}

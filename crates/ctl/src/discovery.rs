@@ -1,0 +1,87 @@
+//! `--discovery-srv`: the endpoints are those that a domain lists in DNS.
+
+use std::sync::OnceLock;
+
+use clap::builder::BoolishValueParser;
+
+use super::{Failure, exit};
+use tenure_discovery::Domain;
+
+/// Where to look for the endpoints.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub(crate) struct DiscoveryOptions {
+    /// Take the endpoints from the SRV records _etcd-client-ssl._tcp and _etcd-client._tcp of this domain
+    #[arg(
+        id = "discovery_srv",
+        long = "discovery-srv",
+        value_name = "DOMAIN",
+        default_value = "",
+        hide_default_value = true
+    )]
+    domain: String,
+    /// The records have this suffix: _etcd-client-NAME._tcp
+    #[arg(
+        id = "discovery_srv_name",
+        long = "discovery-srv-name",
+        value_name = "NAME",
+        default_value = "",
+        hide_default_value = true
+    )]
+    service: String,
+    /// Also take endpoints that are not encrypted, and trust certificates for the hosts in the records instead of the domain
+    #[arg(id = "insecure_discovery", long = "insecure-discovery", value_parser = BoolishValueParser::new())]
+    is_insecure: bool,
+    /// What was found.
+    #[arg(skip)]
+    found: OnceLock<Result<Vec<String>, String>>,
+}
+
+impl DiscoveryOptions {
+    /// The endpoints of the domain; none without a domain. DNS is asked once.
+    pub(super) fn endpoints(&self) -> Result<&[String], Failure> {
+        if self.domain.is_empty() {
+            return Ok(&[]);
+        }
+        let found = self.found.get_or_init(|| {
+            let domain = Domain { name: &self.domain, service: &self.service };
+            domain.endpoints().map(|endpoints| self.trusted(endpoints))
+        });
+        match found {
+            Ok(endpoints) => Ok(endpoints),
+            Err(why) => Err(Failure::new(exit::ERROR, format!("--discovery-srv {}: {why}", self.domain))),
+        }
+    }
+
+    /// Forged answers of DNS could send clients anywhere, so without a certificate no endpoint counts.
+    fn trusted(&self, endpoints: Vec<String>) -> Vec<String> {
+        let is_trusted = |endpoint: &String| {
+            let is_trusted = self.is_insecure || endpoint.starts_with("https://");
+            if !is_trusted {
+                eprintln!("ignoring discovered insecure endpoint {endpoint:?}");
+            }
+            is_trusted
+        };
+        endpoints.into_iter().filter(is_trusted).collect()
+    }
+
+    /// The host that the servers' certificates must have, whatever the records say.
+    pub(super) fn trusted_host(&self) -> Option<&str> {
+        (!self.domain.is_empty() && !self.is_insecure).then_some(&self.domain)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn endpoints_without_a_certificate_are_left_out() {
+        let endpoints = ["https://a:1", "http://a:2"].map(str::to_owned).to_vec();
+        let mut options = DiscoveryOptions { domain: "a.test".to_owned(), ..DiscoveryOptions::default() };
+        assert_eq!(options.trusted(endpoints.clone()), ["https://a:1"]);
+        assert_eq!(options.trusted_host(), Some("a.test"));
+        options.is_insecure = true;
+        assert_eq!(options.trusted(endpoints.clone()), endpoints);
+        assert_eq!(options.trusted_host(), None);
+    }
+}

@@ -1,0 +1,460 @@
+//! The client commands, with etcdctl's arguments, output and exit codes: `put get del txn compact`, `watch lease lock elect`,
+//! `status members hash endpoint member move-leader`, `alarm defrag snapshot`, `check make-mirror import`, `auth user role`.
+//!
+//! They work with any server of the etcd v3 API. Two things differ from etcdctl: an endpoint without a listening server is
+//! reported at once instead of after the command's timeout, and errors say what to do next.
+//!
+//! This crate does not know the server: a change there does not rebuild it, and it is compiled for size (ADR 34).
+
+#![forbid(unsafe_code)]
+#![warn(missing_docs)]
+
+pub mod arguments;
+mod check;
+mod cluster;
+mod connection;
+mod destination;
+pub mod dial;
+mod discovery;
+pub(crate) mod duration;
+mod import;
+mod kv;
+mod leases;
+mod locks;
+mod maintenance;
+mod members;
+mod mirror;
+mod operations;
+pub mod options;
+mod output;
+mod quote;
+mod reading;
+mod restore;
+mod session;
+mod snapshots;
+pub mod stdout;
+mod tls;
+mod txn;
+mod users;
+mod watch;
+mod watch_lines;
+
+use std::fmt;
+use std::pin::Pin;
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use tenure_api::pb::etcdserverpb::downgrade_request::DowngradeAction;
+
+use options::Options;
+pub use output::Format;
+pub use restore::RestoreArguments;
+
+/// Executes `snapshot restore`; an error is a message for the user.
+pub type Restore = fn(RestoreArguments) -> Pin<Box<dyn Future<Output = Result<(), String>>>>;
+
+/// The exit codes of etcdctl.
+pub mod exit {
+    /// The command succeeded.
+    pub const SUCCESS: u8 = 0;
+    /// The command failed.
+    pub const ERROR: u8 = 1;
+    /// The name or the password to sign in with is wrong.
+    pub const BAD_CONNECTION: u8 = 2;
+    /// The transaction on standard input is invalid.
+    pub const INVALID_INPUT: u8 = 3;
+    /// A known option with a value that is not supported.
+    pub const BAD_FEATURE: u8 = 4;
+    /// A watch was ended by the server.
+    pub const INTERRUPTED: u8 = 5;
+    /// Arguments that cannot be combined.
+    pub const BAD_ARGUMENTS: u8 = 128;
+}
+
+/// The commands, in the order of the help.
+#[derive(Debug, Subcommand)]
+pub enum ClientCommand {
+    /// Put a key
+    Put(WithOptions<operations::PutArguments>),
+    /// Get a key or a range of keys
+    Get(WithOptions<operations::GetArguments>),
+    /// Delete a key or a range of keys
+    Del(WithOptions<operations::DelArguments>),
+    /// Run several requests as one transaction
+    Txn(WithOptions<txn::TxnArguments>),
+    /// Remove the history below a revision
+    #[command(alias = "compaction")]
+    Compact(WithOptions<kv::CompactArguments>),
+    /// Print changes of a key or a range of keys as they happen, or run a command for each
+    Watch(WithOptions<watch::WatchArguments>),
+    /// Manage leases, to which keys can be attached
+    #[command(subcommand)]
+    Lease(LeaseCommand),
+    /// Hold a lock, or run a command while it is held
+    Lock(WithOptions<locks::LockArguments>),
+    /// Take part in an election, or observe its leaders
+    Elect(WithOptions<locks::ElectArguments>),
+    /// Show the status of each endpoint: leader, term, index, size
+    Status(WithOptions<cluster::StatusArguments>),
+    /// List the members of the cluster
+    Members(WithOptions<cluster::MembersArguments>),
+    /// Hash each endpoint's keys and their history, to compare them
+    Hash(WithOptions<cluster::HashArguments>),
+    /// Check the health or the status of each endpoint
+    #[command(subcommand)]
+    Endpoint(EndpointCommand),
+    /// Change the members of the cluster
+    #[command(subcommand)]
+    Member(MemberCommand),
+    /// Transfer leadership to another member
+    MoveLeader(WithOptions<members::MoveLeaderArguments>),
+    /// List alarms, or switch them off
+    #[command(subcommand)]
+    Alarm(AlarmCommand),
+    /// Announce that the cluster is to be downgraded to the version of etcd before
+    #[command(subcommand)]
+    Downgrade(DowngradeCommand),
+    /// Have each endpoint defragment its storage, which Tenure does not need
+    Defrag(WithOptions<maintenance::DefragArguments>),
+    /// Save the state to a file, or restore it
+    #[command(subcommand)]
+    Snapshot(SnapshotCommand),
+    /// Check what the cluster can bear
+    #[command(subcommand)]
+    Check(CheckCommand),
+    /// Copy keys to another cluster, and then each change, until it is stopped
+    MakeMirror(WithOptions<mirror::MirrorArguments>),
+    /// Copy a cluster that goes on serving into a new one
+    Import(WithOptions<import::ImportArguments>),
+    /// Enable or disable users
+    #[command(subcommand)]
+    Auth(AuthCommand),
+    /// Manage users
+    #[command(subcommand)]
+    User(UserCommand),
+    /// Manage roles, which say who may use which keys
+    #[command(subcommand)]
+    Role(RoleCommand),
+}
+
+/// `alarm list|disarm`.
+#[derive(Debug, Subcommand)]
+pub enum AlarmCommand {
+    /// List all alarms
+    List(WithOptions<users::NoArguments>),
+    /// Switch all alarms off
+    Disarm(WithOptions<users::NoArguments>),
+}
+
+/// `check perf|datascale`.
+#[derive(Debug, Subcommand)]
+pub enum CheckCommand {
+    /// Put keys for a minute, and judge throughput and latency
+    Perf(WithOptions<check::PerfArguments>),
+    /// Put many keys, and show how much memory the first endpoint takes for them
+    Datascale(WithOptions<check::DatascaleArguments>),
+}
+
+/// `downgrade validate|enable|cancel`.
+#[derive(Debug, Subcommand)]
+pub enum DowngradeCommand {
+    /// Check whether the cluster can be downgraded
+    Validate(WithOptions<maintenance::DowngradeArguments>),
+    /// Announce a downgrade
+    Enable(WithOptions<maintenance::DowngradeArguments>),
+    /// Take the announcement back
+    Cancel(WithOptions<users::NoArguments>),
+}
+
+/// `snapshot save|restore|status`.
+#[derive(Debug, Subcommand)]
+pub enum SnapshotCommand {
+    /// Save the state to a file of etcd's database, which etcdutl can restore
+    Save(WithOptions<snapshots::SaveArguments>),
+    /// Make the data directory of a new member from a snapshot of etcd or Tenure
+    Restore(RestoreArguments),
+    /// Show what is in a snapshot: hash, revision, keys, size, version of the format
+    Status(WithOptions<snapshots::StatusArguments>),
+}
+
+/// `auth enable|disable|status`.
+#[derive(Debug, Subcommand)]
+pub enum AuthCommand {
+    /// From now on, every request needs a user
+    Enable(WithOptions<users::NoArguments>),
+    /// From now on, no request needs a user
+    Disable(WithOptions<users::NoArguments>),
+    /// Show whether users are enabled
+    Status(WithOptions<users::NoArguments>),
+}
+
+/// `user add|delete|get|list|passwd|grant-role|revoke-role`.
+#[derive(Debug, Subcommand)]
+pub enum UserCommand {
+    /// Add a user
+    Add(WithOptions<users::AddArguments>),
+    /// Delete a user
+    Delete(WithOptions<users::UserArguments>),
+    /// Show the roles of a user
+    Get(WithOptions<users::GetArguments>),
+    /// List all users
+    List(WithOptions<users::NoArguments>),
+    /// Change the password of a user
+    Passwd(WithOptions<users::PasswordArguments>),
+    /// Give a role to a user
+    GrantRole(WithOptions<users::GrantArguments>),
+    /// Take a role from a user
+    RevokeRole(WithOptions<users::GrantArguments>),
+}
+
+/// `role add|delete|get|list|grant-permission|revoke-permission`.
+#[derive(Debug, Subcommand)]
+pub enum RoleCommand {
+    /// Add a role
+    Add(WithOptions<users::RoleArguments>),
+    /// Delete a role
+    Delete(WithOptions<users::RoleArguments>),
+    /// Show the permissions of a role
+    Get(WithOptions<users::RoleArguments>),
+    /// List all roles
+    List(WithOptions<users::NoArguments>),
+    /// Let a role read or write some keys
+    GrantPermission(WithOptions<users::GrantPermissionArguments>),
+    /// Take a permission from a role
+    RevokePermission(WithOptions<users::RevokePermissionArguments>),
+}
+
+/// `lease grant|revoke|timetolive|list|keep-alive`.
+#[derive(Debug, Subcommand)]
+pub enum LeaseCommand {
+    /// Grant a lease that ends after this many seconds unless it is renewed
+    Grant(WithOptions<leases::GrantArguments>),
+    /// Revoke a lease, which deletes its keys
+    Revoke(WithOptions<leases::LeaseArguments>),
+    /// Show the remaining time of a lease
+    #[command(name = "timetolive")]
+    TimeToLive(WithOptions<leases::TimeToLiveArguments>),
+    /// List all leases
+    List(WithOptions<leases::ListArguments>),
+    /// Renew a lease, repeatedly
+    KeepAlive(WithOptions<leases::KeepAliveArguments>),
+}
+
+/// `endpoint health`, `endpoint status`, `endpoint hashkv`.
+#[derive(Debug, Subcommand)]
+pub enum EndpointCommand {
+    /// Check whether each endpoint can do a linearizable read, without an alarm
+    Health(WithOptions<cluster::HealthArguments>),
+    /// The same as `tenure status`
+    Status(WithOptions<cluster::StatusArguments>),
+    /// The same as `tenure hash`
+    #[command(name = "hashkv")]
+    Hash(WithOptions<cluster::HashArguments>),
+}
+
+/// `member list|add|remove|update|promote|replace`.
+#[derive(Debug, Subcommand)]
+pub enum MemberCommand {
+    /// The same as `tenure members`
+    List(WithOptions<cluster::MembersArguments>),
+    /// Add a member, and print the settings to start it with
+    Add(WithOptions<members::AddArguments>),
+    /// Remove a member permanently
+    Remove(WithOptions<members::RemoveArguments>),
+    /// Change the peer URLs of a member
+    Update(WithOptions<members::UpdateArguments>),
+    /// Make a learner that has caught up a voter
+    Promote(WithOptions<members::PromoteArguments>),
+    /// Replace a voter by a learner that has caught up, in one step
+    Replace(WithOptions<members::ReplaceArguments>),
+}
+
+/// A command's own arguments, and the options of all client commands.
+#[derive(Debug, Args)]
+pub struct WithOptions<A: Args> {
+    /// The arguments of this command.
+    #[command(flatten)]
+    pub arguments: A,
+    /// The options that all commands have.
+    #[command(flatten)]
+    pub options: Options,
+}
+
+/// Why a command failed, and the exit code.
+#[derive(Debug)]
+pub struct Failure {
+    exit_code: u8,
+    message: Option<String>,
+}
+
+impl Failure {
+    fn new(exit_code: u8, message: impl Into<String>) -> Self {
+        Self { exit_code, message: Some(message.into()) }
+    }
+
+    /// Adds a description of the failed operation.
+    fn within(self, what: &str) -> Self {
+        Self { message: self.message.map(|message| format!("{what} ({message})")), ..self }
+    }
+
+    /// For a failure that has been reported already.
+    fn silent(exit_code: u8) -> Self {
+        Self { exit_code, message: None }
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.message.as_ref().map_or(Ok(()), |message| write!(f, "Error: {message}"))
+    }
+}
+
+/// Runs the command: output to standard output, errors to standard error.
+pub fn main(command: ClientCommand, restore: Restore) -> ExitCode {
+    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => runtime,
+        Err(error) => return report(&Failure::new(exit::ERROR, format!("cannot start: {error}"))),
+    };
+    match runtime.block_on(run(command, restore)) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(failure) => report(&failure),
+    }
+}
+
+fn report(failure: &Failure) -> ExitCode {
+    if failure.message.is_some() {
+        eprintln!("{failure}");
+    }
+    ExitCode::from(failure.exit_code)
+}
+
+async fn run(command: ClientCommand, restore: Restore) -> Result<(), Failure> {
+    match command {
+        ClientCommand::Put(put) => kv::put(&put.options, put.arguments).await,
+        ClientCommand::Get(get) => kv::get(&get.options, get.arguments).await,
+        ClientCommand::Del(del) => kv::del(&del.options, del.arguments).await,
+        ClientCommand::Txn(txn) => txn::txn(&txn.options, &txn.arguments).await,
+        ClientCommand::Compact(compact) => kv::compact(&compact.options, &compact.arguments).await,
+        ClientCommand::Watch(watch) if watch.arguments.interactive => {
+            watch_lines::watch_lines(&watch.options).await
+        }
+        ClientCommand::Watch(watch) => watch::watch(&watch.options, watch.arguments, None).await,
+        ClientCommand::Lease(LeaseCommand::Grant(grant)) => {
+            leases::grant(&grant.options, &grant.arguments).await
+        }
+        ClientCommand::Lease(LeaseCommand::Revoke(revoke)) => {
+            leases::revoke(&revoke.options, &revoke.arguments).await
+        }
+        ClientCommand::Lease(LeaseCommand::TimeToLive(asked)) => {
+            leases::time_to_live(&asked.options, &asked.arguments).await
+        }
+        ClientCommand::Lease(LeaseCommand::List(list)) => leases::list(&list.options).await,
+        ClientCommand::Lease(LeaseCommand::KeepAlive(kept)) => {
+            leases::keep_alive(&kept.options, &kept.arguments).await
+        }
+        ClientCommand::Lock(lock) => locks::lock(&lock.options, lock.arguments).await,
+        ClientCommand::Elect(elect) => locks::elect(&elect.options, elect.arguments).await,
+        ClientCommand::Status(status) | ClientCommand::Endpoint(EndpointCommand::Status(status)) => {
+            cluster::status(&status.options, &status.arguments).await
+        }
+        ClientCommand::Endpoint(EndpointCommand::Health(health)) => {
+            cluster::health(&health.options, &health.arguments).await
+        }
+        ClientCommand::Members(members) | ClientCommand::Member(MemberCommand::List(members)) => {
+            cluster::members(&members.options, &members.arguments).await
+        }
+        ClientCommand::Member(MemberCommand::Add(add)) => members::add(&add.options, &add.arguments).await,
+        ClientCommand::Member(MemberCommand::Remove(remove)) => {
+            members::remove(&remove.options, &remove.arguments).await
+        }
+        ClientCommand::Member(MemberCommand::Update(update)) => {
+            members::update(&update.options, &update.arguments).await
+        }
+        ClientCommand::Member(MemberCommand::Promote(promote)) => {
+            members::promote(&promote.options, &promote.arguments).await
+        }
+        ClientCommand::Member(MemberCommand::Replace(replace)) => {
+            members::replace(&replace.options, &replace.arguments).await
+        }
+        ClientCommand::Alarm(AlarmCommand::List(list)) => maintenance::list_alarms(&list.options).await,
+        ClientCommand::Alarm(AlarmCommand::Disarm(disarm)) => maintenance::disarm(&disarm.options).await,
+        ClientCommand::Downgrade(command) => run_downgrade(command).await,
+        ClientCommand::Defrag(defrag) => maintenance::defragment(&defrag.options, &defrag.arguments).await,
+        ClientCommand::Snapshot(SnapshotCommand::Save(save)) => {
+            snapshots::save(&save.options, &save.arguments).await
+        }
+        ClientCommand::Snapshot(SnapshotCommand::Restore(arguments)) => {
+            restore(arguments).await.map_err(|why| Failure::new(exit::ERROR, why))
+        }
+        ClientCommand::Snapshot(SnapshotCommand::Status(status)) => {
+            snapshots::status(&status.options, &status.arguments)
+        }
+        ClientCommand::Check(CheckCommand::Perf(perf)) => check::perf(&perf.options, perf.arguments).await,
+        ClientCommand::Check(CheckCommand::Datascale(scale)) => {
+            check::datascale(&scale.options, scale.arguments).await
+        }
+        ClientCommand::MakeMirror(mirror) => mirror::make_mirror(&mirror.options, mirror.arguments).await,
+        ClientCommand::Import(import) => Box::pin(import::import(&import.options, import.arguments)).await,
+        ClientCommand::Auth(command) => run_auth(command).await,
+        ClientCommand::User(command) => run_user(command).await,
+        ClientCommand::Role(command) => run_role(command).await,
+        ClientCommand::MoveLeader(moved) => members::move_leader(&moved.options, &moved.arguments).await,
+        ClientCommand::Hash(hash) | ClientCommand::Endpoint(EndpointCommand::Hash(hash)) => {
+            cluster::hash(&hash.options, &hash.arguments).await
+        }
+    }
+}
+
+async fn run_downgrade(command: DowngradeCommand) -> Result<(), Failure> {
+    use DowngradeAction::{Cancel, Enable, Validate};
+    match command {
+        DowngradeCommand::Validate(validate) => {
+            maintenance::downgrade(&validate.options, Validate, &validate.arguments.target_version).await
+        }
+        DowngradeCommand::Enable(enable) => {
+            maintenance::downgrade(&enable.options, Enable, &enable.arguments.target_version).await
+        }
+        DowngradeCommand::Cancel(cancel) => maintenance::downgrade(&cancel.options, Cancel, "").await,
+    }
+}
+
+async fn run_auth(command: AuthCommand) -> Result<(), Failure> {
+    match command {
+        AuthCommand::Enable(enable) => users::enable(&enable.options).await,
+        AuthCommand::Disable(disable) => users::disable(&disable.options).await,
+        AuthCommand::Status(status) => users::status(&status.options).await,
+    }
+}
+
+async fn run_user(command: UserCommand) -> Result<(), Failure> {
+    match command {
+        UserCommand::Add(add) => users::add(&add.options, &add.arguments).await,
+        UserCommand::Delete(delete) => users::delete(&delete.options, &delete.arguments).await,
+        UserCommand::Get(get) => users::get(&get.options, &get.arguments).await,
+        UserCommand::List(list) => users::list(&list.options).await,
+        UserCommand::Passwd(change) => users::change_password(&change.options, &change.arguments).await,
+        UserCommand::GrantRole(grant) => users::grant_role(&grant.options, &grant.arguments).await,
+        UserCommand::RevokeRole(revoke) => users::revoke_role(&revoke.options, &revoke.arguments).await,
+    }
+}
+
+async fn run_role(command: RoleCommand) -> Result<(), Failure> {
+    match command {
+        RoleCommand::Add(add) => users::role_add(&add.options, &add.arguments).await,
+        RoleCommand::Delete(delete) => users::role_delete(&delete.options, &delete.arguments).await,
+        RoleCommand::Get(get) => users::role_get(&get.options, &get.arguments).await,
+        RoleCommand::List(list) => users::role_list(&list.options).await,
+        RoleCommand::GrantPermission(grant) => {
+            users::grant_permission(&grant.options, &grant.arguments).await
+        }
+        RoleCommand::RevokePermission(revoke) => {
+            users::revoke_permission(&revoke.options, &revoke.arguments).await
+        }
+    }
+}
+
+/// Writes a command's output in one go.
+fn print(output: &[u8]) -> Result<(), Failure> {
+    let cannot = |error| Failure::new(exit::ERROR, format!("cannot write the output: {error}"));
+    stdout::write(output).map_err(cannot)
+}

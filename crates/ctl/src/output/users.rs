@@ -1,0 +1,96 @@
+//! The output of commands on users and roles.
+
+use std::fmt::Write as _;
+use std::iter;
+
+use tenure_api::pb::authpb::Permission;
+use tenure_api::pb::authpb::permission::Type;
+use tenure_api::pb::etcdserverpb::{AuthRoleGetResponse, AuthStatusResponse, ResponseHeader};
+
+use super::{Format, json};
+use crate::operations::prefix_end;
+use crate::options::Options;
+use crate::{Failure, exit};
+
+/// The range end that means "no end".
+const NO_END: &[u8] = b"\0";
+
+/// Formats answers about users and roles.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct UserPrinter {
+    is_json: bool,
+}
+
+impl UserPrinter {
+    pub(crate) fn new(options: &Options) -> Result<Self, Failure> {
+        let name = match options.write_out {
+            Format::Simple => return Ok(Self { is_json: false }),
+            Format::Json => return Ok(Self { is_json: true }),
+            Format::Fields => "fields",
+            Format::Table => "table",
+            Format::Protobuf => "protobuf",
+        };
+        Err(Failure::new(exit::BAD_FEATURE, format!("{name} not supported as output format")))
+    }
+
+    /// A change that was made.
+    pub(crate) fn done(self, header: Option<&ResponseHeader>, text: &str) -> Vec<u8> {
+        if self.is_json { json::line(&json::header(header)) } else { format!("{text}\n").into_bytes() }
+    }
+
+    /// All users, or all roles.
+    pub(crate) fn names(self, header: Option<&ResponseHeader>, kind: &str, names: &[String]) -> Vec<u8> {
+        if self.is_json {
+            return json::line(&json::names(header, kind, names));
+        }
+        names.iter().flat_map(|name| format!("{name}\n").into_bytes()).collect()
+    }
+
+    /// A user with its roles.
+    pub(crate) fn user(self, header: Option<&ResponseHeader>, name: &str, roles: &[String]) -> Vec<u8> {
+        if self.is_json {
+            return json::line(&json::names(header, "roles", roles));
+        }
+        let roles: Vec<&str> = iter::once("Roles:").chain(roles.iter().map(String::as_str)).collect();
+        format!("User: {name}\n{}\n", roles.join(" ")).into_bytes()
+    }
+
+    /// A role with its permissions: first what may be read, then what may be written.
+    pub(crate) fn role(self, name: &str, response: &AuthRoleGetResponse) -> Vec<u8> {
+        if self.is_json {
+            return json::line(&json::role(response));
+        }
+        let mut text = format!("Role {name}\n");
+        for (title, kind) in [("KV Read:", Type::Read), ("KV Write:", Type::Write)] {
+            writeln!(text, "{title}").expect("a String takes everything");
+            let is_so = |permission: &&Permission| [kind, Type::Readwrite].contains(&permission.perm_type());
+            for permission in response.perm.iter().filter(is_so) {
+                let Permission { key, range_end, .. } = permission;
+                let prefix = String::from_utf8_lossy(if prefix_end(key) == range_end { key } else { b"" });
+                let prefix = if prefix.is_empty() { String::new() } else { format!(" (prefix {prefix})") };
+                writeln!(text, "\t{}{prefix}", range(key, range_end)).expect("a String takes everything");
+            }
+        }
+        text.into_bytes()
+    }
+
+    pub(crate) fn status(self, response: &AuthStatusResponse) -> Vec<u8> {
+        if self.is_json {
+            return json::line(&json::auth_status(response));
+        }
+        let AuthStatusResponse { enabled, auth_revision, .. } = response;
+        format!("Authentication Status: {enabled}\nAuthRevision: {auth_revision}\n").into_bytes()
+    }
+}
+
+/// A range of keys, as etcdctl shows it.
+pub(crate) fn range(key: &[u8], range_end: &[u8]) -> String {
+    let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+    if range_end.is_empty() {
+        return text(key);
+    }
+    if range_end == NO_END {
+        return format!("[{}, <open ended>", text(key));
+    }
+    format!("[{}, {})", text(key), text(range_end))
+}

@@ -1,0 +1,38 @@
+//! The arguments of `snapshot restore`. The command itself writes a data directory, so the server executes it.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use clap::Args;
+
+/// Arguments of `snapshot restore`: those of etcdutl.
+#[derive(Clone, Debug, Args)]
+pub struct RestoreArguments {
+    /// The snapshot, of etcd or of Tenure
+    #[arg(value_name = "FILE")]
+    pub file: PathBuf,
+    /// The directory to make [default: NAME.tenure]
+    #[arg(long, value_name = "DIR")]
+    pub data_dir: Option<OsString>,
+    /// Name of the member
+    #[arg(long, value_name = "NAME", default_value = "default")]
+    pub name: OsString,
+    /// All members of the new cluster: name=url,name=url [default: this member alone]
+    #[arg(long, value_name = "MEMBERS")]
+    pub initial_cluster: Option<OsString>,
+    /// Distinguishes clusters with the same members [default: etcd-cluster]
+    #[arg(long, value_name = "TOKEN")]
+    pub initial_cluster_token: Option<OsString>,
+    /// The peer URLs that the member advertises [default: http://localhost:2380]
+    #[arg(long, value_name = "URLS")]
+    pub initial_advertise_peer_urls: Option<OsString>,
+    /// Accept a file without a checksum, which was copied from a data directory
+    #[arg(long)]
+    pub skip_hash_check: bool,
+    /// Raise the revision by this much, so that no client sees a revision again
+    #[arg(long, value_name = "COUNT", default_value_t = 0, requires = "mark_compacted")]
+    pub bump_revision: u64,
+    /// Have everything up to the new revision count as compacted, so that watches begin again
+    #[arg(long)]
+    pub mark_compacted: bool,
+}

@@ -1,0 +1,17 @@
+//! Standard output, which the reader may close early: `tenure sim --seed 7 --trace | head`.
+
+use std::io::{self, ErrorKind, Write};
+
+/// Writes everything at once. A closed pipe is not an error.
+pub fn write(bytes: impl AsRef<[u8]>) -> io::Result<()> {
+    let mut stdout = io::stdout().lock();
+    match stdout.write_all(bytes.as_ref()).and_then(|()| stdout.flush()) {
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
+        result => result,
+    }
+}
+
+/// Writes a line; errors are ignored.
+pub fn tell(line: &str) {
+    let _ = write(format!("{line}\n"));
+}

@@ -1,0 +1,77 @@
+//! Discovery by DNS, with etcd's SRV records: a domain lists the members of a cluster that begins, and the endpoints for
+//! clients. Records of encrypted addresses have names of their own.
+
+#![forbid(unsafe_code)]
+#![warn(missing_docs)]
+
+mod members;
+mod resolver;
+
+pub use members::initial_cluster;
+use resolver::Record;
+pub use resolver::Resolver;
+
+/// Both kinds of addresses: how their service is named, and their scheme.
+const KINDS: [(&str, &str); 2] = [("-ssl", "https"), ("", "http")];
+
+/// Where to look.
+#[derive(Clone, Copy, Debug)]
+pub struct Domain<'a> {
+    /// The domain, such as `example.com`.
+    pub name: &'a str,
+    /// Distinguishes clusters of one domain; may be empty.
+    pub service: &'a str,
+}
+
+impl Domain<'_> {
+    /// `_etcd-server-ssl-SERVICE._tcp.NAME`
+    fn record(&self, of: &str, kind: &str) -> String {
+        let Domain { name, service } = self;
+        let dash = if service.is_empty() { "" } else { "-" };
+        format!("_{of}{kind}{dash}{service}._tcp.{name}")
+    }
+
+    /// The records of both kinds, with their schemes. Most domains have only one kind.
+    pub(crate) fn look_up(
+        &self,
+        resolver: &Resolver,
+        of: &str,
+    ) -> Result<Vec<(&'static str, Record)>, String> {
+        let (mut found, mut failures) = (Vec::new(), Vec::new());
+        for (kind, scheme) in KINDS {
+            match resolver.look_up(&self.record(of, kind)) {
+                Ok(records) => found.extend(records.into_iter().map(|record| (scheme, record))),
+                Err(why) => failures.push(why),
+            }
+        }
+        if found.is_empty() { Err(failures.join("; ")) } else { Ok(found) }
+    }
+
+    /// The endpoints for clients, the encrypted ones first.
+    pub fn endpoints(&self) -> Result<Vec<String>, String> {
+        self.endpoints_by(&Resolver::of_system()?)
+    }
+
+    fn endpoints_by(&self, resolver: &Resolver) -> Result<Vec<String>, String> {
+        let endpoint = |(scheme, Record { host, port })| format!("{scheme}://{host}:{port}");
+        Ok(self.look_up(resolver, "etcd-client")?.into_iter().map(endpoint).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::resolver::tests::{Answer, serve};
+
+    #[test]
+    fn encrypted_endpoints_come_first() {
+        let resolver = serve(|name| match name {
+            "_etcd-client._tcp.example.test" => Answer::Records(vec![(0, 0, 1, "a")]),
+            "_etcd-client-ssl._tcp.example.test" => Answer::Records(vec![(0, 0, 2, "b")]),
+            _ => Answer::Nothing,
+        });
+        let domain = Domain { name: "example.test", service: "" };
+        let endpoints = domain.endpoints_by(&resolver).expect("records");
+        assert_eq!(endpoints, ["https://b:2", "http://a:1"]);
+    }
+}
