@@ -8,7 +8,7 @@ use tenure_disk::MemoryDisk;
 use tenure_fuzz::edited;
 use tenure_wal::{HardState, Options, Position, Record, Wal};
 
-const OPTIONS: Options = Options { segment_bytes: 8192, max_spares: 1, salt: 7 };
+const OPTIONS: Options = Options { first_segment_bytes: 8192, segment_bytes: 8192, max_spares: 1, salt: 7 };
 const HEADER_BYTES: usize = 4096;
 const SEGMENT: &str = "segment-0000000000000001";
 

@@ -166,6 +166,14 @@ pub struct RealFile {
     file: File,
 }
 
+impl RealFile {
+    /// The disk space that the file has, also beyond its end. On a full disk, a file system may refuse to allocate a
+    /// range without looking whether the file already has it.
+    fn held_bytes(&self) -> io::Result<u64> {
+        Ok(self.file.metadata()?.blocks().saturating_mul(STAT_BLOCK_BYTES))
+    }
+}
+
 impl DiskFile for RealFile {
     fn len_bytes(&self) -> io::Result<u64> {
         Ok(self.file.metadata()?.len())
@@ -195,6 +203,7 @@ impl DiskFile for RealFile {
         match retry_on_intr(reserve) {
             // If a file system cannot reserve space, writing zeros below allocates it.
             Ok(()) | Err(Errno::OPNOTSUPP) => {}
+            Err(Errno::NOSPC) if self.held_bytes()? >= len_bytes => {}
             Err(errno) => return Err(errno.into()),
         }
         // Writing to a reserved block for the first time changes metadata, and causes a journal commit in the next
@@ -212,7 +221,7 @@ impl DiskFile for RealFile {
         // Some file systems would allocate all free space before they report that it is not enough; that must not
         // affect others.
         let volume = fstatvfs(&self.file)?;
-        let held_bytes = self.file.metadata()?.blocks().saturating_mul(STAT_BLOCK_BYTES);
+        let held_bytes = self.held_bytes()?;
         let free_bytes = volume.f_bavail.saturating_mul(volume.f_frsize);
         if volume.f_blocks > 0 && free_bytes < len_bytes.saturating_sub(held_bytes) {
             return Err(Errno::NOSPC.into());
@@ -221,6 +230,7 @@ impl DiskFile for RealFile {
         // A signal to the process is not a disk error.
         match retry_on_intr(reserve) {
             Ok(()) => Ok(true),
+            Err(Errno::NOSPC) if held_bytes >= len_bytes => Ok(true),
             Err(Errno::OPNOTSUPP) => Ok(false),
             Err(errno) => Err(errno.into()),
         }

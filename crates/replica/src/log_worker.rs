@@ -276,7 +276,7 @@ mod tests {
         assert_eq!(places, (1..=5).map(|index| (index, 15 << 20)).collect::<Vec<_>>());
     }
 
-    const SMALL: tenure_wal::Options = tenure_wal::Options { segment_bytes: 8192, max_spares: 1, salt: 0 };
+    const SMALL: tenure_wal::Options = tenure_wal::Options { first_segment_bytes: 8192, segment_bytes: 8192, max_spares: 1, salt: 0 };
 
     fn write(attempt: u64, entries: Vec<Entry>) -> LogJob {
         let hard_state = (attempt == 1).then_some(HardState { current_term: Term(1), voted_for: None });
@@ -312,7 +312,7 @@ mod tests {
     #[test]
     fn what_was_written_before_the_room_ended_is_not_written_again() {
         let disk = MemoryDisk::new();
-        let options = tenure_wal::Options { segment_bytes: 3 << 20, ..SMALL };
+        let options = tenure_wal::Options { first_segment_bytes: 3 << 20, segment_bytes: 3 << 20, ..SMALL };
         let mut worker = LogWorker::new(Wal::open(disk.clone(), options).unwrap().0);
         disk.set_capacity_bytes(Some(options.segment_bytes));
         let command = Bytes::from(vec![7; 900 << 10]);

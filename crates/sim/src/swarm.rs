@@ -88,6 +88,7 @@ impl Plan {
             publishes_names: true,
             replica,
             log: tenure_wal::Options {
+                first_segment_bytes: first_segment_bytes(seed),
                 segment_bytes: random.pick(&[8, 16, 64]) << 10,
                 max_spares: random.pick(&[0, 1, 2]),
                 salt: random.next_u64(),
@@ -283,6 +284,12 @@ fn fill_disks(plan: &mut Plan) {
 fn waiting_clients(seed: u64) -> (usize, usize, usize) {
     let mut random = Random::new(seed.rotate_left(16)).split();
     (random.pick(&[0, 1, 4]), random.pick(&[0, 0, 1, 4]), random.pick(&[0, 1, 100]))
+}
+
+/// The size of a new log's segments: in some runs they have to grow first. Drawn apart, too.
+fn first_segment_bytes(seed: u64) -> u64 {
+    let mut random = Random::new(seed.rotate_left(8)).split();
+    random.pick(&[8, 64, 64]) << 10
 }
 
 /// How many users there are. Drawn apart, too.

@@ -3,19 +3,28 @@
 //! A live segment is called `segment-` and its sequence number; a file kept for reuse `spare-` and any
 //! number. A file gets its header while it is still a spare, and is renamed when that header is durable: so a segment
 //! with an invalid header is damaged, never incomplete.
+//!
+//! Segments start small and grow up to the full size. From the start, the log holds the disk space of two full-size
+//! segments: on a full disk it continues in those, and reuses them in turn (ADR 33).
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use crate::error::WalError;
 use crate::format::{BadHeader, FORMAT_VERSION, SEGMENT_HEADER_BYTES, SegmentHeader};
 use crate::types::Options;
-use tenure_disk::{Disk, DiskFile, ForkedDisk, is_full, lacks_room, read_exact_at};
+use tenure_disk::{Disk, DiskFile, ForkedDisk, is_full, lacks_room, read_exact_at, reserve};
 
 const SEGMENT_PREFIX: &str = "segment-";
 const SPARE_PREFIX: &str = "spare-";
+const RESERVED_PREFIX: &str = "reserved-";
 /// The length of a segment is a multiple of this.
 const BLOCK_BYTES: u64 = 4096;
+
+/// How many full-size segments are reserved while segments are smaller. One would not do: the newest segment cannot be
+/// retired, so a compaction would free nothing.
+const RESERVED_SEGMENTS: u64 = 2;
 
 /// The maximum number in a name, so that one may be added to any.
 const MAX_NUMBER: u64 = u64::MAX >> 1;
@@ -26,13 +35,45 @@ pub(crate) struct Segment<F> {
     pub(crate) len_bytes: u64,
 }
 
+/// A file that may become a segment, in the order in which they are used.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Spare {
+    /// Holds the space of a full-size segment, and stays empty while segments are smaller.
+    Reserved(u64),
+    /// A retired segment, or a file that was created for the next one.
+    Plain(u64),
+}
+
+impl Spare {
+    fn parse(name: &str) -> Option<Spare> {
+        let reserved = || parse_name(name, RESERVED_PREFIX).map(Spare::Reserved);
+        parse_name(name, SPARE_PREFIX).map(Spare::Plain).or_else(reserved)
+    }
+
+    fn name(self) -> String {
+        match self {
+            Spare::Reserved(number) => format!("{RESERVED_PREFIX}{number:016x}"),
+            Spare::Plain(number) => format!("{SPARE_PREFIX}{number:016x}"),
+        }
+    }
+
+    fn is_reserved(self) -> bool {
+        matches!(self, Spare::Reserved(_))
+    }
+}
+
 /// All files of the log.
 pub(crate) struct Segments<D: Disk> {
     disk: D,
     live: BTreeMap<u64, Segment<D::File>>,
-    spares: BTreeSet<u64>,
-    segment_bytes: u64,
+    spares: BTreeSet<Spare>,
+    /// The size of the next segment. It never shrinks, so that retired segments can be reused.
+    next_bytes: u64,
+    /// The full size, at which segments stop growing.
+    full_bytes: u64,
     max_spares: usize,
+    /// How many reserved spares are known to hold their space. Only meaningful while segments grow.
+    reserved: u64,
     /// Nothing more can be done now for the next segment: a spare is ready, or there was no room for one. Stored,
     /// because it is checked whenever the disk is idle, and the disk should not be asked each time.
     is_prepared: bool,
@@ -48,21 +89,22 @@ impl<D: ForkedDisk> Segments<D> {
             len_bytes: segment.len_bytes,
         };
         let live = self.live.iter().map(|(&sequence, segment)| (sequence, forked(segment))).collect();
-        let Self { segment_bytes, max_spares, is_prepared, lacks_room, .. } = *self;
-        Self { disk, live, spares: self.spares.clone(), segment_bytes, max_spares, is_prepared, lacks_room }
+        Self { disk, live, spares: self.spares.clone(), ..*self }
     }
 }
 
 impl<D: Disk> Segments<D> {
     /// Opens the existing files. Files with other names are ignored.
     pub(crate) fn open(disk: D, options: &Options) -> Result<Self, WalError> {
-        let segment_bytes = options.segment_bytes.max(2 * BLOCK_BYTES).next_multiple_of(BLOCK_BYTES);
+        let full_bytes = options.segment_bytes.max(2 * BLOCK_BYTES).next_multiple_of(BLOCK_BYTES);
         let mut segments = Self {
             disk,
             live: BTreeMap::new(),
             spares: BTreeSet::new(),
-            segment_bytes,
+            next_bytes: 2 * BLOCK_BYTES,
+            full_bytes,
             max_spares: options.max_spares,
+            reserved: 0,
             is_prepared: false,
             lacks_room: false,
         };
@@ -71,10 +113,12 @@ impl<D: Disk> Segments<D> {
                 let segment =
                     segments.open_segment(&name).map_err(|source| segments.io("open", &name, source))?;
                 segments.live.insert(sequence, segment);
-            } else if let Some(number) = parse_name(&name, SPARE_PREFIX) {
-                segments.spares.insert(number);
+            } else if let Some(spare) = Spare::parse(&name) {
+                segments.spares.insert(spare);
             }
         }
+        let newest_bytes = segments.live.values().next_back().map_or(0, |newest| newest.len_bytes);
+        segments.grow_to(newest_bytes.max(options.first_segment_bytes));
         Ok(segments)
     }
 
@@ -85,11 +129,13 @@ impl<D: Disk> Segments<D> {
         Ok(names.iter().any(|name| parse_name(name, SEGMENT_PREFIX).is_some()))
     }
 
-    /// Removes all spares from this disk. Returns whether there were any.
+    /// Removes the spares from this disk, but only one of the reserved ones. Returns whether there were any.
     pub(crate) fn remove_spares(disk: &D) -> Result<bool, WalError> {
         let io = |op, name: &str, source| WalError::Io { op, path: disk.path_of(name), source };
-        let mut names = disk.list().map_err(|source| io("list", "", source))?;
-        names.retain(|name| parse_name(name, SPARE_PREFIX).is_some());
+        let names = disk.list().map_err(|source| io("list", "", source))?;
+        let spares = names.iter().filter_map(|name| Spare::parse(name));
+        let (reserved, plain): (Vec<_>, Vec<_>) = spares.partition(|spare| spare.is_reserved());
+        let names: Vec<String> = plain.iter().chain(reserved.last()).map(|spare| spare.name()).collect();
         for name in &names {
             disk.remove(name).map_err(|source| io("remove", name, source))?;
         }
@@ -124,10 +170,35 @@ impl<D: Disk> Segments<D> {
         self.live.get_mut(&sequence).expect("only live segments are written to")
     }
 
-    /// The size of the live segments and the spares, if spares have their full size.
+    /// The number of live segments.
+    pub(crate) fn count(&self) -> usize {
+        self.live.len()
+    }
+
+    /// The size of the live segments and the spares, if all spares are ready.
     pub(crate) fn size_bytes(&self) -> u64 {
         let live: u64 = self.live.values().map(|segment| segment.len_bytes).sum();
-        live + self.spares.len() as u64 * self.segment_bytes
+        let spare_bytes = |spare: &Spare| if spare.is_reserved() { self.full_bytes } else { self.next_bytes };
+        live + self.spares.iter().map(spare_bytes).sum::<u64>()
+    }
+
+    /// Doubles the size of later segments, up to the full size.
+    pub(crate) fn grow(&mut self) {
+        self.grow_to(2 * self.next_bytes);
+    }
+
+    fn grow_to(&mut self, bytes: u64) {
+        self.next_bytes = bytes.clamp(self.next_bytes, self.full_bytes).next_multiple_of(BLOCK_BYTES);
+        self.is_prepared = false;
+    }
+
+    fn is_growing(&self) -> bool {
+        self.next_bytes < self.full_bytes
+    }
+
+    /// The spares that the next segment may be made of, in the order of their use.
+    fn usable_spares(&self) -> impl Iterator<Item = Spare> {
+        self.spares.iter().copied().filter(|spare| !spare.is_reserved() || !self.is_growing())
     }
 
     /// The header of a live segment and its checksum.
@@ -161,18 +232,19 @@ impl<D: Disk> Segments<D> {
     /// the header's checksum. The segment and its name are durable when this returns.
     pub(crate) fn begin(&mut self, header: SegmentHeader, needed_bytes: u64) -> Result<u32, WalError> {
         let needed_bytes = (SEGMENT_HEADER_BYTES as u64 + needed_bytes).next_multiple_of(BLOCK_BYTES);
-        let (number, file) = self.ensure_spare(needed_bytes.max(self.segment_bytes), u64::MAX)?;
+        let (spare, file) = self.next_spare(needed_bytes, u64::MAX)?;
         self.is_prepared = false;
-        let (spare, name) = (spare_name(number), segment_name(header.sequence));
-        let len_bytes = file.len_bytes().map_err(|source| self.io("open", &spare, source))?;
+        let (old_name, name) = (spare.name(), segment_name(header.sequence));
+        let len_bytes = file.len_bytes().map_err(|source| self.io("open", &old_name, source))?;
         let mut segment = Segment { file, len_bytes };
         let (block, checksum) = SegmentHeader { len_bytes: segment.len_bytes, ..header }.encode();
-        segment.file.write_at(0, &block).map_err(|source| self.io("write", &spare, source))?;
-        segment.file.sync().map_err(|source| self.io("sync", &spare, source))?;
-        self.disk.rename(&spare, &name).map_err(|source| self.io("rename", &spare, source))?;
+        segment.file.write_at(0, &block).map_err(|source| self.io("write", &old_name, source))?;
+        segment.file.sync().map_err(|source| self.io("sync", &old_name, source))?;
+        self.disk.rename(&old_name, &name).map_err(|source| self.io("rename", &old_name, source))?;
         self.sync_directory()?;
-        self.spares.remove(&number);
+        self.spares.remove(&spare);
         self.live.insert(header.sequence, segment);
+        self.grow_to(len_bytes);
         Ok(checksum)
     }
 
@@ -181,8 +253,8 @@ impl<D: Disk> Segments<D> {
         if self.is_prepared {
             return Ok(true);
         }
-        let (number, file) = match self.ensure_spare(self.segment_bytes, max_bytes) {
-            Ok(spare) => spare,
+        let (spare, file) = match self.next_spare(0, max_bytes) {
+            Ok(found) => found,
             // There may be room again before it is needed, and the current segment still has some. Trying again before
             // anything has changed would fill up the disk again and again.
             Err(WalError::NoSpace { .. }) => {
@@ -191,12 +263,12 @@ impl<D: Disk> Segments<D> {
             }
             Err(error) => return Err(error),
         };
-        let len_bytes = file.len_bytes().map_err(|source| self.io("open", &spare_name(number), source))?;
-        self.is_prepared = len_bytes >= self.segment_bytes;
+        let len_bytes = file.len_bytes().map_err(|source| self.io("open", &spare.name(), source))?;
+        self.is_prepared = len_bytes >= self.next_bytes;
         Ok(self.is_prepared)
     }
 
-    /// Whether there was no room for the next segment at the last attempt.
+    /// Whether there was no room for another full-size segment at the last attempt.
     pub(crate) fn lacks_room(&self) -> bool {
         self.lacks_room
     }
@@ -208,65 +280,108 @@ impl<D: Disk> Segments<D> {
         }
     }
 
-    /// Removes all spares except the one for the next segment.
+    /// Removes all spares except the reserved ones and the one for the next segment.
     pub(crate) fn give_up_spares(&mut self) -> Result<(), WalError> {
-        let mut kept = None;
-        for &number in &self.spares {
-            let name = spare_name(number);
-            let spare = self.open_segment(&name).map_err(|source| self.io("open", &name, source))?;
+        let mut ranked = Vec::new();
+        for &spare in self.spares.iter().filter(|spare| !spare.is_reserved()) {
+            let name = spare.name();
+            let opened = self.open_segment(&name).map_err(|source| self.io("open", &name, source))?;
             // A retired segment is ready; another spare may still be in preparation.
-            if kept.is_none_or(|(_, len_bytes)| spare.len_bytes > len_bytes) {
-                kept = Some((number, spare.len_bytes));
-            }
+            ranked.push((Reverse(opened.len_bytes), spare));
         }
-        for number in std::mem::take(&mut self.spares) {
-            if kept.is_some_and(|(kept, _)| kept == number) {
-                self.spares.insert(number);
-                continue;
-            }
-            let name = spare_name(number);
+        ranked.sort_unstable();
+        for (_, spare) in ranked.into_iter().skip(1) {
+            let name = spare.name();
+            self.spares.remove(&spare);
             self.disk.remove(&name).map_err(|source| self.io("remove", &name, source))?;
         }
         Ok(())
     }
 
+    /// Provides the spare for a next segment of at least `needed_bytes`; it may be extended by up to
+    /// `max_growth_bytes` for that.
+    fn next_spare(&mut self, needed_bytes: u64, max_growth_bytes: u64) -> Result<(Spare, D::File), WalError> {
+        if self.is_growing() {
+            while self.reserved < RESERVED_SEGMENTS && self.reserve(Spare::Reserved(self.reserved + 1))? {
+                self.reserved += 1;
+            }
+            match self.ensure_spare(needed_bytes.max(self.next_bytes), max_growth_bytes) {
+                // The disk is full: continue in the reserved space, like a log whose segments have their full size.
+                Err(WalError::NoSpace { source, .. }) if self.reserved > 0 && is_full(&source) => {
+                    self.grow_to(self.full_bytes);
+                }
+                result => {
+                    self.lacks_room |= self.reserved < RESERVED_SEGMENTS;
+                    return result;
+                }
+            }
+        }
+        self.ensure_spare(needed_bytes.max(self.next_bytes), max_growth_bytes)
+    }
+
+    /// Gives a reserved spare its space. Returns whether there was room.
+    fn reserve(&mut self, spare: Spare) -> Result<bool, WalError> {
+        let name = spare.name();
+        let reserved = self.open_spare(spare, &name).and_then(|mut file| {
+            reserve(&mut file, self.full_bytes).map_err(failed("reserve room for"))?;
+            // Without the syncs, other programs may get the space after a power failure.
+            file.sync().map_err(failed("sync"))?;
+            self.disk.sync_directory().map_err(failed("sync the directory of"))
+        });
+        match reserved {
+            Ok(()) => Ok(true),
+            Err((_, source)) if lacks_room(&source) => {
+                self.abandon_spare(spare, &source);
+                Ok(false)
+            }
+            Err((op, source)) => Err(self.io(op, &name, source)),
+        }
+    }
+
     /// Provides a spare of at least `len_bytes`; it may be extended by up to `max_growth_bytes` for that.
-    fn ensure_spare(&mut self, len_bytes: u64, max_growth_bytes: u64) -> Result<(u64, D::File), WalError> {
-        let number = self.spares.first().copied().unwrap_or(1);
-        let name = spare_name(number);
-        let source = match self.lengthen_spare(number, &name, len_bytes, max_growth_bytes) {
+    fn ensure_spare(&mut self, len_bytes: u64, max_growth_bytes: u64) -> Result<(Spare, D::File), WalError> {
+        let spare = self.usable_spares().next().unwrap_or(Spare::Plain(1));
+        let name = spare.name();
+        let source = match self.lengthen_spare(spare, &name, len_bytes, max_growth_bytes) {
             Ok(file) => {
                 self.lacks_room = false;
-                return Ok((number, file));
+                return Ok((spare, file));
             }
             Err((_, source)) if lacks_room(&source) => source,
             Err((op, source)) => return Err(self.io(op, &name, source)),
         };
-        // Free what was allocated. If that fails too, the file stays as a short spare, and is extended when it is
-        // needed. If the file only cannot be opened at the moment, it is still usable.
-        if is_full(&source) && self.disk.remove(&name).is_ok() {
-            self.spares.remove(&number);
-        }
+        self.abandon_spare(spare, &source);
         self.is_prepared = false;
         self.lacks_room = true;
         Err(WalError::NoSpace { path: self.disk.path_of(&name), needed_bytes: len_bytes, source })
     }
 
+    /// Frees what was allocated for a spare that found no room. If that fails too, the file stays as a short spare, and
+    /// is extended when it is needed. If the file only cannot be opened at the moment, it is still usable.
+    fn abandon_spare(&mut self, spare: Spare, cause: &io::Error) {
+        if is_full(cause) && self.disk.remove(&spare.name()).is_ok() {
+            self.spares.remove(&spare);
+        }
+    }
+
+    /// Opens a spare, or creates it.
+    fn open_spare(&mut self, spare: Spare, name: &str) -> Result<D::File, Failed> {
+        if self.spares.contains(&spare) {
+            return self.disk.open(name).map_err(failed("open"));
+        }
+        let file = self.disk.create(name).map_err(failed("create"))?;
+        self.spares.insert(spare);
+        Ok(file)
+    }
+
     fn lengthen_spare(
         &mut self,
-        number: u64,
+        spare: Spare,
         name: &str,
         len_bytes: u64,
         max_growth_bytes: u64,
-    ) -> Result<D::File, (&'static str, io::Error)> {
-        let failed = |op| move |source| (op, source);
-        let mut file = if self.spares.contains(&number) {
-            self.disk.open(name).map_err(failed("open"))?
-        } else {
-            let file = self.disk.create(name).map_err(failed("create"))?;
-            self.spares.insert(number);
-            file
-        };
+    ) -> Result<D::File, Failed> {
+        let mut file = self.open_spare(spare, name)?;
         let old_bytes = file.len_bytes().map_err(failed("open"))?;
         if old_bytes < len_bytes {
             // Reserve everything before writing the first part: if there is too little room, this takes none from
@@ -286,12 +401,13 @@ impl<D: Disk> Segments<D> {
         assert!(!self.live.is_empty(), "the newest segment stays");
         (self.is_prepared, self.lacks_room) = (false, false);
         let name = segment_name(sequence);
-        if segment.len_bytes == self.segment_bytes && self.spares.len() < self.max_spares {
-            let number = self.spares.last().map_or(1, |newest| newest + 1);
-            self.disk
-                .rename(&name, &spare_name(number))
-                .map_err(|source| self.io("rename", &name, source))?;
-            self.spares.insert(number);
+        if segment.len_bytes == self.next_bytes && self.usable_spares().count() < self.max_spares {
+            let spare = match self.spares.last() {
+                Some(Spare::Plain(newest)) => Spare::Plain(newest + 1),
+                Some(Spare::Reserved(_)) | None => Spare::Plain(1),
+            };
+            self.disk.rename(&name, &spare.name()).map_err(|source| self.io("rename", &name, source))?;
+            self.spares.insert(spare);
         } else {
             self.disk.remove(&name).map_err(|source| self.io("remove", &name, source))?;
         }
@@ -320,12 +436,15 @@ impl<D: Disk> Segments<D> {
     }
 }
 
-fn segment_name(sequence: u64) -> String {
-    format!("{SEGMENT_PREFIX}{sequence:016x}")
+/// An operation on a spare that failed, and why.
+type Failed = (&'static str, io::Error);
+
+fn failed(op: &'static str) -> impl FnOnce(io::Error) -> Failed {
+    move |source| (op, source)
 }
 
-fn spare_name(number: u64) -> String {
-    format!("{SPARE_PREFIX}{number:016x}")
+fn segment_name(sequence: u64) -> String {
+    format!("{SEGMENT_PREFIX}{sequence:016x}")
 }
 
 fn parse_name(name: &str, prefix: &str) -> Option<u64> {

@@ -21,7 +21,8 @@ pub struct Record {
     pub index: u64,
     /// The term of the leader that created it.
     pub term: u64,
-    /// When the leader created it, by a clock of the caller; not interpreted here.
+    /// When the leader created it, in microseconds by a clock of the caller. The log only derives the write rate
+    /// from it, to size its segments.
     pub time: u64,
     /// The kind of the caller's data; not interpreted here.
     pub kind: u8,
@@ -76,7 +77,10 @@ pub struct TornTail {
 /// The layout of a log.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// The size of a segment. A batch that needs more gets a segment of its own size.
+    /// The size of the first segments of a new log. Each segment that fills up quickly doubles the size of later ones.
+    pub first_segment_bytes: u64,
+    /// The full size of a segment, at which they stop growing. The log reserves disk space for two of these from the
+    /// start. A batch that needs more gets a segment of its own size.
     pub segment_bytes: u64,
     /// How many segments that are no longer needed are kept for reuse.
     pub max_spares: usize,
@@ -87,8 +91,8 @@ pub struct Options {
 }
 
 impl Default for Options {
-    /// Segments of 64 MiB, two spares, salt 0 (which is for tests: a server should draw one).
+    /// Segments of 1 to 64 MiB, two spares, salt 0 (which is for tests: a server should draw one).
     fn default() -> Self {
-        Self { segment_bytes: 64 << 20, max_spares: 2, salt: 0 }
+        Self { first_segment_bytes: 1 << 20, segment_bytes: 64 << 20, max_spares: 2, salt: 0 }
     }
 }

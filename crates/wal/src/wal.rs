@@ -19,6 +19,11 @@ use tenure_disk::{Disk, DiskFile, ForkedDisk, read_exact_at};
 /// How much is rewritten at a time when the log is opened.
 const REWRITE_CHUNK_BYTES: u64 = 1 << 20;
 
+/// Segments grow if one fills up faster than this: beginning a segment costs several syncs.
+const MIN_SEGMENT_LIFETIME_US: u64 = 60_000_000;
+/// Segments also grow if the log has more than these: each one takes a file descriptor.
+const MAX_SMALL_SEGMENTS: usize = 8;
+
 /// A durable log of entries, and of the hard state.
 ///
 /// Appended data becomes durable with the next [`sync`](Self::sync), and not before. A batch is recovered completely or
@@ -53,6 +58,8 @@ struct Tail {
     vouched_offset: u64,
     /// The checksum of the last record, or of the segment header.
     chain: u32,
+    /// The time of an entry at the beginning of this segment, if one was written since the log was opened.
+    began_at: Option<u64>,
 }
 
 impl<D: ForkedDisk> Wal<D> {
@@ -82,7 +89,7 @@ impl<D: Disk> Wal<D> {
         Segments::any(disk)
     }
 
-    /// Removes all spares of a log that is not open, including the one for the next segment. Returns whether there were
+    /// Removes the spares of a log that is not open, including the space for one full-size segment. Returns whether there were
     /// any.
     pub fn remove_spares(disk: &D) -> Result<bool, WalError> {
         Segments::remove_spares(disk)
@@ -114,6 +121,7 @@ impl<D: Disk> Wal<D> {
             named_offset: replay.synced_offset,
             vouched_offset: 0,
             chain: replay.chain,
+            began_at: None,
         };
         let mut wal = Self {
             segments,
@@ -296,8 +304,8 @@ impl<D: Disk> Wal<D> {
         self.guarded(|wal| wal.segments.prepare(max_bytes))
     }
 
-    /// Whether there was no room for the next segment at the last attempt: when the current one is full, appends will
-    /// be refused with [`WalError::NoSpace`].
+    /// Whether there was no room for another full-size segment at the last attempt: when the current one is full,
+    /// appends may be refused with [`WalError::NoSpace`].
     pub fn lacks_room(&self) -> bool {
         self.segments.lacks_room()
     }
@@ -307,7 +315,7 @@ impl<D: Disk> Wal<D> {
         self.segments.try_again();
     }
 
-    /// Frees space that the log does not need for its next segment.
+    /// Frees space that the log needs neither for its next segment nor as its reserve.
     pub fn give_up_spares(&mut self) -> Result<(), WalError> {
         self.guarded(|wal| wal.segments.give_up_spares())
     }
@@ -402,8 +410,19 @@ impl<D: Disk> Wal<D> {
             BatchKind::Open | BatchKind::Append | BatchKind::Full => 2,
         };
         let length = batch_length(entries) + reserved_headers * BATCH_HEADER_BYTES as u64;
-        if self.tail.offset + length > self.segments.segment(self.tail.segment).len_bytes {
+        let now = entries.last().map(|entry| entry.time);
+        let segment_bytes = self.segments.segment(self.tail.segment).len_bytes;
+        if self.tail.offset + length > segment_bytes {
+            let lifetime_us = self.tail.began_at.zip(now).map(|(began_at, now)| now.saturating_sub(began_at));
             self.begin_segment(length)?;
+            if lifetime_us.is_some_and(|us| us < MIN_SEGMENT_LIFETIME_US)
+                || self.segments.count() > MAX_SMALL_SEGMENTS
+            {
+                self.segments.grow();
+            }
+            self.tail.began_at = now;
+        } else if self.tail.offset < segment_bytes / 2 {
+            self.tail.began_at = self.tail.began_at.or(now);
         }
         let epoch = self.epoch + u64::from(kind == BatchKind::Open);
         let (place, checksum) = self.write_at_tail(kind, epoch, position, hard_state, entries)?;
@@ -479,6 +498,7 @@ impl<D: Disk> Wal<D> {
             named_offset: 0,
             vouched_offset: 0,
             chain: checksum,
+            began_at: None,
         };
         Ok(())
     }

@@ -72,7 +72,7 @@ fn a_segment_that_was_moved_away_is_read_through_the_link_in_its_place() {
 #[test]
 fn segments_have_their_full_size_from_the_start() {
     let directory = tempfile::tempdir().expect("a directory");
-    let options = Options { segment_bytes: 3 << 20, ..SMALL };
+    let options = Options { first_segment_bytes: 3 << 20, segment_bytes: 3 << 20, ..SMALL };
     let disk = RealDisk::open(directory.path()).expect("the directory is free");
     let (_wal, _) = Wal::open(disk, options).expect("nothing fails");
     let metadata = std::fs::metadata(directory.path().join("segment-0000000000000001")).expect("there");

@@ -3,9 +3,10 @@
 
 mod common;
 
-use common::{Model, Op, Pair, SMALL, after_power_loss};
+use common::{Model, Op, Pair, GROWING, SMALL, after_power_loss};
 use proptest::prelude::*;
 use tenure_disk::{Crash, MemoryDisk};
+use tenure_wal::Options;
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -42,20 +43,27 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
+fn options() -> impl Strategy<Value = Options> {
+    prop_oneof![2 => Just(SMALL), 1 => Just(GROWING)]
+}
+
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 600, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_log_is_what_a_list_in_memory_would_be(steps in prop::collection::vec(step(), 1..60)) {
+    fn the_log_is_what_a_list_in_memory_would_be(
+        options in options(),
+        steps in prop::collection::vec(step(), 1..60),
+    ) {
         let disk = MemoryDisk::new();
-        let mut pair = Pair::open(disk.clone(), SMALL, Model::default()).map_err(|(_, error)| error)?;
+        let mut pair = Pair::open(disk.clone(), options, Model::default()).map_err(|(_, error)| error)?;
         for step in steps {
             match step {
                 Step::Op(op) => pair.apply(&op)?,
                 Step::Close => {
                     pair.wal.close()?;
                     pair.model.sync();
-                    pair = Pair::open(disk.clone(), SMALL, pair.model).map_err(|(_, error)| error)?;
+                    pair = Pair::open(disk.clone(), options, pair.model).map_err(|(_, error)| error)?;
                 }
                 Step::Crash(crash, seed) => {
                     disk.crash(crash, seed);
@@ -63,7 +71,7 @@ proptest! {
                         // The page cache survives the process: nothing may be missing.
                         pair.model.sync();
                     }
-                    pair = Pair::open(disk.clone(), SMALL, pair.model).map_err(|(_, error)| error)?;
+                    pair = Pair::open(disk.clone(), options, pair.model).map_err(|(_, error)| error)?;
                 }
             }
         }
@@ -71,15 +79,16 @@ proptest! {
 
     #[test]
     fn what_was_synced_survives_any_loss_of_power(
+        options in options(),
         ops in prop::collection::vec(op(), 1..30),
         seeds in prop::collection::vec(any::<u64>(), 4),
     ) {
         let disk = MemoryDisk::new();
-        let mut pair = Pair::open(disk.clone(), SMALL, Model::default()).map_err(|(_, error)| error)?;
+        let mut pair = Pair::open(disk.clone(), options, Model::default()).map_err(|(_, error)| error)?;
         for op in ops {
             pair.apply(&op)?;
             for seed in &seeds {
-                let found = after_power_loss(&disk, SMALL, *seed)?;
+                let found = after_power_loss(&disk, options, *seed)?;
                 prop_assert!(pair.model.states.contains(&found), "{found:?} is none of {:#?}", pair.model.states);
             }
         }

@@ -53,6 +53,7 @@ impl Story {
     fn open(&mut self, args: &mut ArgumentConsumer<'_>) -> Output {
         if let Some(bytes) = args.take_key("segment_bytes") {
             self.options.segment_bytes = bytes.parse()?;
+            self.options.first_segment_bytes = self.options.segment_bytes;
         }
         let (wal, recovered) = Wal::open(self.disk.clone(), self.options)?;
         let text = describe(&recovered);
