@@ -53,6 +53,17 @@ impl Node {
         }
     }
 
+    /// Draws the election timeout of a server that has just started.
+    pub(crate) fn set_first_election_deadline(&mut self) {
+        self.reset_election_deadline();
+        if let (Some(least_us), Role::Follower(follower)) =
+            (self.options.first_election_timeout_us, &mut self.role)
+        {
+            let soon = self.now.after(least_us + self.random.below(least_us));
+            follower.election_deadline = follower.election_deadline.min(soon);
+        }
+    }
+
     /// An undecided campaign is repeated sooner than after an election timeout: a PreVote is harmless, and after a
     /// split vote there is no leader to wait for. But every failed candidacy doubles the time for the next, up to a
     /// whole election timeout. Otherwise, with slow messages or disks, each election would begin before the last one

@@ -136,7 +136,7 @@ impl Node {
             leader_seen_at: now,
             next_read,
         };
-        node.reset_election_deadline();
+        node.set_first_election_deadline();
         node
     }
 

@@ -10,6 +10,10 @@ pub struct Options {
     /// must be much longer than an election takes; otherwise a second election begins before the first has
     /// ended (behaviour E5).
     pub election_spread_us: u64,
+    /// If set, a server that has just started waits only between this and twice this for a leader, so that a new or
+    /// restarted cluster is available sooner. A leader that others hear is safe from it: it begins with a pre-vote
+    /// (thesis §9.6).
+    pub first_election_timeout_us: Option<u64>,
     /// How often a leader sends heartbeats. Much less than the election timeout (behaviour E6).
     pub heartbeat_interval_us: u64,
     /// After its connection to the leader broke, a follower starts a pre-vote within this time.
@@ -47,6 +51,7 @@ impl Default for Options {
         Options {
             election_timeout_us: 1_000_000,
             election_spread_us: 1_000_000,
+            first_election_timeout_us: None,
             heartbeat_interval_us: 100_000,
             broken_connection_spread_us: 20_000,
             disk_stall_timeout_us: 2_000_000,

@@ -276,7 +276,8 @@ mod tests {
         assert_eq!(places, (1..=5).map(|index| (index, 15 << 20)).collect::<Vec<_>>());
     }
 
-    const SMALL: tenure_wal::Options = tenure_wal::Options { first_segment_bytes: 8192, segment_bytes: 8192, max_spares: 1, salt: 0 };
+    const SMALL: tenure_wal::Options =
+        tenure_wal::Options { first_segment_bytes: 8192, segment_bytes: 8192, max_spares: 1, salt: 0 };
 
     fn write(attempt: u64, entries: Vec<Entry>) -> LogJob {
         let hard_state = (attempt == 1).then_some(HardState { current_term: Term(1), voted_for: None });

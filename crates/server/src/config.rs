@@ -56,6 +56,8 @@ pub struct Config {
     pub election_timeout_ms: u64,
     /// Whether a follower gives up sooner on a leader that was punctual and has fallen silent.
     pub suspects_silent_leader: bool,
+    /// Whether a member that has just started waits only one or two heartbeat intervals for a leader.
+    pub campaigns_at_start: bool,
     /// The largest request, in bytes.
     pub max_request_bytes: usize,
     /// The most operations of a transaction.

@@ -252,6 +252,8 @@ fn options(config: &Config, id: NodeId) -> Options {
     options.raft.election_timeout_us = election_us / 4 * 3;
     options.raft.election_spread_us = election_us / 4;
     options.raft.heartbeat_interval_us = config.heartbeat_interval_ms * 1000;
+    options.raft.first_election_timeout_us =
+        config.campaigns_at_start.then_some(options.raft.heartbeat_interval_us);
     options.raft.disk_stall_timeout_us = election_us * 2;
     options.raft.max_command_bytes = config.max_request_bytes + COMMAND_SLACK_BYTES;
     options.request_timeout_us = 5_000_000 + 2 * election_us;

@@ -257,6 +257,8 @@ fn draw_apart(plan: &mut Plan) {
         plan.replica.max_held_log_bytes = 1 << 30;
     }
     (plan.watchers, plan.lessees, plan.sessions) = waiting_clients(plan.seed);
+    let raft = &mut plan.replica.raft;
+    raft.first_election_timeout_us = campaigns_at_start(plan.seed).then_some(raft.heartbeat_interval_us);
     plan.replica.quota_bytes = quota(plan.seed);
     if plan.replica.quota_bytes.is_some() {
         // The answers that sessions keep count, too, and no delete removes them.
@@ -290,6 +292,11 @@ fn waiting_clients(seed: u64) -> (usize, usize, usize) {
 fn first_segment_bytes(seed: u64) -> u64 {
     let mut random = Random::new(seed.rotate_left(8)).split();
     random.pick(&[8, 64, 64]) << 10
+}
+
+/// Whether a member that starts waits only a heartbeat or two for a leader, as the server does. Drawn apart, too.
+fn campaigns_at_start(seed: u64) -> bool {
+    Random::new(seed.rotate_left(24)).split().pick(&[false, true])
 }
 
 /// How many users there are. Drawn apart, too.
@@ -463,6 +470,8 @@ fn raft_options(
             election_timeout_us,
             election_timeout_us,
         ]),
+        // See `campaigns_at_start`.
+        first_election_timeout_us: None,
         heartbeat_interval_us,
         broken_connection_spread_us: random.pick(&[0, election_timeout_us / 50, election_timeout_us / 10]),
         disk_stall_timeout_us: 2 * election_timeout_us,

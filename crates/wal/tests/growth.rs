@@ -68,7 +68,8 @@ impl Log {
 fn a_new_log_writes_two_mebibytes() {
     let disk = MemoryDisk::new();
     let log = Log::open(&disk, Options::default());
-    let written: usize = disk.names().iter().map(|name| disk.content(name).expect("it is listed").len()).sum();
+    let written: usize =
+        disk.names().iter().map(|name| disk.content(name).expect("it is listed").len()).sum();
     assert_eq!(written, 2 << 20);
     assert_eq!(log.wal.size_bytes(), disk.used_bytes());
 }

@@ -3,7 +3,7 @@
 
 mod common;
 
-use common::{Model, Op, Pair, GROWING, SMALL, after_power_loss};
+use common::{GROWING, Model, Op, Pair, SMALL, after_power_loss};
 use proptest::prelude::*;
 use tenure_disk::{Crash, MemoryDisk};
 use tenure_wal::Options;

@@ -325,3 +325,18 @@ fn e11_only_an_up_to_date_candidate_gets_a_vote() {
     cluster.network.stop_catching();
     assert_eq!(cluster.await_leader(), other[0]);
 }
+
+#[test]
+fn a_server_that_starts_may_ask_for_pre_votes_early_but_only_until_it_has_heard_a_leader() {
+    let options = Options { first_election_timeout_us: Some(100_000), ..Options::default() };
+    let image = Image::new(tenure_raft::Configuration::of_voters((1..=3).map(n))).with_terms(&[1]);
+    let mut alone = Single::with_image(&image, options.clone());
+    alone.run_to_deadline();
+    assert!((100_000..200_000).contains(&alone.now.0), "{:?}", alone.now);
+    assert!(matches!(alone.events[..], [Event::BecamePreCandidate { .. }]), "{:?}", alone.events);
+    assert_eq!(alone.node.current_term(), Term(1));
+
+    let mut led = Single::with_image(&image, options);
+    led.receive(2, 1, Message::Heartbeat { commit_index: Index(0), round: Round(0), time: ClusterTime(0) });
+    assert!(led.node.next_deadline() >= Time(1_000_000));
+}

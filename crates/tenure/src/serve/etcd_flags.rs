@@ -73,7 +73,7 @@ pub(crate) const FLAGS: &[EtcdFlag] = &[
     flag("snapshot-count", UINT, Effect::Ours),
     flag("heartbeat-interval", UINT, Effect::Ours),
     flag("election-timeout", UINT, Effect::Ours),
-    flag("initial-election-tick-advance", Kind::Bool, Effect::None),
+    flag("initial-election-tick-advance", Kind::Bool, Effect::Ours),
     flag("quota-backend-bytes", Kind::Signed, Effect::Ours),
     flag("backend-bbolt-freelist-type", Kind::Text, Effect::None),
     flag("backend-batch-interval", Kind::Duration, Effect::None),

@@ -87,6 +87,9 @@ pub(crate) struct ServeArguments {
     /// Wait only a third of that, and at least three heartbeats, for a leader that has been punctual
     #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set)]
     suspect_silent_leader: bool,
+    /// After a start, wait only one or two heartbeat intervals for a leader
+    #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set)]
+    initial_election_tick_advance: bool,
     /// Take a checkpoint after about this many entries
     #[arg(long, value_name = "ENTRIES", default_value_t = DEFAULT_SNAPSHOT_COUNT)]
     snapshot_count: u64,
@@ -289,6 +292,7 @@ impl ServeArguments {
             max_learners: self.max_learners,
             heartbeat_interval_ms: self.heartbeat_interval,
             election_timeout_ms: self.election_timeout,
+            campaigns_at_start: self.initial_election_tick_advance,
             suspects_silent_leader: self.suspect_silent_leader,
             max_request_bytes: self.max_request_bytes,
             max_txn_ops: self.max_txn_ops,

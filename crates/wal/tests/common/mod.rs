@@ -9,7 +9,8 @@ use tenure_disk::{Disk, MemoryDisk};
 use tenure_wal::{HardState, Options, Position, Record, Recovered, Wal, WalError};
 
 /// The smallest possible segments: a header and 4096 bytes of records.
-pub(crate) const SMALL: Options = Options { first_segment_bytes: 8192, segment_bytes: 8192, max_spares: 1, salt: 0x5eed };
+pub(crate) const SMALL: Options =
+    Options { first_segment_bytes: 8192, segment_bytes: 8192, max_spares: 1, salt: 0x5eed };
 /// Segments that start as small, and double twice.
 pub(crate) const GROWING: Options = Options { segment_bytes: 32768, ..SMALL };
 
