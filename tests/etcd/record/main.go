@@ -20,7 +20,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// maxTxnOps is set low, so that short transactions exceed it. crates/store/tests/vectors.rs has it too.
+// maxTxnOps is set low, so that short transactions exceed it. crates/store/tests/integration/vectors.rs has it too.
 const maxTxnOps = 8
 
 func main() {

@@ -1,7 +1,7 @@
 //! Measures how soon a follower that was paused catches up, with narrow links between three real members.
 //!
 //! Each link carries a limited number of bytes per second. The measured times are compared with the ideal: the time that
-//! the link needs to carry the missing data, in addition to the writes meanwhile. (crates/raft/tests/links.rs does the
+//! the link needs to carry the missing data, in addition to the writes meanwhile. (crates/raft/tests/integration/links.rs does the
 //! same with the core alone, where nothing else takes time.)
 
 use std::path::{Path, PathBuf};

@@ -1,0 +1,81 @@
+//! The feature `serde`: valid messages and data are decoded unchanged, invalid ones are refused, and no bytes make the
+//! decoder panic.
+
+use proptest::prelude::*;
+use tenure_raft::{Configuration, Envelope, HardState, Message, NodeId, Payload};
+
+use crate::arbitrary::{message, term};
+
+fn envelope() -> impl Strategy<Value = Envelope> {
+    let id = || (1..=u64::MAX).prop_map(|id| NodeId::new(id).expect("not zero"));
+    (id(), id(), term(), message()).prop_map(|(from, to, term, message)| Envelope { from, to, term, message })
+}
+
+/// The configurations that a message carries.
+fn configurations(message: &Message) -> Vec<&Configuration> {
+    match message {
+        Message::AppendEntries { slice, .. } => {
+            let configuration = slice.entries().iter().filter_map(|entry| match &entry.payload {
+                Payload::Configuration(configuration) => Some(&**configuration),
+                Payload::Empty | Payload::Command(_) => None,
+            });
+            configuration.collect()
+        }
+        Message::InstallSnapshot { snapshot, .. } => vec![&snapshot.configuration],
+        _ => Vec::new(),
+    }
+}
+
+fn is_valid(configuration: &Configuration) -> bool {
+    *configuration == Configuration::default() || configuration.check().is_ok()
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 5_000, failure_persistence: None, ..ProptestConfig::default() })]
+
+    /// A message is decoded unchanged, unless it contains a configuration that could not decide safely.
+    #[test]
+    fn a_message_survives_the_trip(envelope in envelope()) {
+        let bytes = postcard::to_stdvec(&envelope).expect("every message can be encoded");
+        let decoded = postcard::from_bytes::<Envelope>(&bytes).ok();
+        let is_valid = configurations(&envelope.message).into_iter().all(is_valid);
+        prop_assert_eq!(decoded, is_valid.then_some(envelope));
+    }
+
+    #[test]
+    fn a_hard_state_survives_the_trip(current_term in term(), voted_for in any::<u64>()) {
+        let hard_state = HardState { current_term, voted_for: NodeId::new(voted_for) };
+        let bytes = postcard::to_stdvec(&hard_state).expect("every hard state can be encoded");
+        prop_assert_eq!(postcard::from_bytes(&bytes), Ok(hard_state));
+    }
+
+    #[test]
+    fn no_bytes_make_the_decoder_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+        let _ = postcard::from_bytes::<Envelope>(&bytes);
+    }
+
+    /// Most arbitrary bytes are refused at once. Damaged messages get further.
+    #[test]
+    fn no_damage_makes_the_decoder_panic(envelope in envelope(), at in any::<prop::sample::Index>(), byte: u8) {
+        let mut bytes = postcard::to_stdvec(&envelope).expect("every message can be encoded");
+        let at = at.index(bytes.len());
+        bytes[at] = byte;
+        let _ = postcard::from_bytes::<Envelope>(&bytes);
+        let _ = postcard::from_bytes::<Envelope>(&bytes[..at]);
+    }
+}
+
+#[test]
+fn no_server_is_zero() {
+    assert_eq!(postcard::from_bytes::<NodeId>(&[1]), Ok(NodeId::new(1).expect("not zero")));
+    assert!(postcard::from_bytes::<NodeId>(&[0]).is_err());
+}
+
+/// Entries 2 and 4 with a gap between them are not a valid slice.
+#[test]
+fn a_slice_with_a_hole_is_refused() {
+    // An entry is its term, index, time and kind; the slice begins with the term and index of the entry before it.
+    let slice = |last| [1, 1, 2, /* entries: */ 1, 2, 0, 0, 1, last, 0, 0];
+    assert!(postcard::from_bytes::<tenure_raft::LogSlice>(&slice(3)).is_ok());
+    assert!(postcard::from_bytes::<tenure_raft::LogSlice>(&slice(4)).is_err());
+}
