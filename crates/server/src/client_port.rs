@@ -138,6 +138,7 @@ impl ClientPort {
                         self.begin(stream, caller, permit, tls.clone(), graceful.watcher());
                         continue;
                     }
+                    self.metrics.connections_over_limit.inc();
                     if let Some(times) = full.again() {
                         self.warn_of_full(times);
                     }
@@ -230,7 +231,9 @@ impl ClientPort {
         };
         if let Some(stream) = stream {
             let serve = |client| self.speak_http(stream, client, place, graceful);
-            self.clients.attend(caller, serve).await;
+            if self.clients.attend(caller, serve).await {
+                self.metrics.memory_evictions.inc();
+            }
         }
     }
 

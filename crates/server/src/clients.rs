@@ -127,16 +127,21 @@ impl Clients {
         Use { bytes: self.taken_bytes.load(Ordering::Relaxed), max_bytes: MAX_BYTES }
     }
 
-    /// Serves a client until its connection ends, or has to be closed because it takes too much memory.
-    pub(crate) async fn attend<F>(self: &Arc<Self>, caller: Caller, serve: impl FnOnce(Arc<Client>) -> F)
+    /// Serves a client until its connection ends, or has to be closed because it takes too much memory. Returns
+    /// whether it was evicted for that.
+    pub(crate) async fn attend<F>(
+        self: &Arc<Self>,
+        caller: Caller,
+        serve: impl FnOnce(Arc<Client>) -> F,
+    ) -> bool
     where
         F: Future<Output = ()>,
     {
         let connection = self.connect(host(caller));
         let client = connection.0.clone();
         tokio::select! {
-            () = serve(client.clone()) => {}
-            () = client.has_to_go.notified() => {}
+            () = serve(client.clone()) => false,
+            () = client.has_to_go.notified() => true,
         }
     }
 

@@ -320,6 +320,8 @@ impl Core {
                 Job::Event(event) => {
                     if let Event::BecameLeader { .. } = event {
                         self.context.gate.look();
+                    } else if let Event::SnapshotInstalled { .. } = event {
+                        self.context.metrics.snapshots_installed.inc();
                     }
                     crate::events::log(self.replica.node().id(), &event);
                     self.elections.on_event(&event, || self.context.clock.now());

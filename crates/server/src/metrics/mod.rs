@@ -40,6 +40,9 @@ pub(crate) struct Metrics {
     pub(crate) elections: Elections,
     pub(crate) watches: WatchGauges,
     pub(crate) max_clients: Gauge,
+    pub(crate) connections_over_limit: Counter,
+    pub(crate) memory_evictions: Counter,
+    pub(crate) snapshots_installed: Counter,
     clients: Gauge,
     proposals_failed: Counter,
     reads_failed: Counter,
@@ -62,6 +65,9 @@ impl Metrics {
             registry,
             watches: WatchGauges::default(),
             max_clients: Gauge::default(),
+            connections_over_limit: Counter::default(),
+            memory_evictions: Counter::default(),
+            snapshots_installed: Counter::default(),
             clients: Gauge::default(),
             proposals_failed: Counter::default(),
             reads_failed: Counter::default(),
@@ -86,6 +92,21 @@ impl Metrics {
             ("etcd_server_read_indexes_failed", "Reads that were refused or timed out", &self.reads_failed),
             ("etcd_debugging_lease_renewed", "Renewals that this member has answered", &self.renewals),
             ("tenure_disk_stalls", "Writes of the log that took a second or more", &self.stalls),
+            (
+                "tenure_client_connections_over_limit",
+                "Client connections that were queued or refused at the limit",
+                &self.connections_over_limit,
+            ),
+            (
+                "tenure_client_memory_evictions",
+                "Client connections that were closed at the client memory limit",
+                &self.memory_evictions,
+            ),
+            (
+                "tenure_snapshots_installed",
+                "Snapshots that were received from a leader and installed",
+                &self.snapshots_installed,
+            ),
         ] {
             self.registry.register(name, help, counter.clone());
         }
