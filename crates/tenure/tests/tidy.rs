@@ -251,3 +251,13 @@ fn every_promised_behaviour_has_a_test_named_for_it() {
     let missing: Vec<String> = wanted.filter(|name| !named.contains(name)).collect();
     assert!(missing.is_empty(), "no test is named for {}", missing.join(", "));
 }
+
+/// `.ci/run` and `.ci/nightly` select the ignored end-to-end tests by their module.
+#[test]
+fn overload_tests_are_ignored_and_no_others_for_that_reason() {
+    for (file, source) in rust_files_below(&root().join("crates/tenure/tests/end_to_end")) {
+        let tests = source.matches("test]\n").count();
+        let expected = if file.contains("/overload/") { tests } else { 0 };
+        assert_eq!(source.matches("#[ignore = \"overload\"]").count(), expected, "{file}");
+    }
+}

@@ -73,8 +73,6 @@ impl<'a> Members<'a> {
             .args(["--initial-advertise-peer-urls", &member.peer_url()])
             .args(["--initial-cluster", &self.initial_cluster])
             .args(["--initial-cluster-token", "tenure-dev"])
-            // On one machine a silent leader is one that waits for a processor: a dead one closes its connections.
-            .arg("--suspect-silent-leader=false")
             // Ctrl-C in the terminal is meant only for this process; the members are stopped through their
             // pipes.
             .process_group(0)

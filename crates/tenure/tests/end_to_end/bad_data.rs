@@ -98,8 +98,9 @@ async fn damage_in_the_log_is_refused_by_file_and_offset() {
 /// n3 ── killed and emptied
 /// ```
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_emptied_member_does_not_vote_and_stops() {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::with_default_timeout().await;
     let leader = cluster.leader().await;
     let (other, emptied) = ((leader + 1) % 3, (leader + 2) % 3);
     let client = cluster.members[leader].client();
@@ -111,12 +112,9 @@ async fn an_emptied_member_does_not_vote_and_stops() {
     let before = cluster.members[emptied].log().len();
     cluster.launch(emptied);
     let turned_away = "its disk was emptied or replaced";
-    eventually("the emptied member is turned away", async || {
-        cluster.members[emptied].log()[before..].contains(turned_away).then_some(())
-    })
-    .await;
-    // Both campaign now. Three rounds of vote requests pass without a winner.
+    cluster.members[emptied].await_log(turned_away).await;
     let emptied_client = cluster.members[emptied].client();
+    // Both campaign now. Three rounds of vote requests pass without a winner.
     let mut last_commit = None;
     for _ in 0..60 {
         tokio::time::sleep(std::time::Duration::from_millis(50)).await;

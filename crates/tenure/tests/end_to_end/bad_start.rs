@@ -164,7 +164,6 @@ async fn the_environment_configures_a_member() {
     command.env("ETCD_MAX_TXN_OPS", "1").env("TENURE_LOG_LEVEL", "debug").env("ETCD_UNHEARD_OF", "x");
     cluster.members[0].launch(command);
     cluster.healthy().await;
-    let log = cluster.members[0].log();
-    assert!(log.contains("WARN unrecognized environment variable ETCD_UNHEARD_OF"), "{log}");
-    assert!(log.contains("WARN --max-wals is a setting of etcd that has no effect here"), "{log}");
+    cluster.members[0].await_log("WARN unrecognized environment variable ETCD_UNHEARD_OF").await;
+    cluster.members[0].await_log("WARN --max-wals is a setting of etcd that has no effect here").await;
 }

@@ -1,7 +1,8 @@
-//! A client of one member.
+//! A client of one member. Like etcd's own, it retries a request that was certainly not executed.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb::kv_client::KvClient;
 use tenure_api::pb::etcdserverpb::lease_client::LeaseClient;
 use tenure_api::pb::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -13,8 +14,31 @@ use tenure_api::pb::mvccpb::KeyValue;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
+use crate::{PATIENCE, POLL_INTERVAL};
+
 /// Longer than a member ever keeps a request waiting.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Whether a request failed because of an election, and was certainly not executed.
+pub(crate) fn was_not_executed(status: &Status) -> bool {
+    matches!(ApiError::from_message(status.message()), Some(ApiError::NoLeader | ApiError::LeaderChanged))
+}
+
+/// Makes a call, and repeats it as long as it [`was_not_executed`].
+pub(crate) async fn retried<T, F>(mut call: impl FnMut() -> F) -> Result<T, Status>
+where
+    F: Future<Output = Result<T, Status>>,
+{
+    let started = Instant::now();
+    loop {
+        match call().await {
+            Err(status) if was_not_executed(&status) && started.elapsed() < PATIENCE => {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            result => return result,
+        }
+    }
+}
 
 fn endpoint(port: u16) -> Endpoint {
     Endpoint::from_shared(format!("http://127.0.0.1:{port}")).expect("a URL")
@@ -43,6 +67,11 @@ impl Client {
 
     /// Puts a key; returns the revision of the put.
     pub(crate) async fn put(&self, key: &str, value: &str) -> Result<i64, Status> {
+        retried(|| self.put_once(key, value)).await
+    }
+
+    /// The same, without a retry.
+    pub(crate) async fn put_once(&self, key: &str, value: &str) -> Result<i64, Status> {
         let request = PutRequest {
             key: key.to_owned().into(),
             value: value.to_owned().into(),
@@ -54,21 +83,20 @@ impl Client {
 
     /// The key's value.
     pub(crate) async fn get(&self, key: &str) -> Result<Option<String>, Status> {
-        let request = RangeRequest { key: key.to_owned().into(), ..RangeRequest::default() };
-        let response = self.kv.clone().range(request).await?.into_inner();
-        Ok(response.kvs.first().map(|pair| String::from_utf8_lossy(&pair.value).into_owned()))
+        let pairs = self.range(key, "").await?;
+        Ok(pairs.first().map(|pair| String::from_utf8_lossy(&pair.value).into_owned()))
     }
 
     /// All pairs between two keys.
     pub(crate) async fn range(&self, start: &str, end: &str) -> Result<Vec<KeyValue>, Status> {
         let (key, range_end) = (start.to_owned().into(), end.to_owned().into());
         let request = RangeRequest { key, range_end, ..RangeRequest::default() };
-        Ok(self.kv.clone().range(request).await?.into_inner().kvs)
+        Ok(retried(|| async { self.kv.clone().range(request.clone()).await }).await?.into_inner().kvs)
     }
 
     pub(crate) async fn compact(&self, revision: i64) -> Result<(), Status> {
         let request = CompactionRequest { revision, physical: true };
-        self.kv.clone().compact(request).await.map(drop)
+        retried(|| async { self.kv.clone().compact(request).await }).await.map(drop)
     }
 
     pub(crate) async fn status(&self) -> Result<StatusResponse, Status> {
@@ -83,7 +111,7 @@ impl Client {
 
     /// Lists alarms, raises or disarms one.
     pub(crate) async fn alarm(&self, request: AlarmRequest) -> Result<Vec<AlarmMember>, Status> {
-        Ok(self.maintenance.clone().alarm(request).await?.into_inner().alarms)
+        Ok(retried(|| async { self.maintenance.clone().alarm(request).await }).await?.into_inner().alarms)
     }
 
     /// The hash of the whole state.

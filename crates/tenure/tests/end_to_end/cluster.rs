@@ -12,11 +12,18 @@ use tempfile::TempDir;
 
 use crate::client::Client;
 use crate::eventually;
+use crate::metrics::Scrape;
 use crate::ports::free_ports;
 use crate::process::{Process, tenure};
 
 /// A test that takes longer waits for something that will not happen.
 const MAX_DURATION: Duration = Duration::from_mins(5);
+
+/// Longer than a busy machine stalls a member, so that there is no election that a test has not asked for.
+const LONG_TIMEOUT: &str = "--election-timeout=5000";
+/// The flag for tests of elections and timeouts: their members run as those of users do. Such a test must pass even if
+/// there are more elections than it causes.
+pub(crate) const DEFAULT_TIMEOUT: &str = "--election-timeout=1000";
 
 /// One member: its addresses and folder, and its process while it runs.
 pub(crate) struct Member {
@@ -43,6 +50,11 @@ impl Cluster {
         Cluster::with_flags(3, &[]).await
     }
 
+    /// Three members that are ready, with [`DEFAULT_TIMEOUT`].
+    pub(crate) async fn with_default_timeout() -> Cluster {
+        Cluster::with_flags(3, &[DEFAULT_TIMEOUT]).await
+    }
+
     /// `count` members that are ready, each with the flags.
     pub(crate) async fn with_flags(count: u16, flags: &[&str]) -> Cluster {
         let mut cluster = Cluster::of(count, flags);
@@ -61,7 +73,8 @@ impl Cluster {
         let members_of_cluster =
             members.iter().map(|member| format!("{}={}", member.name, member.peer_url()));
         let initial_cluster = members_of_cluster.collect::<Vec<_>>().join(",");
-        let mut all_flags = vec!["--initial-cluster".to_owned(), initial_cluster];
+        let mut all_flags = vec!["--initial-cluster".to_owned(), initial_cluster, LONG_TIMEOUT.to_owned()];
+        // Of a flag that is repeated, the last one counts.
         all_flags.extend(flags.iter().map(|&flag| flag.to_owned()));
         let is_in_use = watch_over(folder.path().to_owned());
         Cluster { members, flags: all_flags, folder, _is_in_use: is_in_use }
@@ -230,8 +243,6 @@ impl Member {
         let mut command = tenure();
         command
             .args(["serve", "--name", &self.name])
-            // Tests count terms, and an unoptimized leader beside other tests is often late.
-            .arg("--suspect-silent-leader=false")
             .arg("--data-dir")
             .arg(&self.data_dir)
             .args(["--listen-client-urls", &self.client_url(), "--advertise-client-urls", &self.client_url()])
@@ -256,6 +267,17 @@ impl Member {
     /// Its whole log, over all its starts.
     pub(crate) fn log(&self) -> String {
         std::fs::read_to_string(&self.log_path).expect("the log can be read")
+    }
+
+    /// Waits until its log contains a text: lines are written in the background.
+    pub(crate) async fn await_log(&self, text: &str) {
+        eventually(&format!("{} logs {text:?}", self.name), async || self.log().contains(text).then_some(()))
+            .await;
+    }
+
+    /// The sum of a metric's samples that have this among their labels.
+    pub(crate) async fn metric(&self, name: &str, labels: &str) -> u64 {
+        Scrape::of(self.client_port).await.sum(name, labels)
     }
 
     pub(crate) fn client(&self) -> Client {

@@ -174,8 +174,9 @@ async fn commands_under_a_lock_run_one_after_the_other() {
 
 /// A member hangs, and with it one of two commands: nobody says that its lease has ended. The other one knows more members.
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_command_under_a_lock_ends_when_its_lease_may_have() {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::with_default_timeout().await;
     let hanging = (cluster.leader().await + 1) % 3;
     let endpoints =
         [0, 1, 2].map(|next| format!("127.0.0.1:{}", cluster.members[(hanging + next) % 3].client_port));
@@ -201,7 +202,7 @@ async fn a_command_under_a_lock_ends_when_its_lease_may_have() {
 
 #[tokio::test]
 async fn a_watch_goes_on_when_its_member_is_killed() {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::with_default_timeout().await;
     let folder = tempfile::tempdir().expect("a temporary folder");
     let mut command = tenure();
     command.args(["watch", "w", "--prefix", "--endpoints", &cluster.endpoints()]);

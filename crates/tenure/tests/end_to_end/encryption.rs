@@ -210,7 +210,7 @@ async fn certificates_and_revocations_are_read_again_when_their_files_change() {
     let new_key = fs::read(folder.join("server.key")).expect("a key");
     fs::write(folder.join("server.key"), key).expect("a file");
     get("old", "second").await.expect("the former certificate");
-    assert!(cluster.members[0].log().contains("changed certificates are invalid"), "the log says so");
+    cluster.members[0].await_log("changed certificates are invalid").await;
     fs::write(folder.join("server.key"), new_key).expect("a file");
     get("old", "second").await.expect_err("the server has another authority now");
     // Its clients' authority is still the old one.

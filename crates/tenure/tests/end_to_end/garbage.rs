@@ -99,6 +99,7 @@ async fn garbage_at_the_client_port_does_no_harm() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn garbage_at_the_peer_port_does_no_harm() {
     let cluster = Cluster::of_three().await;
     let term = term(&cluster).await;
@@ -128,8 +129,8 @@ async fn a_frame_that_claims_four_gibibytes_is_refused_before_it_is_read() {
     }
     let after = resident_bytes(cluster.members[0].process().id());
     assert!(after < before + (64 << 20), "memory grew from {before} to {after} bytes");
-    let log = cluster.members[0].log();
-    assert!(log.contains("4294967295"), "the log does not say what was claimed:\n{log}");
+    // The log says what was claimed.
+    cluster.members[0].await_log("4294967295").await;
     assert_unharmed(&cluster, term).await;
 }
 
@@ -177,6 +178,7 @@ async fn strangers_at_the_peer_port_are_told_why_they_are_refused() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_connection_that_says_nothing_is_closed() {
     let cluster = Cluster::of_three().await;
     let started = std::time::Instant::now();

@@ -7,6 +7,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use h2::RecvStream;
 use h2::client::SendRequest;
 use http::{HeaderMap, Request, Response};
+use prost::Message;
 use tenure_api::pb::etcdserverpb::kv_client::KvClient;
 use tenure_api::pb::etcdserverpb::{PutRequest, RangeRequest};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -16,7 +17,7 @@ use tonic::transport::Endpoint;
 use tonic::{Code, Status};
 
 use crate::PATIENCE;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, DEFAULT_TIMEOUT};
 
 /// A `RangeRequest` of the key `k`, and the same in gzip.
 const RANGE: [u8; 3] = [0x0a, 0x01, b'k'];
@@ -39,6 +40,12 @@ pub(crate) async fn connect(port: u16) -> SendRequest<Bytes> {
     // It is dropped with the test.
     tokio::spawn(async move { drop(connection.await) });
     sender
+}
+
+/// A request as gRPC sends it.
+pub(crate) fn framed(message: &impl Message) -> Bytes {
+    let length = u32::try_from(message.encoded_len()).expect("it is short").to_be_bytes();
+    [&[0], &length[..], &message.encode_to_vec()].concat().into()
 }
 
 /// Calls a method with one message, and awaits the whole answer.
@@ -148,8 +155,9 @@ async fn a_request_may_be_compressed_and_then_its_answer_is() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_request_waits_no_longer_than_its_client() {
-    let mut cluster = Cluster::of(3, &[]);
+    let mut cluster = Cluster::of(3, &[DEFAULT_TIMEOUT]);
     // Alone it cannot serve linearizable requests.
     cluster.launch(0);
     let port = cluster.members[0].client_port;

@@ -23,16 +23,10 @@ async fn get_json(port: u16, path: &str) -> (u16, serde_json::Value) {
     (status, serde_json::from_str(&body).unwrap_or_else(|error| panic!("{path}: {error}: {body}")))
 }
 
-/// The value of a metric.
-async fn metric(port: u16, name: &str) -> Option<u64> {
-    let (_, text) = get(port, "/metrics").await;
-    let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))?;
-    line.parse().ok()
-}
-
 #[tokio::test]
+#[ignore = "slow"]
 async fn probes_and_dashboards_get_their_answers() {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::with_default_timeout().await;
     let leader = cluster.leader().await;
     let port = cluster.members[leader].client_port;
     let revision = cluster.members[leader].client().put("k", "v").await.expect("a put");
@@ -45,7 +39,7 @@ async fn probes_and_dashboards_get_their_answers() {
         ("etcd_server_is_leader", 1),
         ("etcd_debugging_mvcc_current_revision", revision as u64),
     ] {
-        assert_eq!(metric(port, name).await, Some(value), "{name}");
+        assert_eq!(cluster.members[leader].metric(name, "").await, value, "{name}");
     }
     assert_eq!(get(port, "/nothing").await.0, 404);
 
@@ -58,5 +52,5 @@ async fn probes_and_dashboards_get_their_answers() {
     })
     .await;
     assert_eq!(get_json(port, "/health?serializable=true").await, (200, healthy), "alone, it is well");
-    assert_eq!(metric(port, "etcd_server_has_leader").await, Some(0));
+    assert!(get(port, "/metrics").await.1.contains("\netcd_server_has_leader 0\n"));
 }

@@ -1,8 +1,11 @@
 //! The `--initial-…` flags apply only to the first start of a member: at a restart the data
 //! directory decides, whatever the flags say.
 
+use std::net::TcpStream;
+
 use crate::cluster::{Cluster, Member};
 use crate::eventually;
+use crate::http::get;
 use crate::process::tenure;
 
 /// The log line for a flag that differs.
@@ -73,7 +76,11 @@ async fn at_a_restart_the_disk_counts_and_what_differs_is_named() {
         assert_eq!(client.get("k").await.expect("a get").as_deref(), Some("v"), "{flags:?}");
         let now = client.status().await.expect("a status").header.expect("a header");
         assert_eq!((now.cluster_id, now.member_id), (header.cluster_id, header.member_id), "{flags:?}");
-        let said = cluster.members[0].log()[before..].to_owned();
+        let said = eventually("the start is logged", async || {
+            Some(cluster.members[0].log()[before..].to_owned())
+                .filter(|log| log.contains("ready to serve client"))
+        })
+        .await;
         for flag in [cluster_flag, token, advertised] {
             assert_eq!(said.contains(&ignored(flag)), differing.contains(&flag), "{flags:?}: {flag}\n{said}");
         }
@@ -90,8 +97,10 @@ async fn members_that_have_begun_and_never_met_find_each_other_by_what_they_were
     let mut cluster = Cluster::of(3, &[]);
     for position in 0..3 {
         cluster.launch(position);
-        let has_begun = async || cluster.members[position].log().contains("INFO started").then_some(());
-        eventually("it has begun", has_begun).await;
+        let port = cluster.members[position].client_port;
+        eventually("it listens", async || TcpStream::connect(("127.0.0.1", port)).ok()).await;
+        // Only a member that has begun responds.
+        assert_eq!(get(port, "/version").await.0, 200);
         cluster.members[position].kill();
     }
     for (number, member) in cluster.members.iter_mut().enumerate() {

@@ -19,7 +19,7 @@ async fn assert_nothing_lost(cluster: &mut Cluster, load: Load) {
 
 #[tokio::test]
 async fn kill_of_each_member_in_turn_loses_nothing() {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::with_default_timeout().await;
     let load = Load::start(&cluster.clients());
     for position in 0..cluster.members.len() {
         load.progress(WRITES).await;
@@ -32,7 +32,7 @@ async fn kill_of_each_member_in_turn_loses_nothing() {
 
 #[tokio::test]
 async fn kill_of_the_leader_under_load_loses_nothing() {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::with_default_timeout().await;
     let load = Load::start(&cluster.clients());
     for _ in 0..3 {
         let killed = cluster.leader().await;
@@ -48,7 +48,7 @@ async fn kill_of_the_leader_under_load_loses_nothing() {
 
 #[tokio::test]
 async fn kill_of_all_members_at_once_loses_nothing() {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::with_default_timeout().await;
     let load = Load::start(&cluster.clients());
     for _ in 0..2 {
         load.progress(WRITES).await;
@@ -62,15 +62,16 @@ async fn kill_of_all_members_at_once_loses_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn without_a_quorum_nothing_is_acknowledged() {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::with_default_timeout().await;
     let leader = cluster.leader().await;
     for (_, member) in cluster.members.iter_mut().enumerate().filter(|(position, _)| *position != leader) {
         member.kill();
     }
     let client = cluster.members[leader].client();
     // The old leader does not know for a moment that it was deposed: the request gets into its log.
-    let status = client.put("alone", "v").await.expect_err("no quorum");
+    let status = client.put_once("alone", "v").await.expect_err("no quorum");
     assert!(status.message().starts_with("etcdserver: request timed out"), "{status}");
     let status = client.status().await.expect("a status");
     assert_eq!((status.leader, &status.errors[..]), (0, &["etcdserver: no leader".to_owned()][..]));
@@ -83,14 +84,16 @@ async fn without_a_quorum_nothing_is_acknowledged() {
 async fn a_leader_that_falls_silent_is_suspected_before_the_election_timeout() {
     // A follower that is late itself suspects nobody, so a busy machine may need another try.
     eventually("a follower suspects it", async || {
-        let mut cluster =
-            Cluster::with_flags(3, &["--suspect-silent-leader=true", "--election-timeout=3000"]).await;
+        let mut cluster = Cluster::with_flags(3, &["--election-timeout=3000"]).await;
         let leader = cluster.leader().await;
         cluster.members[leader].process().signal(rustix::process::Signal::STOP);
-        let follower = &cluster.members[(leader + 1) % 3];
-        eventually("a put", async || follower.client().put("k", "v").await.ok()).await;
-        // After the timeout there would have been no leader to suspect.
-        follower.log().find("the leader has fallen silent")
+        let followers = [1, 2].map(|next| &cluster.members[(leader + next) % 3]);
+        eventually("a put", async || followers[0].client().put("k", "v").await.ok()).await;
+        let mut elections = 0;
+        for follower in followers {
+            elections += follower.metric("tenure_elections_total", "silence").await;
+        }
+        (elections > 0).then_some(())
     })
     .await;
 }

@@ -12,19 +12,22 @@ use tonic::codegen::tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 
-use crate::client::{Client, stream_channel};
+use crate::client::{Client, retried, stream_channel};
 use crate::cluster::Cluster;
 use crate::{PATIENCE, eventually};
 
 /// Grants a lease.
 pub(crate) async fn grant(client: &Client, id: i64, ttl: i64) -> Result<i64, Status> {
-    Ok(client.lease.clone().lease_grant(LeaseGrantRequest { id, ttl }).await?.into_inner().id)
+    Ok(retried(|| async { client.lease.clone().lease_grant(LeaseGrantRequest { id, ttl }).await })
+        .await?
+        .into_inner()
+        .id)
 }
 
 /// Puts a key and attaches it to a lease.
 async fn attach(client: &Client, key: &str, lease: i64) {
     let request = PutRequest { key: key.to_owned().into(), lease, ..PutRequest::default() };
-    client.kv.clone().put(request).await.expect("a put");
+    retried(|| async { client.kv.clone().put(request.clone()).await }).await.expect("a put");
 }
 
 /// A stream of renewals.
@@ -51,9 +54,10 @@ impl KeepAlive {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_lease_ends_on_time_though_its_leader_and_then_all_members_are_killed() {
     const TTL_S: i64 = 6;
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::with_default_timeout().await;
     let follower = (cluster.leader().await + 1) % 3;
     let asked = Instant::now();
     let lease = grant(&cluster.members[follower].client(), 0, TTL_S).await.expect("a lease");
@@ -72,8 +76,8 @@ async fn a_lease_ends_on_time_though_its_leader_and_then_all_members_are_killed(
     .await;
     let lasted = asked.elapsed();
     assert!(lasted >= Duration::from_secs(TTL_S as u64), "it ended after {lasted:?}");
-    let answer = client.lease.clone().lease_leases(LeaseLeasesRequest {}).await.expect("a list").into_inner();
-    assert_eq!(answer.leases, []);
+    let answer = retried(|| async { client.lease.clone().lease_leases(LeaseLeasesRequest {}).await });
+    assert_eq!(answer.await.expect("a list").into_inner().leases, []);
 }
 
 /// Renews a lease on one member after another, without end. A member that is stopping may not answer: its disk can keep its
@@ -93,9 +97,10 @@ async fn renew_everywhere(ports: &[u16], lease: i64, ttl_s: i64) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_lease_that_is_renewed_at_any_member_outlasts_its_leaders() {
     const TTL_S: i64 = 5;
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::with_default_timeout().await;
     let ports: Vec<u16> = cluster.members.iter().map(|member| member.client_port).collect();
     let lease = grant(&cluster.members[0].client(), 77, TTL_S).await.expect("a lease");
     attach(&cluster.members[0].client(), "leased", lease).await;

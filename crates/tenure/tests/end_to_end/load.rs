@@ -8,14 +8,12 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tonic::Status;
 
-use crate::client::Client;
+use crate::client::{Client, was_not_executed};
 use crate::eventually;
 
 const WRITERS: usize = 8;
 /// How long a writer waits after a failure before it tries another member.
 const PAUSE: Duration = Duration::from_millis(10);
-/// Errors after which certainly nothing was done (clients retry on them).
-const CERTAIN: [&str; 2] = ["etcdserver: leader changed", "etcdserver: no leader"];
 
 /// The outcome of one write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -83,7 +81,7 @@ async fn write(
             break;
         }
         let key = format!("load/{number}/{count:06}");
-        let outcome = match clients[(number + failures) % clients.len()].put(&key, &key).await {
+        let outcome = match clients[(number + failures) % clients.len()].put_once(&key, &key).await {
             Ok(revision) => {
                 acknowledged.fetch_add(1, Ordering::Relaxed);
                 Outcome::Acknowledged(revision)
@@ -100,7 +98,7 @@ async fn write(
 }
 
 fn outcome_of(status: &Status) -> Outcome {
-    if CERTAIN.contains(&status.message()) { Outcome::Refused } else { Outcome::Unknown }
+    if was_not_executed(status) { Outcome::Refused } else { Outcome::Unknown }
 }
 
 impl Written {

@@ -94,7 +94,7 @@ fn fenced_put(lock: &str, token: i64, key: &str, value: &str) -> TxnRequest {
 
 #[tokio::test]
 async fn a_counter_under_a_lock_loses_nothing_while_leaders_are_killed() {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::with_default_timeout().await;
     let ports: Vec<u16> = cluster.members.iter().map(|member| member.client_port).collect();
     let latest_token = Arc::new(AtomicI64::new(0));
     let counters: JoinSet<u64> = JoinSet::new();
@@ -182,7 +182,9 @@ async fn impatient_clients_never_hold_a_lock_together() {
                 let mut turn = number + attempt;
                 let key = loop {
                     turn += 1;
-                    let patience = Duration::from_millis(2 + (turn * 7 % 23) as u64);
+                    // The timeout grows, so that some attempt succeeds on a slow machine too.
+                    let failed = turn - number - attempt - 1;
+                    let patience = Duration::from_millis((2 + turn * 7 % 23 + failed) as u64);
                     let [one, other] =
                         [turn, turn + 1].map(|at| lock(ports[at % ports.len()], "hasty", lease));
                     let asked = async {

@@ -1,7 +1,15 @@
 //! End-to-end tests: real processes, real disks, real sockets.
 //!
-//! They test the binary only from outside, as a user sees it. Tests wait for conditions (an answer, a
-//! line in a log), never for a fixed time; a time limit says when to give up.
+//! They test the binary only from outside, as a user sees it. These rules keep them independent of the machine's speed:
+//!
+//! - Wait for a condition with [`eventually`], never for a fixed time.
+//! - Observe a member through its responses, status and metrics. Read its log only if a message is what is tested.
+//! - Members have a long election timeout, unless the test is about elections or timeouts ([`cluster`]).
+//! - The client retries only what was certainly not executed ([`client`]). Any other error fails the test: such
+//!   failures have found real bugs.
+//!
+//! A test that takes more than a few seconds is marked `#[ignore = "slow"]`, and `.ci/run` runs it. One that loads the
+//! machine belongs in [`overload`].
 
 #![forbid(unsafe_code)]
 
@@ -9,32 +17,30 @@ mod backups;
 mod bad_data;
 mod bad_requests;
 mod bad_start;
-mod benchmarks;
-mod checks;
 mod client;
 mod cluster;
 mod commands;
+mod connections;
 mod console;
-mod crowds;
 mod dashboards;
 mod dev;
 mod discovery;
 mod encryption;
 mod garbage;
 mod gateway;
-mod greed;
 mod grpc;
 mod http;
 mod initial_flags;
 mod kills;
-mod large_answers;
 mod leases;
 mod load;
 mod locks;
 mod members;
+mod metrics;
 mod moving;
 mod observing;
 mod older_copies;
+mod overload;
 mod ports;
 mod process;
 mod quotas;

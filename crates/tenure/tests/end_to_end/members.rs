@@ -185,7 +185,7 @@ async fn a_learner_waits_to_be_promoted_and_takes_the_place_of_a_voter() {
 
 #[tokio::test]
 async fn a_change_that_would_leave_no_quorum_is_refused_with_the_numbers() {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::with_default_timeout().await;
     let leader = cluster.leader().await;
     let (dead, alive) = ((leader + 1) % 3, (leader + 2) % 3);
     let ids = [id_of(&cluster, dead).await, id_of(&cluster, alive).await];
@@ -200,6 +200,7 @@ async fn a_change_that_would_leave_no_quorum_is_refused_with_the_numbers() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_server_that_nobody_has_added_does_not_join() {
     let mut cluster = Cluster::with_flags(1, &[]).await;
     let position = cluster.push_member();

@@ -7,7 +7,7 @@ use tenure_api::pb::etcdserverpb::{
 };
 
 use crate::client::Client;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, DEFAULT_TIMEOUT};
 use crate::eventually;
 use crate::process::{Process, tenure};
 use crate::watches::{Watcher, prefix};
@@ -27,7 +27,7 @@ async fn await_value(client: &Client, key: &str, value: Option<&str>) {
 
 #[tokio::test]
 async fn a_mirror_goes_on_when_members_on_both_sides_are_killed() {
-    let mut from = Cluster::of_three().await;
+    let mut from = Cluster::with_default_timeout().await;
     let mut to = Cluster::with_flags(1, &[]).await;
     let (source, destination) = (from.members[2].client(), to.members[0].client());
     source.put("a/1", "early").await.expect("a put");
@@ -82,7 +82,8 @@ async fn a_mirror_of_a_quiet_prefix_goes_on_after_a_compaction_and_a_restart() {
 
 #[tokio::test]
 async fn a_new_cluster_has_the_keys_in_their_order_and_the_leases_of_the_old_one() {
-    let (from, to) = (Cluster::with_flags(1, &[]).await, Cluster::with_flags(1, &[]).await);
+    let from = Cluster::with_flags(1, &[DEFAULT_TIMEOUT]).await;
+    let to = Cluster::with_flags(1, &[DEFAULT_TIMEOUT]).await;
     let (old, new) = (from.members[0].client(), to.members[0].client());
     for ttl in [1000, 2] {
         // The second one ends by itself, unless it is renewed.

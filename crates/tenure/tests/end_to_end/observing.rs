@@ -1,6 +1,5 @@
 //! What an operator sees of a member: its metrics, its log and its variables.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 use serde_json::Value;
@@ -9,46 +8,13 @@ use crate::cluster::Cluster;
 use crate::eventually;
 use crate::gateway::send;
 use crate::http::get;
+use crate::metrics::{Scrape, reaches};
 use crate::users::{enable, sign_in};
 use crate::watches::{Watcher, prefix};
 
 const OF_ETCD: &str = include_str!("../etcd_3_7_3_metrics.tsv");
 const DOCUMENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/metrics.md");
 const TABLE_HEAD: &str = "| metric | type | labels | |\n|---|---|---|---|\n";
-
-/// One answer of `/metrics`.
-struct Scrape(String);
-
-impl Scrape {
-    async fn of(port: u16) -> Scrape {
-        Scrape(get(port, "/metrics").await.1)
-    }
-
-    /// The sum of a metric's samples that have this among their labels.
-    fn sum(&self, name: &str, labels: &str) -> u64 {
-        let samples = self.0.lines().filter_map(|line| line.strip_prefix(name)?.rsplit_once(' '));
-        let samples = samples.filter(|(found, _)| !found.starts_with('_') && found.contains(labels));
-        samples.map(|(_, value)| value.parse::<u64>().expect("a number")).sum()
-    }
-
-    /// The type, the labels and the help of each metric that has a sample.
-    fn families(&self) -> BTreeMap<&str, (&str, String, &str)> {
-        let families = self.0.split("# HELP ").filter_map(|family| {
-            let mut lines = family.lines();
-            let (name, help) = lines.next()?.split_once(' ')?;
-            let (_, kind) = lines.next()?.rsplit_once(' ')?;
-            let labels = lines.next()?.split(['{', ',']).filter_map(|label| Some(label.split_once('=')?.0));
-            let labels: BTreeSet<&str> = labels.filter(|label| *label != "le").collect();
-            Some((name, (kind, Vec::from_iter(labels).join(","), help)))
-        });
-        families.collect()
-    }
-}
-
-/// Waits until a sum is at least so large.
-async fn reaches(port: u16, name: &str, labels: &str, least: u64) {
-    eventually(name, async || (Scrape::of(port).await.sum(name, labels) >= least).then_some(())).await;
-}
 
 /// Waits until the metrics of the member that leads are as expected.
 async fn at_leader(cluster: &Cluster, what: &str, is_expected: impl Fn(&Scrape) -> bool) -> Scrape {
@@ -113,7 +79,7 @@ async fn a_call_counts_by_its_end_so_that_open_streams_are_seen() {
 
 #[tokio::test]
 async fn a_dead_member_is_seen_in_the_metrics_of_the_leader() {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::with_default_timeout().await;
     let dead = cluster.leader().await;
     let header = cluster.members[dead].client().status().await.expect("a status").header;
     let id = format!("{:x}", header.expect("a header").member_id);

@@ -50,10 +50,7 @@ async fn a_full_quota_refuses_puts_alone_and_is_free_again_by_itself() {
     let revision = status.header.expect("a header").revision;
     run(ports[2], &["compact", &revision.to_string()]).await.expect("it is compacted");
     eventually("puts are accepted again", async || run(ports[0], &["put", "k", "1"]).await.ok()).await;
-    assert!(
-        cluster.members[0].log().contains("the state has nearly reached its quota"),
-        "a warning came first"
-    );
+    cluster.members[0].await_log("the state has nearly reached its quota").await;
 }
 
 #[tokio::test]
@@ -106,7 +103,7 @@ async fn an_alarm_that_an_operator_raises_holds_on_all_members_until_it_is_disar
 
 #[tokio::test]
 async fn a_member_that_may_have_missed_an_alarm_does_not_say_that_there_is_none() {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::with_default_timeout().await;
     cluster.members[2].kill();
     let raise =
         AlarmRequest { action: AlarmAction::Activate.into(), member_id: 7, alarm: AlarmType::Corrupt.into() };

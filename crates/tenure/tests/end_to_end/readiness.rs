@@ -38,9 +38,7 @@ async fn systemd_is_told_of_the_start_and_of_the_stop() {
         command.env("NOTIFY_SOCKET", &name);
         cluster.members[0].launch(command);
         assert!(next(&socket).await.starts_with("READY=1"), "{name}");
-        let is_said =
-            async || cluster.members[0].log().contains("ready to serve client requests").then_some(());
-        eventually("it says that it is ready", is_said).await;
+        cluster.members[0].await_log("ready to serve client requests").await;
         cluster.members[0].client().get("k").await.expect("it serves");
         assert!(cluster.members[0].terminate().await.success());
         assert!(next(&socket).await.starts_with("STOPPING=1"), "{name}");
@@ -92,8 +90,8 @@ async fn a_member_that_joins_is_not_ready_before_it_has_a_vote() {
         "{body}"
     );
     assert_eq!(get(port, "/livez").await, (200, "ok\n".to_owned()));
+    cluster.members[position].await_log("not ready to serve yet: joining as a learner").await;
     let log = cluster.members[position].log();
-    assert!(log.contains("not ready to serve yet: joining as a learner"), "{log}");
     assert!(!log.contains("ready to serve client requests"), "{log}");
 
     let promote = async || {
@@ -104,14 +102,13 @@ async fn a_member_that_joins_is_not_ready_before_it_has_a_vote() {
     eventually("it is promoted", promote).await;
     eventually("it is ready", async || take(&socket).filter(|told| told.starts_with("READY=1"))).await;
     assert_eq!(get(port, "/readyz").await, (200, "ok\n".to_owned()));
-    let is_said =
-        async || cluster.members[position].log().contains("ready to serve client requests").then_some(());
-    eventually("it says that it is ready", is_said).await;
+    cluster.members[position].await_log("ready to serve client requests").await;
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn probes_are_answered_as_by_etcd() {
-    let mut cluster = Cluster::with_flags(3, &[]).await;
+    let mut cluster = Cluster::with_default_timeout().await;
     let leader = cluster.leader().await;
     let port = cluster.members[leader].client_port;
     let all =

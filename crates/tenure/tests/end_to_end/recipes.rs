@@ -48,7 +48,7 @@ async fn under_killed_leaders<T: Send + 'static>(cluster: &mut Cluster, mut work
 async fn l2_z2_many_add_to_a_counter_and_each_addition_counts_once() {
     const CLIENTS: i64 = 4;
     const ADDITIONS: i64 = 100;
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::with_default_timeout().await;
     let mut work = JoinSet::new();
     for _ in 0..CLIENTS {
         let session = session(&cluster).await;
@@ -84,7 +84,7 @@ async fn z1_of_many_that_test_and_set_one_succeeds() {
 /// Behaviours Z3, A1, A3: the lock has one holder at a time, and a former holder cannot write.
 #[tokio::test]
 async fn z3_a1_a3_a_lock_has_one_holder_while_leaders_are_killed() {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::with_default_timeout().await;
     let inside = Arc::new(AtomicUsize::new(0));
     let mut work = JoinSet::new();
     for _ in 0..6 {
@@ -109,6 +109,7 @@ async fn z3_a1_a3_a_lock_has_one_holder_while_leaders_are_killed() {
 
 /// Behaviours A2, A4, Z4: when the leader's lease ends the next one leads, and the old one can change nothing any more.
 #[tokio::test]
+#[ignore = "slow"]
 async fn z4_a2_a4_a_leader_that_is_gone_is_replaced_and_fenced_off() {
     let cluster = Cluster::of_three().await;
     let election = Election::new("election");
@@ -200,7 +201,7 @@ async fn z7_all_agree_on_the_chain_of_replicas() {
 #[tokio::test]
 async fn each_value_of_a_queue_is_taken_once() {
     const VALUES: usize = 60;
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::with_default_timeout().await;
     let queue = Queue::new("queue");
     let writer = session(&cluster).await;
     let mut work = JoinSet::new();
@@ -311,8 +312,9 @@ async fn a_barrier_opens_and_closes_for_all_though_everything_is_compacted() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_session_whose_cluster_is_gone_ends_by_its_own_clock() {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::with_default_timeout().await;
     let session = Session::begin(&client(&cluster), Duration::from_secs(2)).await.expect("a session");
     session.create("mark", "v").await.expect("an answer").expect("the key is new");
     for member in &mut cluster.members {

@@ -2,11 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, DEFAULT_TIMEOUT};
 use crate::eventually;
 use crate::load::Load;
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_restart_of_all_goes_on_with_the_same_data() {
     let mut cluster = Cluster::of_three().await;
     let client = cluster.members[0].client();
@@ -37,7 +38,7 @@ async fn a_restart_of_all_goes_on_with_the_same_data() {
 #[tokio::test]
 async fn a_follower_far_behind_is_sent_a_checkpoint() {
     const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
-    let flags = ["--snapshot-count", "100", "--snapshot-catchup-entries", "10", "--election-timeout", "1000"];
+    let flags = ["--snapshot-count", "100", "--snapshot-catchup-entries", "10", DEFAULT_TIMEOUT];
     let mut cluster = Cluster::with_flags(3, &flags).await;
     let follower = (cluster.leader().await + 1) % 3;
     let load = Load::start(&cluster.clients());
@@ -55,8 +56,8 @@ async fn a_follower_far_behind_is_sent_a_checkpoint() {
     let written = load.finish().await;
     written.assert_kept(&cluster.members[follower].client()).await;
     cluster.assert_equal().await;
-    let log = cluster.members[follower].log();
-    assert!(log.contains(" installed"), "it caught up without a checkpoint:\n{log}");
+    let installed = cluster.members[follower].metric("tenure_snapshots_installed_total", "").await;
+    assert!(installed > 0, "it caught up without a checkpoint");
     // It starts from the snapshot that it was sent.
     cluster.members[follower].kill();
     cluster.start().await;
@@ -64,24 +65,31 @@ async fn a_follower_far_behind_is_sent_a_checkpoint() {
     cluster.assert_equal().await;
 }
 
+/// How many elections the members other than `leader` have begun because a leader told them to.
+async fn transfers(cluster: &Cluster, leader: usize) -> u64 {
+    let mut count = 0;
+    for next in [1, 2] {
+        count += cluster.members[(leader + next) % 3].metric("tenure_elections_total", "transfer").await;
+    }
+    count
+}
+
 #[tokio::test]
 async fn sigterm_hands_leadership_over() {
-    // An election timeout longer than any stall of a busy disk: if the test has to wait for it,
-    // leadership was not transferred.
-    let mut cluster = Cluster::with_flags(3, &["--election-timeout=5000"]).await;
+    let mut cluster = Cluster::of_three().await;
     let load = Load::start(&cluster.clients());
     for _ in 0..3 {
         load.progress(50).await;
         let leader = cluster.leader().await;
         let before = cluster.members[leader].client().status().await.expect("a status").raft_term;
+        let transfers_before = transfers(&cluster, leader).await;
         assert!(cluster.members[leader].terminate().await.success());
-        let log = cluster.members[leader].log();
-        assert!(!log.contains("nobody took leadership over"), "{log}");
         // No member had to notice the loss of the leader: there was one election, won by the chosen
         // successor.
         let next = cluster.leader().await;
         let after = cluster.members[next].client().status().await.expect("a status").raft_term;
         assert_eq!((next != leader, after), (true, before + 1));
+        assert_eq!(transfers(&cluster, leader).await, transfers_before + 1);
         load.progress(50).await;
         cluster.start().await;
     }
@@ -112,4 +120,19 @@ async fn a_member_that_stops_lets_requests_under_way_finish() {
             assert_eq!(kept.as_deref(), Some("v"), "put {number} was acknowledged");
         }
     }
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_new_member_writes_less_than_four_megabytes() {
+    let mut cluster = Cluster::with_flags(1, &[]).await;
+    let path = format!("/proc/{}/io", cluster.members[0].process().id());
+    let spare = cluster.members[0].data_dir.join("member/wal/spare-0000000000000001");
+    eventually("the next segment is prepared", async || {
+        spare.metadata().ok().filter(|it| it.len() >= 1 << 20)
+    })
+    .await;
+    let counters = std::fs::read_to_string(path).expect("the process is there");
+    let written = counters.lines().find_map(|line| line.strip_prefix("wchar: ")?.parse::<u64>().ok());
+    assert!(written.is_some_and(|bytes| bytes < 4_000_000), "{counters}");
 }

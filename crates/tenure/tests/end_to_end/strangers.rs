@@ -1,7 +1,5 @@
 //! A process that is not a member, and knows only what every answer to a client contains.
 
-use std::time::Duration;
-
 use bytes::{Bytes, BytesMut};
 use tenure_api::pb::etcdserverpb::ResponseHeader;
 use tenure_peer::{
@@ -13,17 +11,15 @@ use tenure_replica::{Forward, PeerMessage};
 use tenure_store::{Command, PutRequest};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::task::JoinSet;
 
 use crate::cluster::Cluster;
-use crate::eventually;
 
-fn node(id: u64) -> NodeId {
+pub(crate) fn node(id: u64) -> NodeId {
     NodeId::new(id).expect("not zero")
 }
 
 /// Sends the handshake of an unknown server.
-async fn introduce(
+pub(crate) async fn introduce(
     port: u16,
     header: &ResponseHeader,
     from: NodeId,
@@ -57,7 +53,7 @@ async fn introduce(
     }
 }
 
-async fn headers(cluster: &Cluster) -> Vec<ResponseHeader> {
+pub(crate) async fn headers(cluster: &Cluster) -> Vec<ResponseHeader> {
     let mut headers = Vec::new();
     for client in cluster.clients() {
         headers.push(client.status().await.expect("a status").header.expect("a header"));
@@ -129,44 +125,4 @@ async fn a_stranger_moves_no_term_and_writes_nothing() {
         assert_eq!(client.get("hello").await.expect("a read"), None);
     }
     cluster.assert_equal().await;
-}
-
-/// Reconnects as soon as it is disconnected.
-async fn besiege(port: u16, header: ResponseHeader, number: u64) {
-    loop {
-        if let Ok(mut stream) = introduce(port, &header, node(1_000_000 + number), Lane::Urgent).await {
-            let _ = stream.read(&mut [0]).await;
-        }
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-}
-
-#[tokio::test]
-async fn strangers_who_come_back_again_and_again_keep_no_member_out() {
-    /// More than the slots of members and strangers together.
-    const STRANGERS: u64 = 300;
-    let mut cluster = Cluster::of_three().await;
-    let leader = cluster.leader().await;
-    let restarted = (leader + 1) % 3;
-    let headers = headers(&cluster).await;
-    let mut siege = JoinSet::new();
-    for (position, member) in
-        cluster.members.iter().enumerate().filter(|(position, _)| *position != restarted)
-    {
-        for number in 0..STRANGERS {
-            siege.spawn(besiege(member.peer_port, headers[position], number));
-        }
-    }
-    let say = async |cluster: &Cluster| cluster.members[leader].client().put("k", "v").await;
-    say(&cluster).await.expect("the siege has begun");
-    cluster.members[restarted].kill();
-    cluster.launch(restarted);
-    let client = cluster.members[restarted].client();
-    let value = eventually("the member is let in", async || {
-        client.put("k", "through the crowd").await.ok()?;
-        client.get("k").await.ok()?
-    });
-    assert_eq!(value.await, "through the crowd");
-    cluster.assert_equal().await;
-    siege.shutdown().await;
 }

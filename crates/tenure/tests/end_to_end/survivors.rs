@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, DEFAULT_TIMEOUT};
 use crate::load::Load;
 use crate::members::{REMOVED, ask, await_voter, endpoint, id_of};
 
@@ -46,8 +46,10 @@ async fn add_anew(cluster: &mut Cluster, at: &str, position: usize) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_survivor_goes_on_with_everything_and_others_join_it() {
-    let mut cluster = Cluster::with_flags(3, &["--bcrypt-cost", "4", "--snapshot-count", "100"]).await;
+    let mut cluster =
+        Cluster::with_flags(3, &["--bcrypt-cost", "4", "--snapshot-count", "100", DEFAULT_TIMEOUT]).await;
     let leader = cluster.leader().await;
     let (survivor, other) = ((leader + 1) % 3, (leader + 2) % 3);
     let at = endpoint(&cluster, survivor);
@@ -89,7 +91,7 @@ async fn a_survivor_goes_on_with_everything_and_others_join_it() {
     cluster.members[survivor].kill();
     launch_forced(&mut cluster, survivor);
     cluster.healthy().await;
-    assert!(cluster.members[survivor].log().contains("--force-new-cluster is ignored"));
+    cluster.members[survivor].await_log("--force-new-cluster is ignored").await;
     let listed = ask(&at, &["member", "list"]).await.expect("a list");
     assert_eq!(listed.lines().count(), 3, "nobody is thrown out: {listed}");
     ask(&at, &["auth", "enable"]).await.expect("there is a root");

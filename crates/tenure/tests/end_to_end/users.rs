@@ -174,6 +174,7 @@ async fn tokens_that_are_signed_with_a_key_open_every_member_until_users_change(
 /// An empty message to every method: without a token nothing is answered but what everybody may know.
 /// Its token ends all the time, since nothing uses it for longer than a second.
 #[tokio::test]
+#[ignore = "slow"]
 async fn our_own_client_signs_in_whenever_that_is_needed() {
     let cluster = Cluster::with_flags(3, &[&FLAGS[..], &["--auth-token-ttl", "1"]].concat()).await;
     enable(cluster.members[0].client_port).await;
@@ -262,18 +263,19 @@ async fn no_call_is_answered_without_a_token() {
 
 /// As in etcd, a token ends when it is not used.
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_token_that_is_not_used_ends() {
-    let cluster = Cluster::with_flags(1, &["--bcrypt-cost", "4", "--auth-token-ttl", "1"]).await;
+    let cluster = Cluster::with_flags(1, &["--bcrypt-cost", "4", "--auth-token-ttl", "3"]).await;
     let port = cluster.members[0].client_port;
     enable(port).await;
     let ann = sign_in(port, "ann", "ann's").await.expect("a token");
     let mut kv = cluster.members[0].client().kv;
     let read = |token: &str| with(token, get("b", "", false));
-    for _ in 0..8 {
+    for _ in 0..20 {
         kv.range(read(&ann)).await.expect("it is used");
         tokio::time::sleep(Duration::from_millis(250)).await;
     }
-    tokio::time::sleep(Duration::from_millis(1100)).await;
+    tokio::time::sleep(Duration::from_millis(3100)).await;
     assert_eq!(refused(kv.range(read(&ann)).await), ApiError::InvalidAuthToken);
 }
 

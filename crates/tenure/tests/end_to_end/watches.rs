@@ -97,7 +97,7 @@ async fn follow(ports: Vec<u16>, first: usize) -> Vec<Change> {
 
 #[tokio::test]
 async fn watchers_of_every_member_see_each_change_once_while_leaders_are_killed() {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::with_default_timeout().await;
     let ports: Vec<u16> = cluster.members.iter().map(|member| member.client_port).collect();
     let watchers: Vec<_> =
         (0..2 * ports.len()).map(|first| tokio::spawn(follow(ports.clone(), first))).collect();
@@ -196,8 +196,9 @@ async fn streams_end_with_a_status_when_their_member_stops() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_stream_that_needs_a_leader_ends_without_one_and_others_go_on() {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::with_default_timeout().await;
     let port = cluster.members[0].client_port;
     let mut patient = Watcher::open(port).await.expect("a stream");
     patient.create(prefix("w", 0));

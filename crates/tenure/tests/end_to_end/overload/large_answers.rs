@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 use crate::cluster::{Cluster, Member};
-use crate::greed::framed;
+use crate::grpc::framed;
 use crate::process::resident_bytes;
 
 const KEYS: usize = 12_800;
@@ -71,6 +71,7 @@ async fn read(mut answer: RecvStream, pause: Duration, mut take: impl FnMut(&[u8
 }
 
 #[tokio::test]
+#[ignore = "overload"]
 async fn a_large_answer_takes_little_memory_of_the_member() {
     let mut cluster = Cluster::with_flags(1, &[]).await;
     let member = &mut cluster.members[0];

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use h2::SendStream;
 use h2::client::{ResponseFuture, SendRequest};
-use prost::Message;
 use tenure_api::pb::etcdserverpb::request_op::Request;
 use tenure_api::pb::etcdserverpb::watch_request::RequestUnion;
 use tenure_api::pb::etcdserverpb::{
@@ -19,6 +18,7 @@ use tokio::time::timeout;
 
 use crate::cluster::{Cluster, Member};
 use crate::eventually;
+use crate::grpc::framed;
 use crate::process::resident_bytes;
 use crate::users::{enable, sign_in};
 
@@ -27,12 +27,6 @@ const SOON: Duration = Duration::from_secs(10);
 /// The memory for clients, with what they may take until others are closed; and as much as that again for what the allocator does
 /// not give back, and for the member itself.
 const MAX_MEMBER_BYTES: u64 = 2 * (576 << 20);
-
-/// A request as gRPC sends it.
-pub(crate) fn framed(message: &impl Message) -> Bytes {
-    let length = u32::try_from(message.encoded_len()).expect("it is short").to_be_bytes();
-    [&[0], &length[..], &message.encode_to_vec()].concat().into()
-}
 
 /// What a greedy client does on each of its connections.
 #[derive(Clone)]
@@ -123,7 +117,7 @@ async fn assert_unimpressed(cluster: &mut Cluster, greed: Greed, connections: us
         if began.elapsed() >= 3 * SOON * greedy.len() as u32 {
             greedy.push(greed.begin(member.client_port, connections));
         }
-        member.log().contains("closed what takes the most").then_some(())
+        (member.metric("tenure_client_memory_evictions_total", "").await > 0).then_some(())
     })
     .await;
     assert_served(member).await;
@@ -132,6 +126,7 @@ async fn assert_unimpressed(cluster: &mut Cluster, greed: Greed, connections: us
 }
 
 #[tokio::test]
+#[ignore = "overload"]
 async fn requests_that_are_never_complete_keep_nobody_from_being_served() {
     let mut cluster = Cluster::with_flags(1, &[]).await;
     let mut data = framed(&PutRequest { value: vec![7; 1_500_000].into(), ..PutRequest::default() });
@@ -141,6 +136,7 @@ async fn requests_that_are_never_complete_keep_nobody_from_being_served() {
 }
 
 #[tokio::test]
+#[ignore = "overload"]
 async fn idle_streams_keep_nobody_from_being_served() {
     let mut cluster = Cluster::with_flags(1, &[]).await;
     let create = WatchCreateRequest { key: "k".into(), ..WatchCreateRequest::default() };
@@ -150,6 +146,7 @@ async fn idle_streams_keep_nobody_from_being_served() {
 }
 
 #[tokio::test]
+#[ignore = "overload"]
 async fn small_answers_that_nobody_reads_keep_nobody_from_being_served() {
     let mut cluster = Cluster::with_flags(1, &[]).await;
     cluster.members[0].client().put("k", &"v".repeat(200_000)).await.expect("a put");
@@ -159,6 +156,7 @@ async fn small_answers_that_nobody_reads_keep_nobody_from_being_served() {
 }
 
 #[tokio::test]
+#[ignore = "overload"]
 async fn large_reads_of_one_client_keep_nobody_from_reading_much() {
     const KEYS: usize = 1500;
     let mut cluster = Cluster::with_flags(1, &[]).await;
@@ -180,6 +178,7 @@ async fn large_reads_of_one_client_keep_nobody_from_reading_much() {
 }
 
 #[tokio::test]
+#[ignore = "overload"]
 async fn long_lists_of_one_client_keep_nobody_from_being_served() {
     const KEYS_OF_TXN: usize = 100;
     let mut cluster = Cluster::with_flags(1, &[]).await;
@@ -207,6 +206,7 @@ async fn long_lists_of_one_client_keep_nobody_from_being_served() {
 
 /// Each stream is held up, because nobody reads its answers, and its further requests stay in the member's memory.
 #[tokio::test]
+#[ignore = "overload"]
 async fn requests_behind_unread_answers_keep_nobody_from_being_served() {
     let mut cluster = Cluster::with_flags(1, &[]).await;
     let data = framed(&LeaseKeepAliveRequest { id: 1 }).repeat(150_000).into();
@@ -216,8 +216,9 @@ async fn requests_behind_unread_answers_keep_nobody_from_being_served() {
 
 /// Without a quorum nothing is answered, so the renewals of one client pile up: more than a member takes at a time.
 #[tokio::test]
+#[ignore = "overload"]
 async fn renewals_of_one_client_do_not_get_those_of_others_refused() {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::with_default_timeout().await;
     cluster.members[1..].iter_mut().for_each(Member::kill);
     let member = &cluster.members[0];
     let data = framed(&LeaseKeepAliveRequest { id: 1 }).repeat(4000).into();
@@ -236,9 +237,10 @@ async fn renewals_of_one_client_do_not_get_those_of_others_refused() {
 }
 
 #[tokio::test]
+#[ignore = "overload"]
 async fn large_writes_of_one_client_keep_nobody_from_writing() {
-    // A slow disk is not to cost the leader its office here.
-    let cluster = Cluster::with_flags(3, &["--election-timeout=5000"]).await;
+    // Without compaction, a fast disk would let the history reach the quota.
+    let cluster = Cluster::with_flags(3, &["--auto-compaction-retention=1s"]).await;
     let put = PutRequest { key: "greedy".into(), value: vec![7; 1_400_000].into(), ..PutRequest::default() };
     let mut greedy = JoinSet::new();
     for _ in 0..4 {
@@ -264,8 +266,9 @@ async fn large_writes_of_one_client_keep_nobody_from_writing() {
 }
 
 #[tokio::test]
+#[ignore = "overload"]
 async fn a_large_write_that_could_not_wait_is_refused_before_it_has_arrived() {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::with_default_timeout().await;
     // Nothing gets done without a quorum.
     cluster.members[1..].iter_mut().for_each(Member::kill);
     let port = cluster.members[0].client_port;
@@ -287,6 +290,7 @@ async fn a_large_write_that_could_not_wait_is_refused_before_it_has_arrived() {
 }
 
 #[tokio::test]
+#[ignore = "overload"]
 async fn who_tries_passwords_keeps_nobody_from_signing_in() {
     let cluster = Cluster::with_flags(1, &[]).await;
     let port = cluster.members[0].client_port;

@@ -1,0 +1,164 @@
+//! Connections that misbehave, and the limit of file descriptors.
+
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::Request;
+use rustix::process::Signal;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use crate::cluster::Cluster;
+use crate::eventually;
+use crate::grpc::connect;
+
+/// What a client of HTTP/2 sends first.
+pub(crate) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+
+/// Kinds and flags of frames.
+pub(crate) const HEADERS: u8 = 1;
+pub(crate) const SETTINGS: u8 = 4;
+const END_STREAM: u8 = 1;
+const END_HEADERS: u8 = 4;
+
+/// A member with this limit of open files and sockets.
+pub(crate) fn with_limit(limit: u32, command: &Command) -> Command {
+    let mut shell = Command::new("sh");
+    shell.args(["-c", &format!("ulimit -n {limit} && exec \"$0\" \"$@\"")]);
+    shell.arg(command.get_program()).args(command.get_args()).stdin(Stdio::null());
+    for (variable, value) in command.get_envs().filter(|(_, value)| value.is_none()) {
+        assert_eq!(value, None);
+        shell.env_remove(variable);
+    }
+    shell
+}
+
+/// Nobody counts headers before they are complete.
+#[tokio::test]
+async fn headers_without_end_are_refused_soon() {
+    let cluster = Cluster::with_flags(1, &[]).await;
+    let port = cluster.members[0].client_port;
+    let mut connection = TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
+    let headers = [b"GET /version HTTP/1.1\r\nX: ", &vec![b'x'; 64 << 10][..]].concat();
+    let _ = connection.write_all(&headers).await;
+    let mut answer = [0; 12];
+    let answered = timeout(Duration::from_secs(10), connection.read_exact(&mut answer)).await;
+    answered.expect("soon").expect("an answer");
+    assert_eq!(&answer, b"HTTP/1.1 431");
+}
+
+#[tokio::test]
+async fn a_limit_that_cannot_work_is_refused_with_a_sentence() {
+    let mut cluster = Cluster::of(1, &[]);
+    let command = with_limit(100, &cluster.command(0));
+    cluster.members[0].launch(command);
+    assert_eq!(cluster.members[0].ended().await.code(), Some(1));
+    let log = cluster.members[0].log();
+    assert!(
+        log.contains("this process may open 100 files and sockets, and a member needs 192 at least"),
+        "{log}"
+    );
+}
+
+#[tokio::test]
+async fn whoever_only_looks_whether_a_member_listens_is_no_line_of_its_log() {
+    let mut cluster = Cluster::of_three().await;
+    let port = cluster.members[0].peer_port;
+    for _ in 0..10 {
+        drop(TcpStream::connect(("127.0.0.1", port)).await.expect("it listens"));
+    }
+    // The log gets a line about this connection, and still has none about the earlier ones.
+    let mut noise = TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
+    noise.write_all(b"GET / HTTP/1.1\r\n\r\n").await.expect("it reads");
+    let _ = noise.read_to_end(&mut Vec::new()).await;
+    let line = "rejected connection on peer endpoint";
+    let log =
+        eventually("a line", async || Some(cluster.members[0].log()).filter(|log| log.contains(line))).await;
+    assert_eq!(log.matches(line).count(), 1, "{log}");
+    cluster.healthy().await;
+}
+
+/// A client cancels hundreds of requests while the member is paused.
+#[tokio::test]
+async fn requests_that_are_called_off_during_a_pause_take_no_others_with_them() {
+    let mut cluster = Cluster::with_flags(1, &[]).await;
+    let sender = connect(cluster.members[0].client_port).await;
+    let send = async |message: Bytes| {
+        let request = Request::post("http://localhost/etcdserverpb.KV/Range")
+            .header("content-type", "application/grpc")
+            .body(())
+            .expect("a request");
+        let mut sender = sender.clone().ready().await.expect("the connection is there");
+        let (response, mut body) = sender.send_request(request, false).expect("the connection is there");
+        body.send_data(message, true).expect("the connection is there");
+        (response, body)
+    };
+    let range = Bytes::from_static(&[0, 0, 0, 0, 3, 0x0a, 0x01, b'k']);
+    cluster.members[0].process().signal(Signal::STOP);
+    for _ in 0..500 {
+        let (_, mut body) = send(range.clone()).await;
+        // The request is sent before it is cancelled.
+        for _ in 0..3 {
+            tokio::task::yield_now().await;
+        }
+        body.send_reset(h2::Reason::CANCEL);
+    }
+    let (response, _body) = send(range).await;
+    cluster.members[0].process().signal(Signal::CONT);
+    let response = response.await.expect("the connection lives");
+    assert_eq!(response.status(), 200);
+}
+
+/// A frame of HTTP/2.
+pub(crate) fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+    let length = (payload.len() as u32).to_be_bytes();
+    [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+}
+
+/// A whole request: GET, http, /
+pub(crate) fn get_frame(stream: u32) -> Vec<u8> {
+    frame(HEADERS, END_STREAM | END_HEADERS, stream, &[0x82, 0x86, 0x84])
+}
+
+/// The next frame's kind, flags and stream.
+async fn read_frame(connection: &mut TcpStream) -> (u8, u8, u32) {
+    let mut head = [0; 9];
+    connection.read_exact(&mut head).await.expect("the connection lives");
+    let [l0, l1, l2, kind, flags, stream @ ..] = head;
+    let mut payload = vec![0; u32::from_be_bytes([0, l0, l1, l2]) as usize];
+    connection.read_exact(&mut payload).await.expect("the connection lives");
+    (kind, flags, u32::from_be_bytes(stream))
+}
+
+/// The rest of refused uploads arrives when their streams are already forgotten.
+#[tokio::test]
+async fn what_comes_too_late_for_its_request_takes_no_others_with_it() {
+    const DATA: u8 = 0;
+    const GOAWAY: u8 = 7;
+    let cluster = Cluster::with_flags(1, &["--max-concurrent-streams", "2000"]).await;
+    let port = cluster.members[0].client_port;
+    let mut connection = TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
+    // The library's own limit, and some more.
+    let streams = || (0..1100).map(|number| 2 * number + 1);
+    let mut begin = [PREFACE, &frame(SETTINGS, 0, 0, &[])].concat();
+    begin.extend(streams().flat_map(get_frame));
+    connection.write_all(&begin).await.expect("it reads");
+    let mut open = streams().count();
+    while open > 0 {
+        let (_, flags, stream) = read_frame(&mut connection).await;
+        open -= usize::from(stream > 0 && flags & END_STREAM != 0);
+    }
+    let mut late: Vec<u8> = streams().flat_map(|stream| frame(DATA, 0, stream, b"x")).collect();
+    let last = 2 * 1100 + 1;
+    late.extend(get_frame(last));
+    connection.write_all(&late).await.expect("it reads");
+    loop {
+        let (kind, _, stream) = read_frame(&mut connection).await;
+        assert_ne!(kind, GOAWAY);
+        if (kind, stream) == (HEADERS, last) {
+            break;
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! More connections than a member has descriptors for, and a log that nobody reads.
+
+use std::process::Stdio;
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process};
+use tenure_api::pb::etcdserverpb::{PutRequest, ResponseHeader};
+use tenure_peer::Lane;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::cluster::{Cluster, Member};
+use crate::connections::{HEADERS, PREFACE, SETTINGS, frame, get_frame, with_limit};
+use crate::eventually;
+use crate::grpc::connect;
+use crate::http::get;
+use crate::metrics::Scrape;
+use crate::ports::free_ports;
+use crate::strangers::{headers, introduce, node};
+
+const OVER_LIMIT: &str = "tenure_client_connections_over_limit_total";
+
+#[tokio::test]
+#[ignore = "overload"]
+async fn idle_connections_take_no_descriptor_that_the_member_needs() {
+    let mut cluster = Cluster::of(1, &["--snapshot-count", "20"]);
+    let command = with_limit(256, &cluster.command(0));
+    cluster.members[0].launch(command);
+    cluster.healthy().await;
+    let client = cluster.members[0].client();
+    client.put("before", "v").await.expect("a put");
+    let idle = hold_all(&cluster.members[0]).await;
+    let mut puts: JoinSet<Result<_, tonic::Status>> = JoinSet::new();
+    for number in 0..200 {
+        // If more were sent at a time, some would have to wait too long for the others.
+        if puts.len() == 12 {
+            puts.join_next().await.expect("it is there").expect("no panic").expect("a put");
+        }
+        let mut kv = client.kv.clone();
+        let key = format!("k{number}").into();
+        let put = PutRequest { key, value: vec![b'v'; 600_000].into(), ..PutRequest::default() };
+        puts.spawn(async move { kv.put(put).await });
+    }
+    while let Some(put) = puts.join_next().await {
+        put.expect("no panic").expect("a put");
+    }
+    cluster.members[0].await_log("others wait").await;
+    assert_eq!(cluster.members[0].log().matches("others wait").count(), 1, "it says so once");
+    // Waiting connections are accepted when others are closed.
+    drop(idle);
+    cluster.members[0].client().put("after", "v").await.expect("a put");
+    assert!(cluster.members[0].terminate().await.success());
+}
+
+/// Connections with one request each, until there is no place for another.
+async fn hold_all(member: &Member) -> impl Sized + use<> {
+    let begin = [PREFACE, &frame(SETTINGS, 0, 0, &[]), &get_frame(1)].concat();
+    let mut idle = Vec::new();
+    let scraper = connect(member.client_port).await;
+    while Scrape::over(&scraper).await.sum(OVER_LIMIT, "") == 0 {
+        let connection = TcpStream::connect(("127.0.0.1", member.client_port)).await;
+        let mut connection = connection.expect("it listens");
+        // Before its request was seen it would have to go for the next one. The last connection has no answer: it waits.
+        let _ = connection.write_all(&begin).await;
+        let _ = timeout(Duration::from_secs(1), answer(&mut connection)).await;
+        idle.push(connection);
+    }
+    (idle, scraper)
+}
+
+/// Reads frames until an answer begins.
+async fn answer(connection: &mut TcpStream) -> std::io::Result<()> {
+    let mut head = [0; 9];
+    while head[3] != HEADERS {
+        connection.read_exact(&mut head).await?;
+        let [high, middle, low, ..] = head;
+        let length = u32::from_be_bytes([0, high, middle, low]) as usize;
+        connection.read_exact(&mut vec![0; length]).await?;
+    }
+    Ok(())
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+#[ignore = "overload"]
+async fn a_host_that_holds_all_connections_has_to_let_others_in() {
+    let mut cluster = Cluster::of(1, &[]);
+    let command = with_limit(256, &cluster.command(0));
+    cluster.members[0].launch(command);
+    cluster.healthy().await;
+    let port = cluster.members[0].client_port;
+    let first = cluster.members[0].client();
+    first.put("k", "v").await.expect("a put");
+    let _idle = hold_all(&cluster.members[0]).await;
+    for _ in 0..20 {
+        let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
+        socket.bind(([127, 0, 0, 2], 0).into()).expect("all of this network is this machine");
+        let mut other = socket.connect(([127, 0, 0, 1], port).into()).await.expect("it listens");
+        other.write_all(b"GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n").await.expect("it is served");
+        let mut answer = [0; 12];
+        let answered = timeout(Duration::from_secs(10), other.read_exact(&mut answer)).await;
+        answered.expect("soon").expect("an answer");
+        assert_eq!(&answer, b"HTTP/1.1 200");
+    }
+    first.put("k", "v").await.expect("who was there first stays");
+}
+
+/// Connections that ask for nothing, opened again whenever one is closed, at the ports for clients and for probes.
+#[tokio::test]
+#[ignore = "overload"]
+async fn silent_connections_make_room_for_clients_and_probes() {
+    let probes = free_ports(1);
+    let mut cluster = Cluster::of(1, &["--listen-metrics-urls", &format!("http://127.0.0.1:{probes}")]);
+    let command = with_limit(256, &cluster.command(0));
+    cluster.members[0].launch(command);
+    cluster.healthy().await;
+    let mut silent = JoinSet::new();
+    for port in [cluster.members[0].client_port, probes] {
+        for _ in 0..150 {
+            let mut connection = TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
+            silent.spawn(async move {
+                loop {
+                    let _ = connection.write_all(PREFACE).await;
+                    let _ = connection.read(&mut [0]).await;
+                    // Slower than a client that has something to say.
+                    tokio::time::sleep(Duration::from_secs(1)).await;
+                    connection = TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
+                }
+            });
+        }
+    }
+    for number in 0..10 {
+        cluster.members[0].client().put("k", &number.to_string()).await.expect("a put");
+        assert_eq!(get(probes, "/livez").await.0, 200);
+    }
+    assert_eq!(Scrape::of(probes).await.sum(OVER_LIMIT, ""), 0);
+}
+
+#[tokio::test]
+#[ignore = "overload"]
+async fn a_log_that_nobody_reads_holds_up_neither_requests_nor_the_end() {
+    let cluster = Cluster::of(1, &[]);
+    let mut command = cluster.command(0);
+    let mut child = command.stderr(Stdio::piped()).spawn().expect("the binary starts");
+    let client = cluster.members[0].client();
+    eventually("it serves", async || client.get("k").await.ok()).await;
+    // Each causes a line, all together more than fits into a pipe.
+    for _ in 0..1500 {
+        let mut noise =
+            TcpStream::connect(("127.0.0.1", cluster.members[0].peer_port)).await.expect("it listens");
+        let _ = noise.write_all(b"GET / HTTP/1.1\r\n\r\n").await;
+        let _ = noise.read_to_end(&mut Vec::new()).await;
+    }
+    client.put("k", "v").await.expect("a put");
+    kill_process(Pid::from_child(&child), Signal::TERM).expect("the process is there");
+    let status = eventually("it ends", async || child.try_wait().expect("a child can be waited for")).await;
+    assert!(status.success());
+}
+
+/// Reconnects as soon as it is disconnected.
+async fn besiege(port: u16, header: ResponseHeader, number: u64) {
+    loop {
+        if let Ok(mut stream) = introduce(port, &header, node(1_000_000 + number), Lane::Urgent).await {
+            let _ = stream.read(&mut [0]).await;
+        }
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "overload"]
+async fn strangers_who_come_back_again_and_again_keep_no_member_out() {
+    /// More than the slots of members and strangers together.
+    const STRANGERS: u64 = 300;
+    let mut cluster = Cluster::of_three().await;
+    let leader = cluster.leader().await;
+    let restarted = (leader + 1) % 3;
+    let headers = headers(&cluster).await;
+    let mut siege = JoinSet::new();
+    for (position, member) in
+        cluster.members.iter().enumerate().filter(|(position, _)| *position != restarted)
+    {
+        for number in 0..STRANGERS {
+            siege.spawn(besiege(member.peer_port, headers[position], number));
+        }
+    }
+    let say = async |cluster: &Cluster| cluster.members[leader].client().put("k", "v").await;
+    say(&cluster).await.expect("the siege has begun");
+    cluster.members[restarted].kill();
+    cluster.launch(restarted);
+    let client = cluster.members[restarted].client();
+    let value = eventually("the member is let in", async || {
+        client.put("k", "through the crowd").await.ok()?;
+        client.get("k").await.ok()?
+    });
+    assert_eq!(value.await, "through the crowd");
+    cluster.assert_equal().await;
+    siege.shutdown().await;
+}
