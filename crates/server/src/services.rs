@@ -10,14 +10,8 @@ use std::time::Duration;
 use axum::Router;
 use axum::http::{Request, Response};
 use hyper::body::Incoming;
-use tenure_api::pb::etcdserverpb::auth_server::AuthServer;
-use tenure_api::pb::etcdserverpb::cluster_server::ClusterServer;
-use tenure_api::pb::etcdserverpb::kv_server::{Kv, KvServer};
-use tenure_api::pb::etcdserverpb::lease_server::LeaseServer;
-use tenure_api::pb::etcdserverpb::maintenance_server::MaintenanceServer;
+use tenure_api::pb::etcdserverpb::kv_server::Kv;
 use tenure_api::pb::etcdserverpb::watch_server::SERVICE_NAME as WATCH;
-use tenure_api::pb::v3electionpb::election_server::ElectionServer;
-use tenure_api::pb::v3lockpb::lock_server::LockServer;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::Service as _;
@@ -39,6 +33,7 @@ use crate::kv::KvService;
 use crate::lease::LeaseService;
 use crate::lock::LockService;
 use crate::maintenance::MaintenanceService;
+use crate::methods::Handlers;
 use crate::metrics::Metered;
 use crate::requests::Counted;
 use crate::saved_snapshot::Snapshots;
@@ -53,16 +48,8 @@ type CallRequest = Request<Metered<Counted<Input>>>;
 #[derive(Clone)]
 pub(crate) struct Services {
     handle: Handle,
-    auth: AuthServer<AuthService>,
-    kv: KvServer<KvService>,
-    /// The handlers of `kv`.
-    keys: Arc<KvService>,
-    maintenance: MaintenanceServer<MaintenanceService>,
-    cluster: ClusterServer<ClusterService>,
+    handlers: Arc<Handlers>,
     watch: WatchServer,
-    lease: LeaseServer<LeaseService>,
-    lock: LockServer<LockService>,
-    election: ElectionServer<ElectionService>,
     health: HealthServer<HealthService>,
     endpoints: Router,
     max_message_bytes: usize,
@@ -76,8 +63,6 @@ pub(crate) struct Services {
 impl Services {
     pub(crate) async fn new(handle: &Handle, config: &Config, on_log_level: OnLogLevel) -> Services {
         let max_bytes = oversize::max_message_bytes(config.max_request_bytes);
-        let keys = Arc::new(KvService { handle: handle.clone() });
-        let kv = KvServer::from_arc(keys.clone()).max_decoding_message_size(max_bytes);
         let transfer_timeout = Duration::from_millis(config.election_timeout_ms * 2);
         let quota_bytes = config.quota_bytes.map_or(0, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX));
         let maintenance = MaintenanceService {
@@ -86,12 +71,16 @@ impl Services {
             quota_bytes,
             snapshots: Snapshots::default(),
         };
-        let cluster = ClusterService { handle: handle.clone() };
-        let lease = LeaseServer::new(LeaseService::new(handle.clone())).max_decoding_message_size(max_bytes);
-        let lock =
-            LockServer::new(LockService { handle: handle.clone() }).max_decoding_message_size(max_bytes);
-        let election = ElectionServer::new(ElectionService { handle: handle.clone() })
-            .max_decoding_message_size(max_bytes);
+        let handlers = Handlers {
+            kv: KvService { handle: handle.clone() },
+            lease: LeaseService::new(handle.clone()),
+            cluster: ClusterService { handle: handle.clone() },
+            maintenance,
+            auth: AuthService { handle: handle.clone() },
+            lock: LockService { handle: handle.clone() },
+            election: ElectionService { handle: handle.clone() },
+            max_message_bytes: max_bytes,
+        };
         let reporter = HealthReporter::new();
         reporter.set_service_status("", tonic_health::ServingStatus::Serving).await;
         let health = HealthServer::new(HealthService::from_health_reporter(reporter));
@@ -99,20 +88,9 @@ impl Services {
         let endpoints = http::router(handle.clone())
             .merge(health::router(handle.clone()))
             .merge(debugging::router(handle.clone(), on_log_level));
-        let auth =
-            AuthServer::new(AuthService { handle: handle.clone() }).max_decoding_message_size(max_bytes);
         Services {
             handle: handle.clone(),
-            auth: auth.accept_compressed(encoding).send_compressed(encoding),
-            kv: kv.accept_compressed(encoding).send_compressed(encoding),
-            keys,
-            maintenance: MaintenanceServer::new(maintenance)
-                .accept_compressed(encoding)
-                .send_compressed(encoding),
-            cluster: ClusterServer::new(cluster).accept_compressed(encoding).send_compressed(encoding),
-            lease: lease.accept_compressed(encoding).send_compressed(encoding),
-            lock: lock.accept_compressed(encoding).send_compressed(encoding),
-            election: election.accept_compressed(encoding).send_compressed(encoding),
+            handlers: Arc::new(handlers),
             watch: WatchServer::new(handle.clone(), max_bytes),
             health: health.accept_compressed(encoding).send_compressed(encoding),
             endpoints: endpoints.fallback(http::not_found).with_state(()),
@@ -189,7 +167,7 @@ impl Services {
 
     /// Passes a request to its handler: the most frequent ones directly, the others through the library.
     fn call(&self, service: Service, request: CallRequest) -> Call {
-        let (kv, max_bytes) = (self.keys.clone(), self.max_message_bytes);
+        let (handlers, max_bytes) = (self.handlers.clone(), self.max_message_bytes);
         let fits = move |length| oversize::check(length, max_bytes);
         let has_room = || {
             let (writes, mut is_first_piece) = (self.handle.shared.writes.clone(), true);
@@ -204,13 +182,17 @@ impl Services {
             .strip_prefix("/etcdserverpb.KV/")
             .filter(|_| grpc::is_plain(request.headers()))
         {
-            Some("Range") => unary::call(request, fits, |it| async move { kv.range(it).await }),
-            Some("Put") => unary::call(request, has_room(), |it| async move { kv.put(it).await }),
-            Some("Txn") => unary::call(request, has_room(), |it| async move { kv.txn(it).await }),
+            Some("Range") => unary::call(request, fits, |it| async move { handlers.kv.range(it).await }),
+            Some("Put") => unary::call(request, has_room(), |it| async move { handlers.kv.put(it).await }),
+            Some("Txn") => unary::call(request, has_room(), |it| async move { handlers.kv.txn(it).await }),
             Some(_) | None => {
-                let call = async |request| {
-                    let Ok(response) = service.call(request).await;
-                    response
+                let call = async move |request: CallRequest| match service {
+                    Service::Handlers => handlers.call(request.map(Body::new)).await,
+                    Service::Watch(watch) => watch.call(request).await,
+                    Service::Health(mut health) => {
+                        let Ok(response) = health.call(request).await;
+                        response
+                    }
                 };
                 Box::pin(async { Ok(grpc::as_grpc_go(request, call).await) })
             }
@@ -221,16 +203,8 @@ impl Services {
     fn find(&self, path: &str) -> Option<Service> {
         let (service, _) = grpc::service_and_method(path)?;
         match service {
-            KvServer::<KvService>::NAME => Some(Service::Kv(self.kv.clone())),
-            AuthServer::<AuthService>::NAME => Some(Service::Auth(self.auth.clone())),
-            MaintenanceServer::<MaintenanceService>::NAME => {
-                Some(Service::Maintenance(self.maintenance.clone()))
-            }
-            ClusterServer::<ClusterService>::NAME => Some(Service::Cluster(self.cluster.clone())),
+            name if Handlers::has_service(name) => Some(Service::Handlers),
             WATCH => Some(Service::Watch(self.watch.clone())),
-            LeaseServer::<LeaseService>::NAME => Some(Service::Lease(self.lease.clone())),
-            LockServer::<LockService>::NAME => Some(Service::Lock(self.lock.clone())),
-            ElectionServer::<ElectionService>::NAME => Some(Service::Election(self.election.clone())),
             HealthServer::<HealthService>::NAME => Some(Service::Health(self.health.clone())),
             _ => None,
         }
@@ -239,31 +213,10 @@ impl Services {
 
 /// A service of gRPC.
 enum Service {
-    Auth(AuthServer<AuthService>),
-    Kv(KvServer<KvService>),
-    Maintenance(MaintenanceServer<MaintenanceService>),
-    Cluster(ClusterServer<ClusterService>),
+    /// One of those in [`Handlers`].
+    Handlers,
     Watch(WatchServer),
-    Lease(LeaseServer<LeaseService>),
-    Lock(LockServer<LockService>),
-    Election(ElectionServer<ElectionService>),
     Health(HealthServer<HealthService>),
-}
-
-impl Service {
-    fn call(self, request: CallRequest) -> Call {
-        match self {
-            Service::Auth(mut auth) => auth.call(request),
-            Service::Kv(mut kv) => kv.call(request),
-            Service::Maintenance(mut maintenance) => maintenance.call(request),
-            Service::Cluster(mut cluster) => cluster.call(request),
-            Service::Watch(watch) => Box::pin(async { Ok(watch.call(request).await) }),
-            Service::Lease(mut lease) => lease.call(request),
-            Service::Lock(mut lock) => lock.call(request),
-            Service::Election(mut election) => election.call(request),
-            Service::Health(mut health) => health.call(request),
-        }
-    }
 }
 
 /// What a port serves.
