@@ -1,7 +1,8 @@
 //! Sends requests to endpoints, and turns failures into messages that say what to do next.
 
+use std::cell::Cell;
 use std::error::Error;
-use std::future::Future;
+use std::pin::Pin;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
@@ -76,18 +77,38 @@ pub(crate) async fn open(options: &Options, endpoint: &str) -> Result<Connection
     with_deadline(options.command_timeout, sign_in(options, channel)).await
 }
 
+/// A call whose response goes elsewhere. With it, connecting, authenticating and retrying are compiled once, not for
+/// each command.
+type Call<'a> = dyn Fn(Connection) -> Pin<Box<dyn Future<Output = Result<(), Status>> + 'a>> + 'a;
+
+/// The [`Call`] that leaves the response of `call` in `response`.
+fn erase<'a, T>(
+    call: &'a impl AsyncFn(Connection) -> Result<T, Status>,
+    response: &'a Cell<Option<T>>,
+) -> Box<Call<'a>> {
+    Box::new(move |connection| {
+        Box::pin(async move { call(connection).await.map(|it| response.set(Some(it))) })
+    })
+}
+
 /// Sends a request to the first endpoint that answers.
 pub(crate) async fn request<T>(
     options: &Options,
     kind: Kind,
     call: impl AsyncFn(Connection) -> Result<T, Status>,
 ) -> Result<T, Failure> {
+    let response = Cell::new(None);
+    Box::pin(try_endpoints(options, kind, &*erase(&call, &response))).await?;
+    Ok(response.into_inner().expect("the call has succeeded"))
+}
+
+async fn try_endpoints(options: &Options, kind: Kind, call: &Call<'_>) -> Result<(), Failure> {
     let mut failures = Vec::new();
     for endpoint in options.endpoints()? {
         match connect(options, endpoint).await {
             Err(reason) => failures.push(format!("{endpoint}: {reason}")),
-            Ok(channel) => match with_deadline(options.command_timeout, ask(options, channel, &call)).await {
-                Ok(answer) => return Ok(answer),
+            Ok(channel) => match ask(options, channel, call).await {
+                Ok(()) => return Ok(()),
                 Err(status) if kind == Kind::Read && status.code() == Code::Unavailable => {
                     failures.push(format!("{endpoint}: {}", describe(&status)));
                 }
@@ -132,17 +153,18 @@ pub(crate) async fn request_of<T>(
     endpoint: &str,
     call: impl AsyncFn(Connection) -> Result<T, Status>,
 ) -> Result<T, String> {
-    let channel = connect(options, endpoint).await?;
-    let answer = with_deadline(options.command_timeout, ask(options, channel, &call)).await;
-    answer.map_err(|status| describe(&status))
+    let response = Cell::new(None);
+    Box::pin(try_endpoint(options, endpoint, &*erase(&call, &response))).await?;
+    Ok(response.into_inner().expect("the call has succeeded"))
 }
 
-async fn ask<T>(
-    options: &Options,
-    channel: Channel,
-    call: &impl AsyncFn(Connection) -> Result<T, Status>,
-) -> Result<T, Status> {
-    call(sign_in(options, channel).await?).await
+async fn try_endpoint(options: &Options, endpoint: &str, call: &Call<'_>) -> Result<(), String> {
+    let channel = connect(options, endpoint).await?;
+    ask(options, channel, call).await.map_err(|status| describe(&status))
+}
+
+async fn ask(options: &Options, channel: Channel, call: &Call<'_>) -> Result<(), Status> {
+    with_deadline(options.command_timeout, async { call(sign_in(options, channel).await?).await }).await
 }
 
 pub(super) async fn with_deadline<T>(
