@@ -17,4 +17,4 @@ pub mod session;
 pub use error::ApiError;
 
 /// The .proto files as a `google.protobuf.FileDescriptorSet`, for what handles messages by their names.
-pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
+pub const DESCRIPTORS: &[u8] = include_bytes!("generated/descriptors.bin");

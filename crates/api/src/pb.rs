@@ -3,29 +3,29 @@
 /// The key-value pair (`mvccpb`).
 #[allow(missing_docs, unreachable_pub, unused_qualifications, clippy::pedantic)]
 pub mod mvccpb {
-    tonic::include_proto!("mvccpb");
+    include!("generated/mvccpb.rs");
 }
 
 /// Users' permissions (`authpb`).
 #[allow(missing_docs, unreachable_pub, unused_qualifications, clippy::pedantic)]
 pub mod authpb {
-    tonic::include_proto!("authpb");
+    include!("generated/authpb.rs");
 }
 
 /// Requests, responses and services (`etcdserverpb`).
 #[allow(missing_docs, unreachable_pub, unused_qualifications, clippy::pedantic)]
 pub mod etcdserverpb {
-    tonic::include_proto!("etcdserverpb");
+    include!("generated/etcdserverpb.rs");
 }
 
 /// Locks (`v3lockpb`).
 #[allow(missing_docs, unreachable_pub, unused_qualifications, clippy::pedantic)]
 pub mod v3lockpb {
-    tonic::include_proto!("v3lockpb");
+    include!("generated/v3lockpb.rs");
 }
 
 /// Elections (`v3electionpb`).
 #[allow(missing_docs, unreachable_pub, unused_qualifications, clippy::pedantic)]
 pub mod v3electionpb {
-    tonic::include_proto!("v3electionpb");
+    include!("generated/v3electionpb.rs");
 }

@@ -3,4 +3,4 @@
 
 #![allow(missing_docs, unreachable_pub, unused_qualifications, clippy::pedantic)]
 
-include!(concat!(env!("OUT_DIR"), "/tenure.peer.v1.rs"));
+include!("generated/tenure.peer.v1.rs");

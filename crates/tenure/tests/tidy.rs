@@ -62,6 +62,7 @@ fn rust_files_below(folder: &Path) -> Vec<(String, String)> {
     files_below(folder)
         .into_iter()
         .filter(|path| path.extension().is_some_and(|extension| extension == "rs"))
+        .filter(|path| !path.parent().is_some_and(|directory| directory.ends_with("generated")))
         .map(|path| {
             let name = path.strip_prefix(&root).expect("below the root").display().to_string();
             (name, fs::read_to_string(path).expect("source is text"))
@@ -149,7 +150,7 @@ fn no_file_has_outgrown_one_main_thing() {
 #[test]
 fn every_source_file_says_first_what_it_is() {
     for (file, source) in rust_files_below(&root().join("crates")) {
-        if file.ends_with("build.rs") || file.contains("/src/") {
+        if file.contains("/src/") {
             assert!(source.starts_with("//!"), "{file} does not begin with what it is");
         }
     }
