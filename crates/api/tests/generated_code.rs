@@ -32,7 +32,11 @@ fn the_generated_code_is_up_to_date() {
         if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
             fs::write(&checked_in, generated).expect("it can be written");
         } else {
-            assert!(fs::read(&checked_in).is_ok_and(|it| it == generated), "{} is stale", checked_in.display());
+            assert!(
+                fs::read(&checked_in).is_ok_and(|it| it == generated),
+                "{} is stale",
+                checked_in.display()
+            );
         }
     }
 }

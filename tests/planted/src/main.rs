@@ -24,7 +24,7 @@ use tree::{Source, VARIABLE};
 
 const USAGE: &str =
     "tests/planted/run [--only NAME…] [--tenth K] [--max-seeds N] [--from N] [--head] [--write] [--list]
-    [--unproven]
+    [--build] [--unproven]
 
   --only NAME…   these faults alone
   --tenth K      every tenth of them, the K-th and so on
@@ -33,6 +33,7 @@ const USAGE: &str =
   --head         plant them in what was committed last, not in the files as they are
   --write        put the table into docs/planted-faults.md (only with all faults)
   --list         say what there is, and do nothing
+  --build        plant and build them, and hunt none
   --unproven     hunt those that are known not to be found: has that changed?";
 const DEFAULT_MAX_SEEDS: u64 = 10_000;
 /// Without a fault.
@@ -50,6 +51,7 @@ struct Arguments {
     source: Source,
     write: bool,
     list: bool,
+    build: bool,
     unproven: bool,
 }
 
@@ -73,6 +75,7 @@ fn parse(words: impl Iterator<Item = String>) -> Result<Arguments, String> {
         source: Source::WorkingTree,
         write: false,
         list: false,
+        build: false,
         unproven: false,
     };
     let mut words = words.peekable();
@@ -85,6 +88,7 @@ fn parse(words: impl Iterator<Item = String>) -> Result<Arguments, String> {
             "--head" => arguments.source = Source::Head,
             "--write" => arguments.write = true,
             "--list" => arguments.list = true,
+            "--build" => arguments.build = true,
             "--unproven" => arguments.unproven = true,
             "--only" => {
                 while let Some(name) = words.next_if(|word| !word.starts_with("--")) {
@@ -118,6 +122,9 @@ fn run(arguments: &Arguments) -> Result<bool, String> {
     // All faults are planted, even if only some are tested: so every run checks that they still apply.
     let binary = tree::build(&root, &target_dir(&root), arguments.source, &faults)?;
     println!("{} faults planted and built in {} s", faults.len(), began.elapsed().as_secs());
+    if arguments.build {
+        return Ok(true);
+    }
     // Not needed when a single fault is tested repeatedly.
     let is_sound = !arguments.only.is_empty() || hunt_nothing(&binary, arguments.from);
     let rows: Vec<Row<'_>> = chosen.into_iter().map(|fault| hunt_one(&binary, fault, arguments)).collect();
