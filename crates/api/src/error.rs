@@ -5,6 +5,8 @@
 //! [`ApiError::LeaderChanged`] or [`ApiError::NoLeader`]: use these two only if the write was certainly not
 //! done, and a timeout or [`ApiError::Stopped`] if that is not known.
 //!
+//! Texts that begin with `tenure: ` are ours, for conditions in which etcd does not answer at all.
+//!
 //! Source: etcd 3.7.3, `api/v3rpc/rpctypes/error.go`; `tests/etcd_3_7_3_errors.tsv` was taken from there.
 
 use tonic::{Code, Status};
@@ -55,6 +57,7 @@ table! {
     Compacted, OutOfRange, "etcdserver: mvcc: required revision has been compacted";
     FutureRevision, OutOfRange, "etcdserver: mvcc: required revision is a future revision";
     NoSpace, ResourceExhausted, "etcdserver: mvcc: database space exceeded";
+    NotCaughtUp, Unavailable, "tenure: this member has not caught up with a leader since it started, so its data may be incomplete: start a majority of the members, or, if they are lost for good, restart this one with --force-new-cluster";
     RangeStreamSortOrder, Unimplemented, "RangeStream does not support custom sort orders";
     RangeStreamRevisionFilter, Unimplemented, "RangeStream does not support revision filters";
 
@@ -175,8 +178,8 @@ mod tests {
     fn codes_and_texts_are_those_of_etcd() {
         // Go spells the code `Canceled`, tonic `Cancelled`; both use number 1.
         let name = |code: Code| format!("{code:?}").replace("Cancelled", "Canceled");
-        let mut ours: Vec<_> =
-            ApiError::ALL.iter().map(|error| (name(error.code()), error.message())).collect();
+        let shared = ApiError::ALL.iter().filter(|error| !error.message().starts_with("tenure: "));
+        let mut ours: Vec<_> = shared.map(|error| (name(error.code()), error.message())).collect();
         let mut theirs: Vec<_> =
             rows_of_etcd().into_iter().map(|(code, text)| (code.to_owned(), text)).collect();
         ours.sort();

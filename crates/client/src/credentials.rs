@@ -100,8 +100,9 @@ impl SignedIn {
 
     /// Whether a call was refused because its token has ended, or because users were enabled since: then it can be made again.
     pub(crate) fn has_ended(&self, status: &Status) -> bool {
-        let has_ended = !self.credentials.user.is_empty()
-            && (is(status, ApiError::InvalidAuthToken) || is(status, ApiError::UserEmpty));
+        let errors = [ApiError::InvalidAuthToken, ApiError::AuthOldRevision, ApiError::UserEmpty];
+        let has_ended =
+            !self.credentials.user.is_empty() && errors.into_iter().any(|error| is(status, error));
         if has_ended {
             self.set(State::Out);
         }

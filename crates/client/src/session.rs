@@ -176,7 +176,7 @@ impl Session {
             Ok(answer) => return Ok(answer),
             // An earlier attempt, whose answer was lost, may have been executed.
             Err(ClientError::Refused(status))
-                if attempts.load(Ordering::Relaxed) > 1 && is(&status, ApiError::PermissionDenied) =>
+                if attempts.load(Ordering::Relaxed) > 1 && !covers_all_attempts(&status) =>
             {
                 ClientError::NoAnswer(status)
             }
@@ -206,6 +206,26 @@ fn as_session_error(error: ClientError) -> ClientError {
 
 fn is(status: &Status, error: ApiError) -> bool {
     ApiError::from_message(status.message()) == Some(error)
+}
+
+/// Whether a refusal also answers the earlier attempts of a write: it is the result that the session has kept, or it
+/// says what has become of the session. Any other one, such as a lack of space or of rights, is about one attempt alone.
+fn covers_all_attempts(status: &Status) -> bool {
+    const KEPT: [ApiError; 11] = [
+        ApiError::EmptyKey,
+        ApiError::KeyNotFound,
+        ApiError::ValueProvided,
+        ApiError::LeaseProvided,
+        ApiError::LeaseNotFound,
+        ApiError::LeaseExist,
+        ApiError::LeaseTtlTooLarge,
+        ApiError::DuplicateKey,
+        ApiError::Compacted,
+        ApiError::FutureRevision,
+        ApiError::InvalidSortOption,
+    ];
+    KEPT.into_iter().any(|error| is(status, error))
+        || matches!(SessionError::of(status), Some(SessionError::NotFound | SessionError::AnswerNotKept))
 }
 
 /// The revision of an answer.
@@ -260,4 +280,18 @@ async fn renew(client: Client, lease: i64, ttl: Duration, granted: Instant, over
         }
     }
     let _ = over.send(true);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_that_is_not_kept_says_nothing_about_earlier_attempts() {
+        for error in [ApiError::NoSpace, ApiError::NotSupportedForLearner, ApiError::PermissionDenied] {
+            assert!(!covers_all_attempts(&error.into()), "{error}");
+        }
+        assert!(!covers_all_attempts(&SessionError::TooManyAnswers.into()));
+        assert!(covers_all_attempts(&ApiError::KeyNotFound.into()));
+    }
 }

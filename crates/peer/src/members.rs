@@ -4,6 +4,7 @@ use tenure_raft::Learner;
 use tenure_replica::{
     ChangeAnswer, ChangeMembers, ChangeRefusal, MemberChange, MemberInfo, MembersChanged, RequestId,
 };
+use tenure_store::Caller;
 
 use crate::decode::{index, node_id, term};
 use crate::pb;
@@ -51,7 +52,8 @@ pub(crate) fn change_members(asked: &ChangeMembers) -> pb::ChangeMembers {
         }
     };
     let (boot, number, force) = (asked.boot, asked.number.0, asked.force);
-    pb::ChangeMembers { term: asked.term.0, boot, number, force, change: Some(change) }
+    let caller = asked.caller.as_ref().map(Caller::to_bytes).unwrap_or_default();
+    pb::ChangeMembers { term: asked.term.0, boot, number, force, caller, change: Some(change) }
 }
 
 pub(crate) fn parse_change_members(asked: pb::ChangeMembers) -> Result<ChangeMembers, DecodeError> {
@@ -78,7 +80,9 @@ pub(crate) fn parse_change_members(asked: pb::ChangeMembers) -> Result<ChangeMem
             MemberChange::Publish { id: node_id(publish.id)?, info }
         }
     };
+    let caller = (!asked.caller.is_empty()).then(|| Caller::from_bytes(&asked.caller));
     Ok(ChangeMembers {
+        caller: caller.transpose().map_err(|_| DecodeError::Missing("the caller of a change"))?,
         term: term(asked.term)?,
         boot: asked.boot,
         number: RequestId(asked.number),
@@ -111,6 +115,7 @@ fn refusal(why: &ChangeRefusal) -> pb::ChangeRefused {
         ChangeRefusal::NotCaughtUp => only(Reason::NotCaughtUp),
         ChangeRefusal::TooManyLearners => only(Reason::TooManyLearners),
         ChangeRefusal::NoVoters => only(Reason::NoVoters),
+        ChangeRefusal::PermissionDenied => only(Reason::PermissionDenied),
         &ChangeRefusal::WouldLoseQuorum { needed, of, reachable } => {
             pb::ChangeRefused { needed, of, reachable, ..only(Reason::WouldLoseQuorum) }
         }
@@ -144,6 +149,7 @@ fn parse_refusal(refused: pb::ChangeRefused) -> Result<ChangeRefusal, DecodeErro
         Reason::NotCaughtUp => ChangeRefusal::NotCaughtUp,
         Reason::TooManyLearners => ChangeRefusal::TooManyLearners,
         Reason::NoVoters => ChangeRefusal::NoVoters,
+        Reason::PermissionDenied => ChangeRefusal::PermissionDenied,
         Reason::WouldLoseQuorum => ChangeRefusal::WouldLoseQuorum { needed, of, reachable },
         Reason::Unsafe => ChangeRefusal::Unsafe { why },
     })

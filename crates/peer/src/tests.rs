@@ -211,7 +211,17 @@ fn any_change_members() -> impl Strategy<Value = PeerMessage> {
             .prop_map(|(id, votes, replaces)| MemberChange::Promote { id, votes, replaces }),
     ];
     (any_term(), any::<(u64, u64, bool)>(), change).prop_map(|(term, (boot, number, force), change)| {
-        PeerMessage::ChangeMembers(ChangeMembers { term, boot, number: RequestId(number), change, force })
+        let user =
+            tenure_store::Caller::User { name: "ann".into(), proof: tenure_store::Proof::Credential(boot) };
+        let caller = (number % 2 == 0).then_some(user);
+        PeerMessage::ChangeMembers(ChangeMembers {
+            term,
+            boot,
+            number: RequestId(number),
+            change,
+            force,
+            caller,
+        })
     })
 }
 
@@ -224,6 +234,7 @@ fn any_members_changed() -> impl Strategy<Value = PeerMessage> {
         Just(ChangeRefusal::NotCaughtUp),
         Just(ChangeRefusal::TooManyLearners),
         Just(ChangeRefusal::NoVoters),
+        Just(ChangeRefusal::PermissionDenied),
         numbers.prop_map(|(needed, of, reachable)| ChangeRefusal::WouldLoseQuorum { needed, of, reachable }),
         ".{0,30}".prop_map(|why| ChangeRefusal::Unsafe { why }),
     ];
@@ -444,7 +455,7 @@ fn addresses_that_are_too_long_are_left_out() {
 fn a_promotion_to_no_vote_is_refused() {
     let promote = pb::PromoteMember { id: 1, votes: Some(0), replaces: None };
     let change = Some(pb::change_members::Change::Promote(promote));
-    let asked = pb::ChangeMembers { term: 1, boot: 1, number: 1, force: false, change };
+    let asked = pb::ChangeMembers { term: 1, boot: 1, number: 1, force: false, change, caller: Bytes::new() };
     let refused = decoded(pb::frame::Body::ChangeMembers(asked));
     assert_eq!(refused, Err(DecodeError::OutOfRange("a number of votes")));
 }

@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use tenure_raft::{Index, NodeId, Term, Time};
+use tenure_store::Caller;
 
 use crate::job::{Failure, RequestId};
 use crate::member_changes::{ChangeAnswer, ChangeRefusal, MemberChange};
@@ -22,8 +23,7 @@ const MAX_ANSWERS: usize = 4_096;
 /// A change that this member was asked for.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct PendingChange {
-    change: MemberChange,
-    force: bool,
+    task: ChangeTask,
     deadline: Time,
     /// Whether the leader may be asked: see [`ChangeRequests::allow`].
     is_allowed: bool,
@@ -36,11 +36,12 @@ struct PendingChange {
 /// Identifies a request at the leader: the asked member, its boot, and its number for the request.
 pub(crate) type Requester = (NodeId, u64, RequestId);
 
-/// A change that this member makes as the leader.
+/// A change, as the leader is asked for it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ChangeTask {
     pub(crate) change: MemberChange,
     pub(crate) force: bool,
+    pub(crate) caller: Option<Caller>,
 }
 
 /// The pending changes.
@@ -57,17 +58,11 @@ pub(crate) struct ChangeRequests {
 /// At the asked member.
 impl ChangeRequests {
     /// Takes a request; false if too many wait.
-    pub(crate) fn insert(
-        &mut self,
-        request: RequestId,
-        deadline: Time,
-        change: MemberChange,
-        force: bool,
-    ) -> bool {
+    pub(crate) fn insert(&mut self, request: RequestId, deadline: Time, task: ChangeTask) -> bool {
         let has_room = self.pending.len() < MAX_CHANGES;
         if has_room {
             let (is_allowed, last_sent, done_at) = (false, None, None);
-            let pending = PendingChange { change, force, deadline, is_allowed, last_sent, done_at };
+            let pending = PendingChange { task, deadline, is_allowed, last_sent, done_at };
             self.pending.insert(request, pending);
         }
         has_room
@@ -82,7 +77,7 @@ impl ChangeRequests {
     pub(crate) fn allow(&mut self, request: RequestId) -> Option<&MemberChange> {
         let pending = self.pending.get_mut(&request)?;
         pending.is_allowed = true;
-        Some(&pending.change)
+        Some(&pending.task.change)
     }
 
     /// The request was answered.
@@ -91,12 +86,7 @@ impl ChangeRequests {
     }
 
     /// The requests to send to the leader of `term` now, for the first time or again.
-    pub(crate) fn take_due(
-        &mut self,
-        now: Time,
-        term: Term,
-        repeat_us: u64,
-    ) -> Vec<(RequestId, MemberChange, bool)> {
+    pub(crate) fn take_due(&mut self, now: Time, term: Term, repeat_us: u64) -> Vec<(RequestId, ChangeTask)> {
         let is_due = |pending: &PendingChange| {
             let waits = pending.last_sent.is_some_and(|(at, of)| of == term && at.after(repeat_us) > now);
             pending.is_allowed && pending.done_at.is_none() && !waits
@@ -104,7 +94,7 @@ impl ChangeRequests {
         let due = self.pending.iter_mut().filter(|(_, pending)| is_due(pending));
         due.map(|(&request, pending)| {
             pending.last_sent = Some((now, term));
-            (request, pending.change.clone(), pending.force)
+            (request, pending.task.clone())
         })
         .collect()
     }
@@ -140,7 +130,7 @@ impl ChangeRequests {
         is_own_removal: impl Fn(&MemberChange) -> bool,
     ) -> Vec<RequestId> {
         let is_done = |pending: &PendingChange| {
-            pending.done_at.is_some_and(|done_at| done_at <= applied || is_own_removal(&pending.change))
+            pending.done_at.is_some_and(|done_at| done_at <= applied || is_own_removal(&pending.task.change))
         };
         self.pending.extract_if(.., |_, pending| is_done(pending)).map(|(request, _)| request).collect()
     }

@@ -99,6 +99,9 @@ pub enum ChangeRefusal {
         /// The votes of the members that answered recently.
         reachable: u64,
     },
+    /// Users are enabled, and the caller does not have the role `root`.
+    #[error("permission denied")]
+    PermissionDenied,
     /// The configuration would not be valid for another reason.
     #[error("{why}")]
     Unsafe {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use tenure_raft::{Envelope, Index, Message, NodeId, Term};
-use tenure_store::StateHash;
+use tenure_store::{Caller, StateHash};
 
 use crate::job::RequestId;
 use crate::member_changes::{ChangeAnswer, MemberChange};
@@ -134,6 +134,8 @@ pub struct ChangeMembers {
     pub change: MemberChange,
     /// Make the change even if the reachable members would not be a quorum afterwards.
     pub force: bool,
+    /// The user that has requested it, if the client named one.
+    pub caller: Option<Caller>,
 }
 
 /// The answer to a [`ChangeMembers`].

@@ -78,15 +78,14 @@ fn node_id(id: u64) -> Result<NodeId, ApiError> {
     NodeId::new(id).ok_or(ApiError::MemberNotFound)
 }
 
-impl ClusterService {
-    async fn change(
-        &self,
-        change: MemberChange,
-        force: bool,
-    ) -> Result<(pb::ResponseHeader, Vec<pb::Member>), Status> {
-        let responder = self.handle.change_members(change, force).await?;
-        Ok((responder.cluster_header(), list(&self.handle.status().await?.configuration)))
-    }
+/// Makes a change in the name of the handle's caller. Returns the header of the response, and the members.
+async fn make(
+    handle: &Handle,
+    change: MemberChange,
+    force: bool,
+) -> Result<(pb::ResponseHeader, Vec<pb::Member>), Status> {
+    let responder = handle.change_members(change, force).await?;
+    Ok((responder.cluster_header(), list(&handle.status().await?.configuration)))
 }
 
 #[tonic::async_trait]
@@ -110,13 +109,13 @@ impl Cluster for ClusterService {
     ) -> Result<Response<pb::MemberAddResponse>, Status> {
         self.handle.admit(&request)?;
         let Extras { force, votes, .. } = Extras::of(&request)?;
-        let pb::MemberAddRequest { peer_urls: texts, is_learner } = request.into_inner();
+        let pb::MemberAddRequest { peer_urls: texts, is_learner } = request.get_ref().clone();
         let peer_urls = peer_urls(&texts)?;
         // Practically unique: etcd hashes the time for it.
         let id = node_id(getrandom::u64().map_err(|error| Status::internal(error.to_string()))?)?;
         let learner = if is_learner { Learner::Waits } else { Learner::Joins { votes: votes.unwrap_or(1) } };
         let change = MemberChange::Add { id, peer_urls: peer_urls.clone(), learner };
-        let (header, members) = self.change(change, force).await?;
+        let (header, members) = make(&self.handle.of(&request), change, force).await?;
         let member = pb::Member { id: id.as_u64(), peer_urls, is_learner, ..pb::Member::default() };
         Ok(Response::new(pb::MemberAddResponse { header: Some(header), member: Some(member), members }))
     }
@@ -128,7 +127,7 @@ impl Cluster for ClusterService {
         self.handle.admit(&request)?;
         let Extras { force, .. } = Extras::of(&request)?;
         let id = node_id(request.get_ref().id)?;
-        let (header, members) = self.change(MemberChange::Remove { id }, force).await?;
+        let (header, members) = make(&self.handle.of(&request), MemberChange::Remove { id }, force).await?;
         Ok(Response::new(pb::MemberRemoveResponse { header: Some(header), members }))
     }
 
@@ -137,11 +136,11 @@ impl Cluster for ClusterService {
         request: Request<pb::MemberUpdateRequest>,
     ) -> Result<Response<pb::MemberUpdateResponse>, Status> {
         self.handle.admit(&request)?;
-        let pb::MemberUpdateRequest { id, peer_urls: texts } = request.into_inner();
+        let pb::MemberUpdateRequest { id, peer_urls: texts } = request.get_ref().clone();
         // etcd accepts any text here; but a member with an invalid address would be lost to the
         // others.
         let change = MemberChange::Update { id: node_id(id)?, peer_urls: peer_urls(&texts)? };
-        let (header, members) = self.change(change, false).await?;
+        let (header, members) = make(&self.handle.of(&request), change, false).await?;
         Ok(Response::new(pb::MemberUpdateResponse { header: Some(header), members }))
     }
 
@@ -152,7 +151,7 @@ impl Cluster for ClusterService {
         self.handle.admit(&request)?;
         let Extras { force, votes, replaces } = Extras::of(&request)?;
         let change = MemberChange::Promote { id: node_id(request.get_ref().id)?, votes, replaces };
-        let (header, members) = self.change(change, force).await?;
+        let (header, members) = make(&self.handle.of(&request), change, force).await?;
         Ok(Response::new(pb::MemberPromoteResponse { header: Some(header), members }))
     }
 }

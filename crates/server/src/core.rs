@@ -245,8 +245,8 @@ impl Core {
                 let result = self.replica.transfer_leadership(now, target);
                 self.context.clients.answer(Answer::Transfer(reply, result));
             }
-            Asked::ChangeMembers { change, force, reply } => {
-                let request = self.replica.change_members(now, change, force);
+            Asked::ChangeMembers { change, force, caller, reply } => {
+                let request = self.replica.change_members(now, change, force, caller);
                 self.waiting.changes.insert(request, reply);
             }
         }

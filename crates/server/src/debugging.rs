@@ -17,7 +17,7 @@ use tracing::Level;
 use crate::gateway;
 use crate::handle::Handle;
 use crate::http::{NOSNIFF, not_allowed};
-use crate::users::identify;
+use crate::users::{Credentials, identify};
 
 /// Where etcd had it until 3.4.
 const LOG_LEVEL: &str = "/config/local/log";
@@ -73,7 +73,7 @@ fn raft_status(ReplicaStatus { raft, lags, .. }: &ReplicaStatus) -> Value {
 async fn set_level(handle: Handle, request: Request, on_log_level: OnLogLevel) -> Response {
     let (head, body) = request.into_parts();
     // The table of rules does not have this path, so it needs `root`.
-    if let Err(status) = identify(&handle, LOG_LEVEL, &head.headers, None).await {
+    if let Err(status) = identify(&handle, LOG_LEVEL, &Credentials::new(&head.headers, None)).await {
         return gateway::failed(&status).into_response();
     }
     let body = tokio::time::timeout(crate::requests::MAX_PAUSE, to_bytes(body, MAX_BODY_BYTES)).await;

@@ -5,7 +5,7 @@ use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_api::pb::etcdserverpb::downgrade_request::DowngradeAction;
 use tenure_replica::ReadPoint;
-use tenure_store::{ApiVersion, ClusterCommand};
+use tenure_store::{Access, ApiVersion, ClusterCommand};
 use tonic::Status;
 
 use crate::handle::Handle;
@@ -26,6 +26,7 @@ pub(crate) async fn downgrade(
         DowngradeAction::Validate | DowngradeAction::Enable => Some(parse(&request.version)?),
     };
     let ReadPoint { state, raft_term, .. } = handle.read().await?;
+    handle.permit(&state, Access::Root)?;
     let current = state.downgrade();
     if target.is_some_and(|target| target != TARGET) {
         return Err(ApiError::InvalidDowngradeTargetVersion.into());

@@ -23,7 +23,7 @@ use crate::lease_ids::LeaseIds;
 use crate::metrics::Metrics;
 use crate::session::Serial;
 use crate::shown_state::ShownState;
-use crate::users::{AcceptedTokens, Jwt, Passwords};
+use crate::users::{AcceptedTokens, Credentials, Jwt, Passwords, UsersKnown};
 use crate::watching::Hub;
 use crate::writes::{self, Writes};
 
@@ -53,7 +53,7 @@ pub(crate) struct Shared {
     /// The users as of the last entry that this member has applied.
     pub(crate) users: watch::Receiver<Users>,
     /// Whether these are recent enough to judge callers.
-    pub(crate) users_known: watch::Receiver<bool>,
+    pub(crate) users_known: watch::Receiver<UsersKnown>,
     pub(crate) tokens: AcceptedTokens,
     /// Signs and checks tokens instead of the secret in the state, if there are keys for it.
     pub(crate) jwt: Option<Jwt>,
@@ -90,6 +90,11 @@ impl Handle {
         Handle { caller: request.extensions().get::<Arc<Caller>>().cloned(), ..self.clone() }
     }
 
+    /// The same, in the name of the caller that a stream's credentials identify now.
+    pub(crate) async fn with(&self, credentials: &Credentials) -> Result<Handle, ApiError> {
+        Ok(Handle { caller: credentials.caller(self).await?.map(Arc::new), ..self.clone() })
+    }
+
     /// The same, in the name of the member itself, which may do everything.
     pub(crate) fn as_member(&self) -> Handle {
         let is_needed = self.shared.users.borrow().is_enabled();
@@ -112,6 +117,13 @@ impl Handle {
             return Ok(());
         }
         self.permit(&self.state().await?.0, access)
+    }
+
+    /// This member's current state, if by that state the caller has the role `root`.
+    pub(crate) async fn state_for_root(&self) -> Result<(Snapshot, Responder), Status> {
+        let (state, responder) = self.state().await?;
+        self.permit(&state, Access::Root)?;
+        Ok((state, responder))
     }
 
     /// Checks a request that took `size_bytes` on the wire, and has the cluster execute it.
@@ -175,7 +187,8 @@ impl Handle {
         change: MemberChange,
         force: bool,
     ) -> Result<Responder, Status> {
-        match self.ask(|reply| Asked::ChangeMembers { change, force, reply }).await? {
+        let caller = self.caller().cloned();
+        match self.ask(|reply| Asked::ChangeMembers { change, force, caller, reply }).await? {
             Ok(Changed { raft_term }) => Ok(self.responder(raft_term)),
             Err(ChangeFailure::Refused(why)) => Err(refused_change(&why)),
             Err(ChangeFailure::Failed(failure)) => Err(failed(failure).into()),

@@ -6,7 +6,8 @@
 //! slower, but the cluster does not.
 //!
 //! Hashes of everything and passwords have queues of their own: a list never waits for them. In each queue the clients have
-//! their turns one after another ([`crate::turns`]).
+//! their turns one after another ([`crate::turns`]). The threads for passwords have the normal priority: beside one busy
+//! process, a sign-in would otherwise take ten times as long.
 
 use std::io;
 use std::num::NonZero;
@@ -38,6 +39,7 @@ type Work = Box<dyn FnOnce() + Send>;
 /// The threads, and the permits to use them.
 pub(crate) struct Heavy {
     work: mpsc::Sender<Work>,
+    password_work: mpsc::Sender<Work>,
     reads: Turns,
     hashes: Turns,
     passwords: Turns,
@@ -52,14 +54,9 @@ impl Heavy {
     pub(crate) fn start() -> io::Result<Arc<Heavy>> {
         let cores = thread::available_parallelism().map_or(1, NonZero::get);
         let readers = (cores - 1).max(1);
-        let (work, queue) = mpsc::channel();
-        let queue = Arc::new(Mutex::new(queue));
-        for number in 0..=2 * readers {
-            let queue = queue.clone();
-            thread::Builder::new().name(format!("heavy-{number}")).spawn(move || serve(&queue))?;
-        }
         Ok(Arc::new(Heavy {
-            work,
+            work: start_pool("heavy", readers + 1, NICENESS)?,
+            password_work: start_pool("password", readers, 0)?,
             reads: Turns::new(readers, MAX_WAITING),
             hashes: Turns::new(1, MAX_WAITING_HASHES),
             passwords: Turns::new(readers, MAX_WAITING),
@@ -119,30 +116,21 @@ impl Heavy {
         self.run_in_steps(|_| work())
     }
 
+    /// The same, on the threads for passwords.
+    pub(crate) fn run_for_password<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> oneshot::Receiver<T> {
+        run_on(&self.password_work, MAX_WORK, |_| work())
+    }
+
     /// The same for work that can end early: it is told whether to do so, because the caller has given up, or because it
     /// has taken too long.
     pub(crate) fn run_in_steps<T: Send + 'static>(
         &self,
         work: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,
     ) -> oneshot::Receiver<T> {
-        self.run_for(MAX_WORK, work)
-    }
-
-    fn run_for<T: Send + 'static>(
-        &self,
-        max_work: Duration,
-        work: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,
-    ) -> oneshot::Receiver<T> {
-        let (done, result) = oneshot::channel();
-        self.give(Box::new(move || {
-            if !done.is_closed() {
-                let until = processor_time() + max_work;
-                let result = work(&|| done.is_closed() || processor_time() > until);
-                // The caller may have given up by now; then the result is dropped here.
-                let _ = done.send(result);
-            }
-        }));
-        result
+        run_on(&self.work, MAX_WORK, work)
     }
 
     /// The state has dropped so much of what it contained. Answers that are being sent may still need it.
@@ -157,13 +145,38 @@ impl Heavy {
 
     /// Drops something large on one of the threads.
     pub(crate) fn discard(&self, garbage: impl Send + 'static) {
-        self.give(Box::new(move || drop(garbage)));
+        // Without threads, at shutdown, it is dropped here.
+        let _ = self.work.send(Box::new(move || drop(garbage)));
     }
+}
 
-    fn give(&self, work: Work) {
-        // Without threads, at shutdown, nobody waits for a result any more.
-        let _ = self.work.send(work);
+/// Starts threads that share a queue. They end when its sender is dropped.
+fn start_pool(name: &str, threads: usize, niceness: i32) -> io::Result<mpsc::Sender<Work>> {
+    let (work, queue) = mpsc::channel();
+    let queue = Arc::new(Mutex::new(queue));
+    for number in 0..threads {
+        let queue = queue.clone();
+        thread::Builder::new().name(format!("{name}-{number}")).spawn(move || serve(&queue, niceness))?;
     }
+    Ok(work)
+}
+
+fn run_on<T: Send + 'static>(
+    pool: &mpsc::Sender<Work>,
+    max_work: Duration,
+    work: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,
+) -> oneshot::Receiver<T> {
+    let (done, result) = oneshot::channel();
+    // Without threads, at shutdown, nobody waits for a result any more.
+    let _ = pool.send(Box::new(move || {
+        if !done.is_closed() {
+            let until = processor_time() + max_work;
+            let result = work(&|| done.is_closed() || processor_time() > until);
+            // The caller may have given up by now; then the result is dropped here.
+            let _ = done.send(result);
+        }
+    }));
+    result
 }
 
 /// Runs `work`, which may have to wait for a client again and again, on a thread of its own, with the same low priority.
@@ -181,9 +194,9 @@ fn processor_time() -> Duration {
     clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 
-fn serve(queue: &Mutex<mpsc::Receiver<Work>>) {
+fn serve(queue: &Mutex<mpsc::Receiver<Work>>, niceness: i32) {
     // Best effort: if it is refused, reads run with normal priority.
-    let _ = rustix::process::nice(NICENESS);
+    let _ = rustix::process::nice(niceness);
     loop {
         let work = match queue.lock() {
             Ok(queue) => queue.recv(),
@@ -206,10 +219,10 @@ mod tests {
     async fn work_in_steps_is_told_when_nobody_waits_for_it_any_more_or_it_takes_too_long() {
         let heavy = Heavy::start().expect("threads");
         let until_told = |is_over: &dyn Fn() -> bool| while !is_over() {};
-        heavy.run_for(Duration::from_millis(20), until_told).await.expect("it ends");
+        run_on(&heavy.work, Duration::from_millis(20), until_told).await.expect("it ends");
         let (begins, begun) = oneshot::channel();
         let (ends, ended) = oneshot::channel();
-        let result = heavy.run_for(Duration::from_hours(1), move |is_over| {
+        let result = run_on(&heavy.work, Duration::from_hours(1), move |is_over| {
             let _ = begins.send(());
             until_told(is_over);
             let _ = ends.send(());
@@ -217,6 +230,13 @@ mod tests {
         begun.await.expect("it begins");
         drop(result);
         ended.await.expect("it ends");
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn passwords_are_checked_with_the_normal_priority() {
+        let (heavy, niceness) = (Heavy::start().expect("threads"), || rustix::process::nice(0).ok());
+        assert_eq!(heavy.run_for_password(niceness).await, Ok(niceness()));
     }
 
     #[tokio::test]

@@ -8,7 +8,7 @@ use tenure_replica::{
     ApplyDone, ChangeFailure, Changed, CheckpointDone, Failure, KeptAlive, LogDone, MemberChange,
     PeerMessage, ReadPoint, ReplicaStatus, Written,
 };
-use tenure_store::{Command, Snapshot};
+use tenure_store::{Caller, Command, Snapshot};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use crate::url::Url;
@@ -33,6 +33,7 @@ pub(crate) enum Asked {
     ChangeMembers {
         change: MemberChange,
         force: bool,
+        caller: Option<Caller>,
         reply: oneshot::Sender<Result<Changed, ChangeFailure>>,
     },
 }

@@ -19,6 +19,7 @@ use crate::etcd::failed;
 use crate::handle::{Executed, Handle};
 use crate::lists;
 use crate::session::Serial;
+use crate::users::Credentials;
 
 /// How many renewals of one stream may be under way. The renewals of a client with many leases
 /// share log entries.
@@ -98,7 +99,8 @@ impl Lease for LeaseService {
         self.handle.admit(&request)?;
         let (answers, stream) = mpsc::channel(MAX_ANSWERS);
         let renewing = Renewing {
-            handle: self.handle.of(&request),
+            handle: self.handle.clone(),
+            credentials: Credentials::of(&request),
             places: self.places.clone(),
             under_way: VecDeque::new(),
         };
@@ -143,13 +145,14 @@ impl Lease for LeaseService {
             pb::LeaseLeasesResponse { header, leases }
         };
         let is_long = |state: &Snapshot| lists::are_long(state.leases().map(|_| 0));
-        lists::answer(&self.handle.of(&request), Access::AnyUser, is_long, list).await
+        lists::answer(&self.handle.of(&request), Access::KeysOfAllLeases, is_long, list).await
     }
 }
 
 /// The renewals of one stream, answered in the order of the requests.
 struct Renewing {
     handle: Handle,
+    credentials: Credentials,
     places: Arc<Semaphore>,
     under_way: VecDeque<(i64, oneshot::Receiver<Result<KeptAlive, Failure>>)>,
 }
@@ -182,7 +185,7 @@ impl Renewing {
                 request = requests.message(), if asks_for_more && self.under_way.len() < MAX_RENEWALS => {
                     match request? {
                         Some(pb::LeaseKeepAliveRequest { id }) => {
-                            self.handle.permit_here(Access::Renewal(id)).await?;
+                            self.permit(id).await?;
                             let place = self.find_place().await?;
                             self.under_way.push_back((id, self.handle.ask_to_keep_alive(id, place).await?));
                         }
@@ -198,6 +201,14 @@ impl Renewing {
             }
         }
         Ok(())
+    }
+
+    /// As in etcd, each renewal is authorized on its own: the token may have expired since the stream was opened.
+    async fn permit(&self, lease: i64) -> Result<(), Status> {
+        if !self.handle.shared.users.borrow().is_enabled() {
+            return Ok(());
+        }
+        self.handle.with(&self.credentials).await?.permit_here(Access::Renewal(lease)).await
     }
 
     /// Waits until one more renewal may be under way.

@@ -34,18 +34,19 @@ pub(crate) async fn answer<T: Message + Default>(
     list: impl FnOnce(ReadPoint) -> T + Send + 'static,
 ) -> Result<Response<T>, Status> {
     let latest = handle.read().await?;
-    handle.permit(&latest.state, access)?;
     if !is_long(&latest.state) {
+        handle.permit(&latest.state, access)?;
         return Ok(Response::new(list(latest)));
     }
     // What waits holds no state.
     let heavy = &handle.shared.heavy;
     heavy.discard(latest);
     let (turn, read) = (heavy.turn_to_answer().await?, heavy.turn_to_read().await?);
-    let latest = handle.read().await?;
-    handle.permit(&latest.state, access)?;
+    let (latest, caller) = (handle.read().await?, handle.clone());
     let pieces = heavy.run(move || {
         let _read = read;
+        // This may take as long as the list.
+        caller.permit(&latest.state, access)?;
         Pieces::whole(&list(latest)).map_err(unanswerable)
     });
     let pieces = pieces.await.map_err(|_| ApiError::Stopped)??;

@@ -6,6 +6,7 @@ use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_api::pb::etcdserverpb::maintenance_server::Maintenance;
 use tenure_raft::{NodeId, TransferError};
+use tenure_store::Access;
 use tonic::{Request, Response, Status};
 
 use crate::alarms;
@@ -74,7 +75,7 @@ impl Maintenance for MaintenanceService {
         // A queued request holds no state.
         let heavy = &self.handle.shared.heavy;
         let turn = heavy.turn_to_hash().await?;
-        let (state, responder) = self.handle.state().await?;
+        let (state, responder) = self.handle.of(&request).state_for_root().await?;
         let store_revision = state.revision();
         if let Some(hash) = self.handle.shared.compaction_hashes.at(revision).await {
             return Ok(Response::new(responder.hash_kv(store_revision, hash)));
@@ -91,7 +92,7 @@ impl Maintenance for MaintenanceService {
     /// equal applied indexes.
     async fn hash(&self, request: Request<pb::HashRequest>) -> Result<Response<pb::HashResponse>, Status> {
         self.handle.admit(&request)?;
-        let (state, responder) = self.handle.state().await?;
+        let (state, responder) = self.handle.of(&request).state_for_root().await?;
         let header = Some(responder.header(state.revision()));
         Ok(Response::new(pb::HashResponse { header, hash: state.state_hash().0 as u32 }))
     }
@@ -114,6 +115,7 @@ impl Maintenance for MaintenanceService {
         if !leadership.borrow().is_leader {
             return Err(ApiError::NotLeader.into());
         }
+        self.handle.of(&request).permit(&self.handle.read().await?.state, Access::Root)?;
         let target = NodeId::new(request.get_ref().target_id).ok_or(ApiError::BadLeaderTransferee)?;
         match self.handle.transfer(Some(target)).await? {
             Ok(()) => {}
@@ -140,7 +142,7 @@ impl Maintenance for MaintenanceService {
         request: Request<pb::SnapshotRequest>,
     ) -> Result<Response<SnapshotStream>, Status> {
         self.handle.admit_at_learner(&request)?;
-        let (state, responder) = self.handle.state().await?;
+        let (state, responder) = self.handle.of(&request).state_for_root().await?;
         Ok(Response::new(self.snapshots.stream(state, responder.raft_term)?))
     }
 

@@ -5,6 +5,7 @@
 //! implement the generated traits, which keep their signatures true to the .proto files.
 
 use std::pin::Pin;
+use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use prost::Message;
@@ -27,17 +28,19 @@ use tonic_prost::ProstCodec;
 use crate::cluster::ClusterService;
 use crate::election::ElectionService;
 use crate::grpc::ENCODING;
+use crate::handle::Handle;
 use crate::kv::KvService;
 use crate::lease::LeaseService;
 use crate::lock::LockService;
 use crate::maintenance::MaintenanceService;
-use crate::users::AuthService;
+use crate::users::{AuthService, Credentials, identify};
 
 /// The one method of these services whose requests are a stream.
-const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
+pub(crate) const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 
 /// The services, except Watch and Health.
 pub(crate) struct Handlers {
+    pub(crate) handle: Handle,
     pub(crate) kv: KvService,
     pub(crate) lease: LeaseService,
     pub(crate) cluster: ClusterService,
@@ -64,7 +67,9 @@ impl Handlers {
         }
         match find(request.uri().path()) {
             // To the library, a unary response is a stream of one message.
-            Some(method) => self.grpc(ErasedCodec).server_streaming(Bound(self, method), request).await,
+            Some((path, method)) => {
+                self.grpc(ErasedCodec).server_streaming(Bound { handlers: self, path, method }, request).await
+            }
             None => Status::unimplemented("").into_http(),
         }
     }
@@ -85,9 +90,9 @@ type Method = for<'a> fn(&'a Handlers, Request<Bytes>) -> Reply<'a, Messages>;
 /// Defines `find`. A row has the path of a method, the shape of its response, and its handler.
 macro_rules! methods {
     ($($path:literal => $shape:ident $service:ident.$handler:ident,)+) => {
-        fn find(path: &str) -> Option<Method> {
+        fn find(path: &str) -> Option<(&'static str, Method)> {
             match path {
-                $($path => Some(|all, request| adapt(request, |it| all.$service.$handler(it), $shape)),)+
+                $($path => Some(($path, |all, request| adapt(request, |it| all.$service.$handler(it), $shape))),)+
                 _ => None,
             }
         }
@@ -170,15 +175,27 @@ fn stream<M: Message + 'static>(
 }
 
 /// A method with the services that it is called on.
-struct Bound<'a>(&'a Handlers, Method);
+struct Bound<'a> {
+    handlers: &'a Handlers,
+    path: &'static str,
+    method: Method,
+}
 
 impl<'a> ServerStreamingService<Bytes> for Bound<'a> {
     type Response = Box<dyn Encode>;
     type ResponseStream = Messages;
     type Future = Reply<'a, Messages>;
 
-    fn call(&mut self, request: Request<Bytes>) -> Self::Future {
-        (self.1)(self.0, request)
+    /// The request has arrived, perhaps long after its headers: the caller may have lost its rights since.
+    fn call(&mut self, mut request: Request<Bytes>) -> Self::Future {
+        let Bound { handlers, path, method } = *self;
+        Box::pin(async move {
+            match identify(&handlers.handle, path, &Credentials::of(&request)).await? {
+                Some(caller) => request.extensions_mut().insert(Arc::new(caller)),
+                None => request.extensions_mut().remove(),
+            };
+            method(handlers, request).await
+        })
     }
 }
 

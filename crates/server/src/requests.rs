@@ -45,8 +45,12 @@ pub(crate) struct Counted<B> {
     message_bytes: usize,
     /// What was taken: enough for the largest message. It may still be there when the next one begins, or the buffer that it was in.
     taken_bytes: usize,
+    /// Whether the client may send any number of messages. Otherwise it has to end the request after the first.
+    is_stream: bool,
     /// Whether a message has begun to arrive.
     has_begun: bool,
+    /// Whether one has arrived completely.
+    has_message: bool,
     /// Fires when nothing has arrived for too long in the middle of a message, or before the first.
     alarm: Option<Pin<Box<Sleep>>>,
 }
@@ -62,13 +66,24 @@ impl<B> Counted<B> {
             message,
             message_bytes: 0,
             taken_bytes: 0,
+            is_stream: false,
             has_begun: false,
+            has_message: false,
             alarm: None,
         }
     }
 
+    /// The same, for a stream of requests.
+    pub(crate) fn streaming(self) -> Self {
+        Counted { is_stream: true, ..self }
+    }
+
     fn count(&mut self, mut data: &[u8]) -> Result<(), ApiError> {
-        self.alarm = None;
+        // Further bytes do not prolong a request that already has its only message.
+        let is_complete = !self.is_stream && self.has_message;
+        if !data.is_empty() && !is_complete {
+            self.alarm = None;
+        }
         self.has_begun |= !data.is_empty();
         let (message_bytes, mut largest_bytes) = (&mut self.message_bytes, self.taken_bytes);
         let Message { prefix, prefix_bytes, missing_bytes } = &mut self.message;
@@ -98,6 +113,7 @@ impl<B> Counted<B> {
             }
             if *prefix_bytes == PREFIX_BYTES && *missing_bytes == 0 {
                 *prefix_bytes = 0;
+                self.has_message = true;
             }
             largest_bytes = largest_bytes.max(*message_bytes);
         }
@@ -132,7 +148,7 @@ where
             Poll::Ready(Some(Err(error))) => Poll::Ready(Some(Err(Status::from_error(error.into())))),
             Poll::Ready(None) => Poll::Ready(None),
             // Between two messages a stream may be idle for any time.
-            Poll::Pending if self.has_begun && !self.is_amid_a_message() => Poll::Pending,
+            Poll::Pending if self.is_stream && self.has_begun && !self.is_amid_a_message() => Poll::Pending,
             Poll::Pending => {
                 let alarm = self.alarm.get_or_insert_with(|| Box::pin(sleep(MAX_PAUSE)));
                 let too_late =
@@ -262,7 +278,12 @@ mod tests {
         let end = std::future::poll_fn(|cx| Pin::new(&mut empty).poll_frame(cx)).await;
         assert_eq!(end.expect("an end").expect_err("nothing came").code(), Code::DeadlineExceeded);
 
-        let mut resting = of(vec![prefix(false, 0)]);
+        let mut unended = of(vec![prefix(false, 0)]);
+        let mut next = async || std::future::poll_fn(|cx| Pin::new(&mut unended).poll_frame(cx)).await;
+        assert!(next().await.expect("a message").is_ok());
+        assert_eq!(next().await.expect("an end").expect_err("it is unary").code(), Code::DeadlineExceeded);
+
+        let mut resting = of(vec![prefix(false, 0)]).streaming();
         let mut next = async || std::future::poll_fn(|cx| Pin::new(&mut resting).poll_frame(cx)).await;
         assert!(next().await.expect("a message").is_ok());
         assert!(tokio::time::timeout(MAX_PAUSE * 100, next()).await.is_err(), "it waits on");

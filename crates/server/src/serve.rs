@@ -40,7 +40,7 @@ use crate::silence::Silence;
 use crate::socket::Door;
 use crate::tls::{Listener, Tls, TlsError, TlsSettings};
 use crate::url::Url;
-use crate::users::{AcceptedTokens, Jwt, Passwords, draw_secret, learn_users};
+use crate::users::{AcceptedTokens, Jwt, Passwords, UsersKnown, draw_secret, learn_users};
 use crate::version::VERSION;
 use crate::watching::HubSides;
 use crate::workers::{Ended, LOG_THREAD, Workers};
@@ -271,7 +271,7 @@ impl Running {
         let heavy = Heavy::start().map_err(thread_error)?;
         let compaction_hashes = Arc::new(CompactionHashes::new(heavy.clone()));
         let (users, users_seen) = watch::channel(replica.store().users().clone());
-        let (users_known, users_known_seen) = watch::channel(false);
+        let (users_known, users_known_seen) = watch::channel(UsersKnown::NotYet);
         let has_all_users = replica.has_all_users();
         let shared = Shared {
             identity,

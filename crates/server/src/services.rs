@@ -33,12 +33,12 @@ use crate::kv::KvService;
 use crate::lease::LeaseService;
 use crate::lock::LockService;
 use crate::maintenance::MaintenanceService;
-use crate::methods::Handlers;
+use crate::methods::{Handlers, KEEP_ALIVE};
 use crate::metrics::Metered;
 use crate::requests::Counted;
 use crate::saved_snapshot::Snapshots;
 use crate::tls::Stream;
-use crate::users::{AuthService, identify, is_anybody};
+use crate::users::{AuthService, CommonName, Credentials, identify, is_anybody};
 use crate::watching::WatchServer;
 use crate::{deadline, grpc, health, http, large, oversize, unary};
 
@@ -72,6 +72,7 @@ impl Services {
             snapshots: Snapshots::default(),
         };
         let handlers = Handlers {
+            handle: handle.clone(),
             kv: KvService { handle: handle.clone() },
             lease: LeaseService::new(handle.clone()),
             cluster: ClusterService { handle: handle.clone() },
@@ -126,9 +127,14 @@ impl Services {
     ) -> Call {
         let counted = self.handle.shared.metrics.calls.begin(request.uri().path());
         let until = deadline::of(request.headers());
-        let request = request.map(|body| {
-            Metered::request(Counted::new(body, taken, self.max_message_bytes), counted.as_ref())
+        let is_stream = matches!(service, Service::Watch(_)) || request.uri().path() == KEEP_ALIVE;
+        let mut request = request.map(|body| {
+            let body = Counted::new(body, taken, self.max_message_bytes);
+            Metered::request(if is_stream { body.streaming() } else { body }, counted.as_ref())
         });
+        if let Some(name) = &common_name {
+            request.extensions_mut().insert(CommonName(name.clone()));
+        }
         let call = if is_anybody(&self.handle, request.headers()) {
             self.call(service, request)
         } else {
@@ -157,7 +163,8 @@ impl Services {
         common_name: Option<Arc<str>>,
         mut request: CallRequest,
     ) -> Result<Response<Body>, Infallible> {
-        match identify(&self.handle, request.uri().path(), request.headers(), common_name.as_deref()).await {
+        let credentials = Credentials::new(request.headers(), common_name);
+        match identify(&self.handle, request.uri().path(), &credentials).await {
             Ok(Some(caller)) => drop(request.extensions_mut().insert(Arc::new(caller))),
             Ok(None) => {}
             Err(status) => return Ok(status.into_http()),

@@ -562,6 +562,9 @@ pub struct ChangeMembers {
     /// The term whose leader is asked.
     #[prost(uint64, tag = "9")]
     pub term: u64,
+    /// The user that has requested it, as the store encodes a caller; empty if the client named none.
+    #[prost(bytes = "bytes", tag = "10")]
+    pub caller: ::prost::bytes::Bytes,
     #[prost(oneof = "change_members::Change", tags = "4, 5, 6, 7, 8")]
     pub change: ::core::option::Option<change_members::Change>,
 }
@@ -683,6 +686,7 @@ pub mod change_refused {
         NoVoters = 6,
         WouldLoseQuorum = 7,
         Unsafe = 8,
+        PermissionDenied = 9,
     }
     impl Reason {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -700,6 +704,7 @@ pub mod change_refused {
                 Self::NoVoters => "NO_VOTERS",
                 Self::WouldLoseQuorum => "WOULD_LOSE_QUORUM",
                 Self::Unsafe => "UNSAFE",
+                Self::PermissionDenied => "PERMISSION_DENIED",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -714,6 +719,7 @@ pub mod change_refused {
                 "NO_VOTERS" => Some(Self::NoVoters),
                 "WOULD_LOSE_QUORUM" => Some(Self::WouldLoseQuorum),
                 "UNSAFE" => Some(Self::Unsafe),
+                "PERMISSION_DENIED" => Some(Self::PermissionDenied),
                 _ => None,
             }
         }

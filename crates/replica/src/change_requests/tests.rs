@@ -11,7 +11,7 @@ fn remove(number: u64) -> MemberChange {
 }
 
 fn task(number: u64) -> ChangeTask {
-    ChangeTask { change: remove(number), force: false }
+    ChangeTask { change: remove(number), force: false, caller: None }
 }
 
 #[test]
@@ -19,10 +19,10 @@ fn a_request_is_repeated_until_it_is_answered_or_over() {
     const REPEAT_US: u64 = 500;
     let (number, term) = (RequestId(7), Term(2));
     let mut requests = ChangeRequests::default();
-    assert!(requests.insert(number, Time(10_000), remove(3), true));
+    assert!(requests.insert(number, Time(10_000), task(3)));
     assert_eq!(requests.take_due(Time(0), term, REPEAT_US), [], "the read before it is not served yet");
     assert_eq!(requests.allow(number), Some(&remove(3)));
-    assert_eq!(requests.take_due(Time(0), term, REPEAT_US), [(number, remove(3), true)]);
+    assert_eq!(requests.take_due(Time(0), term, REPEAT_US), [(number, task(3))]);
     assert_eq!(requests.take_due(Time(499), term, REPEAT_US), []);
     assert_eq!(requests.next_deadline(true, REPEAT_US), Time(500));
     assert_eq!(requests.next_deadline(false, REPEAT_US), Time(10_000), "there is no leader");
@@ -49,10 +49,10 @@ fn a_request_is_repeated_until_it_is_answered_or_over() {
 #[test]
 fn a_request_that_was_never_sent_is_certainly_not_done() {
     let mut requests = ChangeRequests::default();
-    requests.insert(RequestId(1), Time(10), remove(3), false);
+    requests.insert(RequestId(1), Time(10), task(3));
     requests.allow(RequestId(1));
     let _ = requests.take_due(Time(0), Term(1), 5);
-    requests.insert(RequestId(2), Time(10), remove(4), false);
+    requests.insert(RequestId(2), Time(10), task(4));
     let expired = requests.expire(Time(10));
     assert_eq!(expired, [(RequestId(1), Failure::TimedOut), (RequestId(2), Failure::NoLeader)]);
 }
@@ -61,9 +61,9 @@ fn a_request_that_was_never_sent_is_certainly_not_done() {
 fn what_waits_is_bounded_and_tasks_end_with_their_term() {
     let mut requests = ChangeRequests::default();
     for number in 0..MAX_CHANGES as u64 {
-        assert!(requests.insert(RequestId(number), Time(10), remove(3), false));
+        assert!(requests.insert(RequestId(number), Time(10), task(3)));
     }
-    assert!(!requests.insert(RequestId(1 << 20), Time(10), remove(3), false));
+    assert!(!requests.insert(RequestId(1 << 20), Time(10), task(3)));
     for number in 0..2 * MAX_CHANGES as u64 {
         requests.add_task(Term(1), (id(2), 1, RequestId(number)), task(3));
     }

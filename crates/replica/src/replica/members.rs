@@ -5,6 +5,7 @@
 //! [`member_changes`](crate::member_changes) decides what the next configuration is.
 
 use tenure_raft::{ChangeError, Configuration, NodeId, RoleKind, Time};
+use tenure_store::Caller;
 
 use super::Replica;
 use crate::change_requests::{ChangeTask, Requester};
@@ -38,13 +39,20 @@ impl Replica {
     }
 
     /// Takes a change of the members. Always answered by a [`Job::Reply`]. With `force` the change is made even if the
-    /// reachable members would not be a quorum afterwards.
-    pub fn change_members(&mut self, now: Time, change: MemberChange, force: bool) -> RequestId {
+    /// reachable members would not be a quorum afterwards. While users are enabled, the leader makes it only if `caller`
+    /// has the role `root` at that time.
+    pub fn change_members(
+        &mut self,
+        now: Time,
+        change: MemberChange,
+        force: bool,
+        caller: Option<Caller>,
+    ) -> RequestId {
         self.observe(now);
         let request = self.next_request();
         let deadline = self.now.after(self.options.request_timeout_us);
         if self.reads.len() >= self.options.max_requests
-            || !self.change_requests.insert(request, deadline, change, force)
+            || !self.change_requests.insert(request, deadline, ChangeTask { change, force, caller })
         {
             self.reply(request, Reply::Change(Err(Failure::TooManyRequests.into())));
         } else {
@@ -129,7 +137,11 @@ impl Replica {
         let change = MemberChange::Publish { id, info: info.clone() };
         let request = self.next_request();
         let deadline = self.now.after(self.options.request_timeout_us);
-        if self.change_requests.insert(request, deadline, change, false) {
+        if self.change_requests.insert(
+            request,
+            deadline,
+            ChangeTask { change, force: false, caller: Some(Caller::Member) },
+        ) {
             // No client waits for the answer, so a stale one does no harm.
             self.change_requests.allow(request);
             self.publication.request = Some(request);
@@ -141,8 +153,10 @@ impl Replica {
         let Some(leader_id) = self.node.leader_id() else { return };
         let Identity { member_id, boot, .. } = self.identity;
         let (term, repeat_us) = (self.node.current_term(), self.options.forward_repeat_us);
-        for (number, change, force) in self.change_requests.take_due(self.now, term, repeat_us) {
-            let asked = ChangeMembers { term, boot, number, change, force };
+        for (number, ChangeTask { change, force, caller }) in
+            self.change_requests.take_due(self.now, term, repeat_us)
+        {
+            let asked = ChangeMembers { term, boot, number, change, force, caller };
             if leader_id == member_id {
                 self.on_change_members(member_id, asked);
             } else {
@@ -192,7 +206,7 @@ impl Replica {
 
     /// A member, perhaps this one, asks the leader for a change. Servers that are not members get no answer.
     pub(super) fn on_change_members(&mut self, from: NodeId, asked: ChangeMembers) {
-        let ChangeMembers { term, boot, number, change, force } = asked;
+        let ChangeMembers { term, boot, number, change, force, caller } = asked;
         let leads = self.node.role() == RoleKind::Leader && self.node.current_term() == term;
         if !leads || !self.node.configuration().is_member(from) {
             return;
@@ -200,7 +214,7 @@ impl Replica {
         let requester = (from, boot, number);
         match self.change_requests.answer_given(term, requester) {
             Some(answer) => self.answer_change(requester, answer),
-            None => self.change_requests.add_task(term, requester, ChangeTask { change, force }),
+            None => self.change_requests.add_task(term, requester, ChangeTask { change, force, caller }),
         }
     }
 
@@ -234,7 +248,12 @@ impl Replica {
             is_caught_up: node.is_caught_up(task.change.id()),
             max_learners: self.options.max_learners,
         };
-        match task.change.next_configuration(&view) {
+        let is_permitted = self.store.users().permit(task.caller.as_ref(), true).is_ok();
+        let next = match task.change.next_configuration(&view) {
+            Ok(Some(_)) if !is_permitted => Err(ChangeRefusal::PermissionDenied),
+            next => next,
+        };
+        match next {
             Ok(None) => Some(ChangeAnswer::Done(log.last_applied())),
             Ok(Some(next)) => self.configure(&next, task.force),
             // A server that has stepped down may have missed later changes. The next leader is asked.

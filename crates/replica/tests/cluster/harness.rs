@@ -323,7 +323,7 @@ impl Cluster {
 
     pub(crate) fn change_members(&mut self, at: u64, change: MemberChange, force: bool) -> RequestId {
         let now = self.now;
-        self.members.get_mut(&at).unwrap().replica.change_members(now, change, force)
+        self.members.get_mut(&at).unwrap().replica.change_members(now, change, force, None)
     }
 
     /// What a member knows about another one, as of its last applied entry.

@@ -458,3 +458,26 @@ fn where_a_member_is_reached_is_not_undone_by_what_it_publishes_at_first() {
         assert_eq!(cluster.info(leader, number).peer_urls, url(10 + number));
     }
 }
+
+#[test]
+fn the_leader_refuses_a_change_whose_caller_is_not_root() {
+    use tenure_store::{Caller, Command, Proof, UserCommand};
+    let mut cluster = Cluster::new(Options::default());
+    let follower = cluster.await_leader() % 3 + 1;
+    for command in [
+        UserCommand::AddUser { name: "root".into(), password: None },
+        UserCommand::GrantRole { user: "root".into(), role: "root".into() },
+        UserCommand::Enable { secret: "secret".into() },
+    ] {
+        let request = cluster.write(follower, &Command::Users(command));
+        cluster.await_reply(follower, request);
+    }
+    for name in ["ann", "root"] {
+        let (now, caller) = (cluster.now, Caller::User { name: name.into(), proof: Proof::Certificate });
+        let replica = &mut cluster.members.get_mut(&follower).unwrap().replica;
+        let request = replica.change_members(now, add(4, Learner::Waits), false, Some(caller));
+        let Reply::Change(outcome) = cluster.await_reply(follower, request) else { panic!("no change") };
+        let expected = (name == "ann").then_some(ChangeFailure::Refused(ChangeRefusal::PermissionDenied));
+        assert_eq!(outcome.err(), expected, "{name}");
+    }
+}

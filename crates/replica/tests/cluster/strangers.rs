@@ -66,6 +66,7 @@ fn lies(cluster: &Cluster, to: u64) -> Vec<PeerMessage> {
     lies.push(PeerMessage::Forward(Forward { term, boot: 1, oldest_attempt: 1, commands }));
     let change = MemberChange::Remove { id: id(to % 3 + 1) };
     lies.push(PeerMessage::ChangeMembers(ChangeMembers {
+        caller: None,
         term,
         boot: 1,
         number: RequestId(1),

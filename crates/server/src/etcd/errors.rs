@@ -66,6 +66,7 @@ fn refused(refusal: &ChangeRefusal) -> ApiError {
         ChangeRefusal::NotCaughtUp => ApiError::LearnerNotReady,
         ChangeRefusal::TooManyLearners => ApiError::TooManyLearners,
         ChangeRefusal::NoVoters => ApiError::MemberNotEnoughStarted,
+        ChangeRefusal::PermissionDenied => ApiError::PermissionDenied,
         ChangeRefusal::WouldLoseQuorum { .. } | ChangeRefusal::Unsafe { .. } => ApiError::Unhealthy,
     }
 }
@@ -85,7 +86,8 @@ pub(crate) fn refused_change(refusal: &ChangeRefusal) -> Status {
         | ChangeRefusal::NotALearner
         | ChangeRefusal::NotCaughtUp
         | ChangeRefusal::TooManyLearners
-        | ChangeRefusal::NoVoters => {}
+        | ChangeRefusal::NoVoters
+        | ChangeRefusal::PermissionDenied => {}
     }
     status
 }

@@ -1,20 +1,62 @@
 //! Which user a request comes from: the token in its metadata, or else the client's certificate.
+//!
+//! A client decides how long its request takes to arrive, and how long a stream stays open. So the check of the
+//! headers only rejects unauthenticated clients cheaply. It is repeated when the request has arrived, and for each
+//! request of a stream.
+
+use std::sync::Arc;
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb::watch_server::SERVICE_NAME as WATCH;
 use tenure_replica::ReadPoint;
 use tenure_store::{Caller, Proof, Rejection, Users};
-use tonic::Status;
+use tonic::{Request, Status};
 
 use super::jwt::Jwt;
-use super::known;
+use super::known::{self, UsersKnown};
 use super::rules::{Rule, rule};
-use super::tokens::{Token, is_signed};
+use super::tokens::{Issued, Token, is_signed};
 use crate::claims::as_etcd;
 use crate::etcd::rejected;
 use crate::grpc;
 use crate::handle::Handle;
+
+/// The common name in the client's certificate, as an extension of its requests.
+#[derive(Clone)]
+pub(crate) struct CommonName(pub(crate) Arc<str>);
+
+/// What a client has presented with a call.
+pub(crate) struct Credentials {
+    token: Option<HeaderValue>,
+    common_name: Option<Arc<str>>,
+}
+
+impl Credentials {
+    pub(crate) fn new(headers: &HeaderMap, common_name: Option<Arc<str>>) -> Credentials {
+        Credentials { token: token(headers).cloned(), common_name }
+    }
+
+    /// Those of a request that a handler has received.
+    pub(crate) fn of<T>(request: &Request<T>) -> Credentials {
+        let common_name = request.extensions().get::<CommonName>().map(|name| name.0.clone());
+        Credentials::new(request.metadata().as_ref(), common_name)
+    }
+
+    /// The caller that they identify now. Fails if the token is invalid or has expired.
+    pub(crate) async fn caller(&self, handle: &Handle) -> Result<Option<Caller>, ApiError> {
+        let Some(text) = &self.token else {
+            let name = self.common_name.as_deref().filter(|_| handle.shared.users.borrow().is_enabled());
+            return Ok(name.map(|name| Caller::User { name: name.to_owned(), proof: Proof::Certificate }));
+        };
+        let text = text.to_str().map_err(|_| ApiError::InvalidAuthToken)?;
+        let text = text.strip_prefix("Bearer ").unwrap_or(text);
+        match &handle.shared.jwt {
+            Some(jwt) => by_jwt(handle, jwt, text).await,
+            None => by_own_token(handle, text).await,
+        }
+    }
+}
 
 fn token(headers: &HeaderMap) -> Option<&HeaderValue> {
     const TOKEN: HeaderName = HeaderName::from_static("token");
@@ -23,7 +65,7 @@ fn token(headers: &HeaderMap) -> Option<&HeaderValue> {
 
 /// Whether there is nobody to identify: users are known to be disabled, and no token says that they may be enabled by now.
 pub(crate) fn is_anybody(handle: &Handle, headers: &HeaderMap) -> bool {
-    *handle.shared.users_known.borrow()
+    *handle.shared.users_known.borrow() == UsersKnown::Yes
         && !handle.shared.users.borrow().is_enabled()
         && token(headers).is_none()
 }
@@ -32,26 +74,23 @@ pub(crate) fn is_anybody(handle: &Handle, headers: &HeaderMap) -> bool {
 pub(crate) async fn identify(
     handle: &Handle,
     path: &str,
-    headers: &HeaderMap,
-    common_name: Option<&str>,
+    credentials: &Credentials,
 ) -> Result<Option<Caller>, Status> {
     let Some((service, method)) = grpc::service_and_method(path) else { return Ok(None) };
+    let rule = rule(service, method);
+    // etcd's Go client sends its expired token with the Authenticate call that is to replace it.
+    if rule == Rule::Nobody {
+        return Ok(None);
+    }
     let identified = async {
-        if !*handle.shared.users_known.borrow() && rule(service, method) != Rule::Nobody {
-            known::wait(handle).await?;
-        }
-        let caller = caller(handle, headers, common_name).await?;
-        if !handle.shared.users.borrow().is_enabled() {
+        known::wait(handle, method).await?;
+        let caller = credentials.caller(handle).await?;
+        // An anonymous call is refused before its request is read. (A watch is created first, and then cancelled.)
+        let is_left_to_handler = rule == Rule::Request && (caller.is_some() || service == WATCH);
+        if is_left_to_handler || !handle.shared.users.borrow().is_enabled() {
             return Ok(caller);
         }
-        let needs_root = match rule(service, method) {
-            // A stranger is refused before its request is read. (A watch is created first, and then cancelled.)
-            Rule::Request if caller.is_none() && service != WATCH => false,
-            Rule::Nobody | Rule::Request => return Ok(caller),
-            Rule::AnyUser => false,
-            Rule::Root => true,
-        };
-        let judge = |users: &Users| users.permit(caller.as_ref(), needs_root);
+        let judge = |users: &Users| users.permit(caller.as_ref(), rule == Rule::Root);
         let mut permitted = judge(&handle.shared.users.borrow());
         // This member may not know the latest changes of users.
         if permitted.is_err()
@@ -67,26 +106,8 @@ pub(crate) async fn identify(
     identified.await.map_err(|status| if is_of_claims { as_etcd(status) } else { status })
 }
 
-async fn caller(
-    handle: &Handle,
-    headers: &HeaderMap,
-    common_name: Option<&str>,
-) -> Result<Option<Caller>, Status> {
-    let Some(text) = token(headers) else {
-        let common_name = common_name.filter(|_| handle.shared.users.borrow().is_enabled());
-        let by_certificate = |name: &str| Caller::User { name: name.to_owned(), proof: Proof::Certificate };
-        return Ok(common_name.map(by_certificate));
-    };
-    let text = text.to_str().map_err(|_| ApiError::InvalidAuthToken)?;
-    let text = text.strip_prefix("Bearer ").unwrap_or(text);
-    match &handle.shared.jwt {
-        Some(jwt) => by_jwt(handle, jwt, text).await,
-        None => by_own_token(handle, text).await,
-    }
-}
-
 /// The caller of a token that was signed with a key of the members.
-async fn by_jwt(handle: &Handle, jwt: &Jwt, text: &str) -> Result<Option<Caller>, Status> {
+async fn by_jwt(handle: &Handle, jwt: &Jwt, text: &str) -> Result<Option<Caller>, ApiError> {
     let claims = jwt.check(text);
     let (is_enabled, revision) = {
         let users = handle.shared.users.borrow();
@@ -102,13 +123,13 @@ async fn by_jwt(handle: &Handle, jwt: &Jwt, text: &str) -> Result<Option<Caller>
     let Some(claims) = claims else {
         // This member may not know yet that users were disabled.
         let is_enabled = handle.read().await?.state.users().is_enabled();
-        return if is_enabled { Err(ApiError::InvalidAuthToken.into()) } else { Ok(None) };
+        return if is_enabled { Err(ApiError::InvalidAuthToken) } else { Ok(None) };
     };
     Ok(Some(Caller::User { name: claims.name, proof: Proof::AuthRevision(claims.revision) }))
 }
 
 /// The caller of a token that was signed with the secret in the state.
-async fn by_own_token(handle: &Handle, text: &str) -> Result<Option<Caller>, Status> {
+async fn by_own_token(handle: &Handle, text: &str) -> Result<Option<Caller>, ApiError> {
     let token = Token::parse(text);
     let (is_enabled, changes, secret) = {
         let users = handle.shared.users.borrow();
@@ -123,17 +144,16 @@ async fn by_own_token(handle: &Handle, text: &str) -> Result<Option<Caller>, Sta
         return Ok(Some(caller));
     }
     let token = token.ok_or(ApiError::InvalidAuthToken)?;
-    let ReadPoint { state, time, .. } = handle.read().await?;
-    let users = state.users();
+    let now = handle.read().await?;
+    let users = now.state.users();
     if !users.is_enabled() {
         return Ok(None);
     }
-    let age_us = time.0.saturating_sub(token.issued_us);
-    if !is_signed(text, users.secret()) || u128::from(age_us) > handle.shared.tokens.idle_time().as_micros() {
-        return Err(ApiError::InvalidAuthToken.into());
-    }
+    let is_expired = token.issued.age(Issued::at(&now)) > handle.shared.tokens.idle_time();
     let caller = token.caller();
-    users.permit(Some(&caller), false).map_err(|why| rejected(Rejection::User(why)))?;
+    if !is_signed(text, users.secret()) || is_expired || users.permit(Some(&caller), false).is_err() {
+        return Err(ApiError::InvalidAuthToken);
+    }
     handle.shared.tokens.accept(text, users.secret(), &caller);
     Ok(Some(caller))
 }

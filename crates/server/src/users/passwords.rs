@@ -1,4 +1,4 @@
-//! Passwords: bcrypt, on the threads for heavy work. With the usual cost each takes about 60 ms of a processor; so the clients
+//! Passwords: bcrypt, on threads of its own. With the usual cost each takes about 60 ms of a processor; so the clients
 //! have their turns, and one that tries a thousand passwords does not keep others from signing in.
 
 use std::sync::Arc;
@@ -39,6 +39,7 @@ impl Passwords {
 
     /// Whether this is the password with that hash. Without a hash it is not, after the same time.
     pub(super) async fn matches(&self, password: String, hash: Option<Bytes>) -> Result<bool, Status> {
+        let hash = hash.filter(|hash| !hash.is_empty());
         let is_somebody = hash.is_some();
         let hash = hash.unwrap_or_else(|| self.of_nobody.clone());
         let is_equal = self.run(move || {
@@ -50,7 +51,7 @@ impl Passwords {
 
     async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
         let turn = self.heavy.turn_for_a_password().await?;
-        let result = self.heavy.run(move || {
+        let result = self.heavy.run_for_password(move || {
             let _turn = turn;
             work()
         });

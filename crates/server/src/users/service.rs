@@ -1,5 +1,7 @@
 //! The Auth service: users, roles, and tokens.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use prost::Message;
 use tenure_api::ApiError;
@@ -12,9 +14,12 @@ use tenure_store::{Access, Caller, Permission, ROOT, Snapshot, UserCommand};
 use tonic::{Request, Response, Status};
 
 use super::secret;
-use super::tokens::Token;
+use super::tokens::{Issued, Token};
 use crate::handle::Handle;
 use crate::lists;
+
+/// etcd's text for a sign-in of a user without a password, and for a hash that is not base64.
+const NO_PASSWORD_USER: &str = "auth: authentication failed, password was given for no password user";
 
 /// The Auth service.
 #[derive(Clone)]
@@ -85,16 +90,15 @@ impl Auth for AuthService {
         // No old state is kept in memory while the password is checked.
         drop(state);
         if let Some((None, _)) = user {
-            return Err(Status::unknown(
-                "auth: authentication failed, password was given for no password user",
-            ));
+            return Err(Status::unknown(NO_PASSWORD_USER));
         }
         let (hash, credential) = user.unwrap_or_default();
         if !self.handle.shared.passwords.matches(password, hash).await? {
             return Err(ApiError::AuthFailed.into());
         }
         // If the password was changed meanwhile, the token is of no use.
-        let ReadPoint { state, time, raft_term } = self.handle.read().await?;
+        let now = self.handle.read().await?;
+        let ReadPoint { state, raft_term, .. } = &now;
         let users = state.users();
         let token = if let Some(jwt) = &self.handle.shared.jwt {
             jwt.sign(&name, revision)
@@ -103,10 +107,10 @@ impl Auth for AuthService {
             // A backup was restored, and the leader will draw one at once.
             return Err(ApiError::LeaderChanged.into());
         } else {
-            let token = Token { changes: users.changes(), credential, issued_us: time.0, name };
+            let token = Token { changes: users.changes(), credential, issued: Issued::at(&now), name };
             token.sign(users.secret())
         };
-        let header = Some(self.handle.responder(raft_term).header(state.revision()));
+        let header = Some(self.handle.responder(*raft_term).header(state.revision()));
         Ok(Response::new(pb::AuthenticateResponse { header, token }))
     }
 
@@ -114,14 +118,13 @@ impl Auth for AuthService {
         &self,
         request: Request<pb::AuthUserAddRequest>,
     ) -> Result<Response<pb::AuthUserAddResponse>, Status> {
-        let pb::AuthUserAddRequest { name, password, options, .. } = request.get_ref().clone();
+        let pb::AuthUserAddRequest { name, password, options, hashed_password } = request.get_ref().clone();
         if name.is_empty() {
             return Err(ApiError::UserEmpty.into());
         }
         self.permit_root(&request).await?;
         let has_password = !options.is_some_and(|options| options.no_password);
-        let password =
-            if has_password { Some(self.handle.shared.passwords.hash(password).await?) } else { None };
+        let password = if has_password { Some(self.hash(password, &hashed_password).await?) } else { None };
         let header = self.change(&request, UserCommand::AddUser { name, password }).await?;
         Ok(Response::new(pb::AuthUserAddResponse { header }))
     }
@@ -167,9 +170,9 @@ impl Auth for AuthService {
         &self,
         request: Request<pb::AuthUserChangePasswordRequest>,
     ) -> Result<Response<pb::AuthUserChangePasswordResponse>, Status> {
-        let pb::AuthUserChangePasswordRequest { name, password, .. } = request.get_ref().clone();
+        let pb::AuthUserChangePasswordRequest { name, password, hashed_password } = request.get_ref().clone();
         self.permit_root(&request).await?;
-        let password = self.handle.shared.passwords.hash(password).await?;
+        let password = self.hash(password, &hashed_password).await?;
         let header = self.change(&request, UserCommand::ChangePassword { name, password }).await?;
         Ok(Response::new(pb::AuthUserChangePasswordResponse { header }))
     }
@@ -251,7 +254,8 @@ impl Auth for AuthService {
     ) -> Result<Response<pb::AuthRoleGrantPermissionResponse>, Status> {
         let pb::AuthRoleGrantPermissionRequest { name: role, perm } = request.get_ref().clone();
         let perm = perm.ok_or(ApiError::PermissionNotGiven)?;
-        let (reads, writes) = match perm.perm_type() {
+        // An unknown type must not be taken for the default, which is to read.
+        let (reads, writes) = match Type::try_from(perm.perm_type).map_err(|_| ApiError::InvalidAuthMgmt)? {
             Type::Read => (true, false),
             Type::Write => (false, true),
             Type::Readwrite => (true, true),
@@ -272,6 +276,15 @@ impl Auth for AuthService {
 }
 
 impl AuthService {
+    /// The hash to be stored: that of the password, or else the one that the client has computed, in base64. With
+    /// neither it is empty, and no password matches it.
+    async fn hash(&self, password: String, hashed_password: &str) -> Result<Bytes, Status> {
+        if !password.is_empty() {
+            return self.handle.shared.passwords.hash(password).await;
+        }
+        STANDARD.decode(hashed_password).map(Bytes::from).map_err(|_| Status::unknown(NO_PASSWORD_USER))
+    }
+
     /// Before a password is hashed, which takes a while: strangers cannot have that done.
     async fn permit_root<T>(&self, request: &Request<T>) -> Result<(), Status> {
         self.handle.admit(request)?;

@@ -7,18 +7,20 @@
 //!
 //! ```text
 //! token    = base64(contents) "." base64(HMAC-SHA256(secret, contents))
-//! contents = CHANGES "." CREDENTIAL "." ISSUED_US "." NAME         the numbers in hexadecimal digits
+//! contents = CHANGES "." CREDENTIAL "." TERM "." CLUSTER_US "." UNIX_US "." NAME         the numbers in hexadecimal digits
 //! ```
 
-use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use ring::hmac;
+use tenure_replica::ReadPoint;
 use tenure_store::{Caller, Proof};
+
+use super::cache::TokenCache;
 
 /// What a token says.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -27,16 +29,43 @@ pub(super) struct Token {
     pub(super) changes: u64,
     /// The user's credential: it changes with the password.
     pub(super) credential: u64,
-    /// When it was given out, by the cluster's clock, in microseconds.
-    pub(super) issued_us: u64,
+    /// When it was given out.
+    pub(super) issued: Issued,
     /// The user.
     pub(super) name: String,
 }
 
+/// A point in time, by two clocks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Issued {
+    term: u64,
+    /// By the cluster's clock, in microseconds.
+    cluster_us: u64,
+    /// By the member's wall clock, in microseconds since 1970.
+    unix_us: u64,
+}
+
+impl Issued {
+    /// The time of a read that has just returned.
+    pub(super) fn at(read: &ReadPoint) -> Issued {
+        let unix_us = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64;
+        Issued { term: read.raft_term, cluster_us: read.time.0, unix_us }
+    }
+
+    /// The time from then until `now`. The cluster's clock needs no synchronization between machines, but it stops
+    /// without a leader, and a restart of all members sets it back to the last entry. So across terms the wall clock
+    /// counts too. A member whose wall clock is wrong then rejects old tokens early, but never a new one.
+    pub(super) fn age(self, now: Issued) -> Duration {
+        let by_cluster_us = now.cluster_us.saturating_sub(self.cluster_us);
+        let by_wall_us = if now.term == self.term { 0 } else { now.unix_us.abs_diff(self.unix_us) };
+        Duration::from_micros(by_cluster_us.max(by_wall_us))
+    }
+}
+
 impl Token {
     fn contents(&self) -> String {
-        let Token { changes, credential, issued_us, name } = self;
-        format!("{changes:x}.{credential:x}.{issued_us:x}.{name}")
+        let Token { changes, credential, issued: Issued { term, cluster_us, unix_us }, name } = self;
+        format!("{changes:x}.{credential:x}.{term:x}.{cluster_us:x}.{unix_us:x}.{name}")
     }
 
     /// The token as clients get it.
@@ -50,10 +79,11 @@ impl Token {
     pub(super) fn parse(text: &str) -> Option<Token> {
         let contents = URL_SAFE_NO_PAD.decode(text.split_once('.')?.0).ok()?;
         let contents = String::from_utf8(contents).ok()?;
-        let mut parts = contents.splitn(4, '.');
+        let mut parts = contents.splitn(6, '.');
         let mut number = || u64::from_str_radix(parts.next()?, 16).ok();
-        let (changes, credential, issued_us) = (number()?, number()?, number()?);
-        Some(Token { changes, credential, issued_us, name: parts.next()?.to_owned() })
+        let (changes, credential) = (number()?, number()?);
+        let issued = Issued { term: number()?, cluster_us: number()?, unix_us: number()? };
+        Some(Token { changes, credential, issued, name: parts.next()?.to_owned() })
     }
 
     /// In whose name its requests are made.
@@ -76,14 +106,11 @@ fn key(secret: &[u8]) -> hmac::Key {
     hmac::Key::new(hmac::HMAC_SHA256, secret)
 }
 
-/// How many tokens a member remembers. The others are checked again with every request.
-pub(super) const MAX_ACCEPTED: usize = 100_000;
-
 /// The tokens that this member has accepted, and when each was used last.
 pub(crate) struct AcceptedTokens {
     /// A token ends when it has not been used for this long.
     idle_time: Duration,
-    by_text: Mutex<HashMap<String, Accepted>>,
+    by_text: Mutex<TokenCache<Accepted>>,
 }
 
 struct Accepted {
@@ -105,9 +132,8 @@ impl AcceptedTokens {
     /// The caller of a token that was accepted before, and has been used since.
     pub(super) fn recall(&self, text: &str, secret: &Bytes) -> Option<Caller> {
         let mut by_text = self.by_text.lock().unwrap_or_else(PoisonError::into_inner);
-        let accepted = by_text.get_mut(text)?;
+        let accepted = by_text.get(text)?;
         if accepted.secret != secret || accepted.used_at.elapsed() > self.idle_time {
-            by_text.remove(text);
             return None;
         }
         accepted.used_at = Instant::now();
@@ -115,15 +141,8 @@ impl AcceptedTokens {
     }
 
     pub(super) fn accept(&self, text: &str, secret: &Bytes, caller: &Caller) {
-        let mut by_text = self.by_text.lock().unwrap_or_else(PoisonError::into_inner);
-        if by_text.len() >= MAX_ACCEPTED {
-            by_text.retain(|_, accepted| accepted.used_at.elapsed() <= self.idle_time);
-        }
-        if by_text.len() < MAX_ACCEPTED {
-            let accepted =
-                Accepted { caller: caller.clone(), secret: secret.clone(), used_at: Instant::now() };
-            by_text.insert(text.to_owned(), accepted);
-        }
+        let accepted = Accepted { caller: caller.clone(), secret: secret.clone(), used_at: Instant::now() };
+        self.by_text.lock().unwrap_or_else(PoisonError::into_inner).insert(text, accepted);
     }
 }
 
@@ -132,7 +151,20 @@ mod tests {
     use super::*;
 
     fn token() -> Token {
-        Token { changes: 7, credential: 5, issued_us: 1_000_000, name: "ann.of.green".into() }
+        Token { changes: 7, credential: 5, issued: issued(2, 100, 5_000), name: "ann.of.green".into() }
+    }
+
+    fn issued(term: u64, cluster_s: u64, unix_s: u64) -> Issued {
+        Issued { term, cluster_us: cluster_s * 1_000_000, unix_us: unix_s * 1_000_000 }
+    }
+
+    #[test]
+    fn a_token_ages_while_the_clusters_clock_stops_or_goes_back() {
+        let age_s = |now| issued(2, 100, 5_000).age(now).as_secs();
+        assert_eq!(age_s(issued(2, 103, 9_000)), 3, "within a term, wall clocks may differ");
+        assert_eq!(age_s(issued(3, 20, 5_060)), 60, "all members were restarted");
+        assert_eq!(age_s(issued(3, 20, 1_000)), 4_000, "and the wall clock was set back");
+        assert_eq!(age_s(issued(3, 170, 5_010)), 70);
     }
 
     #[test]
@@ -162,10 +194,10 @@ mod tests {
         tokens.accept("text", &secret, &caller);
         assert_eq!(tokens.recall("text", &secret), Some(caller.clone()));
         assert_eq!(tokens.recall("text", &other), None);
-        assert_eq!(tokens.recall("text", &secret), None, "it is forgotten with its secret");
         let impatient = AcceptedTokens::new(Duration::ZERO);
         impatient.accept("text", &secret, &caller);
-        while impatient.by_text.lock().expect("it is free")["text"].used_at.elapsed() == Duration::ZERO {}
+        let accepted = Instant::now();
+        while accepted.elapsed() == Duration::ZERO {}
         assert_eq!(impatient.recall("text", &secret), None);
     }
 }

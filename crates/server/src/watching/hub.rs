@@ -46,9 +46,10 @@ pub(super) enum Order {
         stream: StreamId,
         permit: OwnedSemaphorePermit,
     },
-    /// The client takes too much memory: its stream ends.
-    Drop {
+    /// The stream ends with an error.
+    End {
         stream: StreamId,
+        why: ApiError,
     },
     /// There is room in the outbox again.
     Room {

@@ -193,7 +193,7 @@ impl Keeper {
                 self.hold(stream, permit);
             }
             Order::Room { stream } => self.fill(stream),
-            Order::Drop { stream } => self.end(stream, tenure_api::ApiError::TooManyRequests.into()),
+            Order::End { stream, why } => self.end(stream, why.into()),
             Order::Close { stream } => self.close(stream),
         }
     }

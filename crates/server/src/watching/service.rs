@@ -24,6 +24,7 @@ use super::stream::WatchStream;
 use crate::clients;
 use crate::grpc;
 use crate::handle::Handle;
+use crate::users::Credentials;
 
 /// How many requests of a stream may be on their way to the hub.
 const MAX_ORDERS_UNDER_WAY: usize = 64;
@@ -58,8 +59,9 @@ impl WatchServer {
         let needs_leader = request.metadata().get("hasleader").is_some_and(|it| it.as_bytes() == b"true");
         let hub = &self.handle.shared.watches;
         let responses = hub.open(needs_leader);
-        let handle = self.handle.of(&request);
-        let reader = clients::spawn(read(request.into_inner(), responses.stream, handle)).abort_handle();
+        let credentials = Credentials::of(&request);
+        let reading = read(request.into_inner(), responses.stream, self.handle.clone(), credentials);
+        let reader = clients::spawn(reading).abort_handle();
         Ok(Response::new(WatchStream { responses, handle: self.handle.clone(), reader, is_over: false }))
     }
 }
@@ -76,23 +78,31 @@ impl StreamingService<pb::WatchRequest> for WatchServer {
 }
 
 /// Forwards a client's requests. The end of the requests does not end the stream.
-async fn read(mut requests: Streaming<pb::WatchRequest>, stream: StreamId, handle: Handle) {
+async fn read(
+    mut requests: Streaming<pb::WatchRequest>,
+    stream: StreamId,
+    handle: Handle,
+    credentials: Credentials,
+) {
     let hub = &handle.shared.watches;
     let permits = Arc::new(Semaphore::new(MAX_ORDERS_UNDER_WAY));
     loop {
         // Before the next request is read: the client is held back by its flow-control window.
         let unread = if permits.available_permits() > 0 { Ok(None) } else { clients::unread() };
-        let Ok(unread) = unread else { return hub.order(Order::Drop { stream }) };
+        let unread = match unread {
+            Ok(unread) => unread,
+            Err(why) => return hub.order(Order::End { stream, why }),
+        };
         let Ok(permit) = permits.clone().acquire_owned().await else { return };
         drop(unread);
         let Ok(Some(request)) = requests.message().await else { return };
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => {
                 let request = parse(&create);
-                let Ok(denial) = denial(&handle, &request).await else { return };
-                hub.order(match denial {
-                    None => Order::Create { stream, request, permit },
-                    Some(why) => Order::Refuse { stream, why, permit },
+                hub.order(match denial(&handle, &credentials, &request).await {
+                    Ok(None) => Order::Create { stream, request, permit },
+                    Ok(Some(why)) => Order::Refuse { stream, why, permit },
+                    Err(why) => Order::End { stream, why },
                 });
             }
             Some(RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id })) => {
@@ -108,10 +118,18 @@ async fn read(mut requests: Streaming<pb::WatchRequest>, stream: StreamId, handl
 }
 
 /// Why the client may not have a watch. As in etcd, that is judged when the watch is created, and an invalid start first.
-async fn denial(handle: &Handle, request: &WatchRequest) -> Result<Option<UserRejection>, ApiError> {
+async fn denial(
+    handle: &Handle,
+    credentials: &Credentials,
+    request: &WatchRequest,
+) -> Result<Option<UserRejection>, ApiError> {
     if !handle.shared.users.borrow().is_enabled() || request.start_revision < 0 {
         return Ok(None);
     }
+    let handle = match handle.with(credentials).await {
+        Err(ApiError::InvalidAuthToken) => return Ok(Some(UserRejection::InvalidToken)),
+        handle => handle?,
+    };
     let (state, _) = handle.state().await?;
     // For watches an empty key is the first of all.
     let key: &[u8] = if request.key.is_empty() { &[0] } else { &request.key };

@@ -249,7 +249,8 @@ fn check_refusal(
             | ChangeRefusal::NotALearner
             | ChangeRefusal::NotCaughtUp
             | ChangeRefusal::TooManyLearners
-            | ChangeRefusal::NoVoters,
+            | ChangeRefusal::NoVoters
+            | ChangeRefusal::PermissionDenied,
             _,
         ) => false,
     };

@@ -78,6 +78,7 @@ fn lie(replica: &Replica, from: NodeId, random: &mut Random) -> PeerMessage {
         2 => {
             let change = MemberChange::Remove { id: to };
             PeerMessage::ChangeMembers(ChangeMembers {
+                caller: Some(tenure_store::Caller::Member),
                 term,
                 boot: 1,
                 number: RequestId(1),

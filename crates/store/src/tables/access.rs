@@ -32,6 +32,8 @@ pub enum Access<'a> {
     Txn(&'a TxnRequest),
     /// It asks for the keys that are attached to a lease.
     KeysOfLease(i64),
+    /// It lists the leases, which needs the right to read all keys that are attached to any of them.
+    KeysOfAllLeases,
     /// It renews a lease, and so keeps the keys that are attached to it.
     Renewal(i64),
 }
@@ -43,7 +45,8 @@ impl Tables {
     pub(crate) fn permit(&self, caller: Option<&Caller>, access: Access<'_>) -> Result<(), Rejection> {
         let is_on_keys = match access {
             Access::Range { .. } | Access::Txn(_) => true,
-            Access::KeysOfLease(lease) | Access::Renewal(lease) => self.has_keys(lease),
+            Access::KeysOfLease(lease) | Access::Renewal(lease) => self.is_on_leased_keys(caller, lease),
+            Access::KeysOfAllLeases => self.keys.has_leased_keys() && !self.is_root(caller),
             Access::AnyUser | Access::Root => false,
         };
         let judge = |judge: Judge<'_>| match access {
@@ -52,6 +55,9 @@ impl Tables {
             Access::Range { key, range_end } => judge.reads(key, range_end),
             Access::Txn(request) => judge.txn(request),
             Access::KeysOfLease(lease) => judge.covers_lease(&judge.rights.reads, lease),
+            Access::KeysOfAllLeases => {
+                self.leases.by_end().try_for_each(|lease| judge.covers_lease(&judge.rights.reads, lease.id))
+            }
             Access::Renewal(lease) => judge.covers_lease(&judge.rights.writes, lease),
         };
         self.judge(caller, is_on_keys, judge)
@@ -68,7 +74,7 @@ impl Tables {
             return Ok(());
         }
         let is_on_keys = |command: &Command| match command {
-            Command::Leases(LeaseCommand::Revoke { id }) => self.has_keys(*id),
+            Command::Leases(LeaseCommand::Revoke { id }) => self.is_on_leased_keys(caller, *id),
             command => matches!(command, Command::Keys(_)),
         };
         let is_on_keys = match command {
@@ -76,6 +82,16 @@ impl Tables {
             command => is_on_keys(command),
         };
         self.judge(caller, is_on_keys, |judge| judge.command(command))
+    }
+
+    /// Whether a request on a lease counts as one on keys. As in etcd, the keys are not looked at for `root`, so its
+    /// token may be older than the last change of the users.
+    fn is_on_leased_keys(&self, caller: Option<&Caller>, lease: i64) -> bool {
+        self.has_keys(lease) && !self.is_root(caller)
+    }
+
+    fn is_root(&self, caller: Option<&Caller>) -> bool {
+        self.users.permit(caller, true).is_ok()
     }
 
     fn has_keys(&self, lease: i64) -> bool {

@@ -22,14 +22,14 @@ use crate::eventually;
 use crate::grpc::refusal;
 
 /// Passwords are hashed at the lowest cost: the tests are not about that.
-const FLAGS: [&str; 2] = ["--bcrypt-cost", "4"];
+pub(crate) const FLAGS: [&str; 2] = ["--bcrypt-cost", "4"];
 
-fn auth(port: u16) -> AuthClient<Channel> {
+pub(crate) fn auth(port: u16) -> AuthClient<Channel> {
     AuthClient::new(stream_channel(port))
 }
 
 /// The request with a token.
-fn with<T>(token: &str, message: T) -> Request<T> {
+pub(crate) fn with<T>(token: &str, message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert("token", token.parse().expect("plain text"));
     request
@@ -61,16 +61,16 @@ pub(crate) async fn enable(port: u16) {
     auth.auth_enable(pb::AuthEnableRequest {}).await.expect("users are enabled");
 }
 
-fn put(key: &'static str) -> pb::PutRequest {
+pub(crate) fn put(key: &'static str) -> pb::PutRequest {
     pb::PutRequest { key: key.into(), value: "value".into(), ..pb::PutRequest::default() }
 }
 
-fn get(key: &'static str, range_end: &'static str, serializable: bool) -> pb::RangeRequest {
+pub(crate) fn get(key: &'static str, range_end: &'static str, serializable: bool) -> pb::RangeRequest {
     let (key, range_end) = (key.into(), range_end.into());
     pb::RangeRequest { key, range_end, serializable, ..pb::RangeRequest::default() }
 }
 
-fn refused<T: std::fmt::Debug>(result: Result<T, Status>) -> ApiError {
+pub(crate) fn refused<T: std::fmt::Debug>(result: Result<T, Status>) -> ApiError {
     let status = result.expect_err("it is refused");
     let error =
         ApiError::from_message(status.message()).unwrap_or_else(|| panic!("no error of etcd's: {status}"));

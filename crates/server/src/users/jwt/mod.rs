@@ -14,7 +14,6 @@
 
 mod key;
 
-use std::collections::HashMap;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
@@ -27,7 +26,7 @@ use tenure_tls::TlsError;
 
 use self::key::Key;
 pub use self::key::SignMethod;
-use super::tokens::MAX_ACCEPTED;
+use super::cache::TokenCache;
 
 /// How tokens are signed, and with which keys (PEM, or the bytes of a secret).
 #[derive(Clone, Debug)]
@@ -59,7 +58,7 @@ pub(crate) struct Jwt {
     key: Key,
     ttl: Duration,
     /// Tokens that were checked before: a signature costs as much as several reads.
-    checked: Mutex<HashMap<String, Claims>>,
+    checked: Mutex<TokenCache<Claims>>,
 }
 
 impl Jwt {
@@ -93,13 +92,7 @@ impl Jwt {
             return known.filter(is_valid);
         }
         let claims = self.read(token).filter(is_valid)?;
-        let mut checked = checked();
-        if checked.len() >= MAX_ACCEPTED {
-            checked.retain(|_, claims| is_valid(claims));
-        }
-        if checked.len() < MAX_ACCEPTED {
-            checked.insert(token.to_owned(), claims.clone());
-        }
+        checked().insert(token, claims.clone());
         Some(claims)
     }
 

@@ -385,6 +385,11 @@ impl Keys {
         of_lease.take_while(move |(of, _)| *of == lease).map(|(_, key)| key)
     }
 
+    /// Whether any key is attached to a lease.
+    pub(crate) fn has_leased_keys(&self) -> bool {
+        !self.leased.is_empty()
+    }
+
     /// The first of these keys that is not below `from`.
     pub(crate) fn leased_key_from(&self, lease: i64, from: &[u8]) -> Option<&Bytes> {
         let (of, key) = self.leased.range((lease, Bytes::copy_from_slice(from))..).next()?;

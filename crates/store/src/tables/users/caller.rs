@@ -8,6 +8,8 @@
 //!          | 3 name                             a client certificate
 //! ```
 
+use bytes::Bytes;
+
 use super::rejection::UserRejection;
 use crate::Command;
 use crate::wire::{DecodeError, Reader, put_bytes, put_varint};
@@ -64,6 +66,21 @@ const AUTH_REVISION: u8 = 2;
 const CERTIFICATE: u8 = 3;
 
 impl Caller {
+    /// Its bytes, for a request that is not a command.
+    pub fn to_bytes(&self) -> Bytes {
+        let mut out = Vec::new();
+        self.encode(&mut out);
+        out.into()
+    }
+
+    /// Reads what [`Caller::to_bytes`] wrote.
+    pub fn from_bytes(bytes: &Bytes) -> Result<Self, DecodeError> {
+        let mut reader = Reader::sharing(bytes);
+        let caller = Self::decode(&mut reader)?;
+        reader.finish()?;
+        Ok(caller)
+    }
+
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         let Caller::User { name, proof } = self else {
             out.push(MEMBER);

@@ -33,7 +33,7 @@ pub const ROOT: &str = "root";
 /// A user.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct User {
-    /// The bcrypt hash of the password; none if the user cannot sign in with one.
+    /// The bcrypt hash of the password; none if the user can never have one. No password matches an empty hash.
     pub password: Option<Bytes>,
     /// Changes with the password, and never repeats: a token that names an older one is invalid.
     pub credential: u64,
@@ -223,7 +223,9 @@ impl Users {
     fn change_password(&mut self, name: &str, password: &Bytes) -> Result<(), UserRejection> {
         let user = self.by_name.get(name).ok_or(UserRejection::UserNotFound)?.clone();
         self.changes += 1;
-        self.put_user(name, User { password: Some(password.clone()), credential: self.changes, ..user });
+        // As in etcd, a user that was added without a password never gets one.
+        let password = user.password.is_some().then(|| password.clone());
+        self.put_user(name, User { password, credential: self.changes, ..user });
         Ok(())
     }
 

@@ -1,0 +1,118 @@
+//! A client decides when its request ends. Its rights count at that time, not when it sent the headers.
+
+use bytes::Bytes;
+use h2::SendStream;
+use h2::client::{ResponseFuture, SendRequest};
+use http::Request;
+use prost::Message;
+use tenure_api::ApiError;
+use tenure_api::pb::etcdserverpb as pb;
+use tonic::Status;
+
+use crate::cluster::Cluster;
+use crate::grpc::{connect, framed};
+use crate::users::{FLAGS, auth, enable, get, put, sign_in, with};
+
+/// Valid requests for the methods that return or change anything, except those of the users themselves.
+fn requests() -> Vec<(&'static str, Bytes)> {
+    fn of(path: &'static str, message: &impl Message) -> (&'static str, Bytes) {
+        (path, framed(message))
+    }
+    let peer_urls = vec!["http://127.0.0.1:1".to_owned()];
+    vec![
+        of("KV/Range", &get("z", "", true)),
+        of("KV/Put", &put("z")),
+        of("KV/Compact", &pb::CompactionRequest { revision: 1, physical: false }),
+        of("Lease/LeaseGrant", &pb::LeaseGrantRequest { id: 0, ttl: 60 }),
+        of("Lease/LeaseLeases", &()),
+        of("Cluster/MemberAdd", &pb::MemberAddRequest { peer_urls: peer_urls.clone(), is_learner: true }),
+        of("Cluster/MemberRemove", &pb::MemberRemoveRequest { id: 7 }),
+        of("Cluster/MemberUpdate", &pb::MemberUpdateRequest { id: 7, peer_urls }),
+        of("Cluster/MemberPromote", &pb::MemberPromoteRequest { id: 7 }),
+        of("Cluster/MemberList", &()),
+        of("Maintenance/Alarm", &()),
+        of("Maintenance/Status", &()),
+        of("Maintenance/Defragment", &()),
+        of("Maintenance/Hash", &()),
+        of("Maintenance/HashKV", &()),
+        of("Maintenance/Snapshot", &()),
+        of("Maintenance/MoveLeader", &pb::MoveLeaderRequest { target_id: 7 }),
+        of("Maintenance/Downgrade", &pb::DowngradeRequest { action: 0, version: "3.6".into() }),
+        of("Auth/UserList", &()),
+        of("Auth/RoleList", &()),
+        of("Auth/AuthDisable", &()),
+    ]
+}
+
+/// A call that has sent its message, and has not ended its request.
+struct Unfinished {
+    method: &'static str,
+    request: SendStream<Bytes>,
+    response: ResponseFuture,
+}
+
+async fn begin(
+    connection: &SendRequest<Bytes>,
+    method: &'static str,
+    body: Bytes,
+    token: &str,
+) -> Unfinished {
+    let mut head = Request::post(format!("http://localhost/etcdserverpb.{method}"));
+    head = head.header("content-type", "application/grpc");
+    if !token.is_empty() {
+        head = head.header("token", token);
+    }
+    let mut connection = connection.clone().ready().await.expect("a stream");
+    let (response, mut request) =
+        connection.send_request(head.body(()).expect("a head"), false).expect("sent");
+    request.send_data(body, false).expect("it is sent");
+    Unfinished { method, request, response }
+}
+
+/// Begins all calls, and waits until the member has seen their headers.
+async fn begin_all(port: u16, token: &str) -> Vec<Unfinished> {
+    let (connection, mut calls) = (connect(port).await, Vec::new());
+    for (method, body) in requests() {
+        calls.push(begin(&connection, method, body, token).await);
+    }
+    finish(begin(&connection, "KV/Range", framed(&get("b", "", false)), token).await).await;
+    calls
+}
+
+/// Ends the request. Returns the error, if the call was refused.
+async fn finish(mut call: Unfinished) -> Option<ApiError> {
+    // It fails if the call has been answered already.
+    let _ = call.request.send_data(Bytes::new(), true);
+    let response = call.response.await.expect("a response");
+    ApiError::from_message(Status::from_header_map(response.headers())?.message())
+}
+
+async fn assert_all_fail(calls: Vec<Unfinished>, expected: ApiError) {
+    for call in calls {
+        let method = call.method;
+        assert_eq!(finish(call).await, Some(expected), "{method}");
+    }
+}
+
+#[tokio::test]
+async fn a_call_that_began_before_users_were_enabled_needs_a_user() {
+    let cluster = Cluster::with_flags(1, &FLAGS).await;
+    let port = cluster.members[0].client_port;
+    let calls = begin_all(port, "").await;
+    enable(port).await;
+    assert_all_fail(calls, ApiError::UserEmpty).await;
+}
+
+#[tokio::test]
+async fn a_call_does_not_outlast_its_user() {
+    let cluster = Cluster::with_flags(1, &FLAGS).await;
+    let port = cluster.members[0].client_port;
+    enable(port).await;
+    let root = sign_in(port, "root", "root's").await.expect("a token");
+    let grant = pb::AuthUserGrantRoleRequest { user: "ann".into(), role: "root".into() };
+    auth(port).user_grant_role(with(&root, grant)).await.expect("root may");
+    let calls = begin_all(port, &sign_in(port, "ann", "ann's").await.expect("a token")).await;
+    let delete = pb::AuthUserDeleteRequest { name: "ann".into() };
+    auth(port).user_delete(with(&root, delete)).await.expect("root may");
+    assert_all_fail(calls, ApiError::InvalidAuthToken).await;
+}
