@@ -221,7 +221,7 @@ impl Settings {
         }
         replica.request_timeout_us = 5_000 * MILLISECOND_US;
         // Members also compare their states and tell each other how far they are; that would only distract.
-        (replica.acknowledged_us, replica.compare_entries) = (NEVER, NEVER);
+        (replica.acknowledged_us, replica.compare_entries) = (NEVER, 0);
         replica.checkpoint_entries = if self.checkpoint == 0 { NEVER } else { self.checkpoint };
         replica.catch_up_entries = 0;
         plan.other_catch_up_entries = replica.catch_up_entries;

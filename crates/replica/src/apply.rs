@@ -6,7 +6,7 @@
 //! result does not depend on where an entry is executed. (docs/adr/0015-apply-beside-the-core.md)
 
 use tenure_raft::{ClusterTime, Configuration, Entry, EntryId, NodeId, Payload};
-use tenure_store::{Applied, Command, Garbage, KeyCommand, Snapshot, Store};
+use tenure_store::{Applied, Command, Garbage, KeyCommand, Snapshot, StateHash, Store};
 
 use crate::FeatureLevel;
 use crate::command::{self, CommandError, ProposalId};
@@ -72,6 +72,10 @@ pub(crate) fn removed_between(before: &Configuration, configuration: &Configurat
 pub(crate) struct Outcome {
     pub(crate) id: EntryId,
     pub(crate) size_bytes: usize,
+    /// By how much the state has grown.
+    pub(crate) added_bytes: usize,
+    /// The hash of the state after it, if members compare their states there.
+    pub(crate) state_hash: Option<StateHash>,
     /// The proposal that the entry came from.
     pub(crate) proposal: Option<ProposalId>,
     /// The answer, if a client of this member waits for it.
@@ -112,12 +116,25 @@ impl Executable {
     }
 
     /// Executes it: a function of the state and the entry alone (behaviour M1).
-    pub(crate) fn execute(&self, store: &mut Store) -> Outcome {
+    pub(crate) fn execute(&self, store: &mut Store, compare_entries: u64) -> Outcome {
+        let (index, before_bytes) = (self.id.index.0, store.size_bytes());
+        let mut outcome = self.change(store);
+        outcome.added_bytes = store.size_bytes().saturating_sub(before_bytes) as usize;
+        // More often at the beginning: members may have begun with different states.
+        let is_compared =
+            index.is_multiple_of(compare_entries) || index < compare_entries && index.is_power_of_two();
+        outcome.state_hash = is_compared.then(|| store.state_hash());
+        outcome
+    }
+
+    fn change(&self, store: &mut Store) -> Outcome {
         let index = self.id.index.0;
         store.set_time(self.time.0);
         let outcome = Outcome {
             id: self.id,
             size_bytes: self.size_bytes,
+            added_bytes: 0,
+            state_hash: None,
             proposal: None,
             applied: None,
             changes_roster: false,
@@ -160,6 +177,7 @@ impl Executable {
 pub struct ApplyJob {
     pub(crate) store: Box<Store>,
     pub(crate) entries: Vec<Executable>,
+    pub(crate) compare_entries: u64,
 }
 
 /// Their results.
@@ -175,11 +193,11 @@ impl ApplyJob {
     /// Executes the entries, one after the other.
     #[must_use]
     pub fn run(self) -> ApplyDone {
-        let ApplyJob { mut store, entries } = self;
+        let ApplyJob { mut store, entries, compare_entries } = self;
         let mut outcomes = Vec::with_capacity(entries.len());
         let mut garbage = Vec::new();
         for entry in entries {
-            outcomes.push(entry.execute(&mut store));
+            outcomes.push(entry.execute(&mut store, compare_entries));
             garbage.extend(store.take_garbage());
         }
         ApplyDone { store, outcomes, garbage }

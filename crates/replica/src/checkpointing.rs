@@ -57,9 +57,9 @@ impl Checkpointing {
         }
     }
 
-    /// An entry was applied.
-    pub(crate) fn on_applied(&mut self, entry_bytes: usize) {
-        self.bytes_since += entry_bytes as u64;
+    /// An entry was applied that counts as this many bytes.
+    pub(crate) fn on_applied(&mut self, bytes: usize) {
+        self.bytes_since += bytes as u64;
     }
 
     /// Whether a checkpoint is to be written now.

@@ -14,6 +14,7 @@
 //! | 4 | users and roles |
 //! | 5 | announced downgrades |
 //! | 6 | alarms |
+//! | 7 | a quota that is part of the state |
 
 use std::fmt;
 
@@ -27,7 +28,7 @@ impl FeatureLevel {
     /// What every member understands; in force from the first entry on.
     pub const FIRST: FeatureLevel = FeatureLevel(1);
     /// What this version understands.
-    pub const NEWEST: FeatureLevel = FeatureLevel(6);
+    pub const NEWEST: FeatureLevel = FeatureLevel(7);
 
     /// The level that brought a command.
     pub(crate) fn of(command: &Command) -> FeatureLevel {
@@ -41,6 +42,7 @@ impl FeatureLevel {
             Command::Cluster(
                 ClusterCommand::Raise(_) | ClusterCommand::Disarm(_) | ClusterCommand::NoSpace,
             ) => FeatureLevel(6),
+            Command::Cluster(ClusterCommand::SetQuota(_)) => FeatureLevel(7),
         }
     }
 }

@@ -34,7 +34,7 @@ pub struct Options {
     pub max_write_bytes: usize,
     /// A checkpoint is taken after this many entries…
     pub checkpoint_entries: u64,
-    /// …or this many bytes of entries, whichever comes first.
+    /// …or this many bytes, whichever comes first. An entry counts with its size, or with what it adds to the state.
     pub checkpoint_bytes: u64,
     /// A checkpoint is written completely when the files of the last one hold more than twice the live data plus this
     /// many bytes.
@@ -48,11 +48,11 @@ pub struct Options {
     /// How often a member that is short of room checks its disk again and tells the others.
     pub room_retry_us: u64,
     /// When the state takes more than this, the member counts as one without room: clients' puts are refused once such
-    /// members are too many. None for no limit.
+    /// members are too many. The leader's value is also enforced when entries are applied. Not 0; none for no limit.
     pub quota_bytes: Option<u64>,
     /// How often a leader tells all members up to where each of them has the log.
     pub acknowledged_us: u64,
-    /// After every this many entries the members compare their states.
+    /// After every this many entries the members compare their states. 0 for never.
     pub compare_entries: u64,
     /// This many entries before a checkpoint stay in the log, for followers that are a little behind…
     pub catch_up_entries: u64,

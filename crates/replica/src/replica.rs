@@ -66,6 +66,8 @@ pub struct Replica {
     lease_keeping: LeaseKeeping,
     /// The index of the last entry with which this leader raised the feature level.
     raised_at: Index,
+    /// The last entry with which it set the quota.
+    quota_set_by: EntryId,
     log: LogQueue,
     checkpoint: Checkpointing,
     log_weight: LogWeight,
@@ -149,6 +151,7 @@ impl Replica {
             renewals: Renewals::default(),
             lease_keeping: LeaseKeeping::default(),
             raised_at: Index(0),
+            quota_set_by: EntryId::ZERO,
             log: LogQueue::default(),
             checkpoint,
             log_weight,
@@ -517,7 +520,7 @@ impl Replica {
             self.serve_reads();
             self.send_change_requests();
             // Applied entries may allow the next step.
-            let has_raised = self.raise_level();
+            let has_raised = self.raise_level() | self.set_quota();
             let has_ended = self.look_after_leases();
             if !self.run_change_tasks() && !has_raised && !has_ended {
                 break;

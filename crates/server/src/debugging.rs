@@ -72,11 +72,11 @@ fn raft_status(ReplicaStatus { raft, lags, .. }: &ReplicaStatus) -> Value {
 
 async fn set_level(handle: Handle, request: Request, on_log_level: OnLogLevel) -> Response {
     let (head, body) = request.into_parts();
+    let body = tokio::time::timeout(crate::requests::MAX_PAUSE, to_bytes(body, MAX_BODY_BYTES)).await;
     // The table of rules does not have this path, so it needs `root`.
     if let Err(status) = identify(&handle, LOG_LEVEL, &Credentials::new(&head.headers, None)).await {
         return gateway::failed(&status).into_response();
     }
-    let body = tokio::time::timeout(crate::requests::MAX_PAUSE, to_bytes(body, MAX_BODY_BYTES)).await;
     let Some(level) = body.ok().and_then(Result::ok).and_then(|body| level_in(&body)) else {
         let text = "expected {\"Level\": LEVEL}, with trace, debug, info, warn or error\n";
         return (StatusCode::BAD_REQUEST, [NOSNIFF], text).into_response();

@@ -6,14 +6,11 @@ use std::pin::Pin;
 use bytes::Bytes;
 use prost::Message;
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
-use tenure_api::pb::authpb::permission::Type;
+use tenure_api::pb::authpb::{self, permission::Type};
 use tenure_api::pb::mvccpb::KeyValue;
 use tenure_bolt::{BoltError, read};
-use tenure_store::checkpoint::{CheckpointError, import};
-use tenure_store::{
-    Command, Event, EventKind, LeaseCommand, Permission, Rejection, Revision, SessionCommand, Store,
-    TxnRequest, UserCommand,
-};
+use tenure_store::checkpoint::{CheckpointError, Imported, import};
+use tenure_store::{Event, EventKind, Permission, Revision, Store};
 
 use crate::config::Config;
 use crate::opening;
@@ -52,9 +49,6 @@ pub enum RestoreError {
     /// The keys could not have come about so.
     #[error("the keys do not fit together: {0}")]
     Keys(CheckpointError),
-    /// A lease, a user or a role is invalid.
-    #[error("a lease, a user or a role is invalid: {0}")]
-    Rejected(Rejection),
 }
 
 /// Makes the data directory of a new member from a snapshot. The settings say which cluster the member belongs to; all its members
@@ -95,11 +89,7 @@ fn store_of(file: Vec<u8>, options: RestoreOptions) -> Result<Store, RestoreErro
         compact_revision = now;
     }
     let records = compacted(records, compact_revision);
-    let mut store = import(now, compact_revision, records).map_err(RestoreError::Keys)?;
-    for command in commands(&file)? {
-        store.apply(store.applied_index() + 1, &command).result.map_err(RestoreError::Rejected)?;
-    }
-    Ok(store)
+    import(now, compact_revision, records, leases_and_users(&file)?).map_err(RestoreError::Keys)
 }
 
 /// The database without the checksum that follows it.
@@ -148,44 +138,37 @@ fn compacted(records: Vec<(Revision, Event)>, compact_revision: i64) -> Vec<(Rev
     records.into_iter().filter(is_left).collect()
 }
 
-/// The commands that make the leases, roles and users.
-fn commands(file: &Bytes) -> Result<Vec<Command>, RestoreError> {
-    let mut commands = Vec::new();
-    for Lease { id, ttl_s } in all(file, "lease")? {
-        commands.push(Command::Leases(LeaseCommand::Grant { id, ttl_s }));
-        // The file does not contain which writes the lease made as a session: from now on all of them are too old.
-        let command = Box::new(Command::txn(TxnRequest::default()));
-        commands.push(Command::Sessions(SessionCommand { session: id, serial: u64::MAX, command }));
+/// The leases, roles and users.
+fn leases_and_users(file: &Bytes) -> Result<Imported, RestoreError> {
+    let mut imported = Imported::default();
+    for Lease { id, ttl_s, remaining_s } in all(file, "lease")? {
+        let remaining_s = if remaining_s > 0 { remaining_s } else { ttl_s };
+        imported.leases.push(tenure_store::Lease::restored(id, ttl_s, remaining_s));
     }
-    let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
+    // Two names that are not UTF-8 could otherwise become one.
+    let text =
+        |name: Bytes, bucket| String::from_utf8(name.into()).map_err(|_| RestoreError::Record { bucket });
     for Role { name, permissions } in all(file, "authRoles")? {
-        let role = text(&name);
-        commands.push(Command::Users(UserCommand::AddRole { name: role.clone() }));
-        commands.extend(permissions.into_iter().map(|permission| {
-            let kind = permission.perm_type();
-            let permission = Permission {
-                reads: kind != Type::Write,
-                writes: kind != Type::Read,
-                key: permission.key,
-                range_end: permission.range_end,
-            };
-            Command::Users(UserCommand::GrantPermission { role: role.clone(), permission })
-        }));
+        imported.roles.insert(text(name, "authRoles")?, permissions.into_iter().map(permission).collect());
     }
-    for User { name, password, roles, .. } in all(file, "authUsers")? {
-        let user = text(&name);
-        let password = Some(password).filter(|password| !password.is_empty());
-        commands.push(Command::Users(UserCommand::AddUser { name: user.clone(), password }));
-        let grant = |role| Command::Users(UserCommand::GrantRole { user: user.clone(), role });
-        commands.extend(roles.into_iter().map(grant));
+    for User { name, password, roles, options } in all(file, "authUsers")? {
+        let password = Some(password).filter(|_| !options.is_some_and(|options| options.no_password));
+        imported.users.insert(text(name, "authUsers")?, (password, roles));
     }
-    read(file, "auth", |key, value| {
-        if key == "authEnabled" && value.first() == Some(&1) {
-            // The leader draws a secret: not even the owner of the file may know it.
-            commands.push(Command::Users(UserCommand::Enable { secret: Bytes::new() }));
-        }
+    let mut revision = Some(0);
+    read(file, "auth", |key, value| match &key[..] {
+        b"authEnabled" => imported.is_auth_enabled = value.first() == Some(&1),
+        b"authRevision" => revision = value[..].try_into().ok().map(u64::from_be_bytes),
+        _ => {}
     })?;
-    Ok(commands)
+    imported.auth_revision = revision.ok_or(RestoreError::Record { bucket: "auth" })?;
+    Ok(imported)
+}
+
+/// As in etcd, an unknown type allows nothing.
+fn permission(authpb::Permission { perm_type, key, range_end }: authpb::Permission) -> Permission {
+    let is = |kind| [kind, Type::Readwrite].map(i32::from).contains(&perm_type);
+    Permission { reads: is(Type::Read), writes: is(Type::Write), key, range_end }
 }
 
 /// The messages in a bucket.
@@ -194,3 +177,6 @@ fn all<M: Message + Default>(file: &Bytes, bucket: &'static str) -> Result<Vec<M
     read(file, bucket, |_, value| messages.push(M::decode(value)))?;
     messages.into_iter().collect::<Result<_, _>>().map_err(|_| RestoreError::Record { bucket })
 }
+
+#[cfg(test)]
+mod tests;

@@ -98,7 +98,7 @@ impl Pace {
 }
 
 /// Sends the file in pieces, and then its checksum.
-fn write(
+pub(crate) fn write(
     state: &Snapshot,
     raft_term: u64,
     mut send: impl FnMut(SnapshotResponse) -> Result<(), ()>,
@@ -132,6 +132,9 @@ pub(crate) struct Lease {
     pub(crate) id: i64,
     #[prost(int64, tag = "2")]
     pub(crate) ttl_s: i64,
+    /// 0 if the lease has all of its time left.
+    #[prost(int64, tag = "3")]
+    pub(crate) remaining_s: i64,
 }
 
 /// `authpb.User`.
@@ -197,7 +200,9 @@ fn buckets(state: &Snapshot, raft_term: u64) -> Vec<Bucket> {
         meta.extend(["scheduledCompactRev", "finishedCompactRev"].map(|key| (key.into(), compacted.clone())));
     }
     let lease = |lease: &tenure_store::Lease| {
-        let value = Lease { id: lease.id, ttl_s: lease.ttl_s }.encode_to_vec();
+        let remaining_s = lease.end_us.saturating_sub(state.time_us()).div_ceil(1_000_000).max(1) as i64;
+        let remaining_s = if remaining_s < lease.ttl_s { remaining_s } else { 0 };
+        let value = Lease { id: lease.id, ttl_s: lease.ttl_s, remaining_s }.encode_to_vec();
         (big_endian(lease.id as u64), value.into())
     };
     let leases = state.leases().map(lease).collect();

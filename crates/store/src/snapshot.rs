@@ -24,6 +24,7 @@ use crate::{
 #[derive(Debug, Clone)]
 pub struct Snapshot {
     state: Arc<State>,
+    time_us: u64,
 }
 
 /// One change of one key, as reported by a watch.
@@ -45,8 +46,14 @@ pub enum EventKind {
 }
 
 impl Snapshot {
-    pub(crate) fn new(state: State) -> Self {
-        Self { state: Arc::new(state) }
+    pub(crate) fn new(state: State, time_us: u64) -> Self {
+        Self { state: Arc::new(state), time_us }
+    }
+
+    /// The time of the last entry, by the cluster's clock, in microseconds; 0 if none was applied since the state was
+    /// loaded.
+    pub fn time_us(&self) -> u64 {
+        self.time_us
     }
 
     pub(crate) fn state(&self) -> &State {
@@ -57,7 +64,7 @@ impl Snapshot {
     pub(crate) fn for_part(self, since: i64) -> Self {
         let mut state = Arc::unwrap_or_clone(self.state);
         state.tables.keys.keep_for_part(since);
-        Self::new(state)
+        Self::new(state, self.time_us)
     }
 
     fn keys(&self) -> &Keys {

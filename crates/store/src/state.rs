@@ -54,7 +54,7 @@ impl State {
     }
 
     pub(crate) fn size_bytes(&self) -> u64 {
-        self.tables.all().into_iter().map(|(_, table)| table.size_bytes()).sum()
+        self.tables.size_bytes()
     }
 
     /// The approximate size of a checkpoint part with the changes after `since`, in bytes.

@@ -117,7 +117,7 @@ impl Store {
         Garbage::new(vec![Box::new(self.state)])
     }
 
-    /// Whether applying the command looks at more than `keys` keys, or discards more changes than that.
+    /// Whether applying the command may take more work than `keys` small keys do, besides that for its own bytes.
     pub fn is_heavy(&self, command: &Command, keys: usize) -> bool {
         self.state.tables.is_heavy(command, keys)
     }
@@ -136,7 +136,7 @@ impl Store {
 
     /// The current state, for readers. It only costs a few counters, and later changes do not affect it.
     pub fn snapshot(&self) -> Snapshot {
-        Snapshot::new(self.state.clone())
+        Snapshot::new(self.state.clone(), self.time_us)
     }
 
     /// When the next lease expires if it is not renewed, by the cluster's clock, in microseconds.
@@ -190,6 +190,11 @@ impl Store {
     /// The feature level that the log may use; 0 if none has been set.
     pub fn level(&self) -> u8 {
         self.state.cluster().level()
+    }
+
+    /// The size beyond which puts are refused, in bytes; none without a limit.
+    pub fn quota_bytes(&self) -> Option<u64> {
+        self.state.cluster().quota_bytes()
     }
 
     /// The alarms in force.

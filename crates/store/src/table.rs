@@ -3,6 +3,7 @@
 //! The tables are listed in [`crate::tables`]. How a table stores its data is private to its folder: the state hash,
 //! checkpoints and invariants use this trait, one table after another.
 
+use crate::Rejection;
 use crate::checkpoint::error::CheckpointError;
 use crate::checkpoint::part::{Header, Progress};
 use crate::garbage::Garbage;
@@ -72,6 +73,8 @@ pub(crate) struct Applying {
     pub(crate) answers: Answers,
     /// The time of the entry, by the cluster's clock, in microseconds.
     pub(crate) time_us: u64,
+    /// How many bytes the state may grow until it reaches its quota; none if it is beyond it.
+    pub(crate) room_bytes: Option<u64>,
     /// How many keys were changed. (Each lease that an entry ends has a revision of its own.)
     pub(crate) changes: u32,
     /// The store's revision after the command, if that was executed before and is not executed again.
@@ -82,7 +85,17 @@ pub(crate) struct Applying {
 
 impl Applying {
     pub(crate) fn new(answers: Answers, time_us: u64) -> Self {
-        Self { answers, time_us, changes: 0, done_at: None, garbage: None }
+        Self { answers, time_us, room_bytes: Some(u64::MAX), changes: 0, done_at: None, garbage: None }
+    }
+
+    /// Whether the quota allows puts that copy this many bytes from the state. The last write may cross the quota by
+    /// what its entry contains, which raises the alarm; but never by more, since a copy takes ten bytes in the log.
+    pub(crate) fn admit_puts(&self, copied_bytes: u64) -> Result<(), Rejection> {
+        if self.room_bytes.is_some_and(|room| copied_bytes <= room) {
+            Ok(())
+        } else {
+            Err(Rejection::NoSpace)
+        }
     }
 
     /// Adds memory that takes a while to be freed.

@@ -20,12 +20,12 @@ impl Replica {
                 let entries: Vec<Executable> = std::iter::once(executable).chain(behind).collect();
                 self.is_applying = true;
                 let store = Box::new(self.store.fork());
-                self.jobs.push_back(Job::Apply(ApplyJob { store, entries }));
+                let compare_entries = self.options.compare_entries;
+                self.jobs.push_back(Job::Apply(ApplyJob { store, entries, compare_entries }));
                 break;
             }
             last_applied = Some(entry.id.index);
-            let outcome = executable.execute(&mut self.store);
-            self.note_state(entry.id.index.0);
+            let outcome = executable.execute(&mut self.store, self.options.compare_entries);
             self.jobs.extend(self.store.take_garbage().map(Job::Discard));
             self.on_executed(outcome);
         }
@@ -81,8 +81,12 @@ impl Replica {
     }
 
     fn on_executed(&mut self, outcome: Outcome) {
-        let Outcome { id, size_bytes, proposal, applied, changes_roster, compacted } = outcome;
-        self.checkpoint.on_applied(size_bytes);
+        let Outcome { id, size_bytes, added_bytes, state_hash, proposal, applied, changes_roster, compacted } =
+            outcome;
+        if let Some(hash) = state_hash {
+            self.note_state(id.index.0, hash);
+        }
+        self.checkpoint.on_applied(size_bytes.max(added_bytes));
         self.log_weight.add(id.index.0, size_bytes as u64);
         if changes_roster {
             self.roster_version += 1;

@@ -71,13 +71,12 @@ impl Comparison {
 }
 
 impl Replica {
-    /// The entry at `index` has been executed.
-    pub(super) fn note_state(&mut self, index: u64) {
-        let is_new = index > self.recovered_through;
-        if !index.is_multiple_of(self.options.compare_entries) || !is_new || self.allowed_level() < LEVEL {
+    /// The entry at `index` has been executed, and has left a state with this hash.
+    pub(super) fn note_state(&mut self, index: u64, hash: StateHash) {
+        if index <= self.recovered_through || self.allowed_level() < LEVEL {
             return;
         }
-        let (own_id, hash) = (self.node.id(), self.store.state_hash());
+        let own_id = self.node.id();
         self.comparison.note(own_id, index, hash);
         match self.node.leader_id() {
             Some(to) if to != own_id => {

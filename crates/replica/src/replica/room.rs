@@ -1,9 +1,11 @@
 //! A disk that is short of room: what is reserved in advance, what is given up, and which writes are refused.
 
 use tenure_raft::quorum::quorum_value;
-use tenure_raft::{NodeId, Quorum};
+use tenure_raft::{NodeId, Quorum, RoleKind};
+use tenure_store::{ClusterCommand, Command};
 
 use super::Replica;
+use crate::FeatureLevel;
 use crate::job::{CheckpointJob, Job, LogJob};
 use crate::message::PeerMessage;
 
@@ -26,6 +28,23 @@ impl Replica {
                 self.jobs.push_back(Job::Send { to, message: PeerMessage::Room { is_short } });
             }
         }
+    }
+
+    /// As the leader, makes its quota the one that all members enforce when they apply an entry. The checks before a
+    /// write is proposed cannot know what the writes in flight will add. Returns whether an entry was appended.
+    pub(super) fn set_quota(&mut self) -> bool {
+        if self.store.quota_bytes() == self.options.quota_bytes || self.node.role() != RoleKind::Leader {
+            return false;
+        }
+        let command = Command::Cluster(ClusterCommand::SetQuota(self.options.quota_bytes));
+        let is_proposed = self.quota_set_by.term == self.node.current_term();
+        // Until an entry of this term is applied, the cluster's feature level may not be known.
+        let log = self.node.log();
+        let is_settled = log.term_at(log.last_applied()) == Some(self.node.current_term());
+        if is_proposed || !is_settled || FeatureLevel::of(&command) > self.allowed_level() {
+            return false;
+        }
+        self.propose_own(&command).map(|entry| self.quota_set_by = entry).is_ok()
     }
 
     /// How much room the next checkpoint needs at most, including writes before it other than clients' puts.

@@ -71,3 +71,22 @@ fn a_member_with_another_state_is_named_and_stops() {
         cluster.members[&other].replica.halt() == Some(Halt::Diverged)
     });
 }
+
+#[test]
+fn states_are_compared_from_the_first_entry_on_and_after_entries_of_the_worker() {
+    let mut cluster = Cluster::new(options());
+    let told = Rc::new(RefCell::new(std::collections::BTreeSet::new()));
+    let indexes = told.clone();
+    cluster.network = Box::new(move |_, _, message| {
+        if let PeerMessage::StateHash { index, .. } = message {
+            indexes.borrow_mut().insert(*index);
+        }
+        1
+    });
+    let leader = cluster.await_leader();
+    for _ in 0..18 {
+        let request = cluster.compact(leader);
+        cluster.await_reply(leader, request);
+    }
+    assert_eq!(told.take(), [1, 2, 4, 8, 16].into());
+}

@@ -2,7 +2,7 @@
 //! by only some of them.
 
 use tenure_replica::{FeatureLevel, Halt, Options, Reply};
-use tenure_store::{Alarm, AlarmKind, ClusterCommand, Command};
+use tenure_store::{ClusterCommand, Command};
 
 use crate::harness::{Cluster, Disks, Member};
 
@@ -13,7 +13,7 @@ fn older() -> Options {
 
 /// A command that needs the newest level.
 fn newest() -> Command {
-    Command::Cluster(ClusterCommand::Disarm(Alarm { kind: AlarmKind::NoSpace, member: 1 }))
+    Command::Cluster(ClusterCommand::SetQuota(Some(1 << 30)))
 }
 
 #[test]

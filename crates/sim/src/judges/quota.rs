@@ -1,5 +1,6 @@
 //! The quota of the state (ADR 12). Each member judges its own state: all come to the same size at the same index, and say so
-//! while it is too large. A member that knows of no quorum with room takes no puts.
+//! while it is too large. A member that knows of no quorum with room takes no puts, and puts that were in flight are
+//! refused when they are applied.
 //!
 //! That deletes and compactions help is checked by the phases of a run: in runs with a quota, the first client of the healed
 //! majority deletes all keys and compacts the history, and must be able to write then.
@@ -8,14 +9,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tenure_raft::{NodeId, Quorum};
 use tenure_replica::{PeerMessage, ReplicaStatus};
+use tenure_store::{ClusterCommand, Command};
 
 use super::judge::{Judge, Moment, Verdict, require};
 use crate::observation::{Fault, MemberView, Observation};
 use crate::quorum::is_quorum;
-use crate::workload::{Action, OperationId};
+use crate::workload::{Action, Content, OperationId};
 
 const ALIKE: &str = "quota-is-alike";
 const REFUSED: &str = "puts-need-room";
+const BOUNDED: &str = "quota-bounds-state";
 
 /// What a member knew when it was last seen.
 #[derive(Clone, Default, Debug)]
@@ -33,10 +36,14 @@ struct Known {
 pub(crate) struct Quota {
     sizes: BTreeMap<u64, u64>,
     members: BTreeMap<NodeId, Known>,
+    /// Whether the quota is in the log.
+    is_set: bool,
+    /// The entries since then that are unconditional puts.
+    puts: BTreeSet<u64>,
 }
 
 impl Judge for Quota {
-    const RULES: &'static [&'static str] = &[ALIKE, REFUSED];
+    const RULES: &'static [&'static str] = &[ALIKE, REFUSED, BOUNDED];
 
     fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
         let Some(quota_bytes) = moment.plan.replica.quota_bytes else { return Ok(()) };
@@ -46,6 +53,15 @@ impl Judge for Quota {
                 self.check_size(member, &status, quota_bytes)?;
                 return self.on_settled(member, &status);
             }
+            Observation::Committed { entry, content, .. } => match content {
+                Content::Command(command) => {
+                    self.is_set |= matches!(**command, Command::Cluster(ClusterCommand::SetQuota(_)));
+                }
+                Content::Operation(_, Action::Put { .. } | Action::PutTwo { .. }, _) if self.is_set => {
+                    self.puts.insert(entry.index.0);
+                }
+                _ => {}
+            },
             Observation::Accepted { member, operation, action } if may_put(*action) => {
                 let known = self.members.entry(*member).or_default();
                 if known.is_full {
@@ -79,6 +95,13 @@ impl Quota {
         require(ALIKE, known == bytes, || {
             format!("at {index} the state of {id} has {bytes} bytes, and that of another member {known}")
         })?;
+        if let Some(&before) = self.sizes.get(&index.wrapping_sub(1)).filter(|_| self.puts.contains(&index)) {
+            require(BOUNDED, before <= quota_bytes || bytes == before, || {
+                format!(
+                    "at {index} a put takes the state of {id} from {before} to {bytes} bytes of {quota_bytes}"
+                )
+            })?;
+        }
         let lacks_room = bytes > quota_bytes || member.replica.is_short_of_room();
         require(ALIKE, status.short.contains(&id) == lacks_room, || {
             format!("{id} has {bytes} bytes of {quota_bytes}, and knows of no room at {:?}", status.short)

@@ -1,13 +1,15 @@
 //! Runs a member: passes events to its process, and does the resulting jobs.
 
-use tenure_raft::{EntryId, Event as RaftEvent, Index, RoleKind};
-use tenure_replica::Job;
+use tenure_raft::{ClusterTime, EntryId, Event as RaftEvent, Index, Payload, RoleKind};
+use tenure_replica::{Job, command_bytes};
+use tenure_store::{ClusterCommand, Command, Rejection, Store};
 
 use super::World;
 use super::event::{Event, Input};
 use super::member::number_of;
 use super::process::Process;
 use crate::observation::Observation;
+use crate::workload::Content;
 
 impl World {
     // ---- What happens to a member -------------------------------------------------------------------
@@ -137,7 +139,10 @@ impl World {
             let (Some(time), Some(payload)) = (history.time_of(entry), history.payload_of(entry)) else {
                 return;
             };
-            let (caller, content) = self.clients.operations.content_of(payload);
+            let (caller, mut content) = self.clients.operations.content_of(payload);
+            if self.sized.as_mut().is_some_and(|store| finds_no_space(store, time, payload)) {
+                content = Content::Command(Command::Cluster(ClusterCommand::NoSpace));
+            }
             let committed =
                 Observation::Committed { entry, time, caller: caller.as_ref(), content: &content };
             self.audience.observe(self.now_us, &committed);
@@ -175,4 +180,16 @@ impl World {
         }
         self.set_timer(member);
     }
+}
+
+/// Applies the next entry, and returns whether the quota refuses it. The judge `quota` checks those refusals.
+fn finds_no_space(store: &mut Store, time: ClusterTime, payload: &Payload) -> bool {
+    let index = store.applied_index() + 1;
+    let command = if let Payload::Command(bytes) = payload { command_bytes(bytes) } else { None };
+    let Some(command) = command.and_then(|bytes| Command::decode(&bytes).ok()) else {
+        store.apply_nothing(index);
+        return false;
+    };
+    store.set_time(time.0);
+    store.apply_unheard(index, &command).result == Err(Rejection::NoSpace)
 }

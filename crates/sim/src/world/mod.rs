@@ -35,6 +35,7 @@ mod workers;
 use std::collections::BTreeSet;
 
 use tenure_raft::{Node, NodeId, RoleKind};
+use tenure_store::Store;
 
 use self::clock::Clock;
 use self::event::Event;
@@ -74,6 +75,8 @@ pub(crate) struct World {
     pieces_kept: u64,
     /// The bytes that all members have written to their own checkpoints.
     checkpoint_bytes: u64,
+    /// In runs with a quota, the state after all committed entries: the judges' model knows no sizes.
+    sized: Option<Store>,
     audience: Audience,
 }
 
@@ -120,6 +123,7 @@ impl World {
             random: random.split(),
             pieces_kept: 0,
             checkpoint_bytes: 0,
+            sized: plan.replica.quota_bytes.map(|_| Store::new()),
             audience,
             plan,
         }

@@ -22,7 +22,7 @@ mod writer;
 
 pub use block::MAX_PAYLOAD_BYTES;
 pub use error::CheckpointError;
-pub use import::import;
+pub use import::{Imported, import};
 pub use reader::Reader;
 pub use verifier::Verifier;
 pub use writer::Writer;

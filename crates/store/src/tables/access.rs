@@ -67,7 +67,7 @@ impl Tables {
     pub(crate) fn permit_command(&self, caller: Option<&Caller>, command: &Command) -> Result<(), Rejection> {
         let is_of_members = matches!(
             command,
-            Command::Cluster(ClusterCommand::RaiseLevel(_))
+            Command::Cluster(ClusterCommand::RaiseLevel(_) | ClusterCommand::SetQuota(_))
                 | Command::Leases(LeaseCommand::Renew { .. } | LeaseCommand::Expire { .. })
         );
         if is_of_members {
@@ -133,7 +133,7 @@ impl Judge<'_> {
             // A write renews its session, and its answer may be one that was kept: sessions belong to the user who began them.
             Command::Sessions(SessionCommand { session, command, .. }) => {
                 let lease = self.tables.leases.get(*session);
-                allow(lease.is_none_or(|lease| lease.owner == owner_of(self.caller)))?;
+                allow(lease.is_none_or(|lease| lease.is_restored() || lease.owner == owner_of(self.caller)))?;
                 self.covers_lease(&self.rights.writes, *session)?;
                 self.command(command)
             }

@@ -1,16 +1,17 @@
 //! The table of the cluster: data that must be kept when the configuration changes.
 //!
-//! The members and their addresses are in Raft's configuration. Four facts are not: the ids of removed members, which
+//! The members and their addresses are in Raft's configuration. Five facts are not: the ids of removed members, which
 //! are never used again; the feature level that the log may use, which never decreases; the version that an operator
-//! wants to downgrade the cluster to; and the alarms.
+//! wants to downgrade the cluster to; the quota; and the alarms.
 //!
 //! ```text
 //! command  = kind:u8 body                        1 raise the feature level: level:u8
 //!                                                2 downgrade: major:u8 minor:u8    3 no downgrade any more
 //!                                                4 raise an alarm    5 disarm an alarm    6 no space
+//!                                                7 set the quota: bytes, 0 for none
 //! item     = kind:u8 body                        1 id of a removed member, 2 the feature level: level:u8
 //!                                                3 the target of a downgrade: major:u8 minor:u8
-//!                                                4 an alarm
+//!                                                4 an alarm    5 the quota: bytes
 //! ```
 
 use std::collections::BTreeSet;
@@ -41,6 +42,8 @@ pub enum ClusterCommand {
     Disarm(Alarm),
     /// Stands for a write that found no room, and is refused for that. In a session, an answer that was kept comes first.
     NoSpace,
+    /// From here on puts are refused while the state takes more than this many bytes, which are not 0.
+    SetQuota(Option<u64>),
 }
 
 /// A version of etcd, whose API clients see.
@@ -61,6 +64,7 @@ pub(crate) struct Cluster {
     level: u8,
     /// What the cluster is to be downgraded to.
     downgrade: Option<ApiVersion>,
+    quota_bytes: Option<u64>,
     alarms: Alarms,
 }
 
@@ -80,6 +84,11 @@ impl Cluster {
         self.downgrade
     }
 
+    /// The size of the state beyond which puts are refused.
+    pub(crate) fn quota_bytes(&self) -> Option<u64> {
+        self.quota_bytes
+    }
+
     /// The ids of the members that were removed last, in that order.
     pub(crate) fn removed(&self) -> &[u64] {
         &self.removed
@@ -92,6 +101,7 @@ impl Cluster {
             ClusterCommand::Raise(alarm) => self.alarms.raise(*alarm),
             ClusterCommand::Disarm(alarm) => self.alarms.disarm(*alarm),
             ClusterCommand::NoSpace => {}
+            ClusterCommand::SetQuota(bytes) => self.quota_bytes = *bytes,
         }
     }
 
@@ -115,6 +125,7 @@ const END_DOWNGRADE: u8 = 3;
 const RAISE_ALARM: u8 = 4;
 const DISARM_ALARM: u8 = 5;
 const NO_SPACE: u8 = 6;
+const SET_QUOTA: u8 = 7;
 
 impl ClusterCommand {
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
@@ -131,6 +142,10 @@ impl ClusterCommand {
                 alarm.encode(out);
             }
             Self::NoSpace => out.push(NO_SPACE),
+            Self::SetQuota(bytes) => {
+                out.push(SET_QUOTA);
+                put_varint(bytes.unwrap_or(0), out);
+            }
         }
     }
 
@@ -142,6 +157,7 @@ impl ClusterCommand {
             RAISE_ALARM => Alarm::decode(reader).map(Self::Raise),
             DISARM_ALARM => Alarm::decode(reader).map(Self::Disarm),
             NO_SPACE => Ok(Self::NoSpace),
+            SET_QUOTA => Ok(Self::SetQuota(Some(reader.varint()?).filter(|&bytes| bytes > 0))),
             other => Err(DecodeError::UnknownTag("command on the cluster", other)),
         }
     }
@@ -152,19 +168,21 @@ fn take_version(reader: &mut Reader<'_>) -> Result<ApiVersion, DecodeError> {
 }
 
 /// The items of the table in a checkpoint: the ids of removed members in the order of their removal, then the level, then the
-/// target of a downgrade, if there is one, then the alarms.
+/// target of a downgrade, if there is one, then the alarms, then the quota, if there is one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Item {
     Removed(u64),
     Level(u8),
     Downgrade(ApiVersion),
     Alarm(Alarm),
+    Quota(u64),
 }
 
 const REMOVED_ITEM: u8 = 1;
 const LEVEL_ITEM: u8 = 2;
 const DOWNGRADE_ITEM: u8 = 3;
 const ALARM_ITEM: u8 = 4;
+const QUOTA_ITEM: u8 = 5;
 
 impl Cluster {
     fn item(&self, position: usize) -> Option<Item> {
@@ -173,12 +191,14 @@ impl Cluster {
         };
         let level = std::iter::once(Item::Level(self.level));
         let downgrade = self.downgrade.map(Item::Downgrade);
-        level.chain(downgrade).chain(self.alarms.iter().map(Item::Alarm)).nth(behind)
+        let alarms = self.alarms.iter().map(Item::Alarm);
+        level.chain(downgrade).chain(alarms).chain(self.quota_bytes.map(Item::Quota)).nth(behind)
     }
 
     /// How many there are.
     fn len(&self) -> u64 {
-        (self.removed.len() + self.alarms.iter().len()) as u64 + 1 + u64::from(self.downgrade.is_some())
+        let optional = u64::from(self.downgrade.is_some()) + u64::from(self.quota_bytes.is_some());
+        (self.removed.len() + self.alarms.iter().len()) as u64 + 1 + optional
     }
 }
 
@@ -188,6 +208,7 @@ fn take_item(reader: &mut Reader<'_>) -> Result<Item, DecodeError> {
         LEVEL_ITEM => reader.byte("feature level").map(Item::Level),
         DOWNGRADE_ITEM => take_version(reader).map(Item::Downgrade),
         ALARM_ITEM => Alarm::decode(reader).map(Item::Alarm),
+        QUOTA_ITEM => reader.varint().map(Item::Quota),
         other => Err(DecodeError::UnknownTag("item of the cluster", other)),
     }
 }
@@ -211,6 +232,10 @@ impl Items for ClusterItems {
                 out.push(ALARM_ITEM);
                 alarm.encode(out);
             }
+            Some(Item::Quota(bytes)) => {
+                out.push(QUOTA_ITEM);
+                put_varint(bytes, out);
+            }
             None => return false,
         }
         self.next += 1;
@@ -230,7 +255,8 @@ impl Table for Cluster {
         let hasher = downgrade.into_iter().flatten().fold(hasher, Hasher::word);
         let alarms =
             self.alarms.iter().flat_map(|alarm| [0, ALARM_ITEM.into(), alarm.kind as u64, alarm.member]);
-        alarms.fold(hasher, Hasher::word).finish()
+        let quota = self.quota_bytes.into_iter().flat_map(|bytes| [0, QUOTA_ITEM.into(), bytes]);
+        alarms.chain(quota).fold(hasher, Hasher::word).finish()
     }
 
     /// Zero: clients are told the size of the keys, as in etcd, and this table is tiny.
@@ -273,6 +299,7 @@ impl Table for Cluster {
                 self.remove(id);
             }
             Item::Level(level) => self.level = level,
+            Item::Quota(bytes) => self.quota_bytes = Some(bytes),
             Item::Downgrade(target) => self.downgrade = Some(target),
             Item::Alarm(alarm) => {
                 require(self.alarms.iter().len() < MAX_ALARMS, "more alarms than there can be")?;
@@ -286,7 +313,7 @@ impl Table for Cluster {
         let expected = self.item(progress.position());
         require(
             Some(take_item(item)?) == expected,
-            "a removed member, the feature level, a downgrade or an alarm is not the state's",
+            "a removed member, the feature level, a downgrade, an alarm or the quota is not the state's",
         )
     }
 

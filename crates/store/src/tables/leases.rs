@@ -38,8 +38,24 @@ pub struct Lease {
     pub ttl_s: i64,
     /// When it expires if it is not renewed, by the cluster's clock, in microseconds.
     pub end_us: u64,
-    /// A hash of the name of the user who has granted it; 0 if it was granted while users were disabled.
+    /// A hash of the name of the user who has granted it; 0 if it was granted while users were disabled. One value
+    /// marks a lease that [`is_restored`](Self::is_restored).
     pub owner: u64,
+}
+
+/// The owner of a lease from a backup, which does not name one.
+const RESTORED: u64 = u64::MAX;
+
+impl Lease {
+    /// A lease from a backup. The clock of the restored cluster begins at 0.
+    pub fn restored(id: i64, ttl_s: i64, remaining_s: i64) -> Lease {
+        Lease { id, ttl_s: ttl_s.min(MAX_TTL_S), end_us: end_of(remaining_s, 0), owner: RESTORED }
+    }
+
+    /// Whether it comes from a backup. Which writes it has made as a session is not known then, so it can make no more.
+    pub fn is_restored(&self) -> bool {
+        self.owner == RESTORED
+    }
 }
 
 /// What a lease keeps of its owner's name.
@@ -158,7 +174,7 @@ impl Leases {
         true
     }
 
-    fn set(&mut self, lease: Lease) {
+    pub(crate) fn set(&mut self, lease: Lease) {
         self.remove(lease.id);
         self.by_id.insert(lease.id, lease);
         self.by_end.insert((lease.end_us, lease.id));

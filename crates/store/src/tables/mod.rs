@@ -23,7 +23,7 @@ use bytes::Bytes;
 
 use self::cluster::{Cluster, ClusterCommand};
 use self::keys::check::Limits;
-use self::keys::command::{KeyCommand, KeyResponse};
+use self::keys::command::{BYTES_PER_KEY, KeyCommand, KeyResponse};
 use self::keys::request::{DeleteRangeRequest, PutRequest, TxnRequest};
 use self::keys::state::Keys;
 use self::leases::{LeaseCommand, LeaseResponse, Leases, owner_of};
@@ -86,6 +86,11 @@ impl Tables {
         self.all_mut().into_iter().find_map(|(other, table)| (other == number).then_some(table))
     }
 
+    /// The approximate size of all tables in memory.
+    pub(crate) fn size_bytes(&self) -> u64 {
+        self.all().into_iter().map(|(_, table)| table.size_bytes()).sum()
+    }
+
     /// While a table of a later version is empty, it does not count: members of both versions have the same state then, and
     /// can compare it.
     pub(crate) fn hash_into(&self, hasher: Hasher) -> Hasher {
@@ -108,6 +113,9 @@ impl Tables {
             command => (None, command),
         };
         self.permit_command(caller, command)?;
+        if let Some(quota_bytes) = self.cluster.quota_bytes() {
+            applying.room_bytes = quota_bytes.checked_sub(self.size_bytes());
+        }
         // A session's write may have been executed before, when there was no alarm.
         if !matches!(command, Command::Sessions(_)) {
             self.cluster.alarms().admit(command)?;
@@ -144,10 +152,11 @@ impl Tables {
         applying: &mut Applying,
     ) -> Result<Response, Rejection> {
         let SessionCommand { session, serial, command } = once;
-        if !self.leases.contains(*session) {
-            return Err(Rejection::SessionNotFound);
+        if self.leases.get(*session).ok_or(Rejection::SessionNotFound)?.is_restored() {
+            return Err(Rejection::SerialTooOld);
         }
-        if let Some((revision, answer)) = self.sessions.answer_to(*session, *serial)? {
+        let is_over_quota = applying.room_bytes.is_none();
+        if let Some((revision, answer)) = self.sessions.answer_to(*session, *serial, is_over_quota)? {
             applying.done_at = Some(revision);
             return answer;
         }
@@ -157,8 +166,8 @@ impl Tables {
         // All members keep the answer, so all make it, whether a client waits or not.
         let wanted = std::mem::replace(&mut applying.answers, Answers::Small);
         let result = self.apply(caller, command, applying);
-        // It may have ended its own session.
-        if self.leases.contains(*session) {
+        // It may have ended its own session. A write that found no space can be repeated when there is some.
+        if self.leases.contains(*session) && !matches!(result, Err(Rejection::NoSpace)) {
             self.sessions.keep(*session, *serial, self.keys.revision(), &result);
         }
         if wanted == Answers::All { result.map(Response::settled) } else { result }
@@ -201,12 +210,17 @@ impl Tables {
         }
     }
 
-    /// Whether more than `keys` keys are attached to these leases.
+    /// Whether ending these leases takes more work than deleting `keys` small keys.
     fn hangs_more(&self, leases: &[i64], keys: usize) -> bool {
-        leases.iter().flat_map(|&lease| self.keys.leased_keys(lease)).nth(keys).is_some()
+        let mut work = leases.len().saturating_sub(1);
+        work > keys
+            || leases.iter().flat_map(|&lease| self.keys.leased_keys(lease)).any(|key| {
+                work += 1 + key.len() / BYTES_PER_KEY;
+                work > keys
+            })
     }
 
-    /// Whether applying the command looks at more than `keys` keys, or discards more than `keys` changes.
+    /// Whether applying the command may take more work than `keys` small keys do.
     pub(crate) fn is_heavy(&self, command: &Command, keys: usize) -> bool {
         match command {
             Command::Keys(command) => command.is_heavy(&self.keys, keys),

@@ -4,6 +4,7 @@
 
 mod checkpoints;
 mod common;
+mod costs;
 mod parts;
 mod properties;
 mod rules;

@@ -3,7 +3,8 @@
 use std::process::Output;
 
 use tenure_api::pb::etcdserverpb::alarm_request::AlarmAction;
-use tenure_api::pb::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
+use tenure_api::pb::etcdserverpb::request_op::Request;
+use tenure_api::pb::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType, PutRequest, RequestOp, TxnRequest};
 
 use crate::cluster::Cluster;
 use crate::eventually;
@@ -117,4 +118,29 @@ async fn a_member_that_may_have_missed_an_alarm_does_not_say_that_there_is_none(
     cluster.launch(0);
     let listed = eventually("it has a leader", async || run(port, &list).await.ok()).await;
     assert_eq!(listed, "memberID:7 alarm:CORRUPT\n");
+}
+
+/// A put that keeps its value takes ten bytes in the log, and a whole value in the state.
+#[tokio::test]
+async fn small_writes_in_flight_do_not_take_the_state_beyond_its_quota() {
+    const QUOTA_BYTES: i64 = 4 << 20;
+    let cluster = Cluster::with_flags(3, &[&format!("--quota-backend-bytes={QUOTA_BYTES}")]).await;
+    let (client, keys) = (cluster.members[0].client(), ["a", "b", "c", "d"]);
+    for key in keys {
+        client.put(key, &"v".repeat(200_000)).await.expect("a put");
+    }
+    let keep = |key: &'static str| {
+        let put = PutRequest { key: key.into(), ignore_value: true, ..PutRequest::default() };
+        RequestOp { request: Some(Request::RequestPut(put)) }
+    };
+    let mut writes = tokio::task::JoinSet::new();
+    for _ in 0..100 {
+        let (mut kv, success) = (client.kv.clone(), keys.map(keep).into());
+        writes.spawn(async move { kv.txn(TxnRequest { success, ..TxnRequest::default() }).await });
+    }
+    let refusals: Vec<_> = writes.join_all().await.into_iter().filter_map(Result::err).collect();
+    assert!(refusals.iter().all(|error| error.message().contains("database space exceeded")), "{refusals:?}");
+    assert_eq!(refusals.len(), 96);
+    cluster.assert_equal().await;
+    assert!(client.status().await.expect("a status").db_size <= QUOTA_BYTES);
 }

@@ -31,7 +31,7 @@ fn state_of(revision: Revision, key: &'static [u8], create_revision: i64, versio
     state.tables.keys.append(Record::new(revision, key, change, None));
     state.tables.keys.advance_revision();
     state.advance_applied_index(1);
-    Snapshot::new(state)
+    Snapshot::new(state, 0)
 }
 
 const FIRST: Revision = Revision { main: 2, sub: 0 };

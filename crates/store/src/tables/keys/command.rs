@@ -2,7 +2,8 @@
 
 use super::check::{Limits, check_delete_range, check_put, check_txn};
 use super::interval::Interval;
-use super::request::{DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
+use super::record::Record;
+use super::request::{Compare, DeleteRangeRequest, Operand, PutRequest, RequestOp, TxnRequest};
 use super::response::{DeleteRangeResponse, PutResponse};
 use super::state::Keys;
 use super::txn::{MAX_COMPARED_KEYS, Plan};
@@ -57,18 +58,16 @@ impl KeyCommand {
         }
     }
 
-    /// Whether applying the command looks at more than `count` keys, or discards more than `count` changes. Takes time
-    /// in proportion to `count` at most. (Changes within the transaction itself are not considered.)
+    /// Whether applying the command may take more work than `count` small keys do. Takes time in proportion to `count`
+    /// at most. (Changes within the transaction itself are not considered.)
     pub(crate) fn is_heavy(&self, keys: &Keys, count: usize) -> bool {
         let mut allowance = Allowance { keys, left: count };
         match self {
-            Self::Put(_) => false,
-            Self::DeleteRange(request) => !allowance.takes(&request.key, &request.range_end),
+            Self::Put(request) => !allowance.takes_put(request),
+            Self::DeleteRange(request) => !allowance.takes_delete(request),
             Self::Txn(request) => !allowance.takes_txn(request),
-            Self::Compact { revision, .. } => {
-                let changes = revision.saturating_sub(keys.compact_revision());
-                usize::try_from(changes).is_ok_and(|changes| changes > count)
-            }
+            // It walks the whole history, in which one revision may have millions of changes.
+            Self::Compact { .. } => true,
         }
     }
 }
@@ -95,6 +94,7 @@ impl Keys {
         match command {
             KeyCommand::Put(request) => {
                 write::check_put(self, leases, request)?;
+                applying.admit_puts(write::copied_bytes(self, request))?;
                 let mut writer = Writer::new(self, applying.answers);
                 let response = writer.put(request);
                 applying.changes = writer.finish();
@@ -110,6 +110,7 @@ impl Keys {
             KeyCommand::Txn(request) => {
                 let mut left = MAX_COMPARED_KEYS;
                 let plan = Plan::new(self, leases, request, &mut left)?;
+                plan.copied_bytes(self).map_or(Ok(()), |bytes| applying.admit_puts(bytes))?;
                 let mut writer = Writer::new(self, applying.answers);
                 let response = plan.execute(&mut writer);
                 applying.garbage = writer.take_garbage();
@@ -137,6 +138,9 @@ impl Keys {
     }
 }
 
+/// Copying or comparing this many bytes of the state counts as touching one more key.
+pub(crate) const BYTES_PER_KEY: usize = 4096;
+
 /// Counts down the number of keys that may be touched.
 struct Allowance<'a> {
     keys: &'a Keys,
@@ -144,26 +148,47 @@ struct Allowance<'a> {
 }
 
 impl Allowance<'_> {
-    /// Subtracts the keys of a range; false if there are not enough left.
-    fn takes(&mut self, key: &[u8], range_end: &[u8]) -> bool {
-        if range_end.is_empty() {
-            return true;
-        }
-        let interval = Interval::parse(key, range_end);
-        let count = self.keys.iter_latest(&interval).len();
+    /// Subtracts a number of keys; false if there are not enough left.
+    fn takes(&mut self, count: usize) -> bool {
         let is_enough = count <= self.left;
         self.left = self.left.saturating_sub(count);
         is_enough
     }
 
+    /// Subtracts the keys of a range, and the `bytes` of each that are copied or compared.
+    fn takes_range(&mut self, key: &[u8], range_end: &[u8], bytes: impl Fn(&Record) -> usize) -> bool {
+        if range_end.is_empty() {
+            return true;
+        }
+        let records = self.keys.iter_latest(&Interval::parse(key, range_end));
+        self.takes(records.len()) && self.takes(records.map(bytes).sum::<usize>() / BYTES_PER_KEY)
+    }
+
+    fn takes_put(&mut self, request: &PutRequest) -> bool {
+        self.takes(write::copied_bytes(self.keys, request) as usize / BYTES_PER_KEY)
+    }
+
+    /// A tombstone has a copy of its key.
+    fn takes_delete(&mut self, request: &DeleteRangeRequest) -> bool {
+        self.takes_range(&request.key, &request.range_end, |record| record.key().len())
+    }
+
+    fn takes_compare(&mut self, compare: &Compare) -> bool {
+        let bytes = if let Operand::Value(value) = &compare.operand { value.len() } else { 0 };
+        self.takes_range(&compare.key, &compare.range_end, |_| bytes)
+    }
+
+    /// Each operation after the first counts as a key: nested transactions may have a hundred thousand of them.
     fn takes_txn(&mut self, request: &TxnRequest) -> bool {
         let TxnRequest { compare, success, failure } = request;
-        compare.iter().all(|compare| self.takes(&compare.key, &compare.range_end))
+        self.takes((compare.len() + success.len() + failure.len()).saturating_sub(1))
+            && compare.iter().all(|compare| self.takes_compare(compare))
             && success.iter().chain(failure).all(|op| match op {
-                RequestOp::Range(request) => self.takes(&request.key, &request.range_end),
-                RequestOp::DeleteRange(request) => self.takes(&request.key, &request.range_end),
+                RequestOp::Range(request) => self.takes_range(&request.key, &request.range_end, |_| 0),
+                RequestOp::Put(request) => self.takes_put(request),
+                RequestOp::DeleteRange(request) => self.takes_delete(request),
                 RequestOp::Txn(request) => self.takes_txn(request),
-                RequestOp::Put(_) | RequestOp::Unset => true,
+                RequestOp::Unset => true,
             })
     }
 }
@@ -199,9 +224,8 @@ mod tests {
             success: vec![RequestOp::Txn(within.clone()), RequestOp::Txn(within)],
             ..TxnRequest::default()
         };
-        assert!(heavy(Command::txn(twice.clone()), 19) && !heavy(Command::txn(twice), 20));
-        let compact = Command::compact(11);
-        assert!(heavy(compact.clone(), 11) && !heavy(compact, 12));
+        assert!(heavy(Command::txn(twice.clone()), 20) && !heavy(Command::txn(twice), 21));
+        assert!(heavy(Command::compact(1), usize::MAX));
         assert!(!heavy(Command::put(PutRequest::default()), 0));
     }
 }

@@ -5,7 +5,7 @@ use super::record::{Change, Record};
 use super::selection::Pairs;
 use super::state::Keys;
 use super::tree::{Order, Walk};
-use crate::{Budget, RangeRequest, RangeResponse, Rejection, Selection, SortOrder, SortTarget};
+use crate::{Budget, RangeRequest, RangeResponse, Rejection, Revision, Selection, SortOrder, SortTarget};
 
 /// How far a range of an old revision is read. (The keys of the latest one need not be looked at to be counted.)
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,6 +65,19 @@ pub(crate) fn select(
     }
     reading.count = (extent == Extent::Limit).then_some(0);
     Ok(reading.select(keys.iter_at(&interval, request.revision)))
+}
+
+/// Reads the keys as they were before a change in the middle of a transaction, when `revision` was the latest.
+pub(super) fn select_before(
+    keys: &Keys,
+    change: Revision,
+    revision: i64,
+    request: &RangeRequest,
+) -> Selection {
+    let interval = Interval::parse(&request.key, &request.range_end);
+    let reading =
+        Reading { request, revision, budget: Budget::UNLIMITED, cap: fetch_cap(request), count: None };
+    reading.select(keys.iter_before(&interval, change)).expect("without a limit nothing is given up")
 }
 
 /// Whether the answer consists of the first keys of the range, in their order.

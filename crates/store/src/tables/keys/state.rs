@@ -198,18 +198,27 @@ impl Keys {
         main: i64,
     ) -> impl Iterator<Item = &'a Record> {
         assert!(main >= self.compact_revision, "no reads below the compact revision");
+        self.iter_before(interval, Revision { main: main + 1, sub: 0 })
+    }
+
+    /// The same just before a change, which may be in the middle of a revision.
+    pub(super) fn iter_before<'a>(
+        &'a self,
+        interval: &Interval<'_>,
+        change: Revision,
+    ) -> impl Iterator<Item = &'a Record> + use<'a> {
         let (live, dead) = (self.live.range(interval), self.dead.range(interval));
         MergeByKey { left: live.peekable(), right: dead.peekable() }
-            .filter_map(move |newest| self.as_of(newest, main))
+            .filter_map(move |newest| self.as_of(newest, change))
             .filter(|record| !record.is_tombstone())
     }
 
-    /// Follows a key's changes back to the newest one at or before `main`.
-    fn as_of<'a>(&'a self, newest: &'a Record, main: i64) -> Option<&'a Record> {
+    /// Follows a key's changes back to the newest one before `change`.
+    fn as_of<'a>(&'a self, newest: &'a Record, change: Revision) -> Option<&'a Record> {
         let mut record = newest;
-        while record.revision().main > main {
+        while record.revision() >= change {
             let previous = record.previous()?;
-            let is_far = previous.milestone.main > main;
+            let is_far = previous.milestone >= change;
             record = self.find(if is_far { previous.milestone } else { previous.revision })?;
         }
         Some(record)

@@ -8,7 +8,7 @@ use super::interval::Interval;
 use super::range;
 use super::record::{Change, Record};
 use super::state::Keys;
-use super::write::{Writer, check_put};
+use super::write::{Writer, check_put, copied_bytes};
 use crate::tables::leases::Leases;
 use crate::{
     Compare, DeleteRangeRequest, Operand, PutRequest, RangeRequest, Rejection, Relation, RequestOp,
@@ -69,9 +69,20 @@ impl<'a> Plan<'a> {
         })
     }
 
+    /// The [`copied_bytes`] of all its puts; none if it has no puts.
+    pub(crate) fn copied_bytes(&self, keys: &Keys) -> Option<u64> {
+        let of_step = |step: &Step<'_>| match step {
+            Step::Put(request) => Some(copied_bytes(keys, request)),
+            Step::Txn(plan) => plan.copied_bytes(keys),
+            Step::Range(_) | Step::DeleteRange(_) => None,
+        };
+        self.steps.iter().filter_map(of_step).reduce(u64::saturating_add)
+    }
+
     /// Executes the steps; the answer has the writer's revision.
     pub(crate) fn execute(&self, writer: &mut Writer<'_>) -> TxnResponse {
         let responses = self.run_steps(writer);
+        writer.release_reads();
         TxnResponse { revision: writer.revision(), succeeded: self.succeeded, responses }
     }
 

@@ -1,12 +1,11 @@
 //! Writing in one new revision.
 
 use std::any::Any;
-use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::interval::Interval;
-use super::later::Later;
+use super::later::{End, Later};
 use super::range::{self, Extent};
 use super::record::{Change, Record};
 use super::state::Keys;
@@ -33,14 +32,14 @@ pub(crate) struct Writer<'a> {
     answers: Answers,
     /// The rest of [`SMALL`].
     small: Budget,
-    /// A clone of the current state, if one was made already.
-    kept: Option<Arc<Keys>>,
+    /// What the deferred reads wait for, if there are any.
+    end: Option<End>,
     garbage: Vec<Box<dyn Any + Send>>,
 }
 
 impl<'a> Writer<'a> {
     pub(crate) fn new(keys: &'a mut Keys, answers: Answers) -> Self {
-        Self { keys, changes: 0, answers, small: SMALL, kept: None, garbage: Vec::new() }
+        Self { keys, changes: 0, answers, small: SMALL, end: None, garbage: Vec::new() }
     }
 
     /// The latest revision, as seen by a read or a response within the command.
@@ -83,8 +82,14 @@ impl<'a> Writer<'a> {
     }
 
     fn later(&mut self, request: &RangeRequest) -> Later {
-        let keys = self.kept.get_or_insert_with(|| Arc::new(self.keys.clone())).clone();
-        Later::new(keys, self.revision(), request.clone())
+        Later::new(self.end.get_or_insert_default().clone(), self.next_revision(), request.clone())
+    }
+
+    /// The transaction has made all its changes: its deferred reads can be done from now on.
+    pub(crate) fn release_reads(&mut self) {
+        if let Some(end) = self.end.take() {
+            end.get_or_init(|| (self.keys.clone(), self.next_revision()));
+        }
     }
 
     /// The request must have passed [`check_put`].
@@ -107,7 +112,6 @@ impl<'a> Writer<'a> {
             },
         };
         let previous = newest.as_ref().map(Record::as_previous);
-        self.kept = None;
         self.keys.append(Record::new(next, &request.key, change, previous));
         self.changes += 1;
         let prev_kv = newest.as_ref().filter(|_| request.prev_kv).and_then(Record::key_value);
@@ -145,7 +149,6 @@ impl<'a> Writer<'a> {
 
     /// Deletes present pairs, given in the order of their keys.
     fn delete(&mut self, doomed: &[Record]) {
-        self.kept = None;
         if let Some(taken_out) = self.keys.take_out(doomed) {
             self.garbage.push(Box::new(taken_out));
         }
@@ -181,4 +184,10 @@ pub(crate) fn check_put(keys: &Keys, leases: &Leases, request: &PutRequest) -> R
         return Err(Rejection::KeyNotFound);
     }
     Ok(())
+}
+
+/// How many bytes a put copies from the state, and so adds to it without having them in its entry.
+pub(crate) fn copied_bytes(keys: &Keys, request: &PutRequest) -> u64 {
+    let old = request.ignore_value.then(|| keys.latest(&request.key)).flatten();
+    old.map_or(0, |old| old.value().len() as u64)
 }

@@ -26,9 +26,11 @@ use crate::{ClusterCommand, Command, KeyCommand, LeaseCommand, Rejection, Respon
 
 /// So many of its latest writes a session can repeat. Older serial numbers are refused.
 pub const SESSION_WINDOW: u64 = 32;
-/// How many answers are kept for all sessions together, and how many bytes they may take. Beyond that only short answers are
-/// kept, as all refusals are: a write that was refused must not seem done.
+/// Answers count toward the quota, but deletes are executed beyond it. Then no more answers are kept than this. (A limit
+/// that always held would let one client with many sessions lock out all others.)
 const MAX_ANSWERS: usize = 1 << 20;
+/// When all answers take this many bytes, only short ones are kept, as all refusals are: a write that was refused must not
+/// seem done.
 const MAX_ANSWERS_BYTES: u64 = 64 << 20;
 const SHORT_ANSWER_BYTES: usize = 64;
 
@@ -84,7 +86,12 @@ type Answer = Result<Response, Rejection>;
 impl Sessions {
     /// The kept answer to this write and the revision after it. `None`: the session has not made this write yet, and may make
     /// it now.
-    pub(crate) fn answer_to(&self, session: i64, serial: u64) -> Result<Option<(i64, Answer)>, Rejection> {
+    pub(crate) fn answer_to(
+        &self,
+        session: i64,
+        serial: u64,
+        is_over_quota: bool,
+    ) -> Result<Option<(i64, Answer)>, Rejection> {
         if let Some(Kept { revision, answer }) = self.kept.get(&(session, serial)) {
             let answer = answer::decode(answer).map_err(|_| Rejection::AnswerNotKept { revision: *revision });
             return answer.map(|answer| Some((*revision, answer)));
@@ -96,7 +103,7 @@ impl Sessions {
         // A session that goes on forgets as much as it adds.
         let oldest = self.kept.range((session, 0)..=(session, u64::MAX)).next();
         let replaces = oldest.is_some_and(|((_, oldest), _)| is_behind(*oldest, serial));
-        if self.kept.len() >= MAX_ANSWERS && !replaces {
+        if is_over_quota && self.kept.len() >= MAX_ANSWERS && !replaces {
             return Err(Rejection::TooManyAnswers);
         }
         Ok(None)

@@ -16,6 +16,7 @@ pub(crate) mod items;
 pub(crate) mod rejection;
 pub(crate) mod rights;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -72,6 +73,38 @@ impl Default for Users {
             roles: OrdMap::new(),
             total: Total::default(),
         }
+    }
+}
+
+impl Users {
+    /// The table of a backup. It has no secret: the leader draws one, so that the owner of the file cannot sign tokens.
+    pub(crate) fn imported(
+        roles: BTreeMap<String, Vec<Permission>>,
+        users: BTreeMap<String, (Option<Bytes>, Vec<String>)>,
+        is_enabled: bool,
+        revision: u64,
+    ) -> Users {
+        let was_changed = is_enabled || revision > 1 || !roles.is_empty() || !users.is_empty();
+        let changes = u64::from(was_changed);
+        let mut table = Users { is_enabled, revision: revision.max(1), changes, ..Users::default() };
+        for (name, mut permissions) in roles {
+            permissions.sort_by(|one, other| one.keys().cmp(&other.keys()));
+            // etcd may have several for the same keys, which add up.
+            permissions.dedup_by(|next, kept| {
+                let is_same = next.keys() == kept.keys();
+                kept.reads |= is_same && next.reads;
+                kept.writes |= is_same && next.writes;
+                is_same
+            });
+            permissions.retain(|permission| permission.reads || permission.writes);
+            table.put_role(&name, permissions);
+        }
+        for (name, (password, mut roles)) in users {
+            roles.sort();
+            roles.dedup();
+            table.put_user(&name, User { password, credential: changes, roles, rights: Arc::default() });
+        }
+        table
     }
 }
 
@@ -183,9 +216,12 @@ impl Users {
         if self.is_enabled && !self.secret.is_empty() {
             return Ok(());
         }
-        let root = self.by_name.get(ROOT).ok_or(UserRejection::NoRootUser)?;
-        if !root.roles.iter().any(|role| role == ROOT) {
-            return Err(UserRejection::NoRootRole);
+        // A backup in which users are enabled gets its secret in any case.
+        if !self.is_enabled {
+            let root = self.by_name.get(ROOT).ok_or(UserRejection::NoRootUser)?;
+            if !root.roles.iter().any(|role| role == ROOT) {
+                return Err(UserRejection::NoRootRole);
+            }
         }
         (self.is_enabled, self.secret) = (true, secret.clone());
         self.changes += 1;
