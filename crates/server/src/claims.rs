@@ -216,7 +216,7 @@ impl Claimant {
         loop {
             match responses.next().await?.body {
                 WatchBody::Events { events, .. } => {
-                    return Ok(events.first().map(|event| event.kv.mod_revision));
+                    return Ok(events.iter().next().map(|event| event.kv.mod_revision));
                 }
                 WatchBody::Compacted { .. } => return Ok(None),
                 WatchBody::Created | WatchBody::Progress => {}

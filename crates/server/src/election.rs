@@ -144,11 +144,11 @@ impl Observer {
         loop {
             match responses.next().await?.body {
                 WatchBody::Events { events, .. } => {
-                    for event in events {
+                    for event in events.iter() {
                         if event.is_delete {
                             return Ok(());
                         }
-                        self.tell(event.kv.mod_revision, event.kv.clone()).await?;
+                        self.tell(event.kv.mod_revision, event.kv).await?;
                     }
                 }
                 WatchBody::Compacted { .. } => return Ok(()),

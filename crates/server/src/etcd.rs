@@ -5,7 +5,7 @@
 //! what it cannot translate.
 
 pub(crate) mod errors;
-mod pair;
+pub(crate) mod pair;
 pub(crate) mod pieces;
 pub(crate) mod request;
 pub(crate) mod response;

@@ -33,7 +33,17 @@ pub(crate) fn is_call(version: Version, headers: &HeaderMap) -> bool {
 
 /// Whether a request is not compressed.
 pub(crate) fn is_plain(headers: &HeaderMap) -> bool {
-    headers.get(GRPC_ENCODING).is_none_or(|encoding| encoding == "identity")
+    headers.get(GRPC_ENCODING).is_none_or(|encoding| encoding == "identity" || encoding.is_empty())
+}
+
+/// The response to a call whose body is not encoded by the library.
+pub(crate) fn response(body: Body, is_compressed: bool) -> Response<Body> {
+    let mut response = Response::new(body);
+    response.headers_mut().insert(header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
+    if is_compressed {
+        response.headers_mut().insert(GRPC_ENCODING, HeaderValue::from_static("gzip"));
+    }
+    response
 }
 
 /// Wraps the library's services: a request may be compressed, and then its answer is too; the error for an unknown method names

@@ -15,13 +15,13 @@ const VALUE: u32 = 5;
 const LEASE: u32 = 6;
 
 /// The length of a pair as a field of a message.
-pub(super) fn encoded_len(field: u32, pair: KeyValueRef<'_>) -> usize {
+pub(crate) fn encoded_len(field: u32, pair: KeyValueRef<'_>) -> usize {
     let len = message_len(pair);
     key_len(field) + encoded_len_varint(len as u64) + len
 }
 
 /// Appends a pair as a field of a message.
-pub(super) fn encode(field: u32, pair: KeyValueRef<'_>, out: &mut Vec<u8>) {
+pub(crate) fn encode(field: u32, pair: KeyValueRef<'_>, out: &mut Vec<u8>) {
     encode_key(field, WireType::LengthDelimited, out);
     encode_varint(message_len(pair) as u64, out);
     put_bytes(KEY, pair.key, out);

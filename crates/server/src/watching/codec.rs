@@ -1,64 +1,65 @@
-//! How the responses of watches are sent.
+//! The bytes of a watch response.
 //!
-//! An event is encoded by the first stream that sends it; the others copy its bytes. The rest of a response is an ordinary
-//! message. On the wire nothing differs from one that prost has encoded whole.
+//! Events are encoded from where they are in memory, and a large response piece by piece, so that it takes little memory
+//! however many clients receive it. On the wire nothing differs from a message that prost has encoded whole.
 
-use bytes::{BufMut, Bytes};
 use prost::Message;
-use prost::encoding::{WireType, encode_key, encode_varint};
+use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 use tenure_api::pb::etcdserverpb as pb;
-use tenure_api::pb::mvccpb;
-use tenure_store::watch::{WatchBody, WatchEvent, WatchRefusal, WatchResponse};
-use tonic::Status;
-use tonic::codec::{Codec, EncodeBuf, Encoder};
-use tonic_prost::{ProstCodec, ProstDecoder};
+use tenure_api::pb::mvccpb::event::EventType;
+use tenure_store::watch::{EventRef, Events, WatchBody, WatchRefusal, WatchResponse};
 
-use crate::etcd::{Responder, key_value, user_error};
+use crate::etcd::{Responder, pair, user_error};
+use crate::unary::put_prefix;
 
-/// The number of the field `events` in a response.
+/// The number of the field `events` in a response, and those of the fields of an event.
 const EVENTS: u32 = 11;
+const TYPE: u32 = 1;
+const KV: u32 = 2;
+const PREV_KV: u32 = 3;
+/// The approximate size of a piece.
+pub(super) const PIECE_BYTES: usize = 64 << 10;
 
-/// Requests as prost reads them, and responses as they are here.
-#[derive(Clone, Copy, Default, Debug)]
-pub(super) struct WatchCodec;
-
-/// A response, and who sends it.
-pub(crate) type Sent = (Responder, WatchResponse);
-
-impl Codec for WatchCodec {
-    type Encode = Sent;
-    type Decode = pb::WatchRequest;
-    type Encoder = WatchCodec;
-    type Decoder = ProstDecoder<pb::WatchRequest>;
-
-    fn encoder(&mut self) -> WatchCodec {
-        WatchCodec
-    }
-
-    fn decoder(&mut self) -> Self::Decoder {
-        ProstCodec::<pb::WatchResponse, pb::WatchRequest>::default().decoder()
-    }
-}
-
-impl Encoder for WatchCodec {
-    type Item = Sent;
-    type Error = Status;
-
-    fn encode(&mut self, (responder, response): Sent, out: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        encode(responder, &response, out);
-        Ok(())
-    }
-}
-
-fn encode(responder: Responder, response: &WatchResponse, out: &mut impl BufMut) {
-    let head = head(responder, response);
+/// Appends gRPC's prefix and the first piece of a response. Returns the events that have to follow.
+pub(super) fn begin(responder: Responder, response: WatchResponse, out: &mut Vec<u8>) -> Option<Events> {
+    let head = head(responder, &response);
+    let events = if let WatchBody::Events { events, .. } = response.body { Some(events) } else { None };
+    let lengths = events.iter().flat_map(Events::iter_borrowed).map(event_len);
+    let events_bytes: usize = lengths.map(|len| key_len(EVENTS) + encoded_len_varint(len as u64) + len).sum();
+    // No client accepts a message of 4 GiB: it ends the stream when it sees that length.
+    put_prefix((head.encoded_len() + events_bytes).min(u32::MAX as usize), out);
     head.encode(out).expect("the buffer grows");
-    if let WatchBody::Events { events, .. } = &response.body {
-        for event in events {
-            let event = event.encoded(encode_event);
-            encode_key(EVENTS, WireType::LengthDelimited, out);
-            encode_varint(event.len() as u64, out);
-            out.put_slice(event);
+    if events_bytes > PIECE_BYTES {
+        return next_piece(events?, out);
+    }
+    out.reserve(events_bytes);
+    put_events(&events?, out);
+    None
+}
+
+/// Appends the first of these events, and returns the others.
+pub(super) fn next_piece(mut events: Events, out: &mut Vec<u8>) -> Option<Events> {
+    let rest = events.split_off(PIECE_BYTES);
+    put_events(&events, out);
+    rest
+}
+
+fn event_len(event: EventRef<'_>) -> usize {
+    let of_type = if event.is_delete { key_len(TYPE) + 1 } else { 0 };
+    of_type + pair::encoded_len(KV, event.kv) + event.prev_kv.map_or(0, |kv| pair::encoded_len(PREV_KV, kv))
+}
+
+fn put_events(events: &Events, out: &mut Vec<u8>) {
+    for event in events.iter_borrowed() {
+        encode_key(EVENTS, WireType::LengthDelimited, out);
+        encode_varint(event_len(event) as u64, out);
+        if event.is_delete {
+            encode_key(TYPE, WireType::Varint, out);
+            encode_varint(EventType::Delete as u64, out);
+        }
+        pair::encode(KV, event.kv, out);
+        if let Some(previous) = event.prev_kv {
+            pair::encode(PREV_KV, previous, out);
         }
     }
 }
@@ -82,13 +83,6 @@ fn head(responder: Responder, response: &WatchResponse) -> pb::WatchResponse {
         WatchBody::Events { is_fragment, .. } => pb::WatchResponse { fragment: *is_fragment, ..response },
         WatchBody::Progress => response,
     }
-}
-
-fn encode_event(event: &WatchEvent) -> Bytes {
-    let WatchEvent { kv, is_delete, prev_kv } = event;
-    let kind = if *is_delete { mvccpb::event::EventType::Delete } else { mvccpb::event::EventType::Put };
-    let (kv, prev_kv) = (Some(key_value(kv.clone())), prev_kv.clone().map(key_value));
-    mvccpb::Event { r#type: kind.into(), kv, prev_kv }.encode_to_vec().into()
 }
 
 /// etcd's text, which clients compare.
@@ -122,7 +116,7 @@ mod tests {
             watches.create(StreamId(1), &request);
             watches.next_response(StreamId(1)).expect("it is created");
         }
-        for (index, value) in [(1, "one"), (2, "two")] {
+        for (index, value) in [(1, "one".to_owned()), (2, "two".repeat(PIECE_BYTES))] {
             let put = PutRequest { key: "key".into(), value: value.into(), ..PutRequest::default() };
             let _ = store.apply(index, &Command::put(put));
         }
@@ -131,7 +125,11 @@ mod tests {
         for watch_id in [0, 1] {
             let response = watches.next_response(StreamId(1)).expect("there are changes");
             let mut bytes = Vec::new();
-            encode(responder, &response, &mut bytes);
+            let mut rest = begin(responder, response, &mut bytes);
+            while let Some(events) = rest {
+                rest = next_piece(events, &mut bytes);
+            }
+            let bytes = bytes.split_off(crate::requests::PREFIX_BYTES);
             let read = pb::WatchResponse::decode(&bytes[..]).expect("it is a response");
             assert_eq!(read.encode_to_vec(), bytes);
             assert_eq!((read.watch_id, read.events.len()), (watch_id, 2));

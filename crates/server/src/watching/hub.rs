@@ -16,11 +16,18 @@ use crate::clients::Taken;
 /// How many responses a stream may have ready, in addition to those that wait with its watches.
 const OUTBOX_RESPONSES: usize = 16;
 
+/// A response on its way to a stream.
+pub(super) struct Outgoing {
+    pub(super) response: WatchResponse,
+    /// The client's share of the memory of a large revision.
+    pub(super) taken: Option<Taken>,
+}
+
 /// What clients' streams ask of the hub.
 pub(super) enum Order {
     Open {
         stream: StreamId,
-        outbox: mpsc::Sender<WatchResponse>,
+        outbox: mpsc::Sender<Outgoing>,
         fate: Arc<Fate>,
         needs_leader: bool,
         /// For the watches of a client.
@@ -121,14 +128,14 @@ impl Fate {
 /// The receiving end of a stream. Its watches are removed when this is dropped.
 pub(crate) struct Responses {
     pub(super) stream: StreamId,
-    queue: mpsc::Receiver<WatchResponse>,
+    queue: mpsc::Receiver<Outgoing>,
     fate: Arc<Fate>,
     hub: Hub,
 }
 
 impl Responses {
     /// The next response, or why there will be none.
-    pub(super) fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Result<WatchResponse, Status>> {
+    pub(super) fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Result<Outgoing, Status>> {
         let response = ready!(self.queue.poll_recv(context));
         if self.fate.wants_room.swap(false, Ordering::SeqCst) {
             self.hub.order(Order::Room { stream: self.stream });
@@ -141,7 +148,7 @@ impl Responses {
 
     /// Waits for the next response.
     pub(crate) async fn next(&mut self) -> Result<WatchResponse, Status> {
-        poll_fn(|context| self.poll_next(context)).await
+        poll_fn(|context| self.poll_next(context)).await.map(|outgoing| outgoing.response)
     }
 }
 

@@ -11,13 +11,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tenure_store::watch::{Changes, StreamId, WatchBounds, WatchResponse, Watches};
+use tenure_api::ApiError;
+use tenure_store::watch::{Changes, StreamId, WatchBody, WatchBounds, WatchResponse, Watches};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 use tonic::Status;
 
-use super::hub::{Fate, Hub, Order};
+use super::hub::{Fate, Hub, Order, Outgoing};
 use super::slot::{ChangesSlot, PublishedChanges};
 use crate::clients::Taken;
 use crate::core::Leadership;
@@ -30,6 +31,8 @@ const MAX_WAITING_ANSWERS: usize = 256;
 const MAX_ORDERS: usize = 256;
 /// How many streams are served before the same. A stream may cost a pass over a part of the history.
 const MAX_SERVED: usize = 64;
+/// The most that one response counts for, so that a client can receive a full outbox of revisions of any size.
+const MAX_CHARGE_BYTES: usize = 8 << 20;
 /// How old the number of cursors in the metrics may be.
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -78,7 +81,7 @@ impl HubSides {
 
 /// A stream, as the hub knows it.
 struct Outlet {
-    outbox: mpsc::Sender<WatchResponse>,
+    outbox: mpsc::Sender<Outgoing>,
     fate: Arc<Fate>,
     needs_leader: bool,
     /// The memory of the watches.
@@ -218,7 +221,7 @@ impl Keeper {
         let bytes = self.watches.watch_bytes(stream);
         let taken = self.streams.get_mut(&stream).and_then(|outlet| outlet.taken.as_mut());
         if taken.is_some_and(|taken| taken.set(bytes).is_err()) {
-            self.end(stream, tenure_api::ApiError::TooManyRequests.into());
+            self.end(stream, ApiError::TooManyRequests.into());
         }
     }
 
@@ -246,7 +249,7 @@ impl Keeper {
             let needing = self.streams.iter().filter(|(_, outlet)| outlet.needs_leader);
             let ids: Vec<StreamId> = needing.map(|(&stream, _)| stream).collect();
             for stream in ids {
-                self.end(stream, tenure_api::ApiError::NoLeader.into());
+                self.end(stream, ApiError::NoLeader.into());
             }
             self.leaderless_until = Some(now + self.patience);
         }
@@ -286,7 +289,13 @@ impl Keeper {
                 Err(TrySendError::Closed(())) => return,
             };
             let Some(response) = self.watches.next_response(stream) else { break };
-            permit.send(response);
+            match charge(&response, outlet.taken.as_ref()) {
+                Ok(taken) => permit.send(Outgoing { response, taken }),
+                Err(error) => {
+                    drop(permit);
+                    return self.end(stream, error.into());
+                }
+            }
         }
         if self.watches.waiting_answers(stream) <= MAX_WAITING_ANSWERS / 2 {
             outlet.held.clear();
@@ -294,9 +303,19 @@ impl Keeper {
     }
 }
 
+/// Counts a response of a large revision as memory of its client: while the client does not read it, no compaction frees
+/// that revision.
+fn charge(response: &WatchResponse, stream: Option<&Taken>) -> Result<Option<Taken>, ApiError> {
+    let WatchBody::Events { events, .. } = &response.body else { return Ok(None) };
+    let (Some(bytes), Some(stream)) = (events.share_of_large_revision(), stream) else { return Ok(None) };
+    let taken = Taken::nothing(stream.client().clone());
+    taken.take(bytes.min(MAX_CHARGE_BYTES))?;
+    Ok(Some(taken))
+}
+
 #[cfg(test)]
 mod tests {
-    use tenure_store::watch::{WatchBody, WatchRequest};
+    use tenure_store::watch::WatchRequest;
     use tenure_store::{Command, PutRequest, Store};
 
     use super::*;
@@ -336,7 +355,7 @@ mod tests {
             while told.iter().any(|&last| last < revision) {
                 let response = responses.next().await.expect("a response");
                 let WatchBody::Events { events, .. } = response.body else { panic!("{response:?}") };
-                for event in events {
+                for event in events.iter() {
                     let last = &mut told[response.watch_id as usize];
                     assert_eq!(event.kv.mod_revision, *last + 1);
                     *last += 1;

@@ -1,6 +1,5 @@
 //! The Watch service.
 
-use std::pin::Pin;
 use std::sync::Arc;
 
 use axum::body::Bytes;
@@ -14,11 +13,12 @@ use tenure_store::watch::{StreamId, WatchFilter, WatchRequest};
 use tenure_store::{Access, Rejection, UserRejection};
 use tokio::sync::Semaphore;
 use tonic::body::Body;
+use tonic::codec::Codec;
 use tonic::codegen::StdError;
-use tonic::server::{Grpc, StreamingService};
-use tonic::{Request, Response, Status, Streaming};
+use tonic::metadata::MetadataMap;
+use tonic::{Request, Status, Streaming};
+use tonic_prost::ProstCodec;
 
-use super::codec::{Sent, WatchCodec};
 use super::hub::Order;
 use super::stream::WatchStream;
 use crate::clients;
@@ -29,7 +29,7 @@ use crate::users::Credentials;
 /// How many requests of a stream may be on their way to the hub.
 const MAX_ORDERS_UNDER_WAY: usize = 64;
 
-/// The Watch service. It is served like the others, whose code is generated, but with a codec of its own.
+/// The Watch service. It encodes its responses itself, since the library would encode each as a whole.
 #[derive(Clone)]
 pub(crate) struct WatchServer {
     handle: Handle,
@@ -50,30 +50,30 @@ impl WatchServer {
         if request.uri().path() != "/etcdserverpb.Watch/Watch" {
             return Status::unimplemented("").into_http();
         }
-        let grpc = Grpc::new(WatchCodec).accept_compressed(grpc::ENCODING).send_compressed(grpc::ENCODING);
-        grpc.max_decoding_message_size(self.max_request_bytes).streaming(self, request).await
+        let (head, body) = request.into_parts();
+        let is_compressed = !grpc::is_plain(&head.headers);
+        let decoder = ProstCodec::<pb::WatchResponse, pb::WatchRequest>::default().decoder();
+        let encoding = is_compressed.then_some(grpc::ENCODING);
+        let requests = Streaming::new_request(decoder, body, encoding, Some(self.max_request_bytes));
+        let request = Request::from_parts(MetadataMap::from_headers(head.headers), head.extensions, requests);
+        match self.open(request, is_compressed).await {
+            Ok(stream) => grpc::response(Body::new(stream), is_compressed),
+            Err(status) => status.into_http(),
+        }
     }
 
-    fn open(&self, request: Request<Streaming<pb::WatchRequest>>) -> Result<Response<WatchStream>, Status> {
+    async fn open(
+        &self,
+        request: Request<Streaming<pb::WatchRequest>>,
+        is_compressed: bool,
+    ) -> Result<WatchStream, Status> {
         self.handle.admit(&request)?;
         let needs_leader = request.metadata().get("hasleader").is_some_and(|it| it.as_bytes() == b"true");
-        let hub = &self.handle.shared.watches;
-        let responses = hub.open(needs_leader);
+        let responses = self.handle.shared.watches.open(needs_leader);
         let credentials = Credentials::of(&request);
         let reading = read(request.into_inner(), responses.stream, self.handle.clone(), credentials);
         let reader = clients::spawn(reading).abort_handle();
-        Ok(Response::new(WatchStream { responses, handle: self.handle.clone(), reader, is_over: false }))
-    }
-}
-
-impl StreamingService<pb::WatchRequest> for WatchServer {
-    type Response = Sent;
-    type ResponseStream = WatchStream;
-    type Future = Pin<Box<dyn Future<Output = Result<Response<WatchStream>, Status>> + Send>>;
-
-    fn call(&mut self, request: Request<Streaming<pb::WatchRequest>>) -> Self::Future {
-        let stream = self.open(request);
-        Box::pin(async { stream })
+        Ok(WatchStream::new(responses, self.handle.clone(), reader, is_compressed))
     }
 }
 

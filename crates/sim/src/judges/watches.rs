@@ -86,7 +86,7 @@ impl Watcher {
             WatchBody::Events { events, .. } if self.is_created => {
                 let told = events.iter().map(|event| {
                     let kind = if event.is_delete { EventKind::Delete } else { EventKind::Put };
-                    change_of(&tenure_store::Event { kind, kv: event.kv.clone() })
+                    change_of(&tenure_store::Event { kind, kv: event.kv })
                 });
                 let told: Vec<Change> = told.collect::<Option<_>>().unwrap_or_default();
                 check_told(who, &told, self.next, until, &happened())

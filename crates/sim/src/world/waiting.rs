@@ -232,8 +232,11 @@ fn read(
 
 /// Small ones, so that events are split over several responses.
 fn bounds(random: &mut Random) -> WatchBounds {
+    let queue_bytes = random.pick(&[1, 1_000, 1 << 20]);
     WatchBounds {
-        queue_bytes: random.pick(&[1, 1_000, 1 << 20]),
+        queue_bytes,
+        // Not drawn, so that the runs of earlier seeds do not change.
+        revision_changes: if queue_bytes == 1_000 { 1 } else { 1024 },
         queue_responses: random.pick(&[1, 8, 128]),
         response_bytes: random.pick(&[1, 500, 256 << 10]),
         pass_records: random.pick(&[1, 20, 10_000]),

@@ -1,12 +1,9 @@
 //! What watches report of a change.
 
-use std::ops::Deref;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
-use bytes::Bytes;
-
-use crate::KeyValue;
 use crate::tables::keys::record::Record;
+use crate::{KeyValue, KeyValueRef};
 
 /// One change of a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -19,25 +16,32 @@ pub struct WatchEvent {
     pub prev_kv: Option<KeyValue>,
 }
 
-/// An event, which the responses of all its watches share.
-#[derive(Debug)]
-pub struct SharedEvent {
-    event: WatchEvent,
-    encoded: OnceLock<Bytes>,
-}
-
-impl SharedEvent {
-    pub(super) fn new(event: WatchEvent) -> SharedEvent {
-        SharedEvent { event, encoded: OnceLock::new() }
-    }
-
-    /// The event's bytes on the wire. They are created by the first caller: the store does not know how. All callers must
-    /// encode alike.
-    pub fn encoded(&self, encode: impl FnOnce(&WatchEvent) -> Bytes) -> &Bytes {
-        self.encoded.get_or_init(|| encode(&self.event))
+impl WatchEvent {
+    pub(super) fn new(record: &Record, previous: Option<&Record>) -> WatchEvent {
+        let prev_kv = previous.and_then(Record::key_value);
+        WatchEvent { kv: record.into(), is_delete: record.is_tombstone(), prev_kv }
     }
 
     /// The approximate size.
+    pub(super) fn bytes(&self) -> usize {
+        EventRef::from(self).bytes()
+    }
+}
+
+/// A [`WatchEvent`] that borrows its keys and values.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the fields are those of WatchEvent")]
+pub struct EventRef<'a> {
+    pub kv: KeyValueRef<'a>,
+    pub is_delete: bool,
+    pub prev_kv: Option<KeyValueRef<'a>>,
+}
+
+impl<'a> EventRef<'a> {
+    pub(super) fn new(record: &'a Record, previous: Option<&'a Record>) -> Self {
+        EventRef { kv: record.into(), is_delete: record.is_tombstone(), prev_kv: previous.map(Into::into) }
+    }
+
     pub(super) fn bytes(&self) -> usize {
         /// What an event needs besides keys and values.
         const OVERHEAD_BYTES: usize = 64;
@@ -46,41 +50,32 @@ impl SharedEvent {
     }
 }
 
-impl Deref for SharedEvent {
-    type Target = WatchEvent;
-
-    fn deref(&self) -> &WatchEvent {
-        &self.event
+impl<'a> From<&'a WatchEvent> for EventRef<'a> {
+    fn from(WatchEvent { kv, is_delete, prev_kv }: &'a WatchEvent) -> Self {
+        EventRef { kv: kv.into(), is_delete: *is_delete, prev_kv: prev_kv.as_ref().map(Into::into) }
     }
 }
 
-impl PartialEq for SharedEvent {
-    fn eq(&self, other: &SharedEvent) -> bool {
-        self.event == other.event
-    }
-}
-
-impl Eq for SharedEvent {}
-
-/// A change, in the two forms in which watches report it.
+/// A change, in the two forms in which watches report it. The responses of all watches share them.
 #[derive(Clone, Debug)]
 pub(super) struct Found {
     pub(super) record: Record,
-    plain: Arc<SharedEvent>,
+    plain: Arc<WatchEvent>,
     /// With the previous pair, if there is one and some watch wants it.
-    full: Option<Arc<SharedEvent>>,
+    full: Option<Arc<WatchEvent>>,
 }
 
 impl Found {
     pub(super) fn new(record: &Record, previous: Option<&Record>) -> Found {
-        let event = WatchEvent { kv: record.into(), is_delete: record.is_tombstone(), prev_kv: None };
-        let prev_kv = previous.and_then(Record::key_value);
-        let full = prev_kv.map(|prev_kv| WatchEvent { prev_kv: Some(prev_kv), ..event.clone() });
-        let share = |event| Arc::new(SharedEvent::new(event));
-        Found { record: record.clone(), plain: share(event), full: full.map(share) }
+        let share = |previous| Arc::new(WatchEvent::new(record, previous));
+        Found {
+            record: record.clone(),
+            plain: share(None),
+            full: previous.is_some().then(|| share(previous)),
+        }
     }
 
-    pub(super) fn event(&self, prev_kv: bool) -> &Arc<SharedEvent> {
+    pub(super) fn event(&self, prev_kv: bool) -> &Arc<WatchEvent> {
         self.full.as_ref().filter(|_| prev_kv).unwrap_or(&self.plain)
     }
 }

@@ -54,7 +54,12 @@ impl KeyRange {
         }
     }
 
-    #[cfg(test)]
+    /// Its first key.
+    pub(crate) fn start(&self) -> &[u8] {
+        let (KeyRange::Point(start) | KeyRange::Span(start, _)) = self;
+        start
+    }
+
     pub(crate) fn contains(&self, key: &[u8]) -> bool {
         match self {
             KeyRange::Point(only) => only == key,

@@ -4,7 +4,7 @@
 //! interested watches by their key intervals (each change is looked up once, however many watches there are). It puts
 //! the responses into a bounded queue for each stream. If there is no room, a watch becomes a *cursor*: it remembers
 //! only the revision at which it continues, and reads the history when its stream has room again. So a slow reader
-//! costs only a number.
+//! costs only a number. A revision with many changes is not looked up change by change: all watches share it.
 //! The guarantees for each watch: events come in the order of their revisions, each once and without gaps. All events
 //! of one revision are in one response. Every response names a revision up to which all events have been
 //! sent, except the one that says that some were compacted.
@@ -12,20 +12,23 @@
 
 mod changes;
 mod event;
+mod events;
 mod intervals;
+mod large;
+mod matching;
 mod stream;
 #[cfg(test)]
 mod tests;
 mod watches;
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 
 use crate::UserRejection;
+use crate::tables::keys::record::Record;
 
 pub use changes::Changes;
-pub use event::{SharedEvent, WatchEvent};
+pub use event::{EventRef, WatchEvent};
+pub use events::Events;
 pub use watches::{WatchBounds, Watches};
 
 /// Identifies a stream of watches. The caller assigns the numbers.
@@ -62,6 +65,12 @@ pub struct WatchFilter {
     pub no_delete: bool,
 }
 
+impl WatchFilter {
+    fn wants(self, record: &Record) -> bool {
+        if record.is_tombstone() { !self.no_delete } else { !self.no_put }
+    }
+}
+
 /// A response on a stream.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WatchResponse {
@@ -94,7 +103,7 @@ pub enum WatchBody {
     /// Changes, of complete revisions.
     Events {
         /// In order.
-        events: Vec<Arc<SharedEvent>>,
+        events: Events,
         /// Whether the next response continues with the same revision.
         is_fragment: bool,
     },

@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use super::event::{Found, SharedEvent};
+use super::event::{Found, WatchEvent};
+use super::events::{Events, Source};
 use super::intervals::{Intervals, KeyRange};
+use super::large::LargeRevision;
+use super::matching::{LargeRevisions, Matches};
 use super::{ALL_WATCHES, Changes, WatchBody, WatchBounds, WatchFilter, WatchRequest, WatchResponse};
-use crate::tables::keys::record::Record;
 
 /// The state of a watch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -47,8 +49,10 @@ impl Watch {
         self.form.prev_kv
     }
 
-    pub(super) fn wants(&self, record: &Record) -> bool {
-        if record.is_tombstone() { !self.filter.no_delete } else { !self.filter.no_put }
+    /// What it reports of a large revision, if anything.
+    fn view(&self, large: &Arc<LargeRevision>) -> Option<Events> {
+        let view = large.view(&self.range, self.filter, self.form.prev_kv)?;
+        Some(Events(Source::Large(Box::new(view))))
     }
 }
 
@@ -73,7 +77,7 @@ enum Queued {
 struct Pending {
     /// The last revision in it.
     revision: i64,
-    events: Vec<Arc<SharedEvent>>,
+    events: Events,
     bytes: usize,
     fragment: bool,
 }
@@ -168,7 +172,10 @@ impl Stream {
     fn extendable(&mut self, watch_id: i64, until: i64, bounds: &WatchBounds) -> Option<&mut Pending> {
         let Some(Queued::Changes(batch)) = self.queue.back_mut() else { return None };
         let is_open = self.is_open;
-        let fits = |last: &Pending| last.revision == until || is_open && last.bytes < bounds.response_bytes;
+        let fits = |last: &Pending| {
+            matches!(last.events.0, Source::List(_))
+                && (last.revision == until || is_open && last.bytes < bounds.response_bytes)
+        };
         batch.get_mut(&watch_id).filter(|last| fits(last))
     }
 
@@ -183,7 +190,7 @@ impl Stream {
             && (last.is_some() || self.queued_responses < bounds.queue_responses.max(self.watches.len()));
         let Some(watch) = self.watches.get_mut(&watch_id) else { return };
         match watch.position {
-            Position::Live { from } if from <= revision && watch.wants(&found.record) => {}
+            Position::Live { from } if from <= revision && watch.filter.wants(&found.record) => {}
             Position::Live { .. } | Position::Cursor { .. } => return,
         }
         if !has_room && !goes_on {
@@ -193,23 +200,54 @@ impl Stream {
         }
         watch.has_spoken = true;
         let form = watch.form;
-        self.add((watch_id, form), revision, vec![found.event(form.prev_kv).clone()], bounds);
+        let event = Source::List(vec![found.event(form.prev_kv).clone()]);
+        self.add((watch_id, form), revision, Events(event), bounds);
+    }
+
+    /// Whether any watch wants the pairs that changes have replaced.
+    pub(super) fn wants_previous(&self) -> bool {
+        self.watches.values().any(Watch::wants_previous)
+    }
+
+    /// Queues a large revision for the live watches that it concerns; without room they become cursors.
+    pub(super) fn push_large(
+        &mut self,
+        revision: i64,
+        large: &Arc<LargeRevision>,
+        has_room: bool,
+        bounds: &WatchBounds,
+    ) {
+        let has_room = has_room
+            && self.queued_bytes < bounds.queue_bytes
+            && self.queued_responses <= bounds.queue_responses.max(self.watches.len());
+        let mut views = Vec::new();
+        for (&id, watch) in &mut self.watches {
+            let is_live = matches!(watch.position, Position::Live { from } if from <= revision);
+            let Some(events) = is_live.then(|| watch.view(large)).flatten() else { continue };
+            if has_room {
+                watch.has_spoken = true;
+                views.push(((id, watch.form), events));
+            } else {
+                watch.position = Position::Cursor { next: revision };
+                self.cursors += 1;
+            }
+        }
+        for (watch, events) in views {
+            self.add(watch, revision, events, bounds);
+        }
     }
 
     /// Adds changes to the last response of the watch, if it has room, or creates another.
-    fn add(
-        &mut self,
-        (watch_id, form): (i64, Form),
-        until: i64,
-        more: Vec<Arc<SharedEvent>>,
-        bounds: &WatchBounds,
-    ) {
-        let more_bytes = more.iter().map(|event| event.bytes()).sum();
+    fn add(&mut self, (watch_id, form): (i64, Form), until: i64, mut more: Events, bounds: &WatchBounds) {
+        let more_bytes = more.bytes();
         self.queued_bytes += more_bytes;
-        if let Some(last) = self.extendable(watch_id, until, bounds) {
+        if let Source::List(more) = &mut more.0
+            && let Some(last) = self.extendable(watch_id, until, bounds)
+            && let Source::List(events) = &mut last.events.0
+        {
             last.revision = until;
             last.bytes += more_bytes;
-            last.events.extend(more);
+            events.append(more);
             return;
         }
         self.queued_responses += 1;
@@ -243,12 +281,11 @@ impl Stream {
             Queued::Changes(mut batch) => {
                 let (watch_id, Pending { revision, mut events, bytes, fragment }) =
                     batch.pop_first().expect("an empty batch is removed");
-                let cut = if fragment { cut(&events, bounds.fragment_bytes) } else { events.len() };
-                let rest = events.split_off(cut);
-                let rest_bytes: usize = rest.iter().map(|event| event.bytes()).sum();
+                let rest = if fragment { events.split_off(bounds.fragment_bytes) } else { None };
+                let rest_bytes = rest.as_ref().map_or(0, Events::bytes);
                 self.queued_bytes -= bytes - rest_bytes;
-                let is_fragment = !rest.is_empty();
-                if is_fragment {
+                let is_fragment = rest.is_some();
+                if let Some(rest) = rest {
                     let rest = Pending { revision, events: rest, bytes: rest_bytes, fragment };
                     batch.insert(watch_id, rest);
                 } else {
@@ -293,7 +330,12 @@ impl Stream {
 
     /// Advances the cursors, all in one pass over the history, and queues the changes that were found. Removes and
     /// returns the watches whose next revision was compacted.
-    pub(super) fn catch_up(&mut self, changes: &Changes, bounds: &WatchBounds) -> Vec<(i64, Watch)> {
+    pub(super) fn catch_up(
+        &mut self,
+        changes: &Changes,
+        large: &mut LargeRevisions,
+        bounds: &WatchBounds,
+    ) -> Vec<(i64, Watch)> {
         self.sent_since_pass = 0;
         let compact_revision = changes.compact_revision();
         let is_gone = |&(_, next): &(i64, i64)| next < compact_revision;
@@ -304,9 +346,8 @@ impl Stream {
             self.say(None, id, WatchBody::Compacted { compact_revision });
         }
         let Some(from) = self.cursors().map(|(_, next)| next).min() else { return over };
-        let (found, until) = self.search(from, changes, bounds);
+        let (mut found, until) = self.search(from, changes, large, bounds);
         let ids: Vec<i64> = self.cursors().map(|(id, _)| id).collect();
-        let mut found = found;
         for id in ids {
             let Some(watch) = self.watches.get_mut(&id) else { continue };
             let Position::Cursor { next } = watch.position else { continue };
@@ -345,58 +386,54 @@ impl Stream {
         })
     }
 
-    /// The changes for the cursors from `from` on, and the last revision that was searched (completely).
+    /// The changes for the cursors from `from` on, and the last revision that was searched (completely). A large
+    /// revision has a pass of its own.
     fn search(
         &self,
         from: i64,
         changes: &Changes,
+        large: &mut LargeRevisions,
         bounds: &WatchBounds,
-    ) -> (BTreeMap<i64, Vec<Arc<SharedEvent>>>, i64) {
+    ) -> (BTreeMap<i64, Events>, i64) {
         let mut interested = Intervals::new();
         for (&id, watch) in &self.watches {
             if let Position::Cursor { next } = watch.position {
                 interested.insert(&watch.range, (id, next));
             }
         }
-        let mut found: BTreeMap<i64, Vec<Arc<SharedEvent>>> = BTreeMap::new();
+        let mut found: BTreeMap<i64, Vec<Arc<WatchEvent>>> = BTreeMap::new();
         let (mut bytes, mut seen) = (0, 0);
-        let mut until = from - 1;
-        let mut ids = Vec::new();
-        for record in changes.from(from) {
-            let revision = record.revision().main;
-            if revision > until && (bytes >= bounds.response_bytes || seen >= bounds.pass_records) {
-                return (found, until);
-            }
-            (until, seen) = (revision, seen + 1);
-            ids.clear();
-            interested.for_each_at(record.key(), &mut |(id, next)| {
-                if next <= revision {
-                    ids.push(id);
+        let mut until = changes.revision();
+        let (mut history, mut matches) = (changes.from(from).peekable(), Matches::new());
+        while let Some(revision) = history.peek().map(|record| record.revision().main) {
+            let is_enough = bytes >= bounds.response_bytes || seen >= bounds.pass_records;
+            let count =
+                if is_enough { None } else { matches.find(revision, &mut history, &interested, bounds) };
+            let Some(count) = count else {
+                if seen == 0 {
+                    let large = large.get(changes, revision, self.wants_previous());
+                    let due = self.cursors().filter(|&(_, next)| next <= revision);
+                    let views = due.filter_map(|(id, _)| Some((id, self.watches[&id].view(&large)?)));
+                    return (views.collect(), revision);
                 }
-            });
-            ids.retain(|id| self.watches[id].wants(record));
-            if ids.is_empty() {
-                continue;
-            }
-            let is_wanted = ids.iter().any(|id| self.watches[id].wants_previous());
-            let previous = if is_wanted { changes.previous(record) } else { None };
-            let change = Found::new(record, previous.as_ref());
-            for &id in &ids {
-                let event = change.event(self.watches[&id].wants_previous());
-                bytes += event.bytes();
-                found.entry(id).or_default().push(event.clone());
+                until = revision - 1;
+                break;
+            };
+            seen += count;
+            let Matches { records, pairs } = &mut matches;
+            pairs.retain(|&((id, next), at)| next <= revision && self.watches[&id].filter.wants(records[at]));
+            for pairs in pairs.chunk_by(|one, next| one.1 == next.1) {
+                let record = records[pairs[0].1];
+                let is_wanted = pairs.iter().any(|((id, _), _)| self.watches[id].wants_previous());
+                let change =
+                    Found::new(record, is_wanted.then(|| changes.previous(record)).flatten().as_ref());
+                for ((id, _), _) in pairs {
+                    let event = change.event(self.watches[id].wants_previous());
+                    bytes += event.bytes();
+                    found.entry(*id).or_default().push(event.clone());
+                }
             }
         }
-        (found, changes.revision())
+        (found.into_iter().map(|(id, list)| (id, Events(Source::List(list)))).collect(), until)
     }
-}
-
-/// How many of these fit into a fragment: at least one.
-fn cut(events: &[Arc<SharedEvent>], max_bytes: usize) -> usize {
-    let mut bytes = 0;
-    let fits = |event: &&Arc<SharedEvent>| {
-        bytes += event.bytes();
-        bytes <= max_bytes
-    };
-    events.iter().take_while(fits).count().max(1)
 }

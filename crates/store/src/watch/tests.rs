@@ -1,7 +1,6 @@
 //! The guarantees for each watch, checked against a plain list of all changes.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -111,7 +110,7 @@ struct Run {
 const STREAMS: [StreamId; 2] = [StreamId(0), StreamId(1)];
 
 impl Run {
-    fn new() -> Run {
+    fn new(revision_changes: usize) -> Run {
         let bounds = WatchBounds {
             queue_bytes: 400,
             all_queues_bytes: 600,
@@ -120,6 +119,9 @@ impl Run {
             fragment_bytes: 150,
             pass_records: 4,
             pass_interval: 2,
+            own_queue_bytes: 100,
+            revision_changes,
+            revision_pairs: 6,
         };
         let store = Store::new();
         let mut watches = Watches::new(bounds, store.changes());
@@ -240,7 +242,14 @@ impl Run {
             WatchBody::Events { events, is_fragment } => {
                 let client = self.clients[stream].get_mut(&watch_id).expect("created comes first");
                 let until = revision.expect("events have a revision");
-                check_events(client, &events, until, is_fragment, &self.changes, self.compacted);
+                check_events(
+                    client,
+                    &events.iter().collect::<Vec<_>>(),
+                    until,
+                    is_fragment,
+                    &self.changes,
+                    self.compacted,
+                );
             }
             WatchBody::Progress => {
                 let until = revision.expect("progress has a revision");
@@ -279,7 +288,7 @@ fn concerns(request: &WatchRequest, event: &WatchEvent) -> bool {
 /// revision.
 fn check_events(
     client: &mut Client,
-    events: &[Arc<SharedEvent>],
+    events: &[WatchEvent],
     until: i64,
     is_fragment: bool,
     changes: &[(WatchEvent, i64)],
@@ -320,8 +329,11 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 1_500, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn every_watch_is_told_everything_once_and_in_order(steps in proptest::collection::vec(step(), 1..120)) {
-        let mut run = Run::new();
+    fn every_watch_is_told_everything_once_and_in_order(
+        steps in proptest::collection::vec(step(), 1..120),
+        revision_changes in 1..5_usize,
+    ) {
+        let mut run = Run::new(revision_changes);
         for step in steps {
             run.act(step);
         }
@@ -359,7 +371,7 @@ fn a_slow_reader_costs_a_number_and_no_memory() {
     let mut events = 0;
     while let Some(response) = watches.next_response(STREAMS[0]) {
         if let WatchBody::Events { events: some, .. } = response.body {
-            events += some.len();
+            events += some.iter().count();
         }
     }
     assert_eq!((events, watches.cursors()), (1_000, 0));
@@ -380,13 +392,14 @@ fn many_slow_readers_queue_no_more_than_a_few_and_miss_nothing() {
         let put = PutRequest { key: key(0), value: Bytes::from(vec![0; 100_000]), ..PutRequest::default() };
         let _ = store.apply(index, &Command::Keys(KeyCommand::Put(put)));
         watches.on_applied(store.changes());
-        assert!(watches.queued_bytes() <= MAX_BYTES + 200_000);
+        // Each stream has room for one event in any case. Those of one revision share their memory.
+        assert!(watches.queued_bytes() <= MAX_BYTES + streams.len() * 100_100);
     }
     for &stream in &streams {
         let mut events = 0;
         while let Some(response) = watches.next_response(stream) {
             if let WatchBody::Events { events: some, .. } = response.body {
-                events += some.len();
+                events += some.iter().count();
             }
         }
         assert_eq!(events, 20);
@@ -482,6 +495,7 @@ fn whoever_starts_at_the_compaction_sees_the_delete_there() {
     watches.create(STREAMS[0], &watch(3));
     assert_eq!(watches.next_response(STREAMS[0]).unwrap().body, WatchBody::Created);
     let WatchBody::Events { events, .. } = watches.next_response(STREAMS[0]).unwrap().body else { panic!() };
+    let events: Vec<WatchEvent> = events.iter().collect();
     assert!(events[0].is_delete && events[0].kv.mod_revision == 3, "{events:?}");
     watches.create(STREAMS[0], &watch(2));
     assert_eq!(watches.next_response(STREAMS[0]).unwrap().body, WatchBody::Created);
@@ -530,4 +544,21 @@ fn progress_is_answered_when_all_are_told_and_not_before_a_future_start() {
     watches.close(STREAMS[0]);
     assert_eq!((watches.len(), watches.streams(), watches.next_ready()), (0, 0, Some(STREAMS[0])));
     assert_eq!(watches.next_response(STREAMS[0]), None);
+}
+
+#[test]
+fn stalled_streams_leave_room_for_one_that_is_read() {
+    let mut store = Store::new();
+    let bounds = WatchBounds { all_queues_bytes: 100_000, ..WatchBounds::default() };
+    let mut watches = Watches::new(bounds, store.changes());
+    for (stream, number) in STREAMS.into_iter().zip([0, 1]) {
+        watches.open(stream);
+        watches.create(stream, &WatchRequest { key: key(number), ..WatchRequest::default() });
+    }
+    for (index, key, bytes) in [(1, key(0), 200_000), (2, key(1), 10)] {
+        let put = PutRequest { key, value: vec![0; bytes].into(), ..PutRequest::default() };
+        let _ = store.apply(index, &Command::put(put));
+        watches.on_applied(store.changes());
+    }
+    assert_eq!(watches.cursors(), 0, "a compaction would end it");
 }

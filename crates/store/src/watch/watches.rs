@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::event::Found;
 use super::intervals::{Intervals, KeyRange};
+use super::matching::{LargeRevisions, Matches};
 use super::stream::{Position, Stream, Turn, Watch};
 use super::{ALL_WATCHES, Changes, StreamId, WatchBody, WatchRefusal, WatchRequest, WatchResponse};
 use crate::UserRejection;
@@ -13,8 +14,10 @@ use crate::UserRejection;
 pub struct WatchBounds {
     /// While this many bytes are queued for a stream, its watches continue as cursors.
     pub queue_bytes: usize,
-    /// The same for all streams together.
+    /// The same for all streams together…
     pub all_queues_bytes: usize,
+    /// …except for a stream with less than this, so that stalled clients do not hold up those that read.
+    pub own_queue_bytes: usize,
     /// The same, in number of responses; or one for each watch, if there are more of them.
     pub queue_responses: usize,
     /// A response of this size is only extended to complete a revision.
@@ -25,6 +28,10 @@ pub struct WatchBounds {
     pub pass_records: usize,
     /// Cursors continue when the queue is empty, or after this many responses of other watches.
     pub pass_interval: usize,
+    /// A revision with more changes than this is large: watches share it instead of having lists of its events.
+    pub revision_changes: usize,
+    /// So is one with further changes after this many pairs of a watch and a change.
+    pub revision_pairs: usize,
 }
 
 impl Default for WatchBounds {
@@ -33,11 +40,14 @@ impl Default for WatchBounds {
         WatchBounds {
             queue_bytes: 1 << 20,
             all_queues_bytes: 64 << 20,
+            own_queue_bytes: 16 << 10,
             queue_responses: 128,
             response_bytes: 256 << 10,
             fragment_bytes: 2 << 20,
             pass_records: 10_000,
             pass_interval: 64,
+            revision_changes: 1024,
+            revision_pairs: 64 << 10,
         }
     }
 }
@@ -54,6 +64,7 @@ pub struct Watches {
     /// The approximate size of all queued changes.
     queued_bytes: usize,
     interested: Intervals<WatchRef>,
+    large: LargeRevisions,
     /// Streams that have something to send, each once.
     ready: VecDeque<StreamId>,
 }
@@ -67,6 +78,7 @@ impl Watches {
             streams: BTreeMap::new(),
             queued_bytes: 0,
             interested: Intervals::new(),
+            large: LargeRevisions::default(),
             ready: VecDeque::new(),
         }
     }
@@ -248,40 +260,55 @@ impl Watches {
             return;
         }
         let changes = self.changes.clone();
-        let mut matched: Vec<(WatchRef, usize)> = Vec::new();
-        let mut of_revision: Vec<Found> = Vec::new();
-        for record in changes.from(from) {
-            if of_revision.last().is_some_and(|last| last.record.revision().main < record.revision().main) {
-                self.tell(&mut matched, &mut of_revision);
-            }
-            let (before, position) = (matched.len(), of_revision.len());
-            self.interested.for_each_at(record.key(), &mut |who| matched.push((who, position)));
-            if matched.len() == before {
+        let (mut history, mut matches) = (changes.from(from).peekable(), Matches::new());
+        let mut found = Vec::new();
+        while let Some(revision) = history.peek().map(|record| record.revision().main) {
+            if matches.find(revision, &mut history, &self.interested, &self.bounds).is_none() {
+                self.tell_large(revision);
+                history = changes.from(revision + 1).peekable();
                 continue;
             }
-            let is_wanted = matched[before..].iter().any(|((stream, id), _)| {
-                let watch = self.streams.get(stream).and_then(|stream| stream.watches.get(id));
-                watch.is_some_and(Watch::wants_previous)
-            });
-            // Looked up once, however many watches need it.
-            let previous = if is_wanted { changes.previous(record) } else { None };
-            of_revision.push(Found::new(record, previous.as_ref()));
+            found.extend(matches.pairs.chunk_by(|one, next| one.1 == next.1).map(|pairs| {
+                let is_wanted = pairs.iter().any(|((stream, id), _)| {
+                    let watch = self.streams.get(stream).and_then(|stream| stream.watches.get(id));
+                    watch.is_some_and(Watch::wants_previous)
+                });
+                // Looked up once, however many watches need it.
+                let record = matches.records[pairs[0].1];
+                Found::new(record, is_wanted.then(|| changes.previous(record)).flatten().as_ref())
+            }));
+            self.tell(&mut matches.pairs, &mut found);
         }
-        self.tell(&mut matched, &mut of_revision);
     }
 
     fn tell(&mut self, matched: &mut Vec<(WatchRef, usize)>, of_revision: &mut Vec<Found>) {
         matched.sort_unstable();
         for ((stream, watch_id), position) in matched.drain(..) {
             if let Some(it) = self.streams.get_mut(&stream) {
-                let (before, has_room) =
-                    (it.queued_bytes(), self.queued_bytes < self.bounds.all_queues_bytes);
+                let before = it.queued_bytes();
+                let has_room =
+                    self.queued_bytes < self.bounds.all_queues_bytes || before < self.bounds.own_queue_bytes;
                 it.push_live(watch_id, &of_revision[position], has_room, &self.bounds);
                 self.queued_bytes += it.queued_bytes() - before;
             }
             self.announce(stream);
         }
         of_revision.clear();
+    }
+
+    /// Reports a large revision. It takes its memory once, so either all streams have room for it in general, or none.
+    fn tell_large(&mut self, revision: i64) {
+        let with_previous = self.streams.values().any(Stream::wants_previous);
+        let large = self.large.get(&self.changes, revision, with_previous);
+        let has_room = self.queued_bytes < self.bounds.all_queues_bytes;
+        for stream in self.streams.keys().copied().collect::<Vec<_>>() {
+            if let Some(it) = self.streams.get_mut(&stream) {
+                let before = it.queued_bytes();
+                it.push_large(revision, &large, has_room, &self.bounds);
+                self.queued_bytes += it.queued_bytes() - before;
+            }
+            self.announce(stream);
+        }
     }
 
     fn make_all_cursors(&mut self, next: i64) {
@@ -317,7 +344,7 @@ impl Watches {
         let it = self.streams.get_mut(&stream)?;
         self.queued_bytes -= it.queued_bytes();
         if it.is_pass_due(&self.bounds) {
-            let over = it.catch_up(&self.changes, &self.bounds);
+            let over = it.catch_up(&self.changes, &mut self.large, &self.bounds);
             for (id, watch) in over {
                 self.interested.remove(&watch.range, (stream, id));
             }

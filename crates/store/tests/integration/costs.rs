@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
+use tenure_store::watch::{StreamId, WatchBody, WatchBounds, WatchRequest, Watches};
 use tenure_store::{
     ClusterCommand, Command, DeleteRangeRequest, LeaseCommand, PutRequest, RangeRequest, Rejection,
     RequestOp, Response, SessionCommand, Store, TxnRequest,
@@ -137,4 +138,42 @@ fn a_deferred_read_sees_the_writes_before_it_and_none_after() {
     let (mut lazy, mut eager) = (filled(), filled());
     let expected = eager.apply(eager.applied_index() + 1, &command).result;
     assert!(apply(&mut lazy, &command).map(Response::settled) == expected);
+}
+
+#[test]
+fn a_large_revision_costs_its_watches_plus_its_changes_and_not_their_product() {
+    const WATCHES: usize = 400;
+    // On one stream or on many; live, or from the history.
+    for (streams, is_live) in [(1, true), (WATCHES, true), (1, false), (WATCHES, false)] {
+        let mut store = filled();
+        let mut watches = Watches::new(WatchBounds::default(), store.changes());
+        let delete = DeleteRangeRequest { key: key(0), range_end: key(KEYS), prev_kv: false };
+        apply(&mut store, &Command::delete_range(delete)).expect("a delete");
+        if !is_live {
+            watches.on_applied(store.changes());
+        }
+        let streams: Vec<StreamId> = (0..streams as u64).map(StreamId).collect();
+        for &stream in &streams {
+            watches.open(stream);
+        }
+        for (number, &stream) in streams.iter().cycle().take(WATCHES).enumerate() {
+            let (key, range_end, start_revision) = (key(number), key(KEYS), store.revision());
+            watches
+                .create(stream, &WatchRequest { key, range_end, start_revision, ..WatchRequest::default() });
+        }
+        let mut responses = Vec::new();
+        let memory = allocation_counter::measure(|| {
+            watches.on_applied(store.changes());
+            for &stream in &streams {
+                responses.extend(std::iter::from_fn(|| watches.next_response(stream)));
+            }
+        });
+        assert!(memory.bytes_max < 6 << 20, "{} bytes", memory.bytes_max);
+        let count = |body: &WatchBody| match body {
+            WatchBody::Events { events, .. } => events.iter_borrowed().count(),
+            _ => 0,
+        };
+        let events: usize = responses.iter().map(|response| count(&response.body)).sum();
+        assert_eq!(events, (0..WATCHES).map(|number| KEYS - number).sum());
+    }
 }

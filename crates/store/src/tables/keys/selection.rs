@@ -176,12 +176,23 @@ pub struct KeyValueRef<'a> {
 
 impl<'a> KeyValueRef<'a> {
     fn of(record: &'a Record, keys_only: bool) -> Self {
-        let Change::Put { create_revision, version, lease, value } = record.change() else {
-            unreachable!("only puts are selected")
-        };
-        let value = if keys_only { &[] } else { value };
-        let mod_revision = record.revision().main;
-        Self { key: record.key(), create_revision, mod_revision, version, value, lease }
+        let pair = Self::from(record);
+        if keys_only { Self { value: &[], ..pair } } else { pair }
+    }
+}
+
+impl<'a> From<&'a Record> for KeyValueRef<'a> {
+    /// Of a tombstone, only the key and the revision.
+    fn from(record: &'a Record) -> Self {
+        let (key, mod_revision) = (record.key(), record.revision().main);
+        match record.change() {
+            Change::Put { create_revision, version, lease, value } => {
+                Self { key, create_revision, mod_revision, version, value, lease }
+            }
+            Change::Delete => {
+                Self { key, create_revision: 0, mod_revision, version: 0, value: &[], lease: 0 }
+            }
+        }
     }
 }
 

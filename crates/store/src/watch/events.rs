@@ -1,0 +1,79 @@
+//! The events of one response.
+
+use std::sync::Arc;
+
+use super::event::{EventRef, WatchEvent};
+use super::large::View;
+
+/// The events of one response, in order. There is at least one.
+#[derive(Clone, Debug)]
+pub struct Events(pub(super) Source);
+
+#[derive(Clone, Debug)]
+pub(super) enum Source {
+    List(Vec<Arc<WatchEvent>>),
+    Large(Box<View>),
+}
+
+impl Events {
+    /// Copies of the events. Keys and values are shared.
+    pub fn iter(&self) -> impl Iterator<Item = WatchEvent> + Send {
+        let (list, view) = self.parts();
+        let of_view = view.into_iter().flat_map(View::iter);
+        let of_view = of_view.map(|(_, record, previous)| WatchEvent::new(record, previous));
+        list.iter().map(|event| WatchEvent::clone(event)).chain(of_view)
+    }
+
+    /// The events, where they are in memory.
+    pub fn iter_borrowed(&self) -> impl Iterator<Item = EventRef<'_>> {
+        let (list, view) = self.parts();
+        let of_view = view.into_iter().flat_map(View::iter);
+        let of_view = of_view.map(|(_, record, previous)| EventRef::new(record, previous));
+        list.iter().map(|event| EventRef::from(&**event)).chain(of_view)
+    }
+
+    fn parts(&self) -> (&[Arc<WatchEvent>], Option<&View>) {
+        match &self.0 {
+            Source::List(list) => (list, None),
+            Source::Large(view) => (&[], Some(view)),
+        }
+    }
+
+    /// Keeps the first events, about `max_bytes` of them but at least one, and returns the others if there are any.
+    pub fn split_off(&mut self, max_bytes: usize) -> Option<Events> {
+        let mut bytes = 0;
+        let fits = |event: &EventRef<'_>| {
+            bytes += event.bytes();
+            bytes <= max_bytes
+        };
+        let count = self.iter_borrowed().take_while(fits).count().max(1);
+        Some(Events(match &mut self.0 {
+            Source::List(list) => Source::List(Some(list.split_off(count)).filter(|rest| !rest.is_empty())?),
+            Source::Large(view) => {
+                let (position, ..) = view.iter().nth(count)?;
+                Source::Large(Box::new(view.split_off(position)))
+            }
+        }))
+    }
+
+    /// The approximate size of what they keep in memory, in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        match &self.0 {
+            Source::List(list) => list.iter().map(|event| event.bytes()).sum(),
+            Source::Large(view) => view.kept_bytes(),
+        }
+    }
+
+    /// If they are part of a large revision, their share of its memory among all responses that have it now, in bytes.
+    pub fn share_of_large_revision(&self) -> Option<usize> {
+        self.parts().1.map(|view| view.kept_bytes() / view.holders())
+    }
+}
+
+impl PartialEq for Events {
+    fn eq(&self, other: &Events) -> bool {
+        self.iter_borrowed().eq(other.iter_borrowed())
+    }
+}
+
+impl Eq for Events {}

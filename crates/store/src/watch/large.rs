@@ -1,0 +1,111 @@
+//! A revision with many changes, which all watches share.
+//!
+//! A list of events for each watch would cost the product of two numbers that clients choose: 2,000 watches of a prefix
+//! with 300,000 keys are 600 million pairs. Here a watch has only a view of the revision, and its events are created
+//! while they are sent.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::intervals::KeyRange;
+use super::{Changes, WatchFilter};
+use crate::tables::keys::record::Record;
+
+/// The changes of one revision.
+#[derive(Debug)]
+pub(super) struct LargeRevision {
+    records: Vec<Record>,
+    /// The pair that each change has replaced; empty if no watch has asked for them.
+    previous: Vec<Option<Record>>,
+    /// The positions of the puts, and those of the deletes, in the order of their keys.
+    by_key: [Vec<u32>; 2],
+    /// Whether that is the order of the changes too, as after a delete of a range.
+    is_sorted: bool,
+    bytes: usize,
+}
+
+impl LargeRevision {
+    pub(super) fn new(changes: &Changes, revision: i64, with_previous: bool) -> LargeRevision {
+        let records = changes.from(revision).take_while(|record| record.revision().main == revision);
+        let records: Vec<Record> = records.cloned().collect();
+        let previous: Vec<_> =
+            records.iter().filter(|_| with_previous).map(|record| changes.previous(record)).collect();
+        let is_sorted = records.is_sorted_by_key(Record::key);
+        let by_key = [false, true].map(|is_delete| {
+            let of_kind = |&position: &u32| records[position as usize].is_tombstone() == is_delete;
+            let mut positions: Vec<u32> = (0..records.len() as u32).filter(of_kind).collect();
+            if !is_sorted {
+                positions.sort_by_key(|&position| records[position as usize].key());
+            }
+            positions
+        });
+        let bytes =
+            records.iter().chain(previous.iter().flatten()).map(Record::size_bytes).sum::<u64>() as usize;
+        LargeRevision { records, previous, by_key, is_sorted, bytes }
+    }
+
+    pub(super) fn has_previous(&self) -> bool {
+        !self.previous.is_empty()
+    }
+
+    /// What a watch sees of it; none if that is nothing.
+    pub(super) fn view(
+        self: &Arc<Self>,
+        range: &KeyRange,
+        filter: WatchFilter,
+        prev_kv: bool,
+    ) -> Option<View> {
+        let key = |&position: &u32| self.records[position as usize].key();
+        let wanted =
+            self.by_key.iter().zip([!filter.no_put, !filter.no_delete]).filter(|(_, is_wanted)| *is_wanted);
+        let spans = wanted.filter_map(|(positions, _)| {
+            let from = &positions[positions.partition_point(|position| key(position) < range.start())..];
+            let found = &from[..from.partition_point(|position| range.contains(key(position)))];
+            let (first, last) = (*found.first()? as usize, *found.last()? as usize);
+            Some(if self.is_sorted || first == last { first..last + 1 } else { 0..self.records.len() })
+        });
+        let span = spans.reduce(|one, other| one.start.min(other.start)..one.end.max(other.end))?;
+        Some(View { revision: self.clone(), span, range: range.clone(), filter, prev_kv })
+    }
+}
+
+/// The changes of a large revision that one watch reports.
+#[derive(Clone, Debug)]
+pub(super) struct View {
+    revision: Arc<LargeRevision>,
+    /// They are at these positions, perhaps among others.
+    span: Range<usize>,
+    range: KeyRange,
+    filter: WatchFilter,
+    prev_kv: bool,
+}
+
+impl View {
+    /// Each change with its position, and the replaced pair if the watch wants it.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (usize, &Record, Option<&Record>)> {
+        let LargeRevision { records, previous, .. } = &*self.revision;
+        let all = self.span.clone().zip(&records[self.span.clone()]);
+        all.filter(|(_, record)| self.filter.wants(record) && self.range.contains(record.key())).map(
+            |(position, record)| {
+                (position, record, previous.get(position).filter(|_| self.prev_kv).and_then(Option::as_ref))
+            },
+        )
+    }
+
+    /// Removes the changes from a position on, and returns them.
+    pub(super) fn split_off(&mut self, position: usize) -> View {
+        let rest = View { span: position..self.span.end, ..self.clone() };
+        self.span.end = position;
+        rest
+    }
+
+    /// The size of the whole revision, which it keeps in memory.
+    pub(super) fn kept_bytes(&self) -> usize {
+        self.revision.bytes
+    }
+
+    /// How many views have that revision now.
+    pub(super) fn holders(&self) -> usize {
+        Arc::strong_count(&self.revision)
+    }
+}

@@ -1,0 +1,70 @@
+//! Finds the watches that a revision concerns, with a bounded amount of work.
+
+use std::collections::BTreeMap;
+use std::iter::Peekable;
+use std::sync::{Arc, Weak};
+
+use super::intervals::Intervals;
+use super::large::LargeRevision;
+use super::{Changes, WatchBounds};
+use crate::tables::keys::record::Record;
+
+/// The changes of one revision that concern any watch.
+pub(super) struct Matches<'a, T> {
+    pub(super) records: Vec<&'a Record>,
+    /// Each watch with the position of a change in `records`, in the order of the changes.
+    pub(super) pairs: Vec<(T, usize)>,
+}
+
+impl<'a, T: Copy + Ord> Matches<'a, T> {
+    pub(super) fn new() -> Self {
+        Matches { records: Vec::new(), pairs: Vec::new() }
+    }
+
+    /// Takes the changes of `revision`, which come next in `history`. Returns their number; or none, in the middle of
+    /// them, if the revision is too large to be handled pair by pair.
+    pub(super) fn find(
+        &mut self,
+        revision: i64,
+        history: &mut Peekable<impl Iterator<Item = &'a Record>>,
+        interested: &Intervals<T>,
+        bounds: &WatchBounds,
+    ) -> Option<usize> {
+        self.records.clear();
+        self.pairs.clear();
+        let mut count = 0;
+        while let Some(record) = history.next_if(|record| record.revision().main == revision) {
+            if count >= bounds.revision_changes || self.pairs.len() >= bounds.revision_pairs {
+                return None;
+            }
+            let (before, position) = (self.pairs.len(), self.records.len());
+            interested.for_each_at(record.key(), &mut |watch| self.pairs.push((watch, position)));
+            if self.pairs.len() > before {
+                self.records.push(record);
+            }
+            count += 1;
+        }
+        Some(count)
+    }
+}
+
+/// The large revisions that responses still have, so that a watch that comes later shares them too.
+#[derive(Clone, Debug, Default)]
+pub(super) struct LargeRevisions(BTreeMap<i64, Weak<LargeRevision>>);
+
+impl LargeRevisions {
+    pub(super) fn get(
+        &mut self,
+        changes: &Changes,
+        revision: i64,
+        with_previous: bool,
+    ) -> Arc<LargeRevision> {
+        let known = self.0.get(&revision).and_then(Weak::upgrade);
+        known.filter(|known| known.has_previous() || !with_previous).unwrap_or_else(|| {
+            let large = Arc::new(LargeRevision::new(changes, revision, with_previous));
+            self.0.retain(|_, known| known.strong_count() > 0);
+            self.0.insert(revision, Arc::downgrade(&large));
+            large
+        })
+    }
+}
