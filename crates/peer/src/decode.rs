@@ -120,6 +120,8 @@ fn parse_handshake(handshake: pb::Handshake) -> Result<Handshake, DecodeError> {
         },
         peer_urls: handshake.peer_urls,
         standing: parse_standing(handshake.standing)?,
+        known_directory_id: handshake.known_directory_id,
+        initial_state: handshake.initial_state,
     })
 }
 
@@ -151,6 +153,8 @@ fn parse_handshake_refusal(reason: pb::handshake_refused::Reason) -> Result<Hand
         Reason::Member => Ok(HandshakeRefusal::Member),
         Reason::Directory => Ok(HandshakeRefusal::Directory),
         Reason::PutBack => Ok(HandshakeRefusal::PutBack),
+        Reason::DirectoryDisputed => Ok(HandshakeRefusal::DirectoryDisputed),
+        Reason::InitialState => Ok(HandshakeRefusal::InitialState),
         Reason::Removed => Ok(HandshakeRefusal::Removed),
     }
 }

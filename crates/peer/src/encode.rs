@@ -52,6 +52,8 @@ pub fn encode_handshake(handshake: &Handshake, out: &mut BytesMut) {
         lane: lane.into(),
         peer_urls: short_addresses(&handshake.peer_urls),
         standing: Some(standing(handshake.standing)),
+        known_directory_id: handshake.known_directory_id,
+        initial_state: handshake.initial_state,
     };
     let result = put_frame(pb::frame::Body::Handshake(handshake), MAX_HANDSHAKE_BYTES, out);
     assert!(result.is_ok(), "the addresses were cut to fit");
@@ -125,6 +127,8 @@ fn handshake_refusal(reason: HandshakeRefusal) -> pb::handshake_refused::Reason 
         HandshakeRefusal::Member => pb::handshake_refused::Reason::Member,
         HandshakeRefusal::Directory => pb::handshake_refused::Reason::Directory,
         HandshakeRefusal::PutBack => pb::handshake_refused::Reason::PutBack,
+        HandshakeRefusal::DirectoryDisputed => pb::handshake_refused::Reason::DirectoryDisputed,
+        HandshakeRefusal::InitialState => pb::handshake_refused::Reason::InitialState,
         HandshakeRefusal::Removed => pb::handshake_refused::Reason::Removed,
     }
 }

@@ -122,6 +122,10 @@ pub struct Handshake {
     pub peer_urls: Vec<String>,
     /// The sender's current start.
     pub standing: Standing,
+    /// The data directory that the sender knows the receiver with, if any.
+    pub known_directory_id: Option<u64>,
+    /// See [`Introduction::initial_state`](tenure_replica::bootstrap::Introduction::initial_state).
+    pub initial_state: Option<u64>,
 }
 
 /// The purpose of a connection, so that large messages cannot delay the others.
@@ -174,6 +178,10 @@ pub enum HandshakeRefusal {
     Removed,
     /// The sender's data directory was restored from an older copy.
     PutBack,
+    /// As [`Self::Directory`], but the receiver may be the one that is out of date.
+    DirectoryDisputed,
+    /// The two were founded with different states.
+    InitialState,
 }
 
 #[cfg(test)]

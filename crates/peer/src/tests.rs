@@ -266,6 +266,8 @@ fn any_handshake() -> impl Strategy<Value = Handshake> {
     let lane = prop_oneof![Just(Lane::Urgent), Just(Lane::Bulk)];
     (any::<(u32, u64, u64)>(), any_node(), any_node(), lane, any_urls(), any_standing()).prop_map(
         |((protocol_version, cluster_id, directory_id), from, to, lane, peer_urls, standing)| Handshake {
+            known_directory_id: directory_id.checked_mul(2),
+            initial_state: cluster_id.checked_mul(2),
             protocol_version,
             cluster_id,
             from,
@@ -285,6 +287,8 @@ fn any_handshake_reply() -> impl Strategy<Value = HandshakeReply> {
         Just(HandshakeRefusal::Member),
         Just(HandshakeRefusal::Directory),
         Just(HandshakeRefusal::PutBack),
+        Just(HandshakeRefusal::DirectoryDisputed),
+        Just(HandshakeRefusal::InitialState),
         Just(HandshakeRefusal::Removed),
     ];
     prop_oneof![
@@ -440,8 +444,18 @@ fn addresses_that_are_too_long_are_left_out() {
     let peer_urls = vec![short.clone(), "h".repeat(MAX_HANDSHAKE_BYTES), short.clone()];
     let (protocol_version, cluster_id, directory_id, lane) = (1, 7, 9, Lane::Bulk);
     let standing = Standing::default();
-    let handshake =
-        Handshake { protocol_version, cluster_id, from, to, directory_id, lane, peer_urls, standing };
+    let handshake = Handshake {
+        protocol_version,
+        cluster_id,
+        from,
+        to,
+        directory_id,
+        lane,
+        peer_urls,
+        standing,
+        known_directory_id: None,
+        initial_state: None,
+    };
     let mut out = BytesMut::new();
     encode_handshake(&handshake, &mut out);
     let mut decoder = FrameDecoder::new();

@@ -22,6 +22,10 @@ pub const BEGINNING_FILE: &str = "beginning";
 pub const PEERS_FILE: &str = "peers";
 /// The latest start had the flag `--force-new-cluster`. It contains no data.
 pub const FORCED_FILE: &str = "forced";
+/// The hash of the state that this member was restored with, if it was.
+pub const RESTORED_FILE: &str = "restored";
+/// A peer knows this member with another data directory, so it must not start. It contains the message.
+pub const DISOWNED_FILE: &str = "disowned";
 
 /// The part of a checkpoint that the one before it does not have.
 pub(crate) const SEGMENT_SUFFIX: &str = ".segment";
@@ -37,7 +41,7 @@ pub(crate) const RESERVE_FILE: &str = "reserve";
 /// Whether a file may be in the folder of a member that has no identity yet: one that is written before the identity,
 /// or an unfinished file.
 pub(crate) fn is_before_identity(name: &str) -> bool {
-    let before = [FIRST_CONFIGURATION_FILE, BEGINNING_FILE];
+    let before = [FIRST_CONFIGURATION_FILE, BEGINNING_FILE, RESTORED_FILE];
     let unfinished = name.strip_suffix(TEMPORARY_SUFFIX);
     name == ROOM_FILE
         || before.contains(&name)

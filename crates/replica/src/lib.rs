@@ -14,6 +14,7 @@
 
 mod apply;
 mod beginning;
+pub mod bootstrap;
 mod change_requests;
 mod checkpoint_files;
 mod checkpoint_worker;

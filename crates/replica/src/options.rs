@@ -9,6 +9,11 @@ pub struct Options {
     pub raft: tenure_raft::Options,
     /// What this member understands. Lower values are for tests that need an older version.
     pub feature_level: FeatureLevel,
+    /// How long a new founder waits for the other founders before it takes part in Raft. It learns of them by
+    /// [`Replica::on_handshake`](crate::Replica::on_handshake). With 0 it does not wait.
+    pub bootstrap_timeout_us: u64,
+    /// How long it waits in any case, so that members that were added later have time to connect to it.
+    pub bootstrap_listen_us: u64,
     /// A request is answered after this time at the latest, if only with "not known".
     pub request_timeout_us: u64,
     /// A read index request is repeated if the leader has not answered it after this time.
@@ -95,6 +100,8 @@ impl Default for Options {
         Options {
             raft: tenure_raft::Options::default(),
             feature_level: FeatureLevel::NEWEST,
+            bootstrap_timeout_us: 0,
+            bootstrap_listen_us: 250_000,
             request_timeout_us: 7_000_000,
             read_retry_us: 500_000,
             forward_repeat_us: 500_000,

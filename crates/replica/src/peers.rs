@@ -157,6 +157,11 @@ impl PinnedPeers {
         self.pins.get(&member).is_some_and(|pin| pin.boot >= boot)
     }
 
+    /// The directory that a member was first seen with.
+    pub fn directory_of(&self, member: NodeId) -> Option<u64> {
+        self.pins.get(&member).map(|pin| pin.directory_id)
+    }
+
     /// Whether a member has been seen.
     pub fn is_pinned(&self, member: NodeId) -> bool {
         self.pins.contains_key(&member)

@@ -14,6 +14,7 @@ mod leases;
 mod levels;
 mod members;
 mod room;
+mod start;
 mod status;
 mod writes;
 
@@ -32,9 +33,11 @@ use self::comparison::Comparison;
 pub use self::halt::Halt;
 use self::leases::LeaseKeeping;
 use self::members::Publication;
+use self::start::StartState;
 pub use self::status::{Lag, ReplicaStatus};
 
 use crate::apply::changes_users;
+use crate::bootstrap::Bootstrap;
 use crate::change_requests::ChangeRequests;
 use crate::checkpointing::Checkpointing;
 use crate::client_reads::ClientReads;
@@ -85,8 +88,7 @@ pub struct Replica {
     publication: Publication,
     /// The members that a joining server was told of.
     contacts: BTreeSet<NodeId>,
-    /// The last index in the log at the start: entries up to here may have been applied before.
-    recovered_through: u64,
+    start: StartState,
     /// At the start, the log contained no change of users that the state did not have.
     has_all_users: bool,
     roster_version: u64,
@@ -134,8 +136,8 @@ impl Replica {
             "the state is the one that the snapshot stands for"
         );
         let checkpoint = Checkpointing::covered(&store);
-        let recovered_through =
-            restored.entries.last().map_or(store.applied_index(), |entry| entry.id.index.0);
+        let start =
+            StartState::new(&restored, Bootstrap::begin(identity.member_id, &restored, seed, &options, now));
         let has_all_users = !restored.snapshot.configuration.is_empty()
             && !restored.entries.iter().any(|entry| changes_users(entry, options.feature_level));
         let node = Node::new(identity.member_id, options.raft.clone(), seed, restored, now);
@@ -165,7 +167,7 @@ impl Replica {
             buried_through: 0,
             publication: Publication::default(),
             contacts,
-            recovered_through,
+            start,
             has_all_users,
             roster_version: 0,
             next_request: 1,
@@ -201,9 +203,10 @@ impl Replica {
         request
     }
 
-    /// The state as this member has applied it, which may be stale: for serializable reads.
-    pub fn state(&self) -> tenure_store::Snapshot {
-        self.store.snapshot()
+    /// The state as this member has applied it, which may be stale: for serializable reads, backups and watches. None
+    /// until it [has caught up](Self::has_caught_up).
+    pub fn state(&self) -> Option<tenure_store::Snapshot> {
+        self.has_caught_up().then(|| self.store.snapshot())
     }
 
     /// Transfers leadership to `target`, or to the voter with the longest log if none is named.
@@ -260,6 +263,9 @@ impl Replica {
     /// leader learns of new members from it. So an unknown server is accepted only after a long time without a leader,
     /// and only its Raft messages.
     pub fn listens_to(&self, now: Time, from: NodeId, message: &PeerMessage) -> bool {
+        if self.start.bootstrap.is_some() {
+            return false;
+        }
         if self.node.knows(from) {
             return true;
         }
@@ -306,7 +312,8 @@ impl Replica {
     /// Time has passed.
     pub fn on_time(&mut self, now: Time) {
         self.observe(now);
-        if self.node.next_deadline() <= self.now {
+        self.end_bootstrap_if_due();
+        if self.start.bootstrap.is_none() && self.node.next_deadline() <= self.now {
             self.node.on_time(self.now);
         }
         for (request, failure) in self.writes.expire(self.now, self.node.leader_id().is_some()) {
@@ -339,7 +346,7 @@ impl Replica {
             }
         };
         let deadlines = [
-            self.node.next_deadline(),
+            self.next_raft_deadline(),
             self.writes.next_deadline(),
             offer,
             question,
@@ -582,6 +589,7 @@ impl Replica {
         if ready.is_empty() {
             return;
         }
+        self.start.on_read();
         let state = self.store.snapshot();
         let raft_term = self.node.current_term().0;
         let time = self.node.cluster_time_at(self.now);

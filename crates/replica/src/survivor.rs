@@ -44,7 +44,8 @@ impl<D: Disk> Survivor<D> {
                 end.configuration = Configuration::clone(configuration);
             }
             let removed = || removed_between(&before, &end.configuration);
-            Executable::parse(&entry, removed, |_| false, start.options.feature_level)?.execute(&mut store, u64::MAX);
+            Executable::parse(&entry, removed, |_| false, start.options.feature_level)?
+                .execute(&mut store, u64::MAX);
             (end.last_included, end.time) = (entry.id, entry.time);
         }
         let id = start.identity.member_id;

@@ -38,7 +38,7 @@ pub(crate) async fn run(handle: Handle, settings: AutoCompaction) {
             let mut periods = Periods { retention, interval, samples: VecDeque::new(), next: None };
             loop {
                 sleep(interval / SAMPLES).await;
-                let Ok((state, _)) = handle.state().await else { return };
+                let Ok((state, _)) = handle.state().await else { continue };
                 if let Some(revision) = periods.sample(Instant::now(), state.revision()) {
                     compact(&handle, revision).await;
                 }
@@ -46,7 +46,7 @@ pub(crate) async fn run(handle: Handle, settings: AutoCompaction) {
         }
         AutoCompaction::Revisions(kept) => loop {
             sleep(REVISIONS_INTERVAL).await;
-            let Ok((state, _)) = handle.state().await else { return };
+            let Ok((state, _)) = handle.state().await else { continue };
             compact(&handle, state.revision().saturating_sub_unsigned(kept)).await;
         },
     }

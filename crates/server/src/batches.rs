@@ -29,7 +29,7 @@ pub(crate) enum Answer {
     /// To a change of the members.
     Change(oneshot::Sender<Result<Changed, ChangeFailure>>, Result<Changed, ChangeFailure>),
     /// To a serializable read.
-    State(oneshot::Sender<(Snapshot, u64)>, (Snapshot, u64)),
+    State(oneshot::Sender<Option<(Snapshot, u64)>>, Option<(Snapshot, u64)>),
     /// To a request for the member's status.
     Status(oneshot::Sender<ReplicaStatus>, Box<ReplicaStatus>),
     /// To a transfer of leadership.

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_raft::{Event, NodeId, Time};
-use tenure_replica::{CheckpointDone, Job, MemberInfo, Replica};
+use tenure_replica::{CheckpointDone, Halt, Job, MemberInfo, Replica};
 use tenure_store::Users;
 use tokio::sync::{mpsc, watch};
 
@@ -127,7 +127,8 @@ pub(crate) async fn run(
         let showing = core.show_state();
         core.context.clients.flush();
         if let Some(halt) = core.replica.halt() {
-            return Err(Stop::Failed(halt.to_string()));
+            let stop = if let Halt::Disowned { .. } = halt { Stop::Disowned } else { Stop::Failed };
+            return Err(stop(halt.to_string()));
         }
         let deadline = core.replica.next_deadline();
         let suspicion = core.context.silence.as_ref().map_or(Time::NEVER, Silence::deadline);
@@ -254,6 +255,7 @@ impl Core {
 
     fn on_input(&mut self, now: Time, input: Input) {
         match input {
+            Input::Handshake { peer, recognition } => self.replica.on_handshake(now, peer, recognition),
             Input::Heard { peer, urls } => self.context.peers.hear(peer, &urls),
             Input::Peer { from, urls, messages, .. } => {
                 for message in messages {
@@ -290,11 +292,11 @@ impl Core {
         if self.waiting.states.is_empty() {
             return None;
         }
-        let state = (self.replica.state(), self.replica.node().current_term().0);
+        let state = self.replica.state().map(|state| (state, self.replica.node().current_term().0));
         for reply in self.waiting.states.drain(..) {
             self.context.clients.answer(Answer::State(reply, state.clone()));
         }
-        Some(self.context.state.show(state))
+        Some(self.context.state.show(state?))
     }
 
     fn do_jobs(&mut self) {

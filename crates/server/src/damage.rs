@@ -16,7 +16,7 @@ pub(crate) async fn look_for_it(handle: Handle, core: mpsc::Sender<Input>, inter
     while !interval.is_zero() {
         sleep(interval).await;
         let Ok(turn) = handle.shared.heavy.turn_to_hash().await else { continue };
-        let Ok((state, _)) = handle.state().await else { return };
+        let Ok((state, _)) = handle.state().await else { continue };
         let damaged = handle.shared.heavy.run(move || {
             let (_turn, state) = (turn, state);
             state.damaged_record()

@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use tenure_peer::{Handshake, HandshakeRefusal, HandshakeReply, Lane, Members, PROTOCOL_VERSION};
 use tenure_raft::{EntryId, NodeId};
+use tenure_replica::bootstrap::{Introduction, Recognition};
 use tenure_replica::peers::{NotTheSame, Standing};
 use tenure_replica::{Acknowledged, Identity, PeerMessage};
 use tokio::sync::watch;
 
-use crate::input::Stop;
+use crate::input::{Input, Stop};
 use crate::pins::{PinError, Pins};
 use crate::roster::Roster;
 
@@ -27,6 +28,8 @@ pub(crate) struct Gate {
     identity: Identity,
     /// What we send about this start.
     standing: Standing,
+    /// See [`Introduction::initial_state`].
+    initial_state: Option<u64>,
     /// The address of this member that peers are told, as long as the cluster's member list has none.
     own_peer_urls: Vec<String>,
     known: Mutex<Known>,
@@ -37,8 +40,6 @@ pub(crate) struct Gate {
 
 struct Known {
     roster: Roster,
-    /// The members that reject our data directory.
-    disowned_by: BTreeSet<NodeId>,
     /// The latest start of each member that was let in. The pins learn it a moment later.
     boots: BTreeMap<NodeId, u64>,
 }
@@ -48,12 +49,21 @@ impl Gate {
     pub(crate) fn new(
         identity: Identity,
         standing: Standing,
+        initial_state: Option<u64>,
         own_peer_urls: Vec<String>,
         roster: Roster,
         pins: Pins,
     ) -> Gate {
-        let known = Mutex::new(Known { roster, disowned_by: BTreeSet::new(), boots: BTreeMap::new() });
-        Gate { identity, standing, own_peer_urls, known, pins, removed: watch::Sender::default() }
+        let known = Mutex::new(Known { roster, boots: BTreeMap::new() });
+        Gate {
+            identity,
+            standing,
+            initial_state,
+            own_peer_urls,
+            known,
+            pins,
+            removed: watch::Sender::default(),
+        }
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
@@ -129,7 +139,14 @@ impl Gate {
             lane,
             peer_urls: self.peer_urls(),
             standing: self.standing,
+            known_directory_id: self.directory_of(to),
+            initial_state: self.initial_state,
         }
+    }
+
+    /// The data directory that a peer is known with: the pinned one, or the one that it has published.
+    fn directory_of(&self, peer: NodeId) -> Option<u64> {
+        self.pins.directory_of(peer).or_else(|| self.known().roster.members.get(&peer)?.directory_id)
     }
 
     /// The address of this member: the cluster's member list is newer than any flag.
@@ -140,42 +157,72 @@ impl Gate {
             .map_or_else(|| self.own_peer_urls.clone(), |own| own.peer_urls.clone())
     }
 
-    /// Our answer to this handshake. An error means that our own disk failed.
-    pub(crate) async fn answer(&self, handshake: &Handshake) -> Result<HandshakeReply, PinError> {
-        let Identity { cluster_id, member_id, directory_id, .. } = self.identity;
-        let refuse = |reason, detail| Ok(HandshakeReply::Refused { reason, detail });
+    /// Our answer to this handshake, and what it shows of the peer's view of this member. An error means that our own disk
+    /// failed.
+    pub(crate) async fn answer(
+        &self,
+        handshake: &Handshake,
+    ) -> Result<(HandshakeReply, Option<Recognition>), PinError> {
+        if let Some((reason, detail)) = self.why_foreign(handshake) {
+            return Ok((HandshakeReply::Refused { reason, detail }, None));
+        }
+        let &Handshake { from, directory_id, known_directory_id, initial_state, standing, .. } = handshake;
+        let peer = Introduction { directory_id, known_directory_id, initial_state };
+        let own = Introduction {
+            directory_id: self.identity.directory_id,
+            known_directory_id: self.directory_of(from),
+            initial_state: self.initial_state,
+        };
+        let other_directory = || {
+            let pinned = own.known_directory_id.unwrap_or_default();
+            NotTheSame::Directory { member: from.as_u64(), pinned, found: directory_id }.to_string()
+        };
+        let (reason, detail) = match peer.recognition_by(&own) {
+            Some(Recognition::Disowned) => (HandshakeRefusal::Directory, other_directory()),
+            Some(Recognition::Disputed) => (HandshakeRefusal::DirectoryDisputed, other_directory()),
+            Some(Recognition::OtherInitialState) => (
+                HandshakeRefusal::InitialState,
+                "the two members were not restored from the same snapshot".to_owned(),
+            ),
+            None => {
+                (HandshakeRefusal::Member, "this member has another data directory than it had".to_owned())
+            }
+            Some(Recognition::Accepted) => match self.meet(from, directory_id, standing).await {
+                Ok(()) => {
+                    let reply =
+                        HandshakeReply::Accepted { directory_id: own.directory_id, standing: self.standing };
+                    return Ok((reply, Some(Recognition::Accepted)));
+                }
+                Err(PinError::Changed(changed @ NotTheSame::Directory { .. })) => {
+                    (HandshakeRefusal::Directory, changed.to_string())
+                }
+                Err(PinError::Changed(changed)) => (HandshakeRefusal::PutBack, changed.to_string()),
+                Err(error @ (PinError::Disk(_) | PinError::NoRoom(_))) => return Err(error),
+            },
+        };
+        Ok((HandshakeReply::Refused { reason, detail }, own.recognition_by(&peer)))
+    }
+
+    /// Why a handshake is not one between two members of this cluster.
+    fn why_foreign(&self, handshake: &Handshake) -> Option<(HandshakeRefusal, String)> {
+        let Identity { cluster_id, member_id, .. } = self.identity;
         if handshake.protocol_version != PROTOCOL_VERSION {
             let theirs = handshake.protocol_version;
             let detail = format!("peer protocol version {theirs}, this member speaks {PROTOCOL_VERSION}");
-            return refuse(HandshakeRefusal::ProtocolVersion, detail);
+            return Some((HandshakeRefusal::ProtocolVersion, detail));
         }
         if handshake.cluster_id != cluster_id {
             let theirs = handshake.cluster_id;
             let detail = format!("cluster ID mismatch: {theirs:x} instead of {cluster_id:x}");
-            return refuse(HandshakeRefusal::Cluster, detail);
+            return Some((HandshakeRefusal::Cluster, detail));
         }
         if handshake.to != member_id {
             let theirs = handshake.to.as_u64();
             let detail = format!("this is member {:x}, not {theirs:x}", member_id.as_u64());
-            return refuse(HandshakeRefusal::Member, detail);
+            return Some((HandshakeRefusal::Member, detail));
         }
-        if self.is_removed(handshake.from) {
-            let detail = format!("member {:x} was removed from the cluster", handshake.from.as_u64());
-            return refuse(HandshakeRefusal::Removed, detail);
-        }
-        match self.meet(handshake.from, handshake.directory_id, handshake.standing).await {
-            Ok(()) => Ok(HandshakeReply::Accepted { directory_id, standing: self.standing }),
-            Err(PinError::Changed(changed)) => {
-                let reason = match changed {
-                    NotTheSame::Directory { .. } => HandshakeRefusal::Directory,
-                    NotTheSame::Start { .. } | NotTheSame::Twice { .. } | NotTheSame::Log { .. } => {
-                        HandshakeRefusal::PutBack
-                    }
-                };
-                refuse(reason, changed.to_string())
-            }
-            Err(error @ (PinError::Disk(_) | PinError::NoRoom(_))) => Err(error),
-        }
+        let detail = format!("member {:x} was removed from the cluster", handshake.from.as_u64());
+        self.is_removed(handshake.from).then_some((HandshakeRefusal::Removed, detail))
     }
 
     /// Checks the data directory of a peer: it must be the pinned one; the first one is pinned. That waits for the disk,
@@ -204,29 +251,29 @@ impl Gate {
         Ok(())
     }
 
-    /// A peer rejected us. Returns the reason to stop, if there is one: most of the others know this member with another
-    /// data directory, so the entries that it acknowledged are lost. A rejection by a stranger is no reason.
-    pub(crate) fn on_refused(&self, peer: NodeId, reason: HandshakeRefusal, detail: &str) -> Option<Stop> {
+    /// A peer rejected us. Returns what the core has to know of that. A rejection by a stranger means nothing.
+    pub(crate) fn on_refused(&self, peer: NodeId, reason: HandshakeRefusal, detail: &str) -> Option<Input> {
         if !self.is_member(peer) {
             return None;
         }
-        match reason {
+        let recognition = match reason {
             // One peer that knows is enough: it has applied the removal, so it is committed; or an operator has said that this
             // member is lost (docs/adr/0025-the-only-survivor.md).
-            HandshakeRefusal::Removed => Some(Stop::Removed),
+            HandshakeRefusal::Removed => return Some(Input::Fatal(Stop::Removed)),
             // The same applies here: that peer has evidence of the lost data.
             HandshakeRefusal::PutBack => {
-                Some(Stop::Failed(format!("another member turned this one away: {detail}")))
+                return Some(Input::Fatal(Stop::Failed(format!(
+                    "another member turned this one away: {detail}"
+                ))));
             }
-            HandshakeRefusal::Directory => {
-                let mut known = self.known();
-                known.disowned_by.insert(peer);
-                let peers = known.roster.members.keys().filter(|&&id| id != self.identity.member_id).count();
-                let is_most = known.disowned_by.len() * 2 > peers;
-                is_most.then(|| Stop::Failed(format!("the other members turned this one away: {detail}")))
+            HandshakeRefusal::Directory => Recognition::Disowned,
+            HandshakeRefusal::DirectoryDisputed => Recognition::Disputed,
+            HandshakeRefusal::InitialState => Recognition::OtherInitialState,
+            HandshakeRefusal::ProtocolVersion | HandshakeRefusal::Cluster | HandshakeRefusal::Member => {
+                return None;
             }
-            HandshakeRefusal::ProtocolVersion | HandshakeRefusal::Cluster | HandshakeRefusal::Member => None,
-        }
+        };
+        Some(Input::Handshake { peer, recognition })
     }
 }
 

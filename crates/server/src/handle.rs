@@ -195,11 +195,11 @@ impl Handle {
         }
     }
 
-    /// This member's current state, which may be outdated.
+    /// This member's current state, which may be outdated, but is never older than one that it has shown.
     pub(crate) async fn state(&self) -> Result<(Snapshot, Responder), ApiError> {
         let (state, raft_term) = match self.shared.state.get() {
             Some(state) => state,
-            None => self.ask(|reply| Asked::State { reply }).await?,
+            None => self.ask(|reply| Asked::State { reply }).await?.ok_or(ApiError::NotCaughtUp)?,
         };
         Ok((state, self.responder(raft_term)))
     }

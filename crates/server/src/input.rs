@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use tenure_raft::{NodeId, TransferError};
+use tenure_replica::bootstrap::Recognition;
 use tenure_replica::{
     ApplyDone, ChangeFailure, Changed, CheckpointDone, Failure, KeptAlive, LogDone, MemberChange,
     PeerMessage, ReadPoint, ReplicaStatus, Written,
@@ -23,8 +24,8 @@ pub(crate) enum Asked {
     Write { command: Command, reply: WriteReply },
     /// A linearizable read.
     Read { reply: oneshot::Sender<Result<ReadPoint, Failure>> },
-    /// A serializable read: the state, and this member's term.
-    State { reply: oneshot::Sender<(Snapshot, u64)> },
+    /// A serializable read: the state, and this member's term; none if it has not caught up.
+    State { reply: oneshot::Sender<Option<(Snapshot, u64)>> },
     /// The member's status.
     Status { reply: oneshot::Sender<ReplicaStatus> },
     /// Transfer leadership.
@@ -66,6 +67,8 @@ impl<T, Place> PlacedReply<T, Place> {
 
 /// Input from peers and from the core's workers.
 pub(crate) enum Input {
+    /// A handshake has shown how a peer sees this member.
+    Handshake { peer: NodeId, recognition: Recognition },
     /// A peer has reported its address.
     Heard { peer: NodeId, urls: Arc<[Url]> },
     /// Messages of a peer, the address that it reports, and the size of the messages on the wire.
@@ -91,6 +94,8 @@ pub(crate) enum Input {
 pub(crate) enum Stop {
     /// The cluster continues without it.
     Removed,
+    /// A peer knows it with another data directory.
+    Disowned(String),
     /// An essential part has failed.
     Failed(String),
 }

@@ -58,6 +58,7 @@ mod lease_ids;
 mod lists;
 mod lock;
 mod maintenance;
+mod markers;
 mod methods;
 mod metrics;
 mod opening;

@@ -26,6 +26,7 @@ use crate::folders::Folders;
 use crate::founders::Founders;
 use crate::gate::Gate;
 use crate::joining::{self, Assignment};
+use crate::markers;
 use crate::pins::{self, PinKeeper};
 use crate::roster::Roster;
 use crate::serve::ServeError;
@@ -76,7 +77,7 @@ pub(crate) async fn find_origin(
 
 /// Makes a data directory for one of the first members of a new cluster, which begins with this state.
 pub(crate) async fn found_with(config: &Config, store: &Store) -> Result<(), ServeError> {
-    if config.data_dir.read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
+    if !markers::is_empty(&config.data_dir) {
         return Err(ServeError::NotEmpty { data_dir: config.data_dir.clone() });
     }
     let founders = Founders::of(config)?;
@@ -86,6 +87,8 @@ pub(crate) async fn found_with(config: &Config, store: &Store) -> Result<(), Ser
     let log_options =
         tenure_wal::Options { salt: random("cannot draw a salt")?, ..tenure_wal::Options::default() };
     prepare_log(&member_disk, RealDisk::open_for_log(folder.join(LOG_FOLDER))?, log_options)?;
+    markers::keep_etcd_out(&config.data_dir)?;
+    markers::mark_restored(&member_disk, store.state_hash())?;
     // The identity comes last: without it, nothing has begun.
     let checkpoints = RealDisk::open(folder.join(CHECKPOINT_FOLDER))?;
     begin_with(checkpoints, store, founders.configuration())?;
@@ -105,7 +108,8 @@ pub(crate) async fn open(
     tls: Option<&Arc<Tls>>,
 ) -> Result<Opened, ServeError> {
     let folder = config.data_dir.join(MEMBER_FOLDER);
-    refuse_etcds(&folder)?;
+    markers::refuse_etcds(&config.data_dir)?;
+    markers::refuse_disowned(&config.data_dir)?;
     let folders = Folders { log: folder.join(LOG_FOLDER), checkpoints: folder.join(CHECKPOINT_FOLDER) };
     let log_options =
         tenure_wal::Options { salt: random("cannot draw a salt")?, ..tenure_wal::Options::default() };
@@ -116,6 +120,7 @@ pub(crate) async fn open(
     // Before it has an identity, so that no later start needs more space than there is.
     keep_room(&member_disk).map_err(file("keep room in", folder.clone()))?;
     folders.with_room(|| Ok(prepare_log(&member_disk, folders.log_disk()?, log_options)?))?;
+    folders.with_room(|| markers::keep_etcd_out(&config.data_dir))?;
     let Claimed { identity, first_configuration, contacts } =
         folders.with_room(|| claim(config, origin, &member_disk))?;
     let own_peer_urls = match contacts.get(&identity.member_id) {
@@ -124,6 +129,8 @@ pub(crate) async fn open(
     };
     keep_room(&member_disk).map_err(file("keep room in", folder.clone()))?;
     let pins = PinnedPeers::load(&member_disk).map_err(file("read", folder.join(PEERS_FILE)))?;
+    let is_founder = !first_configuration.is_empty();
+    let initial_state = is_founder.then(|| markers::initial_state(&member_disk)).transpose()?;
     let start = Start {
         identity,
         first_configuration,
@@ -145,7 +152,7 @@ pub(crate) async fn open(
         began: started.replica.durable(),
     };
     let (known_pins, pins) = pins::keep(member_disk, identity, pins);
-    let gate = Arc::new(Gate::new(identity, standing, own_peer_urls, roster, known_pins));
+    let gate = Arc::new(Gate::new(identity, standing, initial_state, own_peer_urls, roster, known_pins));
     if let Some(torn) = &started.torn_tail {
         tracing::warn!(segment = %torn.segment.display(), offset = torn.offset, "cut an unfinished write off the log");
     }
@@ -230,20 +237,6 @@ fn warn_of_differences(config: &Config, then: &Beginning, folder: &Path) {
     }
 }
 
-/// etcd keeps its log and its store in folders of the same name, with other file names: neither server would notice the
-/// other's data.
-fn refuse_etcds(folder: &Path) -> Result<(), ServeError> {
-    // An error in listing the folder is reported when it is opened next.
-    let files = |name| std::fs::read_dir(folder.join(name)).into_iter().flatten().flatten();
-    let is_etcds = |path: &PathBuf| {
-        path.ends_with("snap/db") || path.extension().is_some_and(|extension| extension == "wal")
-    };
-    match files(LOG_FOLDER).chain(files(CHECKPOINT_FOLDER)).map(|entry| entry.path()).find(is_etcds) {
-        Some(path) => Err(ServeError::EtcdData { path }),
-        None => Ok(()),
-    }
-}
-
 /// The settings of the lower layers. Timeouts follow etcd's: a request waits five seconds and two election timeouts.
 fn options(config: &Config, id: NodeId) -> Options {
     let mut options = Options::default();
@@ -256,6 +249,7 @@ fn options(config: &Config, id: NodeId) -> Options {
         config.campaigns_at_start.then_some(options.raft.heartbeat_interval_us);
     options.raft.disk_stall_timeout_us = election_us * 2;
     options.raft.max_command_bytes = config.max_request_bytes + COMMAND_SLACK_BYTES;
+    options.bootstrap_timeout_us = 5_000_000;
     options.request_timeout_us = 5_000_000 + 2 * election_us;
     if let Some(level) = pretended_level() {
         options.feature_level = level;

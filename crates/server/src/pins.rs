@@ -99,6 +99,11 @@ impl Pins {
         lock(&self.known).check(peer, directory_id, standing)
     }
 
+    /// The directory that a peer is pinned to.
+    pub(crate) fn directory_of(&self, peer: NodeId) -> Option<u64> {
+        lock(&self.known).directory_of(peer)
+    }
+
     /// Whether a peer has been seen in this start or a later one.
     pub(crate) fn has_met(&self, peer: NodeId, boot: u64) -> bool {
         lock(&self.known).has_met(peer, boot)

@@ -45,7 +45,7 @@ use crate::version::VERSION;
 use crate::watching::HubSides;
 use crate::workers::{Ended, LOG_THREAD, Workers};
 use crate::writes::Writes;
-use crate::{auto_compaction, batches, damage, peer, readiness};
+use crate::{auto_compaction, batches, damage, markers, peer, readiness};
 
 /// How long requests under way may take when the member stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -157,6 +157,16 @@ pub enum ServeError {
     Removed {
         /// The data directory.
         data_dir: PathBuf,
+    },
+    /// An earlier start has found that a peer knows this member with another data directory.
+    #[error(
+        "{why}. (An earlier start has found this. If that peer was the one out of date, stop it and delete {path})"
+    )]
+    Disowned {
+        /// The message of that start.
+        why: String,
+        /// The file that records it.
+        path: PathBuf,
     },
     /// The member ran, and had to stop.
     #[error("{0}")]
@@ -411,6 +421,10 @@ impl Running {
 fn why_stopped(stop: Stop, config: &Config) -> ServeError {
     match stop {
         Stop::Removed => ServeError::Removed { data_dir: config.data_dir.clone() },
+        Stop::Disowned(why) => {
+            markers::mark_disowned(&config.data_dir, &why);
+            ServeError::Stopped(why)
+        }
         Stop::Failed(why) => ServeError::Stopped(why),
     }
 }

@@ -20,7 +20,7 @@ pub(crate) struct Waiting {
     pub(crate) keep_alives: BTreeMap<RequestId, RenewalReply>,
     pub(crate) changes: WaitingFor<Result<Changed, ChangeFailure>>,
     /// Serializable reads, which wait for the end of the turn only.
-    pub(crate) states: Vec<oneshot::Sender<(Snapshot, u64)>>,
+    pub(crate) states: Vec<oneshot::Sender<Option<(Snapshot, u64)>>>,
 }
 
 impl Waiting {

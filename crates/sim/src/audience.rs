@@ -82,6 +82,7 @@ impl Audience {
         self.coverage.observe(observation);
         let moment = Moment { at_us, plan: &self.plan, history: &self.history };
         match self.judges.observe(&moment, observation) {
+            Ok(()) if self.judges.are_disks_wiped() => {}
             Ok(()) => self.history.take(observation),
             Err(violation) => self.violation = Some(violation),
         }

@@ -85,6 +85,9 @@ impl Plan {
             often(faults.stranger_us, "strangers"),
         ];
         let mut kinds: Vec<String> = kinds.into_iter().flatten().collect();
+        if faults.wipes_disks {
+            kinds.push("wiped disks at the end".to_owned());
+        }
         if faults.targeted_ppm > 0 {
             kinds.push(format!("{} ppm of targeted faults", faults.targeted_ppm));
         }
@@ -257,6 +260,8 @@ pub struct FaultPlan {
     pub mean_full_disk_us: u64,
     /// A stranger that knows the cluster sends a member a message that would do harm if it were accepted.
     pub stranger_us: Option<u64>,
+    /// When all else is over, any number of founders lose their disks, and are started again as they were the first time.
+    pub wipes_disks: bool,
     /// How many of the faults target the leader, in millionths.
     pub at_leader_ppm: u32,
     /// How many leaders are hit shortly after they were elected or began a membership change, and how many members

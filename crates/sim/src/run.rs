@@ -4,6 +4,7 @@
 //! 2. A bare majority is healed; the others remain as broken as before, or worse. The majority must make progress
 //!    within a bound (behaviours F2, Q3).
 //! 3. Everything is healed and the clients stop. All members must become equal, and nothing may be left pending.
+//! 4. In some runs, any number of disks are wiped. Their members must not found a second cluster.
 //!
 //! A [`Run`] is a value. It can be copied at any moment, and each copy continues independently.
 
@@ -116,6 +117,10 @@ enum Phase {
     Changing,
     /// All members have to become idle.
     Resting,
+    /// Members have lost their disks, and may not reach the others…
+    Wiped,
+    /// …which then return.
+    Reunited,
     /// Nothing more happens.
     Over,
 }
@@ -270,6 +275,14 @@ impl Run {
                 }
             }
             Phase::LastChange => self.heal_majority(),
+            Phase::Wiped => {
+                (self.phase, self.look_us) =
+                    (Phase::Reunited, self.now_us() + self.world.bring_holders_back());
+            }
+            Phase::Reunited => {
+                self.world.show_survivors();
+                self.phase = Phase::Over;
+            }
             Phase::Over => {}
             _ => {
                 if self.is_reached() || self.has_lost_patience() {
@@ -309,7 +322,12 @@ impl Run {
                     || !world.audience().history.configuration().is_member(id)
             }),
             Phase::Resting => world.is_at_rest(),
-            Phase::Before | Phase::Faults | Phase::LastChange | Phase::Over => true,
+            Phase::Before
+            | Phase::Faults
+            | Phase::LastChange
+            | Phase::Wiped
+            | Phase::Reunited
+            | Phase::Over => true,
         }
     }
 
@@ -342,9 +360,17 @@ impl Run {
             Phase::Changing => self.await_that(Phase::Resting, patience_us, machines),
             Phase::Resting => {
                 self.world.show_at_rest();
-                self.phase = Phase::Over;
+                match self.world.wipe_disks() {
+                    Some(for_us) => (self.phase, self.look_us) = (Phase::Wiped, self.now_us() + for_us),
+                    None => self.phase = Phase::Over,
+                }
             }
-            Phase::Before | Phase::Faults | Phase::LastChange | Phase::Over => {}
+            Phase::Before
+            | Phase::Faults
+            | Phase::LastChange
+            | Phase::Wiped
+            | Phase::Reunited
+            | Phase::Over => {}
         }
     }
 

@@ -250,6 +250,7 @@ fn quiet_network() -> NetworkPlan {
 /// What is drawn separately, so that the runs of earlier seeds do not change.
 fn draw_apart(plan: &mut Plan) {
     fill_disks(plan);
+    plan.faults.wipes_disks = Random::new(plan.seed.rotate_left(40)).split().chance(CERTAIN_PPM / 4);
     plan.disks.checkpoint_bytes_per_s = slow_checkpoints(plan.seed);
     let has_slow_links = plan.network.bandwidth_bytes_per_s <= SLOW_BYTES_PER_S;
     if has_slow_links || plan.disks.checkpoint_bytes_per_s < FAST_BYTES_PER_S {
@@ -381,6 +382,8 @@ fn fault_plan(random: &mut Random, election_timeout_us: u64) -> FaultPlan {
         full_disk_us: None,
         mean_full_disk_us: 0,
         stranger_us: None,
+        // See `draw_apart`.
+        wipes_disks: false,
         at_leader_ppm: random.pick(&[0, 500_000, 900_000]),
         targeted_ppm: random.pick(&[0, 0, 0, 200_000, 600_000]),
     }
@@ -430,6 +433,9 @@ fn replica_options(
     tenure_replica::Options {
         raft,
         feature_level: FeatureLevel::NEWEST,
+        // Only members whose disks were wiped wait: see `world/wipes.rs`.
+        bootstrap_timeout_us: 0,
+        bootstrap_listen_us: 0,
         request_timeout_us: random.pick(&[2, 3, 7]) * election_timeout_us,
         read_retry_us: election_timeout_us / 2,
         forward_repeat_us: election_timeout_us / 2,

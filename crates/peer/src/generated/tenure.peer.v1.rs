@@ -67,6 +67,12 @@ pub struct Handshake {
     pub peer_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(message, optional, tag = "8")]
     pub standing: ::core::option::Option<Standing>,
+    /// The data directory that the sender knows the receiver with.
+    #[prost(fixed64, optional, tag = "9")]
+    pub known_directory_id: ::core::option::Option<u64>,
+    /// For a founder, the hash of the state that it was restored with, or 0.
+    #[prost(fixed64, optional, tag = "10")]
+    pub initial_state: ::core::option::Option<u64>,
 }
 /// What a member says of the start that it is in.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -136,6 +142,8 @@ pub mod handshake_refused {
         Directory = 5,
         Removed = 6,
         PutBack = 7,
+        DirectoryDisputed = 8,
+        InitialState = 9,
     }
     impl Reason {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -151,6 +159,8 @@ pub mod handshake_refused {
                 Self::Directory => "DIRECTORY",
                 Self::Removed => "REMOVED",
                 Self::PutBack => "PUT_BACK",
+                Self::DirectoryDisputed => "DIRECTORY_DISPUTED",
+                Self::InitialState => "INITIAL_STATE",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -163,6 +173,8 @@ pub mod handshake_refused {
                 "DIRECTORY" => Some(Self::Directory),
                 "REMOVED" => Some(Self::Removed),
                 "PUT_BACK" => Some(Self::PutBack),
+                "DIRECTORY_DISPUTED" => Some(Self::DirectoryDisputed),
+                "INITIAL_STATE" => Some(Self::InitialState),
                 _ => None,
             }
         }

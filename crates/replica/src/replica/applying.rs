@@ -83,6 +83,7 @@ impl Replica {
     fn on_executed(&mut self, outcome: Outcome) {
         let Outcome { id, size_bytes, added_bytes, state_hash, proposal, applied, changes_roster, compacted } =
             outcome;
+        self.start.on_applied(id);
         if let Some(hash) = state_hash {
             self.note_state(id.index.0, hash);
         }
@@ -93,7 +94,7 @@ impl Replica {
             self.check_table_of_cluster();
         }
         if let Some((before, revision)) = compacted {
-            let is_recovered = id.index.0 <= self.recovered_through;
+            let is_recovered = self.start.is_recovered(id.index);
             self.jobs.push_back(Job::Compacted { before, revision, is_recovered });
         }
         let request = self.writes.on_applied(self.now, id.term, proposal);

@@ -133,6 +133,7 @@ impl Replica {
         let last_included = snapshot.last_included;
         assert!(!self.is_applying, "a snapshot is installed while nothing is being executed");
         self.replace_store(store);
+        self.start.on_applied(last_included);
         self.checkpoint.install(&self.store);
         self.log_weight = LogWeight::new(last_included.index.0, self.options.log_mark_bytes());
         self.is_log_held = false;

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use tenure_raft::quorum::quorum_value;
-use tenure_raft::{Configuration, NodeId, Quorum, RoleKind};
+use tenure_raft::{Configuration, Index, NodeId, Quorum, RoleKind};
 use tenure_store::{Alarm, AlarmKind, Caller, CallerCommand, ClusterCommand, Command, StateHash};
 
 use super::{Halt, Replica};
@@ -73,7 +73,7 @@ impl Comparison {
 impl Replica {
     /// The entry at `index` has been executed, and has left a state with this hash.
     pub(super) fn note_state(&mut self, index: u64, hash: StateHash) {
-        if index <= self.recovered_through || self.allowed_level() < LEVEL {
+        if self.start.is_recovered(Index(index)) || self.allowed_level() < LEVEL {
             return;
         }
         let own_id = self.node.id();

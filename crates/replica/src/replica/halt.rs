@@ -1,5 +1,7 @@
 //! Why a member must stop although no operation failed.
 
+use tenure_raft::NodeId;
+
 use super::{Loss, Replica};
 use crate::FeatureLevel;
 use crate::apply::NotUnderstood;
@@ -29,6 +31,22 @@ pub enum Halt {
          restored from another snapshot. Remove it from the cluster and add it again"
     )]
     Diverged,
+    /// A peer knows it with another data directory.
+    #[error(
+        "this member has already been bootstrapped: member {:x} knows it with another data directory, so its disk was \
+         emptied or replaced. Remove it from the cluster and add it again. If a majority has lost its data, first restart \
+         a member that has it with --force-new-cluster", by.as_u64()
+    )]
+    Disowned {
+        /// The peer.
+        by: NodeId,
+    },
+    /// It was founded with another state than the others.
+    #[error(
+        "the state of this member differs from the one that the others began with: all members of a restored cluster \
+         must be restored from the same snapshot, with the same options"
+    )]
+    OtherInitialState,
 }
 
 impl Replica {

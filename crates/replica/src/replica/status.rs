@@ -10,10 +10,10 @@ use super::Replica;
 pub struct ReplicaStatus {
     /// Consensus.
     pub raft: Status,
-    /// The members as of the last applied entry; [`MemberInfo::of`](crate::MemberInfo::of) reads what is known about
-    /// each.
+    /// The members as of the last applied entry, or of the last one in the log until the member has caught up.
+    /// [`MemberInfo::of`](crate::MemberInfo::of) reads what is known about each.
     pub configuration: Configuration,
-    /// The store's revision.
+    /// The store's revision; 0 until the member [has caught up](Replica::has_caught_up).
     pub revision: i64,
     /// The revision of its last compaction; -1 if there was none.
     pub compact_revision: i64,
@@ -79,10 +79,12 @@ impl Replica {
             entries: log.last_index().0.saturating_sub(matched),
             bytes: self.log_weight.bytes_after(matched),
         };
+        let configuration =
+            if self.has_caught_up() { self.applied_configuration() } else { self.node.configuration() };
         ReplicaStatus {
             raft: self.node.status(),
-            configuration: self.applied_configuration().clone(),
-            revision: self.store.revision(),
+            configuration: configuration.clone(),
+            revision: if self.has_caught_up() { self.store.revision() } else { 0 },
             compact_revision: self.store.compact_revision(),
             keys: self.store.key_count(),
             leases: self.store.lease_count(),

@@ -29,7 +29,7 @@ fn gate_and_keeper(folder: &TempDir) -> (Gate, JoinHandle<Result<(), String>>) {
     let (pins, keeper) = crate::pins::keep(disk, identity, pins);
     // It is removed with the gate.
     let keeper = std::thread::spawn(move || keeper.run());
-    let gate = Gate::new(identity, OWN_STANDING, vec!["http://own".into()], Roster::default(), pins);
+    let gate = Gate::new(identity, OWN_STANDING, Some(0), vec!["http://own".into()], Roster::default(), pins);
     gate.update(roster(&[1, 2, 3], &[]));
     (gate, keeper)
 }
@@ -52,11 +52,13 @@ fn handshake() -> Handshake {
         lane: Lane::Urgent,
         peer_urls: Vec::new(),
         standing: STANDING,
+        known_directory_id: None,
+        initial_state: Some(0),
     }
 }
 
 async fn refusal(gate: &Gate, handshake: &Handshake) -> HandshakeRefusal {
-    match gate.answer(handshake).await.unwrap() {
+    match gate.answer(handshake).await.unwrap().0 {
         HandshakeReply::Refused { reason, .. } => reason,
         HandshakeReply::Accepted { .. } => panic!("{handshake:?} was accepted"),
     }
@@ -67,7 +69,7 @@ async fn a_member_is_let_in_and_a_stranger_is_told_why_not() {
     let folder = TempDir::new().unwrap();
     let gate = gate(&folder);
     let accepted = HandshakeReply::Accepted { directory_id: 10, standing: OWN_STANDING };
-    assert_eq!(gate.answer(&handshake()).await.unwrap(), accepted);
+    assert_eq!(gate.answer(&handshake()).await.unwrap().0, accepted);
     for (wrong, reason) in [
         (Handshake { protocol_version: 2, ..handshake() }, HandshakeRefusal::ProtocolVersion),
         (Handshake { cluster_id: 8, ..handshake() }, HandshakeRefusal::Cluster),
@@ -76,7 +78,7 @@ async fn a_member_is_let_in_and_a_stranger_is_told_why_not() {
     ] {
         assert_eq!(refusal(&gate, &wrong).await, reason);
     }
-    assert_eq!(gate.answer(&handshake()).await.unwrap(), accepted, "nothing of that was remembered");
+    assert_eq!(gate.answer(&handshake()).await.unwrap().0, accepted, "nothing of that was remembered");
 }
 
 #[tokio::test]
@@ -97,15 +99,18 @@ async fn a_peer_is_known_again_after_a_restart_and_in_both_directions() {
 }
 
 #[tokio::test]
-async fn who_is_disowned_by_most_of_the_others_stops() {
+async fn both_sides_of_a_handshake_learn_that_they_are_disowned() {
     let folder = TempDir::new().unwrap();
     let gate = gate(&folder);
-    let disown = |peer, reason| gate.on_refused(member(peer), reason, "its disk was emptied");
-    assert_eq!(disown(2, HandshakeRefusal::Cluster), None);
-    assert_eq!(disown(3, HandshakeRefusal::Cluster), None);
-    assert_eq!(disown(2, HandshakeRefusal::Directory), None);
-    assert_eq!(disown(2, HandshakeRefusal::Directory), None, "one peer counts once");
-    assert!(disown(3, HandshakeRefusal::Directory).is_some());
+    assert!(gate.on_refused(member(2), HandshakeRefusal::Cluster, "").is_none());
+    let told = gate.on_refused(member(2), HandshakeRefusal::Directory, "");
+    assert!(matches!(told, Some(Input::Handshake { recognition: Recognition::Disowned, .. })));
+    // Also by a member that was added after the founders, which this one would never dial.
+    let of_holder = Handshake { from: member(4), known_directory_id: Some(11), ..handshake() };
+    assert_eq!(gate.answer(&of_holder).await.unwrap().1, Some(Recognition::Disowned));
+    assert_eq!(gate.handshake(member(2), Lane::Urgent).known_directory_id, None);
+    gate.answer(&handshake()).await.unwrap();
+    assert_eq!(gate.handshake(member(2), Lane::Urgent).known_directory_id, Some(20));
 }
 
 /// This member may be behind: an unknown peer may have the entries that it is missing.
@@ -115,18 +120,21 @@ async fn only_who_was_removed_is_turned_away() {
     let gate = gate(&folder);
     let stranger = Handshake { from: member(4), directory_id: 40, ..handshake() };
     let accepted = HandshakeReply::Accepted { directory_id: 10, standing: OWN_STANDING };
-    assert_eq!(gate.answer(&stranger).await.unwrap(), accepted);
+    assert_eq!(gate.answer(&stranger).await.unwrap().0, accepted);
     // A stranger is not pinned: otherwise anybody could fill the file.
-    assert_eq!(gate.answer(&Handshake { directory_id: 41, ..stranger.clone() }).await.unwrap(), accepted);
+    assert_eq!(gate.answer(&Handshake { directory_id: 41, ..stranger.clone() }).await.unwrap().0, accepted);
     gate.update(roster(&[1, 2, 3, 4], &[]));
-    assert_eq!(gate.answer(&stranger).await.unwrap(), accepted);
+    assert_eq!(gate.answer(&stranger).await.unwrap().0, accepted);
     assert_eq!(
         refusal(&gate, &Handshake { directory_id: 41, ..stranger.clone() }).await,
         HandshakeRefusal::Directory
     );
     gate.update(roster(&[1, 2, 3], &[4]));
     assert_eq!(refusal(&gate, &stranger).await, HandshakeRefusal::Removed);
-    assert_eq!(gate.on_refused(member(2), HandshakeRefusal::Removed, "removed"), Some(Stop::Removed));
+    assert!(matches!(
+        gate.on_refused(member(2), HandshakeRefusal::Removed, "removed"),
+        Some(Input::Fatal(Stop::Removed))
+    ));
 }
 
 #[tokio::test]
@@ -185,9 +193,9 @@ async fn a_directory_that_was_put_back_to_an_older_copy_is_turned_away_and_its_m
     for older in [twice, comes(1, at(3, 70)), comes(3, at(3, 69)), comes(3, at(2, 100))] {
         assert_eq!(refusal(&gate, &older).await, HandshakeRefusal::PutBack);
     }
-    assert!(matches!(gate.answer(&comes(3, at(3, 70))).await.unwrap(), HandshakeReply::Accepted { .. }));
+    assert!(matches!(gate.answer(&comes(3, at(3, 70))).await.unwrap().0, HandshakeReply::Accepted { .. }));
     let stop = gate.on_refused(member(3), HandshakeRefusal::PutBack, "put back").expect("one is enough");
-    assert!(matches!(stop, Stop::Failed(why) if why.contains("put back")));
+    assert!(matches!(stop, Input::Fatal(Stop::Failed(why)) if why.contains("put back")));
 }
 
 #[tokio::test]
@@ -201,7 +209,7 @@ async fn a_start_that_was_met_is_remembered() {
     keeper.join().unwrap().unwrap();
     let gate = gate(&folder);
     assert_eq!(refusal(&gate, &comes(4)).await, HandshakeRefusal::PutBack);
-    assert!(matches!(gate.answer(&comes(5)).await.unwrap(), HandshakeReply::Accepted { .. }));
+    assert!(matches!(gate.answer(&comes(5)).await.unwrap().0, HandshakeReply::Accepted { .. }));
 }
 
 #[tokio::test]

@@ -10,6 +10,7 @@ use tenure_peer::{
     encode_handshake_reply, encode_members,
 };
 use tenure_raft::NodeId;
+use tenure_replica::bootstrap::Recognition;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc;
 
@@ -46,14 +47,19 @@ pub(crate) async fn introduce(
         match decode_frame(frame).map_err(invalid)? {
             Frame::HandshakeReply(HandshakeReply::Accepted { directory_id, standing }) => {
                 match gate.meet(peer, directory_id, standing).await {
-                    Ok(()) => Ok(stream),
+                    Ok(()) => {
+                        // A member that is stopping does not need this any more.
+                        let _ =
+                            inputs.send(Input::Handshake { peer, recognition: Recognition::Accepted }).await;
+                        Ok(stream)
+                    }
                     Err(error) => Err(not_let_in(error, inputs).await),
                 }
             }
             Frame::HandshakeReply(HandshakeReply::Refused { reason, detail }) => {
-                if let Some(stop) = gate.on_refused(peer, reason, &detail) {
+                if let Some(input) = gate.on_refused(peer, reason, &detail) {
                     // The answer of a member that is about to stop is not read.
-                    let _ = inputs.send(Input::Fatal(stop)).await;
+                    let _ = inputs.send(input).await;
                 }
                 Err(io::Error::new(io::ErrorKind::PermissionDenied, detail))
             }
@@ -97,13 +103,18 @@ pub(crate) async fn shake_hands(
             return Err(invalid("no handshake"));
         }
     };
-    let reply = match gate.answer(&handshake).await {
-        Ok(reply) => reply,
+    let (reply, recognition) = match gate.answer(&handshake).await {
+        Ok(answer) => answer,
         Err(error) => return Err(not_let_in(error, inputs).await),
     };
     let mut out = BytesMut::new();
     encode_handshake_reply(&reply, &mut out);
-    stream.write_all(&out).await?;
+    // Before this member may stop: the peer may have to stop, too.
+    let written = stream.write_all(&out).await;
+    if let Some(recognition) = recognition {
+        let _ = inputs.send(Input::Handshake { peer: handshake.from, recognition }).await;
+    }
+    written?;
     match reply {
         HandshakeReply::Accepted { .. } => {
             let urls = handshake.peer_urls.iter().filter_map(|url| url.parse().ok());

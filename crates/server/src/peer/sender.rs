@@ -26,6 +26,9 @@ const CONNECT_PATIENCE: Duration = Duration::from_millis(100);
 const FIRST_RETRY: Duration = Duration::from_millis(10);
 /// The longest wait.
 const LAST_RETRY: Duration = Duration::from_millis(500);
+/// The same while nothing listens at the peer's address, as in etcd. A peer that restarts must be reached before it
+/// campaigns, and before it ends its bootstrap if it has lost its data (ADR 35).
+const LAST_RETRY_IF_DOWN: Duration = Duration::from_millis(100);
 
 /// One lane to one peer.
 pub(crate) struct Sender {
@@ -50,6 +53,9 @@ impl Sender {
                 urls[attempt % urls.len()].clone()
             };
             let Some(connected) = self.connect(&url).await else { return };
+            if connected.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
+                retry = retry.min(LAST_RETRY_IF_DOWN);
+            }
             match connected {
                 Ok(stream) => {
                     tracing::debug!(peer = %self.peer, lane = ?self.lane, %url, "connected");

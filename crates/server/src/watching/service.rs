@@ -68,6 +68,8 @@ impl WatchServer {
         is_compressed: bool,
     ) -> Result<WatchStream, Status> {
         self.handle.admit(&request)?;
+        // A watch from now on would otherwise get old events when this member catches up.
+        self.handle.state().await?;
         let needs_leader = request.metadata().get("hasleader").is_some_and(|it| it.as_bytes() == b"true");
         let responses = self.handle.shared.watches.open(needs_leader);
         let credentials = Credentials::of(&request);

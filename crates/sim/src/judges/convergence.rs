@@ -37,7 +37,7 @@ impl Judge for Convergence {
 fn check_equal(members: &[MemberView<'_>]) -> Verdict {
     let mut first = None;
     for member in members {
-        let its = member.replica.state().hash_kv(0);
+        let its = member.replica.store().snapshot().hash_kv(0);
         let expected = first.get_or_insert(its);
         require(CONVERGENCE, *expected == its, || {
             format!(

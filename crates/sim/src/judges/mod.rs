@@ -36,6 +36,7 @@ mod truncation;
 mod user_model;
 mod votes;
 mod watches;
+mod wipes;
 mod write_before_send;
 
 use judge::Judge;
@@ -50,14 +51,21 @@ macro_rules! judges {
         #[derive(Clone, Default, Debug)]
         pub(crate) struct Judges {
             $($name: $judge,)*
+            wipes: wipes::Wipes,
         }
 
         /// The short names of all rules, by judge.
-        const RULES: &[&[&str]] = &[$(<$judge>::RULES,)*];
+        const RULES: &[&[&str]] = &[$(<$judge>::RULES,)* wipes::Wipes::RULES];
 
         impl Judges {
             /// Shows an observation to all judges, one after the other, until one reports a violation.
             pub(crate) fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+                if let Err(violation) = self.wipes.observe(moment, observation) {
+                    heed(moment, violation)?;
+                }
+                if self.are_disks_wiped() {
+                    return Ok(());
+                }
                 $(if let Err(violation) = self.$name.observe(moment, observation) {
                     heed(moment, violation)?;
                 })*
@@ -97,6 +105,13 @@ judges! {
     recovery: recovery::Recovery,
     calm: calm::Calm,
     convergence: convergence::Convergence,
+}
+
+impl Judges {
+    /// Whether the last phase of a run has begun, in which the history of the cluster ends.
+    pub(crate) fn are_disks_wiped(&self) -> bool {
+        self.wipes.have_begun()
+    }
 }
 
 /// The short names of all rules.

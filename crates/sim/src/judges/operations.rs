@@ -107,9 +107,9 @@ impl Judge for Operations {
                 self.on_completed(*operation);
                 Ok(())
             }
-            Observation::AtRest { members } => {
-                members.iter().try_for_each(|member| self.check_state(member.id(), &member.replica.state()))
-            }
+            Observation::AtRest { members } => members
+                .iter()
+                .try_for_each(|member| self.check_state(member.id(), &member.replica.store().snapshot())),
             _ => Ok(()),
         }
     }

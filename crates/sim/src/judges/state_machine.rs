@@ -16,6 +16,8 @@ const JUDGE: &str = "state-machine-safety";
 const COMMITTED: &str = "only-committed-applied";
 /// Members compare their states, too, and find no difference where there is none.
 const ALARMS: &str = "no-false-alarm";
+/// What a member shows to clients never goes back, also not across its restarts.
+const MONOTONIC: &str = "visible-revision-never-falls";
 
 /// The hash of the state at every index at which one was seen.
 #[derive(Clone, Default, Debug)]
@@ -23,10 +25,12 @@ pub(crate) struct StateMachines {
     states: BTreeMap<u64, (StateHash, NodeId)>,
     /// How far each member has applied since it started.
     applied: BTreeMap<NodeId, u64>,
+    /// The latest revision that each member has shown, in any start.
+    shown: BTreeMap<NodeId, i64>,
 }
 
 impl Judge for StateMachines {
-    const RULES: &'static [&'static str] = &[JUDGE, COMMITTED, ALARMS];
+    const RULES: &'static [&'static str] = &[JUDGE, COMMITTED, ALARMS, MONOTONIC];
 
     #[inline]
     fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
@@ -40,7 +44,8 @@ impl Judge for StateMachines {
                 require(ALARMS, store.alarms().len() == 0, || {
                     format!("{id} knows of {:?}", store.alarms().collect::<Vec<_>>())
                 })?;
-                self.on_applied(id, index, store.state_hash())
+                self.on_applied(id, index, store.state_hash())?;
+                if member.replica.has_caught_up() { self.on_shown(id, store.revision()) } else { Ok(()) }
             }
             Observation::Started { member, .. } => {
                 let (id, store) = (member.id(), member.replica.store());
@@ -72,6 +77,13 @@ impl StateMachines {
         let before = std::mem::replace(applied, index);
         require(JUDGE, index >= before, || format!("{member} goes back from {before} to {index}"))?;
         self.on_state(member, index, hash)
+    }
+
+    fn on_shown(&mut self, member: NodeId, revision: i64) -> Verdict {
+        let before = self.shown.insert(member, revision).unwrap_or(0);
+        require(MONOTONIC, revision >= before, || {
+            format!("{member} shows revision {revision} after {before}")
+        })
     }
 
     fn on_state(&mut self, member: NodeId, index: u64, hash: StateHash) -> Verdict {

@@ -31,6 +31,8 @@ pub(super) enum Event {
     Lessee { lessee: usize },
     /// An operator changes the users or their rights.
     Warden,
+    /// Members try to connect to each other, after disks were wiped.
+    Dial,
     /// It is time for a fault of some kind.
     Fault(FaultKind),
     /// A fault hits a member that has just begun something.

@@ -127,6 +127,10 @@ impl World {
 
     /// Emits the entries that a member is the first to report as committed, one by one.
     fn show_committed(&mut self, member: usize, commit: EntryId) {
+        // The history ends where disks are wiped.
+        if self.connections.is_some() {
+            return;
+        }
         let first = self.audience.history.committed.last_index().next();
         for index in (first.0..=commit.index.0).map(Index) {
             if self.audience.violation().is_some() {
@@ -141,7 +145,7 @@ impl World {
             };
             let (caller, mut content) = self.clients.operations.content_of(payload);
             if self.sized.as_mut().is_some_and(|store| finds_no_space(store, time, payload)) {
-                content = Content::Command(Command::Cluster(ClusterCommand::NoSpace));
+                content = Content::Command(Box::new(Command::Cluster(ClusterCommand::NoSpace)));
             }
             let committed =
                 Observation::Committed { entry, time, caller: caller.as_ref(), content: &content };

@@ -10,6 +10,7 @@ use super::clock::Clock;
 use super::disks::Disks;
 use super::event::Event;
 use super::process::Process;
+use super::wipes::{BOOTSTRAP_LISTEN_US, BOOTSTRAP_TIMEOUT_US};
 use crate::observation::{MemberError, MemberView};
 use crate::plan::Plan;
 use crate::random::Random;
@@ -17,6 +18,7 @@ use crate::random::Random;
 const CLUSTER_ID: u64 = 0x51_4d;
 
 /// A machine, and the current member on it.
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(super) struct Member {
     /// A machine becomes another member when its disk is emptied.
     pub(super) id: NodeId,
@@ -25,6 +27,8 @@ pub(super) struct Member {
     first: Configuration,
     /// Its disk is lost, and it will never come back.
     pub(super) is_lost: bool,
+    /// Its disks were emptied, and it has kept its id.
+    pub(super) is_wiped: bool,
     /// The number of its last start, as the member counts them.
     pub(super) last_boot: u64,
     /// The configuration that it used when it last ran.
@@ -78,6 +82,7 @@ impl Clone for Member {
             id: self.id,
             first: self.first.clone(),
             is_lost: self.is_lost,
+            is_wiped: self.is_wiped,
             last_boot: self.last_boot,
             last_in_force: self.last_in_force.clone(),
             has_led: self.has_led,
@@ -108,6 +113,7 @@ impl Member {
             has_led: false,
             first,
             is_lost: false,
+            is_wiped: false,
             last_boot: 0,
             disks: Disks::default(),
             clock,
@@ -134,6 +140,17 @@ impl Member {
         self.troubles.armed_crash = None;
         self.end_stalls();
         self.start += 1;
+    }
+
+    /// Whether it is one of the cluster's first members.
+    pub(super) fn is_founder(&self) -> bool {
+        !self.first.is_empty()
+    }
+
+    /// The machine gets empty disks, and stays the same member.
+    pub(super) fn wipe(&mut self) {
+        assert!(self.process.is_none(), "only a machine that is down is emptied");
+        (self.disks, self.is_wiped) = (Disks::default(), true);
     }
 
     /// Whether one of its disks stalls.
@@ -179,6 +196,10 @@ impl Member {
         let mut options = plan.replica.clone();
         if number_of(self.id) % 2 == 1 {
             options.catch_up_entries = plan.other_catch_up_entries;
+        }
+        if self.is_wiped {
+            (options.bootstrap_timeout_us, options.bootstrap_listen_us) =
+                (BOOTSTRAP_TIMEOUT_US, BOOTSTRAP_LISTEN_US);
         }
         let how = Start {
             identity,

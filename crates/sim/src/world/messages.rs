@@ -16,6 +16,9 @@ impl World {
     // ---- Arrival ------------------------------------------------------------------------------------
 
     pub(super) fn on_arrival(&mut self, from: NodeId, to: NodeId, message: PeerMessage) {
+        if !self.are_connected(from, to) {
+            return;
+        }
         let member = number_of(to);
         let it = &mut self.members[member];
         let Some(process) = it.process.as_mut().filter(|_| it.id == to) else { return };

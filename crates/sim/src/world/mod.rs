@@ -30,6 +30,7 @@ mod rest;
 mod strangers;
 mod users;
 mod waiting;
+mod wipes;
 mod workers;
 
 use std::collections::BTreeSet;
@@ -43,6 +44,7 @@ use self::member::{Member, number_of};
 use self::nemesis::{FaultKind, Nemesis};
 use self::network::Network;
 use self::queue::Queue;
+use self::wipes::Connections;
 use crate::audience::Audience;
 use crate::observation::MemberView;
 use crate::plan::Plan;
@@ -77,6 +79,8 @@ pub(crate) struct World {
     checkpoint_bytes: u64,
     /// In runs with a quota, the state after all committed entries: the judges' model knows no sizes.
     sized: Option<Store>,
+    /// None until disks are wiped: before that, all members accept each other.
+    connections: Option<Connections>,
     audience: Audience,
 }
 
@@ -123,6 +127,7 @@ impl World {
             random: random.split(),
             pieces_kept: 0,
             checkpoint_bytes: 0,
+            connections: None,
             sized: plan.replica.quota_bytes.map(|_| Store::new()),
             audience,
             plan,
@@ -197,6 +202,7 @@ impl World {
             Event::Act { client } => self.act(client),
             Event::Lessee { lessee } => self.on_lessee(lessee),
             Event::Warden => self.on_warden(),
+            Event::Dial => self.dial(),
             Event::Fault(kind) => self.on_fault(kind),
             Event::TargetedFault { member, .. } => self.hit(member),
             Event::Crash { member, crash, .. } => self.crash(member, crash),
@@ -221,6 +227,7 @@ impl World {
             | Event::Act { .. }
             | Event::Lessee { .. }
             | Event::Warden
+            | Event::Dial
             | Event::Fault(_)
             | Event::TargetedFault { .. }
             | Event::Crash { .. }
@@ -254,6 +261,7 @@ impl World {
             | Event::Act { .. }
             | Event::Lessee { .. }
             | Event::Warden
+            | Event::Dial
             | Event::Fault(_)
             | Event::Emptied { .. }
             | Event::Mend(_)

@@ -37,14 +37,15 @@ impl World {
         let Request { operation, action, command, member } = request;
         let it = &mut self.members[member];
         let (id, now) = (it.id, it.clock.shows(self.now_us));
-        let Some(process) = &mut it.process else {
-            // No process runs there: certainly nothing was done.
+        let is_local = command.is_none() && !action.is_linearizable();
+        let Some(process) = it.process.as_mut().filter(|it| !is_local || it.replica.has_caught_up()) else {
+            // No process runs there, or it does not serve yet: certainly nothing was done.
             self.audience.observe(self.now_us, &Observation::Rejected { operation });
             self.add_in(REFUSED_US, Event::Answer { client, operation, answer: Answer::NotDone });
             return;
         };
         let badge = self.clients.each[client].badge.as_mut();
-        let caller = badge.and_then(|badge| badge.caller(process.replica.state().users()));
+        let caller = badge.and_then(|badge| badge.caller(process.replica.store().users()));
         if let Some(caller) = &caller {
             self.clients.operations.set_caller(operation, caller);
         }
@@ -52,7 +53,7 @@ impl World {
             Some(command) => process.replica.write(now, &in_name_of(caller, command)),
             None if action.is_linearizable() => process.replica.read(now),
             None => {
-                let state = process.replica.state();
+                let state = process.replica.state().expect("it has caught up");
                 return self.answer_read(member, client, operation, action, &state);
             }
         };

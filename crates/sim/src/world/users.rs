@@ -28,7 +28,7 @@ impl World {
         let it = &mut self.members[member];
         let now = it.clock.shows(self.now_us);
         let Some(process) = it.process.as_mut().filter(|_| it.held.is_none()) else { return };
-        let state = process.replica.state();
+        let state = process.replica.store().snapshot();
         let (caller, change) = self.wardens.draw(state.users());
         let caller = Some(caller).filter(|_| state.users().is_enabled());
         process.replica.write(now, &in_name_of(caller, Command::Users(change)));
@@ -39,7 +39,7 @@ impl World {
 impl Process {
     /// Writes as `root`, if this member knows that users are enabled.
     pub(super) fn write_as_root(&mut self, now: Time, command: Command) -> RequestId {
-        let caller = self.replica.state().users().is_enabled().then(root);
+        let caller = self.replica.store().users().is_enabled().then(root);
         self.replica.write(now, &in_name_of(caller, command))
     }
 }

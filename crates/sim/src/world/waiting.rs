@@ -113,7 +113,7 @@ impl World {
         let action = LeaseAction::Grant { id: session.lease, ttl_s: SESSION_TTL_S };
         let grant = LeaseCommand::Grant { id: session.lease, ttl_s: SESSION_TTL_S };
         // A session belongs to the user who was granted its lease.
-        let caller = badge.as_mut().and_then(|badge| badge.caller(process.replica.state().users()));
+        let caller = badge.as_mut().and_then(|badge| badge.caller(process.replica.store().users()));
         let request = process.replica.write(now, &in_name_of(caller, Command::Leases(grant)));
         process.leases.insert(request, LeaseWaiter::Session(client));
         let asked = Observation::LeaseAsked { member: it.id, request, action };
@@ -154,7 +154,7 @@ impl World {
                     continue;
                 }
                 Some(_) => {}
-                None if random.chance(CERTAIN_PPM / 2) => {
+                None if random.chance(CERTAIN_PPM / 2) && process.replica.has_caught_up() => {
                     watches.open(stream);
                     watches.create(stream, &watcher.request());
                     watcher.at = Some(member);
@@ -190,7 +190,7 @@ impl World {
         let is_done = |&member: &usize| {
             let process = self.members[member].process.as_ref();
             let is_session = |lease: &Lease| lease.ttl_s == SESSION_TTL_S;
-            process.is_some_and(|process| process.replica.state().leases().all(is_session))
+            process.is_some_and(|process| process.replica.store().snapshot().leases().all(is_session))
         };
         let knows_all = |at: usize, next: i64| {
             let process = self.members[at].process.as_ref();

@@ -22,7 +22,7 @@ async fn run(words: &[&str]) -> Result<String, String> {
 }
 
 /// Makes the data directories of all members of a new cluster from a snapshot for each.
-async fn restore(cluster: &Cluster, files: [&str; 3]) {
+async fn restore(cluster: &Cluster, files: &[&str]) {
     let all = cluster.members.iter().map(|member| format!("{}={}", member.name, member.peer_url()));
     let all = all.collect::<Vec<_>>().join(",");
     for (member, file) in cluster.members.iter().zip(files) {
@@ -66,7 +66,7 @@ async fn a_cluster_begins_with_the_keys_history_and_users_of_a_snapshot() {
     let status = run(&["snapshot", "status", file, "-w", "json"]).await.expect("a status");
     assert!(status.contains("\"revision\":21,\"totalKey\":7,"), "{status}");
     let mut cluster = Cluster::of(3, &["--bcrypt-cost", "4"]);
-    restore(&cluster, [file; 3]).await;
+    restore(&cluster, &[file; 3]).await;
     for position in 0..3 {
         cluster.launch(position);
     }
@@ -82,9 +82,9 @@ async fn a_cluster_begins_with_the_keys_history_and_users_of_a_snapshot() {
     assert_eq!(run(&[&["put", "key0", "new"][..], &at].concat()).await.as_deref(), Ok("OK\n"));
 }
 
-/// Members that were restored from two snapshots have different data, although they agree on all that follows.
+/// Members that were restored from two snapshots would have different data, although they agree on all that follows.
 #[tokio::test]
-async fn a_member_with_other_data_is_named_and_stops() {
+async fn a_member_with_other_data_stops_before_it_serves() {
     let folder = TempDir::new().expect("a folder");
     let path = |name: &str| folder.path().join(name).to_str().expect("text").to_owned();
     let (one, other) = (path("one.db"), path("other.db"));
@@ -95,27 +95,35 @@ async fn a_member_with_other_data_is_named_and_stops() {
         run(&["snapshot", "save", file, "--endpoints", &endpoint]).await.expect("a snapshot");
     }
     let mut cluster = Cluster::of(3, &[]);
-    restore(&cluster, [&one, &one, &other]).await;
-    cluster.start().await;
-    let client = cluster.members[0].client();
-    let puts = async {
-        loop {
-            let _ = client.put("more", "").await;
-        }
-    };
+    restore(&cluster, &[&one, &one, &other]).await;
+    (0..3).for_each(|position| cluster.launch(position));
     let mut differing = cluster.members.pop().expect("three members");
-    let status = tokio::select! { status = differing.ended() => status, () = puts => unreachable!() };
-    assert!(!status.success(), "{status}");
+    assert!(!differing.ended().await.success());
     let log = differing.log();
-    assert!(log.contains("the state of this member differs from the one that a quorum agrees on"), "{log}");
-    let endpoint = format!("127.0.0.1:{}", cluster.members[0].client_port);
-    let alarms = run(&["alarm", "list", "--endpoints", &endpoint]).await.expect("a list");
-    assert!(alarms.ends_with("alarm:CORRUPT\n") && alarms.lines().count() == 1, "{alarms}");
-    cluster.members[0].client().put("key", "the others go on").await.expect("a put");
+    assert!(
+        log.contains("restored from the same snapshot") && !log.contains("ready to serve client"),
+        "{log}"
+    );
+    cluster.healthy().await;
+    assert_eq!(cluster.members[0].client().get("key").await.expect("a read"), Some(one));
     // Else nobody would send them requests.
     for path in ["/health", "/readyz"] {
         let (status, body) = http::get(cluster.members[0].client_port, path).await;
         assert_eq!(status, 200, "{path}: {body}");
+    }
+}
+
+#[tokio::test]
+async fn empty_members_do_not_outvote_the_one_that_was_restored() {
+    let folder = TempDir::new().expect("a folder");
+    let file = folder.path().join("saved.db");
+    save(&file).await;
+    let mut cluster = Cluster::of(3, &[]);
+    restore(&cluster, &[file.to_str().expect("text")]).await;
+    (0..3).for_each(|position| cluster.launch(position));
+    for member in &mut cluster.members[1..] {
+        assert!(!member.ended().await.success());
+        assert!(member.log().contains("restored from the same snapshot"), "{}", member.log());
     }
 }
 

@@ -5,9 +5,7 @@ use std::path::Path;
 
 use tenure_disk::SmallFile;
 
-use crate::client::Client;
 use crate::cluster::{Cluster, Member};
-use crate::eventually;
 
 /// Starts a member that must fail to start; returns its output of this start.
 async fn refused(cluster: &mut Cluster, position: usize) -> String {
@@ -89,49 +87,6 @@ async fn damage_in_the_log_is_refused_by_file_and_offset() {
     assert_eq!(client.range("k", "l").await.expect("a range").len(), 20, "nothing was cut off");
 }
 
-/// A member whose disk was emptied has lost what it acknowledged: it must not help to elect a leader that
-/// lacks the same entries.
-///
-/// ```text
-/// n1 ── leader, stays         n1 alone with the emptied n3: no leader
-/// n2 ── killed                n2 comes back: n1 and n2 lead, and turn n3 away, which stops
-/// n3 ── killed and emptied
-/// ```
-#[tokio::test]
-#[ignore = "slow"]
-async fn an_emptied_member_does_not_vote_and_stops() {
-    let mut cluster = Cluster::with_default_timeout().await;
-    let leader = cluster.leader().await;
-    let (other, emptied) = ((leader + 1) % 3, (leader + 2) % 3);
-    let client = cluster.members[leader].client();
-    client.put("k", "v").await.expect("a put");
-    cluster.members[other].kill();
-    cluster.members[emptied].kill();
-    empty(&cluster.members[emptied].data_dir);
-    eventually("the leader without a quorum gives up", async || no_leader(&client).await).await;
-    let before = cluster.members[emptied].log().len();
-    cluster.launch(emptied);
-    let turned_away = "its disk was emptied or replaced";
-    cluster.members[emptied].await_log(turned_away).await;
-    let emptied_client = cluster.members[emptied].client();
-    // Both campaign now. Three rounds of vote requests pass without a winner.
-    let mut last_commit = None;
-    for _ in 0..60 {
-        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-        for client in [&client, &emptied_client] {
-            let status = client.status().await.expect("it answers");
-            assert_eq!(status.leader, 0, "it was voted for");
-        }
-        let commit = client.status().await.expect("it answers").raft_index;
-        assert_eq!(*last_commit.get_or_insert(commit), commit, "something was committed");
-    }
-    cluster.launch(other);
-    let said = said_when_ended(&mut cluster.members[emptied], before).await;
-    assert!(said.contains("the other members turned this one away") && said.contains(turned_away), "{said}");
-    let kept = eventually("the others serve", async || client.get("k").await.ok()).await;
-    assert_eq!(kept.as_deref(), Some("v"));
-}
-
 #[tokio::test]
 async fn a_member_that_lost_its_log_does_not_start() {
     let mut cluster = Cluster::of_three().await;
@@ -139,8 +94,4 @@ async fn a_member_that_lost_its_log_does_not_start() {
     empty(&cluster.members[0].data_dir.join("member/wal"));
     let said = refused(&mut cluster, 0).await;
     assert!(said.contains("has no log") && said.contains("Remove the member"), "{said}");
-}
-
-async fn no_leader(client: &Client) -> Option<()> {
-    (client.status().await.ok()?.leader == 0).then_some(())
 }

@@ -153,6 +153,8 @@ async fn strangers_at_the_peer_port_are_told_why_they_are_refused() {
         lane: Lane::Urgent,
         peer_urls: Vec::new(),
         standing: Standing::default(),
+        known_directory_id: None,
+        initial_state: None,
     };
     for (handshake, expected) in [
         (Handshake { protocol_version: 99, ..good.clone() }, HandshakeRefusal::ProtocolVersion),
@@ -206,6 +208,8 @@ async fn strangers_who_say_nothing_keep_no_member_out() {
         lane: Lane::Urgent,
         peer_urls: Vec::new(),
         standing: Standing::default(),
+        known_directory_id: None,
+        initial_state: None,
     };
     let mut bytes = BytesMut::new();
     encode_handshake(&handshake, &mut bytes);

@@ -36,6 +36,7 @@ mod late_requests;
 mod leases;
 mod load;
 mod locks;
+mod lone_member;
 mod members;
 mod metrics;
 mod moving;
@@ -57,6 +58,7 @@ mod tokens;
 mod upgrades;
 mod users;
 mod watches;
+mod wiped_members;
 
 use std::time::{Duration, Instant};
 

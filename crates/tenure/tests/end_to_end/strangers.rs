@@ -35,6 +35,8 @@ pub(crate) async fn introduce(
         // No member must connect to this address.
         peer_urls: vec!["http://127.0.0.1:1".to_owned()],
         standing: Standing::default(),
+        known_directory_id: None,
+        initial_state: None,
     };
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
     let mut bytes = BytesMut::new();
@@ -112,8 +114,18 @@ async fn a_stranger_moves_no_term_and_writes_nothing() {
         let (from, to) = (stranger, node(header.member_id));
         let (protocol_version, cluster_id) = (PROTOCOL_VERSION, header.cluster_id);
         let (directory_id, lane, peer_urls, standing) = (1, Lane::Bulk, Vec::new(), Standing::default());
-        let again =
-            Handshake { protocol_version, cluster_id, from, to, directory_id, lane, peer_urls, standing };
+        let again = Handshake {
+            protocol_version,
+            cluster_id,
+            from,
+            to,
+            directory_id,
+            lane,
+            peer_urls,
+            standing,
+            known_directory_id: None,
+            initial_state: None,
+        };
         encode_handshake(&again, &mut bytes);
         stream.write_all(&bytes).await.expect("nobody minds");
         assert_eq!(stream.read(&mut [0]).await.unwrap_or(0), 0, "it is closed");

@@ -1,0 +1,111 @@
+//! Files in a data directory that keep the wrong process from starting on it, and from founding the wrong cluster.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Write};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use tenure_disk::{Disk, FrameError, RealDisk, SmallFile, SmallFileError, replace_file};
+use tenure_replica::bootstrap::EMPTY_STATE;
+use tenure_replica::data_directory::{
+    CHECKPOINT_FOLDER, DISOWNED_FILE, IDENTITY_FILE, LOG_FOLDER, MEMBER_FOLDER, RESTORED_FILE,
+};
+use tenure_store::StateHash;
+
+use crate::serve::ServeError;
+
+/// etcd takes a directory without a `*.wal` file for an empty one: it replaces the log, and serves an empty store under
+/// the same cluster id. With such a file that it cannot read, it exits.
+const WAL_GUARD: &str = "tenure.wal";
+const WAL_GUARD_TEXT: &str = "This directory holds the data of Tenure, which etcd cannot read. This file keeps etcd from \
+    starting here and replacing it.\nTo move to etcd, save a snapshot and restore it into another directory.\n";
+/// etcd also exits, before it writes anything, if it finds this directory beside `member`.
+const PROXY_GUARD: &str = "proxy";
+
+const RESTORED: SmallFile = SmallFile { magic: b"TENURERS", version: 1 };
+
+fn failed(op: &'static str, path: PathBuf) -> impl FnOnce(io::Error) -> ServeError {
+    move |source| ServeError::File { op, path, source }
+}
+
+/// Refuses a directory of etcd, which has the same subdirectories with other file names.
+pub(crate) fn refuse_etcds(data_dir: &Path) -> Result<(), ServeError> {
+    let member = data_dir.join(MEMBER_FOLDER);
+    // An etcd that was started here by mistake may have created an empty database before it exited.
+    let is_ours = member.join(IDENTITY_FILE).exists();
+    // An error in listing a directory is reported when it is opened next.
+    let files = |name| fs::read_dir(member.join(name)).into_iter().flatten().flatten();
+    let is_etcds = |path: &PathBuf| {
+        let is_log =
+            path.extension().is_some_and(|extension| extension == "wal") && !path.ends_with(WAL_GUARD);
+        is_log || path.ends_with("snap/db") && !is_ours
+    };
+    match files(LOG_FOLDER).chain(files(CHECKPOINT_FOLDER)).map(|entry| entry.path()).find(is_etcds) {
+        Some(path) => Err(ServeError::EtcdData { path }),
+        None => Ok(()),
+    }
+}
+
+/// Whether a directory has nothing in it, except what is left when an operator removes only `member`.
+pub(crate) fn is_empty(data_dir: &Path) -> bool {
+    data_dir
+        .read_dir()
+        .into_iter()
+        .flatten()
+        .all(|entry| entry.is_ok_and(|entry| entry.file_name() == PROXY_GUARD))
+}
+
+/// Makes etcd refuse the directory, whose log exists. Durable when it returns.
+pub(crate) fn keep_etcd_out(data_dir: &Path) -> Result<(), ServeError> {
+    let proxy = data_dir.join(PROXY_GUARD);
+    if !proxy.exists() {
+        let created = DirBuilder::new().mode(0o700).create(&proxy);
+        created.and_then(|()| File::open(data_dir)?.sync_all()).map_err(failed("create", proxy))?;
+    }
+    let guard = data_dir.join(MEMBER_FOLDER).join(LOG_FOLDER).join(WAL_GUARD);
+    if guard.exists() {
+        return Ok(());
+    }
+    write_durably(&guard, WAL_GUARD_TEXT).map_err(failed("write", guard))
+}
+
+fn write_durably(path: &Path, text: &str) -> io::Result<()> {
+    let mut file = File::create(path)?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()?;
+    File::open(path.parent().expect("a file is in a directory"))?.sync_all()
+}
+
+/// Remembers that a peer knows this member with another data directory. A supervisor restarts a member again and again;
+/// it must not found a cluster as soon as that peer is down for a moment.
+pub(crate) fn mark_disowned(data_dir: &Path, why: &str) {
+    let path = data_dir.join(MEMBER_FOLDER).join(DISOWNED_FILE);
+    if let Err(error) = write_durably(&path, why) {
+        tracing::warn!(path = %path.display(), %error, "cannot record that this member must not start again");
+    }
+}
+
+/// Refuses a directory that was marked by [`mark_disowned`].
+pub(crate) fn refuse_disowned(data_dir: &Path) -> Result<(), ServeError> {
+    let path = data_dir.join(MEMBER_FOLDER).join(DISOWNED_FILE);
+    match fs::read_to_string(&path) {
+        Ok(why) => Err(ServeError::Disowned { why, path }),
+        Err(_) => Ok(()),
+    }
+}
+
+/// Records the state that a founder is restored with. To be called before the directory has an identity.
+pub(crate) fn mark_restored(disk: &RealDisk, state: StateHash) -> Result<(), ServeError> {
+    let content = RESTORED.encode(&state.0.to_le_bytes());
+    replace_file(disk, RESTORED_FILE, &content).map_err(failed("write", disk.path_of(RESTORED_FILE)))
+}
+
+/// The hash of the state that a founder began with.
+pub(crate) fn initial_state(disk: &RealDisk) -> Result<u64, ServeError> {
+    let load = || -> io::Result<u64> {
+        let Some(body) = RESTORED.load(disk, RESTORED_FILE)? else { return Ok(EMPTY_STATE) };
+        let hash = body[..].try_into().map_err(|_| SmallFileError::from(FrameError::Damaged))?;
+        Ok(u64::from_le_bytes(hash))
+    };
+    load().map_err(failed("read", disk.path_of(RESTORED_FILE)))
+}

@@ -1,0 +1,49 @@
+//! A member that starts without a quorum has only its last checkpoint, and must not pass that off as its data.
+
+use tenure_api::pb::etcdserverpb as pb;
+use tenure_api::pb::etcdserverpb::maintenance_client::MaintenanceClient;
+use tenure_api::pb::etcdserverpb::watch_client::WatchClient;
+use tonic::codegen::tokio_stream;
+use tonic::{Code, Status};
+
+use crate::client::stream_channel;
+use crate::cluster::{Cluster, DEFAULT_TIMEOUT, Member};
+use crate::eventually;
+use crate::users::{FLAGS, get};
+
+/// The errors of all calls that a member answers from its own state.
+async fn local_reads(member: &Member) -> Vec<Option<Status>> {
+    let mut maintenance = MaintenanceClient::new(stream_channel(member.client_port));
+    let mut watch = WatchClient::new(stream_channel(member.client_port));
+    vec![
+        member.client().kv.range(get("k", "", true)).await.err(),
+        maintenance.snapshot(pb::SnapshotRequest {}).await.err(),
+        maintenance.hash(pb::HashRequest {}).await.err(),
+        maintenance.hash_kv(pb::HashKvRequest::default()).await.err(),
+        watch.watch(tokio_stream::pending::<pb::WatchRequest>()).await.err(),
+    ]
+}
+
+#[tokio::test]
+async fn it_refuses_reads_backups_and_watches_until_it_has_caught_up() {
+    let mut cluster = Cluster::with_flags(3, &[&FLAGS[..], &[DEFAULT_TIMEOUT]].concat()).await;
+    let client = cluster.members[0].client();
+    eventually("a put", async || client.put("k", "v").await.ok()).await;
+    cluster.members.iter_mut().for_each(Member::kill);
+    cluster.launch(0);
+    let status = eventually("it tells its status", async || client.status().await.ok()).await;
+    assert_eq!(status.header.expect("a header").revision, 0, "it does not know");
+    for error in local_reads(&cluster.members[0]).await {
+        let error = error.expect("it is refused");
+        assert!(
+            error.code() == Code::Unavailable && error.message().contains("--force-new-cluster"),
+            "{error}"
+        );
+    }
+    cluster.launch(1);
+    cluster.healthy().await;
+    // What it has shown once, it shows without a quorum too.
+    cluster.members[1].kill();
+    assert!(local_reads(&cluster.members[0]).await.iter().all(Option::is_none));
+    assert_eq!(client.kv.clone().range(get("k", "", true)).await.expect("a read").into_inner().count, 1);
+}

@@ -1,0 +1,89 @@
+//! Members whose data directories were emptied must not found a second cluster, however many they are.
+
+use std::fs;
+
+use crate::cluster::{Cluster, Member};
+use crate::eventually;
+
+fn wipe(member: &mut Member) {
+    member.kill();
+    fs::remove_dir_all(&member.data_dir).expect("its data");
+}
+
+async fn assert_stops(member: &mut Member) {
+    assert!(!member.ended().await.success());
+    assert!(member.log().contains("has already been bootstrapped"), "{}", member.log());
+}
+
+/// Three members with a key, two of which were wiped and do not run.
+async fn with_two_wiped() -> Cluster {
+    let mut cluster = Cluster::of_three().await;
+    cluster.members[0].client().put("k", "v").await.expect("a put");
+    cluster.members[1..].iter_mut().for_each(wipe);
+    cluster
+}
+
+/// Restarts the first member as the only one, as the message of the others says, and reads the key.
+async fn assert_holder_has_the_key(cluster: &mut Cluster) {
+    let mut command = cluster.command(0);
+    command.arg("--force-new-cluster");
+    cluster.members[0].launch(command);
+    cluster.members[0].healthy().await;
+    assert_eq!(cluster.members[0].client().get("k").await.expect("a read").as_deref(), Some("v"));
+}
+
+#[tokio::test]
+async fn a_wiped_majority_stops_and_stays_stopped_while_the_holder_is_down() {
+    let mut cluster = with_two_wiped().await;
+    for has_holder in [true, false] {
+        (1..3).for_each(|position| cluster.launch(position));
+        for member in &mut cluster.members[1..] {
+            assert_stops(member).await;
+            assert_eq!(member.log().matches("ready to serve client requests").count(), 1, "before the wipe");
+        }
+        if has_holder {
+            cluster.members[0].kill();
+        }
+    }
+    assert_holder_has_the_key(&mut cluster).await;
+}
+
+#[tokio::test]
+async fn a_wiped_member_that_claims_to_join_stops_too() {
+    let mut cluster = with_two_wiped().await;
+    cluster.launch_joining(1);
+    assert_stops(&mut cluster.members[1]).await;
+}
+
+/// The window: without any holder, this is a first bootstrap for all that the members can know.
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_cluster_that_was_founded_without_the_holder_stops_when_it_returns() {
+    let mut cluster = with_two_wiped().await;
+    cluster.members[0].kill();
+    (1..3).for_each(|position| cluster.launch(position));
+    cluster.healthy().await;
+    cluster.launch(0);
+    for member in &mut cluster.members[1..] {
+        assert_stops(member).await;
+    }
+    cluster.members[0].kill();
+    assert_holder_has_the_key(&mut cluster).await;
+}
+
+/// As with kubeadm, whose first member names only itself in `--initial-cluster`.
+#[tokio::test]
+async fn a_wiped_sole_founder_is_stopped_by_a_member_that_was_added_later() {
+    let mut cluster = Cluster::with_flags(1, &[]).await;
+    let second = cluster.push_member();
+    let peer_urls = vec![cluster.members[second].peer_url()];
+    let add = tenure_api::pb::etcdserverpb::MemberAddRequest { peer_urls, is_learner: false };
+    let channel = crate::client::stream_channel(cluster.members[0].client_port);
+    let mut members = tenure_api::pb::etcdserverpb::cluster_client::ClusterClient::new(channel);
+    members.member_add(add).await.expect("it is added");
+    cluster.launch_joining(second);
+    eventually("it votes", async || cluster.members[second].client().put("k", "v").await.ok()).await;
+    wipe(&mut cluster.members[0]);
+    cluster.launch(0);
+    assert_stops(&mut cluster.members[0]).await;
+}
