@@ -1,15 +1,13 @@
-//! The names in the certificate of a client or a member.
+//! The certificate of a client or a member, and the names in it.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-
-#[path = "../../crates/server/src/tls/names.rs"]
-mod names;
+use tenure_tls::{Certificate, ecdsa};
 
 fuzz_target!(|bytes: &[u8]| {
-    let certificate = bytes.into();
-    let name = names::common_name(&certificate).unwrap_or_default();
-    for host in [&name, "a.example.org", "127.0.0.1", "::1"] {
-        let _ = names::is_for(&certificate, host);
+    let _ = ecdsa::to_fixed(bytes, 66);
+    let Ok(certificate) = Certificate::parse(bytes) else { return };
+    for host in [certificate.common_name().unwrap_or_default(), "a.example.org", "127.0.0.1", "::1"] {
+        let _ = certificate.is_for(host);
     }
 });

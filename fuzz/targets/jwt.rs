@@ -13,9 +13,23 @@ use ring::hmac;
 
 #[path = "../../crates/server/src/users/jwt/mod.rs"]
 mod jwt;
-mod tokens {
-    /// No token is remembered, so that an input always takes the same way.
-    pub(crate) const MAX_ACCEPTED: usize = 0;
+/// No token is remembered, so that an input always takes the same way.
+mod cache {
+    pub(crate) struct TokenCache<T>(Option<T>);
+
+    impl<T> Default for TokenCache<T> {
+        fn default() -> Self {
+            TokenCache(None)
+        }
+    }
+
+    impl<T> TokenCache<T> {
+        pub(crate) fn get(&mut self, _token: &str) -> Option<&mut T> {
+            self.0.as_mut()
+        }
+
+        pub(crate) fn insert(&mut self, _token: &str, _value: T) {}
+    }
 }
 
 const SECRET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/server/tests/jwt/secret.pem");

@@ -70,9 +70,20 @@ impl Dialer {
         };
         match self.tls {
             None => Ok(Either::Left(socket)),
-            Some((connector, name)) => connector.connect(name, socket).await.map(Either::Right),
+            Some((connector, name)) => {
+                connector.connect(name, socket).await.map_err(explain).map(Either::Right)
+            }
         }
     }
+}
+
+/// The error of a handshake in words, with the flag that helps.
+fn explain(error: io::Error) -> io::Error {
+    let error = tenure_tls::in_words(error);
+    if !error.to_string().ends_with("unknown authority") {
+        return error;
+    }
+    io::Error::new(error.kind(), format!("{error} (--cacert names the CA to trust)"))
 }
 
 impl Place {

@@ -5,13 +5,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rustls::ClientConfig;
-use tenure_tls::{TlsError, trust_anybody};
+use rustls::sign::SingleCertAndKey;
+use tenure_tls::{TlsError, Verifier};
 use tokio_rustls::TlsConnector;
 
 /// Whom to trust, and what to show.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct TlsOptions {
-    /// Trust servers whose certificates are of these authorities (PEM)
+    /// Trust servers whose certificates are of these CAs (PEM) [default: those of the system]
     #[arg(
         id = "tls_cacert",
         long = "cacert",
@@ -58,23 +59,20 @@ impl TlsOptions {
     fn config(&self) -> Result<ClientConfig, TlsError> {
         let unusable = |error: rustls::Error| TlsError::of_setting(&self.certificate, &error.to_string());
         let provider = Arc::new(tenure_tls::provider());
-        let config = ClientConfig::builder_with_provider(provider.clone());
+        let config = ClientConfig::builder_with_provider(provider);
         let config = config.with_safe_default_protocol_versions().map_err(unusable)?;
-        let config = if self.trusts_anybody {
-            config.dangerous().with_custom_certificate_verifier(trust_anybody(provider))
-        } else if !self.authorities.is_empty() {
-            config.with_root_certificates(tenure_tls::authorities(Path::new(&self.authorities))?)
+        let verifier = if self.trusts_anybody {
+            Verifier::insecure()
+        } else if self.authorities.is_empty() {
+            Verifier::of_system()
         } else {
-            return Err(TlsError::of_setting(
-                "--cacert",
-                "it must name the authority of the server's certificate",
-            ));
+            Verifier::of_file(Path::new(&self.authorities))?
         };
+        let config = config.dangerous().with_custom_certificate_verifier(verifier);
         if self.certificate.is_empty() {
             return Ok(config.with_no_client_auth());
         }
-        let chain = tenure_tls::certificates(Path::new(&self.certificate))?;
-        let key = tenure_tls::key(Path::new(&self.key))?;
-        config.with_client_auth_cert(chain, key).map_err(unusable)
+        let identity = tenure_tls::identity(Path::new(&self.certificate), Path::new(&self.key))?;
+        Ok(config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))))
     }
 }

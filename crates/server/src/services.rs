@@ -259,8 +259,9 @@ impl ConnectionServices {
         place: Arc<Place>,
         client: Arc<Client>,
     ) -> ConnectionServices {
+        let certificate = services.is_certificate_a_user.then(|| stream.certificate()).flatten();
         let common_name =
-            stream.common_name().filter(|name| services.is_certificate_a_user && !name.is_empty());
+            certificate.as_ref().and_then(|it| it.common_name()).filter(|name| !name.is_empty());
         ConnectionServices {
             services: services.clone(),
             common_name: common_name.map(Into::into),

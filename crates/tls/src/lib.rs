@@ -1,21 +1,29 @@
-//! What servers and client commands share of TLS: the algorithms, and certificates and keys from files (PEM).
+//! What servers and client commands share of TLS: keys and certificates from files (PEM), and their verification.
+//!
+//! The PKIs that protect etcd were made for Go's `crypto/x509`, and often break the rules of the public web that rustls
+//! enforces. So certificates are verified here, by Go's rules (ADR 21). rustls does the handshake.
 
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
-mod anybody;
+mod certificate;
+mod chain;
+pub mod ecdsa;
+mod files;
+mod names;
+mod private_key;
+mod public_key;
+mod verifier;
 
 use std::fmt::Display;
-use std::fs;
 use std::path::Path;
-use std::sync::Arc;
 
-use rustls::RootCertStore;
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-pub use self::anybody::trust_anybody;
+pub use self::certificate::Certificate;
+pub use self::files::{identity, read, read_private_key, read_public_key, revoked_serial_numbers};
+pub use self::public_key::PublicKey;
+pub use self::verifier::{Verifier, in_words};
 
 /// A setting or a file that cannot be used.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -39,52 +47,6 @@ impl TlsError {
 
 /// The algorithms.
 pub fn provider() -> CryptoProvider {
-    #[expect(
-        deprecated,
-        reason = "the newer one is a large library in C, for algorithms that Go's etcd lacks"
-    )]
+    #[expect(deprecated, reason = "the newer one is a large library in C")]
     ring::default_provider()
-}
-
-/// The contents of a file.
-///
-/// # Errors
-///
-/// If it cannot be read.
-pub fn read(file: &Path) -> Result<Vec<u8>, TlsError> {
-    fs::read(file).map_err(|error| TlsError::new(file, &error))
-}
-
-/// All certificates of a file, at least one.
-///
-/// # Errors
-///
-/// If the file cannot be read, is invalid, or has none.
-pub fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let bytes = read(file)?;
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
-    let all = all.map_err(|error| TlsError::new(file, &error))?;
-    if all.is_empty() { Err(TlsError::new(file, &"there is no certificate in it")) } else { Ok(all) }
-}
-
-/// The key in a file.
-///
-/// # Errors
-///
-/// If the file cannot be read, or has none.
-pub fn key(file: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
-    PrivateKeyDer::from_pem_slice(&read(file)?).map_err(|error| TlsError::new(file, &error))
-}
-
-/// The authorities in a file, to be trusted.
-///
-/// # Errors
-///
-/// As [`certificates`], and if one of them is invalid.
-pub fn authorities(file: &Path) -> Result<Arc<RootCertStore>, TlsError> {
-    let mut authorities = RootCertStore::empty();
-    for certificate in certificates(file)? {
-        authorities.add(certificate).map_err(|error| TlsError::new(file, &error))?;
-    }
-    Ok(Arc::new(authorities))
 }

@@ -186,7 +186,7 @@ async fn an_endpoint_that_nobody_listens_on_is_named() {
     let failure = request(&options, Kind::Read, async |_| Ok(())).await.expect_err("nobody listens");
     let text = failure.to_string();
     assert!(text.starts_with("Error: no endpoint answers\n  127.0.0.1:1: Connection refused"), "{text}");
-    assert!(text.contains("https://127.0.0.1:1: --cacert: it must name the authority"), "{text}");
+    assert!(text.contains("https://127.0.0.1:1: Connection refused"), "{text}");
     assert!(text.contains("tenure dev"), "{text}");
 }
 

@@ -100,7 +100,11 @@ async fn greet(
         prepare(&stream)?;
         let mut stream = match tls {
             None => Stream::Plain(stream),
-            Some(tls) => tls.accept(stream).await?,
+            Some(tls) => {
+                let stream = tls.accept(stream).await?;
+                tls.check_address(&stream, caller).await?;
+                stream
+            }
         };
         let guest = shake_hands(&mut stream, &mut decoder, &gate, &inputs).await?;
         Ok(guest.map(|guest| (stream, guest)))

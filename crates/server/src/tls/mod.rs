@@ -4,30 +4,29 @@
 //! A connection is checked twice: by the TLS handshake, which needs a certificate of a trusted authority, and then by
 //! [`Rules`], which know the names that are allowed and the certificates that were revoked.
 
+mod address;
 mod files;
-mod names;
 mod rules;
 mod settings;
 mod stream;
 
-use std::fmt;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use rustls::client::danger::ServerCertVerifier;
-use rustls::client::{Resumption, WebPkiServerVerifier};
+use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
-use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::server::NoServerSessionStorage;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ServerConfig};
 pub use tenure_tls::TlsError;
-use tenure_tls::{authorities, trust_anybody};
+use tenure_tls::{Verifier, in_words};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
-use self::files::{Identity, Stamp, stamps};
+use self::files::{Stamp, stamps};
 use self::rules::Rules;
 pub use self::settings::{TlsProtocol, TlsSettings};
 pub(crate) use self::stream::Stream;
-use crate::socket::{Door, Socket};
+use crate::socket::{Caller, Door, Socket};
 use crate::url::Url;
 
 /// One of the two ports: how it is encrypted, and how this member connects to such ports of others.
@@ -35,7 +34,7 @@ pub(crate) struct Tls {
     settings: TlsSettings,
     protocol: TlsProtocol,
     /// For a port that needs no files.
-    self_signed: Option<Identity>,
+    self_signed: Option<Arc<CertifiedKey>>,
     loaded: Mutex<Loaded>,
 }
 
@@ -66,7 +65,7 @@ impl Tls {
         hosts: Vec<String>,
     ) -> Result<Tls, TlsError> {
         let (settings, protocol) = (settings.clone(), protocol.clone());
-        let self_signed = settings.is_automatic().then(|| Identity::self_signed(hosts)).transpose()?;
+        let self_signed = settings.is_automatic().then(|| files::self_signed(hosts)).transpose()?;
         let stamps = stamps(&settings);
         let contents = Arc::new(Contents::read(&settings, &protocol, self_signed.as_ref())?);
         Ok(Tls { settings, protocol, self_signed, loaded: Mutex::new(Loaded { stamps, contents }) })
@@ -94,16 +93,27 @@ impl Tls {
     /// The server's side of a handshake.
     pub(crate) async fn accept(&self, stream: Socket) -> io::Result<Stream> {
         let contents = self.contents();
-        let stream = TlsAcceptor::from(contents.server.clone()).accept(stream).await?;
+        let stream = TlsAcceptor::from(contents.server.clone()).accept(stream).await.map_err(in_words)?;
         contents.rules.check(stream.get_ref().1.peer_certificates().unwrap_or_default())?;
         Ok(Stream::Encrypted(Box::new(TlsStream::Server(stream))))
+    }
+
+    /// Checks that an accepted connection comes from an address that its certificate names, if the settings ask for that.
+    pub(crate) async fn check_address(&self, stream: &Stream, caller: Caller) -> io::Result<()> {
+        match (stream.certificate(), caller) {
+            (Some(certificate), Caller::Address(from)) if self.settings.checks_address => {
+                address::check(&certificate, from.ip()).await
+            }
+            _ => Ok(()),
+        }
     }
 
     /// The client's side.
     async fn connect(&self, host: &str, stream: Socket) -> io::Result<Stream> {
         let contents = self.contents();
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        let stream = TlsConnector::from(contents.client.clone()).connect(name, stream).await?;
+        let stream =
+            TlsConnector::from(contents.client.clone()).connect(name, stream).await.map_err(in_words)?;
         contents.rules.check(stream.get_ref().1.peer_certificates().unwrap_or_default())?;
         Ok(Stream::Encrypted(Box::new(TlsStream::Client(stream))))
     }
@@ -122,48 +132,36 @@ impl Contents {
     fn read(
         settings: &TlsSettings,
         protocol: &TlsProtocol,
-        self_signed: Option<&Identity>,
+        self_signed: Option<&Arc<CertifiedKey>>,
     ) -> Result<Contents, TlsError> {
         let provider = Arc::new(protocol.provider()?);
         let (as_server, as_client) = match self_signed {
-            Some(identity) => (identity.copy(), identity.copy()),
+            Some(identity) => (identity.clone(), identity.clone()),
             None => (settings.server_identity()?, settings.client_identity()?),
         };
-        let authorities = settings.trusted_ca_file.as_deref().map(authorities).transpose()?;
-        let invalid = |error: &dyn fmt::Display| TlsError::new(&as_server.file, error);
-        let server = ServerConfig::builder_with_provider(provider.clone())
-            .with_protocol_versions(protocol.versions())
-            .map_err(|error| invalid(&error))?;
+        let authorities = settings.trusted_ca_file.as_deref().map(Verifier::of_file).transpose()?;
+        let invalid = |error: rustls::Error| TlsError::of_setting("TLS", &error.to_string());
+        let server = ServerConfig::builder_with_provider(provider.clone());
+        let server = server.with_protocol_versions(protocol.versions()).map_err(invalid)?;
         let server = match &authorities {
             None => server.with_no_client_auth(),
-            Some(authorities) => {
-                let verifier =
-                    WebPkiClientVerifier::builder_with_provider(authorities.clone(), provider.clone());
-                server.with_client_cert_verifier(verifier.build().map_err(|error| invalid(&error))?)
-            }
+            Some(authorities) => server.with_client_cert_verifier(authorities.clone()),
         };
-        let mut server = server
-            .with_single_cert(as_server.chain.clone(), as_server.key.clone_key())
-            .map_err(|error| invalid(&error))?;
+        let mut server = server.with_cert_resolver(Arc::new(SingleCertAndKey::from(as_server)));
         server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         if authorities.is_some() {
             // A client that continues an earlier session shows no certificate: one that has expired since would stay valid.
             server.session_storage = Arc::new(NoServerSessionStorage {});
             server.send_tls13_tickets = 0;
         }
-        let verifier: Arc<dyn ServerCertVerifier> = match authorities {
-            Some(authorities) => WebPkiServerVerifier::builder_with_provider(authorities, provider.clone())
-                .build()
-                .map_err(|error| invalid(&error))?,
-            None => trust_anybody(provider.clone()),
-        };
+        // Members that make up their certificates cannot verify each other's.
+        let otherwise = if self_signed.is_some() { Verifier::insecure } else { Verifier::of_system };
         let mut client = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(protocol.versions())
-            .map_err(|error| invalid(&error))?
+            .map_err(invalid)?
             .dangerous()
-            .with_custom_certificate_verifier(verifier)
-            .with_client_auth_cert(as_client.chain.clone(), as_client.key.clone_key())
-            .map_err(|error| TlsError::new(&as_client.file, &error))?;
+            .with_custom_certificate_verifier(authorities.unwrap_or_else(otherwise))
+            .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(as_client)));
         // The same for the other side's certificate.
         client.resumption = Resumption::disabled();
         Ok(Contents { server: Arc::new(server), client: Arc::new(client), rules: Rules::read(settings)? })

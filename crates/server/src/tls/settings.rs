@@ -2,13 +2,13 @@
 
 use std::fmt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use rustls::crypto::{CryptoProvider, ring};
+use rustls::sign::CertifiedKey;
 use rustls::version::{TLS12, TLS13};
 use rustls::{ALL_VERSIONS, CipherSuite, SupportedCipherSuite, SupportedProtocolVersion};
-use tenure_tls::TlsError;
-
-use super::files::Identity;
+use tenure_tls::{TlsError, identity};
 
 /// How one of the two ports is encrypted, and how this member identifies itself to such ports of others.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -21,7 +21,8 @@ pub struct TlsSettings {
     pub client_cert_file: Option<PathBuf>,
     /// Its key.
     pub client_key_file: Option<PathBuf>,
-    /// The authorities whose certificates are accepted (PEM). With them, every client needs a certificate.
+    /// The authorities whose certificates are accepted (PEM). With them, every client needs a certificate. Without them, other
+    /// servers need one of the system's CAs.
     pub trusted_ca_file: Option<PathBuf>,
     /// Whether every client needs a certificate. This and the next three need authorities.
     pub requires_certificate: bool,
@@ -31,6 +32,8 @@ pub struct TlsSettings {
     pub allowed_cns: Vec<String>,
     /// The host names or addresses of which a certificate must be for one; empty for any.
     pub allowed_hostnames: Vec<String>,
+    /// Whether a client must connect from an address that its certificate names.
+    pub checks_address: bool,
     /// Without a certificate, one is made up that nobody can check.
     pub makes_up_certificate: bool,
 }
@@ -74,17 +77,17 @@ impl TlsSettings {
         ]
     }
 
-    pub(super) fn server_identity(&self) -> Result<Identity, TlsError> {
+    pub(super) fn server_identity(&self) -> Result<Arc<CertifiedKey>, TlsError> {
         let (Some(certificate), Some(key)) = (&self.cert_file, &self.key_file) else {
             return Err(TlsError::of_setting("TLS", "a certificate and a key are needed, each in a file"));
         };
-        Identity::read(certificate, key)
+        identity(certificate, key)
     }
 
-    pub(super) fn client_identity(&self) -> Result<Identity, TlsError> {
+    pub(super) fn client_identity(&self) -> Result<Arc<CertifiedKey>, TlsError> {
         match (&self.client_cert_file, &self.client_key_file) {
             (None, None) => self.server_identity(),
-            (Some(certificate), Some(key)) => Identity::read(certificate, key),
+            (Some(certificate), Some(key)) => identity(certificate, key),
             _ => Err(TlsError::of_setting(
                 "TLS",
                 "a certificate for clients needs a key, and a key a certificate",

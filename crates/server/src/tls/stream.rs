@@ -4,10 +4,10 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use tenure_tls::Certificate;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsStream;
 
-use super::names::common_name;
 use crate::socket::Socket;
 
 /// A connection of clients or members.
@@ -22,10 +22,10 @@ impl Stream {
         matches!(self, Stream::Encrypted(_))
     }
 
-    /// The common name in the other side's certificate, if it has shown one.
-    pub(crate) fn common_name(&self) -> Option<String> {
+    /// The other side's certificate, if it has shown one.
+    pub(crate) fn certificate(&self) -> Option<Certificate> {
         let Stream::Encrypted(stream) = self else { return None };
-        common_name(stream.get_ref().1.peer_certificates()?.first()?)
+        Certificate::parse(stream.get_ref().1.peer_certificates()?.first()?).ok()
     }
 }
 

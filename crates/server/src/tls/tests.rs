@@ -105,8 +105,9 @@ fn who_needs_a_certificate_shows_it_on_every_connection() {
         for (settings, second) in
             [(&without_authority, HandshakeKind::Resumed), (&with_authority, HandshakeKind::Full)]
         {
-            let Contents { server, client, .. } =
-                Contents::read(settings, &protocol, None).expect("valid files");
+            let Contents { server, .. } = Contents::read(settings, &protocol, None).expect("valid files");
+            let Contents { client, .. } =
+                Contents::read(&with_authority, &protocol, None).expect("valid files");
             // A client that continues earlier sessions where it can, unlike a member.
             let mut eager = ClientConfig::clone(&client);
             eager.resumption = Resumption::in_memory_sessions(8);

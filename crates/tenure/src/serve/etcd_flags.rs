@@ -136,7 +136,7 @@ pub(crate) const FLAGS: &[EtcdFlag] = &[
     flag("peer-cert-allowed-hostname", Kind::Text, Effect::Ours),
     flag("cipher-suites", Kind::Text, Effect::Ours),
     // A member's certificate is accepted from any address.
-    flag("peer-skip-client-san-verification", Kind::Bool, Effect::None),
+    flag("peer-skip-client-san-verification", Kind::Bool, Effect::Ours),
     flag("tls-min-version", Kind::Word(TLS_VERSIONS), Effect::Ours),
     flag("tls-max-version", Kind::Word(TLS_VERSIONS), Effect::Ours),
     flag("cors", Kind::Text, Effect::Ours),

@@ -52,7 +52,7 @@ pub(crate) struct TlsArguments {
     /// Every member needs a certificate of --peer-trusted-ca-file
     #[arg(long)]
     peer_client_cert_auth: bool,
-    /// Authorities of the members' certificates (PEM); with it, every member needs one
+    /// CAs of the members' certificates (PEM); with it, every member needs one [default: the system's, for outgoing connections]
     #[arg(long, value_name = "FILE", default_value = "", hide_default_value = true)]
     peer_trusted_ca_file: String,
     /// Revoked certificates of members (DER or PEM)
@@ -64,6 +64,9 @@ pub(crate) struct TlsArguments {
     /// Host names of which a member's certificate must have one, separated by commas
     #[arg(long, value_name = "HOSTS", default_value = "", hide_default_value = true)]
     peer_cert_allowed_hostname: String,
+    /// Accept a member from an address that its certificate does not name, as behind NAT
+    #[arg(long)]
+    peer_skip_client_san_verification: bool,
     /// Encrypt the port for members with certificates that nobody can check
     #[arg(long)]
     peer_auto_tls: bool,
@@ -99,6 +102,7 @@ impl TlsArguments {
             crl_file: file(&self.client_crl_file),
             allowed_cns: Vec::new(),
             allowed_hostnames: names(&self.client_cert_allowed_hostname),
+            checks_address: false,
             makes_up_certificate: self.auto_tls,
         }
     }
@@ -115,6 +119,7 @@ impl TlsArguments {
             crl_file: file(&self.peer_crl_file),
             allowed_cns: names(&self.peer_cert_allowed_cn),
             allowed_hostnames: names(&self.peer_cert_allowed_hostname),
+            checks_address: !self.peer_skip_client_san_verification,
             makes_up_certificate: self.peer_auto_tls,
         }
     }

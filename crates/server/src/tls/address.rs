@@ -1,0 +1,72 @@
+//! Whether a peer connects from an address that its certificate names, as etcd requires.
+
+use std::io;
+use std::net::IpAddr;
+
+use tenure_tls::Certificate;
+
+/// Succeeds if the certificate has the address, a name that resolves to it, or one that it resolves to; or no names at all.
+pub(super) async fn check(certificate: &Certificate, address: IpAddr) -> io::Result<()> {
+    let address = address.to_canonical();
+    let names: Vec<String> = certificate.dns_names().map(str::to_ascii_lowercase).collect();
+    let names_nothing = names.is_empty() && certificate.addresses().next().is_none();
+    if names_nothing || certificate.is_for(&address.to_string()) {
+        return Ok(());
+    }
+    // The lookups run side by side: a certificate often has names that no resolver here answers for.
+    let mut lookups = tokio::task::JoinSet::new();
+    for name in names.iter().filter(|name| !name.starts_with("*.")).cloned() {
+        lookups.spawn(async move {
+            let found = tokio::net::lookup_host((name, 0)).await;
+            found.into_iter().flatten().any(|found| found.ip().to_canonical() == address)
+        });
+    }
+    if !names.is_empty() {
+        let is_named = move |host: String| names.iter().any(|name| covers(name, &host));
+        lookups.spawn_blocking(move || dns_lookup::lookup_addr(&address).is_ok_and(is_named));
+    }
+    while let Some(is_found) = lookups.join_next().await {
+        if is_found.unwrap_or(false) {
+            return Ok(());
+        }
+    }
+    let why = format!(
+        "the peer's certificate has no name or IP address for {address}, from which it connects \
+         (--peer-skip-client-san-verification skips this check)"
+    );
+    Err(io::Error::new(io::ErrorKind::PermissionDenied, why))
+}
+
+/// Here a wildcard stands for any number of labels, as in etcd: the name of a pod in Kubernetes has one more than those
+/// that certificates are usually made for.
+fn covers(name: &str, host: &str) -> bool {
+    let host = host.trim_end_matches('.').to_ascii_lowercase();
+    match name.strip_prefix('*').filter(|domain| domain.starts_with('.')) {
+        Some(domain) => host.ends_with(domain),
+        None => host == name,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_peer_needs_its_address_or_a_name_of_it() {
+        let loopback = IpAddr::from([127, 0, 0, 1]);
+        for (names, is_accepted) in [
+            (&[][..], true),
+            (&["127.0.0.1"], true),
+            (&["192.0.2.1", "localhost"], true),
+            (&["192.0.2.1"], false),
+            (&["*.example.invalid"], false),
+        ] {
+            let made =
+                rcgen::generate_simple_self_signed(names.iter().map(|&name| name.into()).collect::<Vec<_>>());
+            let certificate =
+                Certificate::parse(made.expect("a certificate").cert.der()).expect("it is valid");
+            assert_eq!(check(&certificate, loopback).await.is_ok(), is_accepted, "{names:?}");
+        }
+        assert!(covers("*.etcd.svc", "n1.peers.ETCD.svc.") && !covers("*.etcd.svc", "etcd.svc"));
+    }
+}

@@ -1,0 +1,220 @@
+//! A parsed X.509 certificate (RFC 5280), with the fields that Go's `crypto/x509` verifies. Its bytes may come from anybody.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
+
+use x509_parser::asn1_rs::{Any, Tag};
+use x509_parser::prelude::{
+    FromDer, GeneralName, GeneralSubtree, ParsedExtension, X509Certificate, X509Extension, X509Version,
+};
+
+use crate::names::{Constraint, Name};
+use crate::public_key::{Algorithm, PublicKey};
+
+/// A certificate of version 1 or 3.
+#[derive(Clone, Debug)]
+pub struct Certificate {
+    pub(crate) der: Vec<u8>,
+    /// The signed part.
+    pub(crate) signed: Vec<u8>,
+    pub(crate) signature: Vec<u8>,
+    /// The error names an algorithm that is not accepted. That does not matter in a trusted certificate.
+    pub(crate) algorithm: Result<Algorithm, String>,
+    pub(crate) issuer: Vec<u8>,
+    pub(crate) subject: Vec<u8>,
+    /// The subject as text, for messages.
+    pub(crate) shown: String,
+    pub(crate) key: Result<PublicKey, String>,
+    /// In seconds since 1970.
+    pub(crate) valid_s: RangeInclusive<i64>,
+    pub(crate) is_version_3: bool,
+    pub(crate) extensions: Extensions,
+    serial_number: Vec<u8>,
+    common_name: Option<String>,
+}
+
+/// What the extensions say. A missing one restricts nothing.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Extensions {
+    /// None without basic constraints.
+    pub(crate) is_ca: Option<bool>,
+    pub(crate) max_intermediates: Option<u32>,
+    pub(crate) may_sign_certificates: Option<bool>,
+    /// Whether it is for servers, and whether for clients.
+    pub(crate) purposes: Option<(bool, bool)>,
+    pub(crate) names: Vec<Name>,
+    pub(crate) permitted: Vec<Constraint>,
+    pub(crate) excluded: Vec<Constraint>,
+    /// The OID of a critical extension that is not understood.
+    pub(crate) unhandled: Option<String>,
+}
+
+impl Certificate {
+    /// Parses DER. The error is a sentence.
+    pub fn parse(der: &[u8]) -> Result<Certificate, String> {
+        let (rest, parsed) = X509Certificate::from_der(der)
+            .map_err(|error| format!("it is not a valid certificate ({error})"))?;
+        if !rest.is_empty() || parsed.signature_algorithm != parsed.tbs_certificate.signature {
+            return Err("it is not a valid certificate".to_owned());
+        }
+        if parsed.raw_serial().first().is_some_and(|&byte| byte >= 0x80) {
+            return Err("the certificate has a negative serial number".to_owned());
+        }
+        // Of several common names Go takes the last, the most specific one: `CN=Users, CN=ann` is ann.
+        let common_name = parsed.subject().iter_common_name().last().map(|name| text(name.attr_value()));
+        let is_version_3 = parsed.version() == X509Version::V3;
+        let validity = parsed.validity();
+        Ok(Certificate {
+            der: der.to_vec(),
+            signed: parsed.tbs_certificate.as_ref().to_vec(),
+            signature: parsed.signature_value.data.to_vec(),
+            algorithm: Algorithm::of_certificate(&parsed.signature_algorithm),
+            issuer: parsed.issuer().as_raw().to_vec(),
+            subject: parsed.subject().as_raw().to_vec(),
+            shown: parsed.subject().to_string(),
+            key: PublicKey::of_info(parsed.public_key()),
+            valid_s: validity.not_before.timestamp()..=validity.not_after.timestamp(),
+            is_version_3,
+            extensions: Extensions::parse(if is_version_3 { parsed.extensions() } else { &[] })?,
+            serial_number: parsed.raw_serial().to_vec(),
+            common_name: common_name.transpose()?,
+        })
+    }
+
+    /// The common name of the subject, which etcd takes for the name of a user.
+    pub fn common_name(&self) -> Option<&str> {
+        self.common_name.as_deref()
+    }
+
+    /// The serial number, as the content of a DER integer.
+    pub fn serial_number(&self) -> &[u8] {
+        &self.serial_number
+    }
+
+    /// The DNS names among the subject alternative names, including wildcards.
+    pub fn dns_names(&self) -> impl Iterator<Item = &str> {
+        self.extensions
+            .names
+            .iter()
+            .filter_map(|name| if let Name::Dns(name) = name { Some(&**name) } else { None })
+    }
+
+    /// The IP addresses among them.
+    pub fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.extensions.names.iter().filter_map(|name| if let Name::Ip(ip) = name { Some(*ip) } else { None })
+    }
+
+    /// Whether it is for this host name or IP address. The common name does not count.
+    pub fn is_for(&self, host: &str) -> bool {
+        self.extensions.names.iter().any(|name| name.matches(host))
+    }
+}
+
+/// A directory string (RFC 5280, §4.1.2.4), decoded by its type.
+fn text(value: &Any<'_>) -> Result<String, String> {
+    let bytes = value.data;
+    let text = match value.tag() {
+        Tag::Utf8String => String::from_utf8(bytes.to_vec()).ok(),
+        Tag::PrintableString | Tag::Ia5String | Tag::NumericString if bytes.is_ascii() => {
+            String::from_utf8(bytes.to_vec()).ok()
+        }
+        Tag::T61String => Some(bytes.iter().copied().map(char::from).collect()),
+        Tag::BmpString if bytes.len().is_multiple_of(2) => {
+            let units = bytes.strip_suffix(&[0, 0]).unwrap_or(bytes).chunks(2);
+            units.map(|unit| char::from_u32(u32::from(unit[0]) << 8 | u32::from(unit[1]))).collect()
+        }
+        _ => None,
+    };
+    text.ok_or_else(|| "the certificate's common name is not valid text".to_owned())
+}
+
+impl Extensions {
+    fn parse(all: &[X509Extension<'_>]) -> Result<Extensions, String> {
+        let (mut found, mut seen) = (Extensions::default(), BTreeSet::new());
+        for extension in all {
+            let id = extension.oid.to_id_string();
+            let is_understood = found.take(&id, extension.parsed_extension());
+            let Some(is_understood) = is_understood.filter(|_| seen.insert(id.clone())) else {
+                return Err(format!("the certificate's extension {id} is invalid or repeated"));
+            };
+            if extension.critical && !is_understood {
+                found.unhandled = Some(id);
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns whether all of an extension was understood; none if it is invalid.
+    fn take(&mut self, id: &str, extension: &ParsedExtension<'_>) -> Option<bool> {
+        /// Key usage, alternative names, basic constraints, name constraints, extended key usage.
+        const RESTRICTING: [&str; 5] = ["2.5.29.15", "2.5.29.17", "2.5.29.19", "2.5.29.30", "2.5.29.37"];
+        match extension {
+            ParsedExtension::BasicConstraints(it) => {
+                (self.is_ca, self.max_intermediates) = (Some(it.ca), it.path_len_constraint);
+            }
+            ParsedExtension::KeyUsage(it) => {
+                self.may_sign_certificates = (it.flags != 0).then(|| it.key_cert_sign());
+            }
+            ParsedExtension::ExtendedKeyUsage(it) => {
+                self.purposes = Some((it.any || it.server_auth, it.any || it.client_auth));
+            }
+            ParsedExtension::SubjectAlternativeName(it) => {
+                for name in &it.general_names {
+                    self.names.extend(alternative_name(name).ok()?);
+                }
+                return Some(!self.names.is_empty());
+            }
+            ParsedExtension::NameConstraints(it) => {
+                let permitted = constraints(it.permitted_subtrees.as_deref(), &mut self.permitted)?;
+                return Some(constraints(it.excluded_subtrees.as_deref(), &mut self.excluded)? && permitted);
+            }
+            // Policies decide nothing as long as the verifier asks for none.
+            ParsedExtension::CertificatePolicies(_)
+            | ParsedExtension::PolicyMappings(_)
+            | ParsedExtension::PolicyConstraints(_)
+            | ParsedExtension::InhibitAnyPolicy(_)
+            | ParsedExtension::CRLDistributionPoints(_) => {}
+            _ => return (!RESTRICTING.contains(&id)).then_some(false),
+        }
+        Some(true)
+    }
+}
+
+/// None for a kind of name that is not verified.
+fn alternative_name(name: &GeneralName<'_>) -> Result<Option<Name>, ()> {
+    Ok(Some(match *name {
+        GeneralName::DNSName(name) if name.is_ascii() => Name::Dns(name.to_owned()),
+        GeneralName::RFC822Name(name) => Name::Email(name.to_owned()),
+        GeneralName::URI(name) => Name::Uri(name.to_owned()),
+        GeneralName::IPAddress(bytes) => Name::Ip(address(bytes).ok_or(())?),
+        GeneralName::DNSName(_) | GeneralName::Invalid(..) => return Err(()),
+        _ => return Ok(None),
+    }))
+}
+
+fn address(bytes: &[u8]) -> Option<IpAddr> {
+    <[u8; 4]>::try_from(bytes)
+        .map(IpAddr::from)
+        .or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
+        .ok()
+}
+
+/// Adds name constraints to a list. Returns whether all are of known kinds; none if one is invalid.
+fn constraints(subtrees: Option<&[GeneralSubtree<'_>]>, list: &mut Vec<Constraint>) -> Option<bool> {
+    let mut are_known = true;
+    for subtree in subtrees.unwrap_or_default() {
+        match subtree.base {
+            GeneralName::DNSName(domain) => list.push(Constraint::Dns(domain.to_owned())),
+            GeneralName::RFC822Name(domain) => list.push(Constraint::Email(domain.to_owned())),
+            GeneralName::URI(domain) => list.push(Constraint::Uri(domain.to_owned())),
+            GeneralName::IPAddress(bytes) => {
+                let (network, mask) = bytes.split_at(bytes.len() / 2);
+                list.push(Constraint::Ip { network: address(network)?, mask: address(mask)? });
+            }
+            GeneralName::Invalid(..) => return None,
+            _ => are_known = false,
+        }
+    }
+    Some(are_known)
+}

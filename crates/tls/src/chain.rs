@@ -1,0 +1,124 @@
+//! Finds a chain from a certificate to a trusted one (RFC 5280, §6), by the rules of Go's `crypto/x509`.
+//!
+//! Unlike on the public web, a certificate of version 1 is accepted, a CA may be a server or a client too, and a certificate
+//! that is itself trusted needs no issuer. A trusted certificate has to be valid like any other.
+
+use crate::certificate::Certificate;
+
+/// How many signatures are checked for one chain, as in Go. The other side chooses the intermediates.
+const MAX_SIGNATURES: usize = 100;
+
+/// What a certificate is presented for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Purpose {
+    Server,
+    Client,
+}
+
+/// The search for a chain.
+pub(crate) struct Search<'a> {
+    pub(crate) trusted: &'a [Certificate],
+    pub(crate) intermediates: &'a [Certificate],
+    pub(crate) purpose: Purpose,
+    /// In seconds since 1970.
+    pub(crate) now_s: i64,
+}
+
+impl<'a> Search<'a> {
+    /// Succeeds if there is a valid chain. The error is a sentence.
+    pub(crate) fn verify(&self, leaf: &'a Certificate) -> Result<(), String> {
+        self.check(leaf)?;
+        if self.trusted.iter().any(|trusted| trusted.der == leaf.der) {
+            return Ok(());
+        }
+        self.extend(&mut vec![leaf], &mut 0)
+    }
+
+    /// Tries each possible issuer of the chain's last certificate.
+    fn extend(&self, chain: &mut Vec<&'a Certificate>, signatures: &mut usize) -> Result<(), String> {
+        let child = *chain.last().expect("a chain begins with its leaf");
+        let trusted = self.trusted.iter().map(|issuer| (issuer, true));
+        let candidates = trusted.chain(self.intermediates.iter().map(|issuer| (issuer, false)));
+        let mut first_error = None;
+        for (issuer, is_trusted) in candidates.filter(|(issuer, _)| issuer.subject == child.issuer) {
+            if chain.iter().any(|known| known.der == issuer.der) {
+                continue;
+            }
+            *signatures += 1;
+            if *signatures > MAX_SIGNATURES {
+                return Err("there are too many possible chains of certificates".to_owned());
+            }
+            let mut result = self.check_issuer(issuer, is_trusted, chain);
+            if result.is_ok() && !is_trusted {
+                chain.push(issuer);
+                result = self.extend(chain, signatures);
+                chain.pop();
+            }
+            match result {
+                Ok(()) => return Ok(()),
+                Err(why) => drop(first_error.get_or_insert(why)),
+            }
+        }
+        Err(first_error.unwrap_or_else(|| about(child, "is signed by an unknown authority")))
+    }
+
+    /// What holds for every certificate of a chain.
+    fn check(&self, certificate: &Certificate) -> Result<(), String> {
+        let fail = |why: &str| Err(about(certificate, why));
+        if let Some(id) = &certificate.extensions.unhandled {
+            return fail(&format!("has the unknown critical extension {id}"));
+        }
+        if self.now_s < *certificate.valid_s.start() {
+            return fail("is not valid yet");
+        }
+        if self.now_s > *certificate.valid_s.end() {
+            return fail("has expired");
+        }
+        match (self.purpose, certificate.extensions.purposes) {
+            (Purpose::Server, Some((false, _))) => {
+                fail("is not for servers: its extended key usage lacks serverAuth")
+            }
+            (Purpose::Client, Some((_, false))) => {
+                fail("is not for clients: its extended key usage lacks clientAuth")
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether a certificate has issued the last one of a chain, and may certify all of it.
+    fn check_issuer(
+        &self,
+        issuer: &Certificate,
+        is_trusted: bool,
+        chain: &[&Certificate],
+    ) -> Result<(), String> {
+        let (child, says) = (chain[chain.len() - 1], &issuer.extensions);
+        let fail = |why: &str| Err(about(issuer, why));
+        let algorithm =
+            child.algorithm.as_ref().map_err(|name| about(child, &format!("is signed with {name}")))?;
+        let key = issuer.key.as_ref().map_err(|why| about(issuer, &format!("cannot be used: {why}")))?;
+        if !key.has_signed(*algorithm, &child.signed, &child.signature) {
+            return Err(about(child, "is signed by an unknown authority"));
+        }
+        // Version 1 cannot say that it is a CA. Only the operator can, by trusting it.
+        let is_ca = says.is_ca.unwrap_or(is_trusted && !issuer.is_version_3);
+        if !is_ca || says.may_sign_certificates == Some(false) {
+            return fail("has signed another one, but is not a CA");
+        }
+        if says.max_intermediates.is_some_and(|max| chain.len() - 1 > max as usize) {
+            return fail("allows fewer intermediate CAs than the chain has");
+        }
+        let mut names = chain.iter().flat_map(|below| &below.extensions.names);
+        if let Some(name) = names.find(|name| !name.is_allowed(&says.permitted, &says.excluded)) {
+            return fail(&format!("has name constraints that forbid {name:?}"));
+        }
+        self.check(issuer)
+    }
+}
+
+fn about(certificate: &Certificate, what: &str) -> String {
+    format!("the certificate {:?} {what}", certificate.shown)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,93 @@
+//! Chains that are accepted and refused. `tests/clients/certificates` compares many more with etcd.
+
+use rcgen::{
+    BasicConstraints, CertificateParams, CustomExtension, DnType, ExtendedKeyUsagePurpose, GeneralSubtree,
+    IsCa, Issuer, KeyPair, KeyUsagePurpose, NameConstraints, date_time_ymd,
+};
+
+use super::*;
+
+/// 2027.
+const NOW_S: i64 = 1_800_000_000;
+
+type Change = fn(&mut CertificateParams);
+
+/// A root, an intermediate and a leaf, each changed by a function.
+fn chain(changes: [Change; 3]) -> Vec<Certificate> {
+    let mut issuer: Option<Issuer<'_, KeyPair>> = None;
+    let mut chain = Vec::new();
+    for (name, change) in ["root", "intermediate", "leaf"].into_iter().zip(changes) {
+        let mut parameters = CertificateParams::new([format!("{name}.example.org")]).expect("a name");
+        parameters.distinguished_name.push(DnType::CommonName, name);
+        parameters.is_ca =
+            if name == "leaf" { IsCa::NoCa } else { IsCa::Ca(BasicConstraints::Unconstrained) };
+        change(&mut parameters);
+        let key = KeyPair::generate().expect("a key");
+        let signed =
+            issuer.map_or_else(|| parameters.self_signed(&key), |issuer| parameters.signed_by(&key, &issuer));
+        chain.push(Certificate::parse(signed.expect("a certificate").der()).expect("it is valid"));
+        issuer = Some(Issuer::new(parameters, key));
+    }
+    chain
+}
+
+fn verify(trusted: &[Certificate], intermediates: &[Certificate], leaf: &Certificate) -> Result<(), String> {
+    Search { trusted, intermediates, purpose: Purpose::Client, now_s: NOW_S }.verify(leaf)
+}
+
+#[test]
+fn each_certificate_of_a_chain_restricts_it() {
+    let same: Change = |_| ();
+    let expired: Change = |it| it.not_after = date_time_ymd(2020, 1, 1);
+    let for_servers: Change = |it| it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    let constrained: Change = |it| {
+        let permitted_subtrees = vec![GeneralSubtree::DnsName("intermediate.example.org".into())];
+        it.name_constraints = Some(NameConstraints { permitted_subtrees, excluded_subtrees: Vec::new() });
+    };
+    let critical: Change = |it| {
+        let mut extension = CustomExtension::from_oid_content(&[1, 2, 3], vec![5, 0]);
+        extension.set_criticality(true);
+        it.custom_extensions.push(extension);
+    };
+    let cases: [([Change; 3], Option<&str>); 14] = [
+        ([same, same, same], None),
+        ([same, same, |it| it.is_ca = IsCa::Ca(BasicConstraints::Unconstrained)], None),
+        ([same, same, expired], Some("has expired")),
+        ([expired, same, same], Some("has expired")),
+        ([same, |it| it.not_before = date_time_ymd(2030, 1, 1), same], Some("not valid yet")),
+        ([same, same, for_servers], Some("lacks clientAuth")),
+        ([same, for_servers, same], Some("lacks clientAuth")),
+        ([same, |it| it.is_ca = IsCa::ExplicitNoCa, same], Some("is not a CA")),
+        ([same, |it| it.is_ca = IsCa::NoCa, same], Some("is not a CA")),
+        ([|it| it.is_ca = IsCa::NoCa, same, same], Some("is not a CA")),
+        ([same, |it| it.key_usages = vec![KeyUsagePurpose::CrlSign], same], Some("is not a CA")),
+        (
+            [|it| it.is_ca = IsCa::Ca(BasicConstraints::Constrained(0)), same, same],
+            Some("fewer intermediate"),
+        ),
+        ([constrained, same, same], Some("name constraints")),
+        ([same, same, critical], Some("critical extension 1.2.3")),
+    ];
+    for (number, (changes, expected)) in cases.into_iter().enumerate() {
+        let chain = chain(changes);
+        match (verify(&chain[..1], &chain[1..2], &chain[2]), expected) {
+            (Ok(()), None) => {}
+            (Err(why), Some(expected)) if why.contains(expected) => {}
+            (result, _) => panic!("case {number}: {result:?}, not {expected:?}"),
+        }
+    }
+}
+
+#[test]
+fn a_name_alone_links_nothing_and_any_certificate_can_be_trusted() {
+    let [one, other] = [(), ()].map(|()| chain([|_| (); 3]));
+    let unknown = |result: Result<(), String>| result.is_err_and(|why| why.contains("unknown authority"));
+    assert!(unknown(verify(&other[..1], &one, &one[2])), "the root that it brings along does not count");
+    assert!(unknown(verify(&one[..1], &other[1..2], &one[2])));
+    assert!(unknown(verify(&one[..1], &[], &one[2])));
+    assert_eq!(verify(&one[..1], &[other[1].clone(), one[1].clone()], &one[2]), Ok(()));
+    assert_eq!(verify(&one[1..2], &[], &one[2]), Ok(()));
+    assert_eq!(verify(&one[2..], &[], &one[2]), Ok(()));
+    let many = vec![other[1].clone(); 2 * MAX_SIGNATURES];
+    assert!(verify(&one[..1], &many, &one[2]).is_err_and(|why| why.contains("too many")));
+}

@@ -1,0 +1,101 @@
+//! Certificates, keys and revocation lists from files. Each error names the file that is at fault.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+
+use rustls::sign::{CertifiedKey, SigningKey};
+use x509_parser::pem::Pem;
+use x509_parser::prelude::{CertificateRevocationList, FromDer};
+
+use crate::{Certificate, PublicKey, TlsError, private_key};
+
+/// The contents of a file.
+pub fn read(file: &Path) -> Result<Vec<u8>, TlsError> {
+    fs::read(file).map_err(|error| TlsError::new(file, &error))
+}
+
+/// The PEM blocks of a file. Text around them, in any encoding, is ignored.
+fn blocks(file: &Path, bytes: &[u8]) -> Result<Vec<Pem>, TlsError> {
+    let text = String::from_utf8_lossy(bytes);
+    if text.contains("Proc-Type: 4,ENCRYPTED") || text.contains("BEGIN ENCRYPTED PRIVATE KEY") {
+        return Err(TlsError::new(file, &"the key in it is encrypted with a password"));
+    }
+    let mut blocks = Vec::new();
+    for (start, begin) in text.match_indices("-----BEGIN ") {
+        let invalid =
+            |why: &dyn std::fmt::Display| TlsError::new(file, &format!("it is not valid PEM ({why})"));
+        let Some(block) = Pem::iter_from_buffer(text[start..].as_bytes()).next() else { continue };
+        // The library keeps only the first word of a label.
+        let label = text[start + begin.len()..].split("-----").next().unwrap_or_default().to_owned();
+        blocks.push(Pem { label, ..block.map_err(|error| invalid(&error))? });
+    }
+    Ok(blocks)
+}
+
+/// All certificates of a file, at least one.
+pub(crate) fn certificates(file: &Path) -> Result<Vec<Certificate>, TlsError> {
+    let blocks = blocks(file, &read(file)?)?.into_iter().filter(|block| block.label == "CERTIFICATE");
+    let all: Result<Vec<_>, _> = blocks.map(|block| Certificate::parse(&block.contents)).collect();
+    let all = all.map_err(|why| TlsError::new(file, &why))?;
+    if all.is_empty() { Err(TlsError::new(file, &"there is no PEM certificate in it")) } else { Ok(all) }
+}
+
+/// The first private key in a file, and its public half.
+pub fn read_private_key(file: &Path) -> Result<(Arc<dyn SigningKey>, PublicKey), TlsError> {
+    let block = blocks(file, &read(file)?)?.into_iter().find(|block| block.label.ends_with("PRIVATE KEY"));
+    let block = block.ok_or_else(|| TlsError::new(file, &"there is no PEM private key in it"))?;
+    let unsupported =
+        "the key is invalid, or none of RSA with 2048 to 4096 bits, P-256, P-384, P-521 and Ed25519";
+    let key = private_key::load(&block.contents).ok_or_else(|| TlsError::new(file, &unsupported))?;
+    let public = PublicKey::parse(&key.public_key().expect("all our keys have one"));
+    Ok((key, public.map_err(|why| TlsError::new(file, &why))?))
+}
+
+/// The first public key in a file: by itself, or in a certificate.
+pub fn read_public_key(file: &Path) -> Result<PublicKey, TlsError> {
+    let parse = |block: &Pem| match block.label.as_str() {
+        "CERTIFICATE" => Some(Certificate::parse(&block.contents).and_then(|certificate| certificate.key)),
+        "PUBLIC KEY" | "RSA PUBLIC KEY" => Some(
+            PublicKey::parse(&block.contents)
+                .or_else(|why| PublicKey::of_rsa(&block.contents).map_err(|_| why)),
+        ),
+        _ => None,
+    };
+    let key = blocks(file, &read(file)?)?.iter().find_map(parse);
+    key.unwrap_or_else(|| Err("there is no PEM public key in it".to_owned()))
+        .map_err(|why| TlsError::new(file, &why))
+}
+
+/// A certificate, followed by its intermediates, with its key.
+pub fn identity(certificate_file: &Path, key_file: &Path) -> Result<Arc<CertifiedKey>, TlsError> {
+    let chain = certificates(certificate_file)?;
+    let certified = chain[0].key.as_ref().map_err(|why| TlsError::new(certificate_file, why))?;
+    let (key, public) = read_private_key(key_file)?;
+    if public != *certified {
+        let why = format!("the key does not match the first certificate in {}", certificate_file.display());
+        return Err(TlsError::new(key_file, &why));
+    }
+    Ok(Arc::new(CertifiedKey::new(
+        chain.into_iter().map(|certificate| certificate.der.into()).collect(),
+        key,
+    )))
+}
+
+/// The [serial numbers](Certificate::serial_number) in the revocation lists of a file: one in DER, or any number in PEM.
+pub fn revoked_serial_numbers(file: &Path) -> Result<BTreeSet<Vec<u8>>, TlsError> {
+    let bytes = read(file)?;
+    let lists = blocks(file, &bytes)?.into_iter().filter(|block| block.label == "X509 CRL");
+    let mut lists: Vec<Vec<u8>> = lists.map(|block| block.contents).collect();
+    if lists.is_empty() {
+        lists.push(bytes);
+    }
+    let mut numbers = BTreeSet::new();
+    for list in &lists {
+        let invalid = |_| TlsError::new(file, &"it is not a valid certificate revocation list");
+        let (_, list) = CertificateRevocationList::from_der(list).map_err(invalid)?;
+        numbers.extend(list.iter_revoked_certificates().map(|revoked| revoked.raw_serial().to_vec()));
+    }
+    Ok(numbers)
+}

@@ -1,0 +1,163 @@
+//! Subject alternative names: which hosts they match, and which of them a CA's name constraints allow.
+
+use std::net::IpAddr;
+
+/// A subject alternative name.
+#[derive(Clone, Debug)]
+pub(crate) enum Name {
+    Dns(String),
+    Ip(IpAddr),
+    Email(String),
+    Uri(String),
+}
+
+/// A set of names of one kind (RFC 5280, §4.2.1.10).
+#[derive(Clone, Debug)]
+pub(crate) enum Constraint {
+    Dns(String),
+    Ip { network: IpAddr, mask: IpAddr },
+    Email(String),
+    Uri(String),
+}
+
+impl Name {
+    /// Whether it stands for this host name or IP address. As in Go, a wildcard is the whole first label, and needs only one
+    /// more: `*.etcd` is common in container networks.
+    pub(crate) fn matches(&self, host: &str) -> bool {
+        let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+        match (self, bare.parse::<IpAddr>()) {
+            (Name::Ip(own), Ok(address)) => own.to_canonical() == address.to_canonical(),
+            (Name::Dns(pattern), Err(_)) => {
+                let name = host.strip_suffix('.').unwrap_or(host);
+                let domain = pattern.strip_prefix("*.");
+                if !is_host_name(name) || !is_host_name(domain.unwrap_or(pattern)) {
+                    return !name.is_empty() && pattern.eq_ignore_ascii_case(host);
+                }
+                match domain {
+                    Some(domain) => {
+                        name.split_once('.').is_some_and(|(_, rest)| rest.eq_ignore_ascii_case(domain))
+                    }
+                    None => pattern.eq_ignore_ascii_case(name),
+                }
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether a CA with these constraints may certify it. Constraints on other kinds of names do not concern it.
+    pub(crate) fn is_allowed(&self, permitted: &[Constraint], excluded: &[Constraint]) -> bool {
+        let mut permits = permitted.iter().filter_map(|it| self.is_in(it, false)).peekable();
+        let is_permitted = permits.peek().is_none() || permits.any(|is_in| is_in);
+        is_permitted && !excluded.iter().any(|it| self.is_in(it, true) == Some(true))
+    }
+
+    /// None if the constraint is of another kind. A name that lies partly in it, or cannot be read, is in an exclusion and
+    /// not in a permission.
+    fn is_in(&self, constraint: &Constraint, is_exclusion: bool) -> Option<bool> {
+        Some(match (self, constraint) {
+            (Name::Dns(name), Constraint::Dns(domain)) => {
+                let is_partly_in = name.starts_with("*.") && self.matches(domain);
+                is_under(name, domain) || is_exclusion && is_partly_in
+            }
+            (Name::Ip(address), Constraint::Ip { network, mask }) => match (address, network, mask) {
+                (IpAddr::V4(it), IpAddr::V4(network), IpAddr::V4(mask)) => it & mask == network & mask,
+                (IpAddr::V6(it), IpAddr::V6(network), IpAddr::V6(mask)) => it & mask == network & mask,
+                _ => is_exclusion && address.to_canonical() != *address,
+            },
+            (Name::Email(name), Constraint::Email(mailbox)) if mailbox.contains('@') => {
+                name.eq_ignore_ascii_case(mailbox)
+            }
+            (Name::Email(name), Constraint::Email(domain)) => {
+                name.rsplit_once('@').map_or(is_exclusion, |(_, host)| is_under(host, domain))
+            }
+            (Name::Uri(uri), Constraint::Uri(domain)) => {
+                host_of(uri).map_or(is_exclusion, |host| is_under(host, domain))
+            }
+            _ => return None,
+        })
+    }
+}
+
+/// Go's rule, which allows underscores.
+fn is_host_name(name: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
+    name.split('.').all(|label| !label.is_empty() && !label.starts_with('-') && label.bytes().all(is_allowed))
+}
+
+/// Whether a name is a domain or below it. A domain that begins with a dot stands only for the names below it.
+fn is_under(name: &str, domain: &str) -> bool {
+    let (name, domain) = (name.to_ascii_lowercase(), domain.to_ascii_lowercase());
+    let Some(before) = name.trim_end_matches('.').strip_suffix(&domain) else { return false };
+    domain.is_empty()
+        || if domain.starts_with('.') {
+            !before.is_empty()
+        } else {
+            before.is_empty() || before.ends_with('.')
+        }
+}
+
+/// The host name in a URI; none if it has none, or an IP address.
+fn host_of(uri: &str) -> Option<&str> {
+    let authority = uri.split_once("://")?.1.split(['/', '?', '#']).next()?;
+    let host = authority.rsplit('@').next()?.split(':').next()?;
+    (is_host_name(host) && host.parse::<IpAddr>().is_err()).then_some(host)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn dns(name: &str) -> Name {
+        Name::Dns(name.to_owned())
+    }
+
+    #[test]
+    fn hosts_are_matched_as_by_go() {
+        for (pattern, host, matches) in [
+            ("*.etcd", "n1.etcd", true),
+            ("*.etcd", "N1.ETCD.", true),
+            ("*.etcd", "etcd", false),
+            ("*.etcd", "a.n1.etcd", false),
+            ("n*.etcd", "n1.etcd", false),
+            ("*", "n1", false),
+            ("etcd_1", "etcd_1", true),
+            ("*.etcd", "*.etcd", true),
+            ("127.0.0.1", "127.0.0.1", false),
+            ("", "", false),
+        ] {
+            assert_eq!(dns(pattern).matches(host), matches, "{pattern} {host}");
+        }
+        let address = Name::Ip([127, 0, 0, 1].into());
+        assert_eq!(
+            ["127.0.0.1", "[::ffff:127.0.0.1]", "127.0.0.2"].map(|host| address.matches(host)),
+            [true, true, false]
+        );
+    }
+
+    #[test]
+    fn constraints_concern_names_of_their_own_kind() {
+        let domain = |domain: &str| Constraint::Dns(domain.to_owned());
+        let (permitted, excluded) = ([domain("example.org")], [domain("secret.example.org")]);
+        for (name, is_allowed) in [
+            ("example.org", true),
+            ("a.b.EXAMPLE.org", true),
+            ("badexample.org", false),
+            ("a.secret.example.org", false),
+            ("*.example.org", false),
+            ("*.a.example.org", true),
+        ] {
+            assert_eq!(dns(name).is_allowed(&permitted, &excluded), is_allowed, "{name}");
+        }
+        let address = Name::Ip([10, 1, 2, 3].into());
+        let network =
+            |first| [Constraint::Ip { network: [first, 0, 0, 0].into(), mask: [255, 0, 0, 0].into() }];
+        assert!(address.is_allowed(&permitted, &excluded) && address.is_allowed(&network(10), &[]));
+        assert!(!address.is_allowed(&network(11), &[]) && !address.is_allowed(&[], &network(10)));
+        let spiffe = [Constraint::Uri("example.org".to_owned())];
+        let is_allowed = |uri: &str| Name::Uri(uri.to_owned()).is_allowed(&spiffe, &[]);
+        assert_eq!(
+            ["spiffe://example.org/a", "spiffe://example.com/a", "urn:a"].map(is_allowed),
+            [true, false, false]
+        );
+    }
+}

@@ -1,0 +1,185 @@
+//! Verifies the other side's certificate for rustls, as a client or as a server.
+
+use std::io;
+use std::path::Path;
+use std::sync::{Arc, LazyLock};
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme,
+};
+
+use crate::chain::{Purpose, Search};
+use crate::public_key::{self, Algorithm};
+use crate::{Certificate, PublicKey, TlsError, files};
+
+/// The CAs of the system, or those in `SSL_CERT_FILE` and `SSL_CERT_DIR`. Read when they are first needed.
+static SYSTEM: LazyLock<Vec<Certificate>> = LazyLock::new(|| {
+    let found = rustls_native_certs::load_native_certs().certs;
+    found.iter().filter_map(|certificate| Certificate::parse(certificate).ok()).collect()
+});
+
+/// Whom a side of a connection trusts.
+#[derive(Debug)]
+pub struct Verifier {
+    trust: Trust,
+    /// The subjects of the trusted certificates, by which a client chooses its own.
+    hints: Vec<DistinguishedName>,
+}
+
+#[derive(Debug)]
+enum Trust {
+    These(Vec<Certificate>),
+    System,
+    Anybody,
+}
+
+impl Verifier {
+    /// Trusts the certificates in a PEM file, and those that they have issued.
+    pub fn of_file(file: &Path) -> Result<Arc<Verifier>, TlsError> {
+        let trusted = files::certificates(file)?;
+        let hints = trusted.iter().map(|certificate| certificate.subject.clone().into()).collect();
+        Ok(Arc::new(Verifier { trust: Trust::These(trusted), hints }))
+    }
+
+    /// Trusts the CAs of the system.
+    pub fn of_system() -> Arc<Verifier> {
+        Arc::new(Verifier { trust: Trust::System, hints: Vec::new() })
+    }
+
+    /// Accepts every certificate: the connection is encrypted, but the other side may be anybody.
+    pub fn insecure() -> Arc<Verifier> {
+        Arc::new(Verifier { trust: Trust::Anybody, hints: Vec::new() })
+    }
+
+    /// Returns the certificate if it was verified.
+    fn verify(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        purpose: Purpose,
+        now: UnixTime,
+    ) -> Result<Option<Certificate>, String> {
+        let trusted = match &self.trust {
+            Trust::These(trusted) => trusted,
+            Trust::System => &*SYSTEM,
+            Trust::Anybody => return Ok(None),
+        };
+        let leaf = Certificate::parse(leaf)?;
+        let intermediates =
+            intermediates.iter().map(|it| Certificate::parse(it)).collect::<Result<Vec<_>, _>>()?;
+        let now_s = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
+        Search { trusted, intermediates: &intermediates, purpose, now_s }.verify(&leaf)?;
+        Ok(Some(leaf))
+    }
+}
+
+/// Why a certificate is rejected.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Rejected(String);
+
+fn rejected(why: String) -> Error {
+    CertificateError::Other(OtherError(Arc::new(Rejected(why)))).into()
+}
+
+/// The error of a handshake, with the reason as a sentence if a certificate was rejected here.
+pub fn in_words(error: io::Error) -> io::Error {
+    match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(Error::InvalidCertificate(CertificateError::Other(why))) => {
+            io::Error::new(error.kind(), why.to_string())
+        }
+        _ => error,
+    }
+}
+
+/// Checks the handshake's signature with the key of the other side's certificate.
+fn check_signature(
+    certificate: &CertificateDer<'_>,
+    is_valid: impl FnOnce(&PublicKey) -> bool,
+) -> Result<HandshakeSignatureValid, Error> {
+    let key = Certificate::parse(certificate).and_then(|certificate| certificate.key);
+    let key = key.map_err(|why| rejected(format!("the certificate cannot be used: {why}")))?;
+    if is_valid(&key) {
+        Ok(HandshakeSignatureValid::assertion())
+    } else {
+        Err(CertificateError::BadSignature.into())
+    }
+}
+
+/// The methods that both of rustls' traits have.
+macro_rules! signature_methods {
+    () => {
+        /// In TLS 1.2 a scheme of ECDSA names a hash, and no curve.
+        fn verify_tls12_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signed: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            let algorithm = Algorithm::of_scheme(signed.scheme);
+            check_signature(certificate, |key| {
+                algorithm.is_some_and(|algorithm| key.has_signed(algorithm, message, signed.signature()))
+            })
+        }
+
+        /// TLS 1.3 has no handshake signatures of PKCS #1 (RFC 8446, §4.4.3).
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signed: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            let is_allowed = !matches!(Algorithm::of_scheme(signed.scheme), Some(Algorithm::RsaPkcs1(_)));
+            check_signature(certificate, |key| {
+                is_allowed && key.verifies(signed.scheme, message, signed.signature())
+            })
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            public_key::schemes()
+        }
+    };
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let host = name.to_str();
+        match self.verify(leaf, intermediates, Purpose::Server, now).map_err(rejected)? {
+            Some(leaf) if !leaf.is_for(&host) => Err(rejected(format!(
+                "the certificate {:?} has no subject alternative name for {host}",
+                leaf.shown
+            ))),
+            Some(_) | None => Ok(ServerCertVerified::assertion()),
+        }
+    }
+
+    signature_methods!();
+}
+
+impl ClientCertVerifier for Verifier {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &self.hints
+    }
+
+    fn verify_client_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        self.verify(leaf, intermediates, Purpose::Client, now).map_err(rejected)?;
+        Ok(ClientCertVerified::assertion())
+    }
+
+    signature_methods!();
+}
