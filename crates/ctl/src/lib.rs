@@ -29,6 +29,7 @@ pub mod options;
 mod output;
 mod quote;
 mod reading;
+pub mod registry;
 mod restore;
 mod session;
 mod snapshots;

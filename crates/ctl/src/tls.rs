@@ -20,7 +20,7 @@ pub(crate) struct TlsOptions {
         default_value = "",
         hide_default_value = true
     )]
-    authorities: String,
+    pub(crate) authorities: String,
     /// Certificate to show to servers (PEM)
     #[arg(
         id = "tls_cert",
@@ -29,13 +29,13 @@ pub(crate) struct TlsOptions {
         default_value = "",
         hide_default_value = true
     )]
-    certificate: String,
+    pub(crate) certificate: String,
     /// Key of --cert (PEM)
     #[arg(id = "tls_key", long = "key", value_name = "FILE", default_value = "", hide_default_value = true)]
-    key: String,
+    pub(crate) key: String,
     /// Trust any server: the connection is encrypted, but the other side may be anybody
     #[arg(id = "tls_insecure_skip_tls_verify", long = "insecure-skip-tls-verify")]
-    trusts_anybody: bool,
+    pub(crate) trusts_anybody: bool,
 }
 
 impl TlsOptions {

@@ -6,7 +6,7 @@
 //! result does not depend on where an entry is executed. (docs/adr/0015-apply-beside-the-core.md)
 
 use tenure_raft::{ClusterTime, Configuration, Entry, EntryId, NodeId, Payload};
-use tenure_store::{Applied, Command, Garbage, KeyCommand, Snapshot, StateHash, Store};
+use tenure_store::{Applied, Command, Garbage, KeyCommand, OperationCounts, Snapshot, StateHash, Store};
 
 use crate::FeatureLevel;
 use crate::command::{self, CommandError, ProposalId};
@@ -74,6 +74,7 @@ pub(crate) struct Outcome {
     pub(crate) size_bytes: usize,
     /// By how much the state has grown.
     pub(crate) added_bytes: usize,
+    pub(crate) operations: OperationCounts,
     /// The hash of the state after it, if members compare their states there.
     pub(crate) state_hash: Option<StateHash>,
     /// The proposal that the entry came from.
@@ -120,6 +121,7 @@ impl Executable {
         let (index, before_bytes) = (self.id.index.0, store.size_bytes());
         let mut outcome = self.change(store);
         outcome.added_bytes = store.size_bytes().saturating_sub(before_bytes) as usize;
+        outcome.operations = store.take_operations();
         // More often at the beginning: members may have begun with different states.
         let is_compared =
             index.is_multiple_of(compare_entries) || index < compare_entries && index.is_power_of_two();
@@ -134,6 +136,7 @@ impl Executable {
             id: self.id,
             size_bytes: self.size_bytes,
             added_bytes: 0,
+            operations: OperationCounts::default(),
             state_hash: None,
             proposal: None,
             applied: None,

@@ -71,6 +71,8 @@ pub struct Replica {
     raised_at: Index,
     /// The last entry with which it set the quota.
     quota_set_by: EntryId,
+    /// The operations on keys that were applied since the start.
+    operations: tenure_store::OperationCounts,
     log: LogQueue,
     checkpoint: Checkpointing,
     log_weight: LogWeight,
@@ -154,6 +156,7 @@ impl Replica {
             lease_keeping: LeaseKeeping::default(),
             raised_at: Index(0),
             quota_set_by: EntryId::ZERO,
+            operations: tenure_store::OperationCounts::default(),
             log: LogQueue::default(),
             checkpoint,
             log_weight,

@@ -81,7 +81,11 @@ pub(crate) async fn alarm(handle: &Handle, request: &pb::AlarmRequest) -> Result
             for &alarm in &disarmed {
                 handle.execute(ClusterCommand::Disarm(alarm), 0).await?;
             }
-            disarmed.into_iter().map(show).take(1).collect()
+            // As in etcd, the response names the alarm. One for lack of room stays as long as its cause.
+            active(&status)
+                .into_iter()
+                .filter(|alarm| alarm.member_id == member && alarm.alarm() == wanted)
+                .collect()
         }
     };
     let header = Some(handle.responder_now().header(status.revision));

@@ -10,7 +10,7 @@
 //! the certificate of the person before it.
 
 use axum::http::uri::Authority;
-use axum::http::{HeaderValue, Method, Request, Response, StatusCode, header};
+use axum::http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use axum::response::IntoResponse;
 use tonic::body::Body;
 
@@ -43,12 +43,12 @@ impl Browsers {
         request: &Request<B>,
         is_encrypted: bool,
     ) -> Result<Readers, Box<Response<Body>>> {
-        let authority = request.uri().authority().map(Authority::as_str);
-        let authority =
-            authority.or_else(|| request.headers().get(header::HOST)?.to_str().ok()).unwrap_or_default();
-        let host = host(authority);
-        if !is_encrypted && !self.hosts.is_empty() && !self.hosts.iter().any(|known| known == host) {
-            return Err(Box::new(misdirected(host)));
+        // Browsers speak HTTP/2 only with TLS, and its authority is masked (`authority.rs`).
+        if !is_encrypted && !self.hosts.is_empty() && request.version() != Version::HTTP_2 {
+            let host = host(authority(request));
+            if !self.hosts.iter().any(|known| known == host) {
+                return Err(Box::new(misdirected(host)));
+            }
         }
         let readers = Readers(self.readers(request.headers().get(header::ORIGIN)));
         if request.method() == Method::OPTIONS {
@@ -56,6 +56,17 @@ impl Browsers {
         } else {
             Ok(readers)
         }
+    }
+
+    /// Whether a WebSocket may be opened. Browsers do not apply CORS to these, so its rule is applied here: a foreign
+    /// page must be allowed, and `*` does not cover credentials that the browser adds by itself.
+    pub(crate) fn admits_websocket<B>(&self, request: &Request<B>, has_ambient_credentials: bool) -> bool {
+        let Some(origin) = request.headers().get(header::ORIGIN) else { return true };
+        let page = origin.to_str().ok().and_then(|origin| origin.split_once("://"));
+        if page.is_some_and(|(_, page)| page.eq_ignore_ascii_case(authority(request))) {
+            return true;
+        }
+        if self.origins.is_empty() { !has_ambient_credentials } else { self.readers(Some(origin)).is_some() }
     }
 
     fn readers(&self, origin: Option<&HeaderValue>) -> Option<HeaderValue> {
@@ -83,6 +94,11 @@ impl Readers {
         }
         response
     }
+}
+
+fn authority<B>(request: &Request<B>) -> &str {
+    let authority = request.uri().authority().map(Authority::as_str);
+    authority.or_else(|| request.headers().get(header::HOST)?.to_str().ok()).unwrap_or_default()
 }
 
 /// The host in `host:port`, as Go's parser finds it.

@@ -20,7 +20,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Sleep, sleep, timeout};
 use tokio_util::either::Either;
 
-use crate::authority::OneAuthority;
+use crate::authority::MaskedAuthority;
 use crate::clients::{Client, Clients, STREAM_WINDOW_BYTES, host};
 use crate::config::Config;
 use crate::crowd::{Crowd, Place};
@@ -29,7 +29,7 @@ use crate::handle::Shared;
 use crate::metrics::Metrics;
 use crate::seldom::Seldom;
 use crate::services::{ConnectionServices, Scope, Services};
-use crate::socket::{Caller, Socket};
+use crate::socket::{self, Caller, Socket};
 use crate::tls::{Listener, Stream, Tls};
 
 /// A new connection must send its first bytes within this time.
@@ -71,6 +71,7 @@ pub(crate) struct ClientPort {
     limit: usize,
     metrics: Arc<Metrics>,
     scope: Scope,
+    accepts_plain_text: bool,
     /// The connections that make room when all permits are taken.
     crowd: Arc<Crowd>,
     crowded: Arc<Mutex<Seldom>>,
@@ -93,6 +94,7 @@ impl ClientPort {
             limit: connections,
             metrics: shared.metrics.clone(),
             scope: Scope::All,
+            accepts_plain_text: false,
             crowd: Arc::default(),
             crowded: Arc::default(),
             clients: shared.clients.clone(),
@@ -116,8 +118,9 @@ impl ClientPort {
     }
 
     /// Serves clients until told to stop; then finishes the requests under way.
-    pub(crate) async fn serve(self, listener: Listener, mut stopping: watch::Receiver<bool>) {
-        let Listener { door, tls } = listener;
+    pub(crate) async fn serve(mut self, listener: Listener, mut stopping: watch::Receiver<bool>) {
+        let Listener { door, tls, accepts_plain_text } = listener;
+        self.accepts_plain_text = accepts_plain_text;
         let graceful = GracefulShutdown::new();
         let (mut full, mut failed) = (Seldom::default(), Seldom::default());
         // Those for whom there is no permit yet.
@@ -227,6 +230,7 @@ impl ClientPort {
     ) {
         let stream = match tls {
             None => Some(Stream::Plain(stream)),
+            Some(_) if self.accepts_plain_text && is_plain_text(&stream).await => Some(Stream::Plain(stream)),
             Some(tls) => self.shake_hands(&tls, stream, caller).await,
         };
         if let Some(stream) = stream {
@@ -239,11 +243,14 @@ impl ClientPort {
 
     async fn speak_http(&self, stream: Stream, client: Arc<Client>, place: Arc<Place>, graceful: Watcher) {
         let service = ConnectionServices::new(&self.services, &stream, self.scope, place, client);
-        let stream = TokioIo::new(Gathered::new(OneAuthority::new(Speaking::new(stream))));
-        let connection = graceful.watch(self.http.serve_connection(stream, service).into_owned());
-        if let Err(error) = connection.await {
+        let upgrade = service.upgrade();
+        let stream = TokioIo::new(Gathered::new(MaskedAuthority::new(Speaking::new(stream))));
+        let connection = self.http.serve_connection_with_upgrades(stream, service).into_owned();
+        if let Err(error) = graceful.watch(connection).await {
             tracing::debug!(%error, "a client's connection broke");
         }
+        // Here, so that a WebSocket keeps the connection's descriptor permit and can be evicted like it.
+        upgrade.run().await;
     }
 
     /// The TLS handshake with a client; `None` if it failed.
@@ -264,6 +271,12 @@ impl ClientPort {
         }
         None
     }
+}
+
+/// Whether the client begins with something else than a TLS handshake record (RFC 8446 §5.1).
+async fn is_plain_text(stream: &Socket) -> bool {
+    const HANDSHAKE: u8 = 22;
+    matches!(timeout(FIRST_BYTES_TIMEOUT, socket::peek(stream)).await, Ok(Ok(Some(byte))) if byte != HANDSHAKE)
 }
 
 fn http(config: &Config) -> auto::Builder<TokioExecutor> {
@@ -390,7 +403,7 @@ mod tests {
 
     #[tokio::test]
     async fn tcp_asks_whether_a_client_is_still_there() {
-        let listener = crate::descriptors::listen(([127, 0, 0, 1], 0).into()).expect("a port");
+        let listener = crate::descriptors::listen(([127, 0, 0, 1], 0).into(), false).expect("a port");
         let client = tokio::net::TcpStream::connect(listener.local_addr().expect("an address")).await;
         let (stream, _) = listener.accept().await.expect("a connection");
         let stream = Either::Left(stream);

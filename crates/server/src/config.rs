@@ -33,6 +33,8 @@ pub struct Config {
     pub listen_client_http_urls: Vec<Url>,
     /// Where it listens for scrapers and probes alone.
     pub listen_metrics_urls: Vec<Url>,
+    /// Whether other processes may listen at the same TCP ports (`SO_REUSEPORT`).
+    pub reuses_port: bool,
     /// The client URLs that this member advertises.
     pub advertise_client_urls: Vec<Url>,
     /// The peer URLs that this member advertises; etcd's default if not given.
@@ -178,6 +180,9 @@ pub enum ConfigError {
          \"discovery-srv\""
     )]
     TwoClusters,
+    /// Only one of the flags for a discovery service.
+    #[error("both --discovery-token and --discovery-endpoints must be set")]
+    DiscoveryIncomplete,
     /// An encrypted port without a certificate.
     #[error(
         "{url} needs a certificate and a key: --{flag}cert-file and --{flag}key-file, or --{flag}auto-tls"

@@ -77,10 +77,11 @@ impl Descriptors {
 }
 
 /// Listens, with a backlog for waiting connections.
-pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+pub(crate) fn listen(address: SocketAddr, reuses_port: bool) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     // So a restarted member need not wait until the system has forgotten the old connections.
     socket.set_reuseaddr(true)?;
+    socket.set_reuseport(reuses_port)?;
     socket.bind(address)?;
     socket.listen(BACKLOG)
 }

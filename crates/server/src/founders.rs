@@ -24,6 +24,11 @@ pub(crate) struct Founders {
     own_name: String,
 }
 
+/// The id that this member gets as one of the first members of a cluster, whatever the others are.
+pub fn founder_id(config: &Config) -> u64 {
+    member_id(&sorted(&config.advertised_peer_urls()), config.token()).as_u64()
+}
+
 impl Founders {
     /// Reads the flags that describe the cluster, for a new member.
     pub(crate) fn of(config: &Config) -> Result<Founders, ConfigError> {

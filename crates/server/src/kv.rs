@@ -64,6 +64,7 @@ impl Kv for KvService {
         let request = request.into_store();
         tenure_store::check_range(&request).map_err(rejected)?;
         let (state, responder) = service.state(is_serializable, access(&request)).await?;
+        self.handle.shared.metrics.local_ranges.inc();
         if let Some(selection) = state.select_within(&request, AT_ONCE).map_err(rejected)? {
             return Ok(Response::new(responder.selection(selection)));
         }
@@ -86,6 +87,7 @@ impl Kv for KvService {
         let max_chunk_bytes = self.handle.shared.max_request_bytes;
         let heavy = &self.handle.shared.heavy;
         let (state, responder) = service.state(is_serializable, access(&request)).await?;
+        self.handle.shared.metrics.local_ranges.inc();
         // An invalid request fails at once, as an error of the call.
         if let Some(selection) = state.select_within(&request, AT_ONCE).map_err(rejected)? {
             let chunks = RangeChunks::new(selection, responder, max_chunk_bytes);
@@ -162,6 +164,11 @@ impl KvService {
         tenure_store::check_txn(&request, &self.handle.shared.limits).map_err(rejected)?;
         let is_serializable = request.is_serializable();
         let (state, responder) = self.state(is_serializable, Access::Txn(&request)).await?;
+        self.handle
+            .shared
+            .metrics
+            .local_ranges
+            .inc_by(request.success.len().max(request.failure.len()) as u64);
         let response = state.read_txn_lazily(&request, AT_ONCE.keys).map_err(rejected)?;
         if let Some(response) = response.filter(|response| response.size_bytes() <= AT_ONCE.bytes) {
             return Ok(Response::new(responder.txn(response)));

@@ -1,11 +1,12 @@
 //! When a member is ready to serve, and how it reports that: to its supervisor and in the log.
 //!
-//! A member that restarts or joins can be far behind. It is ready when it has a vote and has completed a
-//! linearizable read: until then its clients would wait, or be refused.
+//! A member that restarts or joins can be far behind. It is ready when it has completed a linearizable read, and has a
+//! vote unless it waits for a manual promotion: until then its clients would wait, or be refused.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenure_raft::Learner;
 use tokio::sync::watch;
 
 use crate::core::Leadership;
@@ -65,19 +66,24 @@ async fn joins(leadership: &mut watch::Receiver<Leadership>) -> Result<(), watch
     leadership.wait_for(|now| now.is_learner && now.leader_id.is_some()).await.map(drop)
 }
 
-/// Resolves when the member has a vote and has applied everything that was written before; false if it stops.
+/// Resolves when the member has its role and has applied everything that was written before; false if it stops.
 async fn catch_up(handle: &Handle) -> bool {
     let mut leadership = handle.shared.leadership.clone();
     loop {
-        let may_serve = |now: &Leadership| now.leader_id.is_some() && !now.is_learner;
-        if leadership.wait_for(may_serve).await.map(drop).is_err() {
+        let Ok(now) = leadership.wait_for(|now| now.leader_id.is_some()).await.map(|now| *now) else {
             return false;
-        }
-        if handle.read().await.is_ok() {
+        };
+        if (!now.is_learner || awaits_manual_promotion(handle).await) && handle.read().await.is_ok() {
             return true;
         }
         let _ = tokio::time::timeout(RETRY, leadership.changed()).await;
     }
+}
+
+/// Operators promote such a learner when it has reported that it is ready.
+async fn awaits_manual_promotion(handle: &Handle) -> bool {
+    let status = handle.status().await;
+    status.is_ok_and(|status| status.configuration.learners.get(&status.raft.id) == Some(&Learner::Waits))
 }
 
 async fn tell_progress(handle: &Handle, on_phase: &OnPhase) {

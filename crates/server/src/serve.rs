@@ -29,6 +29,7 @@ use crate::handle::{Handle, Shared};
 use crate::heavy::Heavy;
 use crate::input::{Input, MAX_WAITING, Stop};
 use crate::lease_ids::LeaseIds;
+use crate::listeners::ListenError;
 use crate::metrics::Metrics;
 use crate::opening::{Opened, find_origin, open, read_flags};
 use crate::peer::Peers;
@@ -37,7 +38,6 @@ use crate::restored_snapshot::RestoreError;
 use crate::services::{Scope, Services};
 use crate::shown_state::ShownState;
 use crate::silence::Silence;
-use crate::socket::Door;
 use crate::tls::{Listener, Tls, TlsError, TlsSettings};
 use crate::url::Url;
 use crate::users::{AcceptedTokens, Jwt, Passwords, UsersKnown, draw_secret, learn_users};
@@ -45,7 +45,7 @@ use crate::version::VERSION;
 use crate::watching::HubSides;
 use crate::workers::{Ended, LOG_THREAD, Workers};
 use crate::writes::Writes;
-use crate::{auto_compaction, batches, damage, markers, peer, readiness};
+use crate::{auto_compaction, batches, damage, listeners, markers, peer, readiness};
 
 /// How long requests under way may take when the member stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -97,20 +97,8 @@ pub enum ServeError {
     #[error(transparent)]
     Recovery(#[from] RecoveryError),
     /// An address cannot be bound.
-    #[error(
-        "cannot listen for {whom} at {url}: {source}. Is another process running there? --{flag} takes another \
-         address"
-    )]
-    Listen {
-        /// Clients or peers.
-        whom: &'static str,
-        /// The flag with the address.
-        flag: &'static str,
-        /// The address.
-        url: String,
-        /// The system's error.
-        r#source: io::Error,
-    },
+    #[error(transparent)]
+    Listen(#[from] ListenError),
     /// A file of the data directory cannot be read or written.
     #[error("cannot {op} {path}: {source}")]
     File {
@@ -151,7 +139,7 @@ pub enum ServeError {
     },
     /// The member was removed from the cluster, so it cannot start.
     #[error(
-        "this member has been permanently removed from the cluster; its data in {data_dir} is of no more use, and \
+        "the member has been permanently removed from the cluster; its data in {data_dir} is of no more use, and \
          must be removed before a new member can begin there"
     )]
     Removed {
@@ -202,11 +190,10 @@ async fn run(
         if is_encrypted { read_tls(&config, &config.client_tls, &config.listen_client_urls)? } else { None };
     let peer_tls = read_tls(&config, &config.peer_tls, &config.listen_peer_urls)?;
     let jwt = config.jwt.as_ref().map(Jwt::new).transpose()?;
-    let peer_listeners =
-        listen(&config.listen_peer_urls, peer_tls.as_ref(), "peers", "listen-peer-urls").await?;
-    let client_listeners = listen_for_clients(&config, client_tls.as_ref()).await?;
+    let peer_listeners = listeners::for_peers(&config, peer_tls.as_ref()).await?;
+    let client_listeners = listeners::for_clients(&config, client_tls.as_ref()).await?;
     let with_data = client_listeners.iter().filter(|(scope, _)| *scope != Scope::Probes);
-    warn_of_plain_text(with_data.map(|(_, listener)| listener).chain(&peer_listeners));
+    listeners::warn_of_plain_text(with_data.map(|(_, listener)| listener).chain(&peer_listeners));
     let origin = find_origin(&config, founders, peer_tls.as_deref()).await?;
     let opened = open(&config, &origin, clock, peer_tls.as_ref()).await?;
     let mut running = Running::start(&config, clock, opened, descriptors, peer_listeners, peer_tls, jwt)?;
@@ -271,8 +258,6 @@ impl Running {
         let HubSides { hub, slot } = HubSides::start(
             replica.store().changes(),
             config.watch_progress_notify_interval,
-            Duration::from_millis(3 * config.election_timeout_ms),
-            leadership_seen.clone(),
             stop_clients.subscribe(),
             ends,
             metrics.watches.clone(),
@@ -480,55 +465,6 @@ fn read_tls(config: &Config, settings: &TlsSettings, urls: &[Url]) -> Result<Opt
     }
     let hosts = urls.iter().map(|url| url.host().to_owned()).collect();
     Ok(Some(Arc::new(Tls::new(settings, &config.tls_protocol, hosts)?)))
-}
-
-/// Says once that others can read what members and clients say, if they can.
-fn warn_of_plain_text<'a>(listeners: impl Iterator<Item = &'a Listener>) {
-    let plain = listeners.filter(|listener| listener.tls.is_none());
-    let addresses = plain.filter_map(|listener| listener.door.address());
-    let open: Vec<String> =
-        addresses.filter(|address| !address.ip().is_loopback()).map(|address| address.to_string()).collect();
-    if !open.is_empty() {
-        tracing::warn!(
-            addresses = open.join(","),
-            "NOT ENCRYPTED: other machines can connect to this member, and everybody between them and it can read \
-             and change all data, passwords included (--cert-file and --peer-cert-file encrypt)"
-        );
-    }
-}
-
-/// The listeners for clients, and for scrapers and probes.
-async fn listen_for_clients(
-    config: &Config,
-    tls: Option<&Arc<Tls>>,
-) -> Result<Vec<(Scope, Listener)>, ServeError> {
-    let Config { listen_client_urls, listen_client_http_urls, listen_metrics_urls, .. } = config;
-    let main_scope = if listen_client_http_urls.is_empty() { Scope::All } else { Scope::Grpc };
-    let mut listeners = Vec::new();
-    for (scope, urls, whom, flag) in [
-        (main_scope, listen_client_urls, "clients", "listen-client-urls"),
-        (Scope::Http, listen_client_http_urls, "clients", "listen-client-http-urls"),
-        (Scope::Probes, listen_metrics_urls, "scrapers", "listen-metrics-urls"),
-    ] {
-        let ports = listen(urls, tls, whom, flag).await?;
-        listeners.extend(ports.into_iter().map(|listener| (scope, listener)));
-    }
-    Ok(listeners)
-}
-
-async fn listen(
-    urls: &[Url],
-    tls: Option<&Arc<Tls>>,
-    whom: &'static str,
-    flag: &'static str,
-) -> Result<Vec<Listener>, ServeError> {
-    let mut listeners = Vec::new();
-    for url in urls {
-        let error = |source| ServeError::Listen { whom, flag, url: url.to_string(), source };
-        let door = Door::open(url).await.map_err(error)?;
-        listeners.push(Listener { door, tls: tls.filter(|_| url.is_encrypted()).cloned() });
-    }
-    Ok(listeners)
 }
 
 /// Transfers leadership to another member, if there is one, and waits until it is done.

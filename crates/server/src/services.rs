@@ -21,12 +21,14 @@ use tonic_health::server::{HealthReporter, HealthService};
 
 use crate::answers::{Answer, Answering, Call};
 use crate::browsers::Browsers;
+use crate::cancellation::{Cancellation, LeaderLoss};
 use crate::clients::{Client, Taken};
 use crate::cluster::ClusterService;
 use crate::config::Config;
 use crate::crowd::Place;
 use crate::debugging::{self, OnLogLevel};
 use crate::election::ElectionService;
+use crate::gateway::websocket::{self, Post, Upgrade};
 use crate::gateway::{self, Input};
 use crate::handle::Handle;
 use crate::kv::KvService;
@@ -40,7 +42,7 @@ use crate::saved_snapshot::Snapshots;
 use crate::tls::Stream;
 use crate::users::{AuthService, CommonName, Credentials, identify, is_anybody};
 use crate::watching::WatchServer;
-use crate::{deadline, grpc, health, http, large, oversize, unary};
+use crate::{grpc, health, http, large, oversize, unary};
 
 type CallRequest = Request<Metered<Counted<Input>>>;
 
@@ -54,6 +56,7 @@ pub(crate) struct Services {
     endpoints: Router,
     max_message_bytes: usize,
     browsers: Arc<Browsers>,
+    leader_loss: LeaderLoss,
     /// Whether a client that shows no token is the user with its certificate's common name.
     is_certificate_a_user: bool,
     /// Whether calls are also served as JSON over HTTP.
@@ -97,13 +100,17 @@ impl Services {
             endpoints: endpoints.fallback(http::not_found).with_state(()),
             max_message_bytes: max_bytes,
             browsers: Arc::new(Browsers::new(&config.cors, &config.host_whitelist)),
+            leader_loss: LeaderLoss {
+                leadership: handle.shared.leadership.clone(),
+                grace_period: Duration::from_millis(3 * config.election_timeout_ms),
+            },
             is_certificate_a_user: config.is_certificate_a_user,
             is_json_served: config.is_json_served,
         }
     }
 
     /// Answers a request of the JSON gateway. As in etcd, the client's certificate names no user there.
-    async fn answer_json(self: &Arc<Self>, taken: Arc<Taken>, request: Request<Incoming>) -> Response<Body> {
+    async fn answer_json(self: &Arc<Self>, taken: Arc<Taken>, request: Request<Body>) -> Response<Body> {
         let call = async |request: Request<Input>| match self.find(request.uri().path()) {
             Some(service) => {
                 let Ok(response) = self.answer(service, taken.clone(), None, request).await;
@@ -126,7 +133,7 @@ impl Services {
         request: Request<Input>,
     ) -> Call {
         let counted = self.handle.shared.metrics.calls.begin(request.uri().path());
-        let until = deadline::of(request.headers());
+        let cancellation = Cancellation::of(request.headers(), &self.leader_loss);
         let is_stream = matches!(service, Service::Watch(_)) || request.uri().path() == KEEP_ALIVE;
         let mut request = request.map(|body| {
             let body = Counted::new(body, taken, self.max_message_bytes);
@@ -145,9 +152,9 @@ impl Services {
                 let Ok(response) = call.await;
                 large::unfold(response)
             };
-            let response = match until {
+            let response = match cancellation {
                 Ok(None) => answer.await,
-                Ok(Some(until)) => deadline::kept(until, answer).await,
+                Ok(Some(cancellation)) => cancellation.apply(answer).await,
                 Err(status) => status.into_http(),
             };
             Ok(match counted {
@@ -244,6 +251,8 @@ pub(crate) struct ConnectionServices {
     /// The common name in the client's certificate, if it is the name of a user.
     common_name: Option<Arc<str>>,
     is_encrypted: bool,
+    has_certificate: bool,
+    upgrade: Upgrade,
     scope: Scope,
     /// Its place among all connections.
     place: Arc<Place>,
@@ -266,17 +275,39 @@ impl ConnectionServices {
             services: services.clone(),
             common_name: common_name.map(Into::into),
             is_encrypted: stream.is_encrypted(),
+            has_certificate: stream.certificate().is_some(),
+            upgrade: Upgrade::default(),
             scope,
             place,
             client,
         }
     }
 
+    /// What follows when the HTTP connection has ended.
+    pub(crate) fn upgrade(&self) -> Upgrade {
+        self.upgrade.clone()
+    }
+
+    fn open_websocket(&self, taken: Arc<Taken>, request: Request<Incoming>) -> Response<Body> {
+        let has_ambient_credentials = self.has_certificate || websocket::cookie(request.headers()).is_some();
+        if !self.services.browsers.admits_websocket(&request, has_ambient_credentials) {
+            return websocket::forbidden();
+        }
+        let (services, of_call) = (self.services.clone(), taken.clone());
+        let post: Post =
+            Box::new(|request| Box::pin(async move { services.answer_json(of_call, request).await }));
+        self.upgrade.accept(request, taken, self.services.max_message_bytes, post)
+    }
+
     /// Answers a request of HTTP, for the JSON gateway or an endpoint.
     fn answer_page(&self, taken: Arc<Taken>, request: Request<Incoming>) -> Call {
         let services = self.services.clone();
         if services.is_json_served && gateway::is_for(request.uri().path()) {
-            return Box::pin(async move { Ok(services.answer_json(taken, request).await) });
+            if websocket::is_requested(&request) {
+                let response = self.open_websocket(taken, request);
+                return Box::pin(async { Ok(response) });
+            }
+            return Box::pin(async move { Ok(services.answer_json(taken, request.map(Body::new)).await) });
         }
         let answer = services.endpoints.clone().call(request);
         Box::pin(async { Ok(answer.await?.map(Body::new)) })

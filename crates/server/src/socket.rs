@@ -3,9 +3,12 @@
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
+use rustix::net::RecvFlags;
+use tokio::io::Interest;
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio_util::either::Either;
 
@@ -46,12 +49,25 @@ pub(crate) async fn connect(url: &Url) -> io::Result<Socket> {
     }
 }
 
+/// Waits for the first byte, and leaves it to be read. None if the connection ends before.
+pub(crate) async fn peek(socket: &Socket) -> io::Result<Option<u8>> {
+    let peek = |socket: BorrowedFd<'_>| {
+        let mut byte = [0];
+        let (count, _) = rustix::net::recv(socket, &mut byte, RecvFlags::PEEK)?;
+        Ok((count > 0).then_some(byte[0]))
+    };
+    match socket {
+        Either::Left(stream) => stream.async_io(Interest::READABLE, || peek(stream.as_fd())).await,
+        Either::Right(stream) => stream.async_io(Interest::READABLE, || peek(stream.as_fd())).await,
+    }
+}
+
 impl Door {
-    /// Listens at the address of a URL.
-    pub(crate) async fn open(url: &Url) -> io::Result<Door> {
+    /// Listens at the address of a URL; with `reuses_port`, beside other processes that set `SO_REUSEPORT` too.
+    pub(crate) async fn open(url: &Url, reuses_port: bool) -> io::Result<Door> {
         match url.socket() {
             Some(path) => SocketFile::open(path).await.map(Door::File),
-            None => descriptors::listen(url.resolve().await?).map(Door::Tcp),
+            None => descriptors::listen(url.resolve().await?, reuses_port).map(Door::Tcp),
         }
     }
 
@@ -125,8 +141,8 @@ mod tests {
         drop(std::os::unix::net::UnixListener::bind(&path).expect("a free path"));
         assert!(path.exists(), "a killed server leaves its socket");
 
-        let door = Door::open(&url).await.expect("it is replaced");
-        let second = Door::open(&url).await.err().expect("somebody listens there");
+        let door = Door::open(&url, false).await.expect("it is replaced");
+        let second = Door::open(&url, false).await.err().expect("somebody listens there");
         assert_eq!(second.kind(), io::ErrorKind::AddrInUse);
         door.accept().await.expect("the second one has looked who listens");
         let mut client = connect(&url).await.expect("the first one still listens");
@@ -138,7 +154,7 @@ mod tests {
         assert!(!path.exists(), "a server that stops removes its socket");
 
         std::fs::write(&path, "text").expect("a file");
-        assert!(Door::open(&url).await.is_err());
+        assert!(Door::open(&url, false).await.is_err());
         assert_eq!(std::fs::read(&path).expect("it is left alone"), b"text");
     }
 }

@@ -26,3 +26,25 @@ pub struct Unheard {
     /// How many keys the command changed.
     pub changes: u32,
 }
+
+/// How many operations on keys were executed, counted as by etcd's `etcd_mvcc_*_total`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct OperationCounts {
+    /// Reads within transactions that went through the log.
+    pub ranges: u64,
+    /// Puts.
+    pub puts: u64,
+    /// Deletes of a range, whatever it contained; and keys that were deleted with their lease.
+    pub deletes: u64,
+    /// Commands with more than one of these.
+    pub transactions: u64,
+}
+
+impl std::ops::AddAssign for OperationCounts {
+    fn add_assign(&mut self, other: OperationCounts) {
+        self.ranges += other.ranges;
+        self.puts += other.puts;
+        self.deletes += other.deletes;
+        self.transactions += other.transactions;
+    }
+}

@@ -38,7 +38,7 @@ mod store;
 pub mod checkpoint;
 pub mod watch;
 
-pub use applied::{Applied, Unheard};
+pub use applied::{Applied, OperationCounts, Unheard};
 pub use garbage::Garbage;
 pub use hash::StateHash;
 pub use operation::Operation;

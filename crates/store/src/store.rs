@@ -1,5 +1,6 @@
 //! The state machine: it applies entries and returns answers.
 
+use crate::OperationCounts;
 use crate::garbage::Garbage;
 use crate::snapshot::Snapshot;
 use crate::state::State;
@@ -32,6 +33,8 @@ pub struct Store {
     time_us: u64,
     /// Memory to be freed after the last entry.
     garbage: Option<Garbage>,
+    /// What was executed since the caller last asked.
+    operations: OperationCounts,
 }
 
 impl Default for Store {
@@ -47,7 +50,7 @@ impl Store {
     }
 
     pub(crate) fn from_state(state: State) -> Self {
-        Self { state, time_us: 0, garbage: None }
+        Self { state, time_us: 0, garbage: None, operations: OperationCounts::default() }
     }
 
     /// Sets the time of the next entry, by the cluster's clock, in microseconds.
@@ -83,6 +86,7 @@ impl Store {
         let checked = check(command, &Limits::NONE);
         let result = checked.and_then(|()| self.state.tables.execute(command, &mut applying));
         self.garbage = applying.garbage;
+        self.operations += applying.operations;
         let revision = applying.done_at.unwrap_or(self.state.keys().revision());
         Applied { result, revision, changes: applying.changes }
     }
@@ -109,7 +113,12 @@ impl Store {
     /// A fork: another store with the same state, which changes independently. It only costs a few counters.
     #[must_use]
     pub fn fork(&self) -> Store {
-        Self { state: self.state.clone(), time_us: self.time_us, garbage: None }
+        Self {
+            state: self.state.clone(),
+            time_us: self.time_us,
+            garbage: None,
+            operations: OperationCounts::default(),
+        }
     }
 
     /// Discards the whole state. The caller can drop the garbage in the background.
@@ -126,6 +135,11 @@ impl Store {
     /// can drop it in the background; otherwise it is freed with the next entry.
     pub fn take_garbage(&mut self) -> Option<Garbage> {
         self.garbage.take()
+    }
+
+    /// The operations that were executed since the last call.
+    pub fn take_operations(&mut self) -> OperationCounts {
+        std::mem::take(&mut self.operations)
     }
 
     /// Panics with a message if an invariant is violated; for tests and simulations. Computes every sum from scratch,

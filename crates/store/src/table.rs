@@ -77,6 +77,7 @@ pub(crate) struct Applying {
     pub(crate) room_bytes: Option<u64>,
     /// How many keys were changed. (Each lease that an entry ends has a revision of its own.)
     pub(crate) changes: u32,
+    pub(crate) operations: crate::OperationCounts,
     /// The store's revision after the command, if that was executed before and is not executed again.
     pub(crate) done_at: Option<i64>,
     /// Memory that takes a while to be freed.
@@ -85,7 +86,15 @@ pub(crate) struct Applying {
 
 impl Applying {
     pub(crate) fn new(answers: Answers, time_us: u64) -> Self {
-        Self { answers, time_us, room_bytes: Some(u64::MAX), changes: 0, done_at: None, garbage: None }
+        Self {
+            answers,
+            time_us,
+            room_bytes: Some(u64::MAX),
+            changes: 0,
+            operations: crate::OperationCounts::default(),
+            done_at: None,
+            garbage: None,
+        }
     }
 
     /// Whether the quota allows puts that copy this many bytes from the state. The last write may cross the quota by

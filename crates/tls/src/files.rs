@@ -46,8 +46,7 @@ pub(crate) fn certificates(file: &Path) -> Result<Vec<Certificate>, TlsError> {
 pub fn read_private_key(file: &Path) -> Result<(Arc<dyn SigningKey>, PublicKey), TlsError> {
     let block = blocks(file, &read(file)?)?.into_iter().find(|block| block.label.ends_with("PRIVATE KEY"));
     let block = block.ok_or_else(|| TlsError::new(file, &"there is no PEM private key in it"))?;
-    let unsupported =
-        "the key is invalid, or none of RSA with 2048 to 4096 bits, P-256, P-384, P-521 and Ed25519";
+    let unsupported = "the key is invalid, or none of RSA, P-256, P-384, P-521 and Ed25519";
     let key = private_key::load(&block.contents).ok_or_else(|| TlsError::new(file, &unsupported))?;
     let public = PublicKey::parse(&key.public_key().expect("all our keys have one"));
     Ok((key, public.map_err(|why| TlsError::new(file, &why))?))

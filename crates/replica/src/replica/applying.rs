@@ -81,8 +81,18 @@ impl Replica {
     }
 
     fn on_executed(&mut self, outcome: Outcome) {
-        let Outcome { id, size_bytes, added_bytes, state_hash, proposal, applied, changes_roster, compacted } =
-            outcome;
+        let Outcome {
+            id,
+            size_bytes,
+            added_bytes,
+            operations,
+            state_hash,
+            proposal,
+            applied,
+            changes_roster,
+            compacted,
+        } = outcome;
+        self.operations += operations;
         self.start.on_applied(id);
         if let Some(hash) = state_hash {
             self.note_state(id.index.0, hash);

@@ -1,7 +1,7 @@
 //! What a member tells of itself.
 
 use tenure_raft::{Configuration, Index, NodeId, Status};
-use tenure_store::{Alarm, AlarmKind, ApiVersion};
+use tenure_store::{Alarm, AlarmKind, ApiVersion, OperationCounts};
 
 use super::Replica;
 
@@ -21,6 +21,8 @@ pub struct ReplicaStatus {
     pub keys: usize,
     /// How many leases there are.
     pub leases: usize,
+    /// The operations on keys that were applied since the start.
+    pub operations: OperationCounts,
     /// The last entry that is in a checkpoint.
     pub checkpoint_index: Index,
     /// At the leader: how far each follower is behind.
@@ -88,6 +90,7 @@ impl Replica {
             compact_revision: self.store.compact_revision(),
             keys: self.store.key_count(),
             leases: self.store.lease_count(),
+            operations: self.operations,
             checkpoint_index: log.snapshot().last_included.index,
             lags: self.node.match_indexes().map(lag).collect(),
             downgrade: self.store.downgrade(),

@@ -6,19 +6,17 @@ use std::task::{Context, Poll, ready};
 
 use axum::body::{Bytes, HttpBody};
 use axum::http::{HeaderName, HeaderValue, Response, header};
-use bytes::{Buf, BytesMut};
+use bytes::BytesMut;
 use http_body::Frame;
-use prost_reflect::{DynamicMessage, MessageDescriptor, MethodDescriptor, SerializeOptions};
+use prost_reflect::MethodDescriptor;
 use serde_json::json;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
 use super::conversion::{Conversion, Converter};
 use super::failed;
+use super::splitter::Splitter;
 
-const PREFIX_BYTES: usize = 5;
-/// The longest message that is converted: in between it takes several times its length.
-const MAX_MESSAGE_BYTES: usize = 32 << 20;
 /// etcd's gateway shows the metadata of the call.
 const METADATA_CONTENT_TYPE: HeaderName = HeaderName::from_static("grpc-metadata-content-type");
 
@@ -34,7 +32,7 @@ pub(super) async fn convert(
     }
     let mut messages = Messages {
         body: response.into_body(),
-        output: method.output(),
+        splitter: Splitter::new(method.output(), method.is_server_streaming()),
         is_stream: method.is_server_streaming(),
         converter,
         conversion: None,
@@ -42,9 +40,12 @@ pub(super) async fn convert(
         is_over: false,
     };
     let body = if messages.is_stream {
-        Body::new(Lines(messages))
+        Body::new(Chunked { first: None, messages })
     } else {
         match poll_fn(|cx| messages.poll_next(cx)).await {
+            Some(Ok(first)) if messages.splitter.is_within_message() => {
+                Body::new(Chunked { first: Some(first), messages })
+            }
             Some(Ok(object)) => Body::new(axum::body::Body::from(object)),
             Some(Err(status)) => return failed(&status),
             None => return failed(&Status::internal("the call has no answer")),
@@ -60,7 +61,7 @@ pub(super) async fn convert(
 /// The messages of an answer, as JSON.
 struct Messages {
     body: Body,
-    output: MessageDescriptor,
+    splitter: Splitter,
     is_stream: bool,
     converter: Converter,
     conversion: Option<Conversion>,
@@ -79,19 +80,9 @@ impl Messages {
             if self.is_over {
                 return Poll::Ready(None);
             }
-            match self.take_message() {
-                Ok(None) => {}
-                Ok(Some(message)) => {
-                    let (output, is_stream) = (self.output.clone(), self.is_stream);
-                    let conversion =
-                        self.converter.convert(message.len(), move || to_json(output, message, is_stream));
-                    self.conversion = Some(conversion);
-                    continue;
-                }
-                Err(status) => {
-                    self.is_over = true;
-                    return Poll::Ready(Some(Err(status)));
-                }
+            if let Some(part) = self.splitter.next(&mut self.data) {
+                self.conversion = Some(self.converter.convert(part.source_bytes, move || part.render()));
+                continue;
             }
             let error = match ready!(Pin::new(&mut self.body).poll_frame(cx)) {
                 None => None,
@@ -114,57 +105,34 @@ impl Messages {
             return Poll::Ready(error.map(Err));
         }
     }
-
-    /// The next message, if it is complete.
-    fn take_message(&mut self) -> Result<Option<Bytes>, Status> {
-        let Some((&[_, a, b, c, d], rest)) = self.data.split_first_chunk::<PREFIX_BYTES>() else {
-            return Ok(None);
-        };
-        let length = u32::from_be_bytes([a, b, c, d]) as usize;
-        if length > MAX_MESSAGE_BYTES {
-            let why = format!("the answer has {length} bytes, too many for JSON: ask for less, or by gRPC");
-            return Err(Status::resource_exhausted(why));
-        }
-        if rest.len() < length {
-            return Ok(None);
-        }
-        Ok(Some(self.data.split_to(PREFIX_BYTES + length).freeze()))
-    }
 }
 
-/// A message, with gRPC's prefix, as a JSON object; in a stream, as a line with the object as the result.
-fn to_json(output: MessageDescriptor, mut message: Bytes, is_stream: bool) -> Result<Vec<u8>, Status> {
-    message.advance(PREFIX_BYTES);
-    let message =
-        DynamicMessage::decode(output, message).map_err(|error| Status::internal(error.to_string()))?;
-    let (before, after) = if is_stream { ("{\"result\":", "}\n") } else { ("", "") };
-    let mut json = before.as_bytes().to_vec();
-    let options = SerializeOptions::new().use_proto_field_name(true);
-    message
-        .serialize_with_options(&mut serde_json::Serializer::new(&mut json), &options)
-        .map_err(|error| Status::internal(error.to_string()))?;
-    json.extend_from_slice(after.as_bytes());
-    Ok(json)
+/// A body that is sent as it is converted: the lines of a stream, or a large object.
+struct Chunked {
+    first: Option<Bytes>,
+    messages: Messages,
 }
 
-/// The messages of a stream, each on a line of its own, which is sent at once.
-struct Lines(Messages);
-
-impl HttpBody for Lines {
+impl HttpBody for Chunked {
     type Data = Bytes;
     type Error = Status;
 
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let line = ready!(self.0.poll_next(cx)).map(|line| {
-            line.unwrap_or_else(|status| {
-                self.0.is_over = true;
+    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let Chunked { first, messages } = self.get_mut();
+        if let Some(first) = first.take() {
+            return Poll::Ready(Some(Ok(Frame::data(first))));
+        }
+        let text = ready!(messages.poll_next(cx)).map(|text| {
+            text.or_else(|status| {
+                messages.is_over = true;
+                // Within an object, only an aborted response shows that it is incomplete.
+                if messages.splitter.is_within_message() || !messages.is_stream {
+                    return Err(status);
+                }
                 let error = json!({ "code": status.code() as i32, "message": status.message() });
-                format!("{}\n", json!({ "error": error })).into()
+                Ok(format!("{}\n", json!({ "error": error })).into())
             })
         });
-        Poll::Ready(line.map(|line| Ok(Frame::data(line))))
+        Poll::Ready(text.map(|text| text.map(Frame::data)))
     }
 }

@@ -9,12 +9,13 @@ use http_body::{Frame, SizeHint};
 use hyper::body::Incoming;
 use prost_reflect::{MessageDescriptor, MethodDescriptor};
 use tonic::Status;
+use tonic::body::Body;
 
 use super::conversion::{Conversion, Converter};
 use super::object::{Scan, to_message};
 
 /// How much longer than its message a JSON object may be: base64 takes four bytes for three, and fields have names.
-const MAX_EXPANSION: usize = 2;
+pub(super) const MAX_EXPANSION: usize = 2;
 
 /// The body of a gRPC call.
 pub(crate) enum Input {
@@ -27,7 +28,7 @@ pub(crate) enum Input {
 impl Input {
     /// Converts the JSON in `body` to messages of up to this length. The connection may be shared with other requests.
     pub(super) fn of_json(
-        body: Incoming,
+        body: Body,
         is_shared: bool,
         method: &MethodDescriptor,
         converter: Converter,
@@ -53,7 +54,7 @@ impl Input {
 
 /// A sequence of JSON objects that becomes a sequence of messages.
 pub(crate) struct Objects {
-    body: Option<Incoming>,
+    body: Option<Body>,
     is_shared: bool,
     input: MessageDescriptor,
     is_stream: bool,
@@ -112,7 +113,7 @@ impl Objects {
             let Some(body) = &mut self.body else { return Poll::Ready(None) };
             match ready!(Pin::new(body).poll_frame(cx)) {
                 None => self.state = State::Ended,
-                Some(Err(error)) => return Poll::Ready(Some(Err(Status::from_error(error.into())))),
+                Some(Err(status)) => return Poll::Ready(Some(Err(status))),
                 Some(Ok(frame)) => {
                     if let Err(status) = self.add(&frame.into_data().unwrap_or_default()) {
                         self.state = State::Done;

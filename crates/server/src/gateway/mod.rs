@@ -8,13 +8,14 @@ mod conversion;
 mod input;
 mod object;
 mod paths;
+mod splitter;
+pub(crate) mod websocket;
 
 use std::sync::Arc;
 
 use axum::http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, Version, header,
 };
-use hyper::body::Incoming;
 use prost_reflect::MethodDescriptor;
 use tonic::body::Body;
 use tonic::{Code, Status};
@@ -42,7 +43,7 @@ pub(crate) async fn serve<F>(
     heavy: &Arc<Heavy>,
     taken: &Arc<Taken>,
     max_message_bytes: usize,
-    request: Request<Incoming>,
+    request: Request<Body>,
     make_call: impl FnOnce(Request<Input>) -> F,
 ) -> Response<Body>
 where

@@ -1,9 +1,11 @@
 //! What a member is at the moment when a scraper asks.
 
+use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
 use tenure_replica::ReplicaStatus;
+use tenure_store::OperationCounts;
 use tenure_store::watch::Watches;
 
 use super::peers::hex;
@@ -47,11 +49,12 @@ impl WatchGauges {
 #[derive(Default)]
 struct Gauges(Registry);
 
-pub(super) fn of(moment: &Moment, watches: &WatchGauges) -> Registry {
+pub(super) fn of(moment: &Moment, watches: &WatchGauges, local_ranges: u64) -> Registry {
     let mut gauges = Gauges::default();
     gauges.identity(&moment.status);
     gauges.consensus(&moment.status);
     gauges.state(moment);
+    gauges.operations(moment.status.operations, local_ranges);
     gauges.load(moment, watches);
     gauges.0
 }
@@ -121,6 +124,17 @@ impl Gauges {
         self.one("tenure_alarms", status.alarms.len(), "Alarms in the replicated state");
         self.one("tenure_refuses_puts", status.refuses_puts, "Whether puts are refused for lack of room");
         self.one("tenure_members_without_room", status.short.len(), "Members with a full disk or quota");
+    }
+
+    fn operations(&mut self, applied: OperationCounts, local_ranges: u64) {
+        for (name, count, help) in [
+            ("etcd_mvcc_put", applied.puts, "Puts that this member has applied"),
+            ("etcd_mvcc_delete", applied.deletes, "Deletes that this member has applied"),
+            ("etcd_mvcc_range", applied.ranges + local_ranges, "Ranges that this member has read"),
+            ("etcd_mvcc_txn", applied.transactions, "Applied writes with more than one operation"),
+        ] {
+            self.0.register(name, help, ConstCounter::new(count));
+        }
     }
 
     fn load(&mut self, Moment { status, writes, clients, .. }: &Moment, gauges: &WatchGauges) {

@@ -43,6 +43,8 @@ pub(crate) struct Metrics {
     pub(crate) connections_over_limit: Counter,
     pub(crate) memory_evictions: Counter,
     pub(crate) snapshots_installed: Counter,
+    /// Reads that did not go through the log.
+    pub(crate) local_ranges: Counter,
     clients: Gauge,
     proposals_failed: Counter,
     reads_failed: Counter,
@@ -68,6 +70,7 @@ impl Metrics {
             connections_over_limit: Counter::default(),
             memory_evictions: Counter::default(),
             snapshots_installed: Counter::default(),
+            local_ranges: Counter::default(),
             clients: Gauge::default(),
             proposals_failed: Counter::default(),
             reads_failed: Counter::default(),
@@ -153,7 +156,8 @@ impl Metrics {
 
     /// All metrics as text.
     pub(crate) fn text(&self, moment: &Moment) -> String {
-        exposition::text(&gauges::of(moment, &self.watches)) + &exposition::text(&self.registry)
+        exposition::text(&gauges::of(moment, &self.watches, self.local_ranges.get()))
+            + &exposition::text(&self.registry)
     }
 }
 

@@ -34,7 +34,7 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(10);
 /// Accepts the peers' connections. Strangers cannot keep members out: when too many connections are in the handshake,
 /// the oldest of them is closed, and after the handshake members have their own slots.
 pub(crate) async fn accept(
-    Listener { door, tls }: Listener,
+    Listener { door, tls, .. }: Listener,
     limits: Descriptors,
     gate: Arc<Gate>,
     inputs: mpsc::Sender<Input>,

@@ -43,6 +43,8 @@ pub(crate) struct Listener {
     pub(crate) door: Door,
     /// None if connections are not encrypted.
     pub(crate) tls: Option<Arc<Tls>>,
+    /// Whether connections without TLS are accepted: also beside TLS, if the address is listed with both schemes.
+    pub(crate) accepts_plain_text: bool,
 }
 
 /// What the files contained.

@@ -29,7 +29,6 @@ pub(super) enum Order {
         stream: StreamId,
         outbox: mpsc::Sender<Outgoing>,
         fate: Arc<Fate>,
-        needs_leader: bool,
         /// For the watches of a client.
         taken: Option<Taken>,
     },
@@ -81,20 +80,19 @@ impl Hub {
         (Hub { orders, next_stream: Arc::new(AtomicU64::new(1)) }, queue)
     }
 
-    /// Opens a stream, which has no watches yet. A stream that needs a leader ends when there has
-    /// been none for a while.
-    pub(super) fn open(&self, needs_leader: bool) -> Responses {
+    /// Opens a stream, which has no watches yet.
+    pub(super) fn open(&self) -> Responses {
         let stream = StreamId(self.next_stream.fetch_add(1, Ordering::Relaxed));
         let (outbox, queue) = mpsc::channel(OUTBOX_RESPONSES);
         let fate = Arc::new(Fate::default());
         let taken = Taken::nothing_for_served();
-        self.order(Order::Open { stream, outbox, fate: fate.clone(), needs_leader, taken });
+        self.order(Order::Open { stream, outbox, fate: fate.clone(), taken });
         Responses { stream, queue, fate, hub: self.clone() }
     }
 
     /// Watches for the member's own use, in a separate stream.
     pub(crate) fn watch(&self, requests: Vec<WatchRequest>) -> Responses {
-        let responses = self.open(false);
+        let responses = self.open();
         let permits = Arc::new(Semaphore::new(requests.len()));
         for request in requests {
             let permit = permits.clone().try_acquire_owned().expect("there is one for each");

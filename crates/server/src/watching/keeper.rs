@@ -21,7 +21,6 @@ use tonic::Status;
 use super::hub::{Fate, Hub, Order, Outgoing};
 use super::slot::{ChangesSlot, PublishedChanges};
 use crate::clients::Taken;
-use crate::core::Leadership;
 use crate::metrics::WatchGauges;
 use crate::workers::{self, Ended};
 
@@ -47,8 +46,6 @@ impl HubSides {
     pub(crate) fn start(
         first: Changes,
         notify_interval: Duration,
-        patience: Duration,
-        leadership: watch::Receiver<Leadership>,
         stopping: watch::Receiver<bool>,
         ends: mpsc::UnboundedSender<Ended>,
         counted: WatchGauges,
@@ -61,9 +58,6 @@ impl HubSides {
             streams: BTreeMap::new(),
             orders,
             changes,
-            leadership,
-            leaderless_until: None,
-            patience,
             stopping,
             notify_interval,
             notify_at: Instant::now() + notify_interval,
@@ -83,7 +77,6 @@ impl HubSides {
 struct Outlet {
     outbox: mpsc::Sender<Outgoing>,
     fate: Arc<Fate>,
-    needs_leader: bool,
     /// The memory of the watches.
     taken: Option<Taken>,
     /// Permits of requests whose answers wait: no more requests are read from the client before some are delivered.
@@ -95,10 +88,6 @@ struct Keeper {
     streams: BTreeMap<StreamId, Outlet>,
     orders: mpsc::UnboundedReceiver<Order>,
     changes: PublishedChanges,
-    leadership: watch::Receiver<Leadership>,
-    /// When streams that need a leader end, if there is none until then.
-    leaderless_until: Option<Instant>,
-    patience: Duration,
     stopping: watch::Receiver<bool>,
     notify_interval: Duration,
     notify_at: Instant,
@@ -141,11 +130,10 @@ impl Keeper {
 
     /// Waits; false when all senders are gone.
     async fn await_something(&mut self, orders: &mut Vec<Order>) -> bool {
-        let alarm = self.leaderless_until.into_iter().chain(self.count_at).fold(self.notify_at, Instant::min);
+        let alarm = self.count_at.into_iter().fold(self.notify_at, Instant::min);
         tokio::select! {
             taken = self.orders.recv_many(orders, MAX_ORDERS) => taken > 0,
             is_open = self.changes.wait() => is_open,
-            changed = self.leadership.changed() => changed.is_ok(),
             stopped = self.stopping.wait_for(|stops| *stops) => {
                 drop(stopped);
                 false
@@ -168,14 +156,14 @@ impl Keeper {
 
     fn obey(&mut self, order: Order) {
         match order {
-            Order::Open { stream, outbox, fate, needs_leader, taken } => {
+            Order::Open { stream, outbox, fate, taken } => {
                 if self.streams.is_empty() {
                     self.changes.set_watched(true);
                     // Changes that were put there while the thread was not woken.
                     self.match_changes();
                 }
                 self.watches.open(stream);
-                self.streams.insert(stream, Outlet { outbox, fate, needs_leader, taken, held: Vec::new() });
+                self.streams.insert(stream, Outlet { outbox, fate, taken, held: Vec::new() });
             }
             Order::Create { stream, request, permit } => {
                 self.watches.create(stream, &request);
@@ -239,19 +227,6 @@ impl Keeper {
         if self.notify_at <= now {
             self.notify_at = now + self.notify_interval;
             self.watches.notify_progress();
-        }
-        if self.leadership.borrow_and_update().leader_id.is_some() {
-            self.leaderless_until = None;
-            return;
-        }
-        let until = *self.leaderless_until.get_or_insert(now + self.patience);
-        if until <= now {
-            let needing = self.streams.iter().filter(|(_, outlet)| outlet.needs_leader);
-            let ids: Vec<StreamId> = needing.map(|(&stream, _)| stream).collect();
-            for stream in ids {
-                self.end(stream, ApiError::NoLeader.into());
-            }
-            self.leaderless_until = Some(now + self.patience);
         }
     }
 
@@ -324,17 +299,10 @@ mod tests {
     async fn watches_that_are_up_to_date_are_told_what_is_compacted_at_once() {
         const WATCHES: usize = 200;
         let mut store = Store::new();
-        let leadership = watch::Sender::new(Leadership {
-            leader_id: None,
-            raft_term: 0,
-            is_leader: false,
-            is_learner: false,
-        });
         let (stopping, long) = (watch::Sender::new(false), Duration::from_mins(10));
         let (ends, _ended) = mpsc::unbounded_channel();
-        let (leadership, stopping, counted) =
-            (leadership.subscribe(), stopping.subscribe(), WatchGauges::default());
-        let sides = HubSides::start(store.changes(), long, long, leadership, stopping, ends, counted.clone());
+        let counted = WatchGauges::default();
+        let sides = HubSides::start(store.changes(), long, stopping.subscribe(), ends, counted.clone());
         let HubSides { hub, slot } = sides.expect("a thread");
         let request = WatchRequest { key: "k".into(), ..WatchRequest::default() };
         let mut responses = hub.watch(vec![request; WATCHES]);

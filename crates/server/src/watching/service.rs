@@ -70,8 +70,7 @@ impl WatchServer {
         self.handle.admit(&request)?;
         // A watch from now on would otherwise get old events when this member catches up.
         self.handle.state().await?;
-        let needs_leader = request.metadata().get("hasleader").is_some_and(|it| it.as_bytes() == b"true");
-        let responses = self.handle.shared.watches.open(needs_leader);
+        let responses = self.handle.shared.watches.open();
         let credentials = Credentials::of(&request);
         let reading = read(request.into_inner(), responses.stream, self.handle.clone(), credentials);
         let reader = clients::spawn(reading).abort_handle();

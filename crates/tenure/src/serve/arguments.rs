@@ -14,7 +14,7 @@ use std::fs;
 use clap::error::ErrorKind;
 use clap::{ArgAction, Command};
 
-use super::config_file;
+use super::config_file::{self, Settings};
 use super::etcd_flags::{self, Effect, EtcdFlag};
 use super::go;
 
@@ -197,18 +197,23 @@ impl Parser<'_> {
             let ignored: Vec<String> = std::mem::take(&mut self.values).into_keys().collect();
             self.warnings.push(format!("ignored, since {path} has all settings: {}", ignored.join(", ")));
         }
-        let flags = fs::read_to_string(path).map_err(|error| error.to_string());
-        let flags = flags.and_then(|text| config_file::flags(&text));
-        let flags = flags.map_err(|why| self.error(ErrorKind::Io, &format!("{path}: {why}")))?;
+        let text = fs::read_to_string(path).map_err(|error| error.to_string());
+        let is_flag = |name: &str| !matches!(self.standing(name), Standing::Unknown);
+        let settings = text.and_then(|text| config_file::read(&text, &is_flag));
+        let Settings { flags, mut ignored } =
+            settings.map_err(|why| self.error(ErrorKind::Io, &format!("{path}: {why}")))?;
         for (name, value) in flags {
-            if !matches!(self.standing(&name), Standing::Unknown) {
-                self.flag(&name, &value, &format!("{name} in {path}"))?;
-            } else if config_file::is_obsolete(&name) {
-                self.warnings.push(format!("{path}: {name} has no effect"));
-            } else {
-                return Err(self.error(ErrorKind::UnknownArgument, &format!("{path}: unknown key {name:?}")));
+            match self.standing(&name) {
+                // A file is often shared with etcd or generated, so a missing feature does not stop the member here.
+                Standing::Etcds(_) => ignored.push(name),
+                _ => self.flag(&name, &value, &format!("{name} in {path}"))?,
             }
         }
+        if !ignored.is_empty() {
+            self.warnings.push(format!("these keys in {path} have no effect: {}", ignored.join(", ")));
+        }
+        // Unlike with flags, etcd keeps this default when the addresses to listen at are given.
+        self.values.entry("advertise-client-urls".to_owned()).or_default();
         Ok(())
     }
 
@@ -407,12 +412,7 @@ mod tests {
 
     #[test]
     fn settings_of_etcd_that_are_not_kept_yet_are_refused() {
-        for words in [
-            "--wal-dir x",
-            "--socket-reuse-port",
-            "--discovery-endpoints a",
-            "--memory-mlock=false --memory-mlock",
-        ] {
+        for words in ["--wal-dir x", "--memory-mlock=false --memory-mlock"] {
             let error = rewritten(words, &[]).expect_err(words);
             assert!(error.contains("does not support yet"), "{words}: {error}");
         }

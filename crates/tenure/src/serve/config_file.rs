@@ -1,151 +1,198 @@
-//! `--config-file`: etcd's YAML, whose keys are the names of the flags. Certificates stand in two blocks of their own.
-
-use yaml_rust2::{Yaml, YamlLoader};
+//! `--config-file`: translates etcd's configuration file into flags.
+//!
+//! Most keys are the names of flags; some flags are in nested blocks instead, and some cannot be set in a file. As in etcd, the
+//! case of a key does not matter and an unknown key is no error. Here it causes a warning.
 
 use super::etcd_flags::{EtcdFlag, Kind};
+use super::yaml::{self, Value};
 
-/// Keys in the sample file of earlier versions of etcd, which mean nothing to later ones.
-const OBSOLETE: [&str; 9] = [
-    "discovery",
-    "discovery-proxy",
-    "enable-v2",
-    "proxy",
-    "proxy-dial-timeout",
-    "proxy-failure-wait",
-    "proxy-read-timeout",
-    "proxy-refresh-interval",
-    "proxy-write-timeout",
+/// The keys in blocks, with their flags.
+const NESTED: [(&str, &str); 34] = [
+    ("client-transport-security.cert-file", "cert-file"),
+    ("client-transport-security.key-file", "key-file"),
+    ("client-transport-security.client-cert-file", "client-cert-file"),
+    ("client-transport-security.client-key-file", "client-key-file"),
+    ("client-transport-security.client-cert-auth", "client-cert-auth"),
+    ("client-transport-security.trusted-ca-file", "trusted-ca-file"),
+    ("client-transport-security.auto-tls", "auto-tls"),
+    ("client-transport-security.allowed-cn", "client-cert-allowed-cn"),
+    ("client-transport-security.allowed-hostname", "client-cert-allowed-hostname"),
+    ("peer-transport-security.cert-file", "peer-cert-file"),
+    ("peer-transport-security.key-file", "peer-key-file"),
+    ("peer-transport-security.client-cert-file", "peer-client-cert-file"),
+    ("peer-transport-security.client-key-file", "peer-client-key-file"),
+    ("peer-transport-security.client-cert-auth", "peer-client-cert-auth"),
+    ("peer-transport-security.trusted-ca-file", "peer-trusted-ca-file"),
+    ("peer-transport-security.auto-tls", "peer-auto-tls"),
+    ("peer-transport-security.allowed-cn", "peer-cert-allowed-cn"),
+    ("peer-transport-security.allowed-hostname", "peer-cert-allowed-hostname"),
+    ("peer-transport-security.skip-client-san-verification", "peer-skip-client-san-verification"),
+    ("socket-options.reuse-port", "socket-reuse-port"),
+    ("socket-options.reuse-address", "socket-reuse-address"),
+    ("discovery-config.token", "discovery-token"),
+    ("discovery-config.client.endpoints", "discovery-endpoints"),
+    ("discovery-config.client.dial-timeout", "discovery-dial-timeout"),
+    ("discovery-config.client.request-timeout", "discovery-request-timeout"),
+    ("discovery-config.client.keepalive-time", "discovery-keepalive-time"),
+    ("discovery-config.client.keepalive-timeout", "discovery-keepalive-timeout"),
+    ("discovery-config.client.secure.cert", "discovery-cert"),
+    ("discovery-config.client.secure.key", "discovery-key"),
+    ("discovery-config.client.secure.cacert", "discovery-cacert"),
+    ("discovery-config.client.secure.insecure-transport", "discovery-insecure-transport"),
+    ("discovery-config.client.secure.insecure-skip-tls-verify", "discovery-insecure-skip-tls-verify"),
+    ("discovery-config.client.auth.username", "discovery-user"),
+    ("discovery-config.client.auth.password", "discovery-password"),
 ];
 
-/// Whether a key has had a meaning once.
-pub(super) fn is_obsolete(key: &str) -> bool {
-    OBSOLETE.contains(&key)
+/// Other flags that etcd does not take from a file.
+const ONLY_FLAGS: [&str; 8] = [
+    "client-crl-file",
+    "config-file",
+    "discovery-fallback",
+    "peer-crl-file",
+    "raft-read-timeout",
+    "raft-write-timeout",
+    "v2-deprecation",
+    "version",
+];
+
+/// What a file says.
+#[derive(Default, PartialEq, Eq, Debug)]
+pub(super) struct Settings {
+    /// The flags that it stands for, with their values.
+    pub(super) flags: Vec<(String, String)>,
+    /// The keys without effect.
+    pub(super) ignored: Vec<String>,
 }
 
-/// The flags that a file stands for, with their values. Keys without a value are left out, as in etcd.
-pub(super) fn flags(text: &str) -> Result<Vec<(String, String)>, String> {
-    let documents = YamlLoader::load_from_str(text).map_err(|error| error.to_string())?;
-    let Some(document) = documents.first().filter(|document| **document != Yaml::Null) else {
-        return Ok(Vec::new());
-    };
-    let mut flags = Vec::new();
-    for (key, value) in pairs(document, "the file")? {
-        let block = match key {
-            "client-transport-security" => client_flag,
-            "peer-transport-security" => peer_flag,
-            _ => {
-                flags.extend(text_of(key, value)?.map(|value| (key.to_owned(), value)));
-                continue;
-            }
+/// Reads a file. `is_flag` recognises the flags of either server.
+pub(super) fn read(text: &str, is_flag: &dyn Fn(&str) -> bool) -> Result<Settings, String> {
+    let mut settings = Settings::default();
+    settings.block("", &yaml::parse(text)?, is_flag)?;
+    Ok(settings)
+}
+
+impl Settings {
+    /// Reads a mapping; `prefix` is empty, or its path and a dot.
+    fn block(&mut self, prefix: &str, block: &Value, is_flag: &dyn Fn(&str) -> bool) -> Result<(), String> {
+        let pairs = match block {
+            Value::Null => return Ok(()),
+            Value::Map(pairs) => pairs,
+            _ if prefix.is_empty() => return Err("the file must consist of lines `key: value`".to_owned()),
+            _ => return Err(format!("{} must consist of lines `key: value`", prefix.trim_end_matches('.'))),
         };
-        for (setting, value) in pairs(value, key)? {
-            let flag = block(setting).ok_or_else(|| format!("unknown key {setting:?} in {key}"))?;
-            flags.extend(text_of(&flag, value)?.map(|value| (flag, value)));
+        for (key, value) in pairs.iter() {
+            let path = format!("{prefix}{}", key.to_lowercase());
+            let inner = format!("{path}.");
+            let flag = flag_of(&path).filter(|flag| is_flag(flag) && !key.contains('.'));
+            if let Some(flag) = flag {
+                let value = text_of(flag, value).ok_or_else(|| format!("invalid value of {path}"))?;
+                self.flags.extend((!is_default(flag, &value)).then(|| (flag.to_owned(), value)));
+            } else if NESTED.iter().any(|(nested, _)| nested.starts_with(&inner)) && !key.contains('.') {
+                self.block(&inner, value, is_flag)?;
+            } else {
+                self.ignored.push(format!("{prefix}{key}"));
+            }
         }
-    }
-    Ok(flags)
-}
-
-/// The pairs of a mapping whose keys are texts.
-fn pairs<'a>(yaml: &'a Yaml, place: &str) -> Result<Vec<(&'a str, &'a Yaml)>, String> {
-    match yaml {
-        Yaml::Null => Ok(Vec::new()),
-        Yaml::Hash(pairs) => {
-            let pair = |(key, value): (&'a Yaml, &'a Yaml)| key.as_str().map(|key| (key, value));
-            pairs
-                .iter()
-                .map(pair)
-                .collect::<Option<_>>()
-                .ok_or_else(|| format!("a key of {place} is no text"))
-        }
-        _ => Err(format!("{place} must consist of lines `key: value`")),
+        Ok(())
     }
 }
 
-/// A value as on the command line; none if there is none.
-fn text_of(flag: &str, value: &Yaml) -> Result<Option<String>, String> {
-    Ok(Some(match value {
-        Yaml::Null => return Ok(None),
-        Yaml::String(text) | Yaml::Real(text) => text.clone(),
-        Yaml::Boolean(value) => value.to_string(),
-        // In the file, a duration is a number of nanoseconds.
-        Yaml::Integer(number)
-            if EtcdFlag::named(flag).is_some_and(|it| matches!(it.kind, Kind::Duration)) =>
-        {
-            format!("{number}ns")
-        }
-        Yaml::Integer(number) => number.to_string(),
-        Yaml::Array(values) => {
-            let texts = values.iter().map(|value| text_of(flag, value)).collect::<Result<Vec<_>, _>>()?;
-            texts.into_iter().flatten().collect::<Vec<_>>().join(",")
-        }
-        Yaml::Hash(_) | Yaml::Alias(_) | Yaml::BadValue => return Err(format!("invalid value of {flag}")),
-    }))
+/// The flag that a key would stand for.
+fn flag_of(path: &str) -> Option<&str> {
+    if let Some((_, flag)) = NESTED.iter().find(|(nested, _)| *nested == path) {
+        return Some(flag);
+    }
+    let is_elsewhere = NESTED.iter().any(|(_, flag)| *flag == path) || ONLY_FLAGS.contains(&path);
+    let is_obsolete = path.starts_with("experimental-")
+        || EtcdFlag::named(path).is_some_and(|flag| matches!(flag.kind, Kind::Anything));
+    (!is_elsewhere && !is_obsolete).then_some(path)
 }
 
-/// The flag for a setting of the port for clients.
-fn client_flag(setting: &str) -> Option<String> {
-    Some(match setting {
-        "cert-file" | "key-file" | "client-cert-file" | "client-key-file" | "client-cert-auth"
-        | "trusted-ca-file" | "auto-tls" => setting.to_owned(),
-        "crl-file" => "client-crl-file".to_owned(),
-        "allowed-hostname" | "allowed-hostnames" => "client-cert-allowed-hostname".to_owned(),
-        _ => return None,
-    })
+/// Whether a value leaves the flag's default in force.
+fn is_default(flag: &str, value: &str) -> bool {
+    match flag {
+        _ if value.is_empty() => true,
+        "max-concurrent-streams" | "max-request-bytes" | "max-txn-ops" => value == "0",
+        "bcrypt-cost" => value.parse().is_ok_and(|cost: u64| !(4..=31).contains(&cost)),
+        _ => false,
+    }
 }
 
-/// The flag for a setting of the port for members.
-fn peer_flag(setting: &str) -> Option<String> {
-    let name = match setting {
-        "allowed-cn" | "allowed-cns" => "cert-allowed-cn",
-        "allowed-hostname" | "allowed-hostnames" => "cert-allowed-hostname",
-        name => name,
-    };
-    let flag = format!("peer-{name}");
-    EtcdFlag::named(&flag).map(|_| flag)
+/// A value as on the command line.
+fn text_of(flag: &str, value: &Value) -> Option<String> {
+    let kind = EtcdFlag::named(flag).map(|flag| flag.kind);
+    // In the file, a duration is a number of nanoseconds.
+    let unit = if matches!(kind, Some(Kind::Duration)) { "ns" } else { "" };
+    match value {
+        Value::Null => Some(String::new()),
+        Value::Integer(number) => Some(format!("{number}{unit}")),
+        // Helm and other tools that go through JSON write large integers like this.
+        Value::Float(number) if !matches!(kind, Some(Kind::Text)) => Some(format!("{number}{unit}")),
+        Value::List(values) => {
+            let texts = values.iter().filter(|value| **value != Value::Null).map(Value::text);
+            Some(texts.collect::<Option<Vec<_>>>()?.join(","))
+        }
+        value => value.text(),
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn settings(text: &str) -> Result<Settings, String> {
+        read(text, &|flag| EtcdFlag::named(flag).is_some())
+    }
+
     #[test]
     fn keys_become_flags_and_empty_ones_are_left_out() {
         let text = "
-name: 'n1'
+Name: 1.10
 data-dir:
-snapshot-count: 5000
-strict-reconfig-check: false
+cors: ''
+quota-backend-bytes: 4.294967296e+09
+strict-reconfig-check: no
 log-outputs: [stderr]
-watch-progress-notify-interval: 5000000000
+watch-progress-notify-interval: 5e9
+socket-options: {reuse-port: true}
 client-transport-security:
   cert-file: server.pem
-  client-cert-auth: true
 peer-transport-security:
-  key-file: peer.key
-  allowed-cns: [a, b]
+  allowed-cn: [a, b]
+discovery-config: {client: {auth: {username: ann}}}
 ";
         let expected = [
-            ("name", "n1"),
-            ("snapshot-count", "5000"),
-            ("strict-reconfig-check", "false"),
-            ("log-outputs", "stderr"),
-            ("watch-progress-notify-interval", "5000000000ns"),
+            ("name", "1.1"),
             ("cert-file", "server.pem"),
-            ("client-cert-auth", "true"),
-            ("peer-key-file", "peer.key"),
+            ("discovery-user", "ann"),
+            ("log-outputs", "stderr"),
             ("peer-cert-allowed-cn", "a,b"),
+            ("quota-backend-bytes", "4294967296"),
+            ("socket-reuse-port", "true"),
+            ("strict-reconfig-check", "false"),
+            ("watch-progress-notify-interval", "5000000000ns"),
         ];
-        let flags = flags(text).expect("a file");
-        let flags: Vec<_> = flags.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
-        assert_eq!(flags, expected);
+        let flags = expected.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
+        assert_eq!(settings(text), Ok(Settings { flags, ignored: Vec::new() }));
+    }
+
+    #[test]
+    fn keys_that_etcd_ignores_are_ignored_and_named() {
+        let text =
+            "{1: 2, auto-tls: true, debug: {a: [b]}, discovery-fallback: proxy, socket-options: {frob: 1}}";
+        let ignored = ["1", "auto-tls", "debug", "discovery-fallback", "socket-options.frob"];
+        assert_eq!(
+            settings(text),
+            Ok(Settings { flags: Vec::new(), ignored: ignored.map(String::from).into() })
+        );
     }
 
     #[test]
     fn what_is_no_configuration_is_refused() {
-        for text in ["- a", "text", "a: {b: c}", "1: 2", "a: [", "peer-transport-security: {frob: 1}"] {
-            assert!(flags(text).is_err(), "{text}");
+        for text in ["- a", "text", "name: {b: c}", "a: [", "peer-transport-security: 1"] {
+            assert!(settings(text).is_err(), "{text}");
         }
-        assert_eq!(flags(""), Ok(Vec::new()));
+        assert_eq!(settings(""), Ok(Settings::default()));
     }
 }

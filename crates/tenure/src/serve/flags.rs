@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use clap::builder::PossibleValue;
 use clap::{ArgAction, Args, ValueEnum};
-use tenure_discovery::Domain;
 use tenure_server::{AutoCompaction, Config, ConfigError, Url};
 
 use super::auth_token::AuthToken;
+use super::discovery::DiscoveryArguments;
 use super::go;
 use super::log_outputs::{self, DEFAULT_OUTPUTS, DEFAULT_ROTATION, Output};
 use super::tls::TlsArguments;
@@ -17,10 +17,9 @@ use super::tls::TlsArguments;
 /// etcd's default addresses for clients and peers.
 const DEFAULT_CLIENT_URL: &str = "http://localhost:2379";
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
-/// etcd has no limit. Clients respect this one automatically: they open the next stream when another ends. Tasks are
-/// scheduled in order, so this limits the queue in front of others: without it, 60,000 reads on one connection delayed
-/// all puts for seconds, and took a gigabyte.
-const DEFAULT_CONCURRENT_STREAMS: u32 = 1 << 10;
+/// No limit, as in etcd: clients queue further requests behind it, so long-lived streams would block them forever. The
+/// memory limit for clients bounds the requests of a connection.
+const DEFAULT_CONCURRENT_STREAMS: u32 = u32::MAX;
 
 /// What 0 stands for, as in etcd.
 const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
@@ -54,18 +53,16 @@ pub(crate) struct ServeArguments {
     /// Where to listen for the other members
     #[arg(long, value_name = "URLS", default_value = DEFAULT_PEER_URL)]
     listen_peer_urls: Urls,
+    /// Set SO_REUSEPORT on all listeners
+    #[arg(long)]
+    #[expect(clippy::doc_markdown, reason = "it is help text")]
+    socket_reuse_port: bool,
     /// The peer URLs that this member advertises, read at its first start [default: http://localhost:2380]
     #[arg(long, value_name = "URLS")]
     initial_advertise_peer_urls: Option<Urls>,
     /// All members of a new cluster, the same on each of them: name=url,name=url [default: this member alone]
     #[arg(long, value_name = "MEMBERS")]
     initial_cluster: Option<String>,
-    /// Take the members of a new cluster from the SRV records _etcd-server-ssl._tcp and _etcd-server._tcp of this domain
-    #[arg(long, value_name = "DOMAIN", default_value = "", hide_default_value = true)]
-    discovery_srv: String,
-    /// The records have this suffix: _etcd-server-NAME._tcp
-    #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
-    discovery_srv_name: String,
     /// Distinguishes clusters with the same members [default: etcd-cluster]
     #[arg(long, value_name = "TOKEN")]
     initial_cluster_token: Option<String>,
@@ -124,8 +121,6 @@ pub(crate) struct ServeArguments {
     /// How long a simple token lasts if it is not used, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 300)]
     auth_token_ttl: u64,
-    #[command(flatten)]
-    tls: TlsArguments,
     /// Web pages that may read answers over HTTP, separated by commas: http://host:port, or * for all
     #[arg(long, value_name = "ORIGINS", default_value = "*", value_parser = origins)]
     cors: Urls,
@@ -174,6 +169,10 @@ pub(crate) struct ServeArguments {
     /// Stop when standard input is closed: `dev` holds the other end, so that no member outlives it
     #[arg(long, hide = true)]
     pub(crate) stop_with_stdin: bool,
+    #[command(flatten)]
+    tls: TlsArguments,
+    #[command(flatten)]
+    pub(super) discovery: DiscoveryArguments,
     /// The parser's warnings, to be logged when the log is set up.
     #[arg(skip)]
     pub(crate) warnings: Vec<String>,
@@ -244,25 +243,15 @@ impl ServeArguments {
         &self.auth_token.unknown
     }
 
-    /// The domain that lists the members of a new cluster, if there is one.
-    pub(super) fn domain(&self) -> Option<Domain<'_>> {
-        let domain = Domain { name: &self.discovery_srv, service: &self.discovery_srv_name };
-        (!domain.name.is_empty()).then_some(domain)
-    }
-
     /// The settings from the flags, or an error if a required flag is missing.
     pub(crate) fn config(&self) -> Result<Config, ConfigError> {
         // Otherwise clients would be sent to an address where no server listens.
         if self.listen_client_urls.is_some() && self.advertise_client_urls.is_none() {
             return Err(ConfigError::NothingAdvertised);
         }
-        let initial_cluster = match self.domain() {
-            Some(_) if self.initial_cluster.as_ref().is_some_and(|members| !members.is_empty()) => {
-                return Err(ConfigError::TwoClusters);
-            }
-            Some(_) => None,
-            None => self.initial_cluster.clone(),
-        };
+        let has_members = self.initial_cluster.as_ref().is_some_and(|members| !members.is_empty());
+        let is_discovered = self.discovery.is_used(has_members)?;
+        let initial_cluster = self.initial_cluster.clone().filter(|_| !is_discovered);
         let client_urls = |urls: &Option<Urls>| urls.as_ref().map_or_else(Vec::new, |urls| urls.0.clone());
         // An empty value keeps the default.
         let or_url = |urls: Vec<Url>, default: &str| {
@@ -280,6 +269,7 @@ impl ServeArguments {
             listen_client_http_urls: client_urls(&self.listen_client_http_urls),
             listen_metrics_urls: client_urls(&self.listen_metrics_urls),
             listen_peer_urls: or_url(self.listen_peer_urls.0.clone(), DEFAULT_PEER_URL),
+            reuses_port: self.socket_reuse_port,
             advertise_client_urls: or_url(client_urls(&self.advertise_client_urls), DEFAULT_CLIENT_URL),
             initial_advertise_peer_urls: self
                 .initial_advertise_peer_urls

@@ -80,6 +80,15 @@ pub(crate) fn duration_ns(text: &str) -> Option<i64> {
     if unsigned_text.is_empty() { None } else { i64::try_from(total).ok() }
 }
 
+/// `strconv.FormatFloat` with the format `g` and the fewest digits that identify the number.
+pub(crate) fn shortest(number: f32) -> String {
+    let scientific = format!("{number:e}");
+    match scientific.split_once('e').map(|(digits, exponent)| (digits, exponent.parse::<i32>())) {
+        Some((digits, Ok(exponent))) if !(-4..6).contains(&exponent) => format!("{digits}e{exponent:+03}"),
+        _ => number.to_string(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

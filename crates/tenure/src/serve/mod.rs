@@ -6,6 +6,7 @@
 pub(crate) mod arguments;
 mod auth_token;
 mod config_file;
+mod discovery;
 mod etcd_flags;
 pub(crate) mod flags;
 mod go;
@@ -17,6 +18,7 @@ mod logging;
 pub(crate) mod notify;
 mod shutdown;
 mod tls;
+mod yaml;
 
 use std::io;
 use std::num::NonZero;
@@ -24,7 +26,6 @@ use std::process::ExitCode;
 use std::thread;
 
 use anyhow::Context;
-use tenure_discovery::{Resolver, initial_cluster};
 use tenure_server::ServeError;
 use tokio::runtime::{Builder, Runtime};
 
@@ -88,15 +89,8 @@ fn run(arguments: &ServeArguments, log: &Log) -> anyhow::Result<()> {
         Ok(config) => config,
         Err(why) => return Err(ServeError::from(why).into()),
     };
-    if let Some(domain) = arguments.domain().filter(|_| !config.has_begun()) {
-        let urls: Vec<String> = config.advertised_peer_urls().iter().map(ToString::to_string).collect();
-        let found = Resolver::of_system()
-            .and_then(|resolver| initial_cluster(&resolver, domain, &config.name, &urls));
-        let members = found.map_err(anyhow::Error::msg).context("--discovery-srv")?;
-        tracing::info!(domain = domain.name, members, "DNS lists the members of the new cluster");
-        config.initial_cluster = Some(members);
-    }
     let runtime = runtime(arguments.worker_threads).context("cannot start the threads")?;
+    runtime.block_on(arguments.discovery.discover(&mut config))?;
     let stop_with_stdin = arguments.stop_with_stdin;
     let result = runtime.block_on(async {
         let stop = shutdown::requested(stop_with_stdin, log.clone()).context("cannot listen for signals")?;

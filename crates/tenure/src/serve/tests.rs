@@ -33,8 +33,10 @@ fn read(words: &str) -> Result<(), String> {
     let base = BASE.iter().filter(|base| is_there(base)).map(OsString::from);
     let all: Vec<OsString> = base.chain(flags.iter().map(OsString::from)).collect();
     let environment = variables.iter().filter_map(|variable| variable.split_once('='));
-    let environment = environment.map(|(name, value)| (name.into(), value.into()));
+    parse(all, environment.map(|(name, value)| (name.into(), value.into())).collect())
+}
 
+fn parse(all: Vec<OsString>, environment: Vec<(OsString, OsString)>) -> Result<(), String> {
     let mut command = ServeArguments::augment_args(Command::new("serve").no_binary_name(true));
     command.build();
     let rewritten = arguments::rewrite(&mut command, all, environment, |_| false);
@@ -63,4 +65,18 @@ fn command_lines_are_taken_and_refused_as_the_table_says() {
     }
     assert!(count > 200, "the table has only {count} lines");
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn configuration_files_are_taken_and_refused_as_the_table_says() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let base = BASE.map(|flag| flag[2..].replacen('=', ": '", 1) + "'\n").concat();
+    let table = include_str!("../../tests/etcd_3_7_3_config_files.tsv");
+    for line in table.lines().filter(|line| !line.starts_with('#')) {
+        let mut columns = line.split('\t');
+        let [_, verdict, lines] = [(); 3].map(|()| columns.next().expect("three columns"));
+        std::fs::write(&file, base.clone() + &lines.replace("\\n", "\n")).expect("it is written");
+        let result = parse(vec!["--config-file".into(), file.path().into()], Vec::new());
+        assert_eq!(result.is_ok(), verdict == "starts", "{lines}: {result:?}");
+    }
 }

@@ -31,6 +31,9 @@ pub(crate) struct TlsArguments {
     /// Revoked certificates of clients (DER or PEM)
     #[arg(long, value_name = "FILE", default_value = "", hide_default_value = true)]
     client_crl_file: String,
+    /// Common names of which a client's certificate must have one, separated by commas
+    #[arg(long, value_name = "NAMES", default_value = "", hide_default_value = true)]
+    client_cert_allowed_cn: String,
     /// Host names of which a client's certificate must have one, separated by commas
     #[arg(long, value_name = "HOSTS", default_value = "", hide_default_value = true)]
     client_cert_allowed_hostname: String,
@@ -100,7 +103,7 @@ impl TlsArguments {
             trusted_ca_file: file(&self.trusted_ca_file),
             requires_certificate: self.client_cert_auth,
             crl_file: file(&self.client_crl_file),
-            allowed_cns: Vec::new(),
+            allowed_cns: names(&self.client_cert_allowed_cn),
             allowed_hostnames: names(&self.client_cert_allowed_hostname),
             checks_address: false,
             makes_up_certificate: self.auto_tls,

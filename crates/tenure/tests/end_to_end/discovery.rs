@@ -1,4 +1,4 @@
-//! Members and clients that find each other by SRV records of DNS. Test builds can be told which server to ask.
+//! Members and clients that find each other by SRV records of DNS, or through another cluster. Test builds can be told which server to ask.
 
 use std::net::UdpSocket;
 use std::process::{Command, Output};
@@ -7,6 +7,7 @@ use std::thread;
 use simple_dns::rdata::{RData, SRV};
 use simple_dns::{CLASS, Name, Packet, RCODE, ResourceRecord};
 
+use crate::cluster::Cluster;
 use crate::eventually;
 use crate::ports::free_ports;
 use crate::process::{Process, tenure};
@@ -104,4 +105,29 @@ async fn a_domain_lists_the_members_and_the_endpoints() {
             .expect("it starts");
     let said = String::from_utf8_lossy(&stranger.stderr);
     assert!(said.contains("--discovery-srv: cannot find local etcd member \"x\" in SRV records"), "{said}");
+}
+
+#[tokio::test]
+async fn the_first_members_that_register_at_a_discovery_service_are_the_cluster() {
+    let service = Cluster::with_flags(1, &[]).await;
+    let endpoints = format!("--discovery-endpoints=127.0.0.1:1,{}", service.endpoints());
+    let mut cluster = Cluster::of(4, &["--initial-cluster=", &endpoints, "--discovery-token=t"]);
+    cluster.launch(0);
+    assert!(!cluster.members[0].ended().await.success());
+    assert!(cluster.members[0].log().contains("size key not found"));
+
+    service.members[0].client().put("/_etcd/registry/t/_config/size", "3").await.expect("a put");
+    (0..3).for_each(|position| cluster.launch(position));
+    cluster.healthy().await;
+    cluster.members[0].client().put("k", "v").await.expect("a put");
+    cluster.launch(3);
+    assert!(!cluster.members[3].ended().await.success());
+    assert!(cluster.members[3].log().contains("cluster is full"));
+
+    // Only a first start needs the service.
+    drop(service);
+    cluster.members[2].kill();
+    cluster.launch(2);
+    cluster.healthy().await;
+    assert_eq!(cluster.members[2].client().get("k").await.expect("a read").as_deref(), Some("v"));
 }

@@ -38,8 +38,15 @@ impl Authority {
 
     /// Writes `FILE.pem` and `FILE.key`: a certificate for this machine with the common name.
     fn issue(&self, file: &str, common_name: &str, serial_number: u64) {
-        let hosts = ["127.0.0.1".to_owned(), "localhost".to_owned()];
-        let mut parameters = CertificateParams::new(hosts).expect("names");
+        self.issue_for(&["127.0.0.1", "localhost"], file, common_name, serial_number);
+    }
+
+    fn issue_for(&self, hosts: &[&str], file: &str, common_name: &str, serial_number: u64) {
+        let mut parameters =
+            CertificateParams::new(hosts.iter().map(|&host| host.into()).collect::<Vec<_>>()).expect("names");
+        // An earlier common name, as Active Directory writes it. Only the last one counts.
+        parameters.distinguished_name = rcgen::DistinguishedName::new();
+        parameters.distinguished_name.push(DnType::CustomDnType(vec![2, 5, 4, 3]), "Users");
         parameters.distinguished_name.push(DnType::CommonName, common_name);
         parameters.serial_number = Some(SerialNumber::from(serial_number));
         let key = KeyPair::generate().expect("a key");
@@ -256,9 +263,15 @@ async fn what_is_wrong_with_a_certificate_is_said_at_the_start() {
         (vec![], "needs a certificate and a key: --cert-file and --key-file, or --auto-tls"),
         (vec![("cert-file", "one.pem")], "a certificate and a key are needed"),
         (vec![("cert-file", "none.pem"), ("key-file", "one.key")], "none.pem: No such file"),
-        (vec![("cert-file", "text.pem"), ("key-file", "one.key")], "text.pem: there is no certificate in it"),
-        (vec![("cert-file", "one.pem"), ("key-file", "text.pem")], "text.pem: no items found"),
-        (vec![("cert-file", "one.pem"), ("key-file", "other.key")], "one.pem: keys may not be consistent"),
+        (
+            vec![("cert-file", "text.pem"), ("key-file", "one.key")],
+            "text.pem: there is no PEM certificate in it",
+        ),
+        (
+            vec![("cert-file", "one.pem"), ("key-file", "text.pem")],
+            "text.pem: there is no PEM private key in it",
+        ),
+        (vec![("cert-file", "one.pem"), ("key-file", "other.key")], "other.key: "),
         (
             vec![("cert-file", "one.pem"), ("key-file", "one.key"), ("trusted-ca-file", "none.pem")],
             "none.pem: No such file",
@@ -271,4 +284,57 @@ async fn what_is_wrong_with_a_certificate_is_said_at_the_start() {
         let stderr = String::from_utf8_lossy(&stderr);
         assert!(!status.success() && stderr.contains(said), "{flags:?}: {stderr}");
     }
+}
+
+#[tokio::test]
+async fn one_port_serves_with_and_without_tls_and_may_be_shared_with_another_process() {
+    let mut cluster = Cluster::of(1, &["--auto-tls", "--socket-reuse-port"]);
+    let port = cluster.members[0].client_port;
+    let other = tokio::net::TcpSocket::new_v4().expect("a socket");
+    other.set_reuseport(true).and_then(|()| other.bind(([127, 0, 0, 1], port).into())).expect("a free port");
+    let mut command = cluster.command(0);
+    command.arg(format!("--listen-client-urls=http://127.0.0.1:{port},https://127.0.0.1:{port}"));
+    cluster.members[0].launch(command);
+    cluster.healthy().await;
+    cluster.members[0].client().put("k", "v").await.expect("a put in plain text");
+    let any = ["--insecure-skip-tls-verify".to_owned()];
+    assert_eq!(run(port, &["get", "k"], &any).await.as_deref(), Ok("k\nv\n"));
+}
+
+/// Two members with these files, flags and system roots; waits for the log line, or else until they serve.
+async fn pair(folder: &Path, peer_files: &[(&str, &str)], flags: &[&str], roots: &str, line: Option<&str>) {
+    let mut flags: Vec<String> = flags.iter().map(|&flag| flag.to_owned()).collect();
+    flags.extend(files(folder, &[("peer-cert-file", "member.pem"), ("peer-key-file", "member.key")]));
+    flags.extend(files(folder, peer_files).into_iter().chain(["--auto-tls".to_owned()]));
+    let mut cluster = Cluster::of(2, &[]);
+    for position in 0..2 {
+        let mut command = encrypted(&cluster, position, &flags);
+        command.env("SSL_CERT_FILE", folder.join(roots)).env_remove("SSL_CERT_DIR");
+        cluster.members[position].launch(command);
+    }
+    let (member, any) = (&cluster.members[0], ["--insecure-skip-tls-verify".to_owned()]);
+    match line {
+        Some(line) => member.await_log(line).await,
+        None => drop(
+            eventually("it serves", async || run(member.client_port, &["get", "k"], &any).await.ok()).await,
+        ),
+    }
+}
+
+#[tokio::test]
+async fn a_member_verifies_whom_it_dials_and_from_where_it_is_dialed() {
+    let folder = TempDir::new().expect("a folder");
+    let folder = folder.path();
+    let (peers, _) = (Authority::new(folder, "peers"), Authority::new(folder, "others"));
+    peers.issue("member", "member", 1);
+    peers.issue_for(&["192.0.2.1"], "far", "member", 2);
+    pair(folder, &[], &[], "peers.pem", None).await;
+    pair(folder, &[], &[], "others.pem", Some("unknown authority")).await;
+    let far = [
+        ("peer-trusted-ca-file", "peers.pem"),
+        ("peer-client-cert-file", "far.pem"),
+        ("peer-client-key-file", "far.key"),
+    ];
+    pair(folder, &far, &[], "others.pem", Some("has no name or IP address for 127.0.0.1")).await;
+    pair(folder, &far, &["--peer-skip-client-san-verification"], "others.pem", None).await;
 }

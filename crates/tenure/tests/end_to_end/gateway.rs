@@ -10,6 +10,7 @@ use tokio::time::timeout;
 use crate::cluster::Cluster;
 use crate::http::get;
 use crate::ports::free_ports;
+use crate::process::resident_bytes;
 
 async fn begin(port: u16, method: &str, path: &str, headers: &str, body: &str) -> TcpStream {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await.expect("the member listens");
@@ -28,10 +29,23 @@ pub(crate) async fn send(port: u16, method: &str, path: &str, headers: &str, bod
     let (head, body) = answer.split_once("\r\n\r\n").expect("a head and a body");
     let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
     assert!(head.to_ascii_lowercase().contains("access-control-allow-origin: *"), "{head}");
-    (status, body.to_owned())
+    (status, if head.contains("transfer-encoding: chunked") { join_chunks(body) } else { body.to_owned() })
 }
 
-async fn post(port: u16, path: &str, body: &Value) -> (u16, Value) {
+fn join_chunks(mut chunks: &str) -> String {
+    let mut body = String::new();
+    loop {
+        let (length, rest) = chunks.split_once("\r\n").expect("the body is complete");
+        let length = usize::from_str_radix(length, 16).expect("a length");
+        if length == 0 {
+            return body;
+        }
+        body.push_str(&rest[..length]);
+        chunks = &rest[length + 2..];
+    }
+}
+
+pub(crate) async fn post(port: u16, path: &str, body: &Value) -> (u16, Value) {
     let (status, body) = send(port, "POST", path, "", &body.to_string()).await;
     (status, serde_json::from_str(&body).unwrap_or_else(|error| panic!("{path}: {error}: {body}")))
 }
@@ -192,4 +206,22 @@ async fn scrapers_and_probes_can_have_a_port_of_their_own() {
     ] {
         assert_eq!(get(port, path).await.0, status, "{path}");
     }
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_range_of_any_size_is_converted_in_bounded_memory() {
+    const VALUES: usize = 60;
+    let mut cluster = Cluster::with_flags(1, &["--snapshot-count=1000000"]).await;
+    let member = &mut cluster.members[0];
+    for number in 0..VALUES {
+        member.client().put(&format!("k{number}"), &"v".repeat(999_999)).await.expect("a put");
+    }
+    let before_bytes = resident_bytes(member.process().id());
+    let (status, range) =
+        post(member.client_port, "/v3/kv/range", &json!({ "key": "aw==", "range_end": "bA==" })).await;
+    assert_eq!((status, &range["count"]), (200, &json!(VALUES.to_string())));
+    let (pairs, value) = (range["kvs"].as_array().expect("pairs"), "dnZ2".repeat(333_333));
+    assert_eq!(pairs.iter().filter(|pair| pair["value"] == value).count(), VALUES);
+    assert!(resident_bytes(member.process().id()) - before_bytes < 40 << 20);
 }

@@ -183,9 +183,18 @@ async fn a_large_answer_that_is_read_slowly_ends_when_the_time_of_its_request_is
     // Of the other one only as much is read as the stream's window allows, until it times out.
     let response = begin(port, "/etcdserverpb.KV/Range", &[("grpc-timeout", "300m")], &RANGE).await;
     tokio::time::sleep(Duration::from_millis(400)).await;
-    let cut = finish(response).await;
-    assert_eq!(cut.status.code(), Code::DeadlineExceeded);
-    assert!(cut.body.len() < VALUE_BYTES, "the rest is not made any more");
+    let (mut body, mut bytes) = (response.into_body(), 0);
+    let error = loop {
+        match body.data().await.expect("no trailers in the middle of a message") {
+            Ok(data) => {
+                bytes += data.len();
+                let _ = body.flow_control().release_capacity(data.len());
+            }
+            Err(error) => break error,
+        }
+    };
+    assert_eq!(error.reason(), Some(h2::Reason::CANCEL), "which clients report as DEADLINE_EXCEEDED");
+    assert!(bytes < VALUE_BYTES, "the rest is not made any more");
 }
 
 /// What etcd 3.7.3 answers after the same commands.

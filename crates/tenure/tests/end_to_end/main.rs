@@ -53,11 +53,13 @@ mod restarts;
 mod serializable;
 mod sockets;
 mod strangers;
+mod streams;
 mod survivors;
 mod tokens;
 mod upgrades;
 mod users;
 mod watches;
+mod websockets;
 mod wiped_members;
 
 use std::time::{Duration, Instant};

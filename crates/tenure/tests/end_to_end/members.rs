@@ -10,7 +10,7 @@ use crate::process::tenure;
 /// How much is written between two changes.
 const WRITES: u64 = 50;
 /// The log line of a removed member.
-pub(crate) const REMOVED: &str = "this member has been permanently removed from the cluster";
+pub(crate) const REMOVED: &str = "the member has been permanently removed from the cluster";
 
 /// Runs a client command without blocking the other tasks; returns its output, and whether it
 /// succeeded.

@@ -144,3 +144,25 @@ async fn the_variables_say_how_a_member_was_started_and_what_it_is() {
     assert_eq!(variables["cmdline"][1], "serve");
     assert!(!text.contains("sesame"), "{text}");
 }
+
+/// The values are those of etcd 3.7.3 after the same requests.
+#[tokio::test]
+async fn every_member_counts_the_operations_that_it_applies() {
+    let cluster = Cluster::of_three().await;
+    let (put, delete) = (serde_json::json!({ "key": "aw==" }), serde_json::json!({ "key": "bA==" }));
+    let txn = serde_json::json!({ "success": [{ "request_put": put }, { "request_delete_range": delete }, { "request_range": put }] });
+    let counts = async |position: usize| {
+        let scrape = Scrape::of(cluster.members[position].client_port).await;
+        ["put", "delete", "txn", "range"].map(|name| scrape.sum(&format!("etcd_mvcc_{name}_total"), ""))
+    };
+    let [.., ranges] = counts(0).await;
+    for (path, body) in [("put", &put), ("deleterange", &delete), ("txn", &txn), ("range", &put)] {
+        assert_eq!(
+            crate::gateway::post(cluster.members[0].client_port, &format!("/v3/kv/{path}"), body).await.0,
+            200
+        );
+    }
+    assert_eq!(counts(0).await, [2, 2, 1, ranges + 2]);
+    cluster.assert_equal().await;
+    assert_eq!(counts(1).await[..3], [2, 2, 1]);
+}

@@ -42,6 +42,8 @@ async fn a_full_quota_refuses_puts_alone_and_is_free_again_by_itself() {
         status.contains("alarm:NOSPACE").then_some(())
     })
     .await;
+    let disarmed = run(ports[1], &["alarm", "disarm"]).await.expect("it is accepted");
+    assert!(disarmed.contains("alarm:NOSPACE"), "{disarmed}");
     // Reads, deletes and compactions are the way out.
     run(ports[2], &["get", "k1"]).await.expect("it is read");
     run(ports[2], &["del", "k", "--prefix"]).await.expect("they are deleted");

@@ -47,7 +47,7 @@ async fn systemd_is_told_of_the_start_and_of_the_stop() {
 }
 
 #[tokio::test]
-async fn a_member_that_joins_is_not_ready_before_it_has_a_vote() {
+async fn a_learner_reports_ready_when_it_has_caught_up_and_fails_readyz_until_it_is_promoted() {
     let mut cluster = Cluster::of_three().await;
     cluster.members[0].client().put("k", "v").await.expect("a put");
     let position = cluster.push_member();
@@ -73,11 +73,7 @@ async fn a_member_that_joins_is_not_ready_before_it_has_a_vote() {
     command.env("NOTIFY_SOCKET", &path);
     cluster.members[position].launch(command);
 
-    let first = next(&socket).await;
-    assert!(
-        first.contains("STATUS=joining as a learner") && first.contains("EXTEND_TIMEOUT_USEC="),
-        "{first}"
-    );
+    eventually("it is ready", async || take(&socket).filter(|told| told.starts_with("READY=1"))).await;
     let port = cluster.members[position].client_port;
     let (status, body) = eventually("it has caught up", async || {
         let (status, body) = get(port, "/readyz").await;
@@ -90,9 +86,7 @@ async fn a_member_that_joins_is_not_ready_before_it_has_a_vote() {
         "{body}"
     );
     assert_eq!(get(port, "/livez").await, (200, "ok\n".to_owned()));
-    cluster.members[position].await_log("not ready to serve yet: joining as a learner").await;
-    let log = cluster.members[position].log();
-    assert!(!log.contains("ready to serve client requests"), "{log}");
+    cluster.members[position].await_log("ready to serve client requests").await;
 
     let promote = async || {
         let mut command = tenure();
@@ -100,9 +94,7 @@ async fn a_member_that_joins_is_not_ready_before_it_has_a_vote() {
         command.output().expect("it starts").status.success().then_some(())
     };
     eventually("it is promoted", promote).await;
-    eventually("it is ready", async || take(&socket).filter(|told| told.starts_with("READY=1"))).await;
-    assert_eq!(get(port, "/readyz").await, (200, "ok\n".to_owned()));
-    cluster.members[position].await_log("ready to serve client requests").await;
+    eventually("it serves", async || (get(port, "/readyz").await.0 == 200).then_some(())).await;
 }
 
 #[tokio::test]

@@ -97,14 +97,14 @@ impl Keys {
                 applying.admit_puts(write::copied_bytes(self, request))?;
                 let mut writer = Writer::new(self, applying.answers);
                 let response = writer.put(request);
-                applying.changes = writer.finish();
+                writer.finish(applying);
                 Ok(KeyResponse::Put(response))
             }
             KeyCommand::DeleteRange(request) => {
                 let mut writer = Writer::new(self, applying.answers);
                 let response = writer.delete_range(request);
                 applying.garbage = writer.take_garbage();
-                applying.changes = writer.finish();
+                writer.finish(applying);
                 Ok(KeyResponse::DeleteRange(response))
             }
             KeyCommand::Txn(request) => {
@@ -114,7 +114,7 @@ impl Keys {
                 let mut writer = Writer::new(self, applying.answers);
                 let response = plan.execute(&mut writer);
                 applying.garbage = writer.take_garbage();
-                applying.changes = writer.finish();
+                writer.finish(applying);
                 Ok(KeyResponse::Txn(response))
             }
             KeyCommand::Compact { revision, physical: _ } => {
@@ -134,7 +134,7 @@ impl Keys {
         let mut writer = Writer::new(self, Answers::None);
         writer.delete_leased(lease);
         applying.discard(writer.take_garbage());
-        applying.changes += writer.finish();
+        writer.finish(applying);
     }
 }
 

@@ -9,8 +9,10 @@ use super::later::{End, Later};
 use super::range::{self, Extent};
 use super::record::{Change, Record};
 use super::state::Keys;
+use crate::OperationCounts;
 use crate::garbage::Garbage;
 use crate::table::Answers;
+use crate::table::Applying;
 use crate::tables::leases::Leases;
 use crate::{
     Budget, DeleteRangeRequest, DeleteRangeResponse, KeyValue, PutRequest, PutResponse, RangeRequest,
@@ -29,6 +31,7 @@ const DELETED_TOGETHER: usize = 64;
 pub(crate) struct Writer<'a> {
     keys: &'a mut Keys,
     changes: u32,
+    operations: OperationCounts,
     answers: Answers,
     /// The rest of [`SMALL`].
     small: Budget,
@@ -39,7 +42,15 @@ pub(crate) struct Writer<'a> {
 
 impl<'a> Writer<'a> {
     pub(crate) fn new(keys: &'a mut Keys, answers: Answers) -> Self {
-        Self { keys, changes: 0, answers, small: SMALL, end: None, garbage: Vec::new() }
+        Self {
+            keys,
+            changes: 0,
+            operations: OperationCounts::default(),
+            answers,
+            small: SMALL,
+            end: None,
+            garbage: Vec::new(),
+        }
     }
 
     /// The latest revision, as seen by a read or a response within the command.
@@ -47,12 +58,15 @@ impl<'a> Writer<'a> {
         self.keys.revision() + i64::from(self.changes > 0)
     }
 
-    /// Makes the changes the latest revision; without changes there is no new one. Returns their number.
-    pub(crate) fn finish(self) -> u32 {
+    /// Makes the changes the latest revision; without changes there is no new one.
+    pub(crate) fn finish(self, applying: &mut Applying) {
         if self.changes > 0 {
             self.keys.advance_revision();
         }
-        self.changes
+        let OperationCounts { ranges, puts, deletes, .. } = self.operations;
+        applying.operations +=
+            OperationCounts { transactions: (ranges + puts + deletes > 1).into(), ..self.operations };
+        applying.changes += self.changes;
     }
 
     /// Memory to be freed after the changes.
@@ -62,6 +76,7 @@ impl<'a> Writer<'a> {
     }
 
     pub(crate) fn range(&mut self, request: &RangeRequest) -> ResponseOp {
+        self.operations.ranges += 1;
         let budget = match self.answers {
             Answers::All => Budget::UNLIMITED,
             Answers::Small => self.small,
@@ -94,6 +109,7 @@ impl<'a> Writer<'a> {
 
     /// The request must have passed [`check_put`].
     pub(crate) fn put(&mut self, request: &PutRequest) -> PutResponse {
+        self.operations.puts += 1;
         let next = self.next_revision();
         let newest = self.keys.newest(&request.key).cloned();
         let old = newest.as_ref().map(Record::change);
@@ -119,6 +135,7 @@ impl<'a> Writer<'a> {
     }
 
     pub(crate) fn delete_range(&mut self, request: &DeleteRangeRequest) -> DeleteRangeResponse {
+        self.operations.deletes += 1;
         let interval = Interval::parse(&request.key, &request.range_end);
         let doomed: Vec<_> = self.keys.iter_latest(&interval).cloned().collect();
         self.delete(&doomed);
@@ -136,6 +153,7 @@ impl<'a> Writer<'a> {
     pub(crate) fn delete_leased(&mut self, lease: i64) {
         let latest = |key: &Bytes| self.keys.latest(key).expect("what hangs on a lease is present").clone();
         let doomed: Vec<_> = self.keys.leased_keys(lease).map(latest).collect();
+        self.operations.deletes += doomed.len() as u64;
         self.delete(&doomed);
         self.discard(doomed);
     }

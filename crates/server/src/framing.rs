@@ -1,0 +1,46 @@
+//! The boundaries of gRPC's messages in a body.
+
+/// Finds the messages in a body. Each has a prefix: a flag, and its length in four bytes.
+#[derive(Default)]
+pub(crate) struct Messages {
+    prefix_bytes: u8,
+    /// The last four bytes of the prefix so far.
+    length: u32,
+    /// What is still to come of the last message.
+    missing_bytes: usize,
+}
+
+impl Messages {
+    /// Whether a message has begun and is not complete.
+    pub(crate) fn is_incomplete(&self) -> bool {
+        self.prefix_bytes > 0 || self.missing_bytes > 0
+    }
+
+    /// How many messages begin in the next piece of the body.
+    pub(crate) fn begun_in(&mut self, mut data: &[u8]) -> u64 {
+        let mut count = 0;
+        while let Some(&byte) = data.get(self.missing_bytes) {
+            data = &data[self.missing_bytes + 1..];
+            count += u64::from(self.prefix_bytes == 0);
+            self.length = self.length << 8 | u32::from(byte);
+            self.prefix_bytes = (self.prefix_bytes + 1) % 5;
+            self.missing_bytes = if self.prefix_bytes == 0 { self.length as usize } else { 0 };
+        }
+        self.missing_bytes -= data.len();
+        count
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_are_counted_however_they_are_cut() {
+        let body = [&[0, 0, 0, 0, 3, 7, 7, 7][..], &[0; 5], &[1, 0, 0, 1, 0], &[0; 256], &[0; 5]].concat();
+        for piece_bytes in 1..=body.len() {
+            let mut messages = Messages::default();
+            assert_eq!(body.chunks(piece_bytes).map(|piece| messages.begun_in(piece)).sum::<u64>(), 4);
+        }
+    }
+}

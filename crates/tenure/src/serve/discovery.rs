@@ -1,0 +1,139 @@
+//! Finds the members of a new cluster without `--initial-cluster`: in DNS, or in another cluster (etcd's v3 discovery).
+
+use std::time::Duration;
+
+use anyhow::Context;
+use clap::{ArgAction, Args};
+use tenure_ctl::registry::{Registration, Service};
+use tenure_discovery::{Domain, Resolver, initial_cluster};
+use tenure_server::{Config, ConfigError};
+
+use super::go;
+
+/// The flags for both ways.
+#[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Discovery")]
+#[expect(clippy::struct_field_names, reason = "each is named after its flag")]
+pub(super) struct DiscoveryArguments {
+    /// Take the members of a new cluster from the SRV records _etcd-server-ssl._tcp and _etcd-server._tcp of this domain
+    #[arg(long, value_name = "DOMAIN", default_value = "", hide_default_value = true)]
+    discovery_srv: String,
+    /// The records have this suffix: _etcd-server-NAME._tcp
+    #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
+    discovery_srv_name: String,
+    /// Register at this cluster (the discovery service), and wait there for the other members; separated by commas
+    #[arg(long, value_name = "ADDRESSES")]
+    discovery_endpoints: Option<String>,
+    /// Name of the new cluster at the discovery service, which has its size in /_etcd/registry/TOKEN/_config/size
+    #[arg(long, value_name = "TOKEN", default_value = "", hide_default_value = true)]
+    discovery_token: String,
+    /// How long connecting to the discovery service may take
+    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = timeout)]
+    discovery_dial_timeout: Duration,
+    /// How long a request to the discovery service may take
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = timeout)]
+    discovery_request_timeout: Duration,
+    /// Send a ping to a silent discovery service after this time
+    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = timeout)]
+    discovery_keepalive_time: Duration,
+    /// Close the connection if a ping is not answered within this time
+    #[arg(long, value_name = "DURATION", default_value = "6s", value_parser = timeout)]
+    discovery_keepalive_timeout: Duration,
+    /// Allow plain text for endpoints without a scheme, if no certificates are given
+    #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set)]
+    discovery_insecure_transport: bool,
+    /// Do not verify the certificate of the discovery service
+    #[arg(long)]
+    discovery_insecure_skip_tls_verify: bool,
+    /// Client certificate for the discovery service (PEM)
+    #[arg(long, value_name = "FILE", default_value = "", hide_default_value = true)]
+    discovery_cert: String,
+    /// Key of --discovery-cert (PEM)
+    #[arg(long, value_name = "FILE", default_value = "", hide_default_value = true)]
+    discovery_key: String,
+    /// CAs of the discovery service's certificates (PEM)
+    #[arg(long, value_name = "FILE", default_value = "", hide_default_value = true)]
+    discovery_cacert: String,
+    /// User at the discovery service: NAME, or NAME:PASSWORD
+    #[arg(long, value_name = "NAME[:PASSWORD]", default_value = "", hide_default_value = true)]
+    discovery_user: String,
+    /// Password of --discovery-user
+    #[arg(long, value_name = "PASSWORD", default_value = "", hide_default_value = true)]
+    discovery_password: String,
+}
+
+/// A duration in Go's notation; zero or less is no limit.
+fn timeout(text: &str) -> Result<Duration, String> {
+    let ns = go::duration_ns(text).ok_or_else(|| format!("invalid duration {text:?}"))?;
+    Ok(if ns > 0 { Duration::from_nanos(ns.unsigned_abs()) } else { Duration::from_hours(24 * 365) })
+}
+
+impl DiscoveryArguments {
+    /// Whether discovery is asked for, in place of `--initial-cluster`.
+    pub(super) fn is_used(&self, has_initial_cluster: bool) -> Result<bool, ConfigError> {
+        let (has_domain, has_service) = (!self.discovery_srv.is_empty(), self.discovery_endpoints.is_some());
+        if u8::from(has_domain) + u8::from(has_service) + u8::from(has_initial_cluster) > 1 {
+            return Err(ConfigError::TwoClusters);
+        }
+        if has_service == self.discovery_token.is_empty() {
+            return Err(ConfigError::DiscoveryIncomplete);
+        }
+        if self.discovery_endpoints.iter().flat_map(|list| list.split(',')).any(|it| it.trim().is_empty()) {
+            return Err(ConfigError::Empty { flag: "discovery-endpoints" });
+        }
+        Ok(has_domain || has_service)
+    }
+
+    /// Sets the initial cluster of a new member, if discovery is used.
+    pub(super) async fn discover(&self, config: &mut Config) -> anyhow::Result<()> {
+        if config.has_begun() {
+            return Ok(());
+        }
+        let urls: Vec<String> = config.advertised_peer_urls().iter().map(ToString::to_string).collect();
+        if let Some(endpoints) = &self.discovery_endpoints {
+            // As in etcd, the token also distinguishes the ids of this cluster.
+            config.initial_cluster_token = Some(self.discovery_token.clone());
+            let entries: Vec<String> = urls.iter().map(|url| format!("{}={url}", config.name)).collect();
+            let member_id = tenure_server::founder_id(config);
+            let registration =
+                Registration { token: &self.discovery_token, member_id, entry: &entries.join(",") };
+            tracing::info!(
+                endpoints,
+                token = self.discovery_token,
+                "Bootstrapping cluster using v3 discovery."
+            );
+            let members = registration.join(self.service(endpoints), &|note| tracing::info!("{note}")).await;
+            config.initial_cluster =
+                Some(members.map_err(anyhow::Error::msg).context("--discovery-endpoints")?);
+        } else if !self.discovery_srv.is_empty() {
+            let domain = Domain { name: &self.discovery_srv, service: &self.discovery_srv_name };
+            let found = Resolver::of_system()
+                .and_then(|resolver| initial_cluster(&resolver, domain, &config.name, &urls));
+            let members = found.map_err(anyhow::Error::msg).context("--discovery-srv")?;
+            tracing::info!(domain = domain.name, members, "DNS lists the members of the new cluster");
+            config.initial_cluster = Some(members);
+        }
+        Ok(())
+    }
+
+    fn service(&self, endpoints: &str) -> Service {
+        let with_scheme = |endpoint: &str| {
+            let has_scheme = endpoint.contains("://") || endpoint.starts_with("unix");
+            if has_scheme || self.discovery_insecure_transport {
+                endpoint.to_owned()
+            } else {
+                format!("https://{endpoint}")
+            }
+        };
+        Service {
+            endpoints: endpoints.split(',').map(with_scheme).collect(),
+            dial_timeout: self.discovery_dial_timeout,
+            request_timeout: self.discovery_request_timeout,
+            keepalive: (self.discovery_keepalive_time, self.discovery_keepalive_timeout),
+            ca_file: self.discovery_cacert.clone(),
+            identity_files: (self.discovery_cert.clone(), self.discovery_key.clone()),
+            skips_verification: self.discovery_insecure_skip_tls_verify,
+            credentials: (self.discovery_user.clone(), self.discovery_password.clone()),
+        }
+    }
+}

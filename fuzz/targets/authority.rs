@@ -1,0 +1,17 @@
+//! The frames of an HTTP/2 client, before h2 sees them.
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+
+#[path = "../../crates/server/src/authority/masker.rs"]
+mod masker;
+
+fuzz_target!(|bytes: &[u8]| {
+    let Some((&piece_bytes, frames)) = bytes.split_first() else { return };
+    let masked = |piece_bytes: usize| {
+        let (mut masker, mut data) = (masker::Masker::default(), [masker::PREFACE, frames].concat());
+        data.chunks_mut(piece_bytes).for_each(|piece| masker.mask(piece));
+        data
+    };
+    assert_eq!(masked(usize::from(piece_bytes) + 1), masked(usize::MAX), "how the bytes arrive makes no difference");
+});
