@@ -83,6 +83,7 @@ fn of_raft(message: &Message, names: &Names) -> (&'static str, String) {
                 ("InstallSnapshot yes", format!("installed: like yours up to {match_index}"))
             }
         },
+        Message::NewerTerm => ("NewerTerm no", "your term is over".to_owned()),
         Message::TimeoutNow => ("TimeoutNow", "campaign now, I hand over to you".to_owned()),
         Message::ReadIndex { .. } => ("ReadIndex", "up to where must a read see?".to_owned()),
         Message::ReadIndexReply { index: Some(index), .. } => {

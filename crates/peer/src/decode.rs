@@ -193,6 +193,7 @@ fn parse_message(message: pb::raft::Message) -> Result<Message, DecodeError> {
         Pb::CommitNotice(message) => Message::CommitNotice { commit_index: index(message.commit_index)? },
         Pb::InstallSnapshot(message) => parse_install_snapshot(message)?,
         Pb::InstallSnapshotReply(message) => parse_install_snapshot_reply(message)?,
+        Pb::NewerTerm(pb::NewerTerm {}) => Message::NewerTerm,
         Pb::TimeoutNow(pb::TimeoutNow {}) => Message::TimeoutNow,
         Pb::ReadIndex(message) => Message::ReadIndex { read: ReadId(message.read) },
         Pb::ReadIndexReply(message) => Message::ReadIndexReply {

@@ -185,6 +185,7 @@ fn message(message: &Message) -> pb::raft::Message {
         Message::InstallSnapshotReply { last_included, reply } => {
             Pb::InstallSnapshotReply(install_snapshot_reply(*last_included, *reply))
         }
+        Message::NewerTerm => Pb::NewerTerm(pb::NewerTerm {}),
         Message::TimeoutNow => Pb::TimeoutNow(pb::TimeoutNow {}),
         Message::ReadIndex { read } => Pb::ReadIndex(pb::ReadIndex { read: read.0 }),
         Message::ReadIndexReply { read, index } => {

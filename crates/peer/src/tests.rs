@@ -151,6 +151,7 @@ fn any_raft_message() -> impl Strategy<Value = Message> {
         (any_entry_id(), any_index()).prop_map(|(last_included, match_index)| {
             Message::InstallSnapshotReply { last_included, reply: SnapshotReply::Installed { match_index } }
         }),
+        Just(Message::NewerTerm),
         Just(Message::TimeoutNow),
         any::<u64>().prop_map(|read| Message::ReadIndex { read: ReadId(read) }),
         (any::<u64>(), proptest::option::of(any_index()))

@@ -14,7 +14,7 @@
 use crate::{ClusterTime, Term, Time};
 
 /// One server's copy of the clock.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct ClusterClock {
     /// The term of the leader that sent it…
     term: Term,

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use crate::NodeId;
 
 /// The kind of a decision: the two kinds may need different numbers of votes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Quorum {
     /// To elect a leader.
     Election,
@@ -22,7 +22,7 @@ pub enum Quorum {
 
 /// How many votes each kind of decision needs (behaviour Q5: the numbers of replicas written and read can be adapted to
 /// the workload, trading reliability for speed).
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Quorums {
     /// The votes that elect a leader.
@@ -32,7 +32,7 @@ pub struct Quorums {
 }
 
 /// One set of voters, each with the number of votes it has (after Gifford; one unless said otherwise).
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(from = "crate::codec::DecodedVoters"))]
 pub struct Voters {
@@ -161,7 +161,7 @@ impl fmt::Display for Voters {
 }
 
 /// Whether a learner is to become a voter.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Learner {
     /// It stays a learner until a client promotes it.
@@ -200,7 +200,7 @@ pub enum InvalidConfiguration {
 }
 
 /// The members of a cluster and their part in its decisions.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(try_from = "crate::codec::DecodedConfiguration"))]
 pub struct Configuration {

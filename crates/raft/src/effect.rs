@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// Something for the caller to do.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Effect {
     /// Write durably, then send [`Write::then_send`], then call
     /// [`Node::on_persisted`](crate::Node::on_persisted) with [`Write::token`]. Writes must complete in order; waiting
@@ -80,7 +80,7 @@ pub enum Effect {
 }
 
 /// Why a leader stepped down.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum StepDownReason {
     /// A message named a higher term.
     HigherTerm,
@@ -93,7 +93,7 @@ pub enum StepDownReason {
 }
 
 /// What happened. Not needed to run the protocol.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Event {
     /// Follows `leader_id`, or no leader yet, in this term.
     BecameFollower {
@@ -187,7 +187,7 @@ pub enum Event {
 }
 
 /// Why a vote was refused.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum VoteRefusal {
     /// A leader was heard less than an election timeout ago (thesis §4.2.3).
     LeaderAlive,

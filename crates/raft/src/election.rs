@@ -290,7 +290,7 @@ impl Node {
         }
     }
 
-    /// A vote with our term is for our only campaign in that term. A refusal may also be that of an earlier campaign.
+    /// The reply has our term, so it answers our only campaign in that term.
     pub(crate) fn on_request_vote_reply(&mut self, from: NodeId, granted: bool) {
         let Role::Candidate(campaign) = &mut self.role else { return };
         let is_first_refusal = !granted && campaign.votes.values().all(|&granted| granted);

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::{ClusterTime, Configuration, EntryId};
 
 /// What an entry carries.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Payload {
     /// The blank entry at the start of a term (paper §8).
@@ -19,7 +19,7 @@ pub enum Payload {
 }
 
 /// One entry of the log.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Entry {
     /// Its index and term.
@@ -90,7 +90,7 @@ pub enum SliceError {
 ///
 /// The entries are contiguous, with terms and times that never decrease. [`LogSlice::parse`] is the only way to create
 /// one, so everything from the network has been checked before the core sees it.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(try_from = "crate::codec::DecodedSlice"))]
 pub struct LogSlice {

@@ -34,7 +34,7 @@ const PERIOD_US: u64 = 1_000_000;
 const ROUND_TRIP_PERIOD_US: u64 = 30_000_000;
 
 /// The state when an append was sent.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Sample {
     sent_at: Time,
     /// The total number of delivered bytes.
@@ -50,7 +50,7 @@ impl Sample {
 }
 
 /// The highest, or the lowest, value of the last one to two periods.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 struct Lately {
     before: Option<u64>,
     now: Option<u64>,
@@ -65,7 +65,7 @@ impl Lately {
 }
 
 /// The measurements of the link to one follower.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 pub(crate) struct Flow {
     delivered_bytes: u64,
     delivered_at: Time,

@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 
 use crate::{Index, NodeId, Options, Snapshot, SnapshotChunk, SnapshotReply};
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Step {
     /// Chunks arrive and are stored.
     Receiving,
@@ -23,7 +23,7 @@ enum Step {
 }
 
 /// What to do with a chunk.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum ChunkVerdict {
     /// It is the next one: the caller stores it.
     Store,
@@ -32,7 +32,7 @@ pub(crate) enum ChunkVerdict {
 }
 
 /// The result of storing a chunk.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Stored {
     /// Nothing: it belonged to an abandoned attempt.
     Nothing,
@@ -43,7 +43,7 @@ pub(crate) enum Stored {
 }
 
 /// A snapshot that is arriving.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct IncomingSnapshot {
     pub(crate) snapshot: Snapshot,
     pub(crate) leader_id: NodeId,

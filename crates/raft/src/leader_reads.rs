@@ -4,7 +4,7 @@
 use crate::{Index, NodeId, ReadId, Round};
 
 /// The server that asked for a read index.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Reader {
     /// The follower that asked, or none for this server.
     pub(crate) follower: Option<NodeId>,
@@ -12,7 +12,7 @@ pub(crate) struct Reader {
 }
 
 /// Reads that share a round.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Batch {
     pub(crate) round: Round,
     /// The commit index when the round began.
@@ -21,7 +21,7 @@ pub(crate) struct Batch {
 }
 
 /// A leader's reads.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub(crate) struct LeaderReads {
     /// The latest round begun. Never goes back within a term, so that an answer to an old round cannot
     /// confirm a new batch.

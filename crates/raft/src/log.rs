@@ -17,14 +17,14 @@ use std::collections::VecDeque;
 use crate::{ClusterTime, Configuration, Entry, EntryId, Index, LogSlice, Payload, Snapshot, Term};
 
 /// Entries that begin at `first` and share a term.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct TermRun {
     first: Index,
     term: Term,
 }
 
 /// The result of appending a slice.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Splice {
     /// The entry before the slice is not in this log.
     Missing,
@@ -38,7 +38,7 @@ pub(crate) enum Splice {
 }
 
 /// The log of one server.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct RaftLog {
     /// The entry before the first: the last one compacted away.
     start: EntryId,

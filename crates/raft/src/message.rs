@@ -10,7 +10,7 @@ use crate::snapshot::Above;
 use crate::{ClusterTime, EntryId, Index, LogSlice, NodeId, Snapshot, SnapshotChunk, Term};
 
 /// A message with its sender and receiver, and the sender's term.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Envelope {
     /// The sender.
@@ -35,7 +35,7 @@ pub struct Round(pub u64);
 pub struct ReadId(pub u64);
 
 /// The kinds of messages.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Message {
     /// "Would you vote for me?", before the term is raised (thesis §9.6).
@@ -109,6 +109,10 @@ pub enum Message {
         /// The progress of the transfer.
         reply: SnapshotReply,
     },
+    /// The reply to a vote request, an append, a heartbeat or a snapshot of an older term: the paper's "reply false if term <
+    /// currentTerm". Only the term of its envelope has an effect. Its receiver may be campaigning in that term by now, or leading
+    /// it, and would count any other reply as one to a current request.
+    NewerTerm,
     /// "Campaign now": leadership is being transferred (thesis §3.10).
     TimeoutNow,
     /// A follower asks for the read index (thesis §6.4).
@@ -126,7 +130,7 @@ pub enum Message {
 }
 
 /// The two answers to AppendEntries.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum AppendReply {
     /// The follower's log agrees with the leader's up to here, durably.
@@ -145,7 +149,7 @@ pub enum AppendReply {
 }
 
 /// The progress of a snapshot transfer at the receiver.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum SnapshotReply {
     /// Everything up to here is stored.
@@ -182,6 +186,7 @@ impl Message {
             | Message::TimeoutNow
             | Message::ReadIndex { .. } => true,
             Message::CommitNotice { .. }
+            | Message::NewerTerm
             | Message::PreVoteReply { .. }
             | Message::RequestVoteReply { .. }
             | Message::AppendEntriesReply(_)
@@ -258,6 +263,7 @@ impl fmt::Display for Message {
             Message::InstallSnapshotReply { last_included, reply } => {
                 write!(f, "InstallSnapshotReply {last_included} {reply}")
             }
+            Message::NewerTerm => write!(f, "NewerTerm"),
             Message::TimeoutNow => write!(f, "TimeoutNow"),
             Message::ReadIndex { read } => write!(f, "ReadIndex r{}", read.0),
             Message::ReadIndexReply { read, index: Some(index) } => {

@@ -19,15 +19,15 @@ use crate::random::Random;
 use crate::replication::Replication;
 use crate::role::{Follower, Role};
 use crate::{
-    AppendReply, Configuration, Effect, Entry, EntryId, Envelope, Event, HardState, Index, Message, NodeId,
-    Options, Payload, RaftLog, Round, Snapshot, StepDownReason, Time, WriteToken,
+    Configuration, Effect, Entry, EntryId, Envelope, Event, HardState, Index, Message, NodeId, Options,
+    Payload, RaftLog, Snapshot, StepDownReason, Time, WriteToken,
 };
 
 /// What a server finds on its disk when it starts.
 ///
 /// A new cluster begins with [`Restored::bootstrap`] on each of its servers. The default is an empty disk: a server
 /// that joins a cluster begins with it, and knows no members until a leader sends it the log.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub struct Restored {
     /// The term and vote.
     pub hard_state: HardState,
@@ -86,7 +86,7 @@ pub enum ProposeError {
 }
 
 /// One server. See the [crate](crate) for how to drive it.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Node {
     pub(crate) id: NodeId,
     pub(crate) options: Options,
@@ -404,6 +404,7 @@ impl Node {
             Message::InstallSnapshotReply { last_included, reply } => {
                 self.replication_to(from)?.on_snapshot_reply(last_included, reply);
             }
+            Message::NewerTerm => {}
             Message::TimeoutNow => {
                 self.follow(from)?;
                 self.on_timeout_now();
@@ -416,23 +417,19 @@ impl Node {
 
     /// A message of an old term has no effect; the reply tells its sender our term (paper §5.1, behaviour T2).
     ///
-    /// The sender may lead our term by now, and then takes the reply for a current one. So it must promise nothing.
+    /// The sender may lead our term by now, and then takes the reply for a current one. So nothing in it may count.
     fn answer_stale(&mut self, envelope: &Envelope) {
         let reply = match &envelope.message {
             Message::PreVote { proposed_term, .. } => {
                 Message::PreVoteReply { proposed_term: *proposed_term, granted: false }
             }
-            Message::RequestVote { .. } => Message::RequestVoteReply { granted: false },
-            Message::AppendEntries { slice, .. } => Message::AppendEntriesReply(AppendReply::Rejected {
-                prev: slice.prev(),
-                hint: self.log.last(),
-            }),
-            // Rounds and transfers begin again in each term. Round 0 confirms no read (thesis §6.4).
-            Message::Heartbeat { .. } | Message::InstallSnapshot { .. } => {
-                Message::HeartbeatReply { round: Round(0) }
-            }
+            Message::RequestVote { .. }
+            | Message::AppendEntries { .. }
+            | Message::Heartbeat { .. }
+            | Message::InstallSnapshot { .. } => Message::NewerTerm,
             Message::ReadIndex { read } => Message::ReadIndexReply { read: *read, index: None },
             Message::TimeoutNow
+            | Message::NewerTerm
             | Message::PreVoteReply { .. }
             | Message::RequestVoteReply { .. }
             | Message::AppendEntriesReply(_)

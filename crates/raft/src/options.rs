@@ -1,7 +1,7 @@
 //! The settings, including the bounds of all queues.
 
 /// Settings of a [`Node`](crate::Node). Durations are in microseconds, sizes in bytes.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Options {
     /// The minimum time that a follower waits for a leader (behaviour E1). Also how long a leader continues
     /// without replies from a quorum, and how long a voter refuses other candidates after it heard a leader.

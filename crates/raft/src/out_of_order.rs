@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use crate::{Index, LogSlice};
 
 /// Out-of-order appends of one leader's term, by the index of the entry before them.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub(crate) struct OutOfOrderAppends {
     slices: BTreeMap<Index, LogSlice>,
     bytes: usize,

@@ -17,7 +17,7 @@ use crate::{
 pub(crate) const MAX_AFTER_DISK: usize = 1_024;
 
 /// The term and the vote of a server, and all its effects.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Outbox {
     id: NodeId,
     /// The current term and vote.

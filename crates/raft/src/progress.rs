@@ -25,7 +25,7 @@ use crate::{EntryId, Index, Round, Snapshot, SnapshotChunk, Time};
 const MAX_BACK_OFF: u32 = 5;
 
 /// An append that was sent and not yet answered.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Inflight {
     last: Index,
     bytes: usize,
@@ -33,7 +33,7 @@ struct Inflight {
 }
 
 /// The appends in flight to one follower.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub(crate) struct Inflights {
     appends: VecDeque<Inflight>,
     bytes: usize,
@@ -69,7 +69,7 @@ impl Inflights {
 }
 
 /// The entries that a follower lacks before an out-of-order append.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Gap {
     /// The entries up to here are missing.
     pub(crate) end: Index,
@@ -80,7 +80,7 @@ pub(crate) struct Gap {
 }
 
 /// How entries reach a follower.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum ProgressState {
     /// Looking for where the logs agree.
     Probe {
@@ -102,7 +102,7 @@ pub(crate) enum ProgressState {
 }
 
 /// What the leader is reading from its disk.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Loading {
     /// Entries from the log.
     Entries { since: Time },
@@ -112,7 +112,7 @@ pub(crate) enum Loading {
 }
 
 /// One follower, as the leader sees it.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Progress {
     /// The last entry known to be durable there and to match the leader's log (`matchIndex`).
     pub(crate) match_index: Index,

@@ -44,7 +44,7 @@ fn half_value<T: Ord + Copy + Default>(
 }
 
 /// The state of an election.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum VoteResult {
     /// A quorum of every set of voters has granted its votes.
     Won,

@@ -4,7 +4,7 @@
 //! quality matters little; but it must be the same on every machine.
 
 /// A seeded generator.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Random(u64);
 
 impl Random {

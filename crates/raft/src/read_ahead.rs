@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use crate::{Entry, Index};
 
 /// The rest of at most two reads, without a gap.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub(crate) struct ReadAhead {
     entries: VecDeque<Entry>,
     /// How many entries the last read brought.

@@ -10,7 +10,7 @@ use crate::quorum::quorum_value;
 use crate::{Configuration, Index, NodeId, Options, Quorum, ReadId, Time};
 
 /// The current role of a server.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Role {
     Follower(Follower),
     PreCandidate(Campaign),
@@ -43,7 +43,7 @@ impl std::fmt::Display for RoleKind {
 }
 
 /// A follower's data.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Follower {
     /// The leader of this term, once it has been heard (behaviour E4).
     pub(crate) leader_id: Option<NodeId>,
@@ -74,7 +74,7 @@ impl Follower {
 }
 
 /// A candidate's or pre-candidate's data.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Campaign {
     /// The replies so far, one for each server.
     pub(crate) votes: BTreeMap<NodeId, bool>,
@@ -87,7 +87,7 @@ pub(crate) struct Campaign {
 }
 
 /// A leader's data.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Leader {
     /// The state of every other member.
     pub(crate) progress: BTreeMap<NodeId, Progress>,
@@ -146,7 +146,7 @@ impl Leader {
 }
 
 /// A leadership transfer in progress.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Transfer {
     pub(crate) target: NodeId,
     pub(crate) deadline: Time,

@@ -8,7 +8,7 @@ use crate::{ClusterTime, Configuration, EntryId, Index};
 
 /// Describes a snapshot: it replaces the log up to `last_included`, and contains the configuration in force there
 /// (paper §7).
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Snapshot {
     /// The last entry that the snapshot replaces.
@@ -20,7 +20,7 @@ pub struct Snapshot {
 }
 
 /// A chunk of a snapshot (paper §7, figure 13).
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct SnapshotChunk {
     /// Only what lies above this index is sent, because the receiver has a snapshot of its own up to there. Zero:

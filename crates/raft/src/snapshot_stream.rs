@@ -18,14 +18,14 @@ use crate::flow::Sample;
 use crate::{Index, Snapshot, SnapshotChunk, Time};
 
 /// A chunk that was sent and is not answered.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Chunk {
     end: u64,
     bytes: usize,
     sample: Sample,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Phase {
     /// The follower must be asked where to continue.
     Asks,
@@ -35,7 +35,7 @@ enum Phase {
 }
 
 /// The leader's side of a transfer.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct SnapshotStream {
     pub(crate) snapshot: Snapshot,
     /// The follower has its own snapshot up to here: only what lies above is sent.

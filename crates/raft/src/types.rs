@@ -157,7 +157,7 @@ impl fmt::Display for EntryId {
 }
 
 /// What must survive a crash besides the log (paper figure 2, persistent state).
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct HardState {
     /// The latest term this server has seen.

@@ -24,7 +24,7 @@ impl fmt::Display for WriteToken {
 ///
 /// Writes are executed in the order of the requests. If the disk is slower than the node, the caller may
 /// [merge](Write::merge) waiting writes: one sync then serves them all.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[must_use]
 pub struct Write {
     /// The term and the vote, if they changed.

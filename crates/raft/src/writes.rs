@@ -17,7 +17,7 @@ use std::collections::VecDeque;
 
 use crate::{EntryId, HardState, Index, Time, WriteToken};
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct PendingWrite {
     token: WriteToken,
     hard_state: HardState,
@@ -27,14 +27,14 @@ struct PendingWrite {
 }
 
 /// What a completed write made durable.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Durable {
     pub(crate) hard_state: HardState,
     pub(crate) last_index: Index,
 }
 
 /// The unfinished writes, in the order of the requests.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub(crate) struct Writes {
     attempts: u64,
     pending: VecDeque<PendingWrite>,

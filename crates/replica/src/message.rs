@@ -168,6 +168,7 @@ impl PeerMessage {
                 | Message::HeartbeatReply { .. }
                 | Message::CommitNotice { .. }
                 | Message::InstallSnapshotReply { .. }
+                | Message::NewerTerm
                 | Message::TimeoutNow
                 | Message::ReadIndex { .. }
                 | Message::ReadIndexReply { .. } => 0,

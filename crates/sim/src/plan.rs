@@ -83,6 +83,7 @@ impl Plan {
             often(faults.rot_us, "rotten disks"),
             often(faults.full_disk_us, "full disks"),
             often(faults.stranger_us, "strangers"),
+            often(faults.replay_us, "replayed messages"),
         ];
         let mut kinds: Vec<String> = kinds.into_iter().flatten().collect();
         if faults.wipes_disks {
@@ -260,6 +261,8 @@ pub struct FaultPlan {
     pub mean_full_disk_us: u64,
     /// A stranger that knows the cluster sends a member a message that would do harm if it were accepted.
     pub stranger_us: Option<u64>,
+    /// Messages that a member has sent at any earlier time are delivered again; with this, also at each of its elections.
+    pub replay_us: Option<u64>,
     /// When all else is over, any number of founders lose their disks, and are started again as they were the first time.
     pub wipes_disks: bool,
     /// How many of the faults target the leader, in millionths.

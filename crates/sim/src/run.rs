@@ -221,11 +221,7 @@ impl Run {
         let violation = match (self.world.audience().violation(), played) {
             (Some(violation), _) => violation.clone(),
             (None, Ok(value)) => return Ok(value),
-            (None, Err(panic)) => {
-                let text = panic.downcast_ref::<String>().map(String::as_str);
-                let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no text");
-                Violation { judge: "assertion", cause: text.to_owned() }
-            }
+            (None, Err(panic)) => Violation::of_panic(&*panic),
         };
         Err(Failure { seed: self.world.plan().seed, at_us: self.now_us(), violation })
     }

@@ -68,6 +68,7 @@ const SETTINGS: &[(&str, Set)] = &[
     ("rot-ms", |plan, ms| plan.faults.rot_us = every(ms)),
     ("full-disk-ms", |plan, ms| plan.faults.full_disk_us = every(ms)),
     ("stranger-ms", |plan, ms| plan.faults.stranger_us = every(ms)),
+    ("replay-ms", |plan, ms| plan.faults.replay_us = every(ms)),
     ("asks-any-member", |plan, yes| plan.faults.asks_any_member = yes > 0),
     ("targeted-ppm", |plan, ppm| plan.faults.targeted_ppm = ppm as u32),
     ("mid-job-ppm", |plan, ppm| plan.faults.mid_job_ppm = ppm as u32),
@@ -170,11 +171,12 @@ fn candidates(plan: &Plan, failure: &Failure) -> Vec<Setting> {
 }
 
 /// The mean times between events in a plan; zero means never.
-fn what_happens(faults: &FaultPlan) -> [(&'static str, Option<u64>); 15] {
+fn what_happens(faults: &FaultPlan) -> [(&'static str, Option<u64>); 16] {
     [
         ("rot-ms", faults.rot_us),
         ("full-disk-ms", faults.full_disk_us),
         ("stranger-ms", faults.stranger_us),
+        ("replay-ms", faults.replay_us),
         ("disk-loss-ms", faults.disk_loss_us),
         ("member-change-ms", faults.member_change_us),
         ("clock-change-ms", faults.clock_change_us),

@@ -251,6 +251,9 @@ fn quiet_network() -> NetworkPlan {
 fn draw_apart(plan: &mut Plan) {
     fill_disks(plan);
     plan.faults.wipes_disks = Random::new(plan.seed.rotate_left(40)).split().chance(CERTAIN_PPM / 4);
+    let (mut random, timeout_us) =
+        (Random::new(plan.seed.rotate_left(52)).split(), plan.replica.raft.election_timeout_us);
+    plan.faults.replay_us = rate(&mut random, 600_000, timeout_us / 4, 8 * timeout_us);
     plan.disks.checkpoint_bytes_per_s = slow_checkpoints(plan.seed);
     let has_slow_links = plan.network.bandwidth_bytes_per_s <= SLOW_BYTES_PER_S;
     if has_slow_links || plan.disks.checkpoint_bytes_per_s < FAST_BYTES_PER_S {
@@ -383,6 +386,7 @@ fn fault_plan(random: &mut Random, election_timeout_us: u64) -> FaultPlan {
         mean_full_disk_us: 0,
         stranger_us: None,
         // See `draw_apart`.
+        replay_us: None,
         wipes_disks: false,
         at_leader_ppm: random.pick(&[0, 500_000, 900_000]),
         targeted_ppm: random.pick(&[0, 0, 0, 200_000, 600_000]),

@@ -213,7 +213,7 @@ pub struct Raft {
     pub term: u64,
     #[prost(
         oneof = "raft::Message",
-        tags = "4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17"
+        tags = "4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18"
     )]
     pub message: ::core::option::Option<raft::Message>,
 }
@@ -249,6 +249,8 @@ pub mod raft {
         ReadIndexReply(super::ReadIndexReply),
         #[prost(message, tag = "17")]
         CommitNotice(super::CommitNotice),
+        #[prost(message, tag = "18")]
+        NewerTerm(super::NewerTerm),
     }
 }
 /// The place of an entry; both zero before the first entry of a log.
@@ -418,6 +420,9 @@ pub struct SnapshotInstalled {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TimeoutNow {}
+/// The reply to a request of an older term.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NewerTerm {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadIndex {
     #[prost(uint64, tag = "1")]

@@ -113,6 +113,7 @@ fn request() -> BoxedStrategy<Message> {
             Message::InstallSnapshot { snapshot: Box::new(snapshot), chunk }
         }),
         1 => index().prop_map(|commit_index| Message::CommitNotice { commit_index }),
+        1 => Just(Message::NewerTerm),
         1 => Just(Message::TimeoutNow),
         1 => number().prop_map(|read| Message::ReadIndex { read: ReadId(read) }),
     ].boxed()

@@ -15,6 +15,15 @@ pub struct Violation {
     pub cause: String,
 }
 
+impl Violation {
+    /// A failed assertion in the code under test.
+    pub(crate) fn of_panic(panic: &(dyn std::any::Any + Send)) -> Violation {
+        let text = panic.downcast_ref::<String>().map(String::as_str);
+        let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no text");
+        Violation { judge: "assertion", cause: text.to_owned() }
+    }
+}
+
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.judge, self.cause)

@@ -7,6 +7,7 @@
 mod addresses;
 mod agreement;
 mod calm;
+mod causality;
 mod change_answers;
 mod change_provenance;
 mod committed;
@@ -41,7 +42,7 @@ mod write_before_send;
 
 use judge::Judge;
 pub use judge::Violation;
-pub(crate) use judge::{Moment, Verdict};
+pub(crate) use judge::{Moment, Verdict, require};
 
 use crate::observation::Observation;
 
@@ -92,6 +93,7 @@ judges! {
     addresses: addresses::AddressesUnique,
     stickiness: stickiness::Stickiness,
     transfers: transfers::Transfers,
+    causality: causality::Causality,
     reads: reads::Reads,
     rights: rights::Rights,
     operations: operations::Operations,

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use tenure_raft::{Envelope, Index, Message, NodeId, ReadId, Round, Term};
+use tenure_raft::{Envelope, Index, Message, NodeId, ReadId};
 use tenure_replica::PeerMessage;
 
 use super::judge::{Judge, Moment, Verdict, require};
@@ -17,7 +17,6 @@ use crate::workload::{OperationId, Response};
 
 const JUDGE: &str = "read-sees-committed";
 const ONCE: &str = "read-id-unique";
-const BEGUN: &str = "round-has-begun";
 
 /// The pending reads.
 #[derive(Clone, Default, Debug)]
@@ -28,12 +27,10 @@ pub(crate) struct Reads {
     asked: BTreeMap<(NodeId, ReadId), (Index, u64)>,
     /// The number of starts of each member.
     starts: BTreeMap<NodeId, u64>,
-    /// The latest round of heartbeats in each term.
-    rounds: BTreeMap<Term, Round>,
 }
 
 impl Judge for Reads {
-    const RULES: &'static [&'static str] = &[JUDGE, ONCE, BEGUN];
+    const RULES: &'static [&'static str] = &[JUDGE, ONCE];
 
     #[inline]
     fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
@@ -82,16 +79,6 @@ impl Reads {
                     format!("{asked} was committed when {} asked, and it is told: {envelope}", envelope.to)
                 })
             }
-            Message::Heartbeat { round, .. } => {
-                let latest = self.rounds.entry(envelope.term).or_default();
-                *latest = round.max(*latest);
-                Ok(())
-            }
-            // Such a reply could arrive when the round has begun, and confirm reads that are younger than itself.
-            Message::HeartbeatReply { round } => {
-                let latest = self.rounds.get(&envelope.term).copied().unwrap_or_default();
-                require(BEGUN, round <= latest, || format!("the term is in round {}: {envelope}", latest.0))
-            }
             _ => Ok(()),
         }
     }
@@ -106,6 +93,8 @@ fn check_answered(member: NodeId, committed: Index, applied: Index) -> Verdict {
 
 #[cfg(test)]
 mod tests {
+    use tenure_raft::Term;
+
     use super::*;
 
     #[test]

@@ -151,7 +151,7 @@ fn number_in(fault: Fault<'_>) -> u64 {
     }
 }
 
-fn hash_message<H: Hasher>(message: &PeerMessage, state: &mut H) {
+pub(crate) fn hash_message<H: Hasher>(message: &PeerMessage, state: &mut H) {
     discriminant(message).hash(state);
     let facts = match message {
         PeerMessage::Raft(envelope) => {
@@ -198,7 +198,7 @@ fn facts_of(message: &Message) -> [u64; 2] {
             SnapshotReply::Missing { next_offset, above } => [!*next_offset, above.0],
             SnapshotReply::Installed { match_index } => [match_index.0, u64::MAX],
         },
-        Message::TimeoutNow => [0, 0],
+        Message::NewerTerm | Message::TimeoutNow => [0, 0],
         Message::ReadIndex { read } => [read.0, 0],
         Message::ReadIndexReply { read, index } => [read.0, index.map_or(0, |index| index.0)],
     }

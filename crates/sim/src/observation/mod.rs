@@ -23,6 +23,7 @@ use tenure_store::watch::WatchResponse;
 use crate::plan::Disturbance;
 use crate::workload::{Action, Answer, Content, LeaseAction, OperationId, Response};
 
+pub(crate) use hash::hash_message;
 pub(crate) use message::ShownMessage;
 pub use views::{DiskPart, MemberError, MemberView, Recovered};
 

@@ -56,6 +56,10 @@ impl World {
             }
             FaultKind::FullDisk => self.fill_disks(leader),
             FaultKind::Stranger => self.speak_as_stranger(leader),
+            FaultKind::Replay => {
+                let member = self.nemesis.victim(leader);
+                self.replay(member);
+            }
             FaultKind::ClockChange => {
                 let member = self.nemesis.victim(leader);
                 let (rate_ppm, jump_us) = self.nemesis.clock_change();

@@ -119,7 +119,12 @@ impl World {
         match event {
             RaftEvent::CommitAdvanced { commit } => self.show_committed(member, *commit),
             // Unfinished work is where situations like the paper's figure 8 arise.
-            RaftEvent::BecameLeader { .. } => self.schedule_targeted_fault(member),
+            RaftEvent::BecameLeader { .. } => {
+                self.schedule_targeted_fault(member);
+                self.replay(member);
+            }
+            // The replies to its old requests arrive while it counts those to its new ones.
+            RaftEvent::BecameCandidate { .. } => self.replay(member),
             RaftEvent::ConfigurationChanged { .. } if is_leader => self.schedule_targeted_fault(member),
             _ => {}
         }

@@ -92,6 +92,9 @@ impl World {
     pub(super) fn depart(&mut self, way: Way) {
         while let Some(departure) = self.network.depart(self.now_us, way) {
             let Departure { from, to, message, fate, next_us } = departure;
+            if self.plan.faults.replay_us.is_some() {
+                self.archive.keep(from, to, &message);
+            }
             match fate {
                 Fate::Arrives { at_us, again_at_us } => {
                     if self.audience.has_listener() {

@@ -25,6 +25,7 @@ mod network;
 mod operators;
 mod process;
 mod queue;
+mod replays;
 mod requests;
 mod rest;
 mod strangers;
@@ -64,6 +65,7 @@ pub(crate) struct World {
     events: u64,
     queue: Queue<Event>,
     network: Network,
+    archive: replays::Archive,
     members: Vec<Member>,
     clients: Clients,
     watchers: Watchers,
@@ -117,6 +119,7 @@ impl World {
             events: 0,
             queue: Queue::new(),
             network: Network::new(plan.network.clone(), plan.machines(), random.split()),
+            archive: replays::Archive::new(plan.seed),
             members,
             clients: Clients::new(&plan, random.split()),
             watchers: Watchers::new(plan.watchers, plan.clients.keys, waiting.split()),

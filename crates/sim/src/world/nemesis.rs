@@ -31,10 +31,11 @@ pub(super) enum FaultKind {
     Rot,
     FullDisk,
     Stranger,
+    Replay,
 }
 
 impl FaultKind {
-    pub(super) const ALL: [FaultKind; 15] = [
+    pub(super) const ALL: [FaultKind; 16] = [
         FaultKind::ProcessCrash,
         FaultKind::PowerLoss,
         FaultKind::TotalOutage,
@@ -50,6 +51,7 @@ impl FaultKind {
         FaultKind::Rot,
         FaultKind::FullDisk,
         FaultKind::Stranger,
+        FaultKind::Replay,
     ];
 
     fn interval_us(self, plan: &FaultPlan) -> Option<u64> {
@@ -69,6 +71,7 @@ impl FaultKind {
             FaultKind::Rot => plan.rot_us,
             FaultKind::FullDisk => plan.full_disk_us,
             FaultKind::Stranger => plan.stranger_us,
+            FaultKind::Replay => plan.replay_us,
         }
     }
 }

@@ -20,13 +20,29 @@ fn run_seeds(first: u64, count: u64, faults_us: u64, plan_of: impl Fn(u64) -> Pl
 fn f1_a_hundred_short_seeds_break_no_rule() {
     let coverage = run_seeds(201, 100, 6_000_000, Plan::of_seed);
     // A situation that never occurred was not tested. Some are rare in so short a time: a write that is torn in
-    // a particular way, a disk that stalls for longer than a leader waits, one that returns corrupted data, and
-    // a watcher that misses revisions which are then compacted.
+    // a particular way, a disk that stalls for longer than a leader waits, one that returns corrupted data, a
+    // watcher that misses revisions which are then compacted, and a log that uses up its reserve (tested below).
     let missing = coverage.missing();
-    let rare =
-        [Mark::TornTail, Mark::DiskStalled, Mark::Misread, Mark::SnapshotDamaged, Mark::WatchForgotten];
+    let rare = [
+        Mark::TornTail,
+        Mark::DiskStalled,
+        Mark::Misread,
+        Mark::SnapshotDamaged,
+        Mark::WatchForgotten,
+        Mark::LogWaited,
+    ];
     let cast = missing.iter().all(|mark| rare.contains(mark));
     assert!(cast, "{missing:?} never happened, in\n{coverage}");
+}
+
+#[test]
+fn a_log_that_has_used_up_its_reserve_waits_for_disk_space() {
+    let coverage = run_seeds(1, 20, 10_000_000, |seed| {
+        let mut plan = Plan::of_seed(seed);
+        (plan.faults.full_disk_us, plan.faults.mean_full_disk_us) = (Some(1_000_000), 10_000_000);
+        plan
+    });
+    assert!(coverage.count(Mark::LogWaited) > 0, "{coverage}");
 }
 
 #[test]

@@ -101,6 +101,7 @@ impl Judges {
             | Message::HeartbeatReply { .. }
             | Message::InstallSnapshot { .. }
             | Message::InstallSnapshotReply { .. }
+            | Message::NewerTerm
             | Message::TimeoutNow
             | Message::ReadIndex { .. }
             | Message::ReadIndexReply { .. } => {}

@@ -178,6 +178,7 @@ fn payload_bytes(message: &Message) -> usize {
         | Message::HeartbeatReply { .. }
         | Message::CommitNotice { .. }
         | Message::InstallSnapshotReply { .. }
+        | Message::NewerTerm
         | Message::TimeoutNow
         | Message::ReadIndex { .. }
         | Message::ReadIndexReply { .. } => 0,

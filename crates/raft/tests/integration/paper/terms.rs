@@ -35,6 +35,7 @@ fn one_of_each() -> Vec<Message> {
             last_included: id(1, 1),
             reply: SnapshotReply::Received { next_offset: 0, above: Index(0) },
         },
+        Message::NewerTerm,
         Message::TimeoutNow,
         Message::ReadIndex { read },
         Message::ReadIndexReply { read, index: Some(Index(1)) },

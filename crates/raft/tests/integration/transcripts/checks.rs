@@ -95,6 +95,7 @@ impl History {
                 reply: SnapshotReply::Received { .. } | SnapshotReply::Missing { .. },
                 ..
             }
+            | Message::NewerTerm
             | Message::TimeoutNow
             | Message::ReadIndex { .. }
             | Message::ReadIndexReply { .. } => {}

@@ -134,6 +134,7 @@ fn message(text: &str) -> Parsed<Message> {
             Ok(Message::PreVoteReply { proposed_term: Term(term.parse()?), granted: true })
         }
         ["ReadIndex", read] => Ok(Message::ReadIndex { read: ReadId(read.trim_start_matches('r').parse()?) }),
+        ["NewerTerm"] => Ok(Message::NewerTerm),
         ["TimeoutNow"] => Ok(Message::TimeoutNow),
         _ => Err(format!("no script has needed to invent this yet: {text}").into()),
     }

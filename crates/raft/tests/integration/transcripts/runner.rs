@@ -418,6 +418,7 @@ fn is_of_election(envelope: &Envelope) -> bool {
         | Message::CommitNotice { .. }
         | Message::InstallSnapshot { .. }
         | Message::InstallSnapshotReply { .. }
+        | Message::NewerTerm
         | Message::TimeoutNow
         | Message::ReadIndex { .. }
         | Message::ReadIndexReply { .. } => false,
