@@ -24,6 +24,7 @@
 mod plan;
 mod swarm;
 
+pub mod exhaustive;
 mod run;
 mod shrink;
 

@@ -10,6 +10,7 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, ValueEnum};
+use tenure_sim::exhaustive::{Explored, Scenario, search};
 use tenure_sim::{Coverage, Detail, Failure, Plan, Report, Setting, Shrunk, run, run_traced, shrink};
 
 use crate::lab;
@@ -30,6 +31,9 @@ pub(crate) struct SimArguments {
     /// Play this seed
     #[arg(long, value_name = "N", conflicts_with_all = ["seeds", "from"])]
     seed: Option<u64>,
+    /// Check every state of a small scenario instead of playing seeds; `all` for all scenarios
+    #[arg(long, value_name = "SCENARIO", exclusive = true)]
+    exhaustive: Option<String>,
     #[command(flatten)]
     told: Told,
     /// Play this many seeds, on all cores
@@ -143,10 +147,37 @@ impl Changes {
 
 /// Runs the command.
 pub(crate) fn main(arguments: &SimArguments) -> ExitCode {
+    if let Some(name) = &arguments.exhaustive {
+        return search_all(name);
+    }
     match arguments.seed {
         Some(seed) => play_one(arguments, seed),
         None => play_many(arguments),
     }
+}
+
+fn search_all(name: &str) -> ExitCode {
+    let (chosen, others): (Vec<_>, Vec<_>) =
+        Scenario::all().into_iter().partition(|it| name == "all" || it.name == name);
+    if chosen.is_empty() {
+        let names: Vec<&str> = others.iter().map(|scenario| scenario.name).collect();
+        eprintln!("there is no scenario {name:?}; these are: {}", names.join(", "));
+        return ExitCode::from(2);
+    }
+    for scenario in chosen {
+        let (name, began) = (scenario.name, Instant::now());
+        match search(&scenario) {
+            Ok(Explored { states, transitions, most_committed }) => tell(&format!(
+                "{name}: {states} states, {transitions} transitions, commit index up to {most_committed}, {:.1} s",
+                began.elapsed().as_secs_f64()
+            )),
+            Err(counterexample) => {
+                tell(&format!("{name} fails: {counterexample}"));
+                return ExitCode::FAILURE;
+            }
+        }
+    }
+    ExitCode::SUCCESS
 }
 
 fn play_one(arguments: &SimArguments, seed: u64) -> ExitCode {

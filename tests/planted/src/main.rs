@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
+mod exhaustive;
 mod fault;
 mod hunt;
 mod place;
@@ -24,7 +25,7 @@ use tree::{Source, VARIABLE};
 
 const USAGE: &str =
     "tests/planted/run [--only NAME…] [--tenth K] [--max-seeds N] [--from N] [--head] [--write] [--list]
-    [--build] [--unproven]
+    [--build] [--unproven] [--exhaustive]
 
   --only NAME…   these faults alone
   --tenth K      every tenth of them, the K-th and so on
@@ -34,6 +35,7 @@ const USAGE: &str =
   --write        put the table into docs/planted-faults.md (only with all faults)
   --list         say what there is, and do nothing
   --build        plant and build them, and hunt none
+  --exhaustive   have the model checker look for those of the Raft core
   --unproven     hunt those that are known not to be found: has that changed?";
 const DEFAULT_MAX_SEEDS: u64 = 10_000;
 /// Without a fault.
@@ -53,6 +55,7 @@ struct Arguments {
     list: bool,
     build: bool,
     unproven: bool,
+    exhaustive: bool,
 }
 
 fn main() -> ExitCode {
@@ -77,6 +80,7 @@ fn parse(words: impl Iterator<Item = String>) -> Result<Arguments, String> {
         list: false,
         build: false,
         unproven: false,
+        exhaustive: false,
     };
     let mut words = words.peekable();
     while let Some(word) = words.next() {
@@ -90,6 +94,7 @@ fn parse(words: impl Iterator<Item = String>) -> Result<Arguments, String> {
             "--list" => arguments.list = true,
             "--build" => arguments.build = true,
             "--unproven" => arguments.unproven = true,
+            "--exhaustive" => arguments.exhaustive = true,
             "--only" => {
                 while let Some(name) = words.next_if(|word| !word.starts_with("--")) {
                     arguments.only.push(name);
@@ -124,6 +129,9 @@ fn run(arguments: &Arguments) -> Result<bool, String> {
     println!("{} faults planted and built in {} s", faults.len(), began.elapsed().as_secs());
     if arguments.build {
         return Ok(true);
+    }
+    if arguments.exhaustive {
+        return exhaustive::search_all(&binary, &chosen);
     }
     // Not needed when a single fault is tested repeatedly.
     let is_sound = !arguments.only.is_empty() || hunt_nothing(&binary, arguments.from);

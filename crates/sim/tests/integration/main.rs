@@ -4,6 +4,7 @@
 
 mod coordination;
 mod determinism;
+mod exhaustive;
 mod forks;
 mod interventions;
 mod members;

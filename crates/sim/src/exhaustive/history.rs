@@ -1,0 +1,90 @@
+//! What has happened on the way to a state, as far as the properties need it (paper, figure 3).
+
+use std::collections::BTreeMap;
+
+use tenure_raft::{Entry, EntryId, Index, NodeId, ReadId, RoleKind, Term};
+
+use super::server::{Output, Server};
+use crate::judges::{Verdict, require};
+
+/// The history variables of the model.
+#[derive(Clone, Default, PartialEq, Eq, Hash)]
+pub(super) struct History {
+    /// The leader of each term, and its log when it was elected.
+    leaders: BTreeMap<Term, (NodeId, Vec<EntryId>)>,
+    /// Every entry that was in any log, and the one before it. By induction, equal ids then mean equal logs up to there.
+    entries: BTreeMap<EntryId, (Entry, EntryId)>,
+    /// The committed entries, each with the first term in which a server knew that.
+    committed: Vec<(EntryId, Term)>,
+    /// How many entries were committed when each pending read began.
+    reads: BTreeMap<(NodeId, ReadId), usize>,
+}
+
+impl History {
+    /// Records a step of a server, and checks the properties.
+    pub(super) fn record(&mut self, before: &Server, after: &Server, output: &Output) -> Verdict {
+        let (id, term) = (after.node.id(), after.node.current_term());
+        if let Some(read) = output.begun_read {
+            self.reads.insert((id, read), self.committed.len());
+        }
+        self.match_log(id, &after.log)?;
+        if after.node.role() == RoleKind::Leader {
+            let log =
+                || after.log.iter().map(|entry| entry.id).take_while(|entry| entry.term < term).collect();
+            let (leader, _) = self.leaders.entry(term).or_insert_with(|| (id, log()));
+            require("election-safety", *leader == id, || format!("{leader} and {id} lead term {term}"))?;
+            let led = before.node.role() == RoleKind::Leader && before.node.current_term() == term;
+            require("leader-append-only", !led || after.log.starts_with(&before.log), || {
+                format!("{id} has changed its log")
+            })?;
+        }
+        let committed = after.log.iter().take(after.node.log().commit_index().0 as usize);
+        for entry in committed.chain(&output.applied) {
+            self.commit(id, entry.id, term)?;
+        }
+        self.check_completeness()?;
+        for &(read, Index(index)) in &output.ready_reads {
+            let needed = self.reads.remove(&(id, read)).unwrap_or_default();
+            require("read-sees-committed", index as usize >= needed, || {
+                format!("{id} may read at {index}, and {needed} entries were committed when the read began")
+            })?;
+        }
+        Ok(())
+    }
+
+    fn match_log(&mut self, id: NodeId, log: &[Entry]) -> Verdict {
+        let mut previous = EntryId::default();
+        for entry in log {
+            let known = self.entries.entry(entry.id).or_insert_with(|| (entry.clone(), previous));
+            require("log-matching", (&known.0, known.1) == (entry, previous), || {
+                format!("{id} has {} after {previous}, and another log differs from that", entry.id)
+            })?;
+            previous = entry.id;
+        }
+        Ok(())
+    }
+
+    fn commit(&mut self, id: NodeId, entry: EntryId, term: Term) -> Verdict {
+        let Some((known, since)) = self.committed.get_mut(entry.index.0 as usize - 1) else {
+            self.committed.push((entry, term));
+            return Ok(());
+        };
+        *since = term.min(*since);
+        require("state-machine-safety", *known == entry, || {
+            format!("{id} commits {entry}, and {known} was committed")
+        })
+    }
+
+    fn check_completeness(&self) -> Verdict {
+        for (&term, (leader, log)) in &self.leaders {
+            let lacked = self.committed.iter().find(|(entry, since)| *since < term && !log.contains(entry));
+            if let Some((entry, since)) = lacked {
+                let cause = || {
+                    format!("{leader} leads term {term} without {entry}, which was committed in term {since}")
+                };
+                return require("leader-completeness", false, cause);
+            }
+        }
+        Ok(())
+    }
+}
