@@ -122,6 +122,9 @@ fn parse_handshake(handshake: pb::Handshake) -> Result<Handshake, DecodeError> {
         standing: parse_standing(handshake.standing)?,
         known_directory_id: handshake.known_directory_id,
         initial_state: handshake.initial_state,
+        published_directories: (handshake.published_directories.iter())
+            .filter_map(|it| Some((NodeId::new(it.member_id)?, it.directory_id)))
+            .collect(),
     })
 }
 

@@ -54,6 +54,9 @@ pub fn encode_handshake(handshake: &Handshake, out: &mut BytesMut) {
         standing: Some(standing(handshake.standing)),
         known_directory_id: handshake.known_directory_id,
         initial_state: handshake.initial_state,
+        published_directories: (handshake.published_directories.iter())
+            .map(|(id, &directory_id)| pb::PublishedDirectory { member_id: id.as_u64(), directory_id })
+            .collect(),
     };
     let result = put_frame(pb::frame::Body::Handshake(handshake), MAX_HANDSHAKE_BYTES, out);
     assert!(result.is_ok(), "the addresses were cut to fit");

@@ -126,6 +126,8 @@ pub struct Handshake {
     pub known_directory_id: Option<u64>,
     /// See [`Introduction::initial_state`](tenure_replica::bootstrap::Introduction::initial_state).
     pub initial_state: Option<u64>,
+    /// The data directories that members have published in the sender's log.
+    pub published_directories: std::collections::BTreeMap<NodeId, u64>,
 }
 
 /// The purpose of a connection, so that large messages cannot delay the others.

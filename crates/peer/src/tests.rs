@@ -269,6 +269,7 @@ fn any_handshake() -> impl Strategy<Value = Handshake> {
         |((protocol_version, cluster_id, directory_id), from, to, lane, peer_urls, standing)| Handshake {
             known_directory_id: directory_id.checked_mul(2),
             initial_state: cluster_id.checked_mul(2),
+            published_directories: [(from, cluster_id)].into(),
             protocol_version,
             cluster_id,
             from,
@@ -456,6 +457,7 @@ fn addresses_that_are_too_long_are_left_out() {
         standing,
         known_directory_id: None,
         initial_state: None,
+        published_directories: [].into(),
     };
     let mut out = BytesMut::new();
     encode_handshake(&handshake, &mut out);

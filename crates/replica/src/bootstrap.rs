@@ -4,7 +4,7 @@
 //! directory ([`peers`](crate::peers)). So a new member takes no part in Raft until every other founder has accepted it,
 //! or has been silent for some seconds, and any member stops when a peer knows it with another directory.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tenure_raft::{Index, NodeId, Restored, Time};
 
@@ -54,6 +54,14 @@ impl Introduction {
             (false, false) => Some(Recognition::Accepted),
         }
     }
+}
+
+/// A member that two logs have with different data directories. Within one history a member publishes one directory, so these
+/// logs are of two clusters that have begun with the same founders: equal indexes and terms say nothing about their entries.
+pub fn diverging_member(own: &BTreeMap<NodeId, u64>, peers: &BTreeMap<NodeId, u64>) -> Option<NodeId> {
+    own.iter()
+        .find(|&(id, directory)| peers.get(id).is_some_and(|other| other != directory))
+        .map(|(&id, _)| id)
 }
 
 /// The index of a new member's initial state, if it has neither voted nor received anything: 0, or 1 if it was restored.

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tenure_peer::{Handshake, HandshakeRefusal, HandshakeReply, Lane, Members, PROTOCOL_VERSION};
 use tenure_raft::{EntryId, NodeId};
-use tenure_replica::bootstrap::{Introduction, Recognition};
+use tenure_replica::bootstrap::{Introduction, Recognition, diverging_member};
 use tenure_replica::peers::{NotTheSame, Standing};
 use tenure_replica::{Acknowledged, Identity, PeerMessage};
 use tokio::sync::watch;
@@ -141,7 +141,17 @@ impl Gate {
             standing: self.standing,
             known_directory_id: self.directory_of(to),
             initial_state: self.initial_state,
+            published_directories: self.published_directories(),
         }
+    }
+
+    fn published_directories(&self) -> BTreeMap<NodeId, u64> {
+        self.known()
+            .roster
+            .members
+            .iter()
+            .filter_map(|(&id, member)| Some((id, member.directory_id?)))
+            .collect()
     }
 
     /// The data directory that a peer is known with: the pinned one, or the one that it has published.
@@ -177,7 +187,17 @@ impl Gate {
             let pinned = own.known_directory_id.unwrap_or_default();
             NotTheSame::Directory { member: from.as_u64(), pinned, found: directory_id }.to_string()
         };
+        let diverging = diverging_member(&self.published_directories(), &handshake.published_directories);
         let (reason, detail) = match peer.recognition_by(&own) {
+            // Neither can tell which of the two clusters is the wanted one, so neither stops.
+            Some(Recognition::Accepted) if diverging.is_some() => {
+                let detail = format!(
+                    "the two members have different histories: they know member {:x} with different data directories. A \
+                     second cluster was founded while a member with the data was away; choose one with --force-new-cluster",
+                    diverging.map_or(0, NodeId::as_u64)
+                );
+                return Ok((HandshakeReply::Refused { reason: HandshakeRefusal::Cluster, detail }, None));
+            }
             Some(Recognition::Disowned) => (HandshakeRefusal::Directory, other_directory()),
             Some(Recognition::Disputed) => (HandshakeRefusal::DirectoryDisputed, other_directory()),
             Some(Recognition::OtherInitialState) => (

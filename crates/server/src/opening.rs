@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use tenure_disk::{Disk, RealDisk, clear_leftovers, keep_room};
 use tenure_raft::{Configuration, NodeId};
+use tenure_replica::bootstrap::EMPTY_STATE;
 use tenure_replica::data_directory::{
     BEGINNING_FILE, CHECKPOINT_FOLDER, FIRST_CONFIGURATION_FILE, LOG_FOLDER, MEMBER_FOLDER, PEERS_FILE,
 };
@@ -84,11 +85,12 @@ pub(crate) async fn found_with(config: &Config, store: &Store) -> Result<(), Ser
     founders.check_advertised(&config.advertised_peer_urls()).await?;
     let folder = config.data_dir.join(MEMBER_FOLDER);
     let member_disk = RealDisk::open(&folder)?;
+    // First, so that a restore that is interrupted does not look like an empty directory.
+    markers::mark_restored(&member_disk, store.state_hash())?;
     let log_options =
         tenure_wal::Options { salt: random("cannot draw a salt")?, ..tenure_wal::Options::default() };
     prepare_log(&member_disk, RealDisk::open_for_log(folder.join(LOG_FOLDER))?, log_options)?;
     markers::keep_etcd_out(&config.data_dir)?;
-    markers::mark_restored(&member_disk, store.state_hash())?;
     // The identity comes last: without it, nothing has begun.
     let checkpoints = RealDisk::open(folder.join(CHECKPOINT_FOLDER))?;
     begin_with(checkpoints, store, founders.configuration())?;
@@ -145,6 +147,10 @@ pub(crate) async fn open(
         let disks = (folders.log_disk()?, folders.checkpoint_disk()?);
         Ok(tenure_replica::start(start.clone(), disks.0, disks.1, clock.now())?)
     })?;
+    if initial_state.is_some_and(|state| state != EMPTY_STATE) && started.replica.store().applied_index() == 0
+    {
+        return Err(ServeError::RestoreIncomplete { data_dir: config.data_dir.clone() });
+    }
     let roster = Roster::of(&started.replica, &contacts);
     let standing = Standing {
         boot: identity.boot,

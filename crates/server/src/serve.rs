@@ -72,6 +72,14 @@ pub enum ServeError {
         /// The data directory.
         data_dir: PathBuf,
     },
+    /// A restore has begun in the directory, and its state is not there.
+    #[error(
+        "the restore of a snapshot into {data_dir} is incomplete: delete that directory, and restore again"
+    )]
+    RestoreIncomplete {
+        /// The data directory.
+        data_dir: PathBuf,
+    },
     /// The limit of open files is too low.
     #[error(transparent)]
     Descriptors(#[from] TooFewDescriptors),

@@ -5,13 +5,14 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::http::{Request, Response};
 use hyper::body::Incoming;
 use tenure_api::pb::etcdserverpb::kv_server::Kv;
 use tenure_api::pb::etcdserverpb::watch_server::SERVICE_NAME as WATCH;
+use tenure_store::Caller;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::Service as _;
@@ -182,6 +183,7 @@ impl Services {
     /// Passes a request to its handler: the most frequent ones directly, the others through the library.
     fn call(&self, service: Service, request: CallRequest) -> Call {
         let (handlers, max_bytes) = (self.handlers.clone(), self.max_message_bytes);
+        let identified_at = request.extensions().get::<Arc<Caller>>().map(|_| Instant::now());
         let fits = move |length| oversize::check(length, max_bytes);
         let has_room = || {
             let (writes, mut is_first_piece) = (self.handle.shared.writes.clone(), true);
@@ -196,9 +198,18 @@ impl Services {
             .strip_prefix("/etcdserverpb.KV/")
             .filter(|_| grpc::is_plain(request.headers()))
         {
-            Some("Range") => unary::call(request, fits, |it| async move { handlers.kv.range(it).await }),
-            Some("Put") => unary::call(request, has_room(), |it| async move { handlers.kv.put(it).await }),
-            Some("Txn") => unary::call(request, has_room(), |it| async move { handlers.kv.txn(it).await }),
+            Some("Range") => unary::call(request, fits, move |it| async move {
+                let it = still_identified(&handlers.handle, it, identified_at).await?;
+                handlers.kv.range(it).await
+            }),
+            Some("Put") => unary::call(request, has_room(), move |it| async move {
+                let it = still_identified(&handlers.handle, it, identified_at).await?;
+                handlers.kv.put(it).await
+            }),
+            Some("Txn") => unary::call(request, has_room(), move |it| async move {
+                let it = still_identified(&handlers.handle, it, identified_at).await?;
+                handlers.kv.txn(it).await
+            }),
             Some(_) | None => {
                 let call = async move |request: CallRequest| match service {
                     Service::Handlers => handlers.call(request.map(Body::new)).await,
@@ -223,6 +234,23 @@ impl Services {
             _ => None,
         }
     }
+}
+
+/// Checks the token again if the message has arrived long after the headers: the client decides when.
+async fn still_identified<T>(
+    handle: &Handle,
+    mut request: tonic::Request<T>,
+    identified_at: Option<Instant>,
+) -> Result<tonic::Request<T>, Status> {
+    const PROMPTLY: Duration = Duration::from_millis(10);
+    if identified_at.is_some_and(|at| at.elapsed() > PROMPTLY) {
+        // All methods of KV have one rule. Boxed, to keep the future of the usual request small.
+        match Box::pin(identify(handle, "/etcdserverpb.KV/Range", &Credentials::of(&request))).await? {
+            Some(caller) => request.extensions_mut().insert(Arc::new(caller)),
+            None => request.extensions_mut().remove(),
+        };
+    }
+    Ok(request)
 }
 
 /// A service of gRPC.

@@ -46,6 +46,10 @@ pub(crate) struct Extensions {
     pub(crate) names: Vec<Name>,
     pub(crate) permitted: Vec<Constraint>,
     pub(crate) excluded: Vec<Constraint>,
+    /// The OIDs of its certificate policies.
+    pub(crate) policies: Vec<String>,
+    /// After how many further certificates a chain needs a policy.
+    pub(crate) requires_policy_after: Option<u32>,
     /// The OID of a critical extension that is not understood.
     pub(crate) unhandled: Option<String>,
 }
@@ -169,10 +173,12 @@ impl Extensions {
                 let permitted = constraints(it.permitted_subtrees.as_deref(), &mut self.permitted)?;
                 return Some(constraints(it.excluded_subtrees.as_deref(), &mut self.excluded)? && permitted);
             }
-            // Policies decide nothing as long as the verifier asks for none.
-            ParsedExtension::CertificatePolicies(_)
-            | ParsedExtension::PolicyMappings(_)
-            | ParsedExtension::PolicyConstraints(_)
+            ParsedExtension::CertificatePolicies(it) => {
+                self.policies = it.iter().map(|policy| policy.policy_id.to_id_string()).collect();
+            }
+            ParsedExtension::PolicyConstraints(it) => self.requires_policy_after = it.require_explicit_policy,
+            // These matter only to a chain that needs a policy, and has no common one without them.
+            ParsedExtension::PolicyMappings(_)
             | ParsedExtension::InhibitAnyPolicy(_)
             | ParsedExtension::CRLDistributionPoints(_) => {}
             _ => return (!RESTRICTING.contains(&id)).then_some(false),

@@ -49,7 +49,9 @@ impl<'a> Search<'a> {
                 return Err("there are too many possible chains of certificates".to_owned());
             }
             let mut result = self.check_issuer(issuer, is_trusted, chain);
-            if result.is_ok() && !is_trusted {
+            if result.is_ok() && is_trusted {
+                result = check_policies(chain);
+            } else if result.is_ok() {
                 chain.push(issuer);
                 result = self.extend(chain, signatures);
                 chain.pop();
@@ -113,6 +115,24 @@ impl<'a> Search<'a> {
             return fail(&format!("has name constraints that forbid {name:?}"));
         }
         self.check(issuer)
+    }
+}
+
+/// If a certificate below the trusted one requires a policy, all of them must have one in common (RFC 5280 §6.1, without
+/// mappings).
+fn check_policies(chain: &[&Certificate]) -> Result<(), String> {
+    const ANY: &str = "2.5.29.32.0";
+    let requires = |(below, it): &(usize, &&Certificate)| {
+        it.extensions.requires_policy_after.is_some_and(|after| after as usize <= *below)
+    };
+    let Some((_, requiring)) = chain.iter().enumerate().find(requires) else { return Ok(()) };
+    let all_have = |policy: &String| {
+        chain.iter().all(|it| it.extensions.policies.iter().any(|own| own == policy || own == ANY))
+    };
+    if chain.iter().flat_map(|it| &it.extensions.policies).any(all_have) {
+        Ok(())
+    } else {
+        Err(about(requiring, "requires a certificate policy that not all of the chain have"))
     }
 }
 

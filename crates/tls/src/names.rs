@@ -57,7 +57,12 @@ impl Name {
         Some(match (self, constraint) {
             (Name::Dns(name), Constraint::Dns(domain)) => {
                 let is_partly_in = name.starts_with("*.") && self.matches(domain);
-                is_under(name, domain) || is_exclusion && is_partly_in
+                // Go cannot compare a name with a final dot, and refuses it.
+                if name.ends_with('.') {
+                    is_exclusion
+                } else {
+                    is_under(name, domain) || is_exclusion && is_partly_in
+                }
             }
             (Name::Ip(address), Constraint::Ip { network, mask }) => match (address, network, mask) {
                 (IpAddr::V4(it), IpAddr::V4(network), IpAddr::V4(mask)) => it & mask == network & mask,
@@ -65,7 +70,9 @@ impl Name {
                 _ => is_exclusion && address.to_canonical() != *address,
             },
             (Name::Email(name), Constraint::Email(mailbox)) if mailbox.contains('@') => {
-                name.eq_ignore_ascii_case(mailbox)
+                let local_part =
+                    |address: &'_ str| address.rsplit_once('@').map(|(local, _)| local.to_owned());
+                name.eq_ignore_ascii_case(mailbox) && local_part(name) == local_part(mailbox)
             }
             (Name::Email(name), Constraint::Email(domain)) => {
                 name.rsplit_once('@').map_or(is_exclusion, |(_, host)| is_under(host, domain))

@@ -46,7 +46,7 @@ pub mod frame {
         StateHash(super::StateHash),
     }
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Handshake {
     #[prost(uint32, tag = "1")]
     pub protocol_version: u32,
@@ -73,6 +73,16 @@ pub struct Handshake {
     /// For a founder, the hash of the state that it was restored with, or 0.
     #[prost(fixed64, optional, tag = "10")]
     pub initial_state: ::core::option::Option<u64>,
+    /// The data directories that members have published in the sender's log.
+    #[prost(message, repeated, tag = "11")]
+    pub published_directories: ::prost::alloc::vec::Vec<PublishedDirectory>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PublishedDirectory {
+    #[prost(fixed64, tag = "1")]
+    pub member_id: u64,
+    #[prost(fixed64, tag = "2")]
+    pub directory_id: u64,
 }
 /// What a member says of the start that it is in.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

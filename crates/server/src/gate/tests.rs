@@ -54,6 +54,7 @@ fn handshake() -> Handshake {
         standing: STANDING,
         known_directory_id: None,
         initial_state: Some(0),
+        published_directories: [].into(),
     }
 }
 

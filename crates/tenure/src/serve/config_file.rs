@@ -7,7 +7,7 @@ use super::etcd_flags::{EtcdFlag, Kind};
 use super::yaml::{self, Value};
 
 /// The keys in blocks, with their flags.
-const NESTED: [(&str, &str); 34] = [
+const NESTED: [(&str, &str); 40] = [
     ("client-transport-security.cert-file", "cert-file"),
     ("client-transport-security.key-file", "key-file"),
     ("client-transport-security.client-cert-file", "client-cert-file"),
@@ -27,6 +27,13 @@ const NESTED: [(&str, &str); 34] = [
     ("peer-transport-security.allowed-cn", "peer-cert-allowed-cn"),
     ("peer-transport-security.allowed-hostname", "peer-cert-allowed-hostname"),
     ("peer-transport-security.skip-client-san-verification", "peer-skip-client-san-verification"),
+    // Fields of etcd's configuration without a name for YAML: the only way to set a CRL in a file.
+    ("clienttlsinfo.crlfile", "client-crl-file"),
+    ("clienttlsinfo.allowedcn", "client-cert-allowed-cn"),
+    ("clienttlsinfo.allowedhostname", "client-cert-allowed-hostname"),
+    ("peertlsinfo.crlfile", "peer-crl-file"),
+    ("peertlsinfo.allowedcn", "peer-cert-allowed-cn"),
+    ("peertlsinfo.allowedhostname", "peer-cert-allowed-hostname"),
     ("socket-options.reuse-port", "socket-reuse-port"),
     ("socket-options.reuse-address", "socket-reuse-address"),
     ("discovery-config.token", "discovery-token"),
@@ -45,16 +52,17 @@ const NESTED: [(&str, &str); 34] = [
 ];
 
 /// Other flags that etcd does not take from a file.
-const ONLY_FLAGS: [&str; 8] = [
-    "client-crl-file",
+const ONLY_FLAGS: [&str; 6] = [
     "config-file",
     "discovery-fallback",
-    "peer-crl-file",
     "raft-read-timeout",
     "raft-write-timeout",
     "v2-deprecation",
     "version",
 ];
+
+/// Precedes each name in a list of allowed names, which may be empty or contain a comma. No command line can contain it.
+pub(super) const EXACT_ITEM: char = '\0';
 
 /// What a file says.
 #[derive(Default, PartialEq, Eq, Debug)]
@@ -129,6 +137,12 @@ fn text_of(flag: &str, value: &Value) -> Option<String> {
         Value::Integer(number) => Some(format!("{number}{unit}")),
         // Helm and other tools that go through JSON write large integers like this.
         Value::Float(number) if !matches!(kind, Some(Kind::Text)) => Some(format!("{number}{unit}")),
+        Value::Text(name) if flag.contains("-allowed-") && !name.is_empty() => {
+            Some(format!("{EXACT_ITEM}{name}"))
+        }
+        Value::List(names) if flag.contains("-allowed-") => Some(
+            names.iter().flat_map(|name| [EXACT_ITEM.to_string(), name.text().unwrap_or_default()]).collect(),
+        ),
         Value::List(values) => {
             let texts = values.iter().filter(|value| **value != Value::Null).map(Value::text);
             Some(texts.collect::<Option<Vec<_>>>()?.join(","))
@@ -159,15 +173,17 @@ socket-options: {reuse-port: true}
 client-transport-security:
   cert-file: server.pem
 peer-transport-security:
-  allowed-cn: [a, b]
+  allowed-cn: ['a, b', '']
+ClientTLSInfo: {CRLFile: revoked.crl}
 discovery-config: {client: {auth: {username: ann}}}
 ";
         let expected = [
+            ("client-crl-file", "revoked.crl"),
             ("name", "1.1"),
             ("cert-file", "server.pem"),
             ("discovery-user", "ann"),
             ("log-outputs", "stderr"),
-            ("peer-cert-allowed-cn", "a,b"),
+            ("peer-cert-allowed-cn", "\0a, b\0"),
             ("quota-backend-bytes", "4294967296"),
             ("socket-reuse-port", "true"),
             ("strict-reconfig-check", "false"),

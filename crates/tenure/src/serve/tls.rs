@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use clap::Args;
 use tenure_server::{TlsProtocol, TlsSettings};
 
+use super::config_file::EXACT_ITEM;
+
 /// The certificates of both ports. An empty value is none, as in etcd.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Encryption")]
@@ -89,6 +91,9 @@ fn file(name: &str) -> Option<PathBuf> {
 }
 
 fn names(list: &str) -> Vec<String> {
+    if let Some(exact) = list.strip_prefix(EXACT_ITEM) {
+        return exact.split(EXACT_ITEM).map(str::to_owned).collect();
+    }
     list.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }
 

@@ -149,3 +149,21 @@ async fn a_damaged_snapshot_is_refused_and_nothing_is_made() {
         assert!(!data.exists(), "{said}");
     }
 }
+
+#[tokio::test]
+async fn a_restore_that_was_interrupted_does_not_start_empty() {
+    let folder = TempDir::new().expect("a folder");
+    let file = folder.path().join("backup.db");
+    save(&file).await;
+    // As after a kill before the log, and before the checkpoint; and a checkpoint that was lost.
+    for missing in [&["identity", "snap", "wal"][..], &["identity", "snap"], &["snap"]] {
+        let mut cluster = Cluster::of(1, &[]);
+        restore(&cluster, &[file.to_str().expect("text")]).await;
+        for path in missing.iter().map(|name| cluster.members[0].data_dir.join("member").join(name)) {
+            fs::remove_dir_all(&path).or_else(|_| fs::remove_file(&path)).expect("it exists");
+        }
+        cluster.launch(0);
+        assert!(!cluster.members[0].ended().await.success());
+        assert!(cluster.members[0].log().contains("is incomplete"), "{}", cluster.members[0].log());
+    }
+}

@@ -155,6 +155,7 @@ async fn strangers_at_the_peer_port_are_told_why_they_are_refused() {
         standing: Standing::default(),
         known_directory_id: None,
         initial_state: None,
+        published_directories: [].into(),
     };
     for (handshake, expected) in [
         (Handshake { protocol_version: 99, ..good.clone() }, HandshakeRefusal::ProtocolVersion),
@@ -210,6 +211,7 @@ async fn strangers_who_say_nothing_keep_no_member_out() {
         standing: Standing::default(),
         known_directory_id: None,
         initial_state: None,
+        published_directories: [].into(),
     };
     let mut bytes = BytesMut::new();
     encode_handshake(&handshake, &mut bytes);

@@ -116,3 +116,32 @@ async fn a_call_does_not_outlast_its_user() {
     auth(port).user_delete(with(&root, delete)).await.expect("root may");
     assert_all_fail(calls, ApiError::InvalidAuthToken).await;
 }
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_token_that_expires_between_the_headers_and_the_message_is_refused() {
+    let cluster = Cluster::with_flags(1, &[FLAGS[0], FLAGS[1], "--auth-token-ttl=2"]).await;
+    let port = cluster.members[0].client_port;
+    enable(port).await;
+    let token = sign_in(port, "root", "root's").await.expect("a token");
+    let mut connection = connect(port).await;
+    let mut calls = Vec::new();
+    for (method, message) in
+        [("Range", framed(&get("z", "", true))), ("Put", framed(&put("z"))), ("Txn", framed(&()))]
+    {
+        let request = Request::post(format!("http://localhost/etcdserverpb.KV/{method}"));
+        let request = request.header("content-type", "application/grpc").header("token", &token);
+        connection = connection.ready().await.expect("a stream");
+        calls.push((
+            message,
+            connection.send_request(request.body(()).expect("a request"), false).expect("it is sent"),
+        ));
+    }
+    // Any request with the token would renew it, so this cannot wait for a condition.
+    tokio::time::sleep(std::time::Duration::from_secs(5)).await;
+    for (message, (response, mut request)) in calls {
+        request.send_data(message, true).expect("it is open");
+        let status = Status::from_header_map(response.await.expect("a response").headers());
+        assert_eq!(status.expect("a refusal").message(), ApiError::InvalidAuthToken.message());
+    }
+}

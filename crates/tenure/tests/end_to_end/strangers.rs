@@ -37,6 +37,7 @@ pub(crate) async fn introduce(
         standing: Standing::default(),
         known_directory_id: None,
         initial_state: None,
+        published_directories: [].into(),
     };
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
     let mut bytes = BytesMut::new();
@@ -125,6 +126,7 @@ async fn a_stranger_moves_no_term_and_writes_nothing() {
             standing,
             known_directory_id: None,
             initial_state: None,
+            published_directories: [].into(),
         };
         encode_handshake(&again, &mut bytes);
         stream.write_all(&bytes).await.expect("nobody minds");

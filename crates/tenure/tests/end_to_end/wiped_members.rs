@@ -2,7 +2,11 @@
 
 use std::fs;
 
-use crate::cluster::{Cluster, Member};
+use tenure_api::pb::etcdserverpb::MemberListRequest;
+use tenure_api::pb::etcdserverpb::cluster_client::ClusterClient;
+
+use crate::client::stream_channel;
+use crate::cluster::{Cluster, DEFAULT_TIMEOUT, Member};
 use crate::eventually;
 
 fn wipe(member: &mut Member) {
@@ -78,12 +82,42 @@ async fn a_wiped_sole_founder_is_stopped_by_a_member_that_was_added_later() {
     let second = cluster.push_member();
     let peer_urls = vec![cluster.members[second].peer_url()];
     let add = tenure_api::pb::etcdserverpb::MemberAddRequest { peer_urls, is_learner: false };
-    let channel = crate::client::stream_channel(cluster.members[0].client_port);
-    let mut members = tenure_api::pb::etcdserverpb::cluster_client::ClusterClient::new(channel);
+    let channel = stream_channel(cluster.members[0].client_port);
+    let mut members = ClusterClient::new(channel);
     members.member_add(add).await.expect("it is added");
     cluster.launch_joining(second);
     eventually("it votes", async || cluster.members[second].client().put("k", "v").await.ok()).await;
     wipe(&mut cluster.members[0]);
     cluster.launch(0);
     assert_stops(&mut cluster.members[0]).await;
+}
+
+/// The third founder has never met the former second one, and its log has the same indexes and terms as the holder's.
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_founder_that_began_with_a_wiped_member_does_not_merge_with_the_holder() {
+    let mut cluster = Cluster::of(3, &[DEFAULT_TIMEOUT]);
+    for (pair, value) in [([0, 1], "v"), ([1, 2], "other")] {
+        for position in pair {
+            cluster.launch(position);
+        }
+        cluster.healthy().await;
+        cluster.members[1].client().put("k", value).await.expect("a put");
+        let holder = &cluster.members[pair[0] + pair[1] - 1];
+        eventually("both have published their directories", async || {
+            let mut members = ClusterClient::new(stream_channel(holder.client_port));
+            let list = members.member_list(MemberListRequest { linearizable: true }).await.ok()?.into_inner();
+            (list.members.iter().filter(|member| !member.client_urls.is_empty()).count() == 2).then_some(())
+        })
+        .await;
+        wipe(&mut cluster.members[1]);
+        if pair[0] == 0 {
+            cluster.members[0].kill();
+        }
+    }
+    cluster.launch(0);
+    cluster.members[0].await_log("the two members have different histories").await;
+    cluster.members[2].kill();
+    cluster.members[0].kill();
+    assert_holder_has_the_key(&mut cluster).await;
 }
