@@ -68,7 +68,7 @@ impl TlsOptions {
         } else {
             Verifier::of_file(Path::new(&self.authorities))?
         };
-        let config = config.dangerous().with_custom_certificate_verifier(verifier);
+        let config = config.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
         if self.certificate.is_empty() {
             return Ok(config.with_no_client_auth());
         }

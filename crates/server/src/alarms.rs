@@ -1,6 +1,7 @@
 //! Alarms, as clients see them: those in the state, and the members that lack room now.
 //!
-//! Lack of room appears and clears automatically, so an operator can disarm only what was raised as an alarm.
+//! Lack of room refuses puts for as long as it lasts, whatever an operator does. Its alarm still fits etcd's procedure (compact,
+//! defragment, disarm): see [`NoSpaceAlarm`].
 
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_api::pb::etcdserverpb::alarm_request::AlarmAction;
@@ -9,10 +10,12 @@ use tenure_store::{Access, Alarm, AlarmKind, ClusterCommand};
 use tonic::Status;
 
 use crate::handle::Handle;
+use crate::no_space_alarm::NoSpaceAlarm;
 
 /// The alarms that a member knows of, without repetitions.
-pub(crate) fn active(status: &ReplicaStatus) -> Vec<pb::AlarmMember> {
-    let short = status.short.iter().map(|id| Alarm { kind: AlarmKind::NoSpace, member: id.as_u64() });
+pub(crate) fn active(status: &ReplicaStatus, no_space: &NoSpaceAlarm) -> Vec<pb::AlarmMember> {
+    let short = no_space.members(status);
+    let short = short.iter().map(|id| Alarm { kind: AlarmKind::NoSpace, member: id.as_u64() });
     let mut shown: Vec<pb::AlarmMember> = Vec::new();
     for alarm in short.chain(status.alarms.iter().copied()).map(show) {
         if !shown.contains(&alarm) {
@@ -62,11 +65,12 @@ pub(crate) async fn alarm(handle: &Handle, request: &pb::AlarmRequest) -> Result
         handle.read().await?;
         status = handle.status().await?;
     }
+    let no_space = &handle.shared.no_space;
     let alarms = match action {
         AlarmAction::Get => {
             let is_wanted =
                 |alarm: &pb::AlarmMember| wanted == pb::AlarmType::None || alarm.alarm() == wanted;
-            active(&status).into_iter().filter(is_wanted).collect()
+            active(&status, no_space).into_iter().filter(is_wanted).collect()
         }
         AlarmAction::Activate => {
             let raised = kinds.first().map(|&kind| Alarm { kind, member });
@@ -81,10 +85,17 @@ pub(crate) async fn alarm(handle: &Handle, request: &pb::AlarmRequest) -> Result
             for &alarm in &disarmed {
                 handle.execute(ClusterCommand::Disarm(alarm), 0).await?;
             }
-            // As in etcd, the response names the alarm. One for lack of room stays as long as its cause.
-            active(&status)
+            let is_meant = |alarm: &pb::AlarmMember| alarm.member_id == member && alarm.alarm() == wanted;
+            let was_short =
+                wanted == pb::AlarmType::Nospace && status.short.iter().any(|id| id.as_u64() == member);
+            let was_active = was_short || active(&status, no_space).iter().any(is_meant);
+            if was_active && wanted == pb::AlarmType::Nospace {
+                no_space.disarm(&status);
+            }
+            // As in etcd, the response names the alarm.
+            was_active
+                .then_some(pb::AlarmMember { member_id: member, alarm: wanted.into() })
                 .into_iter()
-                .filter(|alarm| alarm.member_id == member && alarm.alarm() == wanted)
                 .collect()
         }
     };

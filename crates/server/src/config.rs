@@ -193,6 +193,9 @@ pub enum ConfigError {
         /// What the names of the flags begin with.
         flag: &'static str,
     },
+    /// The same for the port of the metrics.
+    #[error("client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url")]
+    NoCertificateForMetrics,
     /// A requirement of certificates that nobody would check.
     #[error("--{flag} needs --{authorities}: without authorities, no certificate can be checked")]
     NoAuthority {
@@ -265,12 +268,14 @@ impl Config {
         for (flag, urls, tls) in [
             ("", &self.listen_client_urls, &self.client_tls),
             ("", &self.listen_client_http_urls, &self.client_tls),
-            ("", &self.listen_metrics_urls, &self.client_tls),
             ("peer-", &self.listen_peer_urls, &self.peer_tls),
         ] {
             if let Some(url) = urls.iter().find(|url| url.is_encrypted() && tls.is_empty()) {
                 return Err(ConfigError::NoCertificate { url: url.to_string(), flag });
             }
+        }
+        if self.client_tls.is_empty() && self.listen_metrics_urls.iter().any(Url::is_encrypted) {
+            return Err(ConfigError::NoCertificateForMetrics);
         }
         check_authorities(&self.client_tls, "trusted-ca-file", CLIENT_REQUIREMENTS)?;
         check_authorities(&self.peer_tls, "peer-trusted-ca-file", PEER_REQUIREMENTS)

@@ -9,7 +9,7 @@ use tenure_raft::{NodeId, TransferError};
 use tenure_replica::{
     ChangeFailure, Changed, Failure, Identity, KeptAlive, MemberChange, ReadPoint, ReplicaStatus, Written,
 };
-use tenure_store::{Access, Caller, CallerCommand, Command, Limits, Operation, Snapshot, Users};
+use tenure_store::{Access, Caller, CallerCommand, Command, Limits, Operation, Rejection, Snapshot, Users};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tonic::{Request, Status};
 
@@ -21,6 +21,7 @@ use crate::heavy::Heavy;
 use crate::input::{Asked, Renewal, RenewalReply, WriteReply};
 use crate::lease_ids::LeaseIds;
 use crate::metrics::Metrics;
+use crate::no_space_alarm::NoSpaceAlarm;
 use crate::session::Serial;
 use crate::shown_state::ShownState;
 use crate::users::{AcceptedTokens, Credentials, Jwt, Passwords, UsersKnown};
@@ -47,6 +48,7 @@ pub(crate) struct Shared {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) heavy: Arc<Heavy>,
     pub(crate) writes: Writes,
+    pub(crate) no_space: NoSpaceAlarm,
     pub(crate) clients: Arc<Clients>,
     pub(crate) compaction_hashes: Arc<CompactionHashes>,
     pub(crate) watches: Hub,
@@ -157,8 +159,12 @@ impl Handle {
         }
         let under_way = self.shared.writes.begin(cost).await?;
         let write = |reply| Asked::Write { command, reply: WriteReply { reply, under_way } };
-        let written = self.ask(write).await?.map_err(failed)?;
-        let Written { result, revision, raft_term } = written;
+        let written = self.ask(write).await?;
+        if matches!(written, Err(Failure::NoSpace) | Ok(Written { result: Err(Rejection::NoSpace), .. })) {
+            // Boxed, to keep the future of every other write small.
+            self.shared.no_space.raise(&Box::pin(self.status()).await?);
+        }
+        let Written { result, revision, raft_term } = written.map_err(failed)?;
         // A session that gives two requests one serial number gets the answer to the first of them.
         let answer = R::answer(result.map_err(rejected)?).ok_or(SessionError::Invalid)?;
         Ok(Executed { answer, revision, responder: self.responder(raft_term) })

@@ -63,6 +63,7 @@ mod maintenance;
 mod markers;
 mod methods;
 mod metrics;
+mod no_space_alarm;
 mod opening;
 mod oversize;
 mod paced;

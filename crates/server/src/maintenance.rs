@@ -43,7 +43,7 @@ impl Maintenance for MaintenanceService {
         let size_bytes = status.store_bytes.max(1) as i64;
         let mut errors =
             if status.raft.leader_id.is_none() { vec![NO_LEADER.to_owned()] } else { Vec::new() };
-        errors.extend(alarms::active(&status).iter().map(alarms::text));
+        errors.extend(alarms::active(&status, &self.handle.shared.no_space).iter().map(alarms::text));
         Ok(Response::new(pb::StatusResponse {
             header: Some(self.handle.responder(raft_term).header(status.revision)),
             version: API_VERSION.to_owned(),

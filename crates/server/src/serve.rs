@@ -291,6 +291,7 @@ impl Running {
             users_known: users_known_seen,
             heavy: heavy.clone(),
             writes: Writes::default(),
+            no_space: crate::no_space_alarm::NoSpaceAlarm::default(),
             clients: Arc::default(),
             compaction_hashes: compaction_hashes.clone(),
             watches: hub,

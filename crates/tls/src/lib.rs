@@ -23,7 +23,7 @@ use rustls::crypto::{CryptoProvider, ring};
 pub use self::certificate::Certificate;
 pub use self::files::{identity, read, read_private_key, read_public_key, revoked_serial_numbers};
 pub use self::public_key::PublicKey;
-pub use self::verifier::{Verifier, in_words};
+pub use self::verifier::{Policy, Verifier, in_words};
 
 /// A setting or a file that cannot be used.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

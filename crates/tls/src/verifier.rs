@@ -4,6 +4,7 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
+use rustls::AlertDescription::{BadCertificate, CertificateExpired, CertificateUnknown, UnknownCA};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -25,8 +26,15 @@ static SYSTEM: LazyLock<Vec<Certificate>> = LazyLock::new(|| {
 #[derive(Debug)]
 pub struct Verifier {
     trust: Trust,
+    policy: Option<Arc<dyn Policy>>,
     /// The subjects of the trusted certificates, by which a client chooses its own.
     hints: Vec<DistinguishedName>,
+}
+
+/// What a certificate needs besides a trusted CA.
+pub trait Policy: std::fmt::Debug + Send + Sync {
+    /// Checks the certificates that the other side has shown, its own first; an error is the reason in words.
+    fn check(&self, chain: &[CertificateDer<'_>]) -> Result<(), String>;
 }
 
 #[derive(Debug)]
@@ -38,20 +46,26 @@ enum Trust {
 
 impl Verifier {
     /// Trusts the certificates in a PEM file, and those that they have issued.
-    pub fn of_file(file: &Path) -> Result<Arc<Verifier>, TlsError> {
+    pub fn of_file(file: &Path) -> Result<Verifier, TlsError> {
         let trusted = files::certificates(file)?;
         let hints = trusted.iter().map(|certificate| certificate.subject.clone().into()).collect();
-        Ok(Arc::new(Verifier { trust: Trust::These(trusted), hints }))
+        Ok(Verifier { trust: Trust::These(trusted), policy: None, hints })
     }
 
     /// Trusts the CAs of the system.
-    pub fn of_system() -> Arc<Verifier> {
-        Arc::new(Verifier { trust: Trust::System, hints: Vec::new() })
+    pub fn of_system() -> Verifier {
+        Verifier { trust: Trust::System, policy: None, hints: Vec::new() }
     }
 
     /// Accepts every certificate: the connection is encrypted, but the other side may be anybody.
-    pub fn insecure() -> Arc<Verifier> {
-        Arc::new(Verifier { trust: Trust::Anybody, hints: Vec::new() })
+    pub fn insecure() -> Verifier {
+        Verifier { trust: Trust::Anybody, policy: None, hints: Vec::new() }
+    }
+
+    /// Also applies a policy: within the handshake, so that the other side is told of a rejection.
+    #[must_use]
+    pub fn with_policy(self, policy: Arc<dyn Policy>) -> Verifier {
+        Verifier { policy: Some(policy), ..self }
     }
 
     /// Returns the certificate if it was verified.
@@ -62,6 +76,9 @@ impl Verifier {
         purpose: Purpose,
         now: UnixTime,
     ) -> Result<Option<Certificate>, String> {
+        if let Some(policy) = &self.policy {
+            policy.check(&[std::slice::from_ref(leaf), intermediates].concat())?;
+        }
         let trusted = match &self.trust {
             Trust::These(trusted) => trusted,
             Trust::System => &*SYSTEM,
@@ -85,11 +102,18 @@ fn rejected(why: String) -> Error {
     CertificateError::Other(OtherError(Arc::new(Rejected(why)))).into()
 }
 
-/// The error of a handshake, with the reason as a sentence if a certificate was rejected here.
+/// The error of a handshake, with the reason as a sentence if a certificate was rejected.
 pub fn in_words(error: io::Error) -> io::Error {
     match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(Error::InvalidCertificate(CertificateError::Other(why))) => {
             io::Error::new(error.kind(), why.to_string())
+        }
+        // In Go's words, which operators search for.
+        Some(Error::AlertReceived(BadCertificate | CertificateUnknown | UnknownCA | CertificateExpired)) => {
+            io::Error::new(
+                error.kind(),
+                "remote error: tls: bad certificate (the log of the other side says why)",
+            )
         }
         _ => error,
     }

@@ -29,6 +29,8 @@ const LAST_RETRY: Duration = Duration::from_millis(500);
 /// The same while nothing listens at the peer's address, as in etcd. A peer that restarts must be reached before it
 /// campaigns, and before it ends its bootstrap if it has lost its data (ADR 35).
 const LAST_RETRY_IF_DOWN: Duration = Duration::from_millis(100);
+/// How many different errors are logged while a peer cannot be reached.
+const MAX_COMPLAINTS: usize = 4;
 
 /// One lane to one peer.
 pub(crate) struct Sender {
@@ -46,7 +48,7 @@ impl Sender {
     /// Sends until there will be no more messages.
     pub(crate) async fn run(mut self) {
         let mut retry = FIRST_RETRY;
-        let mut complained = false;
+        let mut complaints = Vec::new();
         for attempt in 0.. {
             let url = {
                 let urls = self.urls.borrow();
@@ -59,7 +61,7 @@ impl Sender {
             match connected {
                 Ok(stream) => {
                     tracing::debug!(peer = %self.peer, lane = ?self.lane, %url, "connected");
-                    (retry, complained) = (FIRST_RETRY, false);
+                    (retry, complaints) = (FIRST_RETRY, Vec::new());
                     self.show_connected(true);
                     let error = self.pump(stream).await;
                     self.show_connected(false);
@@ -69,11 +71,14 @@ impl Sender {
                         return;
                     }
                 }
-                Err(error) if !complained => {
-                    tracing::info!(peer = %self.peer, %url, %error, "cannot connect to a peer; trying again");
-                    complained = true;
+                // Once for each new reason: a peer that was down may now reject this member's certificate.
+                Err(error) => {
+                    let error = tenure_tls::in_words(error).to_string();
+                    if !complaints.contains(&error) && complaints.len() < MAX_COMPLAINTS {
+                        tracing::info!(peer = %self.peer, %url, error, "cannot connect to a peer; trying again");
+                        complaints.push(error);
+                    }
                 }
-                Err(_) => {}
             }
             if !self.discard_for(retry).await {
                 return;

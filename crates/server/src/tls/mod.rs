@@ -1,8 +1,8 @@
 //! Encryption of both ports: certificates, keys, authorities and revocation lists, which are read again when their files
 //! change.
 //!
-//! A connection is checked twice: by the TLS handshake, which needs a certificate of a trusted authority, and then by
-//! [`Rules`], which know the names that are allowed and the certificates that were revoked.
+//! The handshake needs a certificate of a trusted CA that also passes the [`Rules`], which know the names that are allowed and
+//! the certificates that were revoked.
 
 mod address;
 mod files;
@@ -56,7 +56,6 @@ struct Loaded {
 struct Contents {
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
-    rules: Rules,
 }
 
 impl Tls {
@@ -96,7 +95,6 @@ impl Tls {
     pub(crate) async fn accept(&self, stream: Socket) -> io::Result<Stream> {
         let contents = self.contents();
         let stream = TlsAcceptor::from(contents.server.clone()).accept(stream).await.map_err(in_words)?;
-        contents.rules.check(stream.get_ref().1.peer_certificates().unwrap_or_default())?;
         Ok(Stream::Encrypted(Box::new(TlsStream::Server(stream))))
     }
 
@@ -116,7 +114,6 @@ impl Tls {
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         let stream =
             TlsConnector::from(contents.client.clone()).connect(name, stream).await.map_err(in_words)?;
-        contents.rules.check(stream.get_ref().1.peer_certificates().unwrap_or_default())?;
         Ok(Stream::Encrypted(Box::new(TlsStream::Client(stream))))
     }
 }
@@ -142,6 +139,9 @@ impl Contents {
             None => (settings.server_identity()?, settings.client_identity()?),
         };
         let authorities = settings.trusted_ca_file.as_deref().map(Verifier::of_file).transpose()?;
+        let rules = Arc::new(Rules::read(settings)?);
+        let with_rules = |verifier: Verifier| Arc::new(verifier.with_policy(rules.clone()));
+        let authorities = authorities.map(with_rules);
         let invalid = |error: rustls::Error| TlsError::of_setting("TLS", &error.to_string());
         let server = ServerConfig::builder_with_provider(provider.clone());
         let server = server.with_protocol_versions(protocol.versions()).map_err(invalid)?;
@@ -162,11 +162,11 @@ impl Contents {
             .with_protocol_versions(protocol.versions())
             .map_err(invalid)?
             .dangerous()
-            .with_custom_certificate_verifier(authorities.unwrap_or_else(otherwise))
+            .with_custom_certificate_verifier(authorities.unwrap_or_else(|| with_rules(otherwise())))
             .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(as_client)));
         // The same for the other side's certificate.
         client.resumption = Resumption::disabled();
-        Ok(Contents { server: Arc::new(server), client: Arc::new(client), rules: Rules::read(settings)? })
+        Ok(Contents { server: Arc::new(server), client: Arc::new(client) })
     }
 }
 

@@ -1,13 +1,13 @@
 //! What a certificate needs besides a trusted authority: it must not be revoked, and must have an allowed name.
 
 use std::collections::BTreeSet;
-use std::io;
 
 use rustls::pki_types::CertificateDer;
-use tenure_tls::{Certificate, TlsError, revoked_serial_numbers};
+use tenure_tls::{Certificate, Policy, TlsError, revoked_serial_numbers};
 
 use super::settings::TlsSettings;
 
+#[derive(Debug)]
 pub(super) struct Rules {
     allowed_cns: Vec<String>,
     allowed_hostnames: Vec<String>,
@@ -21,13 +21,15 @@ impl Rules {
         let revoked = crl_file.as_deref().map(revoked_serial_numbers).transpose()?.unwrap_or_default();
         Ok(Rules { allowed_cns: allowed_cns.clone(), allowed_hostnames: allowed_hostnames.clone(), revoked })
     }
+}
 
-    /// Checks the certificates that the other side has shown: its own first.
-    pub(super) fn check(&self, chain: &[CertificateDer<'_>]) -> io::Result<()> {
-        let refuse = |why: &str| Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
+impl Policy for Rules {
+    fn check(&self, chain: &[CertificateDer<'_>]) -> Result<(), String> {
+        // It begins with etcd's words.
+        let refuse = |why: &str| Err(format!("client certificate authentication failed: {why}"));
         let chain: Result<Vec<_>, _> =
             chain.iter().map(|certificate| Certificate::parse(certificate)).collect();
-        let chain = chain.map_err(io::Error::other)?;
+        let chain = chain?;
         if let Some(revoked) = chain.iter().find(|it| self.revoked.contains(it.serial_number())) {
             let digits: Vec<String> =
                 revoked.serial_number().iter().map(|byte| format!("{byte:02X}")).collect();

@@ -129,7 +129,7 @@ fn every_list_of_revoked_certificates_in_a_file_counts() {
         let rules = Rules::read(&TlsSettings { crl_file, ..TlsSettings::default() }).expect("a valid file");
         for serial_number in 1..=3 {
             let (certificate, _) = authorities[0].issue(serial_number);
-            let is_accepted = rules.check(&[certificate.der().clone()]).is_ok();
+            let is_accepted = tenure_tls::Policy::check(&rules, &[certificate.der().clone()]).is_ok();
             assert_eq!(is_accepted, !revoked.contains(&serial_number), "{serial_number} of {revoked:?}");
         }
     }

@@ -1,0 +1,47 @@
+//! The NOSPACE alarm as a member shows it.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use tenure_raft::NodeId;
+use tenure_replica::ReplicaStatus;
+
+/// How this member shows a lack of room. After it has refused a put, the alarm stays until it is disarmed or a put succeeds.
+/// Once it is disarmed, it stays off until the next refusal.
+#[derive(Default)]
+pub(crate) struct NoSpaceAlarm(Mutex<Latch>);
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Latch {
+    #[default]
+    Unset,
+    /// With the number of puts that had been applied then.
+    Raised(u64),
+    Disarmed(u64),
+}
+
+impl NoSpaceAlarm {
+    fn lock(&self) -> MutexGuard<'_, Latch> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A write was refused for lack of room.
+    pub(crate) fn raise(&self, status: &ReplicaStatus) {
+        *self.lock() = Latch::Raised(status.operations.puts);
+    }
+
+    /// An operator has disarmed it.
+    pub(crate) fn disarm(&self, status: &ReplicaStatus) {
+        *self.lock() = Latch::Disarmed(status.operations.puts);
+    }
+
+    /// The members for which the alarm is shown.
+    pub(crate) fn members(&self, status: &ReplicaStatus) -> Vec<NodeId> {
+        match *self.lock() {
+            Latch::Disarmed(puts) if puts == status.operations.puts => Vec::new(),
+            Latch::Raised(puts) if puts == status.operations.puts && status.short.is_empty() => {
+                vec![status.raft.id]
+            }
+            _ => status.short.clone(),
+        }
+    }
+}
