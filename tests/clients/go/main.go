@@ -42,6 +42,10 @@ func main() {
 	log.SetFlags(0)
 	endpoints = strings.Split(os.Args[1], ",")
 	client = connect(endpoints...)
+	if os.Getenv("SUITE_EXPIRY") != "" {
+		checkExpiry()
+		return
+	}
 	checkKeys()
 	changes := checkWatches()
 	checkLeases()
@@ -59,7 +63,7 @@ func connect(endpoints ...string) *clientv3.Client {
 		roots := x509.NewCertPool()
 		roots.AppendCertsFromPEM(pem)
 		config.TLS = &tls.Config{RootCAs: roots}
-		config.Username, config.Password = "root", os.Getenv("SUITE_PASSWORD")
+		config.Username, config.Password = os.Getenv("SUITE_USER"), os.Getenv("SUITE_PASSWORD")
 	}
 	client, err := clientv3.New(config)
 	check(err)
@@ -306,4 +310,28 @@ func checkElection() {
 	<-elected
 	expect(string((<-leaders).Kvs[0].Value) == "second", "the second leader is not seen")
 	check(second.Close())
+}
+
+// checkExpiry keeps a watch and a lease through all that ends a token.
+func checkExpiry() {
+	session, err := concurrency.NewSession(client, concurrency.WithTTL(ttl))
+	check(err)
+	first, err := client.Put(ctx, "expiry/leased", "", clientv3.WithLease(session.Lease()))
+	check(err)
+	responses := client.Watch(ctx, "expiry/", clientv3.WithPrefix(), clientv3.WithRev(first.Header.Revision+1))
+	for round := range 3 {
+		killLeader()
+		key := fmt.Sprint("expiry/", round)
+		retry(func() error {
+			_, err := client.Txn(ctx).If(clientv3.Compare(clientv3.Version(key), "=", 0)).Then(clientv3.OpPut(key, "")).Commit()
+			return err
+		})
+		response := <-responses
+		expect(len(response.Events) == 1 && string(response.Events[0].Kv.Key) == key, "%v: %v", response, response.Err())
+	}
+	time.Sleep((ttl + 1) * time.Second)
+	leased, err := client.Get(ctx, "expiry/leased")
+	check(err)
+	expect(leased.Count == 1, "a lease that was kept alive has ended")
+	fmt.Println("a watch and a lease through expiry, restarts and a new role: passed")
 }

@@ -40,6 +40,7 @@ import java.util.concurrent.ExecutorCompletionService;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Supplier;
@@ -60,6 +61,10 @@ public class Main {
         try {
             endpoints = arguments[0].split(",");
             client = connect(endpoints);
+            if (System.getenv("SUITE_EXPIRY") != null) {
+                checkExpiry();
+                System.exit(0);
+            }
             checkKeys();
             int changes = checkWatches();
             checkLeases();
@@ -83,7 +88,7 @@ public class Main {
                 .loadBalancerPolicy("round_robin");
         if (ca != null) {
             builder.sslContext(context -> context.trustManager(new File(ca)))
-                    .user(bytes("root"))
+                    .user(bytes(System.getenv("SUITE_USER")))
                     .password(bytes(System.getenv("SUITE_PASSWORD")));
         }
         return builder.build();
@@ -294,6 +299,28 @@ public class Main {
         expect(rest.getTTL() > 0 && rest.getKeys().get(0).equals(bytes("lease/kept")), rest);
         retry(() -> client.getLeaseClient().revoke(kept));
         expect(next(events).getKeyValue().getKey().equals(bytes("lease/kept")), "another lease ended");
+    }
+
+    /** Keeps a watch and a lease through all that ends a token. */
+    static void checkExpiry() throws Exception {
+        long lease = grant();
+        var events = watch(client, "expiry/");
+        var keys = client.getKVClient();
+        keys.put(bytes("expiry/leased"), ByteSequence.EMPTY, PutOption.builder().withLeaseId(lease).build()).get();
+        next(events);
+        keepAlive(lease);
+        // jetcd renews a lease with an expired JWT until the lease is lost, also at etcd. Only a unary call makes it sign in again.
+        Executors.newSingleThreadScheduledExecutor()
+                .scheduleAtFixedRate(() -> keys.get(bytes("expiry/leased")), 0, 500, TimeUnit.MILLISECONDS);
+        for (String key : List.of("expiry/0", "expiry/1", "expiry/2")) {
+            killLeader();
+            writeOnce(key);
+            WatchEvent event = next(events);
+            expect(event.getKeyValue().getKey().equals(bytes(key)), event);
+        }
+        Thread.sleep((TTL + 1) * 1000);
+        expect(retry(() -> keys.get(bytes("expiry/leased"))).getCount() == 1, "a lease that was kept alive has ended");
+        System.out.println("a watch and a lease through expiry, restarts and a new role: passed");
     }
 
     /** Two contend for a lock. One of them holds it while a leader is killed. */

@@ -18,7 +18,7 @@ const endpoints = process.argv[2].split(',');
 const answers = createInterface(process.stdin)[Symbol.asyncIterator]();
 const secure = process.env.SUITE_CA && {
   credentials: { rootCertificate: readFileSync(process.env.SUITE_CA) },
-  auth: { username: 'root', password: process.env.SUITE_PASSWORD },
+  auth: { username: process.env.SUITE_USER, password: process.env.SUITE_PASSWORD },
 };
 const connect = (hosts) =>
   new Etcd3({
@@ -42,7 +42,9 @@ async function retry(operation) {
     } catch (error) {
       // etcd3 does not ask a member for a while (it opens a circuit) after some errors.
       const isPassing = [GRPCUnavailableError, GRPCDeadlineExceededError].some((kind) => error instanceof kind);
-      if (!isPassing && !error.isBrokenCircuitError) {
+      // After a change of roles, etcd3 signs in again only when its JWT has expired.
+      const isOldToken = error.message.includes('revision of auth store is old');
+      if (!isPassing && !isOldToken && !error.isBrokenCircuitError) {
         throw error;
       }
       await new Promise((resolve) => setTimeout(resolve, 10));
@@ -217,6 +219,28 @@ async function checkElection() {
   await follower.resign();
 }
 
+// Keeps a watch and a lease through all that ends a token.
+async function checkExpiry() {
+  const kept = client.lease(TTL);
+  kept.on('lost', (error) => assert.fail(error));
+  await kept.put('expiry/leased').value('');
+  // etcd3 renews a lease with an expired JWT until the lease is lost, also at etcd. Only a unary call makes it sign in again.
+  setInterval(() => client.get('expiry/leased').catch(() => {}), 500);
+  const puts = on(await client.watch().prefix('expiry/').create(), 'put');
+  for (const key of ['expiry/0', 'expiry/1', 'expiry/2']) {
+    await killLeader();
+    await writeOnce(key);
+    assert.equal((await puts.next()).value[0].key.toString(), key);
+  }
+  await new Promise((resolve) => setTimeout(resolve, (TTL + 1) * 1000));
+  assert.equal(await retry(() => client.get('expiry/leased').exists()), true);
+  console.log('a watch and a lease through expiry, restarts and a new role: passed');
+  process.exit();
+}
+
+if (process.env.SUITE_EXPIRY) {
+  await checkExpiry();
+}
 await checkKeys();
 const changes = await checkWatches();
 await checkLeases();

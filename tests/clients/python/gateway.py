@@ -4,6 +4,7 @@ etcd3gw leaves some things to its users, which are done here: to sign in, to tur
 watch.
 """
 
+import contextlib
 import itertools
 import os
 import sys
@@ -14,7 +15,7 @@ from concurrent.futures import ThreadPoolExecutor, as_completed
 
 import etcd3gw
 import requests
-from etcd3gw.exceptions import ConnectionFailedError, WatchTimedOut
+from etcd3gw.exceptions import ConnectionFailedError, Etcd3Exception, WatchTimedOut
 
 WRITERS = 8
 # How many changes a writer makes, and how often a contender gets the lock, before a leader is killed and after it.
@@ -37,9 +38,12 @@ class Client(etcd3gw.Etcd3Client):
         # Or else the certificates that REQUESTS_CA_BUNDLE names would count, and not `ca_cert`.
         self.session.trust_env = False
         if CA:
-            user = {'name': 'root', 'password': os.environ['SUITE_PASSWORD']}
-            answer = self.retry(lambda: self.post(self.get_url('auth/authenticate'), json=user))
-            self.session.headers['Authorization'] = answer['token']
+            self.retry(self.sign_in)
+
+    def sign_in(self):
+        self.session.headers.pop('Authorization', None)
+        user = {'name': os.environ['SUITE_USER'], 'password': os.environ['SUITE_PASSWORD']}
+        self.session.headers['Authorization'] = self.post(self.get_url('auth/authenticate'), json=user)['token']
 
     def retry(self, operation, *arguments, **options):
         """Repeats an operation that may fail because a leader was killed. It must be one that can be repeated."""
@@ -49,6 +53,10 @@ class Client(etcd3gw.Etcd3Client):
             except CONNECTION_LOST:
                 self.host, self.port = next(self.others)
                 time.sleep(0.01)
+            except Etcd3Exception as error:
+                if not any(text in str(error.detail_text) for text in ('invalid auth token', 'auth store is old')):
+                    raise
+                self.retry(self.sign_in)
 
     def events_of(self, prefix, revision):
         """All events of a prefix from a revision on.
@@ -220,8 +228,36 @@ def check_lock():
     return turns
 
 
+def check_expiry(client):
+    """Keeps a watch and a lease through all that ends a token."""
+    def renew():
+        renewer = Client()
+        while True:
+            # etcd3gw hides the errors of a stream, so the token is renewed first.
+            renewer.retry(renewer.sign_in)
+            with contextlib.suppress(KeyError):
+                renewer.retry(etcd3gw.Lease(lease.id, renewer).refresh)
+            time.sleep(1)
+
+    lease = client.lease(TTL)
+    client.put('expiry/leased', '', lease)
+    revision = int(client.get('expiry/leased', metadata=True)[0][1]['mod_revision'])
+    threading.Thread(target=renew, daemon=True).start()
+    events = client.events_of('expiry/', revision + 1)
+    for key in (b'expiry/0', b'expiry/1', b'expiry/2'):
+        kill_leader()
+        client.retry(client.create, key, '')
+        assert next(events)['kv']['key'] == key
+    time.sleep(TTL + 1)
+    assert client.retry(client.get, 'expiry/leased'), 'a lease that was kept alive has ended'
+    print('a watch and a lease through expiry, restarts and a new role: passed', flush=True)
+    os._exit(0)
+
+
 def main():
     client = Client()
+    if 'SUITE_EXPIRY' in os.environ:
+        check_expiry(client)
     check_keys(client)
     changes = check_watches(client)
     check_leases(client)

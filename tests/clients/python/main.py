@@ -33,7 +33,7 @@ def connect(*endpoints):
     # aetcd takes one host and port. gRPC takes a list of addresses in their place.
     host, port = ('ipv4:' + ','.join(endpoints)).rsplit(':', 1)
     options = {'grpc.lb_policy_name': 'round_robin'}
-    user = {'username': 'root', 'password': os.environ['SUITE_PASSWORD']} if CA else {}
+    user = {'username': os.environ['SUITE_USER'], 'password': os.environ['SUITE_PASSWORD']} if CA else {}
     return aetcd.Client(host, int(port), options=options, **user)
 
 
@@ -228,7 +228,44 @@ async def check_election(client):
         assert (await client.get(b'election')).lease == second.id
 
 
+async def check_expiry():
+    """aetcd signs in once. So when something fails, this goes on with a new client."""
+    async def signed_in(operation):
+        while True:
+            try:
+                async with connect(*ENDPOINTS) as client:
+                    return await operation(client)
+            except (aetcd.ClientError, grpc.RpcError):
+                await asyncio.sleep(0.1)
+
+    async def renew(client):
+        while True:
+            assert (await aetcd.Lease(lease.id, TTL, client).refresh()).TTL > 0, 'a lease that was kept alive has ended'
+            await asyncio.sleep(1)
+
+    async def watch(client):
+        nonlocal revision
+        async for event in await client.watch_prefix(b'expiry/', start_revision=revision + 1):
+            revision = event.kv.mod_revision
+            events.put_nowait(event.kv.key)
+
+    lease = await signed_in(lambda client: client.lease(TTL))
+    revision = (await signed_in(lambda client: client.put(b'expiry/leased', b'', lease))).header.revision
+    events = asyncio.Queue()
+    tasks = [asyncio.create_task(signed_in(operation)) for operation in (renew, watch)]
+    for key in (b'expiry/0', b'expiry/1', b'expiry/2'):
+        await kill_leader()
+        await signed_in(lambda client: write_once(client, key))
+        assert await events.get() == key
+    await asyncio.sleep(TTL + 1)
+    assert await signed_in(lambda client: client.get(b'expiry/leased')) and not any(task.done() for task in tasks)
+    print('a watch and a lease through expiry, restarts and a new role: passed', flush=True)
+    os._exit(0)
+
+
 async def main():
+    if 'SUITE_EXPIRY' in os.environ:
+        await check_expiry()
     async with connect(*ENDPOINTS) as client:
         await check_keys(client)
         changes = await check_watches(client)

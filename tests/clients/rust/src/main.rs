@@ -54,6 +54,9 @@ async fn check_all() {
         std::env::args().nth(1).expect("endpoints").split(',').map(str::to_owned).collect();
     let killer = Killer(Rc::new(Mutex::new(BufReader::new(stdin()).lines())));
     let client = connect(&endpoints).await;
+    if std::env::var_os("SUITE_EXPIRY").is_some() {
+        return check_expiry(client, &killer).await;
+    }
     check_keys(client.clone()).await;
     let changes = check_watches(&client, &endpoints, &killer).await;
     check_leases(client.clone(), &killer).await;
@@ -69,15 +72,27 @@ async fn connect(endpoints: &[String]) -> Client {
     let options = std::env::var_os("SUITE_CA").map(|ca| {
         let ca = Certificate::from_pem(std::fs::read(ca).expect("the certificate can be read"));
         let password = std::env::var("SUITE_PASSWORD").expect("a password");
-        ConnectOptions::new().with_tls(TlsOptions::new().ca_certificate(ca)).with_user("root", password)
+        let user = std::env::var("SUITE_USER").expect("a user");
+        let options = ConnectOptions::new().with_tls(TlsOptions::new().ca_certificate(ca));
+        options.with_user(user, password).with_auto_token_refresh(true)
     });
     Client::connect(endpoints, options).await.expect("the members serve")
+}
+
+fn is_about_token(message: &str) -> bool {
+    ["invalid auth token", "revision of auth store is old"].iter().any(|text| message.contains(text))
 }
 
 /// Fails unless a killed leader explains the error.
 async fn pause_after(error: Error) {
     let explained = match &error {
         // A status with a source is no answer of a server. tonic makes it when a connection breaks, with several codes.
+        // The crate does not sign in again for a stream, nor after a change of roles: `check_expiry` does.
+        Error::GRpcStatus(status)
+            if std::env::var_os("SUITE_EXPIRY").is_some() && is_about_token(status.message()) =>
+        {
+            true
+        }
         Error::GRpcStatus(status) => status.code() == Code::Unavailable || status.source().is_some(),
         _ => false,
     };
@@ -329,4 +344,27 @@ async fn check_election(mut client: Client, killer: &Killer) {
     elected.await.unwrap();
     let leads = retry(async || client.leader("election").await).await;
     assert_eq!(leads.kv().unwrap().lease(), second);
+}
+
+/// Keeps a watch and a lease through all that ends a token.
+async fn check_expiry(mut client: Client, killer: &Killer) {
+    let lease = grant(&mut client).await;
+    let revision = put_with_lease(&mut client, "expiry/leased", lease).await;
+    keep_alive(client.clone(), lease);
+    let signer = client.clone();
+    spawn_local(async move {
+        loop {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            let _ = signer.refresh_token().await;
+        }
+    });
+    let mut changes = watch(client.clone(), "expiry/", revision);
+    for key in ["expiry/0", "expiry/1", "expiry/2"] {
+        killer.kill_leader().await;
+        write_once(&mut client, key.to_owned()).await;
+        assert_eq!(changes.recv().await.unwrap().1, key);
+    }
+    tokio::time::sleep(Duration::from_secs(TTL as u64 + 1)).await;
+    assert_eq!(retry(async || client.get("expiry/leased", None).await).await.count(), 1);
+    println!("a watch and a lease through expiry, restarts and a new role: passed");
 }
