@@ -1,7 +1,9 @@
 //! The body of a gRPC call: as it arrives, or converted from JSON.
 
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use axum::body::{Bytes, HttpBody};
 use bytes::BytesMut;
@@ -16,6 +18,9 @@ use super::object::{Scan, to_message};
 
 /// How much longer than its message a JSON object may be: base64 takes four bytes for three, and fields have names.
 pub(super) const MAX_EXPANSION: usize = 2;
+
+/// How long the rest of a request may take to arrive after it is no longer needed.
+const LINGER: Duration = Duration::from_millis(500);
 
 /// The body of a gRPC call.
 pub(crate) enum Input {
@@ -96,7 +101,7 @@ impl Objects {
                     // As in etcd, what follows the object is ignored. The library would keep it as long as the call lasts. (A
                     // connection with one request at a time would be closed if the end of the body was not there yet.)
                     self.state = State::Done;
-                    self.body.take_if(|_| self.is_shared);
+                    self.release_body();
                 }
                 self.convert(object);
                 continue;
@@ -124,6 +129,20 @@ impl Objects {
         }
     }
 
+    /// Stops reading a body of HTTP/2. Dropping it before its end would reset the stream, which curl takes for an error even
+    /// after a complete response; so what is still on its way is discarded for a moment.
+    fn release_body(&mut self) {
+        let Some(mut body) = self.body.take_if(|_| self.is_shared).filter(|body| !body.is_end_stream())
+        else {
+            return;
+        };
+        let discard =
+            async move { while let Some(Ok(_)) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {} };
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            runtime.spawn(async { tokio::time::timeout(LINGER, discard).await });
+        }
+    }
+
     fn add(&mut self, text: &[u8]) -> Result<(), Status> {
         self.converter.count(text.len())?;
         self.text.extend_from_slice(text);
@@ -136,6 +155,12 @@ impl Objects {
     fn convert(&mut self, object: BytesMut) {
         let input = self.input.clone();
         self.conversion = Some(self.converter.convert(object.len(), move || to_message(input, &object)));
+    }
+}
+
+impl Drop for Objects {
+    fn drop(&mut self) {
+        self.release_body();
     }
 }
 

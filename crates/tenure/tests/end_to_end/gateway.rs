@@ -225,3 +225,21 @@ async fn a_range_of_any_size_is_converted_in_bounded_memory() {
     assert_eq!(pairs.iter().filter(|pair| pair["value"] == value).count(), VALUES);
     assert!(resident_bytes(member.process().id()) - before_bytes < 40 << 20);
 }
+
+/// curl 7 reports a reset as an error, even after a complete response.
+#[tokio::test]
+async fn a_request_of_http2_may_end_after_its_response() {
+    let cluster = Cluster::with_flags(1, &[]).await;
+    let mut connection =
+        crate::grpc::connect(cluster.members[0].client_port).await.ready().await.expect("a stream");
+    // The member waits only a moment, which a stalled test may miss.
+    crate::eventually("a stream is not reset", async || {
+        let request = http::Request::post("http://localhost/v3/kv/put").body(()).expect("a request");
+        let (response, mut body) = connection.send_request(request, false).expect("it is sent");
+        body.send_data("{}".into(), false).expect("it is open");
+        let response = response.await.expect("a response");
+        assert_eq!(response.status(), 400);
+        timeout(Duration::from_millis(100), std::future::poll_fn(|cx| body.poll_reset(cx))).await.err()
+    })
+    .await;
+}
