@@ -24,8 +24,8 @@ pub(crate) fn of(message: &PeerMessage, names: &Names) -> Option<(&'static str, 
             )
         }
         PeerMessage::ForwardRefused(_) => ("Forward no", "it is not executed".to_owned()),
-        PeerMessage::ForwardQuestion(_) => ("Forward", "do you have these writes?".to_owned()),
-        PeerMessage::ForwardLacked(_) => ("Forward no", "I do not have them".to_owned()),
+        PeerMessage::ForwardProbe(_) => ("Forward", "do you have these writes?".to_owned()),
+        PeerMessage::ForwardMissing(_) => ("Forward no", "I do not have them".to_owned()),
         PeerMessage::ChangeMembers(_) => ("ChangeMembers", "a change of the members".to_owned()),
         PeerMessage::MembersChanged(_) => ("ChangeMembers yes", "answered".to_owned()),
         PeerMessage::Room { .. } | PeerMessage::Acknowledged(_) | PeerMessage::StateHash { .. } => {

@@ -7,10 +7,10 @@ use tenure_raft::{
     AppendReply, ClusterTime, Entry, EntryId, Envelope, Index, LogSlice, Message, NodeId, ReadId, Round,
     SliceError, Snapshot, SnapshotChunk, SnapshotReply, Term,
 };
-use tenure_replica::peers::Standing;
+use tenure_replica::data_dir::peer_identities::Incarnation;
 use tenure_replica::record::{self, RecordError};
 use tenure_replica::{
-    Acknowledged, Forward, ForwardLacked, ForwardQuestion, ForwardRefusal, ForwardRefused, PeerMessage,
+    Acknowledged, Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, PeerMessage,
 };
 use tenure_store::StateHash;
 
@@ -80,11 +80,11 @@ pub fn decode_frame(frame: Bytes) -> Result<Frame, DecodeError> {
         pb::frame::Body::ForwardRefused(refused) => {
             Frame::Message(PeerMessage::ForwardRefused(parse_forward_refused(refused)?))
         }
-        pb::frame::Body::ForwardQuestion(question) => {
-            Frame::Message(PeerMessage::ForwardQuestion(parse_forward_question(question)?))
+        pb::frame::Body::ForwardProbe(question) => {
+            Frame::Message(PeerMessage::ForwardProbe(parse_forward_question(question)?))
         }
-        pb::frame::Body::ForwardLacked(lacked) => {
-            Frame::Message(PeerMessage::ForwardLacked(parse_forward_lacked(lacked)?))
+        pb::frame::Body::ForwardMissing(lacked) => {
+            Frame::Message(PeerMessage::ForwardMissing(parse_forward_lacked(lacked)?))
         }
         pb::frame::Body::MembersRequest(pb::MembersRequest { protocol_version }) => {
             Frame::MembersRequest { protocol_version }
@@ -119,7 +119,7 @@ fn parse_handshake(handshake: pb::Handshake) -> Result<Handshake, DecodeError> {
             pb::Lane::Unspecified => return Err(DecodeError::Missing("the lane")),
         },
         peer_urls: handshake.peer_urls,
-        standing: parse_standing(handshake.standing)?,
+        incarnation: parse_standing(handshake.incarnation)?,
         known_directory_id: handshake.known_directory_id,
         initial_state: handshake.initial_state,
         published_directories: (handshake.published_directories.iter())
@@ -128,17 +128,17 @@ fn parse_handshake(handshake: pb::Handshake) -> Result<Handshake, DecodeError> {
     })
 }
 
-fn parse_standing(standing: Option<pb::Standing>) -> Result<Standing, DecodeError> {
-    let pb::Standing { boot, start_id, term: of, index: last } = standing.unwrap_or_default();
-    Ok(Standing { boot, start_id, began: EntryId { term: term(of)?, index: index(last)? } })
+fn parse_standing(incarnation: Option<pb::Incarnation>) -> Result<Incarnation, DecodeError> {
+    let pb::Incarnation { boot, start_id, term: of, index: last } = incarnation.unwrap_or_default();
+    Ok(Incarnation { boot, start_id, began: EntryId { term: term(of)?, index: index(last)? } })
 }
 
 fn parse_handshake_reply(reply: pb::HandshakeReply) -> Result<HandshakeReply, DecodeError> {
     use pb::handshake_reply::Outcome;
     match reply.outcome.ok_or(DecodeError::Missing("the outcome of a handshake"))? {
         Outcome::Accepted(accepted) => {
-            let standing = parse_standing(accepted.standing)?;
-            Ok(HandshakeReply::Accepted { directory_id: accepted.directory_id, standing })
+            let incarnation = parse_standing(accepted.incarnation)?;
+            Ok(HandshakeReply::Accepted { directory_id: accepted.directory_id, incarnation })
         }
         Outcome::Refused(refused) => {
             let reason = parse_handshake_refusal(refused.reason())?;
@@ -155,7 +155,7 @@ fn parse_handshake_refusal(reason: pb::handshake_refused::Reason) -> Result<Hand
         Reason::Cluster => Ok(HandshakeRefusal::Cluster),
         Reason::Member => Ok(HandshakeRefusal::Member),
         Reason::Directory => Ok(HandshakeRefusal::Directory),
-        Reason::PutBack => Ok(HandshakeRefusal::PutBack),
+        Reason::RolledBack => Ok(HandshakeRefusal::RolledBack),
         Reason::DirectoryDisputed => Ok(HandshakeRefusal::DirectoryDisputed),
         Reason::InitialState => Ok(HandshakeRefusal::InitialState),
         Reason::Removed => Ok(HandshakeRefusal::Removed),
@@ -286,14 +286,14 @@ fn parse_forward_refused(refused: pb::ForwardRefused) -> Result<ForwardRefused, 
     Ok(ForwardRefused { term: term(number)?, boot, attempts: parse_attempts(attempts)?, why })
 }
 
-fn parse_forward_question(question: pb::ForwardQuestion) -> Result<ForwardQuestion, DecodeError> {
-    let pb::ForwardQuestion { term: number, boot, oldest_attempt, attempts } = question;
-    Ok(ForwardQuestion { term: term(number)?, boot, oldest_attempt, attempts: parse_attempts(attempts)? })
+fn parse_forward_question(question: pb::ForwardProbe) -> Result<ForwardProbe, DecodeError> {
+    let pb::ForwardProbe { term: number, boot, oldest_attempt, attempts } = question;
+    Ok(ForwardProbe { term: term(number)?, boot, oldest_attempt, attempts: parse_attempts(attempts)? })
 }
 
-fn parse_forward_lacked(lacked: pb::ForwardLacked) -> Result<ForwardLacked, DecodeError> {
-    let pb::ForwardLacked { term: number, boot, attempts } = lacked;
-    Ok(ForwardLacked { term: term(number)?, boot, attempts: parse_attempts(attempts)? })
+fn parse_forward_lacked(lacked: pb::ForwardMissing) -> Result<ForwardMissing, DecodeError> {
+    let pb::ForwardMissing { term: number, boot, attempts } = lacked;
+    Ok(ForwardMissing { term: term(number)?, boot, attempts: parse_attempts(attempts)? })
 }
 
 fn parse_attempts(attempts: Vec<u64>) -> Result<Vec<u64>, DecodeError> {

@@ -6,10 +6,9 @@ use tenure_raft::{
     AppendReply, Entry, EntryId, Envelope, Index, LogSlice, Message, NodeId, Snapshot, SnapshotChunk,
     SnapshotReply,
 };
-use tenure_replica::peers::Standing;
+use tenure_replica::data_dir::peer_identities::Incarnation;
 use tenure_replica::{
-    Acknowledged, Forward, ForwardLacked, ForwardQuestion, ForwardRefusal, ForwardRefused, PeerMessage,
-    record,
+    Acknowledged, Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, PeerMessage, record,
 };
 
 use crate::frame::LENGTH_BYTES;
@@ -24,8 +23,8 @@ pub fn encode_frame(message: &PeerMessage, out: &mut BytesMut) -> Result<(), Fra
         PeerMessage::Raft(envelope) => pb::frame::Body::Raft(raft(envelope)),
         PeerMessage::Forward(message) => pb::frame::Body::Forward(forward(message)),
         PeerMessage::ForwardRefused(message) => pb::frame::Body::ForwardRefused(forward_refused(message)),
-        PeerMessage::ForwardQuestion(message) => pb::frame::Body::ForwardQuestion(forward_question(message)),
-        PeerMessage::ForwardLacked(message) => pb::frame::Body::ForwardLacked(forward_lacked(message)),
+        PeerMessage::ForwardProbe(message) => pb::frame::Body::ForwardProbe(forward_probe(message)),
+        PeerMessage::ForwardMissing(message) => pb::frame::Body::ForwardMissing(forward_missing(message)),
         PeerMessage::ChangeMembers(asked) => pb::frame::Body::ChangeMembers(change_members(asked)),
         PeerMessage::MembersChanged(changed) => pb::frame::Body::MembersChanged(members_changed(changed)),
         PeerMessage::Room { is_short } => pb::frame::Body::Room(pb::Room { is_short: *is_short }),
@@ -51,7 +50,7 @@ pub fn encode_handshake(handshake: &Handshake, out: &mut BytesMut) {
         directory_id: handshake.directory_id,
         lane: lane.into(),
         peer_urls: short_addresses(&handshake.peer_urls),
-        standing: Some(standing(handshake.standing)),
+        incarnation: Some(incarnation(handshake.incarnation)),
         known_directory_id: handshake.known_directory_id,
         initial_state: handshake.initial_state,
         published_directories: (handshake.published_directories.iter())
@@ -62,9 +61,9 @@ pub fn encode_handshake(handshake: &Handshake, out: &mut BytesMut) {
     assert!(result.is_ok(), "the addresses were cut to fit");
 }
 
-fn standing(standing: Standing) -> pb::Standing {
-    let Standing { boot, start_id, began } = standing;
-    pb::Standing { boot, start_id, term: began.term.0, index: began.index.0 }
+fn incarnation(incarnation: Incarnation) -> pb::Incarnation {
+    let Incarnation { boot, start_id, began } = incarnation;
+    pb::Incarnation { boot, start_id, term: began.term.0, index: began.index.0 }
 }
 
 /// As many of the addresses as certainly fit into a handshake.
@@ -96,9 +95,9 @@ pub fn encode_members(answer: &Members, out: &mut BytesMut) -> Result<(), FrameT
 pub fn encode_handshake_reply(reply: &HandshakeReply, out: &mut BytesMut) {
     const MAX_DETAIL_BYTES: usize = MAX_HANDSHAKE_BYTES / 2;
     let outcome = match reply {
-        HandshakeReply::Accepted { directory_id, standing: start } => {
-            let (directory_id, standing) = (*directory_id, Some(standing(*start)));
-            pb::handshake_reply::Outcome::Accepted(pb::HandshakeAccepted { directory_id, standing })
+        HandshakeReply::Accepted { directory_id, incarnation: start } => {
+            let (directory_id, incarnation) = (*directory_id, Some(incarnation(*start)));
+            pb::handshake_reply::Outcome::Accepted(pb::HandshakeAccepted { directory_id, incarnation })
         }
         HandshakeReply::Refused { reason, detail } => {
             let detail = detail[..detail.floor_char_boundary(MAX_DETAIL_BYTES)].to_owned();
@@ -129,7 +128,7 @@ fn handshake_refusal(reason: HandshakeRefusal) -> pb::handshake_refused::Reason 
         HandshakeRefusal::Cluster => pb::handshake_refused::Reason::Cluster,
         HandshakeRefusal::Member => pb::handshake_refused::Reason::Member,
         HandshakeRefusal::Directory => pb::handshake_refused::Reason::Directory,
-        HandshakeRefusal::PutBack => pb::handshake_refused::Reason::PutBack,
+        HandshakeRefusal::RolledBack => pb::handshake_refused::Reason::RolledBack,
         HandshakeRefusal::DirectoryDisputed => pb::handshake_refused::Reason::DirectoryDisputed,
         HandshakeRefusal::InitialState => pb::handshake_refused::Reason::InitialState,
         HandshakeRefusal::Removed => pb::handshake_refused::Reason::Removed,
@@ -280,9 +279,9 @@ fn forward_refused(refused: &ForwardRefused) -> pb::ForwardRefused {
     }
 }
 
-fn forward_question(question: &ForwardQuestion) -> pb::ForwardQuestion {
+fn forward_probe(question: &ForwardProbe) -> pb::ForwardProbe {
     assert!(question.attempts.len() <= MAX_ITEMS, "a member asks after less at a time than a message holds");
-    pb::ForwardQuestion {
+    pb::ForwardProbe {
         term: question.term.0,
         boot: question.boot,
         oldest_attempt: question.oldest_attempt,
@@ -290,6 +289,6 @@ fn forward_question(question: &ForwardQuestion) -> pb::ForwardQuestion {
     }
 }
 
-fn forward_lacked(lacked: &ForwardLacked) -> pb::ForwardLacked {
-    pb::ForwardLacked { term: lacked.term.0, boot: lacked.boot, attempts: lacked.attempts.clone() }
+fn forward_missing(lacked: &ForwardMissing) -> pb::ForwardMissing {
+    pb::ForwardMissing { term: lacked.term.0, boot: lacked.boot, attempts: lacked.attempts.clone() }
 }

@@ -45,7 +45,7 @@ pub use encode::{
     encode_frame, encode_handshake, encode_handshake_reply, encode_members, encode_members_request,
 };
 pub use frame::{FrameDecoder, FrameTooLarge};
-pub use tenure_replica::peers::Standing;
+pub use tenure_replica::data_dir::peer_identities::Incarnation;
 
 use tenure_raft::NodeId;
 use tenure_replica::PeerMessage;
@@ -121,7 +121,7 @@ pub struct Handshake {
     /// The addresses of the sender, in case the receiver does not know them.
     pub peer_urls: Vec<String>,
     /// The sender's current start.
-    pub standing: Standing,
+    pub incarnation: Incarnation,
     /// The data directory that the sender knows the receiver with, if any.
     pub known_directory_id: Option<u64>,
     /// See [`Introduction::initial_state`](tenure_replica::bootstrap::Introduction::initial_state).
@@ -154,7 +154,7 @@ pub enum HandshakeReply {
         /// The random id of the answering member's data directory.
         directory_id: u64,
         /// Its current start.
-        standing: Standing,
+        incarnation: Incarnation,
     },
     /// The connection is closed after this.
     Refused {
@@ -179,7 +179,7 @@ pub enum HandshakeRefusal {
     /// The sender was removed from the cluster.
     Removed,
     /// The sender's data directory was restored from an older copy.
-    PutBack,
+    RolledBack,
     /// As [`Self::Directory`], but the receiver may be the one that is out of date.
     DirectoryDisputed,
     /// The two were founded with different states.

@@ -9,7 +9,7 @@ use tenure_raft::{
     AppendReply, ClusterTime, Configuration, Entry, EntryId, Envelope, Index, Learner, LogSlice, Message,
     Payload, ReadId, Round, Snapshot, SnapshotChunk, SnapshotReply, Term, Voters,
 };
-use tenure_replica::peers::Standing;
+use tenure_replica::data_dir::peer_identities::Incarnation;
 use tenure_replica::{
     Acknowledged, ChangeAnswer, ChangeMembers, ChangeRefusal, Forward, ForwardRefusal, ForwardRefused,
     MemberChange, MemberInfo, MembersChanged, RequestId,
@@ -255,18 +255,16 @@ fn any_members() -> impl Strategy<Value = Members> {
     (any::<u64>(), vec(member, 0..5)).prop_map(|(cluster_id, members)| Members { cluster_id, members })
 }
 
-fn any_standing() -> impl Strategy<Value = Standing> {
-    (any::<u64>(), any::<u64>(), any_term(), any_index()).prop_map(|(boot, start_id, term, index)| Standing {
-        boot,
-        start_id,
-        began: EntryId { term, index },
+fn any_standing() -> impl Strategy<Value = Incarnation> {
+    (any::<u64>(), any::<u64>(), any_term(), any_index()).prop_map(|(boot, start_id, term, index)| {
+        Incarnation { boot, start_id, began: EntryId { term, index } }
     })
 }
 
 fn any_handshake() -> impl Strategy<Value = Handshake> {
     let lane = prop_oneof![Just(Lane::Urgent), Just(Lane::Bulk)];
     (any::<(u32, u64, u64)>(), any_node(), any_node(), lane, any_urls(), any_standing()).prop_map(
-        |((protocol_version, cluster_id, directory_id), from, to, lane, peer_urls, standing)| Handshake {
+        |((protocol_version, cluster_id, directory_id), from, to, lane, peer_urls, incarnation)| Handshake {
             known_directory_id: directory_id.checked_mul(2),
             initial_state: cluster_id.checked_mul(2),
             published_directories: [(from, cluster_id)].into(),
@@ -277,7 +275,7 @@ fn any_handshake() -> impl Strategy<Value = Handshake> {
             directory_id,
             lane,
             peer_urls,
-            standing,
+            incarnation,
         },
     )
 }
@@ -288,14 +286,14 @@ fn any_handshake_reply() -> impl Strategy<Value = HandshakeReply> {
         Just(HandshakeRefusal::Cluster),
         Just(HandshakeRefusal::Member),
         Just(HandshakeRefusal::Directory),
-        Just(HandshakeRefusal::PutBack),
+        Just(HandshakeRefusal::RolledBack),
         Just(HandshakeRefusal::DirectoryDisputed),
         Just(HandshakeRefusal::InitialState),
         Just(HandshakeRefusal::Removed),
     ];
     prop_oneof![
         (any::<u64>(), any_standing())
-            .prop_map(|(directory_id, standing)| HandshakeReply::Accepted { directory_id, standing }),
+            .prop_map(|(directory_id, incarnation)| HandshakeReply::Accepted { directory_id, incarnation }),
         (reason, ".{0,100}").prop_map(|(reason, detail)| HandshakeReply::Refused { reason, detail }),
     ]
 }
@@ -445,7 +443,7 @@ fn addresses_that_are_too_long_are_left_out() {
     let short = "http://h:1".to_owned();
     let peer_urls = vec![short.clone(), "h".repeat(MAX_HANDSHAKE_BYTES), short.clone()];
     let (protocol_version, cluster_id, directory_id, lane) = (1, 7, 9, Lane::Bulk);
-    let standing = Standing::default();
+    let incarnation = Incarnation::default();
     let handshake = Handshake {
         protocol_version,
         cluster_id,
@@ -454,7 +452,7 @@ fn addresses_that_are_too_long_are_left_out() {
         directory_id,
         lane,
         peer_urls,
-        standing,
+        incarnation,
         known_directory_id: None,
         initial_state: None,
         published_directories: [].into(),

@@ -10,7 +10,7 @@ use std::path::Path;
 use tenure_disk::RealDisk;
 use tenure_raft::{Entry, Payload};
 use tenure_replica::command_bytes;
-use tenure_replica::data_directory::{LOG_FOLDER, MEMBER_FOLDER};
+use tenure_replica::data_dir::names::{LOG_DIR, MEMBER_DIR};
 use tenure_replica::record::from_record;
 use tenure_store::{Command, Compare, KeyCommand, LeaseCommand, Operand, PutRequest, RequestOp};
 use tenure_wal::{Options, Wal};
@@ -40,7 +40,7 @@ fn read(data_directory: &Path) -> Result<Vec<Entry>, Box<dyn Error>> {
         data_directory.file_name().unwrap_or_default().display()
     ));
     fs::create_dir(&copy)?;
-    for file in fs::read_dir(data_directory.join(MEMBER_FOLDER).join(LOG_FOLDER))? {
+    for file in fs::read_dir(data_directory.join(MEMBER_DIR).join(LOG_DIR))? {
         let file = file?;
         fs::copy(file.path(), copy.join(file.file_name()))?;
     }

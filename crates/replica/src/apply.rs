@@ -9,7 +9,7 @@ use tenure_raft::{ClusterTime, Configuration, Entry, EntryId, NodeId, Payload};
 use tenure_store::{Applied, Command, Garbage, KeyCommand, OperationCounts, Snapshot, StateHash, Store};
 
 use crate::FeatureLevel;
-use crate::command::{self, CommandError, ProposalId};
+use crate::proposal::command::{self, CommandError, ProposalId};
 
 /// A parsed entry, with what the state machine cannot know by itself.
 #[derive(Clone, PartialEq, Eq, Debug)]

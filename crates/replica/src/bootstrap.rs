@@ -1,7 +1,7 @@
 //! Keeps members that have lost their data directories from founding a second cluster (ADR 35).
 //!
 //! To itself, such a member looks like one of a new cluster. Only the others know better: they have pinned its former
-//! directory ([`peers`](crate::peers)). So a new member takes no part in Raft until every other founder has accepted it,
+//! directory ([`peers`](crate::data_dir::peer_identities)). So a new member takes no part in Raft until every other founder has accepted it,
 //! or has been silent for some seconds, and any member stops when a peer knows it with another directory.
 
 use std::collections::{BTreeMap, BTreeSet};

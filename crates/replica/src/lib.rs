@@ -13,59 +13,45 @@
 #![warn(missing_docs)]
 
 mod apply;
-mod beginning;
 pub mod bootstrap;
-mod change_requests;
-mod checkpoint_files;
-mod checkpoint_worker;
-mod checkpointing;
-mod client_reads;
-mod client_writes;
-mod command;
-pub mod data_directory;
+mod checkpoint;
+pub mod data_dir;
+mod disk_space;
 mod feature_level;
-pub mod first_configuration;
-mod forwards;
-pub mod identity;
+mod force_new_cluster;
 mod job;
 mod lane;
-mod log_queue;
-mod log_weight;
-mod log_worker;
-mod manifest;
-mod member_changes;
-mod member_info;
+mod log;
+mod membership;
 mod message;
 mod options;
-pub mod peers;
-pub mod record;
+mod pending_reads;
+mod proposal;
 mod recovery;
 mod renewals;
 mod replica;
-mod room;
-mod segments;
-mod sending;
-mod survivor;
+mod request;
 
 pub use apply::{ApplyDone, ApplyJob, NotUnderstood};
-pub use beginning::Beginning;
-pub use checkpoint_worker::{CheckpointFault, CheckpointWorker};
-pub use command::{CommandError, ProposalId, command_bytes};
+pub use checkpoint::job::{CheckpointDone, CheckpointJob};
+pub use checkpoint::worker::{CheckpointFault, CheckpointWorker};
+pub use data_dir::bootstrap_record::BootstrapRecord;
+pub use data_dir::identity::{Identity, IdentityError};
 pub use feature_level::FeatureLevel;
-pub use identity::{Identity, IdentityError};
-pub use job::{
-    ChangeFailure, Changed, CheckpointDone, CheckpointJob, Failure, Job, KeptAlive, LogDone, LogJob,
-    ReadPoint, Reply, RequestId, Written,
-};
+pub use force_new_cluster::Survivor;
+pub use job::Job;
 pub use lane::{Lane, LaneBounds};
-pub use log_worker::{Begun, LogWorker};
-pub use member_changes::{ChangeAnswer, ChangeRefusal, MemberChange};
-pub use member_info::MemberInfo;
+pub use log::job::{LogDone, LogJob};
+pub use log::record;
+pub use log::worker::{Begun, LogWorker};
+pub use membership::changes::{ChangeAnswer, ChangeRefusal, MemberChange};
+pub use membership::info::MemberInfo;
 pub use message::{
-    Acknowledged, ChangeMembers, Forward, ForwardLacked, ForwardQuestion, ForwardRefusal, ForwardRefused,
+    Acknowledged, ChangeMembers, Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused,
     MembersChanged, PeerMessage,
 };
 pub use options::Options;
+pub use proposal::command::{CommandError, ProposalId, command_bytes};
 pub use recovery::{RecoveryError, Start, Started, begin_with, prepare_log, start};
 pub use replica::{Halt, Lag, Loss, Replica, ReplicaStatus};
-pub use survivor::Survivor;
+pub use request::{ChangeFailure, Changed, Failure, KeptAlive, ReadPoint, Reply, RequestId, Written};

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use tenure_raft::{Envelope, Index, Message, NodeId, Term};
 use tenure_store::{Caller, StateHash};
 
-use crate::job::RequestId;
-use crate::member_changes::{ChangeAnswer, MemberChange};
+use crate::membership::changes::{ChangeAnswer, MemberChange};
+use crate::request::RequestId;
 
 /// A message between two members.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -19,9 +19,9 @@ pub enum PeerMessage {
     /// Writes that the leader did not take.
     ForwardRefused(ForwardRefused),
     /// Asks whether the leader has received certain writes.
-    ForwardQuestion(ForwardQuestion),
+    ForwardProbe(ForwardProbe),
     /// The writes that the leader did not receive.
-    ForwardLacked(ForwardLacked),
+    ForwardMissing(ForwardMissing),
     /// A change of the members, for the leader.
     ChangeMembers(ChangeMembers),
     /// The result of such a change.
@@ -99,7 +99,7 @@ pub enum ForwardRefusal {
 
 /// Asks the leader of a term which of these attempts did not arrive. It is sent behind them.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ForwardQuestion {
+pub struct ForwardProbe {
     /// The term that they were for.
     pub term: Term,
     /// The start of the sender.
@@ -110,9 +110,9 @@ pub struct ForwardQuestion {
     pub attempts: Vec<u64>,
 }
 
-/// The answer to a [`ForwardQuestion`], if an attempt did not arrive.
+/// The answer to a [`ForwardProbe`], if an attempt did not arrive.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ForwardLacked {
+pub struct ForwardMissing {
     /// The term that they were for.
     pub term: Term,
     /// The start of the receiver.
@@ -175,8 +175,10 @@ impl PeerMessage {
             },
             PeerMessage::Forward(forward) => forward.commands.iter().map(Bytes::len).sum(),
             PeerMessage::ForwardRefused(ForwardRefused { attempts, .. })
-            | PeerMessage::ForwardQuestion(ForwardQuestion { attempts, .. })
-            | PeerMessage::ForwardLacked(ForwardLacked { attempts, .. }) => attempts.len() * size_of::<u64>(),
+            | PeerMessage::ForwardProbe(ForwardProbe { attempts, .. })
+            | PeerMessage::ForwardMissing(ForwardMissing { attempts, .. }) => {
+                attempts.len() * size_of::<u64>()
+            }
             PeerMessage::Acknowledged(Acknowledged { members, .. }) => members.len() * 2 * size_of::<u64>(),
             PeerMessage::ChangeMembers(_)
             | PeerMessage::MembersChanged(_)
@@ -197,9 +199,9 @@ impl PeerMessage {
         match self {
             PeerMessage::Raft(envelope) => envelope.message.is_bulk(),
             // A question that overtook the forward would find the writes missing.
-            PeerMessage::Forward(_) | PeerMessage::ForwardQuestion(_) => true,
+            PeerMessage::Forward(_) | PeerMessage::ForwardProbe(_) => true,
             PeerMessage::ForwardRefused(_)
-            | PeerMessage::ForwardLacked(_)
+            | PeerMessage::ForwardMissing(_)
             | PeerMessage::ChangeMembers(_)
             | PeerMessage::MembersChanged(_)
             | PeerMessage::Room { .. }

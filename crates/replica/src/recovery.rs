@@ -15,11 +15,11 @@ use tenure_store::Store;
 use tenure_wal::{Position, Recovered, Wal, WalError};
 
 use crate::apply::{self, NotUnderstood};
-use crate::checkpoint_worker::{CheckpointFault, CheckpointWorker};
-use crate::job::{CheckpointDone, CheckpointJob};
-use crate::log_weight::LogWeight;
-use crate::log_worker::LogWorker;
-use crate::record::{entry_id, from_record, position};
+use crate::checkpoint::job::{CheckpointDone, CheckpointJob};
+use crate::checkpoint::worker::{CheckpointFault, CheckpointWorker};
+use crate::log::record::{entry_id, from_record, position};
+use crate::log::size::LogSize;
+use crate::log::worker::LogWorker;
 use crate::replica::RecoveredState;
 use crate::{Identity, Options, Replica};
 
@@ -108,7 +108,7 @@ pub struct Started<D: Disk> {
     pub torn_tail: Option<tenure_wal::TornTail>,
 }
 
-/// To be called before [`identity::claim`](crate::identity::claim). It creates the log of a new directory before its
+/// To be called before [`identity::claim`](crate::data_dir::identity::claim). It creates the log of a new directory before its
 /// identity, so that an identity without a log means that the log was lost. A member without its log has forgotten
 /// which entries it acknowledged and how it voted, and must not start.
 pub fn prepare_log<D: Disk>(
@@ -120,7 +120,7 @@ pub fn prepare_log<D: Disk>(
         let path = identity_disk.path_of(".");
         WalError::Io { op: "list", path, source }
     })?;
-    match (crate::identity::exists(&names), Wal::exists(&log_disk)?) {
+    match (crate::data_dir::identity::exists(&names), Wal::exists(&log_disk)?) {
         (true, false) => Err(RecoveryError::LogMissing { path: log_disk.path_of(".") }),
         (true, true) => Ok(()),
         (false, _) => {
@@ -235,10 +235,10 @@ pub(crate) fn recover<D: Disk>(
         wal.reset(position(last_included))?;
         log_start = last_included;
     }
-    let mut log_weight = LogWeight::new(log_start.index.0, options.log_mark_bytes());
-    wal.runs(last_included.index.0).for_each(|run| log_weight.add(run.last_index, run.bytes));
+    let mut log_size = LogSize::new(log_start.index.0, options.log_mark_bytes());
+    wal.runs(last_included.index.0).for_each(|run| log_size.add(run.last_index, run.bytes));
     let restored = Restored { hard_state, snapshot, log_start, unread, entries };
-    let state = RecoveredState { restored, log_weight, store };
+    let state = RecoveredState { restored, log_size, store };
     Ok(Recovery { state, wal, checkpoints, torn_tail: recovered.torn_tail })
 }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use tenure_raft::Time;
 use tenure_store::MAX_LEASES_IN_ENTRY;
 
-use crate::job::RequestId;
+use crate::request::RequestId;
 
 /// A client's request, and the lease that it renews.
 pub(crate) type Renewal = (RequestId, i64);

@@ -8,15 +8,15 @@
 mod acknowledged;
 mod applying;
 mod checkpoints;
-mod comparison;
+mod consistency_check;
+mod disk_space;
 mod halt;
 mod leases;
 mod levels;
 mod members;
-mod room;
+mod proposals;
 mod start;
 mod status;
-mod writes;
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -29,7 +29,7 @@ use tenure_store::{Command, Store};
 use self::acknowledged::Acknowledgements;
 pub use self::acknowledged::Loss;
 use self::checkpoints::Loads;
-use self::comparison::Comparison;
+use self::consistency_check::ConsistencyCheck;
 pub use self::halt::Halt;
 use self::leases::LeaseKeeping;
 use self::members::Publication;
@@ -38,20 +38,21 @@ pub use self::status::{Lag, ReplicaStatus};
 
 use crate::apply::changes_users;
 use crate::bootstrap::Bootstrap;
-use crate::change_requests::ChangeRequests;
-use crate::checkpointing::Checkpointing;
-use crate::client_reads::ClientReads;
-use crate::client_writes::ClientWrites;
-use crate::command::{self, ProposalId};
-use crate::forwards::Forwards;
-use crate::job::{
-    CheckpointDone, CheckpointJob, Failure, Job, LogDone, LogJob, ReadPoint, Reply, RequestId, Written,
-};
-use crate::log_queue::LogQueue;
-use crate::log_weight::LogWeight;
+use crate::checkpoint::job::{CheckpointDone, CheckpointJob};
+use crate::checkpoint::schedule::CheckpointSchedule;
+use crate::disk_space::DiskSpace;
+use crate::job::Job;
+use crate::log::job::{LogDone, LogJob};
+use crate::log::queue::LogQueue;
+use crate::log::size::LogSize;
+use crate::membership::requests::ChangeRequests;
 use crate::message::PeerMessage;
+use crate::pending_reads::PendingReads;
+use crate::proposal::command::{self, ProposalId};
+use crate::proposal::forward_dedup::ForwardDedup;
+use crate::proposal::pending::PendingProposals;
 use crate::renewals::Renewals;
-use crate::room::Room;
+use crate::request::{Failure, ReadPoint, Reply, RequestId, Written};
 use crate::{Identity, Options};
 
 /// One member of a cluster.
@@ -61,9 +62,9 @@ pub struct Replica {
     options: Options,
     node: Node,
     store: Store,
-    writes: ClientWrites,
-    reads: ClientReads,
-    forwards: Forwards,
+    writes: PendingProposals,
+    reads: PendingReads,
+    forwards: ForwardDedup,
     change_requests: ChangeRequests,
     renewals: Renewals,
     lease_keeping: LeaseKeeping,
@@ -74,15 +75,15 @@ pub struct Replica {
     /// The operations on keys that were applied since the start.
     operations: tenure_store::OperationCounts,
     log: LogQueue,
-    checkpoint: Checkpointing,
-    log_weight: LogWeight,
+    checkpoint: CheckpointSchedule,
+    log_size: LogSize,
     /// More of the log is kept than usual, because a follower needs it.
     is_log_held: bool,
     loads: Loads,
     install: Option<Install>,
-    room: Room,
+    room: DiskSpace,
     acknowledgements: Acknowledgements,
-    comparison: Comparison,
+    comparison: ConsistencyCheck,
     /// A worker executes entries on a fork of the state.
     is_applying: bool,
     /// The tombstones that the fork must drop too: those up to this revision.
@@ -93,7 +94,7 @@ pub struct Replica {
     start: StartState,
     /// At the start, the log contained no change of users that the state did not have.
     has_all_users: bool,
-    roster_version: u64,
+    membership_version: u64,
     next_request: u64,
     now: Time,
     halt: Option<Halt>,
@@ -105,7 +106,7 @@ pub(crate) struct RecoveredState {
     /// What consensus continues from.
     pub(crate) restored: Restored,
     /// How many bytes the log takes.
-    pub(crate) log_weight: LogWeight,
+    pub(crate) log_size: LogSize,
     /// The state in the newest checkpoint.
     pub(crate) store: Store,
 }
@@ -131,26 +132,26 @@ impl Replica {
         contacts: BTreeSet<NodeId>,
         now: Time,
     ) -> Replica {
-        let RecoveredState { restored, log_weight, store } = recovered;
+        let RecoveredState { restored, log_size, store } = recovered;
         assert_eq!(
             store.applied_index(),
             restored.snapshot.last_included.index.0,
             "the state is the one that the snapshot stands for"
         );
-        let checkpoint = Checkpointing::covered(&store);
+        let checkpoint = CheckpointSchedule::covered(&store);
         let start =
             StartState::new(&restored, Bootstrap::begin(identity.member_id, &restored, seed, &options, now));
         let has_all_users = !restored.snapshot.configuration.is_empty()
             && !restored.entries.iter().any(|entry| changes_users(entry, options.feature_level));
         let node = Node::new(identity.member_id, options.raft.clone(), seed, restored, now);
         let mut replica = Replica {
-            writes: ClientWrites::new(identity.member_id, identity.boot),
+            writes: PendingProposals::new(identity.member_id, identity.boot),
             identity,
             options,
             node,
             store,
-            reads: ClientReads::default(),
-            forwards: Forwards::default(),
+            reads: PendingReads::default(),
+            forwards: ForwardDedup::default(),
             change_requests: ChangeRequests::default(),
             renewals: Renewals::default(),
             lease_keeping: LeaseKeeping::default(),
@@ -159,20 +160,20 @@ impl Replica {
             operations: tenure_store::OperationCounts::default(),
             log: LogQueue::default(),
             checkpoint,
-            log_weight,
+            log_size,
             is_log_held: false,
             loads: Loads::default(),
             install: None,
-            room: Room::default(),
+            room: DiskSpace::default(),
             acknowledgements: Acknowledgements::default(),
-            comparison: Comparison::default(),
+            comparison: ConsistencyCheck::default(),
             is_applying: false,
             buried_through: 0,
             publication: Publication::default(),
             contacts,
             start,
             has_all_users,
-            roster_version: 0,
+            membership_version: 0,
             next_request: 1,
             now,
             halt: None,
@@ -251,8 +252,8 @@ impl Replica {
             }
             PeerMessage::Forward(forward) => self.on_forward(from, forward),
             PeerMessage::ForwardRefused(refused) => self.on_forward_refused(&refused),
-            PeerMessage::ForwardQuestion(question) => self.on_forward_question(from, question),
-            PeerMessage::ForwardLacked(lacked) => self.on_forward_lacked(from, &lacked),
+            PeerMessage::ForwardProbe(question) => self.on_forward_probe(from, question),
+            PeerMessage::ForwardMissing(lacked) => self.on_forward_missing(from, &lacked),
             PeerMessage::ChangeMembers(asked) => self.on_change_members(from, asked),
             PeerMessage::MembersChanged(changed) => self.on_members_changed(changed),
             PeerMessage::Room { is_short } => self.room.on_told(self.now, from, is_short, &self.options),
@@ -300,8 +301,8 @@ impl Replica {
             PeerMessage::Raft(envelope) => self.node.on_not_sent(self.now, &envelope),
             // The sender of a refused write or of a change asks again, and so does a member that lacks an answer.
             PeerMessage::ForwardRefused(_)
-            | PeerMessage::ForwardQuestion(_)
-            | PeerMessage::ForwardLacked(_)
+            | PeerMessage::ForwardProbe(_)
+            | PeerMessage::ForwardMissing(_)
             | PeerMessage::ChangeMembers(_)
             | PeerMessage::MembersChanged(_)
             | PeerMessage::Room { .. }
@@ -480,7 +481,7 @@ impl Replica {
     }
 
     /// Whether its disk is short of room.
-    pub fn is_short_of_room(&self) -> bool {
+    pub fn is_low_on_space(&self) -> bool {
         self.room.is_short()
     }
 
@@ -570,7 +571,7 @@ impl Replica {
             }
             Effect::Event(event) => {
                 if let Event::ConfigurationChanged { .. } = event {
-                    self.roster_version += 1;
+                    self.membership_version += 1;
                 }
                 self.jobs.push_back(Job::Event(event));
             }

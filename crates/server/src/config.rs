@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use tenure_peer::MAX_FRAME_BYTES;
-use tenure_replica::data_directory::{IDENTITY_FILE, MEMBER_FOLDER};
+use tenure_replica::data_dir::names::{IDENTITY_FILE, MEMBER_DIR};
 use tenure_wal::MAX_BATCH_BYTES;
 
 use crate::auto_compaction::AutoCompaction;
@@ -284,7 +284,7 @@ impl Config {
     /// Whether the member was started before. Then the flags that describe a new cluster are ignored, and may be invalid, as
     /// in etcd.
     pub fn has_begun(&self) -> bool {
-        self.data_dir.join(MEMBER_FOLDER).join(IDENTITY_FILE).exists()
+        self.data_dir.join(MEMBER_DIR).join(IDENTITY_FILE).exists()
     }
 
     /// The peer URLs that the other members are told.

@@ -80,7 +80,7 @@ struct Core {
     alarm: Alarm,
     elections: Elections,
     /// The version of the member list that the gate and the peers have.
-    roster_version: Option<u64>,
+    membership_version: Option<u64>,
     /// It knows that it was removed, and is about to stop.
     is_leaving: bool,
     /// The operator was told that its disk is short of space.
@@ -114,7 +114,7 @@ pub(crate) async fn run(
         context,
         waiting: Waiting::default(),
         alarm: Alarm::new(),
-        roster_version: None,
+        membership_version: None,
         is_leaving: false,
         is_short: false,
         shown_quota: QuotaUse::Low,
@@ -379,7 +379,7 @@ impl Core {
 
     fn show_room(&mut self) {
         self.show_quota();
-        let is_short = self.replica.is_short_of_room();
+        let is_short = self.replica.is_low_on_space();
         if std::mem::replace(&mut self.is_short, is_short) == is_short {
             return;
         }
@@ -427,11 +427,11 @@ impl Core {
 
     /// Tells the gate and the senders of members that were added, removed, or moved.
     fn sync_members(&mut self) {
-        let version = self.replica.roster_version();
-        if self.roster_version == Some(version) {
+        let version = self.replica.membership_version();
+        if self.membership_version == Some(version) {
             return;
         }
-        self.roster_version = Some(version);
+        self.membership_version = Some(version);
         let CoreContext { gate, peers, contacts, inputs_of_core, .. } = &mut self.context;
         let roster = Roster::of(&self.replica, contacts);
         peers.update(self.replica.node().id(), &roster);

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use tenure_disk::{DiskError, RealDisk, is_full};
-use tenure_replica::identity::IdentityError;
+use tenure_replica::data_dir::identity::IdentityError;
 use tenure_replica::{CheckpointWorker, RecoveryError};
 use tenure_wal::{Wal, WalError};
 

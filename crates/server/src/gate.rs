@@ -11,7 +11,7 @@ use std::time::Duration;
 use tenure_peer::{Handshake, HandshakeRefusal, HandshakeReply, Lane, Members, PROTOCOL_VERSION};
 use tenure_raft::{EntryId, NodeId};
 use tenure_replica::bootstrap::{Introduction, Recognition, diverging_member};
-use tenure_replica::peers::{NotTheSame, Standing};
+use tenure_replica::data_dir::peer_identities::{Incarnation, NotTheSame};
 use tenure_replica::{Acknowledged, Identity, PeerMessage};
 use tokio::sync::watch;
 
@@ -27,7 +27,7 @@ pub(crate) const REMOVAL_GRACE_PERIOD: Duration = Duration::from_secs(1);
 pub(crate) struct Gate {
     identity: Identity,
     /// What we send about this start.
-    standing: Standing,
+    incarnation: Incarnation,
     /// See [`Introduction::initial_state`].
     initial_state: Option<u64>,
     /// The address of this member that peers are told, as long as the cluster's member list has none.
@@ -48,7 +48,7 @@ impl Gate {
     /// A gate for the peers of the member of `identity`, with what it sends about this start.
     pub(crate) fn new(
         identity: Identity,
-        standing: Standing,
+        incarnation: Incarnation,
         initial_state: Option<u64>,
         own_peer_urls: Vec<String>,
         roster: Roster,
@@ -57,7 +57,7 @@ impl Gate {
         let known = Mutex::new(Known { roster, boots: BTreeMap::new() });
         Gate {
             identity,
-            standing,
+            incarnation,
             initial_state,
             own_peer_urls,
             known,
@@ -138,7 +138,7 @@ impl Gate {
             directory_id: self.identity.directory_id,
             lane,
             peer_urls: self.peer_urls(),
-            standing: self.standing,
+            incarnation: self.incarnation,
             known_directory_id: self.directory_of(to),
             initial_state: self.initial_state,
             published_directories: self.published_directories(),
@@ -176,7 +176,7 @@ impl Gate {
         if let Some((reason, detail)) = self.why_foreign(handshake) {
             return Ok((HandshakeReply::Refused { reason, detail }, None));
         }
-        let &Handshake { from, directory_id, known_directory_id, initial_state, standing, .. } = handshake;
+        let &Handshake { from, directory_id, known_directory_id, initial_state, incarnation, .. } = handshake;
         let peer = Introduction { directory_id, known_directory_id, initial_state };
         let own = Introduction {
             directory_id: self.identity.directory_id,
@@ -207,16 +207,18 @@ impl Gate {
             None => {
                 (HandshakeRefusal::Member, "this member has another data directory than it had".to_owned())
             }
-            Some(Recognition::Accepted) => match self.meet(from, directory_id, standing).await {
+            Some(Recognition::Accepted) => match self.meet(from, directory_id, incarnation).await {
                 Ok(()) => {
-                    let reply =
-                        HandshakeReply::Accepted { directory_id: own.directory_id, standing: self.standing };
+                    let reply = HandshakeReply::Accepted {
+                        directory_id: own.directory_id,
+                        incarnation: self.incarnation,
+                    };
                     return Ok((reply, Some(Recognition::Accepted)));
                 }
                 Err(PinError::Changed(changed @ NotTheSame::Directory { .. })) => {
                     (HandshakeRefusal::Directory, changed.to_string())
                 }
-                Err(PinError::Changed(changed)) => (HandshakeRefusal::PutBack, changed.to_string()),
+                Err(PinError::Changed(changed)) => (HandshakeRefusal::RolledBack, changed.to_string()),
                 Err(error @ (PinError::Disk(_) | PinError::NoRoom(_))) => return Err(error),
             },
         };
@@ -251,9 +253,9 @@ impl Gate {
         &self,
         peer: NodeId,
         directory_id: u64,
-        standing: Standing,
+        incarnation: Incarnation,
     ) -> Result<(), PinError> {
-        self.pins.check(peer, directory_id, standing)?;
+        self.pins.check(peer, directory_id, incarnation)?;
         let published = match self.known().roster.members.get(&peer) {
             // A stranger must not be able to fill the file; it will be pinned when it is known to be a member.
             None => return Ok(()),
@@ -264,10 +266,10 @@ impl Gate {
             let (member, found) = (peer.as_u64(), directory_id);
             return Err(NotTheSame::Directory { member, pinned, found }.into());
         }
-        self.pins.pin(peer, directory_id, standing).await?;
+        self.pins.pin(peer, directory_id, incarnation).await?;
         let mut known = self.known();
         let boot = known.boots.entry(peer).or_default();
-        *boot = standing.boot.max(*boot);
+        *boot = incarnation.boot.max(*boot);
         Ok(())
     }
 
@@ -281,7 +283,7 @@ impl Gate {
             // member is lost (docs/adr/0025-the-only-survivor.md).
             HandshakeRefusal::Removed => return Some(Input::Fatal(Stop::Removed)),
             // The same applies here: that peer has evidence of the lost data.
-            HandshakeRefusal::PutBack => {
+            HandshakeRefusal::RolledBack => {
                 return Some(Input::Fatal(Stop::Failed(format!(
                     "another member turned this one away: {detail}"
                 ))));

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use tenure_disk::{Disk, FrameError, RealDisk, SmallFile, SmallFileError, replace_file};
 use tenure_replica::bootstrap::EMPTY_STATE;
-use tenure_replica::data_directory::{
-    CHECKPOINT_FOLDER, DISOWNED_FILE, IDENTITY_FILE, LOG_FOLDER, MEMBER_FOLDER, RESTORED_FILE,
+use tenure_replica::data_dir::names::{
+    CHECKPOINT_DIR, DISOWNED_FILE, IDENTITY_FILE, LOG_DIR, MEMBER_DIR, RESTORED_FILE,
 };
 use tenure_store::StateHash;
 
@@ -30,7 +30,7 @@ fn failed(op: &'static str, path: PathBuf) -> impl FnOnce(io::Error) -> ServeErr
 
 /// Refuses a directory of etcd, which has the same subdirectories with other file names.
 pub(crate) fn refuse_etcds(data_dir: &Path) -> Result<(), ServeError> {
-    let member = data_dir.join(MEMBER_FOLDER);
+    let member = data_dir.join(MEMBER_DIR);
     // An etcd that was started here by mistake may have created an empty database before it exited.
     let is_ours = member.join(IDENTITY_FILE).exists();
     // An error in listing a directory is reported when it is opened next.
@@ -40,7 +40,7 @@ pub(crate) fn refuse_etcds(data_dir: &Path) -> Result<(), ServeError> {
             path.extension().is_some_and(|extension| extension == "wal") && !path.ends_with(WAL_GUARD);
         is_log || path.ends_with("snap/db") && !is_ours
     };
-    match files(LOG_FOLDER).chain(files(CHECKPOINT_FOLDER)).map(|entry| entry.path()).find(is_etcds) {
+    match files(LOG_DIR).chain(files(CHECKPOINT_DIR)).map(|entry| entry.path()).find(is_etcds) {
         Some(path) => Err(ServeError::EtcdData { path }),
         None => Ok(()),
     }
@@ -62,7 +62,7 @@ pub(crate) fn keep_etcd_out(data_dir: &Path) -> Result<(), ServeError> {
         let created = DirBuilder::new().mode(0o700).create(&proxy);
         created.and_then(|()| File::open(data_dir)?.sync_all()).map_err(failed("create", proxy))?;
     }
-    let guard = data_dir.join(MEMBER_FOLDER).join(LOG_FOLDER).join(WAL_GUARD);
+    let guard = data_dir.join(MEMBER_DIR).join(LOG_DIR).join(WAL_GUARD);
     if guard.exists() {
         return Ok(());
     }
@@ -79,7 +79,7 @@ fn write_durably(path: &Path, text: &str) -> io::Result<()> {
 /// Remembers that a peer knows this member with another data directory. A supervisor restarts a member again and again;
 /// it must not found a cluster as soon as that peer is down for a moment.
 pub(crate) fn mark_disowned(data_dir: &Path, why: &str) {
-    let path = data_dir.join(MEMBER_FOLDER).join(DISOWNED_FILE);
+    let path = data_dir.join(MEMBER_DIR).join(DISOWNED_FILE);
     if let Err(error) = write_durably(&path, why) {
         tracing::warn!(path = %path.display(), %error, "cannot record that this member must not start again");
     }
@@ -87,7 +87,7 @@ pub(crate) fn mark_disowned(data_dir: &Path, why: &str) {
 
 /// Refuses a directory that was marked by [`mark_disowned`].
 pub(crate) fn refuse_disowned(data_dir: &Path) -> Result<(), ServeError> {
-    let path = data_dir.join(MEMBER_FOLDER).join(DISOWNED_FILE);
+    let path = data_dir.join(MEMBER_DIR).join(DISOWNED_FILE);
     match fs::read_to_string(&path) {
         Ok(why) => Err(ServeError::Disowned { why, path }),
         Err(_) => Ok(()),

@@ -9,14 +9,14 @@ use std::sync::Arc;
 use tenure_disk::{Disk, RealDisk, clear_leftovers, keep_room};
 use tenure_raft::{Configuration, NodeId};
 use tenure_replica::bootstrap::EMPTY_STATE;
-use tenure_replica::data_directory::{
-    BEGINNING_FILE, CHECKPOINT_FOLDER, FIRST_CONFIGURATION_FILE, LOG_FOLDER, MEMBER_FOLDER, PEERS_FILE,
+use tenure_replica::data_dir::first_configuration;
+use tenure_replica::data_dir::identity::{self, Identity};
+use tenure_replica::data_dir::names::{
+    BOOTSTRAP_RECORD_FILE, CHECKPOINT_DIR, FIRST_CONFIGURATION_FILE, LOG_DIR, MEMBER_DIR, PEERS_FILE,
 };
-use tenure_replica::first_configuration;
-use tenure_replica::identity::{self, Identity};
-use tenure_replica::peers::{PinnedPeers, Standing};
+use tenure_replica::data_dir::peer_identities::{Incarnation, PeerIdentities};
 use tenure_replica::{
-    Beginning, CheckpointWorker, FeatureLevel, MemberInfo, Options, RecoveryError, Start, Started,
+    BootstrapRecord, CheckpointWorker, FeatureLevel, MemberInfo, Options, RecoveryError, Start, Started,
     begin_with, prepare_log,
 };
 use tenure_store::Store;
@@ -83,16 +83,16 @@ pub(crate) async fn found_with(config: &Config, store: &Store) -> Result<(), Ser
     }
     let founders = Founders::of(config)?;
     founders.check_advertised(&config.advertised_peer_urls()).await?;
-    let folder = config.data_dir.join(MEMBER_FOLDER);
+    let folder = config.data_dir.join(MEMBER_DIR);
     let member_disk = RealDisk::open(&folder)?;
     // First, so that a restore that is interrupted does not look like an empty directory.
     markers::mark_restored(&member_disk, store.state_hash())?;
     let log_options =
         tenure_wal::Options { salt: random("cannot draw a salt")?, ..tenure_wal::Options::default() };
-    prepare_log(&member_disk, RealDisk::open_for_log(folder.join(LOG_FOLDER))?, log_options)?;
+    prepare_log(&member_disk, RealDisk::open_for_log(folder.join(LOG_DIR))?, log_options)?;
     markers::keep_etcd_out(&config.data_dir)?;
     // The identity comes last: without it, nothing has begun.
-    let checkpoints = RealDisk::open(folder.join(CHECKPOINT_FOLDER))?;
+    let checkpoints = RealDisk::open(folder.join(CHECKPOINT_DIR))?;
     begin_with(checkpoints, store, founders.configuration())?;
     claim(config, &Origin::Founds(founders), &member_disk)?;
     Ok(())
@@ -109,10 +109,10 @@ pub(crate) async fn open(
     clock: Clock,
     tls: Option<&Arc<Tls>>,
 ) -> Result<Opened, ServeError> {
-    let folder = config.data_dir.join(MEMBER_FOLDER);
+    let folder = config.data_dir.join(MEMBER_DIR);
     markers::refuse_etcds(&config.data_dir)?;
     markers::refuse_disowned(&config.data_dir)?;
-    let folders = Folders { log: folder.join(LOG_FOLDER), checkpoints: folder.join(CHECKPOINT_FOLDER) };
+    let folders = Folders { log: folder.join(LOG_DIR), checkpoints: folder.join(CHECKPOINT_DIR) };
     let log_options =
         tenure_wal::Options { salt: random("cannot draw a salt")?, ..tenure_wal::Options::default() };
     let member_disk = RealDisk::open(&folder)?;
@@ -130,7 +130,7 @@ pub(crate) async fn open(
         None => MemberInfo::of(&first_configuration, identity.member_id).peer_urls,
     };
     keep_room(&member_disk).map_err(file("keep room in", folder.clone()))?;
-    let pins = PinnedPeers::load(&member_disk).map_err(file("read", folder.join(PEERS_FILE)))?;
+    let pins = PeerIdentities::load(&member_disk).map_err(file("read", folder.join(PEERS_FILE)))?;
     let is_founder = !first_configuration.is_empty();
     let initial_state = is_founder.then(|| markers::initial_state(&member_disk)).transpose()?;
     let start = Start {
@@ -152,13 +152,13 @@ pub(crate) async fn open(
         return Err(ServeError::RestoreIncomplete { data_dir: config.data_dir.clone() });
     }
     let roster = Roster::of(&started.replica, &contacts);
-    let standing = Standing {
+    let incarnation = Incarnation {
         boot: identity.boot,
         start_id: random("cannot draw a number for this start")?,
         began: started.replica.durable(),
     };
     let (known_pins, pins) = pins::keep(member_disk, identity, pins);
-    let gate = Arc::new(Gate::new(identity, standing, initial_state, own_peer_urls, roster, known_pins));
+    let gate = Arc::new(Gate::new(identity, incarnation, initial_state, own_peer_urls, roster, known_pins));
     if let Some(torn) = &started.torn_tail {
         tracing::warn!(segment = %torn.segment.display(), offset = torn.offset, "cut an unfinished write off the log");
     }
@@ -187,13 +187,13 @@ fn claim(config: &Config, origin: &Origin, disk: &RealDisk) -> Result<Claimed, S
     };
     // Both before the identity. An earlier start that failed before writing it may have left others.
     first_configuration::keep(disk, &first_configuration).map_err(file("write", FIRST_CONFIGURATION_FILE))?;
-    let beginning = Beginning {
+    let beginning = BootstrapRecord {
         token: config.token().to_owned(),
         cluster: config.initial_cluster.clone().unwrap_or_default(),
         peer_urls: joined(&config.advertised_peer_urls()),
         contacts: contacts.clone(),
     };
-    beginning.keep(disk).map_err(file("write", BEGINNING_FILE))?;
+    beginning.keep(disk).map_err(file("write", BOOTSTRAP_RECORD_FILE))?;
     let directory_id = getrandom::u64()
         .map_err(|error| ServeError::Io { what: "cannot draw a directory id", source: error.into() })?;
     let identity = identity::claim(disk, cluster_id, member_id, directory_id)?;
@@ -207,9 +207,9 @@ fn claim_again(config: &Config, disk: &RealDisk) -> Result<Claimed, ServeError> 
     let first_configuration = first_configuration::load(disk)
         .and_then(|kept| kept.ok_or_else(|| io::ErrorKind::NotFound.into()))
         .map_err(file(FIRST_CONFIGURATION_FILE))?;
-    let beginning = Beginning::load(disk)
+    let beginning = BootstrapRecord::load(disk)
         .and_then(|kept| kept.ok_or_else(|| io::ErrorKind::NotFound.into()))
-        .map_err(file(BEGINNING_FILE))?;
+        .map_err(file(BOOTSTRAP_RECORD_FILE))?;
     warn_of_differences(config, &beginning, &config.data_dir);
     let identity = identity::claim(disk, cluster_id, member_id, directory_id)?;
     Ok(Claimed { identity, first_configuration, contacts: beginning.contacts })
@@ -222,7 +222,7 @@ fn joined(urls: &[Url]) -> String {
 }
 
 /// A flag that is not given does not count as a difference.
-fn warn_of_differences(config: &Config, then: &Beginning, folder: &Path) {
+fn warn_of_differences(config: &Config, then: &BootstrapRecord, folder: &Path) {
     for (flag, was, is) in [
         ("initial-cluster", &then.cluster, config.initial_cluster.clone()),
         ("initial-cluster-token", &then.token, config.initial_cluster_token.clone()),

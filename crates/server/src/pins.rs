@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use tenure_disk::{Disk, RealDisk, lacks_room};
 use tenure_raft::{EntryId, NodeId};
-use tenure_replica::identity::{self, Identity};
-use tenure_replica::peers::{NotTheSame, PinnedPeers, Standing};
+use tenure_replica::data_dir::identity::{self, Identity};
+use tenure_replica::data_dir::peer_identities::{Incarnation, NotTheSame, PeerIdentities};
 use tokio::sync::oneshot;
 
 /// How often the thread checks that the directory is still ours.
@@ -21,7 +21,7 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The durable pins, and the queue to the thread that adds more.
 pub(crate) struct Pins {
-    known: Arc<Mutex<PinnedPeers>>,
+    known: Arc<Mutex<PeerIdentities>>,
     jobs: Sender<Job>,
 }
 
@@ -49,14 +49,14 @@ enum Job {
     Pin {
         peer: NodeId,
         directory_id: u64,
-        standing: Standing,
+        incarnation: Incarnation,
         reply: oneshot::Sender<Result<(), PinError>>,
     },
     /// A pinned peer has restarted.
     Meet {
         peer: NodeId,
         directory_id: u64,
-        standing: Standing,
+        incarnation: Incarnation,
     },
     Note {
         acknowledged: Vec<(NodeId, EntryId)>,
@@ -71,20 +71,20 @@ enum Job {
 pub(crate) struct PinKeeper {
     disk: RealDisk,
     identity: Identity,
-    pins: PinnedPeers,
-    known: Arc<Mutex<PinnedPeers>>,
+    pins: PeerIdentities,
+    known: Arc<Mutex<PeerIdentities>>,
     jobs: Receiver<Job>,
 }
 
 /// The pins loaded from `disk`, which belongs to `identity`, and the keeper that stores them; until the keeper runs, no
 /// new peer is pinned.
-pub(crate) fn keep(disk: RealDisk, identity: Identity, pins: PinnedPeers) -> (Pins, PinKeeper) {
+pub(crate) fn keep(disk: RealDisk, identity: Identity, pins: PeerIdentities) -> (Pins, PinKeeper) {
     let (sender, jobs) = channel();
     let known = Arc::new(Mutex::new(pins.clone()));
     (Pins { known: known.clone(), jobs: sender }, PinKeeper { disk, identity, pins, known, jobs })
 }
 
-fn lock(known: &Mutex<PinnedPeers>) -> MutexGuard<'_, PinnedPeers> {
+fn lock(known: &Mutex<PeerIdentities>) -> MutexGuard<'_, PeerIdentities> {
     known.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -94,9 +94,9 @@ impl Pins {
         &self,
         peer: NodeId,
         directory_id: u64,
-        standing: Standing,
+        incarnation: Incarnation,
     ) -> Result<(), NotTheSame> {
-        lock(&self.known).check(peer, directory_id, standing)
+        lock(&self.known).check(peer, directory_id, incarnation)
     }
 
     /// The directory that a peer is pinned to.
@@ -115,23 +115,23 @@ impl Pins {
         &self,
         peer: NodeId,
         directory_id: u64,
-        standing: Standing,
+        incarnation: Incarnation,
     ) -> Result<(), PinError> {
         let (is_pinned, has_met) = {
             let known = lock(&self.known);
-            (known.is_pinned(peer), known.has_met(peer, standing.boot))
+            (known.is_pinned(peer), known.has_met(peer, incarnation.boot))
         };
         if is_pinned {
-            self.check(peer, directory_id, standing)?;
+            self.check(peer, directory_id, incarnation)?;
             if !has_met {
                 // If the thread has ended, the member is about to stop.
-                let _ = self.jobs.send(Job::Meet { peer, directory_id, standing });
+                let _ = self.jobs.send(Job::Meet { peer, directory_id, incarnation });
             }
             return Ok(());
         }
         let (reply, answer) = oneshot::channel();
         let ended = || PinError::Disk(io::Error::other("the thread that pins has ended"));
-        self.jobs.send(Job::Pin { peer, directory_id, standing, reply }).map_err(|_| ended())?;
+        self.jobs.send(Job::Pin { peer, directory_id, incarnation, reply }).map_err(|_| ended())?;
         answer.await.map_err(|_| ended())?
     }
 
@@ -171,8 +171,8 @@ impl PinKeeper {
                 Err(RecvTimeoutError::Disconnected) => return Ok(()),
             };
             match job {
-                Job::Pin { peer, directory_id, standing, reply } => {
-                    let result = self.pin(peer, directory_id, standing);
+                Job::Pin { peer, directory_id, incarnation, reply } => {
+                    let result = self.pin(peer, directory_id, incarnation);
                     let failure = match &result {
                         Err(error @ PinError::Disk(_)) => Some(error.to_string()),
                         Ok(()) | Err(PinError::Changed(_) | PinError::NoRoom(_)) => None,
@@ -183,12 +183,12 @@ impl PinKeeper {
                         return Err(failure);
                     }
                 }
-                Job::Meet { peer, directory_id, standing } => {
-                    let met = match self.pins.check(peer, directory_id, standing) {
+                Job::Meet { peer, directory_id, incarnation } => {
+                    let met = match self.pins.check(peer, directory_id, incarnation) {
                         // Its pin was deleted meanwhile, or another start of it was faster.
                         Ok(()) if !self.pins.is_pinned(peer) => Ok(()),
                         Err(_) => Ok(()),
-                        Ok(()) => self.pins.pin(&self.disk, peer, directory_id, standing),
+                        Ok(()) => self.pins.pin(&self.disk, peer, directory_id, incarnation),
                     };
                     written(met.and_then(|()| self.pins.save(&self.disk)))?;
                 }
@@ -223,10 +223,10 @@ impl PinKeeper {
         }
     }
 
-    fn pin(&mut self, peer: NodeId, directory_id: u64, standing: Standing) -> Result<(), PinError> {
+    fn pin(&mut self, peer: NodeId, directory_id: u64, incarnation: Incarnation) -> Result<(), PinError> {
         // Two connections of one peer may have asked at the same time.
-        self.pins.check(peer, directory_id, standing)?;
-        self.pins.pin(&self.disk, peer, directory_id, standing)?;
+        self.pins.check(peer, directory_id, incarnation)?;
+        self.pins.pin(&self.disk, peer, directory_id, incarnation)?;
         // Published before the waiting task continues.
         lock(&self.known).clone_from(&self.pins);
         Ok(())
@@ -256,13 +256,13 @@ mod tests {
         let disk = RealDisk::open(folder.path()).expect("a folder");
         let first = identity::claim(&disk, 7, member, 10).expect("it is new");
         let second = identity::claim(&disk, 7, member, 10).expect("it is the same member's");
-        let (pins, keeper) = keep(disk, second, PinnedPeers::default());
+        let (pins, keeper) = keep(disk, second, PeerIdentities::default());
         pins.look();
         drop(pins);
         assert_eq!(keeper.run(), Ok(()), "it is alone");
         let disk = RealDisk::open(folder.path()).expect("it is free");
         // Through another mount, for example, the lock on the folder is not visible.
-        let (pins, keeper) = keep(disk, first, PinnedPeers::default());
+        let (pins, keeper) = keep(disk, first, PeerIdentities::default());
         pins.look();
         let why = keeper.run().expect_err("it is not alone");
         assert!(why.contains("start number 2, this is number 1"), "{why}");

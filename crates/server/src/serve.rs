@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_disk::DiskError;
-use tenure_replica::identity::IdentityError;
+use tenure_replica::data_dir::identity::IdentityError;
 use tenure_replica::{RecoveryError, Started};
 use tenure_store::Limits;
 use tenure_wal::WalError;

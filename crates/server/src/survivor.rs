@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_disk::{Disk, RealDisk, exists, remove_if_there, replace_file};
-use tenure_replica::data_directory::FORCED_FILE;
+use tenure_replica::data_dir::names::FORCED_FILE;
 use tenure_replica::{Start, Survivor};
 use tokio::task::JoinSet;
 use tokio::time::timeout;

@@ -101,7 +101,7 @@ pub enum Mark {
     /// A lane was full, and returned a message.
     LaneFull,
     /// A leader reported that it does not have a forwarded write.
-    ForwardLacked,
+    ForwardMissing,
     /// A worker executed long-running entries while its member continued.
     AppliedBeside,
     /// A watcher received events.
@@ -165,7 +165,7 @@ const MARKS: [Mark; 52] = [
     Mark::NotDone,
     Mark::Unknown,
     Mark::LaneFull,
-    Mark::ForwardLacked,
+    Mark::ForwardMissing,
     Mark::AppliedBeside,
     Mark::WatchTold,
     Mark::WatchForgotten,
@@ -269,7 +269,7 @@ fn mark_of(observation: &Observation<'_>) -> Option<Mark> {
         Observation::Sent { message, .. } => match message {
             PeerMessage::Forward(_) => Mark::Forwarded,
             PeerMessage::ForwardRefused(_) => Mark::ForwardRefused,
-            PeerMessage::ForwardLacked(_) => Mark::ForwardLacked,
+            PeerMessage::ForwardMissing(_) => Mark::ForwardMissing,
             PeerMessage::Room { .. } => Mark::ToldOfRoom,
             _ => return None,
         },

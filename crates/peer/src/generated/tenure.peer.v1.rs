@@ -35,9 +35,9 @@ pub mod frame {
         #[prost(message, tag = "9")]
         MembersChanged(super::MembersChanged),
         #[prost(message, tag = "10")]
-        ForwardQuestion(super::ForwardQuestion),
+        ForwardProbe(super::ForwardProbe),
         #[prost(message, tag = "11")]
-        ForwardLacked(super::ForwardLacked),
+        ForwardMissing(super::ForwardMissing),
         #[prost(message, tag = "12")]
         Room(super::Room),
         #[prost(message, tag = "13")]
@@ -66,7 +66,7 @@ pub struct Handshake {
     #[prost(string, repeated, tag = "7")]
     pub peer_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(message, optional, tag = "8")]
-    pub standing: ::core::option::Option<Standing>,
+    pub incarnation: ::core::option::Option<Incarnation>,
     /// The data directory that the sender knows the receiver with.
     #[prost(fixed64, optional, tag = "9")]
     pub known_directory_id: ::core::option::Option<u64>,
@@ -86,7 +86,7 @@ pub struct PublishedDirectory {
 }
 /// What a member says of the start that it is in.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Standing {
+pub struct Incarnation {
     /// The number of the start. Zero: it is not said.
     #[prost(uint64, tag = "1")]
     pub boot: u64,
@@ -120,7 +120,7 @@ pub struct HandshakeAccepted {
     #[prost(fixed64, tag = "1")]
     pub directory_id: u64,
     #[prost(message, optional, tag = "2")]
-    pub standing: ::core::option::Option<Standing>,
+    pub incarnation: ::core::option::Option<Incarnation>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HandshakeRefused {
@@ -151,7 +151,7 @@ pub mod handshake_refused {
         Member = 3,
         Directory = 5,
         Removed = 6,
-        PutBack = 7,
+        RolledBack = 7,
         DirectoryDisputed = 8,
         InitialState = 9,
     }
@@ -168,7 +168,7 @@ pub mod handshake_refused {
                 Self::Member => "MEMBER",
                 Self::Directory => "DIRECTORY",
                 Self::Removed => "REMOVED",
-                Self::PutBack => "PUT_BACK",
+                Self::RolledBack => "ROLLED_BACK",
                 Self::DirectoryDisputed => "DIRECTORY_DISPUTED",
                 Self::InitialState => "INITIAL_STATE",
             }
@@ -182,7 +182,7 @@ pub mod handshake_refused {
                 "MEMBER" => Some(Self::Member),
                 "DIRECTORY" => Some(Self::Directory),
                 "REMOVED" => Some(Self::Removed),
-                "PUT_BACK" => Some(Self::PutBack),
+                "ROLLED_BACK" => Some(Self::RolledBack),
                 "DIRECTORY_DISPUTED" => Some(Self::DirectoryDisputed),
                 "INITIAL_STATE" => Some(Self::InitialState),
                 _ => None,
@@ -520,7 +520,7 @@ pub mod forward_refused {
 }
 /// Which of these attempts did not arrive?
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ForwardQuestion {
+pub struct ForwardProbe {
     #[prost(uint64, tag = "1")]
     pub term: u64,
     #[prost(fixed64, tag = "2")]
@@ -532,7 +532,7 @@ pub struct ForwardQuestion {
 }
 /// These did not.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ForwardLacked {
+pub struct ForwardMissing {
     #[prost(uint64, tag = "1")]
     pub term: u64,
     #[prost(fixed64, tag = "2")]

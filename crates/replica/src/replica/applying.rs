@@ -5,7 +5,8 @@ use tenure_store::{Applied, Store};
 
 use super::{Halt, Replica};
 use crate::apply::{ApplyDone, ApplyJob, Executable, Outcome, removed_between};
-use crate::job::{Job, Written};
+use crate::job::Job;
+use crate::request::Written;
 
 impl Replica {
     /// Executes entries in place until one would take long. The worker gets that one and all entries behind it.
@@ -98,9 +99,9 @@ impl Replica {
             self.note_state(id.index.0, hash);
         }
         self.checkpoint.on_applied(size_bytes.max(added_bytes));
-        self.log_weight.add(id.index.0, size_bytes as u64);
+        self.log_size.add(id.index.0, size_bytes as u64);
         if changes_roster {
-            self.roster_version += 1;
+            self.membership_version += 1;
             self.check_table_of_cluster();
         }
         if let Some((before, revision)) = compacted {

@@ -9,9 +9,12 @@ use tenure_store::Store;
 
 use super::{Install, Replica};
 use crate::Options;
-use crate::checkpointing::Due;
-use crate::job::{CheckpointJob, Failure, Job, LogJob};
-use crate::log_weight::LogWeight;
+use crate::checkpoint::job::CheckpointJob;
+use crate::checkpoint::schedule::Due;
+use crate::job::Job;
+use crate::log::job::LogJob;
+use crate::log::size::LogSize;
+use crate::request::Failure;
 
 /// The checkpoint chunks that are being read for followers: one at a time for each. If a member becomes leader
 /// repeatedly while its disk is stalled, it requests a chunk each time, and only the last request still needs an
@@ -92,7 +95,7 @@ impl Replica {
             return covered;
         }
         let Options { catch_up_entries, catch_up_bytes, .. } = self.options;
-        covered.saturating_sub(catch_up_entries).max(self.log_weight.start_of(covered, catch_up_bytes))
+        covered.saturating_sub(catch_up_entries).max(self.log_size.start_of(covered, catch_up_bytes))
     }
 
     /// A checkpoint covers the log up to `covered`. Entries before it stay for followers that are a little behind, and
@@ -102,7 +105,7 @@ impl Replica {
         let needed = self.node.oldest_needed_index().map_or(usual, |needed| needed.previous().0.min(usual));
         let is_short = self.room.is_short();
         let most_bytes = if is_short { 0 } else { self.options.held_log_bytes(self.store.size_bytes()) };
-        let through = Index(self.log_weight.start_of(covered, most_bytes).max(needed));
+        let through = Index(self.log_size.start_of(covered, most_bytes).max(needed));
         self.is_log_held = through.0 < usual;
         let log = self.node.log();
         if through <= log.start().index {
@@ -110,7 +113,7 @@ impl Replica {
         }
         let Some(term) = log.term_at(through) else { return };
         self.node.compact_log(through);
-        self.log_weight.forget_through(through.0);
+        self.log_size.forget_through(through.0);
         let through = EntryId::new(through, term);
         self.jobs.push_back(Job::Log(LogJob::Compact { through }));
     }
@@ -135,9 +138,9 @@ impl Replica {
         self.replace_store(store);
         self.start.on_applied(last_included);
         self.checkpoint.install(&self.store);
-        self.log_weight = LogWeight::new(last_included.index.0, self.options.log_mark_bytes());
+        self.log_size = LogSize::new(last_included.index.0, self.options.log_mark_bytes());
         self.is_log_held = false;
-        self.roster_version += 1;
+        self.membership_version += 1;
         self.node.on_snapshot_installed(self.now, last_included);
         for request in self.writes.on_snapshot_installed(last_included.term) {
             self.end_write(request, Err(Failure::TimedOutLeaderFailed));

@@ -8,8 +8,8 @@ use tenure_raft::{EntryId, RoleKind, Time};
 use tenure_store::{Command, LeaseCommand, LeaseResponse, Response};
 
 use super::Replica;
-use crate::job::{Failure, KeptAlive, Reply, RequestId, Written};
 use crate::renewals::Batch;
+use crate::request::{Failure, KeptAlive, Reply, RequestId, Written};
 
 /// Renewals that arrive within this time share an entry.
 const RENEWAL_INTERVAL_US: u64 = 20_000;

@@ -1,17 +1,18 @@
 //! Changes of the members at a replica: as the asked member it sends requests to the leader, and as the leader it makes
 //! the changes.
 //!
-//! Both keep their requests in [`ChangeRequests`](crate::change_requests::ChangeRequests);
-//! [`member_changes`](crate::member_changes) decides what the next configuration is.
+//! Both keep their requests in [`ChangeRequests`](crate::membership::requests::ChangeRequests);
+//! [`member_changes`](crate::membership::changes) decides what the next configuration is.
 
 use tenure_raft::{ChangeError, Configuration, NodeId, RoleKind, Time};
 use tenure_store::Caller;
 
 use super::Replica;
-use crate::change_requests::{ChangeTask, Requester};
-use crate::job::{ChangeFailure, Changed, Failure, Job, Reply, RequestId};
-use crate::member_changes::{ChangeAnswer, ChangeRefusal, LeaderView, MemberChange};
+use crate::job::Job;
+use crate::membership::changes::{ChangeAnswer, ChangeRefusal, LeaderView, MemberChange};
+use crate::membership::requests::{ChangeTask, Requester};
 use crate::message::{ChangeMembers, MembersChanged, PeerMessage};
+use crate::request::{ChangeFailure, Changed, Failure, Reply, RequestId};
 use crate::{Identity, MemberInfo};
 
 /// What this member publishes about itself.
@@ -77,8 +78,8 @@ impl Replica {
     }
 
     /// Grows whenever the members, or what is known about them, may have changed.
-    pub fn roster_version(&self) -> u64 {
-        self.roster_version
+    pub fn membership_version(&self) -> u64 {
+        self.membership_version
     }
 
     // ---- The asked member ---------------------------------------------------------------------------
@@ -121,7 +122,7 @@ impl Replica {
         let Publication { request, began_at, done_in, .. } = self.publication;
         // A request that was refused or lost is repeated later.
         let began_lately = began_at.is_some_and(|at| at.after(self.options.forward_repeat_us) > self.now);
-        if done_in == Some(self.roster_version)
+        if done_in == Some(self.membership_version)
             || request.is_some()
             || began_lately
             || self.node.leader_id().is_none()
@@ -131,7 +132,7 @@ impl Replica {
         }
         let known = MemberInfo::of(configuration, id);
         if known.published(info) == known {
-            self.publication.done_in = Some(self.roster_version);
+            self.publication.done_in = Some(self.membership_version);
             return;
         }
         let change = MemberChange::Publish { id, info: info.clone() };

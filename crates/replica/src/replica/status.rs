@@ -79,7 +79,7 @@ impl Replica {
         let lag = |(follower, Index(matched))| Lag {
             follower,
             entries: log.last_index().0.saturating_sub(matched),
-            bytes: self.log_weight.bytes_after(matched),
+            bytes: self.log_size.bytes_after(matched),
         };
         let configuration =
             if self.has_caught_up() { self.applied_configuration() } else { self.node.configuration() };

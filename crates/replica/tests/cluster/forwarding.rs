@@ -23,8 +23,8 @@ fn capture(cluster: &mut Cluster, copies: usize) -> Captured {
         }
         PeerMessage::Raft(_)
         | PeerMessage::ForwardRefused(_)
-        | PeerMessage::ForwardQuestion(_)
-        | PeerMessage::ForwardLacked(_)
+        | PeerMessage::ForwardProbe(_)
+        | PeerMessage::ForwardMissing(_)
         | PeerMessage::ChangeMembers(_)
         | PeerMessage::MembersChanged(_)
         | PeerMessage::Room { .. }
@@ -75,8 +75,8 @@ fn a_second_copy_is_not_refused_when_the_first_is_in_a_log() {
         }
         PeerMessage::Raft(_)
         | PeerMessage::ForwardRefused(_)
-        | PeerMessage::ForwardQuestion(_)
-        | PeerMessage::ForwardLacked(_)
+        | PeerMessage::ForwardProbe(_)
+        | PeerMessage::ForwardMissing(_)
         | PeerMessage::ChangeMembers(_)
         | PeerMessage::MembersChanged(_)
         | PeerMessage::Room { .. }
@@ -161,7 +161,7 @@ fn what_is_merely_slow_is_not_sent_twice() {
     cluster.network = Box::new(move |_, _, message| {
         let (forwards, questions) = &mut *count.borrow_mut();
         *forwards += usize::from(matches!(message, PeerMessage::Forward(_)));
-        *questions += usize::from(matches!(message, PeerMessage::ForwardQuestion(_)));
+        *questions += usize::from(matches!(message, PeerMessage::ForwardProbe(_)));
         let is_append = matches!(
             message,
             PeerMessage::Raft(envelope) if matches!(envelope.message, Message::AppendEntries { .. })

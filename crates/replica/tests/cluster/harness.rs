@@ -6,10 +6,11 @@ use std::error::Error;
 
 use tenure_disk::{Disk, MemoryDisk, keep_room};
 use tenure_raft::{Configuration, NodeId, RoleKind, Time};
-use tenure_replica::peers::{PinnedPeers, Standing};
+use tenure_replica::data_dir::identity;
+use tenure_replica::data_dir::peer_identities::{Incarnation, PeerIdentities};
 use tenure_replica::{
     CheckpointWorker, Identity, Job, LogDone, LogJob, LogWorker, MemberChange, MemberInfo, Options,
-    PeerMessage, ReadPoint, Replica, Reply, RequestId, Start, Survivor, identity, prepare_log, start,
+    PeerMessage, ReadPoint, Replica, Reply, RequestId, Start, Survivor, prepare_log, start,
 };
 use tenure_store::{Command, DeleteRangeRequest, PutRequest, RangeRequest};
 use tenure_wal::WalError;
@@ -94,10 +95,10 @@ impl Member {
         prepare_log(&disks.member, disks.log.clone(), log_options())?;
         let identity = identity::claim(&disks.member, 1, id(number), number)?;
         keep_room(&disks.member)?;
-        let mut pins = PinnedPeers::load(&disks.member)?;
+        let mut pins = PeerIdentities::load(&disks.member)?;
         for peer in (1..=size).filter(|&peer| peer != number) {
-            pins.check(id(peer), peer, Standing::default())?;
-            pins.pin(&disks.member, id(peer), peer, Standing::default())?;
+            pins.check(id(peer), peer, Incarnation::default())?;
+            pins.pin(&disks.member, id(peer), peer, Incarnation::default())?;
         }
         let started = start(how(size, options, identity), disks.log.clone(), disks.snap.clone(), now)?;
         let (replica, log, checkpoints) = (started.replica, started.log, started.checkpoints);

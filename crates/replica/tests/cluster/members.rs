@@ -253,8 +253,8 @@ fn a_request_that_is_lost_on_the_way_is_made_again() {
         | PeerMessage::Room { .. }
         | PeerMessage::StateHash { .. }
         | PeerMessage::Acknowledged(_)
-        | PeerMessage::ForwardQuestion(_)
-        | PeerMessage::ForwardLacked(_) => 1,
+        | PeerMessage::ForwardProbe(_)
+        | PeerMessage::ForwardMissing(_) => 1,
     });
     let gone = follower_of(leader);
     let at = follower_of(gone);

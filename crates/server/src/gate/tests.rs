@@ -6,12 +6,12 @@ use tempfile::TempDir;
 use tenure_disk::RealDisk;
 use tenure_raft::{Index, Term};
 use tenure_replica::MemberInfo;
-use tenure_replica::peers::PinnedPeers;
+use tenure_replica::data_dir::peer_identities::PeerIdentities;
 
 use super::*;
 
-const STANDING: Standing = Standing { boot: 2, start_id: 22, began: EntryId::ZERO };
-const OWN_STANDING: Standing = Standing { boot: 1, start_id: 11, began: EntryId::ZERO };
+const STANDING: Incarnation = Incarnation { boot: 2, start_id: 22, began: EntryId::ZERO };
+const OWN_STANDING: Incarnation = Incarnation { boot: 1, start_id: 11, began: EntryId::ZERO };
 
 fn member(number: u64) -> NodeId {
     NodeId::new(number).unwrap()
@@ -25,7 +25,7 @@ fn gate(folder: &TempDir) -> Gate {
 fn gate_and_keeper(folder: &TempDir) -> (Gate, JoinHandle<Result<(), String>>) {
     let identity = Identity { cluster_id: 7, member_id: member(1), directory_id: 10, boot: 1 };
     let disk = RealDisk::open(folder.path()).unwrap();
-    let pins = PinnedPeers::load(&disk).unwrap();
+    let pins = PeerIdentities::load(&disk).unwrap();
     let (pins, keeper) = crate::pins::keep(disk, identity, pins);
     // It is removed with the gate.
     let keeper = std::thread::spawn(move || keeper.run());
@@ -51,7 +51,7 @@ fn handshake() -> Handshake {
         directory_id: 20,
         lane: Lane::Urgent,
         peer_urls: Vec::new(),
-        standing: STANDING,
+        incarnation: STANDING,
         known_directory_id: None,
         initial_state: Some(0),
         published_directories: [].into(),
@@ -69,7 +69,7 @@ async fn refusal(gate: &Gate, handshake: &Handshake) -> HandshakeRefusal {
 async fn a_member_is_let_in_and_a_stranger_is_told_why_not() {
     let folder = TempDir::new().unwrap();
     let gate = gate(&folder);
-    let accepted = HandshakeReply::Accepted { directory_id: 10, standing: OWN_STANDING };
+    let accepted = HandshakeReply::Accepted { directory_id: 10, incarnation: OWN_STANDING };
     assert_eq!(gate.answer(&handshake()).await.unwrap().0, accepted);
     for (wrong, reason) in [
         (Handshake { protocol_version: 2, ..handshake() }, HandshakeRefusal::ProtocolVersion),
@@ -120,7 +120,7 @@ async fn only_who_was_removed_is_turned_away() {
     let folder = TempDir::new().unwrap();
     let gate = gate(&folder);
     let stranger = Handshake { from: member(4), directory_id: 40, ..handshake() };
-    let accepted = HandshakeReply::Accepted { directory_id: 10, standing: OWN_STANDING };
+    let accepted = HandshakeReply::Accepted { directory_id: 10, incarnation: OWN_STANDING };
     assert_eq!(gate.answer(&stranger).await.unwrap().0, accepted);
     // A stranger is not pinned: otherwise anybody could fill the file.
     assert_eq!(gate.answer(&Handshake { directory_id: 41, ..stranger.clone() }).await.unwrap().0, accepted);
@@ -151,7 +151,7 @@ async fn the_pins_of_the_removed_are_dropped() {
     assert_eq!(std::fs::metadata(&file).unwrap().len(), pinned);
     drop(gate);
     keeper.join().unwrap().unwrap();
-    let pins = PinnedPeers::load(&RealDisk::open(folder.path()).unwrap()).unwrap();
+    let pins = PeerIdentities::load(&RealDisk::open(folder.path()).unwrap()).unwrap();
     assert_eq!([2, 3].map(|number| pins.is_pinned(member(number))), [false, true]);
 }
 
@@ -188,14 +188,14 @@ async fn a_directory_that_was_put_back_to_an_older_copy_is_turned_away_and_its_m
     keeper.join().unwrap().unwrap();
     // It is still recognised after a restart of the member that has seen it.
     let gate = gate(&folder);
-    let start = |boot, began| Standing { boot, start_id: 11 * boot, began };
-    let comes = |boot, began| Handshake { standing: start(boot, began), ..handshake() };
-    let twice = Handshake { standing: Standing { start_id: 23, ..STANDING }, ..handshake() };
+    let start = |boot, began| Incarnation { boot, start_id: 11 * boot, began };
+    let comes = |boot, began| Handshake { incarnation: start(boot, began), ..handshake() };
+    let twice = Handshake { incarnation: Incarnation { start_id: 23, ..STANDING }, ..handshake() };
     for older in [twice, comes(1, at(3, 70)), comes(3, at(3, 69)), comes(3, at(2, 100))] {
-        assert_eq!(refusal(&gate, &older).await, HandshakeRefusal::PutBack);
+        assert_eq!(refusal(&gate, &older).await, HandshakeRefusal::RolledBack);
     }
     assert!(matches!(gate.answer(&comes(3, at(3, 70))).await.unwrap().0, HandshakeReply::Accepted { .. }));
-    let stop = gate.on_refused(member(3), HandshakeRefusal::PutBack, "put back").expect("one is enough");
+    let stop = gate.on_refused(member(3), HandshakeRefusal::RolledBack, "put back").expect("one is enough");
     assert!(matches!(stop, Input::Fatal(Stop::Failed(why)) if why.contains("put back")));
 }
 
@@ -203,19 +203,19 @@ async fn a_directory_that_was_put_back_to_an_older_copy_is_turned_away_and_its_m
 async fn a_start_that_was_met_is_remembered() {
     let folder = TempDir::new().unwrap();
     let (first, keeper) = gate_and_keeper(&folder);
-    let comes = |boot| Handshake { standing: Standing { boot, ..STANDING }, ..handshake() };
+    let comes = |boot| Handshake { incarnation: Incarnation { boot, ..STANDING }, ..handshake() };
     first.answer(&comes(2)).await.unwrap();
     first.answer(&comes(5)).await.unwrap();
     drop(first);
     keeper.join().unwrap().unwrap();
     let gate = gate(&folder);
-    assert_eq!(refusal(&gate, &comes(4)).await, HandshakeRefusal::PutBack);
+    assert_eq!(refusal(&gate, &comes(4)).await, HandshakeRefusal::RolledBack);
     assert!(matches!(gate.answer(&comes(5)).await.unwrap().0, HandshakeReply::Accepted { .. }));
 }
 
 #[tokio::test]
 async fn a_start_is_not_refused_for_what_it_has_acknowledged_before_it_reaches_us() {
-    let next = Standing { boot: 3, start_id: 33, began: EntryId::new(Index(50), Term(4)) };
+    let next = Incarnation { boot: 3, start_id: 33, began: EntryId::new(Index(50), Term(4)) };
     for (acknowledging, is_put_back) in [(next, false), (STANDING, true)] {
         let folders = [TempDir::new().unwrap(), TempDir::new().unwrap()];
         let (leader, follower) = (gate(&folders[0]), gate(&folders[1]));

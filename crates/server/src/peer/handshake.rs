@@ -45,8 +45,8 @@ pub(crate) async fn introduce(
         let mut decoder = FrameDecoder::new();
         let frame = read_frame(&mut stream, &mut decoder).await?;
         match decode_frame(frame).map_err(invalid)? {
-            Frame::HandshakeReply(HandshakeReply::Accepted { directory_id, standing }) => {
-                match gate.meet(peer, directory_id, standing).await {
+            Frame::HandshakeReply(HandshakeReply::Accepted { directory_id, incarnation }) => {
+                match gate.meet(peer, directory_id, incarnation).await {
                     Ok(()) => {
                         // A member that is stopping does not need this any more.
                         let _ =

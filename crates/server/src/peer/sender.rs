@@ -171,8 +171,8 @@ fn is_missed(message: &PeerMessage) -> bool {
         PeerMessage::Forward(_) => true,
         PeerMessage::Raft(envelope) => matches!(envelope.message, Message::AppendEntries { .. }),
         PeerMessage::ForwardRefused(_)
-        | PeerMessage::ForwardQuestion(_)
-        | PeerMessage::ForwardLacked(_)
+        | PeerMessage::ForwardProbe(_)
+        | PeerMessage::ForwardMissing(_)
         | PeerMessage::ChangeMembers(_)
         | PeerMessage::MembersChanged(_)
         | PeerMessage::Room { .. }

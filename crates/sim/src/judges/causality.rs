@@ -12,7 +12,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use tenure_raft::{Configuration, Envelope, Event, Message, NodeId, Quorum, Term};
-use tenure_replica::{ForwardLacked, PeerMessage};
+use tenure_replica::{ForwardMissing, PeerMessage};
 
 use super::judge::{Judge, Moment, Verdict, require};
 use crate::machine_of;
@@ -136,7 +136,7 @@ impl Causality {
                 (heard < term_began || is_read && heard < started) && changes_node(member, envelope)
             }
             PeerMessage::ForwardRefused(_)
-            | PeerMessage::ForwardLacked(_)
+            | PeerMessage::ForwardMissing(_)
             | PeerMessage::MembersChanged(_) => heard < started && causes_jobs(member, from, message),
             _ => false,
         };
@@ -192,8 +192,8 @@ fn causes_jobs(member: &MemberView<'_>, from: NodeId, message: &PeerMessage) -> 
         copy.on_peer(member.clock, from, message);
         std::iter::from_fn(|| copy.poll_job()).count()
     };
-    let nothing = ForwardLacked { term: Term(0), boot: 0, attempts: Vec::new() };
-    jobs_after(message.clone()) != jobs_after(PeerMessage::ForwardLacked(nothing))
+    let nothing = ForwardMissing { term: Term(0), boot: 0, attempts: Vec::new() };
+    jobs_after(message.clone()) != jobs_after(PeerMessage::ForwardMissing(nothing))
 }
 
 #[cfg(test)]

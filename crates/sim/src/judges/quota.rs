@@ -102,7 +102,7 @@ impl Quota {
                 )
             })?;
         }
-        let lacks_room = bytes > quota_bytes || member.replica.is_short_of_room();
+        let lacks_room = bytes > quota_bytes || member.replica.is_low_on_space();
         require(ALIKE, status.short.contains(&id) == lacks_room, || {
             format!("{id} has {bytes} bytes of {quota_bytes}, and knows of no room at {:?}", status.short)
         })

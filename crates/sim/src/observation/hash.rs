@@ -165,10 +165,10 @@ pub(crate) fn hash_message<H: Hasher>(message: &PeerMessage, state: &mut H) {
         PeerMessage::ForwardRefused(refused) => {
             [refused.term.0, refused.boot, refused.attempts.first().copied().unwrap_or(0)]
         }
-        PeerMessage::ForwardQuestion(question) => {
+        PeerMessage::ForwardProbe(question) => {
             [question.term.0, question.oldest_attempt, question.attempts.len() as u64]
         }
-        PeerMessage::ForwardLacked(lacked) => [lacked.term.0, lacked.boot, lacked.attempts.len() as u64],
+        PeerMessage::ForwardMissing(lacked) => [lacked.term.0, lacked.boot, lacked.attempts.len() as u64],
         PeerMessage::ChangeMembers(asked) => [asked.boot, asked.number.0, asked.change.id().as_u64()],
         PeerMessage::MembersChanged(changed) => [changed.boot, changed.number.0, 0],
         PeerMessage::Room { is_short } => [u64::from(*is_short), 0, 0],

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use tenure_raft::{Envelope, Message, NodeId};
-use tenure_replica::{Acknowledged, Forward, ForwardLacked, ForwardQuestion, ForwardRefused, PeerMessage};
+use tenure_replica::{Acknowledged, Forward, ForwardMissing, ForwardProbe, ForwardRefused, PeerMessage};
 
 /// A message in the notation of traces.
 pub(crate) struct ShownMessage<'a> {
@@ -28,11 +28,11 @@ impl fmt::Display for ShownMessage<'_> {
                 "{} → {} ForwardRefused for {term} boot {boot} {attempts:?}: {why:?}",
                 self.from, self.to
             ),
-            PeerMessage::ForwardQuestion(ForwardQuestion { term, boot, attempts, .. }) => {
-                write!(f, "{} → {} ForwardQuestion for {term} boot {boot} {attempts:?}", self.from, self.to)
+            PeerMessage::ForwardProbe(ForwardProbe { term, boot, attempts, .. }) => {
+                write!(f, "{} → {} ForwardProbe for {term} boot {boot} {attempts:?}", self.from, self.to)
             }
-            PeerMessage::ForwardLacked(ForwardLacked { term, boot, attempts }) => {
-                write!(f, "{} → {} ForwardLacked for {term} boot {boot} {attempts:?}", self.from, self.to)
+            PeerMessage::ForwardMissing(ForwardMissing { term, boot, attempts }) => {
+                write!(f, "{} → {} ForwardMissing for {term} boot {boot} {attempts:?}", self.from, self.to)
             }
             PeerMessage::ChangeMembers(asked) => {
                 write!(f, "{} → {} ChangeMembers {:?}", self.from, self.to, asked.change)

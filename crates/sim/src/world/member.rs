@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use tenure_disk::{Crash, clear_leftovers, keep_room};
 use tenure_raft::{Configuration, NodeId, Quorums};
-use tenure_replica::{MemberInfo, Start, identity};
+use tenure_replica::data_dir::identity;
+use tenure_replica::{MemberInfo, Start};
 
 use super::clock::Clock;
 use super::disks::Disks;

@@ -149,10 +149,10 @@ impl World {
 /// Whether the sender waits for an answer.
 fn is_question(message: &PeerMessage) -> bool {
     match message {
-        PeerMessage::Forward(_) | PeerMessage::ForwardQuestion(_) | PeerMessage::ChangeMembers(_) => true,
+        PeerMessage::Forward(_) | PeerMessage::ForwardProbe(_) | PeerMessage::ChangeMembers(_) => true,
         PeerMessage::Raft(envelope) => matches!(envelope.message, Message::ReadIndex { .. }),
         PeerMessage::ForwardRefused(_)
-        | PeerMessage::ForwardLacked(_)
+        | PeerMessage::ForwardMissing(_)
         | PeerMessage::MembersChanged(_)
         | PeerMessage::Room { .. }
         | PeerMessage::StateHash { .. }

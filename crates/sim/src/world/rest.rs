@@ -89,7 +89,7 @@ impl World {
                         && status.pending_reads == 0
                         && !process.workers.are_busy()
                         // Its disk may have free space again that it has not noticed yet.
-                        && !process.replica.is_short_of_room()
+                        && !process.replica.is_low_on_space()
                         // The same holds for a state that has become small enough.
                         && !(status.refuses_puts && quota_bytes.is_some_and(|quota| status.store_bytes <= quota))
                 })

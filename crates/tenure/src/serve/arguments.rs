@@ -34,7 +34,7 @@ const IGNORED_VARIABLE: &str = "ETCD_UNSUPPORTED_ARCH";
 
 /// How a flag is supported.
 #[derive(Clone, Copy)]
-enum Standing {
+enum Incarnation {
     /// `serve` has it, and etcd may have it too.
     Ours { is_switch: bool, etcds: Option<&'static EtcdFlag> },
     /// Only etcd has it.
@@ -43,13 +43,13 @@ enum Standing {
     Unknown,
 }
 
-impl Standing {
+impl Incarnation {
     fn is_switch(self) -> bool {
         match self {
             // One that is on unless it is switched off has a value for clap, but not for etcd.
-            Standing::Ours { is_switch, etcds } => is_switch || etcds.is_some_and(EtcdFlag::is_switch),
-            Standing::Etcds(flag) => flag.is_switch(),
-            Standing::Unknown => false,
+            Incarnation::Ours { is_switch, etcds } => is_switch || etcds.is_some_and(EtcdFlag::is_switch),
+            Incarnation::Etcds(flag) => flag.is_switch(),
+            Incarnation::Unknown => false,
         }
     }
 }
@@ -124,7 +124,7 @@ impl Parser<'_> {
         let value = match value {
             Some(value) => value,
             None if standing.is_switch() => "true".to_owned(),
-            None if matches!(standing, Standing::Unknown) => String::new(),
+            None if matches!(standing, Incarnation::Unknown) => String::new(),
             None => {
                 let missing = format!("flag needs an argument: --{name}");
                 let next = rest.next().ok_or_else(|| self.error(ErrorKind::InvalidValue, &missing))?;
@@ -138,12 +138,12 @@ impl Parser<'_> {
     /// Records a flag's value; `source` says where it was given.
     fn flag(&mut self, name: &str, value: &str, source: &str) -> Result<(), clap::Error> {
         let read = match self.standing(name) {
-            Standing::Ours { etcds: Some(flag), .. } | Standing::Etcds(flag) => flag.read(value),
-            Standing::Ours { is_switch: true, .. } => go::boolean(value)
+            Incarnation::Ours { etcds: Some(flag), .. } | Incarnation::Etcds(flag) => flag.read(value),
+            Incarnation::Ours { is_switch: true, .. } => go::boolean(value)
                 .map(|value| value.to_string())
                 .ok_or_else(|| "expected a boolean".to_owned()),
-            Standing::Ours { .. } => Ok(value.to_owned()),
-            Standing::Unknown => {
+            Incarnation::Ours { .. } => Ok(value.to_owned()),
+            Incarnation::Unknown => {
                 let message = format!("flag provided but not defined: -{name}");
                 return Err(self.error(ErrorKind::UnknownArgument, &message));
             }
@@ -175,7 +175,7 @@ impl Parser<'_> {
                     continue;
                 }
                 // Container images set ETCD_VERSION to the version that they contain.
-                if flag == "version" || matches!(self.standing(&flag), Standing::Unknown) {
+                if flag == "version" || matches!(self.standing(&flag), Incarnation::Unknown) {
                     self.warnings.push(format!("unrecognized environment variable {variable}"));
                 } else if seen.contains(&flag) {
                     let message = format!(
@@ -198,14 +198,14 @@ impl Parser<'_> {
             self.warnings.push(format!("ignored, since {path} has all settings: {}", ignored.join(", ")));
         }
         let text = fs::read_to_string(path).map_err(|error| error.to_string());
-        let is_flag = |name: &str| !matches!(self.standing(name), Standing::Unknown);
+        let is_flag = |name: &str| !matches!(self.standing(name), Incarnation::Unknown);
         let settings = text.and_then(|text| config_file::read(&text, &is_flag));
         let Settings { flags, mut ignored } =
             settings.map_err(|why| self.error(ErrorKind::Io, &format!("{path}: {why}")))?;
         for (name, value) in flags {
             match self.standing(&name) {
                 // A file is often shared with etcd or generated, so a missing feature does not stop the member here.
-                Standing::Etcds(_) => ignored.push(name),
+                Incarnation::Etcds(_) => ignored.push(name),
                 _ => self.flag(&name, &value, &format!("{name} in {path}"))?,
             }
         }
@@ -226,12 +226,12 @@ impl Parser<'_> {
         let mut words = Vec::new();
         for (name, value) in values.iter().filter(|(name, _)| *name != "version") {
             match self.standing(name) {
-                Standing::Ours { is_switch: true, .. } => {
+                Incarnation::Ours { is_switch: true, .. } => {
                     words.extend((value == "true").then(|| format!("--{name}").into()));
                 }
-                Standing::Ours { .. } => words.push(format!("--{name}={value}").into()),
-                Standing::Etcds(flag) => self.without_effect(flag, value)?,
-                Standing::Unknown => {}
+                Incarnation::Ours { .. } => words.push(format!("--{name}={value}").into()),
+                Incarnation::Etcds(flag) => self.without_effect(flag, value)?,
+                Incarnation::Unknown => {}
             }
         }
         Ok(Rewritten { words, warnings: self.warnings, wants_version })
@@ -255,7 +255,7 @@ impl Parser<'_> {
         }
     }
 
-    fn standing(&self, name: &str) -> Standing {
+    fn standing(&self, name: &str) -> Incarnation {
         let etcds = EtcdFlag::named(name);
         let named = self.serve.get_arguments().find(|argument| argument.get_long() == Some(name));
         let is_switch = named.and_then(|argument| match argument.get_action() {
@@ -265,9 +265,9 @@ impl Parser<'_> {
             _ => None,
         });
         match (is_switch, etcds) {
-            (Some(is_switch), etcds) => Standing::Ours { is_switch, etcds },
-            (None, Some(flag)) => Standing::Etcds(flag),
-            (None, None) => Standing::Unknown,
+            (Some(is_switch), etcds) => Incarnation::Ours { is_switch, etcds },
+            (None, Some(flag)) => Incarnation::Etcds(flag),
+            (None, None) => Incarnation::Unknown,
         }
     }
 

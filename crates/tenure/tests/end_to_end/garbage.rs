@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use tenure_peer::{
-    Frame, FrameDecoder, Handshake, HandshakeRefusal, HandshakeReply, Lane, PROTOCOL_VERSION, Standing,
+    Frame, FrameDecoder, Handshake, HandshakeRefusal, HandshakeReply, Incarnation, Lane, PROTOCOL_VERSION,
     decode_frame, encode_handshake,
 };
 use tenure_raft::NodeId;
@@ -152,7 +152,7 @@ async fn strangers_at_the_peer_port_are_told_why_they_are_refused() {
         directory_id: 7,
         lane: Lane::Urgent,
         peer_urls: Vec::new(),
-        standing: Standing::default(),
+        incarnation: Incarnation::default(),
         known_directory_id: None,
         initial_state: None,
         published_directories: [].into(),
@@ -208,7 +208,7 @@ async fn strangers_who_say_nothing_keep_no_member_out() {
         directory_id: 3,
         lane: Lane::Urgent,
         peer_urls: Vec::new(),
-        standing: Standing::default(),
+        incarnation: Incarnation::default(),
         known_directory_id: None,
         initial_state: None,
         published_directories: [].into(),

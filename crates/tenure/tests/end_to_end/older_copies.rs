@@ -9,7 +9,7 @@ use crate::cluster::Cluster;
 use crate::eventually;
 
 const PUTS: usize = 50;
-const PUT_BACK: &str = "put back to an older copy";
+const ROLLED_BACK: &str = "put back to an older copy";
 
 fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("a folder");
@@ -67,7 +67,7 @@ async fn a_backup_that_is_put_back_is_refused_with_a_sentence() {
     // Nothing is written meanwhile, but it may have voted.
     assert!(cluster.members[follower].terminate().await.success());
     let said = put_back(&mut cluster, follower, &older).await;
-    assert!(said.contains(PUT_BACK) && said.contains("Remove it from the cluster"), "{said}");
+    assert!(said.contains(ROLLED_BACK) && said.contains("Remove it from the cluster"), "{said}");
     let client = cluster.members[leader].client();
     eventually("the others serve", async || client.put("k", "v").await.ok()).await;
 }
@@ -87,7 +87,7 @@ async fn a_snapshot_of_a_running_member_that_is_put_back_is_refused() {
     write(&cluster, leader, follower).await;
     cluster.members[follower].kill();
     let said = put_back(&mut cluster, follower, &older).await;
-    assert!(said.contains(PUT_BACK) && said.contains("had acknowledged index"), "{said}");
+    assert!(said.contains(ROLLED_BACK) && said.contains("had acknowledged index"), "{said}");
     // A directory that was not replaced is accepted, however often the member starts.
     let other = (leader + 2) % 3;
     for _ in 0..2 {

@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use tenure_api::pb::etcdserverpb::ResponseHeader;
 use tenure_peer::{
-    Frame, FrameDecoder, Handshake, HandshakeReply, Lane, PROTOCOL_VERSION, Standing, decode_frame,
+    Frame, FrameDecoder, Handshake, HandshakeReply, Incarnation, Lane, PROTOCOL_VERSION, decode_frame,
     encode_frame, encode_handshake,
 };
 use tenure_raft::{ClusterTime, EntryId, Envelope, Index, LogSlice, Message, NodeId, Round, Term};
@@ -34,7 +34,7 @@ pub(crate) async fn introduce(
         lane,
         // No member must connect to this address.
         peer_urls: vec!["http://127.0.0.1:1".to_owned()],
-        standing: Standing::default(),
+        incarnation: Incarnation::default(),
         known_directory_id: None,
         initial_state: None,
         published_directories: [].into(),
@@ -114,7 +114,8 @@ async fn a_stranger_moves_no_term_and_writes_nothing() {
         let mut bytes = BytesMut::new();
         let (from, to) = (stranger, node(header.member_id));
         let (protocol_version, cluster_id) = (PROTOCOL_VERSION, header.cluster_id);
-        let (directory_id, lane, peer_urls, standing) = (1, Lane::Bulk, Vec::new(), Standing::default());
+        let (directory_id, lane, peer_urls, incarnation) =
+            (1, Lane::Bulk, Vec::new(), Incarnation::default());
         let again = Handshake {
             protocol_version,
             cluster_id,
@@ -123,7 +124,7 @@ async fn a_stranger_moves_no_term_and_writes_nothing() {
             directory_id,
             lane,
             peer_urls,
-            standing,
+            incarnation,
             known_directory_id: None,
             initial_state: None,
             published_directories: [].into(),

@@ -1,0 +1,127 @@
+//! The jobs of the checkpoint worker, and their results.
+
+use tenure_raft::{EntryId, Index, NodeId, Snapshot, SnapshotChunk};
+use tenure_store::Store;
+
+/// Work on checkpoints.
+#[derive(Clone, Debug)]
+pub enum CheckpointJob {
+    /// Write the state to disk.
+    Take {
+        /// The snapshot's description.
+        snapshot: Snapshot,
+        /// The state at that index.
+        state: Box<tenure_store::Snapshot>,
+        /// Checkpoints that are being sent to followers, and are to be kept.
+        sent: Vec<EntryId>,
+    },
+    /// Read a chunk of a checkpoint for a follower.
+    Load {
+        /// The follower.
+        to: NodeId,
+        /// The checkpoint.
+        last_included: EntryId,
+        /// Files that hold nothing above this index are left out.
+        above: Index,
+        /// Where the chunk begins in the remaining files, in bytes.
+        offset: u64,
+        /// The maximum length.
+        max_bytes: usize,
+    },
+    /// Store a chunk of a checkpoint that arrives.
+    Store {
+        /// The snapshot's description.
+        snapshot: Snapshot,
+        /// The chunk; offset 0 begins a new checkpoint.
+        chunk: SnapshotChunk,
+    },
+    /// The checkpoint, or the part that this member lacked, has arrived completely: check it, make it durable, read its
+    /// state.
+    Install {
+        /// The snapshot's description.
+        snapshot: Snapshot,
+        /// The state that it builds on, unless it is complete by itself.
+        state: Box<Store>,
+    },
+    /// Reserve space for the next checkpoint.
+    Reserve {
+        /// How much.
+        bytes: u64,
+    },
+}
+
+/// What the checkpoints' worker has done.
+#[derive(Clone, Debug)]
+pub enum CheckpointDone {
+    /// The checkpoint is durable.
+    Taken {
+        /// The snapshot's description.
+        snapshot: Snapshot,
+        /// The revision at the end of its first file. Later checkpoints contain only changes above it, unless they are
+        /// written completely.
+        base_revision: i64,
+        /// How many files it has; those before the last are shared with earlier checkpoints.
+        segments: usize,
+        /// The length of the file that was written for it.
+        written_bytes: u64,
+    },
+    /// There was no space for the checkpoint; none of its files is left.
+    NotTaken {
+        /// Its last entry.
+        last_included: EntryId,
+        /// The operation, and the system's error.
+        why: String,
+    },
+    /// A chunk for a follower.
+    Loaded {
+        /// The follower.
+        to: NodeId,
+        /// The snapshot's description.
+        snapshot: Snapshot,
+        /// The chunk.
+        chunk: SnapshotChunk,
+    },
+    /// The requested checkpoint is gone, or cannot be read now.
+    Unavailable {
+        /// The follower.
+        to: NodeId,
+        /// The checkpoint.
+        last_included: EntryId,
+        /// Why it can no longer be read, if that is so: the next checkpoint will be written completely.
+        unreadable: Option<String>,
+    },
+    /// A chunk is stored.
+    Stored {
+        /// The checkpoint.
+        last_included: EntryId,
+    },
+    /// There was no space for the chunk, or for the checkpoint made of all chunks; none of them is left.
+    NotKept {
+        /// The checkpoint.
+        last_included: EntryId,
+        /// The operation, and the system's error.
+        why: String,
+    },
+    /// The checkpoint is durable, and this is its state.
+    Installed {
+        /// The checkpoint.
+        last_included: EntryId,
+        /// The state.
+        store: Box<Store>,
+    },
+    /// The received checkpoint is damaged.
+    Damaged {
+        /// The checkpoint.
+        last_included: EntryId,
+    },
+    /// The received part builds on our own checkpoint, which has too many parts already or cannot be read.
+    CannotFollow {
+        /// The checkpoint.
+        last_included: EntryId,
+    },
+    /// The disk reserves this much space for the next checkpoint; less than requested, if there was no more.
+    Reserved {
+        /// How much.
+        bytes: u64,
+    },
+}

@@ -1,0 +1,56 @@
+//! Group commit without a timer: while one write to the log runs, further writes are collected, and the next
+//! write contains all of them.
+
+use tenure_raft::{Entry, Envelope, Write, WriteToken};
+
+use crate::log::job::LogJob;
+
+/// The write that runs, and the ones that wait behind it.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub(crate) struct LogQueue {
+    gathering: Vec<Write>,
+    running: Option<(WriteToken, Vec<Envelope>)>,
+}
+
+impl LogQueue {
+    /// Takes an [`Effect::Persist`](tenure_raft::Effect::Persist).
+    pub(crate) fn push(&mut self, write: Write) {
+        self.gathering.push(write);
+    }
+
+    /// Whether nothing runs and nothing waits.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.running.is_none() && self.gathering.is_empty()
+    }
+
+    /// The next write, if none runs: everything that was collected, up to about `max_bytes`.
+    pub(crate) fn next_write(&mut self, max_bytes: usize) -> Option<LogJob> {
+        if self.running.is_some() || self.gathering.is_empty() {
+            return None;
+        }
+        let mut bytes = 0;
+        let count = self
+            .gathering
+            .iter()
+            .take_while(|write| {
+                let fits = bytes == 0 || bytes < max_bytes;
+                bytes += write.entries.iter().map(Entry::size_bytes).sum::<usize>();
+                fits
+            })
+            .count();
+        let Write { hard_state, entries, token, then_send } =
+            self.gathering.drain(..count).reduce(Write::merge)?;
+        self.running = Some((token, then_send));
+        Some(LogJob::Write { hard_state, entries, token })
+    }
+
+    /// The write is durable: returns the messages that waited for it.
+    pub(crate) fn complete(&mut self, token: WriteToken) -> Vec<Envelope> {
+        let (running, then_send) = self.running.take().expect("only the write that runs completes");
+        assert_eq!(running, token, "the write that runs completes");
+        then_send
+    }
+}
+
+#[cfg(test)]
+mod tests;

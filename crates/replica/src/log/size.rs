@@ -1,0 +1,112 @@
+//! The size of the log up to each index, in bytes, so that a bounded number of bytes can be kept.
+//!
+//! One mark for a certain number of bytes is enough: the kept part of a log is rounded down to whole marks, so it is
+//! never larger than requested.
+
+use std::collections::VecDeque;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Mark {
+    index: u64,
+    /// The size of the log from some start up to this index.
+    bytes: u64,
+}
+
+/// The size of the applied part of the log.
+#[derive(Clone, Debug)]
+pub(crate) struct LogSize {
+    marks: VecDeque<Mark>,
+    /// The last entry that was counted, and the size up to there.
+    last: Mark,
+    mark_bytes: u64,
+}
+
+impl LogSize {
+    /// A log that begins after `start`, with a mark every `mark_bytes`.
+    pub(crate) fn new(start: u64, mark_bytes: u64) -> LogSize {
+        let last = Mark { index: start, bytes: 0 };
+        LogSize { marks: VecDeque::from([last]), last, mark_bytes }
+    }
+
+    /// The log has grown up to `index`, by so many bytes.
+    pub(crate) fn add(&mut self, index: u64, bytes: u64) {
+        self.last = Mark { index, bytes: self.last.bytes + bytes };
+        let marked_bytes = self.marks.back().map_or(0, |mark| mark.bytes);
+        if self.last.bytes - marked_bytes >= self.mark_bytes {
+            self.marks.push_back(self.last);
+        }
+    }
+
+    /// The lowest mark after which the entries up to `covered` certainly fit into `max_bytes`.
+    pub(crate) fn start_of(&self, covered: u64, max_bytes: u64) -> u64 {
+        let above = self.marks.partition_point(|mark| mark.index <= covered);
+        let Some(below) = above.checked_sub(1).map(|at| self.marks[at]) else { return covered };
+        let most_bytes = if below.index == covered { 0 } else { self.mark_bytes };
+        let end_bytes = below.bytes + most_bytes;
+        let light = self.marks.partition_point(|mark| mark.bytes.saturating_add(max_bytes) < end_bytes);
+        self.marks.get(light).map_or(covered, |mark| mark.index.min(covered))
+    }
+
+    /// The size of the entries after `index`. Those between two marks count as equally large.
+    pub(crate) fn bytes_after(&self, index: u64) -> u64 {
+        let at = self.marks.partition_point(|mark| mark.index <= index);
+        let above = self.marks.get(at).unwrap_or(&self.last);
+        let below = &self.marks[at.saturating_sub(1)];
+        let entry_bytes = (above.bytes - below.bytes) / (above.index - below.index).max(1);
+        self.last.bytes - above.bytes + above.index.saturating_sub(index) * entry_bytes
+    }
+
+    /// The log begins after `start` now.
+    pub(crate) fn forget_through(&mut self, start: u64) {
+        while self.marks.len() > 1 && self.marks[1].index <= start {
+            self.marks.pop_front();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Entries of one byte; every hundredth has a thousand bytes.
+    fn log(entries: u64) -> LogSize {
+        let mut weight = LogSize::new(0, 10);
+        (1..=entries).for_each(|index| weight.add(index, bytes_of(index)));
+        weight
+    }
+
+    fn bytes_of(index: u64) -> u64 {
+        if index.is_multiple_of(100) { 1_000 } else { 1 }
+    }
+
+    #[test]
+    fn what_is_kept_weighs_no_more_than_asked_for_and_little_less() {
+        let weight = log(1_000);
+        for covered in [1, 99, 100, 101, 555, 1_000] {
+            for max_bytes in [0, 1, 50, 999, 1_500, 4_000, 1_000_000] {
+                let start = weight.start_of(covered, max_bytes);
+                assert!(start <= covered);
+                let kept: u64 = (start + 1..=covered).map(bytes_of).sum();
+                assert!(kept <= max_bytes, "{kept} of {max_bytes} bytes behind {start}, up to {covered}");
+                let more: u64 = (start.saturating_sub(21) + 1..=covered).map(bytes_of).sum();
+                assert!(start == 0 || more + 20 > max_bytes, "{kept} of {max_bytes} bytes behind {start}");
+            }
+        }
+    }
+
+    #[test]
+    fn what_was_forgotten_is_not_kept() {
+        let mut weight = log(1_000);
+        weight.forget_through(700);
+        assert!((690..=700).contains(&weight.start_of(1_000, u64::MAX)));
+        assert_eq!(weight.start_of(1_000, 0), 1_000);
+        assert!(weight.marks.len() < 40);
+    }
+
+    #[test]
+    fn a_log_without_entries_begins_where_it_ends() {
+        let weight = LogSize::new(7, 10);
+        assert_eq!(weight.start_of(7, u64::MAX), 7);
+        assert_eq!(weight.start_of(7, 0), 7);
+    }
+}

@@ -1,0 +1,5 @@
+//! Membership changes as clients request them, and what the cluster knows about each member.
+
+pub(crate) mod changes;
+pub(crate) mod info;
+pub(crate) mod requests;

@@ -1,0 +1,172 @@
+//! Whether all members have the same state. Members that apply the same entries must have it; if one has not, a bug, bad
+//! memory or a wrong restore is the cause, and its clients would read something else.
+//!
+//! After certain entries each member notes the hash of its state and tells it to the leader. Once a quorum agrees on one, a
+//! member with another hash is named by an alarm, and stops. Messages may get lost: a state that differs once
+//! differs after all later entries, too. See docs/adr/0024-members-that-differ.md.
+
+use std::collections::BTreeMap;
+
+use tenure_raft::quorum::quorum_value;
+use tenure_raft::{Configuration, Index, NodeId, Quorum, RoleKind};
+use tenure_store::{Alarm, AlarmKind, Caller, CallerCommand, ClusterCommand, Command, StateHash};
+
+use super::{Halt, Replica};
+use crate::FeatureLevel;
+use crate::job::Job;
+use crate::message::PeerMessage;
+
+/// The level that brought alarms, and with them this comparison.
+const LEVEL: FeatureLevel = FeatureLevel(6);
+
+/// For how many points the hashes are kept: those of a follower that is a little behind arrive later.
+const MAX_POINTS: usize = 64;
+
+/// The hashes that are known, by the index of the last entry before them and by member.
+#[derive(Clone, Default, Debug)]
+pub(super) struct ConsistencyCheck {
+    points: BTreeMap<u64, BTreeMap<NodeId, StateHash>>,
+}
+
+/// What the hashes after one entry show.
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum Verdict {
+    /// Too few are known, or all known ones are equal.
+    Nothing,
+    /// A quorum agrees on another state than these members have.
+    Diverged(Vec<NodeId>),
+    /// All voters are known, and no quorum agrees.
+    Disagreement,
+}
+
+impl ConsistencyCheck {
+    /// Notes this member's own hash.
+    fn note(&mut self, own_id: NodeId, index: u64, hash: StateHash) {
+        self.points.insert(index, BTreeMap::from([(own_id, hash)]));
+        if self.points.len() > MAX_POINTS {
+            self.points.pop_first();
+        }
+    }
+
+    /// Notes another member's hash, if this member knows its own.
+    fn hear(&mut self, from: NodeId, index: u64, hash: StateHash) {
+        if let Some(hashes) = self.points.get_mut(&index) {
+            hashes.insert(from, hash);
+        }
+    }
+
+    fn judge(&self, index: u64, configuration: &Configuration) -> Verdict {
+        let Some(hashes) = self.points.get(&index) else { return Verdict::Nothing };
+        let agrees = |hash: StateHash| {
+            quorum_value(configuration, Quorum::Commit, |id| hashes.get(&id) == Some(&hash))
+        };
+        if let Some(agreed) = hashes.values().copied().find(|&hash| agrees(hash)) {
+            let others = hashes.iter().filter(|&(_, &hash)| hash != agreed).map(|(&id, _)| id);
+            let diverged: Vec<NodeId> = others.filter(|&id| configuration.is_member(id)).collect();
+            return if diverged.is_empty() { Verdict::Nothing } else { Verdict::Diverged(diverged) };
+        }
+        let is_known = |id: NodeId| !configuration.is_voter(id) || hashes.contains_key(&id);
+        if configuration.members().all(is_known) { Verdict::Disagreement } else { Verdict::Nothing }
+    }
+}
+
+impl Replica {
+    /// The entry at `index` has been executed, and has left a state with this hash.
+    pub(super) fn note_state(&mut self, index: u64, hash: StateHash) {
+        if self.start.is_recovered(Index(index)) || self.allowed_level() < LEVEL {
+            return;
+        }
+        let own_id = self.node.id();
+        self.comparison.note(own_id, index, hash);
+        match self.node.leader_id() {
+            Some(to) if to != own_id => {
+                self.jobs.push_back(Job::Send { to, message: PeerMessage::StateHash { index, hash } });
+            }
+            _ => self.compare(index),
+        }
+    }
+
+    /// Another member tells the hash of its state.
+    pub(super) fn on_state_hash(&mut self, from: NodeId, index: u64, hash: StateHash) {
+        self.comparison.hear(from, index, hash);
+        self.compare(index);
+    }
+
+    /// As the leader, raises an alarm if the states after an entry differ.
+    fn compare(&mut self, index: u64) {
+        if self.node.role() != RoleKind::Leader {
+            return;
+        }
+        let alarms = match self.comparison.judge(index, self.node.configuration()) {
+            Verdict::Nothing => return,
+            Verdict::Diverged(members) => {
+                members.iter().map(|id| Alarm { kind: AlarmKind::Diverged, member: id.as_u64() }).collect()
+            }
+            Verdict::Disagreement => vec![Alarm { kind: AlarmKind::Corrupt, member: 0 }],
+        };
+        for alarm in alarms {
+            if self.store.alarms().all(|other| other != alarm) {
+                // If it is lost, the states are compared again soon.
+                let raise = Box::new(Command::Cluster(ClusterCommand::Raise(alarm)));
+                let _ =
+                    self.propose_own(&Command::By(CallerCommand { caller: Caller::Member, command: raise }));
+            }
+        }
+    }
+
+    /// A member whose state differs from the others' must stop.
+    pub(super) fn check_alarms(&mut self) {
+        let own = Alarm { kind: AlarmKind::Diverged, member: self.node.id().as_u64() };
+        if self.store.alarms().any(|alarm| alarm == own) {
+            self.halt = Some(Halt::Diverged);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_raft::Learner;
+
+    use super::*;
+
+    fn id(number: u64) -> NodeId {
+        NodeId::new(number).expect("not 0")
+    }
+
+    /// The verdict on what some of three voters and a learner, number 4, have.
+    fn judge(hashes: &[(u64, u64)]) -> Verdict {
+        let mut configuration = Configuration::of_voters([1, 2, 3].map(id));
+        configuration.learners.insert(id(4), Learner::Waits);
+        let mut comparison = ConsistencyCheck::default();
+        comparison.note(id(hashes[0].0), 8, StateHash(hashes[0].1));
+        for &(member, hash) in &hashes[1..] {
+            comparison.hear(id(member), 8, StateHash(hash));
+        }
+        comparison.judge(8, &configuration)
+    }
+
+    #[test]
+    fn a_member_that_a_quorum_contradicts_has_diverged() {
+        assert_eq!(judge(&[(1, 5), (2, 6)]), Verdict::Nothing, "it may be either");
+        assert_eq!(judge(&[(1, 5), (2, 5)]), Verdict::Nothing);
+        assert_eq!(judge(&[(1, 5), (2, 6), (3, 5)]), Verdict::Diverged(vec![id(2)]));
+        assert_eq!(judge(&[(1, 6), (2, 5), (3, 5)]), Verdict::Diverged(vec![id(1)]), "even the leader");
+        assert_eq!(judge(&[(1, 5), (2, 5), (4, 6)]), Verdict::Diverged(vec![id(4)]), "or a learner");
+        assert_eq!(judge(&[(1, 5), (2, 5), (9, 6)]), Verdict::Nothing, "it is no member any more");
+    }
+
+    #[test]
+    fn if_all_voters_differ_nobody_knows_who_is_right() {
+        assert_eq!(judge(&[(1, 5), (2, 6), (4, 5)]), Verdict::Nothing, "the third is missing");
+        assert_eq!(judge(&[(1, 5), (2, 6), (3, 7)]), Verdict::Disagreement);
+    }
+
+    #[test]
+    fn only_recent_hashes_are_kept() {
+        let mut comparison = ConsistencyCheck::default();
+        (0..1_000).for_each(|index| comparison.note(id(1), index, StateHash(index)));
+        comparison.hear(id(2), 5, StateHash(5));
+        assert_eq!(comparison.points.len(), MAX_POINTS);
+        assert!(comparison.points.values().all(|hashes| hashes.len() == 1));
+    }
+}

@@ -1,0 +1,86 @@
+//! A disk that is short of room: what is reserved in advance, what is given up, and which writes are refused.
+
+use tenure_raft::quorum::quorum_value;
+use tenure_raft::{NodeId, Quorum, RoleKind};
+use tenure_store::{ClusterCommand, Command};
+
+use super::Replica;
+use crate::FeatureLevel;
+use crate::checkpoint::job::CheckpointJob;
+use crate::job::Job;
+use crate::log::job::LogJob;
+use crate::message::PeerMessage;
+
+impl Replica {
+    /// Reserves room for the next checkpoint, and tells the others if there is not enough.
+    pub(super) fn look_after_room(&mut self) {
+        let needed_bytes = self.needed_bytes();
+        if let Some(bytes) = self.room.ask(self.now, needed_bytes, &self.options) {
+            self.jobs.push_back(Job::Checkpoint(CheckpointJob::Reserve { bytes }));
+        }
+        let is_news = self.room.judge(needed_bytes);
+        if is_news && self.room.is_short() {
+            // There is no room now for the entries that are usually kept for followers.
+            self.compact_log(self.node.log().snapshot().last_included.index.0);
+        }
+        let is_news = self.room.judge_quota(self.store.size_bytes(), &self.options) || is_news;
+        if let Some(is_short) = self.room.tell(self.now, is_news, &self.options) {
+            let own_id = self.node.id();
+            for to in self.node.configuration().members().filter(|&id| id != own_id) {
+                self.jobs.push_back(Job::Send { to, message: PeerMessage::Room { is_short } });
+            }
+        }
+    }
+
+    /// As the leader, makes its quota the one that all members enforce when they apply an entry. The checks before a
+    /// write is proposed cannot know what the writes in flight will add. Returns whether an entry was appended.
+    pub(super) fn set_quota(&mut self) -> bool {
+        if self.store.quota_bytes() == self.options.quota_bytes || self.node.role() != RoleKind::Leader {
+            return false;
+        }
+        let command = Command::Cluster(ClusterCommand::SetQuota(self.options.quota_bytes));
+        let is_proposed = self.quota_set_by.term == self.node.current_term();
+        // Until an entry of this term is applied, the cluster's feature level may not be known.
+        let log = self.node.log();
+        let is_settled = log.term_at(log.last_applied()) == Some(self.node.current_term());
+        if is_proposed || !is_settled || FeatureLevel::of(&command) > self.allowed_level() {
+            return false;
+        }
+        self.propose_own(&command).map(|entry| self.quota_set_by = entry).is_ok()
+    }
+
+    /// How much room the next checkpoint needs at most, including writes before it other than clients' puts.
+    fn needed_bytes(&self) -> u64 {
+        self.store.checkpoint_bytes() + self.options.reserve_bytes
+    }
+
+    /// The checkpoint worker has reserved this much room.
+    pub(super) fn on_reserved(&mut self, bytes: u64) {
+        let needed_bytes = self.needed_bytes();
+        let is_too_little = self.room.on_reserved(self.now, bytes, needed_bytes, &self.options);
+        if is_too_little && self.room.begin_giving_up() {
+            self.jobs.push_back(Job::Log(LogJob::GiveUpSpares));
+        }
+        if bytes >= needed_bytes {
+            self.checkpoint.on_room();
+        }
+    }
+
+    /// Whether clients' puts are refused because the members that have room for them are not a quorum. (One member with
+    /// a full disk is tolerated like one that is down; it continues as long as it can.)
+    pub(super) fn refuses_puts(&self) -> bool {
+        let own_id = self.node.id();
+        let has_room = |id: NodeId| {
+            if id == own_id { self.room.has_room() } else { !self.room.is_other_short(id) }
+        };
+        self.room.is_anybody_short() && !quorum_value(self.node.configuration(), Quorum::Commit, has_room)
+    }
+
+    /// The members without room, as far as is known here.
+    pub(super) fn short_members(&self) -> Vec<NodeId> {
+        let own = (!self.room.has_room()).then(|| self.node.id());
+        let mut short: Vec<NodeId> = own.into_iter().chain(self.room.others()).collect();
+        short.sort_unstable();
+        short
+    }
+}
