@@ -12,10 +12,10 @@
 use axum::http::uri::Authority;
 use axum::http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use axum::response::IntoResponse;
+use tenure_net::Url;
 use tonic::body::Body;
 
 use crate::http::NOSNIFF;
-use crate::url::Url;
 
 /// Which pages and which names are allowed; nothing means all.
 pub(crate) struct Browsers {

@@ -15,22 +15,22 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use socket2::{SockRef, TcpKeepalive};
+use tenure_net::socket::{self, RemoteAddr, Socket};
+use tenure_net::tls::{Stream, Tls};
+use tenure_net::{Listener, LogThrottle};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Sleep, sleep, timeout};
 use tokio_util::either::Either;
 
 use crate::authority::MaskedAuthority;
-use crate::clients::{Client, Clients, STREAM_WINDOW_BYTES, host};
+use crate::clients::{Client, Clients, STREAM_WINDOW_BYTES};
 use crate::config::Config;
 use crate::crowd::{Crowd, Place};
 use crate::gathered::Gathered;
 use crate::handle::Shared;
 use crate::metrics::Metrics;
-use crate::seldom::Seldom;
 use crate::services::{ConnectionServices, Scope, Services};
-use crate::socket::{self, Caller, Socket};
-use crate::tls::{Listener, Stream, Tls};
 
 /// A new connection must send its first bytes within this time.
 const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10);
@@ -74,9 +74,9 @@ pub(crate) struct ClientPort {
     accepts_plain_text: bool,
     /// The connections that make room when all permits are taken.
     crowd: Arc<Crowd>,
-    crowded: Arc<Mutex<Seldom>>,
+    crowded: Arc<Mutex<LogThrottle>>,
     clients: Arc<Clients>,
-    failed_handshakes: Arc<Mutex<Seldom>>,
+    failed_handshakes: Arc<Mutex<LogThrottle>>,
 }
 
 /// How many scrapers and probes may be connected to a port of their own.
@@ -119,26 +119,26 @@ impl ClientPort {
 
     /// Serves clients until told to stop; then finishes the requests under way.
     pub(crate) async fn serve(mut self, listener: Listener, mut stopping: watch::Receiver<bool>) {
-        let Listener { door, tls, accepts_plain_text } = listener;
+        let Listener { socket, tls, accepts_plain_text } = listener;
         self.accepts_plain_text = accepts_plain_text;
         let graceful = GracefulShutdown::new();
-        let (mut full, mut failed) = (Seldom::default(), Seldom::default());
+        let (mut full, mut failed) = (LogThrottle::default(), LogThrottle::default());
         // Those for whom there is no permit yet.
         let mut waiting = VecDeque::new();
         loop {
             let accepted = tokio::select! {
-                accepted = door.accept() => accepted,
+                accepted = socket.accept() => accepted,
                 Ok(permit) = self.descriptors.clone().acquire_owned(), if !waiting.is_empty() => {
-                    let (stream, caller) = waiting.pop_front().expect("somebody waits");
-                    self.begin(stream, caller, permit, tls.clone(), graceful.watcher());
+                    let (stream, remote) = waiting.pop_front().expect("somebody waits");
+                    self.begin(stream, remote, permit, tls.clone(), graceful.watcher());
                     continue;
                 }
                 _ = stopping.wait_for(|stop| *stop) => break,
             };
-            match accepted.and_then(|(stream, caller)| prepare(&stream).map(|()| (stream, caller))) {
-                Ok((stream, caller)) => {
-                    if let Some(permit) = self.find_permit(caller).await {
-                        self.begin(stream, caller, permit, tls.clone(), graceful.watcher());
+            match accepted.and_then(|(stream, remote)| prepare(&stream).map(|()| (stream, remote))) {
+                Ok((stream, remote)) => {
+                    if let Some(permit) = self.find_permit(remote).await {
+                        self.begin(stream, remote, permit, tls.clone(), graceful.watcher());
                         continue;
                     }
                     self.metrics.connections_over_limit.inc();
@@ -146,7 +146,7 @@ impl ClientPort {
                         self.warn_of_full(times);
                     }
                     if waiting.len() < MAX_WAITING {
-                        waiting.push_back((stream, caller));
+                        waiting.push_back((stream, remote));
                     }
                 }
                 Err(error) => {
@@ -157,7 +157,7 @@ impl ClientPort {
                 }
             }
         }
-        drop((door, waiting));
+        drop((socket, waiting));
         graceful.shutdown().await;
     }
 
@@ -174,29 +174,29 @@ impl ClientPort {
     fn begin(
         &self,
         stream: Socket,
-        caller: Caller,
+        remote: RemoteAddr,
         permit: OwnedSemaphorePermit,
         tls: Option<Arc<Tls>>,
         graceful: Watcher,
     ) {
         let connected = (self.scope != Scope::Probes).then(|| self.metrics.connected());
-        let (place, sent_away) = self.crowd.join(host(caller));
+        let (place, sent_away) = self.crowd.join(remote.host());
         let port = self.clone();
         tokio::spawn(async move {
             tokio::select! {
-                () = port.serve_connection(stream, caller, tls, place.clone(), graceful) => {}
-                () = sent_away => port.on_sent_away(caller, &place),
+                () = port.serve_connection(stream, remote, tls, place.clone(), graceful) => {}
+                () = sent_away => port.on_sent_away(remote, &place),
             }
             drop((permit, connected));
         });
     }
 
     /// A permit for a new connection, if need be at the expense of another one.
-    async fn find_permit(&self, caller: Caller) -> Option<OwnedSemaphorePermit> {
+    async fn find_permit(&self, remote: RemoteAddr) -> Option<OwnedSemaphorePermit> {
         if let Ok(permit) = self.descriptors.clone().try_acquire_owned() {
             return Some(permit);
         }
-        while self.crowd.make_room(host(caller)) {
+        while self.crowd.make_room(remote.host()) {
             if let Ok(permit) = timeout(ROOM_RETRY, self.descriptors.clone().acquire_owned()).await {
                 return permit.ok();
             }
@@ -204,15 +204,15 @@ impl ClientPort {
         None
     }
 
-    fn on_sent_away(&self, caller: Caller, place: &Place) {
+    fn on_sent_away(&self, remote: RemoteAddr, place: &Place) {
         if !place.is_established() {
-            tracing::debug!(address = %caller, "a silent connection made room for a new one");
+            tracing::debug!(address = %remote, "a silent connection made room for a new one");
             return;
         }
         let times = self.crowded.lock().unwrap_or_else(PoisonError::into_inner).again();
         if let Some(times) = times {
             tracing::warn!(
-                address = %caller,
+                address = %remote,
                 times,
                 "closed a connection of the host with the most, to make room for others: there are no more descriptors \
                  for clients (`ulimit -n` raises the limit)"
@@ -223,7 +223,7 @@ impl ClientPort {
     async fn serve_connection(
         &self,
         stream: Socket,
-        caller: Caller,
+        remote: RemoteAddr,
         tls: Option<Arc<Tls>>,
         place: Arc<Place>,
         graceful: Watcher,
@@ -231,11 +231,11 @@ impl ClientPort {
         let stream = match tls {
             None => Some(Stream::Plain(stream)),
             Some(_) if self.accepts_plain_text && is_plain_text(&stream).await => Some(Stream::Plain(stream)),
-            Some(tls) => self.shake_hands(&tls, stream, caller).await,
+            Some(tls) => self.shake_hands(&tls, stream, remote).await,
         };
         if let Some(stream) = stream {
             let serve = |client| self.speak_http(stream, client, place, graceful);
-            if self.clients.attend(caller, serve).await {
+            if self.clients.attend(remote, serve).await {
                 self.metrics.memory_evictions.inc();
             }
         }
@@ -254,7 +254,7 @@ impl ClientPort {
     }
 
     /// The TLS handshake with a client; `None` if it failed.
-    async fn shake_hands(&self, tls: &Tls, stream: Socket, caller: Caller) -> Option<Stream> {
+    async fn shake_hands(&self, tls: &Tls, stream: Socket, remote: RemoteAddr) -> Option<Stream> {
         let error = match timeout(FIRST_BYTES_TIMEOUT, tls.accept(stream)).await {
             Ok(Ok(stream)) => return Some(stream),
             Ok(Err(error)) => error,
@@ -262,12 +262,12 @@ impl ClientPort {
         };
         if error.kind() == io::ErrorKind::UnexpectedEof {
             // Probes only check whether the port is open.
-            tracing::debug!(address = %caller, "a connection ended before its TLS handshake");
+            tracing::debug!(address = %remote, "a connection ended before its TLS handshake");
             return None;
         }
         let times = self.failed_handshakes.lock().unwrap_or_else(PoisonError::into_inner).again();
         if let Some(times) = times {
-            tracing::warn!(address = %caller, %error, times, "rejected connection on client endpoint");
+            tracing::warn!(address = %remote, %error, times, "rejected connection on client endpoint");
         }
         None
     }
@@ -403,7 +403,7 @@ mod tests {
 
     #[tokio::test]
     async fn tcp_asks_whether_a_client_is_still_there() {
-        let listener = crate::descriptors::listen(([127, 0, 0, 1], 0).into(), false).expect("a port");
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let client = tokio::net::TcpStream::connect(listener.local_addr().expect("an address")).await;
         let (stream, _) = listener.accept().await.expect("a connection");
         let stream = Either::Left(stream);

@@ -10,7 +10,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
@@ -18,12 +18,11 @@ use std::time::Duration;
 use axum::body::Bytes;
 use axum::http::HeaderMap;
 use tenure_api::ApiError;
+use tenure_net::LogThrottle;
+use tenure_net::socket::RemoteAddr;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
-
-use crate::seldom::Seldom;
-use crate::socket::Caller;
 
 /// The memory for all clients together, besides [`FREE_BYTES`] for each connection.
 const MAX_BYTES: usize = 512 << 20;
@@ -105,7 +104,7 @@ struct Connected {
     /// Those that were told to go.
     leaving: Vec<Weak<Client>>,
     last_told: Option<Instant>,
-    told: Seldom,
+    told: LogThrottle,
 }
 
 /// A connection.
@@ -131,13 +130,13 @@ impl Clients {
     /// whether it was evicted for that.
     pub(crate) async fn attend<F>(
         self: &Arc<Self>,
-        caller: Caller,
+        remote: RemoteAddr,
         serve: impl FnOnce(Arc<Client>) -> F,
     ) -> bool
     where
         F: Future<Output = ()>,
     {
-        let connection = self.connect(host(caller));
+        let connection = self.connect(remote.host());
         let client = connection.0.clone();
         tokio::select! {
             () = serve(client.clone()) => false,
@@ -198,15 +197,6 @@ impl Clients {
             tracing::warn!(%host, connections, bytes, times, "closed what takes the most of the clients' memory: it was full");
         }
     }
-}
-
-/// The host of a caller. A host with one address of IPv6 has 2^64 of them.
-pub(crate) fn host(caller: Caller) -> Option<IpAddr> {
-    let Caller::Address(address) = caller else { return None };
-    Some(match address.ip().to_canonical() {
-        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
-        address @ IpAddr::V4(_) => address,
-    })
 }
 
 /// An open connection.
@@ -455,11 +445,11 @@ pub(crate) mod tests {
     fn a_host_is_an_address_or_a_network_of_ipv6() {
         let host = |text: &str| {
             let address: SocketAddr = text.parse().expect("an address");
-            host(Caller::Address(address))
+            RemoteAddr::Address(address).host()
         };
         assert_eq!(host("[2001:db8::1]:1"), host("[2001:db8::2:0:0:1]:2"));
         assert_ne!(host("[2001:db8::1]:1"), host("[2001:db8:0:1::1]:1"));
         assert_eq!(host("[::ffff:10.0.0.1]:1"), Some([10, 0, 0, 1].into()));
-        assert_eq!(super::host(Caller::Local), None);
+        assert_eq!(RemoteAddr::Local.host(), None);
     }
 }

@@ -5,6 +5,7 @@
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_api::pb::etcdserverpb::cluster_server::Cluster;
+use tenure_net::Url;
 use tenure_raft::{Configuration, Learner, NodeId};
 use tenure_replica::{MemberChange, MemberInfo};
 use tonic::{Request, Response, Status};
@@ -12,7 +13,6 @@ use tonic::{Request, Response, Status};
 use crate::config::Config;
 use crate::etcd::response;
 use crate::handle::Handle;
-use crate::url::Url;
 
 /// All members of a configuration, by id.
 fn list(configuration: &Configuration) -> Vec<pb::Member> {

@@ -5,13 +5,13 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use tenure_net::Url;
+use tenure_net::tls::{TlsProtocol, TlsSettings};
 use tenure_peer::MAX_FRAME_BYTES;
 use tenure_replica::data_dir::names::{IDENTITY_FILE, MEMBER_DIR};
 use tenure_wal::MAX_BATCH_BYTES;
 
 use crate::auto_compaction::AutoCompaction;
-use crate::tls::{TlsProtocol, TlsSettings};
-use crate::url::Url;
 use crate::users::JwtSettings;
 
 /// How much longer a command may be than the request that it comes from.

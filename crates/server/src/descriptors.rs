@@ -3,11 +3,7 @@
 //! A member that cannot open a segment of its log has to stop, so clients and strangers must not be able to take the
 //! last descriptor: each use has its share of the limit, and connections above it wait in the backlog.
 
-use std::io;
-use std::net::SocketAddr;
-
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tokio::net::{TcpListener, TcpSocket};
 
 /// For checkpoints, the directory, listeners, the runtime, standard streams, name lookups, clients that wait for a place.
 const OWN: u64 = 64;
@@ -21,8 +17,6 @@ const MOST_PEERS: u64 = 256;
 const MOST_STRANGERS: u64 = 128;
 /// How many connections to the others there may be.
 const MOST_OUTGOING: u64 = 128;
-/// How many more connections the system may queue while none can be accepted.
-const BACKLOG: u32 = 4096;
 /// The number used if there is no limit.
 const ENOUGH: u64 = 1 << 20;
 
@@ -74,16 +68,6 @@ impl Descriptors {
         let clients = clients.min(ENOUGH);
         Ok(Descriptors { clients: clients as usize, peers: peers as usize, strangers: strangers as usize })
     }
-}
-
-/// Listens, with a backlog for waiting connections.
-pub(crate) fn listen(address: SocketAddr, reuses_port: bool) -> io::Result<TcpListener> {
-    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-    // So a restarted member need not wait until the system has forgotten the old connections.
-    socket.set_reuseaddr(true)?;
-    socket.set_reuseport(reuses_port)?;
-    socket.bind(address)?;
-    socket.listen(BACKLOG)
 }
 
 #[cfg(test)]

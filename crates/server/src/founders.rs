@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use sha1::{Digest, Sha1};
+use tenure_net::Url;
 use tenure_raft::{Configuration, NodeId};
 use tenure_replica::MemberInfo;
 use tokio::time::Instant;
 
 use crate::config::{Config, ConfigError};
-use crate::url::Url;
 
 /// How long the resolution of names may take.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);

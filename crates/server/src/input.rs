@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use tenure_net::Url;
 use tenure_raft::{NodeId, TransferError};
 use tenure_replica::bootstrap::Recognition;
 use tenure_replica::{
@@ -12,7 +13,6 @@ use tenure_replica::{
 use tenure_store::{Caller, Command, Snapshot};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
-use crate::url::Url;
 use crate::writes::UnderWay;
 
 /// How many inputs may be queued, and how many client requests.

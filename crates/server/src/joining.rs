@@ -8,6 +8,8 @@ use std::io;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use tenure_net::tls::{self, Tls};
+use tenure_net::{Url, socket};
 use tenure_peer::{
     Frame, FrameDecoder, MemberAddress, Members, PROTOCOL_VERSION, decode_frame, encode_members_request,
 };
@@ -18,9 +20,6 @@ use tokio::time::Instant;
 
 use crate::founders::Founders;
 use crate::peer::{invalid, read_frame};
-use crate::socket;
-use crate::tls::{self, Tls};
-use crate::url::Url;
 
 /// How long the members are asked. One that does not know this server yet soon will, if the server was added.
 const ASK_TIMEOUT: Duration = Duration::from_secs(10);

@@ -3,11 +3,11 @@
 use std::io;
 use std::sync::Arc;
 
+use tenure_net::tls::Tls;
+use tenure_net::{Listener, Url};
+
 use crate::config::Config;
 use crate::services::Scope;
-use crate::socket::Door;
-use crate::tls::{Listener, Tls};
-use crate::url::Url;
 
 /// An address cannot be bound.
 #[derive(Debug, thiserror::Error)]
@@ -67,15 +67,13 @@ async fn open(
     flag: &'static str,
 ) -> Result<Listener, ListenError> {
     let error = |source| ListenError { whom, flag, url: url.to_string(), source };
-    let door = Door::open(url, config.reuses_port).await.map_err(error)?;
-    let tls = tls.filter(|_| url.is_encrypted()).cloned();
-    Ok(Listener { door, tls, accepts_plain_text: !url.is_encrypted() })
+    Listener::bind(url, tls, config.reuses_port).await.map_err(error)
 }
 
 /// Says once that others can read what members and clients say, if they can.
 pub(crate) fn warn_of_plain_text<'a>(listeners: impl Iterator<Item = &'a Listener>) {
     let plain = listeners.filter(|listener| listener.accepts_plain_text);
-    let addresses = plain.filter_map(|listener| listener.door.address());
+    let addresses = plain.filter_map(|listener| listener.socket.address());
     let open: Vec<String> =
         addresses.filter(|address| !address.ip().is_loopback()).map(|address| address.to_string()).collect();
     if !open.is_empty() {

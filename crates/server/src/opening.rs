@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tenure_disk::{Disk, RealDisk, clear_leftovers, keep_room};
+use tenure_net::Url;
+use tenure_net::tls::Tls;
 use tenure_raft::{Configuration, NodeId};
 use tenure_replica::bootstrap::EMPTY_STATE;
 use tenure_replica::data_dir::first_configuration;
@@ -27,13 +29,10 @@ use crate::folders::Folders;
 use crate::founders::Founders;
 use crate::gate::Gate;
 use crate::joining::{self, Assignment};
-use crate::markers;
 use crate::pins::{self, PinKeeper};
 use crate::roster::Roster;
 use crate::serve::ServeError;
-use crate::survivor;
-use crate::tls::Tls;
-use crate::url::Url;
+use crate::{markers, survivor};
 
 /// How a member learns its identity.
 pub(crate) enum Origin {

@@ -9,6 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_disk::DiskError;
+use tenure_net::tls::{Tls, TlsError, TlsSettings};
+use tenure_net::{Listener, Url};
 use tenure_replica::data_dir::identity::IdentityError;
 use tenure_replica::{RecoveryError, Started};
 use tenure_store::Limits;
@@ -38,8 +40,6 @@ use crate::restored_snapshot::RestoreError;
 use crate::services::{Scope, Services};
 use crate::shown_state::ShownState;
 use crate::silence::Silence;
-use crate::tls::{Listener, Tls, TlsError, TlsSettings};
-use crate::url::Url;
 use crate::users::{AcceptedTokens, Jwt, Passwords, UsersKnown, draw_secret, learn_users};
 use crate::version::VERSION;
 use crate::watching::HubSides;
@@ -348,7 +348,7 @@ impl Running {
         let services = Services::new(&self.handle, config, on_log_level).await;
         let port = ClientPort::new(services, descriptors.clients, &self.handle.shared, config);
         for (scope, listener) in listeners {
-            let address = listener.door.address().map(tracing::field::display);
+            let address = listener.socket.address().map(tracing::field::display);
             tracing::info!(address, traffic = ?scope, tls = listener.tls.is_some(), "serving client traffic");
             self.clients.spawn(port.with_scope(scope).serve(listener, self.stop_clients.subscribe()));
         }

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_disk::{Disk, RealDisk, exists, remove_if_there, replace_file};
+use tenure_net::tls::Tls;
+use tenure_net::{Url, socket};
 use tenure_replica::data_dir::names::FORCED_FILE;
 use tenure_replica::{Start, Survivor};
 use tokio::task::JoinSet;
@@ -16,9 +18,6 @@ use crate::config::Config;
 use crate::folders::Folders;
 use crate::joining::ask;
 use crate::serve::ServeError;
-use crate::socket;
-use crate::tls::Tls;
-use crate::url::Url;
 
 /// How long a member may take to accept a connection, and then to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);

@@ -29,7 +29,7 @@ const BANNED: [&str; 14] = [
     "libc",
 ];
 /// The crates that read a clock.
-const WITH_CLOCK: [&str; 6] = ["bench", "client", "ctl", "discovery", "server", "tenure"];
+const WITH_CLOCK: [&str; 7] = ["bench", "client", "ctl", "discovery", "net", "server", "tenure"];
 /// The one file of those crates that is a real disk.
 const REAL_DISK: &str = "crates/disk/src/real_disk.rs";
 /// The model checker needs the speed of hash tables. It never iterates over them, and their hasher has no seed.

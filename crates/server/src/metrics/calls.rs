@@ -15,12 +15,12 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 use prost_reflect::MethodDescriptor;
+use tenure_net::LogThrottle;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
 use crate::framing::Messages;
 use crate::grpc::DESCRIPTORS;
-use crate::seldom::Seldom;
 
 /// The usual buckets of Prometheus, in seconds.
 const BUCKETS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
@@ -45,7 +45,7 @@ struct Method {
     seconds: Option<Histogram>,
     /// A call that takes longer is logged.
     slow: Duration,
-    slow_calls: Mutex<Seldom>,
+    slow_calls: Mutex<LogThrottle>,
 }
 
 /// One direction.

@@ -6,6 +6,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenure_net::socket::{RemoteAddr, Socket};
+use tenure_net::tls::{Stream, Tls};
+use tenure_net::{Listener, LogThrottle};
 use tenure_peer::{Frame, FrameDecoder, decode_frame};
 use tenure_raft::NodeId;
 use tokio::io::AsyncReadExt;
@@ -15,13 +18,9 @@ use tokio::task::{AbortHandle, JoinSet};
 use super::connection::{invalid, prepare};
 use super::handshake::{Guest, HANDSHAKE_TIMEOUT, shake_hands};
 use super::slots::Slots;
-use crate::clients::host;
 use crate::descriptors::Descriptors;
 use crate::gate::{Gate, REMOVAL_GRACE_PERIOD};
 use crate::input::Input;
-use crate::seldom::Seldom;
-use crate::socket::{Caller, Socket};
-use crate::tls::{Listener, Stream, Tls};
 
 /// How many bytes are read from the socket at a time, at least.
 const READ_BYTES: usize = 64 << 10;
@@ -34,7 +33,7 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(10);
 /// Accepts the peers' connections. Strangers cannot keep members out: when too many connections are in the handshake,
 /// the oldest of them is closed, and after the handshake members have their own slots.
 pub(crate) async fn accept(
-    Listener { door, tls, .. }: Listener,
+    Listener { socket, tls, .. }: Listener,
     limits: Descriptors,
     gate: Arc<Gate>,
     inputs: mpsc::Sender<Input>,
@@ -42,11 +41,11 @@ pub(crate) async fn accept(
     let (mut greetings, mut connections) = (JoinSet::new(), JoinSet::new());
     let mut strangers: VecDeque<(Option<IpAddr>, AbortHandle)> = VecDeque::new();
     let mut slots = Slots::new(limits.peers / 4);
-    let (mut crowded, mut failed) = (Seldom::default(), Seldom::default());
+    let (mut crowded, mut failed) = (LogThrottle::default(), LogThrottle::default());
     loop {
         tokio::select! {
-            accepted = door.accept() => match accepted {
-                Ok((stream, caller)) => {
+            accepted = socket.accept() => match accepted {
+                Ok((stream, remote)) => {
                     strangers.retain(|(_, stranger)| !stranger.is_finished());
                     if strangers.len() >= limits.strangers && let Some(longest) = remove_from_most(&mut strangers) {
                         if let Some(times) = crowded.again() {
@@ -54,8 +53,8 @@ pub(crate) async fn accept(
                         }
                         longest.abort();
                     }
-                    let greeted = greet(stream, caller, tls.clone(), gate.clone(), inputs.clone());
-                    strangers.push_back((host(caller), greetings.spawn(greeted)));
+                    let greeted = greet(stream, remote, tls.clone(), gate.clone(), inputs.clone());
+                    strangers.push_back((remote.host(), greetings.spawn(greeted)));
                 }
                 // Probably out of file descriptors: some will be free again.
                 Err(error) => {
@@ -90,7 +89,7 @@ fn remove_from_most<T>(strangers: &mut VecDeque<(Option<IpAddr>, T)>) -> Option<
 /// Runs the handshake with a new connection; `None` if it was not accepted.
 async fn greet(
     stream: Socket,
-    caller: Caller,
+    remote: RemoteAddr,
     tls: Option<Arc<Tls>>,
     gate: Arc<Gate>,
     inputs: mpsc::Sender<Input>,
@@ -102,7 +101,7 @@ async fn greet(
             None => Stream::Plain(stream),
             Some(tls) => {
                 let stream = tls.accept(stream).await?;
-                tls.check_address(&stream, caller).await?;
+                tls.check_address(&stream, remote).await?;
                 stream
             }
         };
@@ -110,16 +109,16 @@ async fn greet(
         Ok(guest.map(|guest| (stream, guest)))
     };
     let error = match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await {
-        Ok(Ok(Some((stream, guest)))) => return Some(Connection { stream, decoder, caller, guest }),
+        Ok(Ok(Some((stream, guest)))) => return Some(Connection { stream, decoder, remote, guest }),
         Ok(Ok(None)) => return None,
         Ok(Err(error)) => error,
         Err(_) => io::Error::new(io::ErrorKind::TimedOut, "no handshake in time"),
     };
     if decoder.buffer().is_empty() && is_end(&error) {
         // Probes and scans only check whether the port is open.
-        tracing::debug!(address = %caller, %error, "a connection at the peer port said nothing");
+        tracing::debug!(address = %remote, %error, "a connection at the peer port said nothing");
     } else {
-        tracing::warn!(address = %caller, %error, "rejected connection on peer endpoint");
+        tracing::warn!(address = %remote, %error, "rejected connection on peer endpoint");
     }
     None
 }
@@ -134,7 +133,7 @@ fn is_end(error: &io::Error) -> bool {
 struct Connection {
     stream: Stream,
     decoder: FrameDecoder,
-    caller: Caller,
+    remote: RemoteAddr,
     guest: Guest,
 }
 
@@ -145,7 +144,7 @@ impl Connection {
         let messages = read_messages(&mut self.stream, &mut self.decoder, &self.guest, &gate, &inputs);
         tokio::select! {
             result = messages => if let Err(error) = result {
-                tracing::warn!(address = %self.caller, %error, "a connection at the peer port was closed");
+                tracing::warn!(address = %self.remote, %error, "a connection at the peer port was closed");
             },
             // It is told when it connects again.
             () = removed(&gate, from) => {}

@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use socket2::{SockRef, TcpKeepalive};
+use tenure_net::socket::Socket;
+use tenure_net::tls::Stream;
 use tenure_peer::FrameDecoder;
 use tokio::io::AsyncReadExt;
 use tokio_util::either::Either;
-
-use crate::socket::Socket;
-use crate::tls::Stream;
 
 /// A peer that vanished without closing the connection (its machine or the network failed) is given up after
 /// this time: TCP alone would wait for minutes, even after the peer is back.

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use tenure_net::tls::{self, Stream, Tls};
+use tenure_net::{Url, socket};
 use tenure_peer::{
     Frame, FrameDecoder, Handshake, HandshakeReply, Lane, PROTOCOL_VERSION, decode_frame, encode_handshake,
     encode_handshake_reply, encode_members,
@@ -18,9 +20,6 @@ use super::connection::{invalid, prepare, read_frame};
 use crate::gate::Gate;
 use crate::input::{Input, Stop};
 use crate::pins::PinError;
-use crate::socket;
-use crate::tls::{self, Stream, Tls};
-use crate::url::Url;
 
 /// The timeout of the handshake, in both directions.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use tenure_net::Url;
+use tenure_net::tls::Tls;
 use tenure_peer::Lane;
 use tenure_raft::{NodeId, Time};
 use tenure_replica::{LaneBounds, PeerMessage};
@@ -15,8 +17,6 @@ use crate::gate::Gate;
 use crate::input::Input;
 use crate::metrics::{Link, PeerMetrics, RoundTrips};
 use crate::roster::Roster;
-use crate::tls::Tls;
-use crate::url::Url;
 
 /// How many peers that are not members here get answers at the addresses that they report.
 const MAX_GUESTS: usize = 4;

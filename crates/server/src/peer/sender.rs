@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use tenure_net::Url;
+use tenure_net::tls::{Stream, Tls};
 use tenure_peer::{Lane, encode_frame};
 use tenure_raft::{Message, NodeId};
 use tenure_replica::PeerMessage;
@@ -17,8 +19,6 @@ use super::queue::Exit;
 use crate::gate::Gate;
 use crate::input::Input;
 use crate::metrics::Link;
-use crate::tls::{Stream, Tls};
-use crate::url::Url;
 
 /// How long messages wait for a connection.
 const CONNECT_PATIENCE: Duration = Duration::from_millis(100);

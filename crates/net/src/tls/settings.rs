@@ -57,7 +57,7 @@ impl Default for TlsProtocol {
 
 impl TlsSettings {
     /// Whether there is neither a certificate nor a way to one.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.cert_file.is_none() && self.key_file.is_none() && !self.makes_up_certificate
     }
 
@@ -68,7 +68,7 @@ impl TlsSettings {
 
     /// What is required of the other side's certificate: whether it must have one, one of some host names, one of some common
     /// names, and not be revoked.
-    pub(crate) fn requirements(&self) -> [bool; 4] {
+    pub fn requirements(&self) -> [bool; 4] {
         [
             self.requires_certificate,
             !self.allowed_hostnames.is_empty(),

@@ -25,26 +25,17 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use self::files::{Stamp, stamps};
 use self::rules::Rules;
 pub use self::settings::{TlsProtocol, TlsSettings};
-pub(crate) use self::stream::Stream;
-use crate::socket::{Caller, Door, Socket};
+pub use self::stream::Stream;
+use crate::socket::{RemoteAddr, Socket};
 use crate::url::Url;
 
 /// One of the two ports: how it is encrypted, and how this member connects to such ports of others.
-pub(crate) struct Tls {
+pub struct Tls {
     settings: TlsSettings,
     protocol: TlsProtocol,
     /// For a port that needs no files.
     self_signed: Option<Arc<CertifiedKey>>,
     loaded: Mutex<Loaded>,
-}
-
-/// Where connections are accepted.
-pub(crate) struct Listener {
-    pub(crate) door: Door,
-    /// None if connections are not encrypted.
-    pub(crate) tls: Option<Arc<Tls>>,
-    /// Whether connections without TLS are accepted: also beside TLS, if the address is listed with both schemes.
-    pub(crate) accepts_plain_text: bool,
 }
 
 /// What the files contained.
@@ -60,11 +51,7 @@ struct Contents {
 
 impl Tls {
     /// Reads the files. `hosts` are the names of a certificate that is made up, if the settings ask for one.
-    pub(crate) fn new(
-        settings: &TlsSettings,
-        protocol: &TlsProtocol,
-        hosts: Vec<String>,
-    ) -> Result<Tls, TlsError> {
+    pub fn new(settings: &TlsSettings, protocol: &TlsProtocol, hosts: Vec<String>) -> Result<Tls, TlsError> {
         let (settings, protocol) = (settings.clone(), protocol.clone());
         let self_signed = settings.is_automatic().then(|| files::self_signed(hosts)).transpose()?;
         let stamps = stamps(&settings);
@@ -92,16 +79,16 @@ impl Tls {
     }
 
     /// The server's side of a handshake.
-    pub(crate) async fn accept(&self, stream: Socket) -> io::Result<Stream> {
+    pub async fn accept(&self, stream: Socket) -> io::Result<Stream> {
         let contents = self.contents();
         let stream = TlsAcceptor::from(contents.server.clone()).accept(stream).await.map_err(in_words)?;
         Ok(Stream::Encrypted(Box::new(TlsStream::Server(stream))))
     }
 
     /// Checks that an accepted connection comes from an address that its certificate names, if the settings ask for that.
-    pub(crate) async fn check_address(&self, stream: &Stream, caller: Caller) -> io::Result<()> {
-        match (stream.certificate(), caller) {
-            (Some(certificate), Caller::Address(from)) if self.settings.checks_address => {
+    pub async fn check_address(&self, stream: &Stream, remote: RemoteAddr) -> io::Result<()> {
+        match (stream.certificate(), remote) {
+            (Some(certificate), RemoteAddr::Address(from)) if self.settings.checks_address => {
                 address::check(&certificate, from.ip()).await
             }
             _ => Ok(()),
@@ -119,7 +106,7 @@ impl Tls {
 }
 
 /// Encrypts a new connection to another server if its URL says so.
-pub(crate) async fn connect(url: &Url, stream: Socket, tls: Option<&Tls>) -> io::Result<Stream> {
+pub async fn connect(url: &Url, stream: Socket, tls: Option<&Tls>) -> io::Result<Stream> {
     match tls {
         _ if !url.is_encrypted() => Ok(Stream::Plain(stream)),
         Some(tls) => tls.connect(url.host(), stream).await,

@@ -10,14 +10,14 @@ const SILENCE: Duration = Duration::from_mins(1);
 
 /// Allows one line a minute at most.
 #[derive(Default)]
-pub(crate) struct Seldom {
+pub struct LogThrottle {
     said_at: Option<Instant>,
     unsaid: u64,
 }
 
-impl Seldom {
+impl LogThrottle {
     /// It has happened again: returns how often since the last line, if it is time for a new one.
-    pub(crate) fn again(&mut self) -> Option<u64> {
+    pub fn again(&mut self) -> Option<u64> {
         self.unsaid += 1;
         let now = Instant::now();
         if self.said_at.is_some_and(|said_at| now - said_at < SILENCE) {
@@ -34,10 +34,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn what_happens_often_is_said_once_a_minute_with_how_often() {
-        let mut seldom = Seldom::default();
-        assert_eq!(seldom.again(), Some(1));
-        assert_eq!((seldom.again(), seldom.again()), (None, None));
+        let mut throttle = LogThrottle::default();
+        assert_eq!(throttle.again(), Some(1));
+        assert_eq!((throttle.again(), throttle.again()), (None, None));
         tokio::time::advance(SILENCE).await;
-        assert_eq!(seldom.again(), Some(3));
+        assert_eq!(throttle.again(), Some(3));
     }
 }

@@ -1,48 +1,64 @@
-//! Connections of TCP, and of sockets that are files: listens and connects where a URL says.
+//! TCP and Unix sockets: listens and connects where a URL says.
 
 use std::fmt;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
 use rustix::net::RecvFlags;
 use tokio::io::Interest;
-use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixStream};
 use tokio_util::either::Either;
 
-use crate::descriptors;
 use crate::url::Url;
 
+/// How many more connections the system may queue while none can be accepted.
+const BACKLOG: u32 = 4096;
+
 /// A connection of either kind.
-pub(crate) type Socket = Either<TcpStream, UnixStream>;
+pub type Socket = Either<TcpStream, UnixStream>;
 
 /// Where connections of either kind are accepted.
-pub(crate) enum Door {
+pub enum SocketListener {
+    /// A TCP port.
     Tcp(TcpListener),
-    File(SocketFile),
+    /// A Unix socket.
+    File(UnixSocket),
 }
 
 /// The other end of a connection, as the log names it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Caller {
+pub enum RemoteAddr {
+    /// Over TCP.
     Address(SocketAddr),
-    /// Through a socket that is a file.
+    /// Over a Unix socket.
     Local,
 }
 
-impl fmt::Display for Caller {
+impl RemoteAddr {
+    /// The host, for limits per host: an IPv4 address or an IPv6 /64 network. None for a Unix socket.
+    pub fn host(self) -> Option<IpAddr> {
+        let RemoteAddr::Address(address) = self else { return None };
+        Some(match address.ip().to_canonical() {
+            IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+            address @ IpAddr::V4(_) => address,
+        })
+    }
+}
+
+impl fmt::Display for RemoteAddr {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Caller::Address(address) => address.fmt(f),
-            Caller::Local => f.write_str("this machine"),
+            RemoteAddr::Address(address) => address.fmt(f),
+            RemoteAddr::Local => f.write_str("this machine"),
         }
     }
 }
 
 /// Connects to the address of a URL.
-pub(crate) async fn connect(url: &Url) -> io::Result<Socket> {
+pub async fn connect(url: &Url) -> io::Result<Socket> {
     match url.socket() {
         Some(path) => UnixStream::connect(path).await.map(Either::Right),
         None => TcpStream::connect(url.address()).await.map(Either::Left),
@@ -50,7 +66,7 @@ pub(crate) async fn connect(url: &Url) -> io::Result<Socket> {
 }
 
 /// Waits for the first byte, and leaves it to be read. None if the connection ends before.
-pub(crate) async fn peek(socket: &Socket) -> io::Result<Option<u8>> {
+pub async fn peek(socket: &Socket) -> io::Result<Option<u8>> {
     let peek = |socket: BorrowedFd<'_>| {
         let mut byte = [0];
         let (count, _) = rustix::net::recv(socket, &mut byte, RecvFlags::PEEK)?;
@@ -62,46 +78,57 @@ pub(crate) async fn peek(socket: &Socket) -> io::Result<Option<u8>> {
     }
 }
 
-impl Door {
+impl SocketListener {
     /// Listens at the address of a URL; with `reuses_port`, beside other processes that set `SO_REUSEPORT` too.
-    pub(crate) async fn open(url: &Url, reuses_port: bool) -> io::Result<Door> {
+    pub async fn open(url: &Url, reuses_port: bool) -> io::Result<SocketListener> {
         match url.socket() {
-            Some(path) => SocketFile::open(path).await.map(Door::File),
-            None => descriptors::listen(url.resolve().await?, reuses_port).map(Door::Tcp),
+            Some(path) => UnixSocket::open(path).await.map(SocketListener::File),
+            None => listen(url.resolve().await?, reuses_port).map(SocketListener::Tcp),
         }
     }
 
-    pub(crate) async fn accept(&self) -> io::Result<(Socket, Caller)> {
+    /// The next connection.
+    pub async fn accept(&self) -> io::Result<(Socket, RemoteAddr)> {
         match self {
-            Door::Tcp(listener) => {
+            SocketListener::Tcp(listener) => {
                 let (stream, address) = listener.accept().await?;
-                Ok((Either::Left(stream), Caller::Address(address)))
+                Ok((Either::Left(stream), RemoteAddr::Address(address)))
             }
-            Door::File(SocketFile { listener, .. }) => {
+            SocketListener::File(UnixSocket { listener, .. }) => {
                 let (stream, _) = listener.accept().await?;
-                Ok((Either::Right(stream), Caller::Local))
+                Ok((Either::Right(stream), RemoteAddr::Local))
             }
         }
     }
 
     /// The address that other machines may reach.
-    pub(crate) fn address(&self) -> Option<SocketAddr> {
+    pub fn address(&self) -> Option<SocketAddr> {
         match self {
-            Door::Tcp(listener) => listener.local_addr().ok(),
-            Door::File(_) => None,
+            SocketListener::Tcp(listener) => listener.local_addr().ok(),
+            SocketListener::File(_) => None,
         }
     }
 }
 
-/// A socket that is a file. The file is removed when it is dropped.
-pub(crate) struct SocketFile {
+/// Listens, with a backlog for waiting connections.
+fn listen(address: SocketAddr, reuses_port: bool) -> io::Result<TcpListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    // So a restarted member need not wait until the system has forgotten the old connections.
+    socket.set_reuseaddr(true)?;
+    socket.set_reuseport(reuses_port)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
+}
+
+/// A listening Unix socket. The file is removed when it is dropped.
+pub struct UnixSocket {
     listener: UnixListener,
     path: PathBuf,
 }
 
-impl SocketFile {
+impl UnixSocket {
     /// Replaces what a killed server has left. (etcd replaces any file, even the socket of a server that runs.)
-    async fn open(path: &Path) -> io::Result<SocketFile> {
+    async fn open(path: &Path) -> io::Result<UnixSocket> {
         let listener = match UnixListener::bind(path) {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse && is_abandoned(path).await => {
                 std::fs::remove_file(path)?;
@@ -109,11 +136,11 @@ impl SocketFile {
             }
             bound => bound?,
         };
-        Ok(SocketFile { listener, path: path.to_owned() })
+        Ok(UnixSocket { listener, path: path.to_owned() })
     }
 }
 
-impl Drop for SocketFile {
+impl Drop for UnixSocket {
     fn drop(&mut self) {
         // Until then no other server listens there. If the file stays, the next one replaces it.
         let _ = std::fs::remove_file(&self.path);
@@ -141,20 +168,20 @@ mod tests {
         drop(std::os::unix::net::UnixListener::bind(&path).expect("a free path"));
         assert!(path.exists(), "a killed server leaves its socket");
 
-        let door = Door::open(&url, false).await.expect("it is replaced");
-        let second = Door::open(&url, false).await.err().expect("somebody listens there");
+        let socket = SocketListener::open(&url, false).await.expect("it is replaced");
+        let second = SocketListener::open(&url, false).await.err().expect("somebody listens there");
         assert_eq!(second.kind(), io::ErrorKind::AddrInUse);
-        door.accept().await.expect("the second one has looked who listens");
+        socket.accept().await.expect("the second one has looked who listens");
         let mut client = connect(&url).await.expect("the first one still listens");
-        let (mut server, caller) = door.accept().await.expect("a connection");
-        assert_eq!(caller.to_string(), "this machine");
+        let (mut server, remote) = socket.accept().await.expect("a connection");
+        assert_eq!(remote.to_string(), "this machine");
         client.write_all(b"x").await.expect("it is open");
         assert_eq!(server.read_u8().await.expect("it was sent"), b'x');
-        drop(door);
+        drop(socket);
         assert!(!path.exists(), "a server that stops removes its socket");
 
         std::fs::write(&path, "text").expect("a file");
-        assert!(Door::open(&url, false).await.is_err());
+        assert!(SocketListener::open(&url, false).await.is_err());
         assert_eq!(std::fs::read(&path).expect("it is left alone"), b"text");
     }
 }

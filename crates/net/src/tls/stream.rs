@@ -11,19 +11,21 @@ use tokio_rustls::TlsStream;
 use crate::socket::Socket;
 
 /// A connection of clients or members.
-pub(crate) enum Stream {
+pub enum Stream {
+    /// Without TLS.
     Plain(Socket),
+    /// With TLS.
     Encrypted(Box<TlsStream<Socket>>),
 }
 
 impl Stream {
     /// Whether it is encrypted.
-    pub(crate) fn is_encrypted(&self) -> bool {
+    pub fn is_encrypted(&self) -> bool {
         matches!(self, Stream::Encrypted(_))
     }
 
     /// The other side's certificate, if it has shown one.
-    pub(crate) fn certificate(&self) -> Option<Certificate> {
+    pub fn certificate(&self) -> Option<Certificate> {
         let Stream::Encrypted(stream) = self else { return None };
         Certificate::parse(stream.get_ref().1.peer_certificates()?.first()?).ok()
     }

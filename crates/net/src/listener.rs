@@ -1,0 +1,27 @@
+//! A listening socket with its TLS settings.
+
+use std::io;
+use std::sync::Arc;
+
+use crate::socket::SocketListener;
+use crate::tls::Tls;
+use crate::url::Url;
+
+/// Where connections are accepted.
+pub struct Listener {
+    /// The socket.
+    pub socket: SocketListener,
+    /// None if connections are not encrypted.
+    pub tls: Option<Arc<Tls>>,
+    /// Whether connections without TLS are accepted: also beside TLS, if the address is listed with both schemes.
+    pub accepts_plain_text: bool,
+}
+
+impl Listener {
+    /// Listens at `url`, with `tls` if its scheme asks for that. `reuses_port` sets `SO_REUSEPORT`.
+    pub async fn bind(url: &Url, tls: Option<&Arc<Tls>>, reuses_port: bool) -> io::Result<Listener> {
+        let socket = SocketListener::open(url, reuses_port).await?;
+        let tls = tls.filter(|_| url.is_encrypted()).cloned();
+        Ok(Listener { socket, tls, accepts_plain_text: !url.is_encrypted() })
+    }
+}
