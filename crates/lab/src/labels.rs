@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use tenure_raft::{Configuration, Payload};
-use tenure_replica::{Reply, command_bytes};
-use tenure_sim::{Action, Answer, Expected, LeaseAction, LockStep, OperationId, Side};
+use tenure_replica::command_bytes;
+use tenure_sim::{Action, Answer, Expected, LeaseAction, LockStep, OperationId, Reply, Side};
 use tenure_store::{
     Command, Compare, KeyCommand, KeyResponse, LeaseCommand, Operand, PutRequest, RangeRequest,
     RangeResponse, RequestOp, Response, Snapshot, TxnRequest,
@@ -99,7 +99,7 @@ impl Names {
             Payload::Empty => "begins the term".to_owned(),
             Payload::Configuration(configuration) => format!("members {}", members(configuration)),
             Payload::Command(bytes) => {
-                let bytes = command_bytes(bytes).unwrap_or_default();
+                let Some(bytes) = command_bytes(bytes) else { return "version".to_owned() };
                 Command::decode(&bytes)
                     .map_or_else(|_| "unreadable".to_owned(), |command| self.of_command(&command))
             }

@@ -12,11 +12,9 @@ use tenure_replica::record::{self, RecordError};
 use tenure_replica::{
     Acknowledged, Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, PeerMessage,
 };
-use tenure_store::StateHash;
 
 use crate::members::{parse_change_members, parse_members, parse_members_changed};
-use crate::pb;
-use crate::{Frame, Handshake, HandshakeRefusal, HandshakeReply, Lane, MAX_ITEMS};
+use crate::{Frame, Handshake, HandshakeRefusal, HandshakeReply, Lane, MAX_ITEMS, pb};
 
 /// The maximum position in a log and in a snapshot: beyond it, arithmetic could overflow.
 const POSITION_LIMIT: u64 = 1 << 62;
@@ -101,7 +99,7 @@ pub fn decode_frame(frame: Bytes) -> Result<Frame, DecodeError> {
             Frame::Message(PeerMessage::Acknowledged(parse_acknowledged(acknowledged)?))
         }
         pb::frame::Body::StateHash(pb::StateHash { index, hash }) => {
-            Frame::Message(PeerMessage::StateHash { index, hash: StateHash(hash) })
+            Frame::Message(PeerMessage::StateHash { index, hash })
         }
     })
 }
@@ -122,6 +120,7 @@ fn parse_handshake(handshake: pb::Handshake) -> Result<Handshake, DecodeError> {
         incarnation: parse_standing(handshake.incarnation)?,
         known_directory_id: handshake.known_directory_id,
         initial_state: handshake.initial_state,
+        state_machine: handshake.state_machine,
         published_directories: (handshake.published_directories.iter())
             .filter_map(|it| Some((NodeId::new(it.member_id)?, it.directory_id)))
             .collect(),
@@ -158,6 +157,7 @@ fn parse_handshake_refusal(reason: pb::handshake_refused::Reason) -> Result<Hand
         Reason::RolledBack => Ok(HandshakeRefusal::RolledBack),
         Reason::DirectoryDisputed => Ok(HandshakeRefusal::DirectoryDisputed),
         Reason::InitialState => Ok(HandshakeRefusal::InitialState),
+        Reason::StateMachine => Ok(HandshakeRefusal::StateMachine),
         Reason::Removed => Ok(HandshakeRefusal::Removed),
     }
 }

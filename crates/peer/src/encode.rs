@@ -13,9 +13,10 @@ use tenure_replica::{
 
 use crate::frame::LENGTH_BYTES;
 use crate::members::{change_members, members, members_changed};
-use crate::pb;
-use crate::{FrameTooLarge, Handshake, HandshakeRefusal, HandshakeReply, Lane, MAX_FRAME_BYTES, Members};
-use crate::{MAX_HANDSHAKE_BYTES, MAX_ITEMS};
+use crate::{
+    FrameTooLarge, Handshake, HandshakeRefusal, HandshakeReply, Lane, MAX_FRAME_BYTES, MAX_HANDSHAKE_BYTES,
+    MAX_ITEMS, Members, pb,
+};
 
 /// Appends a message, as a frame, to the output.
 pub fn encode_frame(message: &PeerMessage, out: &mut BytesMut) -> Result<(), FrameTooLarge> {
@@ -30,7 +31,7 @@ pub fn encode_frame(message: &PeerMessage, out: &mut BytesMut) -> Result<(), Fra
         PeerMessage::Room { is_short } => pb::frame::Body::Room(pb::Room { is_short: *is_short }),
         PeerMessage::Acknowledged(message) => pb::frame::Body::Acknowledged(acknowledged(message)),
         PeerMessage::StateHash { index, hash } => {
-            pb::frame::Body::StateHash(pb::StateHash { index: *index, hash: hash.0 })
+            pb::frame::Body::StateHash(pb::StateHash { index: *index, hash: *hash })
         }
     };
     put_frame(body, MAX_FRAME_BYTES, out)
@@ -53,6 +54,7 @@ pub fn encode_handshake(handshake: &Handshake, out: &mut BytesMut) {
         incarnation: Some(incarnation(handshake.incarnation)),
         known_directory_id: handshake.known_directory_id,
         initial_state: handshake.initial_state,
+        state_machine: handshake.state_machine.clone(),
         published_directories: (handshake.published_directories.iter())
             .map(|(id, &directory_id)| pb::PublishedDirectory { member_id: id.as_u64(), directory_id })
             .collect(),
@@ -131,6 +133,7 @@ fn handshake_refusal(reason: HandshakeRefusal) -> pb::handshake_refused::Reason 
         HandshakeRefusal::RolledBack => pb::handshake_refused::Reason::RolledBack,
         HandshakeRefusal::DirectoryDisputed => pb::handshake_refused::Reason::DirectoryDisputed,
         HandshakeRefusal::InitialState => pb::handshake_refused::Reason::InitialState,
+        HandshakeRefusal::StateMachine => pb::handshake_refused::Reason::StateMachine,
         HandshakeRefusal::Removed => pb::handshake_refused::Reason::Removed,
     }
 }

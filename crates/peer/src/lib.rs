@@ -126,6 +126,8 @@ pub struct Handshake {
     pub known_directory_id: Option<u64>,
     /// See [`Introduction::initial_state`](tenure_replica::bootstrap::Introduction::initial_state).
     pub initial_state: Option<u64>,
+    /// [`StateMachine::name`](tenure_replica::StateMachine::name).
+    pub state_machine: String,
     /// The data directories that members have published in the sender's log.
     pub published_directories: std::collections::BTreeMap<NodeId, u64>,
 }
@@ -184,6 +186,8 @@ pub enum HandshakeRefusal {
     DirectoryDisputed,
     /// The two were founded with different states.
     InitialState,
+    /// The two run different state machines.
+    StateMachine,
 }
 
 #[cfg(test)]

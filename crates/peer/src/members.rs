@@ -4,11 +4,9 @@ use tenure_raft::Learner;
 use tenure_replica::{
     ChangeAnswer, ChangeMembers, ChangeRefusal, MemberChange, MemberInfo, MembersChanged, RequestId,
 };
-use tenure_store::Caller;
 
 use crate::decode::{index, node_id, term};
-use crate::pb;
-use crate::{DecodeError, MemberAddress, Members};
+use crate::{DecodeError, MemberAddress, Members, pb};
 
 pub(crate) fn members(members: &Members) -> pb::Members {
     let address = |member: &MemberAddress| pb::MemberAddress {
@@ -52,7 +50,7 @@ pub(crate) fn change_members(asked: &ChangeMembers) -> pb::ChangeMembers {
         }
     };
     let (boot, number, force) = (asked.boot, asked.number.0, asked.force);
-    let caller = asked.caller.as_ref().map(Caller::to_bytes).unwrap_or_default();
+    let caller = asked.caller.clone().unwrap_or_default();
     pb::ChangeMembers { term: asked.term.0, boot, number, force, caller, change: Some(change) }
 }
 
@@ -80,9 +78,8 @@ pub(crate) fn parse_change_members(asked: pb::ChangeMembers) -> Result<ChangeMem
             MemberChange::Publish { id: node_id(publish.id)?, info }
         }
     };
-    let caller = (!asked.caller.is_empty()).then(|| Caller::from_bytes(&asked.caller));
     Ok(ChangeMembers {
-        caller: caller.transpose().map_err(|_| DecodeError::Missing("the caller of a change"))?,
+        caller: Some(asked.caller.clone()).filter(|caller| !caller.is_empty()),
         term: term(asked.term)?,
         boot: asked.boot,
         number: RequestId(asked.number),

@@ -14,7 +14,6 @@ use tenure_replica::{
     Acknowledged, ChangeAnswer, ChangeMembers, ChangeRefusal, Forward, ForwardRefusal, ForwardRefused,
     MemberChange, MemberInfo, MembersChanged, RequestId,
 };
-use tenure_store::StateHash;
 
 use super::*;
 use crate::pb;
@@ -182,8 +181,8 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
         let boots = members.iter().skip(1).map(|&(id, _)| id).zip(1..).collect();
         PeerMessage::Acknowledged(Acknowledged { term, members, boots })
     });
-    let state_hash = (any::<u64>(), any::<u64>())
-        .prop_map(|(index, hash)| PeerMessage::StateHash { index, hash: StateHash(hash) });
+    let state_hash =
+        (any::<u64>(), any::<u64>()).prop_map(|(index, hash)| PeerMessage::StateHash { index, hash });
     let members = prop_oneof![any_change_members(), any_members_changed()];
     let said = prop_oneof![room, acknowledged, state_hash];
     prop_oneof![6 => raft, 1 => forward, 1 => refused, 3 => said, 2 => members]
@@ -212,8 +211,7 @@ fn any_change_members() -> impl Strategy<Value = PeerMessage> {
             .prop_map(|(id, votes, replaces)| MemberChange::Promote { id, votes, replaces }),
     ];
     (any_term(), any::<(u64, u64, bool)>(), change).prop_map(|(term, (boot, number, force), change)| {
-        let user =
-            tenure_store::Caller::User { name: "ann".into(), proof: tenure_store::Proof::Credential(boot) };
+        let user = Bytes::from_static(b"ann");
         let caller = (number % 2 == 0).then_some(user);
         PeerMessage::ChangeMembers(ChangeMembers {
             term,
@@ -268,6 +266,7 @@ fn any_handshake() -> impl Strategy<Value = Handshake> {
             known_directory_id: directory_id.checked_mul(2),
             initial_state: cluster_id.checked_mul(2),
             published_directories: [(from, cluster_id)].into(),
+            state_machine: "tenure-kv".into(),
             protocol_version,
             cluster_id,
             from,
@@ -289,6 +288,7 @@ fn any_handshake_reply() -> impl Strategy<Value = HandshakeReply> {
         Just(HandshakeRefusal::RolledBack),
         Just(HandshakeRefusal::DirectoryDisputed),
         Just(HandshakeRefusal::InitialState),
+        Just(HandshakeRefusal::StateMachine),
         Just(HandshakeRefusal::Removed),
     ];
     prop_oneof![
@@ -456,6 +456,7 @@ fn addresses_that_are_too_long_are_left_out() {
         known_directory_id: None,
         initial_state: None,
         published_directories: [].into(),
+        state_machine: "tenure-kv".into(),
     };
     let mut out = BytesMut::new();
     encode_handshake(&handshake, &mut out);

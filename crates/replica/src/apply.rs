@@ -1,43 +1,38 @@
-//! Executes committed entries: short ones in place, long ones by a worker on a copy of the state.
+//! Applies committed entries: fast ones in the event loop, slow ones on a worker.
 //!
-//! Most entries touch a key or two. But one command may delete a million keys, and a member that executes it in place
-//! sends and answers no heartbeats meanwhile. So a command that touches many keys goes to a worker, with all entries
-//! that follow it in its batch and a fork of the state (which costs nothing). Reads go on from the state before it. The
-//! result does not depend on where an entry is executed. (docs/adr/0015-apply-beside-the-core.md)
+//! One command may delete a million keys, and a member that applies it in its event loop sends no heartbeats meanwhile. So a
+//! slow command goes to a worker, with all entries behind it in its batch. The result does not depend on where an entry is
+//! applied.
 
-use tenure_raft::{ClusterTime, Configuration, Entry, EntryId, NodeId, Payload};
-use tenure_store::{Applied, Command, Garbage, KeyCommand, OperationCounts, Snapshot, StateHash, Store};
+use std::collections::VecDeque;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+
+use tenure_raft::{Configuration, Entry, EntryId, NodeId, Payload};
 
 use crate::FeatureLevel;
-use crate::proposal::command::{self, CommandError, ProposalId};
+use crate::machine::{ClusterEvent, Context, Effects, StateMachine};
+use crate::membership::cluster_state::ClusterCommand;
+use crate::proposal::command::{self, Body, CommandError, ProposalId};
+use crate::state::State;
 
-/// A parsed entry, with what the state machine cannot know by itself.
+/// A committed entry, with what the state cannot know by itself.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Executable {
-    pub(crate) id: EntryId,
-    time: ClusterTime,
-    pub(crate) size_bytes: usize,
-    body: Body,
+pub(crate) struct Committed {
+    pub(crate) entry: Entry,
+    /// The members that it removes.
+    pub(crate) removed: Vec<NodeId>,
+    /// See [`Context::is_awaited`].
+    pub(crate) is_awaited: bool,
+    /// See [`Context::is_replay`].
+    pub(crate) is_replay: bool,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug)]
-enum Body {
-    Nothing,
-    /// A configuration that removes these members.
-    Configuration {
-        removed: Vec<u64>,
-    },
-    /// A client's write, and whether a client of this member waits for it.
-    Command {
-        proposal: ProposalId,
-        command: Command,
-        is_awaited: bool,
-    },
-}
+/// The command of an entry and its proposal, if it has one.
+pub(crate) type Decoded<C> = Option<(ProposalId, Body<C>)>;
 
 /// An entry that this version cannot execute. The leader could, or it would not be in the log. Skipping it would make
 /// this member's state differ from the others'.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("entry {id} of the log was made by a newer version: {why}. Start this member with that version")]
 pub struct NotUnderstood {
     /// The entry.
@@ -49,160 +44,193 @@ pub struct NotUnderstood {
 /// Whether a member that understands `level` will be able to execute the entry, as far as its header tells.
 pub(crate) fn check_understood(entry: &Entry, level: FeatureLevel) -> Result<(), NotUnderstood> {
     let Payload::Command(bytes) = &entry.payload else { return Ok(()) };
-    match command::decode_header(bytes, level) {
-        Ok(_) => Ok(()),
-        Err(why) => Err(NotUnderstood { id: entry.id, why }),
-    }
+    command::decode_header(bytes, level).map(drop).map_err(|why| NotUnderstood { id: entry.id, why })
 }
 
-/// Whether an entry changes users or roles.
-pub(crate) fn changes_users(entry: &Entry, level: FeatureLevel) -> bool {
-    let Payload::Command(bytes) = &entry.payload else { return false };
-    command::decode(bytes, level)
-        .is_ok_and(|(_, command)| matches!(command.without_caller(), Command::Users(_)))
+/// Decodes an entry, as a member that understands `level`.
+pub(crate) fn decode<M: StateMachine>(
+    entry: &Entry,
+    level: FeatureLevel,
+) -> Result<Decoded<M::Command>, NotUnderstood> {
+    let Payload::Command(bytes) = &entry.payload else { return Ok(None) };
+    command::decode::<M>(bytes, level).map(Some).map_err(|why| NotUnderstood { id: entry.id, why })
 }
 
 /// The members that a configuration removes, which follows the one `before`. (A joint one removes only learners.)
-pub(crate) fn removed_between(before: &Configuration, configuration: &Configuration) -> Vec<u64> {
-    before.members().filter(|&id| !configuration.is_member(id)).map(NodeId::as_u64).collect()
+pub(crate) fn removed_between(before: &Configuration, configuration: &Configuration) -> Vec<NodeId> {
+    before.members().filter(|&id| !configuration.is_member(id)).collect()
 }
 
 /// The result of an entry.
 #[derive(Clone, Debug)]
-pub(crate) struct Outcome {
+pub(crate) struct Outcome<O> {
     pub(crate) id: EntryId,
-    pub(crate) size_bytes: usize,
-    /// By how much the state has grown.
-    pub(crate) added_bytes: usize,
-    pub(crate) operations: OperationCounts,
+    pub(crate) entry_bytes: usize,
+    /// The size of the state before and after it.
+    pub(crate) state_bytes: (u64, u64),
     /// The hash of the state after it, if members compare their states there.
-    pub(crate) state_hash: Option<StateHash>,
+    pub(crate) state_hash: Option<u64>,
     /// The proposal that the entry came from.
     pub(crate) proposal: Option<ProposalId>,
-    /// The answer, if a client of this member waits for it.
-    pub(crate) applied: Option<Applied>,
+    /// The output, if a client of this member waits for it.
+    pub(crate) output: Option<O>,
     /// The members, or what is known of them, may have changed.
-    pub(crate) changes_roster: bool,
-    /// The state before a compaction, and the compact revision.
-    pub(crate) compacted: Option<(Snapshot, i64)>,
+    pub(crate) changes_cluster: bool,
 }
 
-impl Executable {
-    /// Parses an entry, as a member that understands `level`. `removed_by` returns the members that its configuration
-    /// removes, `is_awaited` whether a client of this member waits for a proposal.
-    pub(crate) fn parse(
-        entry: &Entry,
-        removed: impl FnOnce() -> Vec<u64>,
-        is_awaited: impl FnOnce(ProposalId) -> bool,
-        level: FeatureLevel,
-    ) -> Result<Executable, NotUnderstood> {
-        let body = match &entry.payload {
-            Payload::Empty => Body::Nothing,
-            Payload::Configuration(_) => Body::Configuration { removed: removed() },
-            Payload::Command(bytes) => {
-                let (proposal, command) =
-                    command::decode(bytes, level).map_err(|why| NotUnderstood { id: entry.id, why })?;
-                Body::Command { proposal, command, is_awaited: is_awaited(proposal) }
-            }
-        };
-        Ok(Executable { id: entry.id, time: entry.time, size_bytes: entry.size_bytes(), body })
-    }
-
-    /// Whether it touches more than `keys` keys.
-    pub(crate) fn is_heavy(&self, store: &Store, keys: usize) -> bool {
-        match &self.body {
-            Body::Nothing | Body::Configuration { .. } => false,
-            Body::Command { command, .. } => store.is_heavy(command, keys),
-        }
-    }
-
-    /// Executes it: a function of the state and the entry alone (behaviour M1).
-    pub(crate) fn execute(&self, store: &mut Store, compare_entries: u64) -> Outcome {
-        let (index, before_bytes) = (self.id.index.0, store.size_bytes());
-        let mut outcome = self.change(store);
-        outcome.added_bytes = store.size_bytes().saturating_sub(before_bytes) as usize;
-        outcome.operations = store.take_operations();
+impl<M: StateMachine> State<M> {
+    /// Applies the next entry. The new state is a function of the old one and the entry alone (paper §2).
+    pub(crate) fn apply(
+        &mut self,
+        committed: &Committed,
+        decoded: Decoded<M::Command>,
+        compare_entries: u64,
+        effects: &mut Effects,
+    ) -> Outcome<M::Output> {
+        let &Committed { ref entry, ref removed, is_awaited, is_replay } = committed;
+        let (id, index) = (entry.id, entry.id.index);
+        assert_eq!(index, self.applied_index.next(), "entries are applied in order");
+        self.applied_index = index;
+        let (proposal, body) = decoded.unzip();
+        let changes_cluster =
+            matches!(entry.payload, Payload::Configuration(_)) || matches!(body, Some(Body::Cluster(_)));
+        let before_bytes = self.machine.size_bytes();
+        let mut context = Context { index, time: entry.time, is_awaited, is_replay, effects };
+        let output = catch_unwind(AssertUnwindSafe(|| self.change(&mut context, body, removed)))
+            .unwrap_or_else(|panic| {
+                let text = panic
+                    .downcast_ref::<String>()
+                    .map(String::as_str)
+                    .or(panic.downcast_ref::<&str>().copied());
+                resume_unwind(Box::new(format!(
+                    "the state machine panicked at index {}: {}",
+                    index.0,
+                    text.unwrap_or("?")
+                )))
+            });
         // More often at the beginning: members may have begun with different states.
         let is_compared =
-            index.is_multiple_of(compare_entries) || index < compare_entries && index.is_power_of_two();
-        outcome.state_hash = is_compared.then(|| store.state_hash());
-        outcome
+            index.0.is_multiple_of(compare_entries) || index.0 < compare_entries && index.0.is_power_of_two();
+        Outcome {
+            id,
+            entry_bytes: entry.size_bytes(),
+            state_bytes: (before_bytes, self.machine.size_bytes()),
+            state_hash: (is_compared && !self.has_stored(index.next()))
+                .then(|| self.machine.state_hash())
+                .flatten(),
+            proposal,
+            output: output.filter(|_| is_awaited),
+            changes_cluster,
+        }
     }
 
-    fn change(&self, store: &mut Store) -> Outcome {
-        let index = self.id.index.0;
-        store.set_time(self.time.0);
-        let outcome = Outcome {
-            id: self.id,
-            size_bytes: self.size_bytes,
-            added_bytes: 0,
-            operations: OperationCounts::default(),
-            state_hash: None,
-            proposal: None,
-            applied: None,
-            changes_roster: false,
-            compacted: None,
+    fn change(
+        &mut self,
+        context: &mut Context<'_>,
+        body: Option<Body<M::Command>>,
+        removed: &[NodeId],
+    ) -> Option<M::Output> {
+        let is_new = !self.has_stored(context.index);
+        let event = match body {
+            Some(Body::Machine(command)) => return is_new.then(|| self.machine.apply(context, &command)),
+            Some(Body::Cluster(ClusterCommand::RaiseLevel(level))) => {
+                self.cluster.level = self.cluster.level.max(level);
+                ClusterEvent::NoOp
+            }
+            Some(Body::Cluster(ClusterCommand::Diverged(id))) => {
+                self.cluster.mark_diverged(id);
+                ClusterEvent::Diverged(id)
+            }
+            Some(Body::Cluster(ClusterCommand::Disagreement)) => {
+                self.cluster.disagrees = M::STOPS_ON_DISAGREEMENT;
+                ClusterEvent::Disagreement
+            }
+            None if removed.is_empty() => ClusterEvent::NoOp,
+            None => {
+                for &id in removed {
+                    self.cluster.remove(id);
+                }
+                ClusterEvent::Removed(removed)
+            }
         };
-        match &self.body {
-            Body::Nothing => {
-                store.apply_nothing(index);
-                outcome
-            }
-            Body::Configuration { removed } => {
-                store.apply_removal(index, removed);
-                Outcome { changes_roster: true, ..outcome }
-            }
-            Body::Command { proposal, command, is_awaited } => {
-                let compaction = match command.without_caller() {
-                    Command::Keys(KeyCommand::Compact { revision, .. }) => {
-                        Some((store.snapshot(), *revision))
-                    }
-                    _ => None,
-                };
-                let (applied, is_done) = if *is_awaited {
-                    let applied = store.apply_lazily(index, command);
-                    let is_done = applied.result.is_ok();
-                    (Some(applied), is_done)
-                } else {
-                    // The member that took the request makes the answer, which may be many times as large as the state.
-                    (None, store.apply_unheard(index, command).result.is_ok())
-                };
-                let compacted = compaction.filter(|_| is_done);
-                let changes_roster = matches!(command.without_caller(), Command::Cluster(_));
-                Outcome { proposal: Some(*proposal), applied, changes_roster, compacted, ..outcome }
-            }
+        if is_new {
+            self.machine.advance(context, event);
         }
+        None
+    }
+
+    /// Applies the next entry where it may take long.
+    pub(crate) fn apply_slowly(
+        &mut self,
+        committed: &Committed,
+        (level, compare_entries): (FeatureLevel, u64),
+        effects: &mut Effects,
+    ) -> Result<Outcome<M::Output>, ApplyError> {
+        let decoded = decode::<M>(&committed.entry, level)?;
+        if let Some((_, Body::Machine(command))) = &decoded
+            && !self.has_stored(committed.entry.id.index)
+        {
+            let id = committed.entry.id;
+            self.machine
+                .prefetch(command)
+                .map_err(|error| ApplyError::Prefetch { id, why: error.to_string() })?;
+        }
+        Ok(self.apply(committed, decoded, compare_entries, effects))
     }
 }
 
-/// Entries to be executed by a worker.
+/// Why a worker has not applied an entry.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum ApplyError {
+    /// The member must stop.
+    #[error(transparent)]
+    NotUnderstood(#[from] NotUnderstood),
+    /// [`StateMachine::prefetch`] failed; it is tried again.
+    #[error("the state machine cannot read what it needs for entry {id}: {why}")]
+    Prefetch {
+        /// The entry.
+        id: EntryId,
+        /// Its error.
+        why: String,
+    },
+}
+
+/// Entries to be applied by a worker.
 #[derive(Clone, Debug)]
-pub struct ApplyJob {
-    pub(crate) store: Box<Store>,
-    pub(crate) entries: Vec<Executable>,
+pub struct ApplyJob<M> {
+    pub(crate) state: Box<State<M>>,
+    pub(crate) entries: VecDeque<Committed>,
+    pub(crate) level: FeatureLevel,
     pub(crate) compare_entries: u64,
 }
 
 /// Their results.
 #[derive(Clone, Debug)]
-pub struct ApplyDone {
-    pub(crate) store: Box<Store>,
-    pub(crate) outcomes: Vec<Outcome>,
-    /// To be freed in the background.
-    pub(crate) garbage: Vec<Garbage>,
+pub struct ApplyDone<M: StateMachine> {
+    pub(crate) state: Box<State<M>>,
+    pub(crate) outcomes: Vec<Outcome<M::Output>>,
+    pub(crate) effects: Effects,
+    /// The entries that were not applied.
+    pub(crate) remaining: VecDeque<Committed>,
+    /// Why some entries were not applied.
+    pub error: Option<ApplyError>,
 }
 
-impl ApplyJob {
-    /// Executes the entries, one after the other.
+impl<M: StateMachine> ApplyJob<M> {
+    /// Applies the entries, one after the other.
     #[must_use]
-    pub fn run(self) -> ApplyDone {
-        let ApplyJob { mut store, entries, compare_entries } = self;
-        let mut outcomes = Vec::with_capacity(entries.len());
-        let mut garbage = Vec::new();
-        for entry in entries {
-            outcomes.push(entry.execute(&mut store, compare_entries));
-            garbage.extend(store.take_garbage());
+    pub fn run(self) -> ApplyDone<M> {
+        let ApplyJob { state, entries, level, compare_entries } = self;
+        let outcomes = Vec::with_capacity(entries.len());
+        let mut done =
+            ApplyDone { state, outcomes, effects: Effects::default(), remaining: entries, error: None };
+        while let Some(committed) = done.remaining.front() {
+            match done.state.apply_slowly(committed, (level, compare_entries), &mut done.effects) {
+                Ok(outcome) => done.outcomes.push(outcome),
+                Err(error) => return ApplyDone { error: Some(error), ..done },
+            }
+            done.remaining.pop_front();
         }
-        ApplyDone { store, outcomes, garbage }
+        done
     }
 }

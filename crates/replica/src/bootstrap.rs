@@ -36,6 +36,8 @@ pub enum Recognition {
     Disputed,
     /// The two were founded with different states.
     OtherInitialState,
+    /// The two run state machines with different names.
+    OtherStateMachine,
 }
 
 impl Introduction {

@@ -9,74 +9,72 @@
 //! members: there is no moment at which this member would listen to them. (docs/adr/0025-the-only-survivor.md)
 
 use tenure_disk::Disk;
-use tenure_raft::{Configuration, EntryId, NodeId, Payload, Snapshot, Term};
-use tenure_store::Store;
+use tenure_raft::{Configuration, Entry, EntryId, NodeId, Payload, Snapshot, Term};
 
-use crate::apply::{Executable, removed_between};
-use crate::recovery::{Recovery, recover, take_checkpoint};
-use crate::{CheckpointWorker, MemberInfo, RecoveryError, Start};
+use crate::apply::{Committed, removed_between};
+use crate::machine::{Effects, StateMachine};
+use crate::recovery::{Recovery, take_checkpoint};
+use crate::state::State;
+use crate::{MemberInfo, RecoveryError, Start};
 
 /// How far the term is raised. The lost members may come back and elect leaders among themselves; none of their entries
 /// may have the index and the term of a different entry here. So it is more than the elections of any outage.
 const TERM_JUMP: u64 = 1 << 16;
 
-/// A member that does not run, with all that it has.
-pub struct Survivor<D: Disk> {
-    checkpoints: CheckpointWorker<D>,
-    /// The state after the last entry of the log.
-    store: Store,
-    /// The place of that state in the log, and the members.
-    end: Snapshot,
-    /// The term of the configuration that follows.
-    next_term: Term,
-    id: NodeId,
-}
+impl<D: Disk> Recovery<D> {
+    /// The last entry of the log.
+    pub fn last(&self) -> EntryId {
+        self.restored.entries.last().map_or(self.restored.snapshot.last_included, |entry| entry.id)
+    }
 
-impl<D: Disk> Survivor<D> {
-    /// Reads the directories of a member, and applies its whole log.
-    pub fn open(start: &Start, log_disk: D, checkpoint_disk: D) -> Result<Survivor<D>, RecoveryError> {
-        let Recovery { state, checkpoints, .. } = recover(start, log_disk, checkpoint_disk)?;
-        let (mut store, restored) = (state.store, state.restored);
-        let mut end = restored.snapshot;
-        for entry in restored.entries {
-            let before = end.configuration.clone();
-            if let Payload::Configuration(configuration) = &entry.payload {
-                end.configuration = Configuration::clone(configuration);
-            }
-            let removed = || removed_between(&before, &end.configuration);
-            Executable::parse(&entry, removed, |_| false, start.options.feature_level)?
-                .execute(&mut store, u64::MAX);
-            (end.last_included, end.time) = (entry.id, entry.time);
-        }
+    /// The members at the end of the log.
+    pub fn members(&self) -> impl Iterator<Item = (NodeId, MemberInfo)> + '_ {
+        let configuration = self.configuration();
+        configuration.members().map(|id| (id, MemberInfo::of(configuration, id)))
+    }
+
+    fn configuration(&self) -> &Configuration {
+        let in_log = self.restored.entries.iter().rev().find_map(|entry| match &entry.payload {
+            Payload::Configuration(configuration) => Some(&**configuration),
+            Payload::Empty | Payload::Command(_) => None,
+        });
+        in_log.unwrap_or(&self.restored.snapshot.configuration)
+    }
+
+    /// Applies the whole log to `state`, and removes all other members. Durable when it returns; the member is then recovered
+    /// again, and started.
+    pub fn force_new_cluster<M: StateMachine>(
+        mut self,
+        start: &Start,
+        mut state: State<M>,
+    ) -> Result<State<M>, RecoveryError> {
         let id = start.identity.member_id;
-        if !end.configuration.is_member(id) {
+        if !self.configuration().is_member(id) {
             return Err(RecoveryError::NotAMember);
         }
-        let next_term = Term(restored.hard_state.current_term.0 + TERM_JUMP);
-        Ok(Survivor { checkpoints, store, end, next_term, id })
-    }
-
-    /// The last entry of its log.
-    pub fn last(&self) -> EntryId {
-        self.end.last_included
-    }
-
-    /// The other members.
-    pub fn others(&self) -> impl Iterator<Item = (NodeId, MemberInfo)> + '_ {
-        let configuration = &self.end.configuration;
-        let others = configuration.members().filter(|&id| id != self.id);
-        others.map(|id| (id, MemberInfo::of(configuration, id)))
-    }
-
-    /// Removes the other members. Durable when it returns; the member can be started then.
-    pub fn go_on_alone(self) -> Result<(), RecoveryError> {
-        let Survivor { mut checkpoints, mut store, end, next_term, id } = self;
-        let mut context = end.configuration.context.clone();
+        let mut context = self.configuration().context.clone();
         context.retain(|&member, _| member == id);
         let configuration = Configuration { context, ..Configuration::of_voters([id]) };
-        let last_included = EntryId::new(end.last_included.index.next(), next_term);
-        store.apply_removal(last_included.index.0, &removed_between(&end.configuration, &configuration));
-        let snapshot = Snapshot { last_included, time: end.time, configuration };
-        take_checkpoint(&mut checkpoints, snapshot, &store)
+        let term = Term(self.restored.hard_state.current_term.0 + TERM_JUMP);
+        let last_included = EntryId::new(self.last().index.next(), term);
+        let time = self.restored.entries.last().map_or(self.restored.snapshot.time, |entry| entry.time);
+        let alone =
+            Entry { id: last_included, time, payload: Payload::Configuration(configuration.clone().into()) };
+        let mut before = self.restored.snapshot.configuration;
+        for entry in self.restored.entries.into_iter().chain([alone]) {
+            let mut removed = Vec::new();
+            if let Payload::Configuration(next) = &entry.payload {
+                removed = removed_between(&before, next);
+                before = Configuration::clone(next);
+            }
+            let committed = Committed { entry, removed, is_awaited: false, is_replay: true };
+            state.apply_slowly(
+                &committed,
+                (start.feature_level::<M>(), u64::MAX),
+                &mut Effects::default(),
+            )?;
+        }
+        state.cluster.disagrees = false;
+        take_checkpoint(&mut self.checkpoints, Snapshot { last_included, time, configuration }, state)
     }
 }

@@ -5,17 +5,17 @@
 //! know whether they run on threads or in simulated time.
 
 use tenure_raft::{Event, NodeId};
-use tenure_store::Garbage;
 
 use crate::apply::ApplyJob;
 use crate::checkpoint::job::CheckpointJob;
 use crate::log::job::LogJob;
+use crate::machine::{Garbage, Notice, StateMachine};
 use crate::message::PeerMessage;
 use crate::request::{Reply, RequestId};
 
 /// Something to do.
 #[derive(Clone, Debug)]
-pub enum Job {
+pub enum Job<M: StateMachine> {
     /// Send a message. It may be lost; it must not block.
     Send {
         /// The receiving member.
@@ -26,9 +26,9 @@ pub enum Job {
     /// For the worker of the log.
     Log(LogJob),
     /// For the worker of the checkpoints.
-    Checkpoint(CheckpointJob),
+    Checkpoint(CheckpointJob<M>),
     /// For the worker that executes long commands. There is one such job at a time.
-    Apply(ApplyJob),
+    Apply(ApplyJob<M>),
     /// To be freed in the background: it takes a while.
     Discard(Garbage),
     /// A request is answered.
@@ -36,18 +36,10 @@ pub enum Job {
         /// The request.
         request: RequestId,
         /// The answer.
-        reply: Reply,
+        reply: Reply<M::Output>,
     },
     /// Something happened that logs and metrics may show.
     Event(Event),
-    /// The history was compacted. Watches may still need what was removed. And etcd computes a hash of what a compaction
-    /// finds. That takes long and is not part of the state; it can be computed from this.
-    Compacted {
-        /// The state before.
-        before: tenure_store::Snapshot,
-        /// The compact revision.
-        revision: i64,
-        /// The entry was in the log when this member started, which may have executed it before.
-        is_recovered: bool,
-    },
+    /// A value that the state machine has passed to [`Context::notify`](crate::Context::notify).
+    Notice(Notice),
 }

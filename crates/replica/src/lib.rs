@@ -1,14 +1,14 @@
-//! One member of a Tenure cluster: Raft, the log and the store combined, without I/O and without waiting.
+//! One member of a replicated state machine, without I/O: Raft, a write-ahead log, checkpoints and request forwarding.
 //!
-//! A [`Replica`] decides what to do and returns it as [`Job`]s: send this, write that, take a checkpoint,
-//! answer this request. The caller does them, on threads or in simulated time, and reports back. The server
-//! and the simulator run the same code.
+//! Most programs use `tenure-runtime`, which runs a [`Replica`] on threads, sockets and a disk, and `tenure-testkit`, which
+//! runs it in simulated time. This crate is for those who bring their own I/O.
 //!
-//! It tracks what neither Raft nor the store know: which client waits for which entry, what is known of a
-//! write whose leader was lost, when a read may be served, when a checkpoint is due, which part of the log it
-//! replaces, and which member a data directory belongs to.
+//! A replica decides what to do and returns it as [`Job`]s: send this, write that, take a checkpoint, respond to this
+//! request. The caller does them and reports back. It tracks what neither Raft nor the [`StateMachine`] know: which client
+//! waits for which entry, what is known of a proposal whose leader was lost, when a read may be served, when a checkpoint is
+//! due, and which member a data directory belongs to.
 //!
-//! What this crate does not know: sockets, threads, clocks, protobuf, gRPC, etcd's errors.
+//! What this crate does not know: sockets, threads, clocks, wire formats, what a command means.
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
@@ -22,28 +22,34 @@ mod force_new_cluster;
 mod job;
 mod lane;
 mod log;
+mod machine;
 mod membership;
 mod message;
 mod options;
 mod pending_reads;
 mod proposal;
 mod recovery;
-mod renewals;
 mod replica;
 mod request;
+mod state;
+#[cfg(test)]
+mod test_machine;
 
-pub use apply::{ApplyDone, ApplyJob, NotUnderstood};
-pub use checkpoint::job::{CheckpointDone, CheckpointJob};
-pub use checkpoint::worker::{CheckpointFault, CheckpointWorker};
+pub use apply::{ApplyDone, ApplyError, ApplyJob, NotUnderstood};
+pub use checkpoint::fault::CheckpointFault;
+pub use checkpoint::job::{CheckpointDone, CheckpointJob, CheckpointOutcome};
+pub use checkpoint::worker::CheckpointWorker;
 pub use data_dir::bootstrap_record::BootstrapRecord;
 pub use data_dir::identity::{Identity, IdentityError};
 pub use feature_level::FeatureLevel;
-pub use force_new_cluster::Survivor;
 pub use job::Job;
 pub use lane::{Lane, LaneBounds};
 pub use log::job::{LogDone, LogJob};
 pub use log::record;
 pub use log::worker::{Begun, LogWorker};
+pub use machine::{ClusterEvent, Codec, Context, Garbage, Notice, StateMachine};
+#[cfg(feature = "serde")]
+pub use machine::{load_with_serde, save_with_serde};
 pub use membership::changes::{ChangeAnswer, ChangeRefusal, MemberChange};
 pub use membership::info::MemberInfo;
 pub use message::{
@@ -52,6 +58,7 @@ pub use message::{
 };
 pub use options::Options;
 pub use proposal::command::{CommandError, ProposalId, command_bytes};
-pub use recovery::{RecoveryError, Start, Started, begin_with, prepare_log, start};
+pub use recovery::{Recovery, RecoveryError, Start, Started, begin_with, prepare_log, recover, start};
 pub use replica::{Halt, Lag, Loss, Replica, ReplicaStatus};
-pub use request::{ChangeFailure, Changed, Failure, KeptAlive, ReadPoint, Reply, RequestId, Written};
+pub use request::{ChangeFailure, Changed, Failure, Reply, RequestId};
+pub use state::State;

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use tenure_raft::{Envelope, Index, Message, NodeId, Term};
-use tenure_store::{Caller, StateHash};
 
 use crate::membership::changes::{ChangeAnswer, MemberChange};
 use crate::request::RequestId;
@@ -38,7 +37,7 @@ pub enum PeerMessage {
         /// The index of the entry.
         index: u64,
         /// The hash of the state.
-        hash: StateHash,
+        hash: u64,
     },
 }
 
@@ -134,8 +133,8 @@ pub struct ChangeMembers {
     pub change: MemberChange,
     /// Make the change even if the reachable members would not be a quorum afterwards.
     pub force: bool,
-    /// The user that has requested it, if the client named one.
-    pub caller: Option<Caller>,
+    /// For [`StateMachine::may_change_members`](crate::StateMachine::may_change_members). Not empty.
+    pub caller: Option<Bytes>,
 }
 
 /// The answer to a [`ChangeMembers`].

@@ -7,7 +7,7 @@ use crate::FeatureLevel;
 pub struct Options {
     /// The settings of Raft.
     pub raft: tenure_raft::Options,
-    /// What this member understands. Lower values are for tests that need an older version.
+    /// A limit on the feature level of the state machine. Members of a new version with the old level can still be downgraded.
     pub feature_level: FeatureLevel,
     /// How long a new founder waits for the other founders before it takes part in Raft. It learns of them by
     /// [`Replica::on_handshake`](crate::Replica::on_handshake). With 0 it does not wait.
@@ -33,8 +33,6 @@ pub struct Options {
     pub max_requests: usize,
     /// The most bytes of forwarded writes in one message (one write may be larger).
     pub max_forward_bytes: usize,
-    /// A command that touches more keys than this is executed by a worker.
-    pub max_inline_keys: usize,
     /// The most bytes of entries in one write to the log (one entry may be larger).
     pub max_write_bytes: usize,
     /// A checkpoint is taken after this many entries…
@@ -53,7 +51,7 @@ pub struct Options {
     /// How often a member that is short of room checks its disk again and tells the others.
     pub room_retry_us: u64,
     /// When the state takes more than this, the member counts as one without room: clients' puts are refused once such
-    /// members are too many. The leader's value is also enforced when entries are applied. Not 0; none for no limit.
+    /// members are too many. Not 0; none for no limit.
     pub quota_bytes: Option<u64>,
     /// How often a leader tells all members up to where each of them has the log.
     pub acknowledged_us: u64,
@@ -94,12 +92,12 @@ impl Options {
 }
 
 impl Default for Options {
-    /// etcd's values where it has them: 7 s (5 s and two election timeouts), a checkpoint every 10,000
+    /// Requests time out after 7 s. A checkpoint every 10,000
     /// entries, 5,000 entries kept. The log of a follower that needs it may grow to 1 GiB.
     fn default() -> Options {
         Options {
             raft: tenure_raft::Options::default(),
-            feature_level: FeatureLevel::NEWEST,
+            feature_level: FeatureLevel::MAX,
             bootstrap_timeout_us: 0,
             bootstrap_listen_us: 250_000,
             request_timeout_us: 7_000_000,
@@ -110,7 +108,6 @@ impl Default for Options {
             max_learners: 1,
             max_requests: 1 << 16,
             max_forward_bytes: 1 << 20,
-            max_inline_keys: 256,
             max_write_bytes: 8 << 20,
             checkpoint_entries: 10_000,
             checkpoint_bytes: 64 << 20,

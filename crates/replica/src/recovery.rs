@@ -10,18 +10,21 @@
 use std::collections::BTreeSet;
 
 use tenure_disk::Disk;
-use tenure_raft::{Configuration, EntryId, HardState, Index, NodeId, Restored, Snapshot, Term, Time};
-use tenure_store::Store;
+use tenure_raft::{Configuration, Entry, EntryId, HardState, Index, NodeId, Restored, Snapshot, Term, Time};
 use tenure_wal::{Position, Recovered, Wal, WalError};
 
-use crate::apply::{self, NotUnderstood};
+use crate::apply::{self, ApplyError, NotUnderstood};
+use crate::checkpoint::fault::CheckpointFault;
 use crate::checkpoint::job::{CheckpointDone, CheckpointJob};
-use crate::checkpoint::worker::{CheckpointFault, CheckpointWorker};
+use crate::checkpoint::worker::CheckpointWorker;
 use crate::log::record::{entry_id, from_record, position};
 use crate::log::size::LogSize;
 use crate::log::worker::LogWorker;
+use crate::machine::StateMachine;
+use crate::proposal::command::Body;
 use crate::replica::RecoveredState;
-use crate::{Identity, Options, Replica};
+use crate::state::State;
+use crate::{FeatureLevel, Identity, Options, Replica};
 
 /// Why a member cannot start from its data.
 #[derive(Debug, thiserror::Error)]
@@ -44,6 +47,9 @@ pub enum RecoveryError {
     /// A newer version has written it.
     #[error(transparent)]
     NotUnderstood(#[from] NotUnderstood),
+    /// The log cannot be applied to its end.
+    #[error(transparent)]
+    Apply(#[from] ApplyError),
     /// Each part is intact, but they do not belong together.
     #[error("the parts of the data directory do not fit together: {0}")]
     Mismatch(String),
@@ -71,6 +77,7 @@ impl RecoveryError {
             | Self::Checkpoint(_)
             | Self::LogMissing { .. }
             | Self::NotUnderstood(_)
+            | Self::Apply(_)
             | Self::Mismatch(_)
             | Self::NoRoom { .. }
             | Self::NotAMember => None,
@@ -97,15 +104,27 @@ pub struct Start {
 }
 
 /// A member that is ready to run, with the workers for its jobs.
-pub struct Started<D: Disk> {
+pub struct Started<M: StateMachine, D: Disk> {
     /// The member.
-    pub replica: Replica,
+    pub replica: Replica<M>,
     /// Does [`Job::Log`](crate::Job::Log).
     pub log: LogWorker<D>,
     /// Does [`Job::Checkpoint`](crate::Job::Checkpoint).
     pub checkpoints: CheckpointWorker<D>,
     /// Bytes of an unfinished write that were removed from the log's end, to be reported.
     pub torn_tail: Option<tenure_wal::TornTail>,
+    /// The entries after the checkpoint.
+    unapplied: Vec<Entry>,
+}
+
+impl<M: StateMachine, D: Disk> Started<M, D> {
+    /// The commands in the log after the checkpoint. They are applied when they are known to be committed.
+    pub fn unapplied_commands(&self) -> impl Iterator<Item = M::Command> {
+        self.unapplied.iter().filter_map(|entry| match apply::decode::<M>(entry, FeatureLevel::MAX) {
+            Ok(Some((_, Body::Machine(command)))) => Some(command),
+            _ => None,
+        })
+    }
 }
 
 /// To be called before [`identity::claim`](crate::data_dir::identity::claim). It creates the log of a new directory before its
@@ -140,66 +159,99 @@ pub fn prepare_log<D: Disk>(
     }
 }
 
-/// Gives a new member a state to begin with, as if entries had made it. To be called before the first start, on every member of
-/// the new cluster, with the same state and configuration.
-pub fn begin_with<D: Disk>(
+/// Gives a new member a state to begin with, as the result of entry 1. To be called before the first start, on every member of the
+/// new cluster, with the same state and configuration.
+pub fn begin_with<M: StateMachine, D: Disk>(
     checkpoint_disk: D,
-    store: &Store,
+    machine: M,
     configuration: Configuration,
 ) -> Result<(), RecoveryError> {
-    let (mut checkpoints, newest) = CheckpointWorker::open(checkpoint_disk, 0)?;
+    let mut state = State::new(machine, Index(1));
+    let (mut checkpoints, newest) = CheckpointWorker::open(checkpoint_disk, 0, &mut state)?;
     if newest.is_some() {
         return Err(RecoveryError::Mismatch("the member has a state already".to_owned()));
     }
-    let last_included = EntryId { index: Index(store.applied_index()), term: Term(1) };
+    let last_included = EntryId { index: Index(1), term: Term(1) };
     let snapshot = Snapshot { last_included, configuration, ..Snapshot::default() };
-    take_checkpoint(&mut checkpoints, snapshot, store)
+    take_checkpoint(&mut checkpoints, snapshot, state).map(drop)
 }
 
 /// Makes a state durable as a checkpoint, before the member runs.
-pub(crate) fn take_checkpoint<D: Disk>(
+pub(crate) fn take_checkpoint<M: StateMachine, D: Disk>(
     checkpoints: &mut CheckpointWorker<D>,
     snapshot: Snapshot,
-    store: &Store,
-) -> Result<(), RecoveryError> {
-    let state = Box::new(store.snapshot());
-    let done = checkpoints.run(CheckpointJob::Take { snapshot, state, sent: Vec::new() })?;
-    if let CheckpointDone::NotTaken { why, .. } = done { Err(RecoveryError::NoRoom { why }) } else { Ok(()) }
+    state: State<M>,
+) -> Result<State<M>, RecoveryError> {
+    let state = Box::new(state);
+    let outcome = checkpoints.run(CheckpointJob::Take { snapshot, state, sent: Vec::new() })?;
+    match outcome.done {
+        CheckpointDone::NotTaken { why, .. } => Err(RecoveryError::NoRoom { why }),
+        _ => Ok(*outcome.state.expect("a state that is no fork comes back")),
+    }
 }
 
-/// Recovers a member from its two directories.
-pub fn start<D: Disk>(
+/// Recovers a member from its two directories. `machine` is in its initial state, or in the one that it has stored itself.
+pub fn start<M: StateMachine, D: Disk>(
     start: Start,
+    machine: M,
     log_disk: D,
     checkpoint_disk: D,
     now: Time,
-) -> Result<Started<D>, RecoveryError> {
-    let Recovery { state, wal, checkpoints, torn_tail } = recover(&start, log_disk, checkpoint_disk)?;
-    let Start { identity, contacts, options, seed, .. } = start;
-    let replica = Replica::new(identity, options, seed, state, contacts, now);
-    Ok(Started { replica, log: LogWorker::new(wal), checkpoints, torn_tail })
+) -> Result<Started<M, D>, RecoveryError> {
+    let mut state = State::new(machine, Index(0));
+    let recovery = recover(&start, &mut state, log_disk, checkpoint_disk)?;
+    Ok(recovery.start(start, state, now))
 }
 
 /// What the two directories of a member contain.
-pub(crate) struct Recovery<D: Disk> {
-    pub(crate) state: RecoveredState,
-    pub(crate) wal: Wal<D>,
+pub struct Recovery<D: Disk> {
+    pub(crate) restored: Restored,
+    log_size: LogSize,
+    wal: Wal<D>,
     pub(crate) checkpoints: CheckpointWorker<D>,
-    pub(crate) torn_tail: Option<tenure_wal::TornTail>,
+    torn_tail: Option<tenure_wal::TornTail>,
 }
 
-/// Reads them, and finishes what a crash has interrupted.
-pub(crate) fn recover<D: Disk>(
+impl<D: Disk> Recovery<D> {
+    /// The second half of [`start`], with the state that [`recover`] has loaded.
+    pub fn start<M: StateMachine>(self, start: Start, state: State<M>, now: Time) -> Started<M, D> {
+        let Recovery { restored, log_size, wal, checkpoints, torn_tail } = self;
+        let level = start.feature_level::<M>();
+        let Start { identity, contacts, mut options, seed, .. } = start;
+        options.feature_level = level;
+        let unapplied = restored.entries.clone();
+        let replica = Replica::new(
+            identity,
+            options,
+            seed,
+            RecoveredState { restored, log_size, state },
+            contacts,
+            now,
+        );
+        Started { replica, log: LogWorker::new(wal), checkpoints, torn_tail, unapplied }
+    }
+}
+
+impl Start {
+    /// What the member understands.
+    pub(crate) fn feature_level<M: StateMachine>(&self) -> FeatureLevel {
+        self.options.feature_level.min(FeatureLevel(M::FEATURE_LEVEL))
+    }
+}
+
+/// The first half of [`start`]: reads the directories, finishes what a crash has interrupted, and loads the newest checkpoint into
+/// `state`. If the disk is full, it can be repeated with the same state.
+pub fn recover<M: StateMachine, D: Disk>(
     start: &Start,
+    state: &mut State<M>,
     log_disk: D,
     checkpoint_disk: D,
 ) -> Result<Recovery<D>, RecoveryError> {
     let Start { first_configuration, options, log_options, .. } = start;
-    let (checkpoints, newest) = CheckpointWorker::open(checkpoint_disk, options.max_dead_checkpoint_bytes)?;
-    let (snapshot, store) = newest.unwrap_or_else(|| {
-        let nothing = Snapshot { configuration: first_configuration.clone(), ..Snapshot::default() };
-        (nothing, Store::new())
-    });
+    let (checkpoints, newest) =
+        CheckpointWorker::open(checkpoint_disk, options.max_dead_checkpoint_bytes, state)?;
+    let snapshot = newest
+        .unwrap_or_else(|| Snapshot { configuration: first_configuration.clone(), ..Snapshot::default() });
     let last_included = snapshot.last_included;
     // Entries in the checkpoint are kept for followers: they may be far more than what is to be applied again.
     let (mut wal, recovered) = Wal::open_behind(log_disk, *log_options, last_included.index.0)?;
@@ -218,7 +270,7 @@ pub(crate) fn recover<D: Disk>(
             let index = record.index;
             let entry = from_record(record)
                 .map_err(|error| RecoveryError::Mismatch(format!("entry {index} of the log: {error}")))?;
-            apply::check_understood(&entry, options.feature_level)?;
+            apply::check_understood(&entry, start.feature_level::<M>())?;
             entries.push(entry);
         }
     } else if log_start.index > last_included.index {
@@ -237,9 +289,16 @@ pub(crate) fn recover<D: Disk>(
     }
     let mut log_size = LogSize::new(log_start.index.0, options.log_mark_bytes());
     wal.runs(last_included.index.0).for_each(|run| log_size.add(run.last_index, run.bytes));
+    let last_index = entries.last().map_or(last_included, |entry| entry.id).index;
+    if state.has_stored(last_index.next()) {
+        return Err(RecoveryError::Mismatch(format!(
+            "the state machine has applied more than the {} entries of the log. If the data directory was emptied, empty the \
+             state machine's storage too",
+            last_index.0
+        )));
+    }
     let restored = Restored { hard_state, snapshot, log_start, unread, entries };
-    let state = RecoveredState { restored, log_size, store };
-    Ok(Recovery { state, wal, checkpoints, torn_tail: recovered.torn_tail })
+    Ok(Recovery { restored, log_size, wal, checkpoints, torn_tail: recovered.torn_tail })
 }
 
 /// The first entry of each term in the part of the log that the checkpoint includes.

@@ -11,186 +11,181 @@ mod checkpoints;
 mod consistency_check;
 mod disk_space;
 mod halt;
-mod leases;
 mod levels;
 mod members;
 mod proposals;
 mod start;
 mod status;
+mod timers;
 
 use std::collections::{BTreeSet, VecDeque};
+use std::marker::PhantomData;
 
 use tenure_raft::{
-    ChangeError, Configuration, Effect, EntryId, Event, Index, Node, NodeId, ProposeError, Restored,
-    RoleKind, Snapshot, Time, TransferError,
+    ChangeError, ClusterTime, Configuration, Effect, EntryId, Event, Index, Node, NodeId, Restored, RoleKind,
+    Snapshot, Term, Time, TransferError,
 };
-use tenure_store::{Command, Store};
 
 use self::acknowledged::Acknowledgements;
 pub use self::acknowledged::Loss;
+use self::applying::ApplyQueue;
 use self::checkpoints::Loads;
 use self::consistency_check::ConsistencyCheck;
 pub use self::halt::Halt;
-use self::leases::LeaseKeeping;
 use self::members::Publication;
 use self::start::StartState;
 pub use self::status::{Lag, ReplicaStatus};
+use self::timers::Timers;
 
-use crate::apply::changes_users;
 use crate::bootstrap::Bootstrap;
-use crate::checkpoint::job::{CheckpointDone, CheckpointJob};
+use crate::checkpoint::job::CheckpointJob;
 use crate::checkpoint::schedule::CheckpointSchedule;
 use crate::disk_space::DiskSpace;
 use crate::job::Job;
 use crate::log::job::{LogDone, LogJob};
 use crate::log::queue::LogQueue;
 use crate::log::size::LogSize;
+use crate::machine::StateMachine;
+use crate::membership::cluster_state::ClusterCommand;
 use crate::membership::requests::ChangeRequests;
 use crate::message::PeerMessage;
 use crate::pending_reads::PendingReads;
 use crate::proposal::command::{self, ProposalId};
 use crate::proposal::forward_dedup::ForwardDedup;
 use crate::proposal::pending::PendingProposals;
-use crate::renewals::Renewals;
-use crate::request::{Failure, ReadPoint, Reply, RequestId, Written};
+use crate::request::{Failure, Reply, RequestId};
+use crate::state::{Slot, State};
 use crate::{Identity, Options};
 
 /// One member of a cluster.
 #[derive(Clone, Debug)]
-pub struct Replica {
+pub struct Replica<M: StateMachine> {
     identity: Identity,
     options: Options,
     node: Node,
-    store: Store,
+    slot: Slot<M>,
     writes: PendingProposals,
     reads: PendingReads,
     forwards: ForwardDedup,
     change_requests: ChangeRequests,
-    renewals: Renewals,
-    lease_keeping: LeaseKeeping,
+    timers: Timers,
     /// The index of the last entry with which this leader raised the feature level.
     raised_at: Index,
-    /// The last entry with which it set the quota.
-    quota_set_by: EntryId,
-    /// The operations on keys that were applied since the start.
-    operations: tenure_store::OperationCounts,
+    /// The last term in which it proposed the [`StateMachine::leader_command`].
+    leader_command_in: Term,
     log: LogQueue,
     checkpoint: CheckpointSchedule,
     log_size: LogSize,
     /// More of the log is kept than usual, because a follower needs it.
     is_log_held: bool,
-    loads: Loads,
-    install: Option<Install>,
+    loads: Loads<M>,
+    install: Option<Install<M>>,
     room: DiskSpace,
     acknowledgements: Acknowledgements,
     comparison: ConsistencyCheck,
-    /// A worker executes entries on a fork of the state.
-    is_applying: bool,
-    /// The tombstones that the fork must drop too: those up to this revision.
-    buried_through: i64,
+    applying: ApplyQueue,
+    /// See [`StateMachine::forget_changes`]. A fork that comes back from the worker must forget them too.
+    forgotten_through: u64,
     publication: Publication,
     /// The members that a joining server was told of.
     contacts: BTreeSet<NodeId>,
     start: StartState,
-    /// At the start, the log contained no change of users that the state did not have.
-    has_all_users: bool,
     membership_version: u64,
     next_request: u64,
     now: Time,
     halt: Option<Halt>,
-    jobs: VecDeque<Job>,
+    jobs: VecDeque<Job<M>>,
+    /// Makes the derived `Clone` and `Debug` require the same of the outputs in `jobs`.
+    outputs: PhantomData<M::Output>,
 }
 
 /// What a member had on its disks.
-pub(crate) struct RecoveredState {
+pub(crate) struct RecoveredState<M> {
     /// What consensus continues from.
     pub(crate) restored: Restored,
     /// How many bytes the log takes.
     pub(crate) log_size: LogSize,
     /// The state in the newest checkpoint.
-    pub(crate) store: Store,
+    pub(crate) state: State<M>,
 }
 
 /// A snapshot that is replacing the state and the log.
 #[derive(Clone, Debug)]
-enum Install {
+enum Install<M> {
+    /// It has arrived, and waits for the state machine.
+    Received { snapshot: Snapshot },
     /// The state is ready; pending writes to the log must finish before the log is reset.
-    WaitsForLog { snapshot: Snapshot, store: Box<Store> },
+    WaitsForLog { snapshot: Snapshot, state: Box<State<M>> },
     /// The log is being reset.
-    ResetsLog { snapshot: Snapshot, store: Box<Store> },
+    ResetsLog { snapshot: Snapshot, state: Box<State<M>> },
     /// The checkpoint worker is checking it.
     Checking { snapshot: Snapshot },
 }
 
-impl Replica {
+impl<M: StateMachine> Replica<M> {
     /// A member with recovered state. See [`start`](crate::start).
     pub(crate) fn new(
         identity: Identity,
         options: Options,
         seed: u64,
-        recovered: RecoveredState,
+        recovered: RecoveredState<M>,
         contacts: BTreeSet<NodeId>,
         now: Time,
-    ) -> Replica {
-        let RecoveredState { restored, log_size, store } = recovered;
+    ) -> Self {
+        let RecoveredState { restored, log_size, state } = recovered;
         assert_eq!(
-            store.applied_index(),
-            restored.snapshot.last_included.index.0,
+            state.applied_index, restored.snapshot.last_included.index,
             "the state is the one that the snapshot stands for"
         );
-        let checkpoint = CheckpointSchedule::covered(&store);
+        let checkpoint = CheckpointSchedule::covered(state.applied_index, state.machine.size_bytes());
         let start =
             StartState::new(&restored, Bootstrap::begin(identity.member_id, &restored, seed, &options, now));
-        let has_all_users = !restored.snapshot.configuration.is_empty()
-            && !restored.entries.iter().any(|entry| changes_users(entry, options.feature_level));
         let node = Node::new(identity.member_id, options.raft.clone(), seed, restored, now);
         let mut replica = Replica {
             writes: PendingProposals::new(identity.member_id, identity.boot),
             identity,
             options,
             node,
-            store,
+            slot: Slot::Present(state),
             reads: PendingReads::default(),
             forwards: ForwardDedup::default(),
             change_requests: ChangeRequests::default(),
-            renewals: Renewals::default(),
-            lease_keeping: LeaseKeeping::default(),
+            timers: Timers::default(),
             raised_at: Index(0),
-            quota_set_by: EntryId::ZERO,
-            operations: tenure_store::OperationCounts::default(),
+            leader_command_in: Term(0),
             log: LogQueue::default(),
             checkpoint,
             log_size,
             is_log_held: false,
-            loads: Loads::default(),
+            loads: Loads::new(),
             install: None,
             room: DiskSpace::default(),
             acknowledgements: Acknowledgements::default(),
             comparison: ConsistencyCheck::default(),
-            is_applying: false,
-            buried_through: 0,
+            applying: ApplyQueue::default(),
+            forgotten_through: 0,
             publication: Publication::default(),
             contacts,
             start,
-            has_all_users,
             membership_version: 0,
             next_request: 1,
             now,
             halt: None,
             jobs: VecDeque::new(),
+            outputs: PhantomData,
         };
-        replica.check_table_of_cluster();
+        replica.check_cluster_state();
         replica
     }
 
     // ---- Clients ------------------------------------------------------------------------------------
 
-    /// Takes a write that has passed [`tenure_store::check`]. Always answered by a [`Job::Reply`].
-    pub fn write(&mut self, now: Time, command: &Command) -> RequestId {
+    /// Proposes a command, through the leader if that is another member. Always followed by a [`Job::Reply`].
+    pub fn propose(&mut self, now: Time, command: &M::Command) -> RequestId {
         self.observe(now);
         let request = self.next_request();
         if let Err(failure) = self.take_write(request, command) {
-            self.end_write(request, Err(failure));
+            self.reply(request, Reply::Write(Err(failure)));
         }
         request
     }
@@ -205,12 +200,6 @@ impl Replica {
             self.reads.insert(self.now.after(self.options.request_timeout_us), request);
         }
         request
-    }
-
-    /// The state as this member has applied it, which may be stale: for serializable reads, backups and watches. None
-    /// until it [has caught up](Self::has_caught_up).
-    pub fn state(&self) -> Option<tenure_store::Snapshot> {
-        self.has_caught_up().then(|| self.store.snapshot())
     }
 
     /// Transfers leadership to `target`, or to the voter with the longest log if none is named.
@@ -321,7 +310,7 @@ impl Replica {
             self.node.on_time(self.now);
         }
         for (request, failure) in self.writes.expire(self.now, self.node.leader_id().is_some()) {
-            self.end_write(request, Err(failure));
+            self.reply(request, Reply::Write(Err(failure)));
         }
         for request in self.reads.expire(self.now, self.options.read_retry_us) {
             // A change that began with this read times out at the same time, and is answered below.
@@ -358,8 +347,8 @@ impl Replica {
             self.change_requests.next_deadline(self.node.leader_id().is_some(), forward_repeat_us),
             self.room.next_deadline(&self.options),
             self.next_telling(),
-            self.renewals.next_deadline(),
-            self.next_lease_deadline(),
+            self.next_timer_deadline(),
+            self.next_apply_deadline(),
         ];
         deadlines.into_iter().min().unwrap_or(Time::NEVER)
     }
@@ -379,70 +368,26 @@ impl Replica {
             LogDone::GaveUpSpares => self.room.on_gave_up(),
             LogDone::Room { is_lacking } => self.room.on_log_room(is_lacking),
             LogDone::Reset { start } => {
-                let Some(Install::ResetsLog { snapshot, store }) = self.install.take() else {
+                let Some(Install::ResetsLog { snapshot, state }) = self.install.take() else {
                     panic!("the log is reset for a snapshot only");
                 };
                 assert_eq!(snapshot.last_included, start, "the log is reset to the snapshot");
-                self.finish_install(&snapshot, *store);
+                self.finish_install(&snapshot, *state);
             }
-        }
-    }
-
-    /// The checkpoint worker has done a job.
-    pub fn on_checkpoint_done(&mut self, now: Time, done: CheckpointDone) {
-        self.observe(now);
-        match done {
-            CheckpointDone::Taken { snapshot, base_revision, .. } => {
-                self.checkpoint.finish();
-                self.room.on_reserve_used();
-                self.forget_compacted_tombstones(base_revision);
-                let covered = snapshot.last_included.index.0;
-                self.node.on_snapshot_taken(self.now, snapshot);
-                self.compact_log(covered);
-            }
-            CheckpointDone::NotTaken { .. } => {
-                self.checkpoint.fail(self.now, &self.options);
-                self.room.on_reserve_used();
-            }
-            CheckpointDone::Loaded { to, snapshot, chunk } => {
-                self.jobs.extend(self.loads.end(to).map(Job::Checkpoint));
-                self.node.on_snapshot_chunk_loaded(self.now, to, snapshot, chunk);
-            }
-            CheckpointDone::Unavailable { to, last_included, unreadable } => {
-                self.jobs.extend(self.loads.end(to).map(Job::Checkpoint));
-                if unreadable.is_some() {
-                    self.checkpoint.ask();
-                }
-                self.node.on_snapshot_unavailable(self.now, to, last_included);
-            }
-            CheckpointDone::Stored { last_included } => {
-                self.node.on_snapshot_chunk_stored(self.now, last_included);
-            }
-            CheckpointDone::Installed { last_included, store } => {
-                let Some(Install::Checking { snapshot }) = self.install.take() else {
-                    panic!("a checkpoint is installed when Raft asks for it only");
-                };
-                assert_eq!(snapshot.last_included, last_included, "the snapshot that was asked for");
-                self.install = Some(Install::WaitsForLog { snapshot, store });
-            }
-            CheckpointDone::Damaged { last_included } | CheckpointDone::CannotFollow { last_included } => {
-                self.install = None;
-                self.node.on_snapshot_damaged(self.now, last_included);
-            }
-            CheckpointDone::NotKept { last_included, .. } => {
-                self.install = None;
-                self.room.on_reserve_used();
-                self.node.on_snapshot_damaged(self.now, last_included);
-            }
-            CheckpointDone::Reserved { bytes } => self.on_reserved(bytes),
         }
     }
 
     /// The next job. Call it until it returns none, after one or more inputs.
     #[must_use]
-    pub fn poll_job(&mut self) -> Option<Job> {
+    pub fn poll_job(&mut self) -> Option<Job<M>> {
         if self.jobs.is_empty() {
             self.work();
+        }
+        // Only now: the state machine may leave for a worker, and the reads so far need it.
+        if self.jobs.is_empty() && self.halt.is_none() {
+            self.checkpoint_if_due();
+            self.begin_install();
+            self.apply_slow_entries();
         }
         self.jobs.pop_front()
     }
@@ -452,11 +397,6 @@ impl Replica {
     /// The identity in its data directory.
     pub fn identity(&self) -> &Identity {
         &self.identity
-    }
-
-    /// Whether the state at the start had all changes of users that were in the log. (Others may be elsewhere.)
-    pub fn has_all_users(&self) -> bool {
-        self.has_all_users
     }
 
     /// From now on its random numbers come from `seed`: see [`Node::reseed`].
@@ -469,9 +409,15 @@ impl Replica {
         &self.node
     }
 
-    /// The state machine.
-    pub fn store(&self) -> &Store {
-        &self.store
+    /// The state machine. None while a worker has it, which happens only to one without a [fork](StateMachine::fork). Until the
+    /// member [has caught up](Self::has_caught_up), it may be older than it was before a restart.
+    pub fn machine(&self) -> Option<&M> {
+        self.slot.machine()
+    }
+
+    /// The cluster's clock, as this member knew it at its last input.
+    pub fn cluster_time(&self) -> ClusterTime {
+        self.node.cluster_time_at(self.now)
     }
 
     /// Its term, and the index up to which its log is durable.
@@ -491,12 +437,21 @@ impl Replica {
         self.now = self.now.max(now);
     }
 
-    /// As the leader, proposes a command for which no client waits.
-    fn propose_own(&mut self, command: &Command) -> Result<EntryId, ProposeError> {
-        let Identity { member_id: member, boot, .. } = self.identity;
-        // The attempts of clients' writes are counted from one.
-        let command = command::encode(ProposalId { member, boot, attempt: 0 }, command);
-        self.node.propose(self.now, command)
+    /// The id of proposals for which no client waits. The attempts of the others are counted from one.
+    fn own_proposal(&self) -> ProposalId {
+        ProposalId { member: self.identity.member_id, boot: self.identity.boot, attempt: 0 }
+    }
+
+    /// As the leader, proposes a command of the state machine for which no client waits.
+    fn propose_own(&mut self, command: &M::Command) -> Option<EntryId> {
+        let is_allowed = command::level_of::<M>(command) <= self.allowed_level();
+        let command = is_allowed.then(|| command::encode::<M>(self.own_proposal(), command))??;
+        self.node.propose(self.now, command).ok()
+    }
+
+    /// The same for a command of the cluster.
+    fn propose_for_cluster(&mut self, command: ClusterCommand) -> Option<EntryId> {
+        self.node.propose(self.now, command::encode_for_cluster(self.own_proposal(), command)).ok()
     }
 
     fn next_request(&mut self) -> RequestId {
@@ -505,23 +460,14 @@ impl Replica {
         request
     }
 
-    fn reply(&mut self, request: RequestId, reply: Reply) {
+    fn reply(&mut self, request: RequestId, reply: Reply<M::Output>) {
         self.jobs.push_back(Job::Reply { request, reply });
-    }
-
-    /// A write is finished: a client's, or a batch of renewals.
-    fn end_write(&mut self, request: RequestId, outcome: Result<Written, Failure>) {
-        if let Some(batch) = self.renewals.end(request) {
-            self.answer_renewals(batch, outcome);
-        } else {
-            self.reply(request, Reply::Write(outcome));
-        }
     }
 
     /// Creates the jobs that follow from the inputs so far.
     fn work(&mut self) {
         self.publish_if_needed();
-        self.renew_leases();
+        self.apply_fast_entries();
         self.offer_writes();
         self.ask_for_reads();
         loop {
@@ -531,16 +477,16 @@ impl Replica {
             self.serve_reads();
             self.send_change_requests();
             // Applied entries may allow the next step.
-            let has_raised = self.raise_level() | self.set_quota();
-            let has_ended = self.look_after_leases();
-            if !self.run_change_tasks() && !has_raised && !has_ended {
+            let has_raised = self.raise_level() | self.propose_leader_command();
+            let has_fired = self.run_timers();
+            if !self.run_change_tasks() && !has_raised && !has_fired {
                 break;
             }
         }
         self.answer_done_changes();
         self.look_after_room();
         self.tell_acknowledged();
-        self.checkpoint_if_due();
+        self.let_go_of_log();
         self.give_log_work();
     }
 
@@ -550,7 +496,7 @@ impl Replica {
             Effect::Send(envelope) => {
                 self.jobs.push_back(Job::Send { to: envelope.to, message: PeerMessage::Raft(envelope) });
             }
-            Effect::Apply(entries) => self.apply(entries),
+            Effect::Apply(entries) => self.on_committed(entries),
             Effect::ReadReady { read, index } => self.reads.on_ready(read, index),
             Effect::ReadFailed { read } => self.reads.on_failed(read),
             Effect::LoadEntries { to, first, last, max_bytes } => {
@@ -564,10 +510,7 @@ impl Replica {
                 self.jobs.push_back(Job::Checkpoint(CheckpointJob::Store { snapshot: *snapshot, chunk }));
             }
             Effect::InstallSnapshot(snapshot) => {
-                let snapshot = *snapshot;
-                self.install = Some(Install::Checking { snapshot: snapshot.clone() });
-                let state = Box::new(self.store.fork());
-                self.jobs.push_back(Job::Checkpoint(CheckpointJob::Install { snapshot, state }));
+                self.install = Some(Install::Received { snapshot: *snapshot });
             }
             Effect::Event(event) => {
                 if let Event::ConfigurationChanged { .. } = event {
@@ -589,18 +532,17 @@ impl Replica {
     }
 
     fn serve_reads(&mut self) {
+        if self.slot.state().is_none() {
+            return;
+        }
         let ready = self.reads.take_ready(self.node.log().last_applied());
         if ready.is_empty() {
             return;
         }
         self.start.on_read();
-        let state = self.store.snapshot();
-        let raft_term = self.node.current_term().0;
-        let time = self.node.cluster_time_at(self.now);
         for request in ready {
             if !self.begin_change(request) {
-                let point = ReadPoint { state: state.clone(), time, raft_term };
-                self.reply(request, Reply::Read(Ok(point)));
+                self.reply(request, Reply::Read(Ok(())));
             }
         }
     }

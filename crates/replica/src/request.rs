@@ -1,8 +1,5 @@
 //! The requests of clients, and the responses to them.
 
-use tenure_raft::ClusterTime;
-use tenure_store::{Rejection, Response};
-
 use crate::ChangeRefusal;
 
 /// Identifies a client's request at the member that took it. The caller counts the requests.
@@ -11,48 +8,14 @@ pub struct RequestId(pub u64);
 
 /// The answer to a request, of the type that belongs to it.
 #[derive(Clone, Debug)]
-pub enum Reply {
-    /// To [`Replica::write`](crate::Replica::write).
-    Write(Result<Written, Failure>),
-    /// To [`Replica::read`](crate::Replica::read).
-    Read(Result<ReadPoint, Failure>),
-    /// To [`Replica::keep_alive`](crate::Replica::keep_alive).
-    KeepAlive(Result<KeptAlive, Failure>),
+pub enum Reply<O> {
+    /// To [`Replica::propose`](crate::Replica::propose): the output of the state machine.
+    Write(Result<O, Failure>),
+    /// To [`Replica::read`](crate::Replica::read). If it succeeds, [`Replica::machine`](crate::Replica::machine) is present
+    /// until the next job is polled, and contains every write that completed before the read began.
+    Read(Result<(), Failure>),
     /// To [`Replica::change_members`](crate::Replica::change_members).
     Change(Result<Changed, ChangeFailure>),
-}
-
-/// A write was executed.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Written {
-    /// The result. A rejection, too, was decided by all members alike.
-    pub result: Result<Response, Rejection>,
-    /// The store's revision after it.
-    pub revision: i64,
-    /// This member's term.
-    pub raft_term: u64,
-}
-
-/// Where a linearizable read may be done.
-#[derive(Clone, Debug)]
-pub struct ReadPoint {
-    /// A state that includes everything that was written before the read was requested.
-    pub state: tenure_store::Snapshot,
-    /// The time of the cluster's clock, as this member knows it.
-    pub time: ClusterTime,
-    /// This member's term.
-    pub raft_term: u64,
-}
-
-/// A lease was renewed, or does not exist.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct KeptAlive {
-    /// How long it lasts from now on, in seconds; 0 if the lease does not exist.
-    pub ttl_s: i64,
-    /// The store's revision at that moment.
-    pub revision: i64,
-    /// This member's term.
-    pub raft_term: u64,
 }
 
 /// The members are as requested, and this member has applied the change.
@@ -63,11 +26,13 @@ pub struct Changed {
 }
 
 /// Why the members were not changed.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ChangeFailure {
     /// The members stay as they were.
+    #[error(transparent)]
     Refused(ChangeRefusal),
     /// The request was not answered.
+    #[error(transparent)]
     Failed(Failure),
 }
 
@@ -77,26 +42,45 @@ impl From<Failure> for ChangeFailure {
     }
 }
 
-/// Why a request was not answered. "Certainly not done" and "not known" are never mixed: clients repeat a write that
-/// was certainly not done.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// Why a request failed. "Not executed" and "outcome unknown" are never mixed: only the former may be retried blindly.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Failure {
-    /// Certainly not done: there was no leader.
+    /// Not executed: there is no leader.
+    #[error("there is no leader")]
     NoLeader,
-    /// Certainly not done: the leader that had it was replaced before it was committed.
+    /// Not executed: the leader was replaced before it committed the request.
+    #[error("the leader was replaced before it committed the request")]
     LeaderChanged,
-    /// Certainly not done: there were too many pending requests.
+    /// Not executed: too many requests are pending.
+    #[error("too many requests are pending")]
     TooManyRequests,
-    /// Certainly not done: it was too large.
+    /// Not executed: the command is too large.
+    #[error("the command is too large")]
     TooLarge,
-    /// Certainly not done: too few members have room for it on their disks.
+    /// Not executed: no quorum has disk space for the command.
+    #[error("no quorum has disk space for the command")]
     NoSpace,
-    /// Certainly not done: the leader is of another version, and cannot execute it.
+    /// Not executed: not all members have a version that can apply the command.
+    #[error("not all members have a version that can apply the command")]
     Unsupported,
-    /// It is not known whether it was done, or will be.
+    /// Not executed: the command cannot be encoded, or its encoding cannot be decoded.
+    #[error("the command cannot be encoded, or its encoding cannot be decoded")]
+    Undecodable,
+    /// Not executed: the member has not caught up since its start.
+    #[error("the member has not caught up since its start")]
+    NotCaughtUp,
+    /// Not executed: the member has stopped.
+    #[error("the member has stopped")]
+    Stopped,
+    /// Outcome unknown: the request timed out.
+    #[error("the request timed out")]
     TimedOut,
-    /// It is not known: the leader that had it is gone.
+    /// Outcome unknown: the leader failed while the request was in flight.
+    #[error("the leader failed while the request was in flight")]
     TimedOutLeaderFailed,
+    /// Outcome unknown: the member stopped while the request was in flight.
+    #[error("the member stopped while the request was in flight")]
+    Interrupted,
 }
 
 impl Failure {
@@ -108,8 +92,11 @@ impl Failure {
             | Failure::TooManyRequests
             | Failure::TooLarge
             | Failure::NoSpace
-            | Failure::Unsupported => true,
-            Failure::TimedOut | Failure::TimedOutLeaderFailed => false,
+            | Failure::Unsupported
+            | Failure::Undecodable
+            | Failure::NotCaughtUp
+            | Failure::Stopped => true,
+            Failure::TimedOut | Failure::TimedOutLeaderFailed | Failure::Interrupted => false,
         }
     }
 }

@@ -5,7 +5,6 @@
 
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_api::pb::etcdserverpb::alarm_request::AlarmAction;
-use tenure_replica::ReplicaStatus;
 use tenure_store::{Access, Alarm, AlarmKind, ClusterCommand};
 use tonic::Status;
 
@@ -13,7 +12,7 @@ use crate::handle::Handle;
 use crate::no_space_alarm::NoSpaceAlarm;
 
 /// The alarms that a member knows of, without repetitions.
-pub(crate) fn active(status: &ReplicaStatus, no_space: &NoSpaceAlarm) -> Vec<pb::AlarmMember> {
+pub(crate) fn active(status: &tenure_kv::Status, no_space: &NoSpaceAlarm) -> Vec<pb::AlarmMember> {
     let short = no_space.members(status);
     let short = short.iter().map(|id| Alarm { kind: AlarmKind::NoSpace, member: id.as_u64() });
     let mut shown: Vec<pb::AlarmMember> = Vec::new();
@@ -34,7 +33,7 @@ fn show(Alarm { kind, member }: Alarm) -> pb::AlarmMember {
 }
 
 /// Whether the data of this member is in doubt. If another member has diverged, that one stops, and this one serves on.
-pub(crate) fn is_corrupt(status: &ReplicaStatus) -> bool {
+pub(crate) fn is_corrupt(status: &tenure_kv::Status) -> bool {
     status.alarms.iter().any(|alarm| alarm.kind == AlarmKind::Corrupt)
 }
 
@@ -57,7 +56,7 @@ pub(crate) async fn alarm(handle: &Handle, request: &pb::AlarmRequest) -> Result
     // This member may not know the latest alarms; in etcd, even a list of them goes through the log. But a full disk can keep a
     // member from catching up, and is then what the operator has to be told.
     let has_to_catch_up = match action {
-        AlarmAction::Get => status.short.is_empty(),
+        AlarmAction::Get => status.replica.short.is_empty(),
         AlarmAction::Activate => false,
         AlarmAction::Deactivate => true,
     };
@@ -86,8 +85,8 @@ pub(crate) async fn alarm(handle: &Handle, request: &pb::AlarmRequest) -> Result
                 handle.execute(ClusterCommand::Disarm(alarm), 0).await?;
             }
             let is_meant = |alarm: &pb::AlarmMember| alarm.member_id == member && alarm.alarm() == wanted;
-            let was_short =
-                wanted == pb::AlarmType::Nospace && status.short.iter().any(|id| id.as_u64() == member);
+            let was_short = wanted == pb::AlarmType::Nospace
+                && status.replica.short.iter().any(|id| id.as_u64() == member);
             let was_active = was_short || active(&status, no_space).iter().any(is_meant);
             if was_active && wanted == pb::AlarmType::Nospace {
                 no_space.disarm(&status);

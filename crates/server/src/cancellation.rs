@@ -11,12 +11,12 @@ use axum::body::{Bytes, HttpBody};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Response};
 use http_body::Frame;
 use tenure_api::ApiError;
+use tenure_runtime::Leadership;
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep, sleep_until, timeout, timeout_at};
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::core::Leadership;
 use crate::framing::Messages;
 
 const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");

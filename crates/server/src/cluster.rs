@@ -10,7 +10,6 @@ use tenure_raft::{Configuration, Learner, NodeId};
 use tenure_replica::{MemberChange, MemberInfo};
 use tonic::{Request, Response, Status};
 
-use crate::config::Config;
 use crate::etcd::response;
 use crate::handle::Handle;
 
@@ -19,16 +18,6 @@ fn list(configuration: &Configuration) -> Vec<pb::Member> {
     let member =
         |id: NodeId| response::member(id, MemberInfo::of(configuration, id), !configuration.is_voter(id));
     configuration.members().map(member).collect()
-}
-
-/// What this member publishes about itself. Its peer URLs change only by `member update`.
-pub(crate) fn own_info(config: &Config, directory_id: u64) -> MemberInfo {
-    MemberInfo {
-        name: config.name.clone(),
-        client_urls: config.advertise_client_urls.iter().map(Url::to_string).collect(),
-        directory_id: Some(directory_id),
-        ..MemberInfo::default()
-    }
 }
 
 /// The Cluster service.
@@ -85,7 +74,7 @@ async fn make(
     force: bool,
 ) -> Result<(pb::ResponseHeader, Vec<pb::Member>), Status> {
     let responder = handle.change_members(change, force).await?;
-    Ok((responder.cluster_header(), list(&handle.status().await?.configuration)))
+    Ok((responder.cluster_header(), list(&handle.status().await?.replica.configuration)))
 }
 
 #[tonic::async_trait]
@@ -99,8 +88,8 @@ impl Cluster for ClusterService {
             self.handle.read().await?;
         }
         let status = self.handle.status().await?;
-        let responder = self.handle.responder(status.raft.hard_state.current_term.0);
-        Ok(Response::new(responder.member_list(list(&status.configuration))))
+        let responder = self.handle.responder(status.replica.raft.hard_state.current_term.0);
+        Ok(Response::new(responder.member_list(list(&status.replica.configuration))))
     }
 
     async fn member_add(

@@ -7,15 +7,13 @@ use std::time::Duration;
 
 use tenure_net::Url;
 use tenure_net::tls::{TlsProtocol, TlsSettings};
-use tenure_peer::MAX_FRAME_BYTES;
-use tenure_replica::data_dir::names::{IDENTITY_FILE, MEMBER_DIR};
-use tenure_wal::MAX_BATCH_BYTES;
+use tenure_runtime::{FeatureLevel, Options, OptionsError};
 
 use crate::auto_compaction::AutoCompaction;
 use crate::users::JwtSettings;
 
 /// How much longer a command may be than the request that it comes from.
-pub(crate) const COMMAND_SLACK_BYTES: usize = 16 << 20;
+const COMMAND_SLACK_BYTES: usize = 16 << 20;
 
 /// The settings of a member.
 #[derive(Clone, Debug)]
@@ -47,8 +45,7 @@ pub struct Config {
     /// Whether the cluster exists already and has added this member: then the member joins it instead of creating
     /// one.
     pub is_cluster_existing: bool,
-    /// Whether the member goes on as the only one of its cluster, because a majority is lost for good. It counts once: see
-    /// `survivor.rs`.
+    /// Whether the member goes on as the only one of its cluster, because a majority is lost for good. It acts once.
     pub forces_new_cluster: bool,
     /// How many learners there may be that wait for a manual promotion.
     pub max_learners: usize,
@@ -111,38 +108,9 @@ pub struct Config {
 /// Invalid settings.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// The member is not in the list of members.
-    #[error(
-        "couldn't find local name {name:?} in the initial cluster configuration ({known}): check --name and \
-         --initial-cluster"
-    )]
-    NameNotInCluster {
-        /// The name.
-        name: String,
-        /// The names in the list.
-        known: String,
-    },
-    /// The other members would look for this one at an address that it does not advertise.
-    #[error(
-        "--initial-cluster has {name}={in_cluster} but missing from --initial-advertise-peer-urls={advertised}"
-    )]
-    PeerUrlsDiffer {
-        /// The name.
-        name: String,
-        /// Its URLs in `--initial-cluster`.
-        in_cluster: String,
-        /// Its URLs in `--initial-advertise-peer-urls`.
-        advertised: String,
-    },
-    /// Two members have the same address.
-    #[error("--initial-cluster names {url} twice: every member needs a peer URL of its own")]
-    DuplicateUrl {
-        /// The address.
-        url: String,
-    },
-    /// It cannot be parsed.
-    #[error("--initial-cluster: {0}")]
-    InitialCluster(String),
+    /// The flags that describe the cluster.
+    #[error(transparent)]
+    Cluster(#[from] OptionsError),
     /// A flag without its required value.
     #[error("--{flag} must not be empty")]
     Empty {
@@ -214,13 +182,9 @@ pub enum ConfigError {
 
 /// etcd's default address for peers.
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
-/// etcd's default token.
-const DEFAULT_TOKEN: &str = "etcd-cluster";
 const MAX_ELECTION_TIMEOUT_MS: u64 = 50_000;
 /// Including its encoding, a request of this size becomes a command that fits into a frame.
 const MAX_REQUEST_BYTES: usize = 32 << 20;
-const _: () = assert!(MAX_REQUEST_BYTES + COMMAND_SLACK_BYTES < MAX_FRAME_BYTES);
-const _: () = assert!(((MAX_REQUEST_BYTES + COMMAND_SLACK_BYTES) as u64) < MAX_BATCH_BYTES);
 
 /// The flags for what [`TlsSettings::requirements`] lists.
 const CLIENT_REQUIREMENTS: [&str; 4] =
@@ -284,7 +248,7 @@ impl Config {
     /// Whether the member was started before. Then the flags that describe a new cluster are ignored, and may be invalid, as
     /// in etcd.
     pub fn has_begun(&self) -> bool {
-        self.data_dir.join(MEMBER_DIR).join(IDENTITY_FILE).exists()
+        Options::new(&self.name, &self.data_dir, "").is_bootstrapped()
     }
 
     /// The peer URLs that the other members are told.
@@ -293,10 +257,54 @@ impl Config {
         self.initial_advertise_peer_urls.clone().unwrap_or_else(default)
     }
 
-    /// The cluster's token.
-    pub(crate) fn token(&self) -> &str {
-        self.initial_cluster_token.as_deref().unwrap_or(DEFAULT_TOKEN)
+    /// Checks the flags that only a new member reads.
+    pub fn check_beginning(&self) -> Result<(), ConfigError> {
+        Ok(self.member_options().check()?)
     }
+
+    /// The id that this member gets as one of the first members of a cluster, whatever the others are.
+    pub fn founder_id(&self) -> u64 {
+        let options = Options {
+            initial_advertise_peer_urls: Some(self.advertised_peer_urls()),
+            ..self.member_options()
+        };
+        options.founder_id().expect("its URLs are known").as_u64()
+    }
+
+    /// The settings of the runtime.
+    pub(crate) fn member_options(&self) -> Options {
+        // A flag that is not given is no difference to the first start.
+        let default_urls = || (!self.has_begun()).then(|| self.advertised_peer_urls());
+        Options {
+            initial_cluster: self.initial_cluster.clone(),
+            initial_cluster_token: self.initial_cluster_token.clone(),
+            initial_advertise_peer_urls: self.initial_advertise_peer_urls.clone().or_else(default_urls),
+            listen_peer_urls: Some(self.listen_peer_urls.clone()),
+            client_urls: self.advertise_client_urls.iter().map(Url::to_string).collect(),
+            joins_existing: self.is_cluster_existing,
+            forces_new_cluster: self.forces_new_cluster,
+            tls: self.peer_tls.clone(),
+            tls_protocol: self.tls_protocol.clone(),
+            reuses_port: self.reuses_port,
+            heartbeat_interval: Duration::from_millis(self.heartbeat_interval_ms),
+            election_timeout: Duration::from_millis(self.election_timeout_ms),
+            suspects_silent_leader: self.suspects_silent_leader,
+            campaigns_at_start: self.campaigns_at_start,
+            max_command_bytes: self.max_request_bytes + COMMAND_SLACK_BYTES,
+            max_learners: self.max_learners,
+            quota_bytes: self.quota_bytes,
+            snapshot_entries: self.snapshot_count,
+            catch_up_entries: self.snapshot_catchup_entries,
+            max_feature_level: pretended_level().unwrap_or(FeatureLevel::MAX),
+            ..Options::new(&self.name, &self.data_dir, "")
+        }
+    }
+}
+
+/// Upgrade tests use this to make a member behave like an older version. No release has this switch.
+fn pretended_level() -> Option<FeatureLevel> {
+    let level = std::env::var("TENURE_TEST_FEATURE_LEVEL").ok().filter(|_| cfg!(debug_assertions))?;
+    Some(FeatureLevel(level.parse().expect("a test names a level")))
 }
 
 /// Refuses requirements of certificates without authorities: they would let everybody in. On a port that is not encrypted they

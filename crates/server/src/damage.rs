@@ -9,10 +9,9 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use crate::handle::Handle;
-use crate::input::{Input, Stop};
 
 /// Checks all records every `interval` as long as the member runs; never if it is zero. If one is damaged, the member stops.
-pub(crate) async fn look_for_it(handle: Handle, core: mpsc::Sender<Input>, interval: Duration) {
+pub(crate) async fn look_for_it(handle: Handle, faults: mpsc::UnboundedSender<String>, interval: Duration) {
     while !interval.is_zero() {
         sleep(interval).await;
         let Ok(turn) = handle.shared.heavy.turn_to_hash().await else { continue };
@@ -26,7 +25,7 @@ pub(crate) async fn look_for_it(handle: Handle, core: mpsc::Sender<Input>, inter
             "the memory of this machine is damaged: a record of revision {revision} has changed. What is on the disk is checked \
              when the member starts again"
         );
-        let _ = core.send(Input::Fatal(Stop::Failed(why))).await;
+        let _ = faults.send(why);
         return;
     }
 }

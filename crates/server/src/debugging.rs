@@ -40,7 +40,7 @@ async fn variables(State(handle): State<Handle>) -> Response {
     let body = json!({
         "cmdline": words,
         "file_descriptor_limit": getrlimit(Resource::Nofile).current,
-        "raft.status": handle.status().await.ok().as_ref().map(raft_status),
+        "raft.status": handle.status().await.ok().map(|status| raft_status(&status.replica)),
     });
     ([(header::CONTENT_TYPE, "application/json; charset=utf-8")], format!("{body}\n")).into_response()
 }

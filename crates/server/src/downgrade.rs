@@ -4,7 +4,7 @@
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_api::pb::etcdserverpb::downgrade_request::DowngradeAction;
-use tenure_replica::ReadPoint;
+use tenure_kv::ReadPoint;
 use tenure_store::{Access, ApiVersion, ClusterCommand};
 use tonic::Status;
 

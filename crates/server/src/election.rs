@@ -4,7 +4,7 @@ use bytes::Bytes;
 use tenure_api::ApiError;
 use tenure_api::pb::v3electionpb as pb;
 use tenure_api::pb::v3electionpb::election_server::Election;
-use tenure_replica::ReadPoint;
+use tenure_kv::ReadPoint;
 use tenure_store::watch::{WatchBody, WatchRequest};
 use tenure_store::{KeyValue, PutRequest, RequestOp, Snapshot};
 use tokio::sync::mpsc;

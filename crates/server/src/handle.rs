@@ -1,27 +1,26 @@
-//! How the services call the core: one message to it, one answer back.
+//! How the services call the member, in the name of a client.
 
 use std::sync::Arc;
 
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_api::session::SessionError;
+use tenure_kv::{KeptAlive, Kv, KvReplica, Proposal, ReadPoint, Replica, Written};
 use tenure_raft::{NodeId, TransferError};
-use tenure_replica::{
-    ChangeFailure, Changed, Failure, Identity, KeptAlive, MemberChange, ReadPoint, ReplicaStatus, Written,
-};
+use tenure_replica::{ChangeFailure, Failure, Identity, MemberChange};
+use tenure_runtime::{Leadership, Member};
 use tenure_store::{Access, Caller, CallerCommand, Command, Limits, Operation, Rejection, Snapshot, Users};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tonic::{Request, Status};
 
 use crate::clients::Clients;
 use crate::compaction_hashes::CompactionHashes;
-use crate::core::Leadership;
 use crate::etcd::{Responder, failed, refused_change, rejected};
 use crate::heavy::Heavy;
-use crate::input::{Asked, Renewal, RenewalReply, WriteReply};
 use crate::lease_ids::LeaseIds;
 use crate::metrics::Metrics;
 use crate::no_space_alarm::NoSpaceAlarm;
+use crate::renewals::Renewal;
 use crate::session::Serial;
 use crate::shown_state::ShownState;
 use crate::users::{AcceptedTokens, Credentials, Jwt, Passwords, UsersKnown};
@@ -32,13 +31,13 @@ use crate::writes::{self, Writes};
 #[derive(Clone)]
 pub(crate) struct Handle {
     pub(crate) shared: Arc<Shared>,
-    requests: mpsc::Sender<Asked>,
     /// In whose name requests are made, if the client has shown a token.
     caller: Option<Arc<Caller>>,
 }
 
 /// Immutable values, and state that every task may read.
 pub(crate) struct Shared {
+    pub(crate) member: Member<Kv>,
     pub(crate) identity: Identity,
     pub(crate) limits: Limits,
     pub(crate) max_request_bytes: usize,
@@ -83,8 +82,8 @@ impl<T> Executed<T> {
 }
 
 impl Handle {
-    pub(crate) fn new(shared: Arc<Shared>, requests: mpsc::Sender<Asked>) -> Handle {
-        Handle { shared, requests, caller: None }
+    pub(crate) fn new(shared: Arc<Shared>) -> Handle {
+        Handle { shared, caller: None }
     }
 
     /// The same, in the name of the caller of a request.
@@ -158,21 +157,20 @@ impl Handle {
             command = Command::By(CallerCommand { caller, command: Box::new(command) });
         }
         let under_way = self.shared.writes.begin(cost).await?;
-        let write = |reply| Asked::Write { command, reply: WriteReply { reply, under_way } };
-        let written = self.ask(write).await?;
+        let written = self.shared.member.propose_guarded(Proposal(command), Some(Box::new(under_way))).await;
         if matches!(written, Err(Failure::NoSpace) | Ok(Written { result: Err(Rejection::NoSpace), .. })) {
             // Boxed, to keep the future of every other write small.
             self.shared.no_space.raise(&Box::pin(self.status()).await?);
         }
-        let Written { result, revision, raft_term } = written.map_err(failed)?;
+        let Written { result, revision } = written.map_err(failed)?;
         // A session that gives two requests one serial number gets the answer to the first of them.
         let answer = R::answer(result.map_err(rejected)?).ok_or(SessionError::Invalid)?;
-        Ok(Executed { answer, revision, responder: self.responder(raft_term) })
+        Ok(Executed { answer, revision, responder: self.responder_now() })
     }
 
     /// A state that contains everything that was done before this call.
     pub(crate) async fn read(&self) -> Result<ReadPoint, ApiError> {
-        self.ask(|reply| Asked::Read { reply }).await?.map_err(failed)
+        self.shared.member.read_replica(Replica::read_point).await.map_err(failed)
     }
 
     /// Requests the renewal of a lease. The answer arrives later.
@@ -182,8 +180,11 @@ impl Handle {
         under_way: Option<OwnedSemaphorePermit>,
     ) -> Result<oneshot::Receiver<Result<KeptAlive, Failure>>, ApiError> {
         let (reply, answer) = oneshot::channel();
-        let reply = RenewalReply { reply, under_way };
-        self.shared.renewals.send(Renewal { lease, reply }).await.map_err(|_| ApiError::Stopped)?;
+        self.shared
+            .renewals
+            .send(Renewal { lease, reply, _permit: under_way })
+            .await
+            .map_err(|_| ApiError::Stopped)?;
         Ok(answer)
     }
 
@@ -193,9 +194,8 @@ impl Handle {
         change: MemberChange,
         force: bool,
     ) -> Result<Responder, Status> {
-        let caller = self.caller().cloned();
-        match self.ask(|reply| Asked::ChangeMembers { change, force, caller, reply }).await? {
-            Ok(Changed { raft_term }) => Ok(self.responder(raft_term)),
+        match self.shared.member.change_members(change, force, self.caller().map(Caller::to_bytes)).await {
+            Ok(()) => Ok(self.responder_now()),
             Err(ChangeFailure::Refused(why)) => Err(refused_change(&why)),
             Err(ChangeFailure::Failed(failure)) => Err(failed(failure).into()),
         }
@@ -203,21 +203,30 @@ impl Handle {
 
     /// This member's current state, which may be outdated, but is never older than one that it has shown.
     pub(crate) async fn state(&self) -> Result<(Snapshot, Responder), ApiError> {
-        let (state, raft_term) = match self.shared.state.get() {
-            Some(state) => state,
-            None => self.ask(|reply| Asked::State { reply }).await?.ok_or(ApiError::NotCaughtUp)?,
+        let (state, raft_term) = if let Some(state) = self.shared.state.get() {
+            state
+        } else {
+            let published = self.shared.state.clone();
+            let publish = move |replica: &Replica| {
+                let state = replica
+                    .has_caught_up()
+                    .then(|| (replica.store().snapshot(), replica.node().current_term().0));
+                published.set(state.clone());
+                state
+            };
+            self.shared.member.inspect(publish).await.map_err(failed)?.ok_or(ApiError::NotCaughtUp)?
         };
         Ok((state, self.responder(raft_term)))
     }
 
     /// A serializable read that the core itself has to answer: it shows that the core's thread runs.
     pub(crate) async fn probe(&self) -> Result<(), ApiError> {
-        self.ask(|reply| Asked::State { reply }).await.map(drop)
+        self.shared.member.inspect(|_| ()).await.map_err(failed)
     }
 
     /// This member's status.
-    pub(crate) async fn status(&self) -> Result<ReplicaStatus, ApiError> {
-        self.ask(|reply| Asked::Status { reply }).await
+    pub(crate) async fn status(&self) -> Result<tenure_kv::Status, ApiError> {
+        self.shared.member.inspect(Replica::kv_status).await.map_err(failed)
     }
 
     /// Begins a transfer of leadership.
@@ -225,7 +234,7 @@ impl Handle {
         &self,
         target: Option<NodeId>,
     ) -> Result<Result<(), TransferError>, ApiError> {
-        self.ask(|reply| Asked::Transfer { target, reply }).await
+        self.shared.member.transfer_leadership(target).await.map_err(failed)
     }
 
     /// Answer headers for a term.
@@ -262,11 +271,5 @@ impl Handle {
             return Err(ApiError::NoLeader.into());
         }
         Ok(())
-    }
-
-    async fn ask<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> Asked) -> Result<T, ApiError> {
-        let (reply, answer) = oneshot::channel();
-        self.requests.send(request(reply)).await.map_err(|_| ApiError::Stopped)?;
-        answer.await.map_err(|_| ApiError::Stopped)
     }
 }

@@ -4,7 +4,7 @@ use prost::Message;
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_api::pb::etcdserverpb::kv_server::Kv;
-use tenure_replica::ReadPoint;
+use tenure_kv::ReadPoint;
 use tenure_store::{Access, Budget, RangeRequest, Rejection, Snapshot, TxnRequest};
 use tonic::{Request, Response, Status};
 

@@ -7,19 +7,19 @@ use bytes::Bytes;
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_api::pb::etcdserverpb::lease_server::Lease;
-use tenure_replica::{Failure, KeptAlive, ReadPoint};
+use tenure_kv::{KeptAlive, ReadPoint};
+use tenure_replica::Failure;
 use tenure_store::{Access, LeaseCommand, LeaseResponse, Snapshot};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::clients;
 use crate::etcd::failed;
 use crate::handle::{Executed, Handle};
-use crate::lists;
 use crate::session::Serial;
 use crate::users::Credentials;
+use crate::{clients, lists};
 
 /// How many renewals of one stream may be under way. The renewals of a client with many leases
 /// share log entries.
@@ -193,8 +193,8 @@ impl Renewing {
                     }
                 }
                 Some((id, outcome)) = next(&mut self.under_way) => {
-                    let KeptAlive { ttl_s, revision, raft_term } = outcome.map_err(failed)?;
-                    let header = Some(self.handle.responder(raft_term).header(revision));
+                    let KeptAlive { ttl_s, revision } = outcome.map_err(failed)?;
+                    let header = Some(self.handle.responder_now().header(revision));
                     let answer = pb::LeaseKeepAliveResponse { header, id, ttl: ttl_s };
                     send(answers, answer).await?;
                 }

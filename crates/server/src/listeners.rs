@@ -21,15 +21,6 @@ pub struct ListenError {
     r#source: io::Error,
 }
 
-/// The listeners for the other members.
-pub(crate) async fn for_peers(config: &Config, tls: Option<&Arc<Tls>>) -> Result<Vec<Listener>, ListenError> {
-    let mut listeners = Vec::new();
-    for url in &config.listen_peer_urls {
-        listeners.push(open(config, url, tls, "peers", "listen-peer-urls").await?);
-    }
-    Ok(listeners)
-}
-
 /// The listeners for clients, and for scrapers and probes.
 pub(crate) async fn for_clients(
     config: &Config,

@@ -5,7 +5,7 @@
 
 use prost::Message;
 use tenure_api::ApiError;
-use tenure_replica::ReadPoint;
+use tenure_kv::ReadPoint;
 use tenure_store::{Access, Snapshot};
 use tonic::{Response, Status};
 

@@ -38,25 +38,25 @@ impl Maintenance for MaintenanceService {
     ) -> Result<Response<pb::StatusResponse>, Status> {
         self.handle.admit_at_learner(&request)?;
         let status = self.handle.status().await?;
-        let raft_term = status.raft.hard_state.current_term.0;
+        let raft_term = status.replica.raft.hard_state.current_term.0;
         // A size of zero never occurs with etcd: its etcdctl divides by it.
-        let size_bytes = status.store_bytes.max(1) as i64;
+        let size_bytes = status.replica.state_bytes.max(1) as i64;
         let mut errors =
-            if status.raft.leader_id.is_none() { vec![NO_LEADER.to_owned()] } else { Vec::new() };
+            if status.replica.raft.leader_id.is_none() { vec![NO_LEADER.to_owned()] } else { Vec::new() };
         errors.extend(alarms::active(&status, &self.handle.shared.no_space).iter().map(alarms::text));
         Ok(Response::new(pb::StatusResponse {
             header: Some(self.handle.responder(raft_term).header(status.revision)),
             version: API_VERSION.to_owned(),
             db_size: size_bytes,
             db_size_in_use: size_bytes,
-            leader: status.raft.leader_id.map_or(0, NodeId::as_u64),
-            raft_index: status.raft.commit_index.0,
+            leader: status.replica.raft.leader_id.map_or(0, NodeId::as_u64),
+            raft_index: status.replica.raft.commit_index.0,
             raft_term,
-            raft_applied_index: status.raft.last_applied.0,
+            raft_applied_index: status.replica.raft.last_applied.0,
             errors,
             // As in the member list. (Whether requests are served depends on the configuration in
             // force.)
-            is_learner: !status.configuration.is_voter(self.handle.shared.identity.member_id),
+            is_learner: !status.replica.configuration.is_voter(self.handle.shared.identity.member_id),
             storage_version: storage_version(status.downgrade),
             db_size_quota: self.quota_bytes,
             downgrade_info: Some(pb::DowngradeInfo {

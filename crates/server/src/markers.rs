@@ -1,16 +1,12 @@
-//! Files in a data directory that keep the wrong process from starting on it, and from founding the wrong cluster.
+//! Keeps etcd and Tenure from starting on each other's data directories.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use tenure_disk::{Disk, FrameError, RealDisk, SmallFile, SmallFileError, replace_file};
-use tenure_replica::bootstrap::EMPTY_STATE;
-use tenure_replica::data_dir::names::{
-    CHECKPOINT_DIR, DISOWNED_FILE, IDENTITY_FILE, LOG_DIR, MEMBER_DIR, RESTORED_FILE,
-};
-use tenure_store::StateHash;
+use tenure_replica::data_dir::names::{CHECKPOINT_DIR, IDENTITY_FILE, LOG_DIR, MEMBER_DIR};
+use tenure_runtime::StartError;
 
 use crate::serve::ServeError;
 
@@ -22,10 +18,8 @@ const WAL_GUARD_TEXT: &str = "This directory holds the data of Tenure, which etc
 /// etcd also exits, before it writes anything, if it finds this directory beside `member`.
 const PROXY_GUARD: &str = "proxy";
 
-const RESTORED: SmallFile = SmallFile { magic: b"TENURERS", version: 1 };
-
 fn failed(op: &'static str, path: PathBuf) -> impl FnOnce(io::Error) -> ServeError {
-    move |source| ServeError::File { op, path, source }
+    move |source| StartError::File { op, path, source }.into()
 }
 
 /// Refuses a directory of etcd, which has the same subdirectories with other file names.
@@ -74,38 +68,4 @@ fn write_durably(path: &Path, text: &str) -> io::Result<()> {
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
     File::open(path.parent().expect("a file is in a directory"))?.sync_all()
-}
-
-/// Remembers that a peer knows this member with another data directory. A supervisor restarts a member again and again;
-/// it must not found a cluster as soon as that peer is down for a moment.
-pub(crate) fn mark_disowned(data_dir: &Path, why: &str) {
-    let path = data_dir.join(MEMBER_DIR).join(DISOWNED_FILE);
-    if let Err(error) = write_durably(&path, why) {
-        tracing::warn!(path = %path.display(), %error, "cannot record that this member must not start again");
-    }
-}
-
-/// Refuses a directory that was marked by [`mark_disowned`].
-pub(crate) fn refuse_disowned(data_dir: &Path) -> Result<(), ServeError> {
-    let path = data_dir.join(MEMBER_DIR).join(DISOWNED_FILE);
-    match fs::read_to_string(&path) {
-        Ok(why) => Err(ServeError::Disowned { why, path }),
-        Err(_) => Ok(()),
-    }
-}
-
-/// Records the state that a founder is restored with. To be called before the directory has an identity.
-pub(crate) fn mark_restored(disk: &RealDisk, state: StateHash) -> Result<(), ServeError> {
-    let content = RESTORED.encode(&state.0.to_le_bytes());
-    replace_file(disk, RESTORED_FILE, &content).map_err(failed("write", disk.path_of(RESTORED_FILE)))
-}
-
-/// The hash of the state that a founder began with.
-pub(crate) fn initial_state(disk: &RealDisk) -> Result<u64, ServeError> {
-    let load = || -> io::Result<u64> {
-        let Some(body) = RESTORED.load(disk, RESTORED_FILE)? else { return Ok(EMPTY_STATE) };
-        let hash = body[..].try_into().map_err(|_| SmallFileError::from(FrameError::Damaged))?;
-        Ok(u64::from_le_bytes(hash))
-    };
-    load().map_err(failed("read", disk.path_of(RESTORED_FILE)))
 }

@@ -3,7 +3,6 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tenure_raft::NodeId;
-use tenure_replica::ReplicaStatus;
 
 /// How this member shows a lack of room. After it has refused a put, the alarm stays until it is disarmed or a put succeeds.
 /// Once it is disarmed, it stays off until the next refusal.
@@ -25,23 +24,23 @@ impl NoSpaceAlarm {
     }
 
     /// A write was refused for lack of room.
-    pub(crate) fn raise(&self, status: &ReplicaStatus) {
+    pub(crate) fn raise(&self, status: &tenure_kv::Status) {
         *self.lock() = Latch::Raised(status.operations.puts);
     }
 
     /// An operator has disarmed it.
-    pub(crate) fn disarm(&self, status: &ReplicaStatus) {
+    pub(crate) fn disarm(&self, status: &tenure_kv::Status) {
         *self.lock() = Latch::Disarmed(status.operations.puts);
     }
 
     /// The members for which the alarm is shown.
-    pub(crate) fn members(&self, status: &ReplicaStatus) -> Vec<NodeId> {
+    pub(crate) fn members(&self, status: &tenure_kv::Status) -> Vec<NodeId> {
         match *self.lock() {
             Latch::Disarmed(puts) if puts == status.operations.puts => Vec::new(),
-            Latch::Raised(puts) if puts == status.operations.puts && status.short.is_empty() => {
-                vec![status.raft.id]
+            Latch::Raised(puts) if puts == status.operations.puts && status.replica.short.is_empty() => {
+                vec![status.replica.raft.id]
             }
-            _ => status.short.clone(),
+            _ => status.replica.short.clone(),
         }
     }
 }

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_raft::Learner;
+use tenure_runtime::Leadership;
 use tokio::sync::watch;
 
-use crate::core::Leadership;
 use crate::handle::Handle;
 
 /// How long to wait before a read that failed is tried again, if nothing else changes.
@@ -83,20 +83,22 @@ async fn catch_up(handle: &Handle) -> bool {
 /// Operators promote such a learner when it has reported that it is ready.
 async fn awaits_manual_promotion(handle: &Handle) -> bool {
     let status = handle.status().await;
-    status.is_ok_and(|status| status.configuration.learners.get(&status.raft.id) == Some(&Learner::Waits))
+    status.is_ok_and(|status| {
+        status.replica.configuration.learners.get(&status.replica.raft.id) == Some(&Learner::Waits)
+    })
 }
 
 async fn tell_progress(handle: &Handle, on_phase: &OnPhase) {
     let now = *handle.shared.leadership.borrow();
     let Ok(status) = handle.status().await else { return };
-    let (applied, committed) = (status.raft.last_applied.0, status.raft.commit_index.0);
+    let (applied, committed) = (status.replica.raft.last_applied.0, status.replica.raft.commit_index.0);
     let what = match (now.leader_id, now.is_learner) {
         (None, _) => "waiting for a leader",
         (Some(_), true) => "joining as a learner, which has no vote yet",
         (Some(_), false) => "catching up with the leader",
     };
     // If a majority is lost, the operator has to know which log is the most up-to-date.
-    let last = status.raft.last;
+    let last = status.replica.raft.last;
     tracing::info!(applied, committed, %last, "not ready to serve yet: {what}");
     on_phase(Phase::CatchingUp { progress: format!("{what}: {applied} entries applied") });
 }

@@ -9,11 +9,13 @@ use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 use tenure_api::pb::authpb::{self, permission::Type};
 use tenure_api::pb::mvccpb::KeyValue;
 use tenure_bolt::{BoltError, read};
+use tenure_kv::Kv;
+use tenure_runtime::StartError;
 use tenure_store::checkpoint::{CheckpointError, Imported, import};
 use tenure_store::{Event, EventKind, Permission, Revision, Store};
 
 use crate::config::Config;
-use crate::opening;
+use crate::markers;
 use crate::saved_snapshot::{Lease, Role, User};
 use crate::serve::ServeError;
 
@@ -61,7 +63,11 @@ pub fn restore(
     // Boxed for the same reason as `serve`.
     Box::pin(async move {
         let store = store_of(file, options)?;
-        opening::found_with(config, &store).await
+        if !markers::is_empty(&config.data_dir) {
+            return Err(StartError::NotEmpty { data_dir: config.data_dir.clone() }.into());
+        }
+        tenure_runtime::restore(&config.member_options(), Kv::new(store)).await?;
+        markers::keep_etcd_out(&config.data_dir)
     })
 }
 

@@ -17,23 +17,7 @@ impl ShownState {
         self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Shows a state until the result is dropped.
-    pub(crate) fn show(&self, state: (Snapshot, u64)) -> Showing {
-        self.set(Some(state));
-        Showing(self.clone())
-    }
-
-    fn set(&self, state: Option<(Snapshot, u64)>) {
+    pub(crate) fn set(&self, state: Option<(Snapshot, u64)>) {
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = state;
-    }
-}
-
-/// See [`ShownState::show`].
-#[must_use]
-pub(crate) struct Showing(ShownState);
-
-impl Drop for Showing {
-    fn drop(&mut self) {
-        self.0.set(None);
     }
 }

@@ -6,10 +6,11 @@ use std::fmt;
 use tenure_disk::Crash;
 use tenure_raft::{ChangeError, Event, Message, StepDownReason};
 use tenure_replica::{
-    ChangeFailure, ChangeRefusal, CheckpointDone, CheckpointJob, Failure, LogJob, PeerMessage, Reply,
+    ChangeFailure, ChangeRefusal, CheckpointDone, CheckpointJob, Failure, LogJob, PeerMessage,
 };
 use tenure_store::watch::WatchBody;
 
+use crate::observation::Reply;
 use crate::observation::{Fault, MemberView, Observation};
 use crate::workload::{Answer, Content, LeaseAction, LockStep, Response};
 

@@ -47,7 +47,7 @@ pub use coverage::{Coverage, Mark};
 pub use intervention::Intervention;
 pub use judges::{Violation, rules};
 pub use observation::{
-    Detail, DiskPart, Fault, Goal, MemberError, MemberView, Observation, Recovered, Sending,
+    Detail, DiskPart, Fault, Goal, MemberError, MemberView, Observation, Recovered, Reply, Sending,
 };
 pub use plan::{ClientPlan, DiskPlan, Disturbance, FaultPlan, NetworkPlan, Plan, Weights};
 pub use run::{Failure, Report, Run, Sink, run, run_traced};

@@ -46,6 +46,8 @@ pub struct Plan {
     pub publishes_names: bool,
     /// The settings of the members.
     pub replica: tenure_replica::Options,
+    /// A command that touches more keys than this is applied by a worker.
+    pub max_inline_keys: usize,
     /// On every second machine, how many entries before a checkpoint stay in the log: a leader may still have
     /// entries that another one has compacted.
     pub other_catch_up_entries: u64,

@@ -41,7 +41,8 @@ impl Plan {
             random.pick(&[(1_000, 100), (1_000, 100), (300, 50), (150, 25), (2_000, 500)]);
         let election_timeout_us = election_timeout_us * MILLISECOND_US;
         let heartbeat_interval_us = heartbeat_interval_us * MILLISECOND_US;
-        let mut replica = replica_options(&mut random, election_timeout_us, heartbeat_interval_us);
+        let (mut replica, max_inline_keys) =
+            replica_options(&mut random, election_timeout_us, heartbeat_interval_us);
         let network = network_plan(&mut random, heartbeat_interval_us);
         let disks = disk_plan(&mut random, election_timeout_us);
         let mut faults = fault_plan(&mut random, election_timeout_us);
@@ -81,6 +82,7 @@ impl Plan {
             network,
             disks,
             faults,
+            max_inline_keys,
             mean_apply_us: random.pick(&[0, 1_000, election_timeout_us / 4, 2 * election_timeout_us]),
             max_batching_us: random.pick(&[0, 0, 0, 50, 500]),
             max_clock_drift_ppm: random.pick(&[0, 200, 50_000]),
@@ -156,12 +158,12 @@ impl Plan {
         let election_timeout_us = plan.replica.raft.election_timeout_us;
         // At most three heartbeats. Clients wait for two executions.
         plan.mean_apply_us = random.pick(&[0, election_timeout_us / 10]);
-        plan.replica.max_inline_keys = random.pick(&[0, 256]);
+        plan.max_inline_keys = random.pick(&[0, 256]);
         plan.disks.checkpoint_bytes_per_s = random.pick(&[FAST_BYTES_PER_S, 2_000]);
         if random.chance(CERTAIN_PPM / 3) {
             // Requests are heavy: they take several election timeouts to execute, and clients wait that long.
             plan.mean_apply_us = 2 * election_timeout_us;
-            plan.replica.max_inline_keys = 0;
+            plan.max_inline_keys = 0;
             plan.replica.request_timeout_us = PATIENCE_US;
             plan.clients.timeout_us = PATIENCE_US;
             plan.progress_within_us = 3 * PATIENCE_US;
@@ -428,27 +430,32 @@ fn client_plan(random: &mut Random, request_timeout_us: u64, faults_us: u64) -> 
     }
 }
 
+/// The options, and [`Plan::max_inline_keys`].
 fn replica_options(
     random: &mut Random,
     election_timeout_us: u64,
     heartbeat_interval_us: u64,
-) -> tenure_replica::Options {
+) -> (tenure_replica::Options, usize) {
     let raft = raft_options(random, election_timeout_us, heartbeat_interval_us);
-    tenure_replica::Options {
+    let request_timeout_us = random.pick(&[2, 3, 7]) * election_timeout_us;
+    let max_forwarded_bytes = random.pick(&[1, 500, 16 << 20]);
+    let max_requests = random.pick(&[4, 1 << 16]);
+    let max_forward_bytes = random.pick(&[1, 200, 1 << 20]);
+    let max_inline_keys = random.pick(&[0, 1, 256]);
+    let options = tenure_replica::Options {
         raft,
-        feature_level: FeatureLevel::NEWEST,
+        feature_level: FeatureLevel::MAX,
         // Only members whose disks were wiped wait: see `world/wipes.rs`.
         bootstrap_timeout_us: 0,
         bootstrap_listen_us: 0,
-        request_timeout_us: random.pick(&[2, 3, 7]) * election_timeout_us,
+        request_timeout_us,
         read_retry_us: election_timeout_us / 2,
         forward_repeat_us: election_timeout_us / 2,
-        max_forwarded_bytes: random.pick(&[1, 500, 16 << 20]),
+        max_forwarded_bytes,
         forward_retry_us: 10 * MILLISECOND_US,
         max_learners: 1,
-        max_requests: random.pick(&[4, 1 << 16]),
-        max_forward_bytes: random.pick(&[1, 200, 1 << 20]),
-        max_inline_keys: random.pick(&[0, 1, 256]),
+        max_requests,
+        max_forward_bytes,
         max_write_bytes: random.pick(&[1, 300, 8 << 20]),
         checkpoint_entries: random.pick(&[10, 50, 300, 100_000]),
         checkpoint_bytes: random.pick(&[2_000, 64 << 20]),
@@ -464,7 +471,8 @@ fn replica_options(
         catch_up_entries: random.pick(&[0, 5, 100]),
         catch_up_bytes: random.pick(&[0, 2_000, 64 << 20]),
         max_held_log_bytes: random.pick(&[10_000, 1 << 30]),
-    }
+    };
+    (options, max_inline_keys)
 }
 
 fn raft_options(

@@ -48,7 +48,7 @@ pub use snapshot::{Event, EventKind, Snapshot};
 pub use store::Store;
 pub use tables::access::Access;
 pub use tables::alarms::{Alarm, AlarmKind, MAX_ALARMS};
-pub use tables::cluster::{ApiVersion, ClusterCommand, MAX_REMOVED_MEMBERS};
+pub use tables::cluster::{ApiVersion, ClusterCommand};
 pub use tables::keys::check::{Limits, MAX_TXN_DEPTH, check_delete_range, check_put, check_range, check_txn};
 pub use tables::keys::command::{KeyCommand, KeyResponse};
 pub use tables::keys::hash_kv::HashKv;

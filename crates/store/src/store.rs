@@ -1,13 +1,12 @@
 //! The state machine: it applies entries and returns answers.
 
-use crate::OperationCounts;
 use crate::garbage::Garbage;
 use crate::snapshot::Snapshot;
 use crate::state::State;
 use crate::table::{Answers, Applying};
 use crate::tables::leases::MAX_LEASES_IN_ENTRY;
 use crate::watch::Changes;
-use crate::{Alarm, ApiVersion, Applied, Command, Limits, StateHash, Unheard, Users, check};
+use crate::{Alarm, ApiVersion, Applied, Command, Limits, OperationCounts, StateHash, Unheard, Users, check};
 
 /// The replicated state, changed by one entry after another.
 ///
@@ -97,8 +96,7 @@ impl Store {
         self.state.advance_applied_index(index);
     }
 
-    /// Applies the configuration in the entry at `index`, which removes the members `removed`: their ids are never used
-    /// again.
+    /// Applies the configuration in the entry at `index`, which removes the members `removed`: their alarms end.
     pub fn apply_removal(&mut self, index: u64, removed: &[u64]) {
         self.state.advance_applied_index(index);
         for &id in removed {
@@ -201,11 +199,6 @@ impl Store {
         self.state.hash()
     }
 
-    /// The feature level that the log may use; 0 if none has been set.
-    pub fn level(&self) -> u8 {
-        self.state.cluster().level()
-    }
-
     /// The size beyond which puts are refused, in bytes; none without a limit.
     pub fn quota_bytes(&self) -> Option<u64> {
         self.state.cluster().quota_bytes()
@@ -219,16 +212,6 @@ impl Store {
     /// What the cluster is to be downgraded to.
     pub fn downgrade(&self) -> Option<ApiVersion> {
         self.state.cluster().downgrade()
-    }
-
-    /// The ids of the members that were removed last, at most [`crate::MAX_REMOVED_MEMBERS`], in that order.
-    pub fn removed_members(&self) -> &[u64] {
-        self.state.cluster().removed()
-    }
-
-    /// Whether a member with this id was removed from the cluster.
-    pub fn is_removed(&self, id: u64) -> bool {
-        self.state.cluster().removed().contains(&id)
     }
 
     /// The users and roles.

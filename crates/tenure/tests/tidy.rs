@@ -8,8 +8,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Crates that must always give the same result from the same inputs.
-const DETERMINISTIC: [&str; 9] =
-    ["raft", "disk", "wal", "store", "replica", "sim", "linear", "lab", "protocols"];
+const DETERMINISTIC: [&str; 10] =
+    ["raft", "disk", "wal", "store", "replica", "kv", "sim", "linear", "lab", "protocols"];
 /// Sources of time, randomness, hash order, threads, or dependence on one operating system.
 const BANNED: [&str; 14] = [
     "Instant::now",
@@ -29,7 +29,7 @@ const BANNED: [&str; 14] = [
     "libc",
 ];
 /// The crates that read a clock.
-const WITH_CLOCK: [&str; 7] = ["bench", "client", "ctl", "discovery", "net", "server", "tenure"];
+const WITH_CLOCK: [&str; 8] = ["bench", "client", "ctl", "discovery", "net", "runtime", "server", "tenure"];
 /// The one file of those crates that is a real disk.
 const REAL_DISK: &str = "crates/disk/src/real_disk.rs";
 /// The model checker needs the speed of hash tables. It never iterates over them, and their hasher has no seed.

@@ -50,8 +50,24 @@ struct Contents {
 }
 
 impl Tls {
+    /// The certificates for a port at these addresses; none if the settings have none.
+    pub fn for_urls(
+        settings: &TlsSettings,
+        protocol: &TlsProtocol,
+        urls: &[Url],
+    ) -> Result<Option<Arc<Tls>>, TlsError> {
+        if settings.is_empty() {
+            return Ok(None);
+        }
+        for url in urls.iter().filter(|url| !url.is_encrypted()) {
+            tracing::warn!(%url, "this address is not encrypted, though there are certificates: they are not used for it");
+        }
+        let hosts = urls.iter().map(|url| url.host().to_owned()).collect();
+        Ok(Some(Arc::new(Tls::new(settings, protocol, hosts)?)))
+    }
+
     /// Reads the files. `hosts` are the names of a certificate that is made up, if the settings ask for one.
-    pub fn new(settings: &TlsSettings, protocol: &TlsProtocol, hosts: Vec<String>) -> Result<Tls, TlsError> {
+    fn new(settings: &TlsSettings, protocol: &TlsProtocol, hosts: Vec<String>) -> Result<Tls, TlsError> {
         let (settings, protocol) = (settings.clone(), protocol.clone());
         let self_signed = settings.is_automatic().then(|| files::self_signed(hosts)).transpose()?;
         let stamps = stamps(&settings);

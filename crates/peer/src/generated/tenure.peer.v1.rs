@@ -76,6 +76,9 @@ pub struct Handshake {
     /// The data directories that members have published in the sender's log.
     #[prost(message, repeated, tag = "11")]
     pub published_directories: ::prost::alloc::vec::Vec<PublishedDirectory>,
+    /// The name of its state machine.
+    #[prost(string, tag = "12")]
+    pub state_machine: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PublishedDirectory {
@@ -154,6 +157,7 @@ pub mod handshake_refused {
         RolledBack = 7,
         DirectoryDisputed = 8,
         InitialState = 9,
+        StateMachine = 10,
     }
     impl Reason {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -171,6 +175,7 @@ pub mod handshake_refused {
                 Self::RolledBack => "ROLLED_BACK",
                 Self::DirectoryDisputed => "DIRECTORY_DISPUTED",
                 Self::InitialState => "INITIAL_STATE",
+                Self::StateMachine => "STATE_MACHINE",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -185,6 +190,7 @@ pub mod handshake_refused {
                 "ROLLED_BACK" => Some(Self::RolledBack),
                 "DIRECTORY_DISPUTED" => Some(Self::DirectoryDisputed),
                 "INITIAL_STATE" => Some(Self::InitialState),
+                "STATE_MACHINE" => Some(Self::StateMachine),
                 _ => None,
             }
         }
@@ -589,7 +595,7 @@ pub struct ChangeMembers {
     /// The term whose leader is asked.
     #[prost(uint64, tag = "9")]
     pub term: u64,
-    /// The user that has requested it, as the store encodes a caller; empty if the client named none.
+    /// The credentials of the requester, which only the state machine can read; empty if there are none.
     #[prost(bytes = "bytes", tag = "10")]
     pub caller: ::prost::bytes::Bytes,
     #[prost(oneof = "change_members::Change", tags = "4, 5, 6, 7, 8")]

@@ -4,12 +4,8 @@ use std::io;
 
 use tenure_disk::{DiskFile, read_exact_at};
 use tenure_raft::{EntryId, Index, Term};
-use tenure_store::checkpoint::{CheckpointError, Reader};
 
 use crate::data_dir::names::{MANIFEST_SUFFIX, SEGMENT_SUFFIX};
-
-/// How much is read at a time.
-const READ_BYTES: usize = 256 << 10;
 
 /// `index-term`, in hexadecimal digits that sort like the numbers.
 pub(crate) fn name_of(id: EntryId) -> String {
@@ -41,23 +37,4 @@ pub(crate) fn read_exact<F: DiskFile>(file: &F, offset: u64, len: usize) -> io::
     let mut bytes = vec![0; len];
     read_exact_at(file, offset, &mut bytes)?;
     Ok(bytes)
-}
-
-/// Passes a segment's bytes to the reader. Returns their checksum, or the reader's error.
-pub(crate) fn read_segment<F: DiskFile>(
-    file: &F,
-    len: u64,
-    reader: &mut Reader,
-) -> io::Result<Result<u32, CheckpointError>> {
-    let mut checksum = 0;
-    let mut offset = 0;
-    while offset < len {
-        let bytes = read_exact(file, offset, (len - offset).min(READ_BYTES as u64) as usize)?;
-        checksum = crc32c::crc32c_append(checksum, &bytes);
-        offset += bytes.len() as u64;
-        if let Err(error) = reader.push(&bytes) {
-            return Ok(Err(error));
-        }
-    }
-    Ok(Ok(checksum))
 }

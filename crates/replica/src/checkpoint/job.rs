@@ -1,17 +1,18 @@
 //! The jobs of the checkpoint worker, and their results.
 
 use tenure_raft::{EntryId, Index, NodeId, Snapshot, SnapshotChunk};
-use tenure_store::Store;
+
+use crate::state::State;
 
 /// Work on checkpoints.
 #[derive(Clone, Debug)]
-pub enum CheckpointJob {
+pub enum CheckpointJob<M> {
     /// Write the state to disk.
     Take {
         /// The snapshot's description.
         snapshot: Snapshot,
         /// The state at that index.
-        state: Box<tenure_store::Snapshot>,
+        state: Box<State<M>>,
         /// Checkpoints that are being sent to followers, and are to be kept.
         sent: Vec<EntryId>,
     },
@@ -41,13 +42,22 @@ pub enum CheckpointJob {
         /// The snapshot's description.
         snapshot: Snapshot,
         /// The state that it builds on, unless it is complete by itself.
-        state: Box<Store>,
+        state: Box<State<M>>,
     },
     /// Reserve space for the next checkpoint.
     Reserve {
         /// How much.
         bytes: u64,
     },
+}
+
+/// The result of a job.
+#[derive(Clone, Debug)]
+pub struct CheckpointOutcome<M> {
+    /// What was done.
+    pub done: CheckpointDone,
+    /// The state that was installed, or one that the replica has lent.
+    pub state: Option<Box<State<M>>>,
 }
 
 /// What the checkpoints' worker has done.
@@ -57,9 +67,9 @@ pub enum CheckpointDone {
     Taken {
         /// The snapshot's description.
         snapshot: Snapshot,
-        /// The revision at the end of its first file. Later checkpoints contain only changes above it, unless they are
+        /// The cursor at the end of its first file. Later checkpoints contain only changes above it, unless they are
         /// written completely.
-        base_revision: i64,
+        base_cursor: u64,
         /// How many files it has; those before the last are shared with earlier checkpoints.
         segments: usize,
         /// The length of the file that was written for it.
@@ -102,12 +112,10 @@ pub enum CheckpointDone {
         /// The operation, and the system's error.
         why: String,
     },
-    /// The checkpoint is durable, and this is its state.
+    /// The checkpoint is durable, and loaded.
     Installed {
         /// The checkpoint.
         last_included: EntryId,
-        /// The state.
-        store: Box<Store>,
     },
     /// The received checkpoint is damaged.
     Damaged {

@@ -11,7 +11,7 @@
 //! 36 n  the segments in the order of their parts, the one that was written for this checkpoint last
 //!          8  index, and
 //!          8  term, of the checkpoint that it was written for: its name
-//!          8  the revision that it ends with
+//!          8  the cursor that it ends with
 //!          8  its length in bytes
 //!          4  CRC32C of it
 //!    …  the configuration in force there
@@ -24,7 +24,7 @@ use tenure_raft::{ClusterTime, EntryId, Index, Snapshot, Term};
 use crate::checkpoint::segments::{MAX_SEGMENTS, Segment};
 use crate::log::record::{decode_configuration, encode_configuration};
 
-const FORMAT: SmallFile = SmallFile { magic: b"TENUREMF", version: 4 };
+const FORMAT: SmallFile = SmallFile { magic: b"TENUREMF", version: 5 };
 
 /// What a manifest says.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -60,7 +60,7 @@ impl Manifest {
         out.put_u32_le(self.segments.len() as u32);
         for segment in &self.segments {
             put_entry_id(segment.last_included, &mut out);
-            out.put_i64_le(segment.revision);
+            out.put_u64_le(segment.cursor);
             out.put_u64_le(segment.len_bytes);
             out.put_u32_le(segment.crc);
         }
@@ -90,7 +90,7 @@ fn parse(body: &mut &[u8]) -> Result<(EntryId, ClusterTime, Vec<Segment>), TryGe
     for _ in 0..body.try_get_u32_le()? {
         segments.push(Segment {
             last_included: take_entry_id(body)?,
-            revision: body.try_get_i64_le()?,
+            cursor: body.try_get_u64_le()?,
             len_bytes: body.try_get_u64_le()?,
             crc: body.try_get_u32_le()?,
         });
@@ -99,7 +99,7 @@ fn parse(body: &mut &[u8]) -> Result<(EntryId, ClusterTime, Vec<Segment>), TryGe
 }
 
 fn follows(segment: &Segment, next: &Segment) -> bool {
-    segment.last_included.index < next.last_included.index && segment.revision <= next.revision
+    segment.last_included.index < next.last_included.index && segment.cursor <= next.cursor
 }
 
 fn put_entry_id(id: EntryId, out: &mut Vec<u8>) {

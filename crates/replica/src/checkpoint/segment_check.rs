@@ -68,7 +68,7 @@ mod tests {
     fn the_last_piece_shows_whether_the_segment_is_what_was_written() {
         let content: Vec<u8> = (0..100).collect();
         let last_included = EntryId::new(Index(7), Term(1));
-        let segment = Segment { last_included, revision: 3, len_bytes: 100, crc: crc32c::crc32c(&content) };
+        let segment = Segment { last_included, cursor: 3, len_bytes: 100, crc: crc32c::crc32c(&content) };
         let to = NodeId::new(2).expect("not zero");
         let mut sending = SegmentCheck::default();
         for within in [0, 30, 0, 30, 60, 60] {

@@ -1,7 +1,7 @@
 //! Does the checkpoint jobs: writes the state to disk, reads chunks for followers, stores chunks that arrive, and
 //! installs received checkpoints.
 //!
-//! A checkpoint is one or more segments (the store's bytes, see docs/checkpoint-format.md) and a manifest that
+//! A checkpoint is one or more segments ([`part`]) and a manifest that
 //! names them. The manifest is renamed into place after the segments are durable, so a checkpoint is complete or does
 //! not exist. A new one shares segments with the one before it, as [`crate::checkpoint::segments`] decides. A follower receives the
 //! segments that it lacks as one sequence of bytes. It stores them as one segment after its own or, if it was sent all
@@ -13,24 +13,25 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::path::PathBuf;
 
 use bytes::Bytes;
 use tenure_disk::{
     Disk, DiskFile, ForkedDisk, clear_leftovers, is_full, lacks_room, remove_if_there, replace_file, reserve,
 };
 use tenure_raft::{EntryId, Index, NodeId, Snapshot, SnapshotChunk};
-use tenure_store::Store;
-use tenure_store::checkpoint::{CheckpointError, Reader, Verifier, Writer};
 
-use crate::checkpoint::files::{age, id_of, manifest_name, read_exact, read_segment, segment_name};
-use crate::checkpoint::job::{CheckpointDone, CheckpointJob};
+use crate::checkpoint::fault::{CheckpointFault, fault, not_loaded};
+use crate::checkpoint::files::{age, id_of, manifest_name, read_exact, segment_name};
+use crate::checkpoint::job::{CheckpointDone, CheckpointJob, CheckpointOutcome};
 use crate::checkpoint::manifest::Manifest;
+use crate::checkpoint::part::{self, PartError, SegmentReader};
 use crate::checkpoint::segment_check::SegmentCheck;
 use crate::checkpoint::segments::{MAX_SEGMENTS, Segment, kept_segments, segment_at};
 use crate::data_dir::names::{
     INCOMING_FILE, MANIFEST_SUFFIX, RESERVE_FILE, SEGMENT_SUFFIX, TEMPORARY_SEGMENT,
 };
+use crate::machine::StateMachine;
+use crate::state::State;
 
 const KEPT_CHECKPOINTS: usize = 2;
 /// The maximum size of a manifest.
@@ -38,51 +39,6 @@ const MAX_MANIFEST_BYTES: u64 = 1 << 20;
 /// A long file is synced after every so many bytes. The log's syncs wait behind whatever the disk is given at once
 /// (docs/benchmarks.md, "Growth").
 const SYNC_BYTES: u64 = 4 << 20;
-
-/// Why a checkpoint cannot be written or read.
-#[derive(Debug, thiserror::Error)]
-pub enum CheckpointFault {
-    /// The disk failed.
-    #[error("a checkpoint failed: cannot {op} {}: {source}", path.display())]
-    Io {
-        /// The operation.
-        op: &'static str,
-        /// The file.
-        path: PathBuf,
-        /// The system's error.
-        r#source: io::Error,
-    },
-    /// What was being written could not be read back: a bug, or memory that failed. The checkpoint is discarded.
-    #[error(
-        "a bug in this program, or memory that failed: a checkpoint that was being written could not be read back \
-         ({why}). It is not used; the checkpoint before it and the log are as they were"
-    )]
-    Unreadable {
-        /// The error that a reader would report.
-        why: CheckpointError,
-    },
-    /// The newest checkpoint is damaged.
-    #[error(
-        "checkpoint {} is damaged ({why}): this member cannot start from it. Remove the member from the \
-         cluster, empty its data directory and add it again; the others will send it the state", path.display()
-    )]
-    Damaged {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong with it.
-        why: String,
-    },
-}
-
-impl CheckpointFault {
-    /// Whether the disk was full, so that a later attempt may succeed.
-    fn lacks_room(&self) -> bool {
-        match self {
-            Self::Io { source, .. } => lacks_room(source),
-            Self::Unreadable { .. } | Self::Damaged { .. } => false,
-        }
-    }
-}
 
 /// The checkpoints of a member, in a directory of their own.
 pub struct CheckpointWorker<D: Disk> {
@@ -133,11 +89,15 @@ impl<D: ForkedDisk> CheckpointWorker<D> {
 }
 
 impl<D: Disk> CheckpointWorker<D> {
-    /// Opens the directory and reads the newest checkpoint, if there is one. What an interrupted job left
+    /// Opens the directory and loads the newest checkpoint into `state`, if there is one. What an interrupted job left
     /// behind is removed. For `max_dead_bytes` see [`Options::max_dead_checkpoint_bytes`].
     ///
     /// [`Options::max_dead_checkpoint_bytes`]: crate::Options::max_dead_checkpoint_bytes
-    pub fn open(disk: D, max_dead_bytes: u64) -> Result<(Self, Option<(Snapshot, Store)>), CheckpointFault> {
+    pub fn open<M: StateMachine>(
+        disk: D,
+        max_dead_bytes: u64,
+        state: &mut State<M>,
+    ) -> Result<(Self, Option<Snapshot>), CheckpointFault> {
         let mut worker = CheckpointWorker {
             disk,
             max_dead_bytes,
@@ -157,10 +117,10 @@ impl<D: Disk> CheckpointWorker<D> {
             match worker.names()?.iter().filter_map(|name| id_of(name, MANIFEST_SUFFIX)).max_by_key(age) {
                 Some(last_included) => {
                     let manifest = worker.read_manifest(last_included)?;
-                    let store = worker.read_checkpoint(&manifest)?;
+                    worker.read_checkpoint(&manifest, state)?;
                     let snapshot = manifest.snapshot.clone();
                     worker.checkpoints.push(manifest);
-                    Some((snapshot, store))
+                    Some(snapshot)
                 }
                 None => None,
             };
@@ -181,12 +141,28 @@ impl<D: Disk> CheckpointWorker<D> {
     }
 
     /// Does a complete job. An error is final: the member must stop.
-    pub fn run(&mut self, job: CheckpointJob) -> Result<CheckpointDone, CheckpointFault> {
+    pub fn run<M: StateMachine>(
+        &mut self,
+        mut job: CheckpointJob<M>,
+    ) -> Result<CheckpointOutcome<M>, CheckpointFault> {
+        let done = self.work(&mut job)?;
+        let state = match job {
+            CheckpointJob::Take { state, .. } | CheckpointJob::Install { state, .. } => Some(state),
+            CheckpointJob::Load { .. } | CheckpointJob::Store { .. } | CheckpointJob::Reserve { .. } => None,
+        };
+        let state = state.filter(|state| !state.is_fork || matches!(done, CheckpointDone::Installed { .. }));
+        Ok(CheckpointOutcome { done, state })
+    }
+
+    fn work<M: StateMachine>(
+        &mut self,
+        job: &mut CheckpointJob<M>,
+    ) -> Result<CheckpointDone, CheckpointFault> {
         match job {
             CheckpointJob::Take { snapshot, state, sent } => {
-                self.sent = sent;
+                self.sent = std::mem::take(sent);
                 let last_included = snapshot.last_included;
-                match self.take(snapshot, *state) {
+                match self.take(snapshot.clone(), state) {
                     Err(fault) if fault.lacks_room() => {
                         self.abandon()?;
                         Ok(CheckpointDone::NotTaken { last_included, why: fault.to_string() })
@@ -194,7 +170,7 @@ impl<D: Disk> CheckpointWorker<D> {
                     done => done,
                 }
             }
-            CheckpointJob::Load { to, last_included, above, offset, max_bytes } => {
+            &mut CheckpointJob::Load { to, last_included, above, offset, max_bytes } => {
                 Ok(match self.load(to, last_included, above, offset, max_bytes) {
                     Loaded::Piece { snapshot, data, done } => {
                         let chunk = SnapshotChunk { above, offset, data, done };
@@ -214,54 +190,52 @@ impl<D: Disk> CheckpointWorker<D> {
                     kept => kept.map(|()| CheckpointDone::Stored { last_included }),
                 }
             }
-            CheckpointJob::Install { snapshot, state } => match self.install(&snapshot, *state) {
+            CheckpointJob::Install { snapshot, state } => match self.install(snapshot, state) {
                 Err(fault) if fault.lacks_room() => {
                     self.abandon()?;
                     self.give_incoming_up(snapshot.last_included, &fault)
                 }
                 done => done,
             },
-            CheckpointJob::Reserve { bytes } => self.reserve(bytes),
+            CheckpointJob::Reserve { bytes } => self.reserve(*bytes),
         }
     }
 
-    fn take(
+    fn take<M: StateMachine>(
         &mut self,
         snapshot: Snapshot,
-        state: tenure_store::Snapshot,
+        state: &State<M>,
     ) -> Result<CheckpointDone, CheckpointFault> {
         let path = self.disk.path_of(TEMPORARY_SEGMENT);
         remove_if_there(&self.disk, TEMPORARY_SEGMENT).map_err(fault("remove", path.clone()))?;
         let mut file = self.disk.create(TEMPORARY_SEGMENT).map_err(fault("create", path.clone()))?;
         let newest = self.checkpoints.last().map_or(&[][..], |newest| &newest.segments);
-        let kept = if self.is_suspect { 0 } else { kept_segments(newest, &state, self.max_dead_bytes) };
+        let kept =
+            if self.is_suspect { 0 } else { kept_segments(newest, &state.machine, self.max_dead_bytes) };
         let mut segments = newest[..kept].to_vec();
-        let revision = state.revision();
-        let since = segments.last().map_or(0, |last| last.revision);
-        let mut verifier = Verifier::new(state.clone(), since);
-        let writer = match segments.last() {
-            Some(_) => Writer::part(state, since),
-            None => Writer::new(state),
-        };
-        let mut offset = 0;
-        let mut checksum = 0;
-        for block in writer {
-            // Otherwise an unreadable checkpoint would be noticed only at the next start, by all members at once.
-            verifier.push(&block).map_err(unreadable)?;
-            self.write(&mut file, offset, &block).map_err(fault("write", path.clone()))?;
-            checksum = crc32c::crc32c_append(checksum, &block);
+        let (mut offset, mut checksum) = (0, 0);
+        let saved = part::save(state, segments.last().map(|last| last.cursor), &mut |block| {
+            self.write(&mut file, offset, block)?;
+            checksum = crc32c::crc32c_append(checksum, block);
             offset += block.len() as u64;
-            if offset % SYNC_BYTES < block.len() as u64 {
-                file.sync().map_err(fault("sync", path.clone()))?;
-            }
-        }
-        verifier.finish().map_err(unreadable)?;
+            if offset % SYNC_BYTES < block.len() as u64 { file.sync() } else { Ok(()) }
+        });
+        saved.map_err(|error| match error {
+            PartError::Disk(error) => fault("write", path.clone())(error),
+            PartError::Machine(error) => CheckpointFault::Save { why: error.to_string() },
+            PartError::Damaged(_) => unreachable!("nothing is read"),
+        })?;
         file.sync().map_err(fault("sync", path))?;
         let last_included = snapshot.last_included;
-        segments.push(Segment { last_included, revision, len_bytes: offset, crc: checksum });
+        segments.push(Segment {
+            last_included,
+            cursor: state.machine.cursor(),
+            len_bytes: offset,
+            crc: checksum,
+        });
         let done = CheckpointDone::Taken {
             snapshot: snapshot.clone(),
-            base_revision: segments[0].revision,
+            base_cursor: segments[0].cursor,
             segments: segments.len(),
             written_bytes: offset,
         };
@@ -448,40 +422,58 @@ impl<D: Disk> CheckpointWorker<D> {
         written.map_err(fault("write", path))
     }
 
-    fn install(&mut self, snapshot: &Snapshot, state: Store) -> Result<CheckpointDone, CheckpointFault> {
+    fn install<M: StateMachine>(
+        &mut self,
+        snapshot: &Snapshot,
+        state: &mut State<M>,
+    ) -> Result<CheckpointDone, CheckpointFault> {
         let last_included = snapshot.last_included;
         let path = self.disk.path_of(INCOMING_FILE);
         let Some(mut file) = self.incoming.take() else {
             return Ok(CheckpointDone::Damaged { last_included });
         };
-        let mut reader = Reader::onto(state);
         let len_bytes = file.len_bytes().map_err(fault("read", path.clone()))?;
-        let read = read_segment(&file, len_bytes, &mut reader).map_err(fault("read", path.clone()))?;
+        let mut reader = SegmentReader::new(&file, len_bytes);
+        let (since, cursor, crc) = match reader.verify() {
+            Ok((since, last)) if last.applied_index == last_included.index => {
+                (since, last.cursor, reader.crc)
+            }
+            Ok(_) | Err(PartError::Damaged(_)) => return Ok(CheckpointDone::Damaged { last_included }),
+            Err(error) => return Err(not_loaded(error, &path)),
+        };
         // A checkpoint that builds on our own is stored after it.
-        let mut segments = match self.checkpoints.last() {
-            Some(newest) if !reader.is_whole() => newest.segments.clone(),
-            Some(_) | None => Vec::new(),
-        };
-        let can_follow = segments.len() < MAX_SEGMENTS && (segments.is_empty() || !self.is_suspect);
-        let (Ok(crc), Ok(store)) = (read, reader.finish()) else {
-            return Ok(CheckpointDone::Damaged { last_included });
-        };
-        if store.applied_index() != last_included.index.0 {
-            return Ok(CheckpointDone::Damaged { last_included });
-        }
-        if !can_follow {
+        let own = self.checkpoints.last().filter(|_| since.is_some());
+        let mut segments = own.map(|newest| newest.segments.clone()).unwrap_or_default();
+        let follows = |since| segments.last().is_some_and(|last| last.cursor >= since) && !self.is_suspect;
+        if segments.len() == MAX_SEGMENTS || !since.is_none_or(follows) {
             return Ok(CheckpointDone::CannotFollow { last_included });
         }
+        // A fork is loaded first, so that a snapshot that fails to load replaces nothing. The machine itself is loaded last: it
+        // cannot be set back if the disk is full, and its own storage must not be ahead of the checkpoints after a crash.
+        if state.is_fork {
+            SegmentReader::new(&file, len_bytes).load(state).map_err(|error| not_loaded(error, &path))?;
+        }
         file.sync().map_err(fault("sync", path))?;
-        drop(file);
-        segments.push(Segment { last_included, revision: store.revision(), len_bytes, crc });
+        segments.push(Segment { last_included, cursor, len_bytes, crc });
         self.publish(INCOMING_FILE, Manifest { snapshot: snapshot.clone(), segments })?;
         self.is_suspect = false;
-        Ok(CheckpointDone::Installed { last_included, store: Box::new(store) })
+        if !state.is_fork {
+            let path = self.disk.path_of(&segment_name(last_included));
+            let loaded = SegmentReader::new(&file, len_bytes).load(state);
+            // Never a reason to try again later: the machine may be half loaded.
+            loaded.map_err(|error| match not_loaded(error, &path) {
+                CheckpointFault::Io { source, .. } => CheckpointFault::Load { path, why: source.to_string() },
+                fault => fault,
+            })?;
+        }
+        Ok(CheckpointDone::Installed { last_included })
     }
 
-    fn read_checkpoint(&self, manifest: &Manifest) -> Result<Store, CheckpointFault> {
-        let mut reader = Reader::new();
+    fn read_checkpoint<M: StateMachine>(
+        &self,
+        manifest: &Manifest,
+        state: &mut State<M>,
+    ) -> Result<(), CheckpointFault> {
         for segment in &manifest.segments {
             let name = segment_name(segment.last_included);
             let path = self.disk.path_of(&name);
@@ -492,19 +484,13 @@ impl<D: Disk> CheckpointWorker<D> {
             if found_bytes != segment.len_bytes {
                 return Err(damaged(format!("{found_bytes} bytes instead of {}", segment.len_bytes)));
             }
-            let read = read_segment(&file, found_bytes, &mut reader).map_err(&io)?;
-            if read.map_err(|error| damaged(error.to_string()))? != segment.crc {
+            let mut reader = SegmentReader::new(&file, found_bytes);
+            reader.load(state).map_err(|error| not_loaded(error, &path))?;
+            if reader.crc != segment.crc || state.applied_index != segment.last_included.index {
                 return Err(damaged("it is not the segment that its manifest names".into()));
             }
         }
-        let last_included = manifest.snapshot.last_included;
-        let path = self.disk.path_of(&manifest_name(last_included));
-        let damaged = |why: String| CheckpointFault::Damaged { path: path.clone(), why };
-        let store = reader.finish().map_err(|error| damaged(error.to_string()))?;
-        if store.applied_index() != last_included.index.0 {
-            return Err(damaged("its segments are not the checkpoint that it names".into()));
-        }
-        Ok(store)
+        Ok(())
     }
 
     fn read_manifest(&self, last_included: EntryId) -> Result<Manifest, CheckpointFault> {
@@ -565,14 +551,6 @@ impl Manifest {
         let segments = self.segments.iter().map(|segment| segment_name(segment.last_included));
         segments.chain([manifest_name(self.snapshot.last_included)])
     }
-}
-
-fn fault(op: &'static str, path: PathBuf) -> impl Fn(io::Error) -> CheckpointFault + use<> {
-    move |source| CheckpointFault::Io { op, path: path.clone(), source }
-}
-
-fn unreadable(why: CheckpointError) -> CheckpointFault {
-    CheckpointFault::Unreadable { why }
 }
 
 #[cfg(test)]

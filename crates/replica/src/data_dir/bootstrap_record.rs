@@ -5,7 +5,8 @@
 //! compare them with this file, so that differences can be logged.
 //!
 //! The file `beginning` is a [`SmallFile`]. Its body is a list of texts, each after its length (4 bytes): the token,
-//! `--initial-cluster`, `--initial-advertise-peer-urls`, and for each member its id (8 bytes) and its [`MemberInfo`].
+//! `--initial-cluster`, `--initial-advertise-peer-urls`, the name of the state machine, and for each member its
+//! id (8 bytes) and its [`MemberInfo`].
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,9 +18,9 @@ use tenure_raft::NodeId;
 use crate::MemberInfo;
 use crate::data_dir::names::BOOTSTRAP_RECORD_FILE as FILE;
 
-const FORMAT: SmallFile = SmallFile { magic: b"TENUREBG", version: 2 };
+const FORMAT: SmallFile = SmallFile { magic: b"TENUREBG", version: 3 };
 /// The number of texts before the members.
-const SETTINGS: usize = 3;
+const SETTINGS: usize = 4;
 
 /// What a member was told when it was created.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -30,6 +31,8 @@ pub struct BootstrapRecord {
     pub cluster: String,
     /// `--initial-advertise-peer-urls`.
     pub peer_urls: String,
+    /// [`StateMachine::name`](crate::StateMachine::name).
+    pub state_machine: String,
     /// The members of the cluster that this one joins, as they describe themselves. Needed until the log contains the
     /// members. Empty at a member of a new cluster.
     pub contacts: BTreeMap<NodeId, MemberInfo>,
@@ -39,7 +42,8 @@ impl BootstrapRecord {
     /// Writes the file durably; to be called before the directory has an identity.
     pub fn keep<D: Disk>(&self, disk: &D) -> io::Result<()> {
         let mut content = Vec::new();
-        let settings = [&self.token, &self.cluster, &self.peer_urls].map(|text| Bytes::from(text.clone()));
+        let settings = [&self.token, &self.cluster, &self.peer_urls, &self.state_machine]
+            .map(|text| Bytes::from(text.clone()));
         let contacts = self
             .contacts
             .iter()
@@ -80,7 +84,13 @@ fn decode(content: &[u8]) -> Option<BootstrapRecord> {
         Some((NodeId::new(u64::from_le_bytes(*id))?, MemberInfo::decode(info)?))
     };
     let contacts = contacts.iter().map(contact).collect::<Option<_>>()?;
-    Some(BootstrapRecord { token: text(0)?, cluster: text(1)?, peer_urls: text(2)?, contacts })
+    Some(BootstrapRecord {
+        token: text(0)?,
+        cluster: text(1)?,
+        peer_urls: text(2)?,
+        state_machine: text(3)?,
+        contacts,
+    })
 }
 
 #[cfg(test)]
@@ -99,6 +109,7 @@ mod tests {
             token: "t".into(),
             cluster: "n1=http://h:1".into(),
             peer_urls: String::new(),
+            state_machine: "Text".into(),
             contacts: BTreeMap::from([contact(1), contact(2)]),
         };
         for beginning in [beginning, BootstrapRecord::default()] {

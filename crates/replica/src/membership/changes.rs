@@ -13,14 +13,14 @@
 //! leader compares it with the configuration in force and either has nothing to do, appends the next configuration, or
 //! refuses. It keeps no record of finished requests: the configuration shows what was done.
 
-use bytes::Bytes;
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use tenure_raft::{Configuration, Index, InvalidConfiguration, Learner, NodeId};
-use tenure_store::Store;
 
 use crate::MemberInfo;
 use crate::log::record::MAX_MEMBERS;
+use crate::membership::cluster_state::ClusterState;
 
 /// The maximum size of the names and addresses of all members together. They are part of every configuration, and of
 /// the manifest of every checkpoint.
@@ -99,7 +99,7 @@ pub enum ChangeRefusal {
         /// The votes of the members that answered recently.
         reachable: u64,
     },
-    /// Users are enabled, and the caller does not have the role `root`.
+    /// The state machine does not accept the credentials.
     #[error("permission denied")]
     PermissionDenied,
     /// The configuration would not be valid for another reason.
@@ -134,7 +134,7 @@ pub enum ChangeAnswer {
 pub(crate) struct LeaderView<'a> {
     pub(crate) configuration: &'a Configuration,
     /// Knows the removed members.
-    pub(crate) store: &'a Store,
+    pub(crate) cluster: &'a ClusterState,
     /// Whether the member that the change is about has caught up.
     pub(crate) is_caught_up: bool,
     pub(crate) max_learners: usize,
@@ -180,7 +180,7 @@ impl LeaderView<'_> {
         if self.configuration.is_member(id) {
             return Ok(None);
         }
-        if self.store.is_removed(id.as_u64()) {
+        if self.cluster.is_removed(id) {
             return Err(ChangeRefusal::MemberNotFound);
         }
         let mut next = self.with_peer_urls(id, peer_urls)?;
@@ -241,7 +241,7 @@ impl LeaderView<'_> {
 
     /// Whether the member was removed. (An embedder may add one again under its old id.)
     fn was_removed(&self, id: NodeId) -> bool {
-        !self.configuration.is_member(id) && self.store.is_removed(id.as_u64())
+        !self.configuration.is_member(id) && self.cluster.is_removed(id)
     }
 
     fn check_member(&self, id: NodeId) -> Result<(), ChangeRefusal> {

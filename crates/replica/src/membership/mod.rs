@@ -1,5 +1,6 @@
 //! Membership changes as clients request them, and what the cluster knows about each member.
 
 pub(crate) mod changes;
+pub(crate) mod cluster_state;
 pub(crate) mod info;
 pub(crate) mod requests;

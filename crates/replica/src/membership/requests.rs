@@ -9,8 +9,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use bytes::Bytes;
 use tenure_raft::{Index, NodeId, Term, Time};
-use tenure_store::Caller;
 
 use crate::membership::changes::{ChangeAnswer, ChangeRefusal, MemberChange};
 use crate::request::{Failure, RequestId};
@@ -41,7 +41,7 @@ pub(crate) type Requester = (NodeId, u64, RequestId);
 pub(crate) struct ChangeTask {
     pub(crate) change: MemberChange,
     pub(crate) force: bool,
-    pub(crate) caller: Option<Caller>,
+    pub(crate) caller: Option<Bytes>,
 }
 
 /// The pending changes.

@@ -7,13 +7,13 @@
 //! ```text
 //! offset  size  what (integers little endian)
 //!      0     1  version of this header: 1
-//!      1     1  the feature level that a member needs to execute the command
+//!      1     1  the feature level that a member needs to execute the command; 0 for a command of the cluster itself
 //!      2     2  length of the fields
 //!      4     8  the proposal's id: the member that took the request,
 //!     12     8  its boot,
 //!     20     8  and the attempt, counted by that member
 //!     28     n  fields, each: its kind (1), the length of its value (1), its value; kinds ascend
-//!   28+n     …  the store's command
+//!   28+n     …  the command
 //! ```
 //!
 //! The length and the meaning of the first 28 bytes are the same in every version, so that a member can refuse a
@@ -24,9 +24,10 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tenure_raft::NodeId;
-use tenure_store::Command;
 
 use crate::FeatureLevel;
+use crate::machine::{Codec, StateMachine};
+use crate::membership::cluster_state::ClusterCommand;
 
 const HEADER_VERSION: u8 = 1;
 const ID_OFFSET: usize = 4;
@@ -45,7 +46,7 @@ pub struct ProposalId {
 }
 
 /// Why a command cannot be executed by this version.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum CommandError {
     /// Its header has a later version.
     #[error("its header is of version {0}, this member reads version {HEADER_VERSION}")]
@@ -64,17 +65,43 @@ pub enum CommandError {
     /// The bytes are not a command.
     #[error("it cannot be decoded")]
     Malformed,
+    /// The state machine cannot decode it.
+    #[error("the state machine cannot decode it ({0})")]
+    Undecodable(String),
 }
 
-/// Writes the command with its id.
-pub(crate) fn encode(id: ProposalId, command: &Command) -> Bytes {
-    let mut out = Vec::with_capacity(256);
-    out.put_u8(HEADER_VERSION);
-    out.put_u8(FeatureLevel::of(command).0);
-    out.put_u16_le(0);
-    put_id(&mut out, id);
+/// What follows the header.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Body<C> {
+    Machine(C),
+    Cluster(ClusterCommand),
+}
+
+/// The feature level of a command of the state machine.
+pub(crate) fn level_of<M: StateMachine>(command: &M::Command) -> FeatureLevel {
+    FeatureLevel(M::feature_level(command).max(1))
+}
+
+/// Writes the command with its id. None if it cannot be decoded again: in the log, it would stop every member.
+pub(crate) fn encode<M: StateMachine>(id: ProposalId, command: &M::Command) -> Option<Bytes> {
+    let mut out = header(id, level_of::<M>(command).0);
+    command.encode(&mut out).ok()?;
+    let bytes = Bytes::from(out);
+    decode::<M>(&bytes, FeatureLevel::MAX).is_ok().then_some(bytes)
+}
+
+/// Writes a command of the cluster with its id.
+pub(crate) fn encode_for_cluster(id: ProposalId, command: ClusterCommand) -> Bytes {
+    let mut out = header(id, 0);
     command.encode(&mut out);
     out.into()
+}
+
+fn header(id: ProposalId, level: u8) -> Vec<u8> {
+    let mut out = Vec::with_capacity(256);
+    out.extend([HEADER_VERSION, level, 0, 0]);
+    put_id(&mut out, id);
+    out
 }
 
 /// The same command, as another attempt. Copies it only if the bytes are shared.
@@ -91,10 +118,18 @@ fn put_id(mut out: impl BufMut, id: ProposalId) {
 }
 
 /// Reads a command and its id, as a member that understands `level`.
-pub(crate) fn decode(bytes: &Bytes, level: FeatureLevel) -> Result<(ProposalId, Command), CommandError> {
+pub(crate) fn decode<M: StateMachine>(
+    bytes: &Bytes,
+    level: FeatureLevel,
+) -> Result<(ProposalId, Body<M::Command>), CommandError> {
     let id = decode_header(bytes, level)?;
-    let command = command_bytes(bytes).ok_or(CommandError::Malformed)?;
-    Ok((id, Command::decode(&command).map_err(|_| CommandError::Malformed)?))
+    let body = match command_bytes(bytes) {
+        Some(command) => Body::Machine(
+            M::Command::decode(&command).map_err(|error| CommandError::Undecodable(error.to_string()))?,
+        ),
+        None => Body::Cluster(ClusterCommand::decode(&bytes[FIXED_BYTES..]).ok_or(CommandError::Malformed)?),
+    };
+    Ok((id, body))
 }
 
 /// Reads the header before the command. Fails if a member that understands `level` cannot execute the command (a
@@ -122,9 +157,9 @@ pub(crate) fn decode_id(bytes: &Bytes) -> Option<ProposalId> {
     Some(ProposalId { member, boot: input.get_u64_le(), attempt: input.get_u64_le() })
 }
 
-/// The store's command after the header, for comparing commands without executing them.
+/// The state machine's command in the payload of an entry. None for a command of the cluster itself.
 pub fn command_bytes(bytes: &Bytes) -> Option<Bytes> {
-    let offset = (bytes.len() >= FIXED_BYTES).then(|| command_offset(bytes))?;
+    let offset = (bytes.len() >= FIXED_BYTES && bytes[1] > 0).then(|| command_offset(bytes))?;
     (offset <= bytes.len()).then(|| bytes.slice(offset..))
 }
 

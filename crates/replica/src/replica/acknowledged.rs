@@ -8,6 +8,7 @@ use tenure_raft::{EntryId, Index, NodeId, RoleKind, Time};
 
 use super::{Halt, Replica};
 use crate::job::Job;
+use crate::machine::StateMachine;
 use crate::message::{Acknowledged, PeerMessage};
 
 /// What leaders have told this member, and what it told others as the leader.
@@ -43,7 +44,7 @@ impl Acknowledgements {
     }
 }
 
-impl Replica {
+impl<M: StateMachine> Replica<M> {
     /// The last known index and term of each other member.
     pub fn acknowledged(&self) -> Vec<(NodeId, EntryId)> {
         let mut known = Acknowledgements { heard: self.acknowledgements.heard.clone(), ..Default::default() };

@@ -1,119 +1,155 @@
-//! Applies committed entries to the state, and answers the clients that wait for them.
+//! Applies committed entries to the state, and responds to the clients that wait for them.
+
+use std::collections::VecDeque;
 
 use tenure_raft::{Entry, Payload, Time};
-use tenure_store::{Applied, Store};
 
 use super::{Halt, Replica};
-use crate::apply::{ApplyDone, ApplyJob, Executable, Outcome, removed_between};
+use crate::apply::{self, ApplyDone, ApplyError, ApplyJob, Committed, Outcome, removed_between};
 use crate::job::Job;
-use crate::request::Written;
+use crate::machine::{Effects, Garbage, StateMachine};
+use crate::proposal::command::{self, Body};
+use crate::request::Reply;
+use crate::state::State;
 
-impl Replica {
-    /// Executes entries in place until one would take long. The worker gets that one and all entries behind it.
-    pub(super) fn apply(&mut self, entries: Vec<Entry>) {
-        assert!(!self.is_applying, "one batch at a time is given out to be applied");
-        let mut last_applied = None;
-        let mut left = entries.into_iter();
-        while let Some(entry) = left.next() {
-            let Some(executable) = self.parse(&entry) else { break };
-            if executable.is_heavy(&self.store, self.options.max_inline_keys) {
-                let behind = left.map_while(|entry| self.parse(&entry));
-                let entries: Vec<Executable> = std::iter::once(executable).chain(behind).collect();
-                self.is_applying = true;
-                let store = Box::new(self.store.fork());
-                let compare_entries = self.options.compare_entries;
-                self.jobs.push_back(Job::Apply(ApplyJob { store, entries, compare_entries }));
-                break;
+/// How long apply pauses after a failed read of the state machine.
+const PREFETCH_RETRY_US: u64 = 100_000;
+
+/// The committed entries that are not applied yet.
+#[derive(Clone, Default, Debug)]
+pub(super) struct ApplyQueue {
+    entries: VecDeque<Committed>,
+    /// The first of them is slow, and goes to the worker at this time.
+    slow_at: Option<Time>,
+    /// The worker has entries.
+    pub(super) is_running: bool,
+}
+
+impl<M: StateMachine> Replica<M> {
+    pub(super) fn on_committed(&mut self, entries: Vec<Entry>) {
+        for entry in entries {
+            let (removed, is_awaited) = match &entry.payload {
+                Payload::Configuration(configuration) => {
+                    let before = self.node.log().configuration_at(entry.id.index.previous());
+                    (removed_between(before, configuration), false)
+                }
+                Payload::Command(bytes) => {
+                    (Vec::new(), command::decode_id(bytes).is_some_and(|id| self.writes.awaits(id)))
+                }
+                Payload::Empty => (Vec::new(), false),
+            };
+            let is_replay = self.start.is_recovered(entry.id.index);
+            self.applying.entries.push_back(Committed { entry, removed, is_awaited, is_replay });
+        }
+        self.apply_fast_entries();
+    }
+
+    /// Applies entries until one would take long.
+    pub(super) fn apply_fast_entries(&mut self) {
+        let (mut last_applied, mut effects) = (None, Effects::default());
+        while self.halt.is_none()
+            && self.applying.slow_at.is_none()
+            && !self.applying.is_running
+            && let Some(state) = self.slot.state_mut()
+            && let Some(committed) = self.applying.entries.front()
+        {
+            match apply::decode::<M>(&committed.entry, self.options.feature_level) {
+                Err(not_understood) => self.halt = Some(Halt::NotUnderstood(not_understood)),
+                Ok(Some((_, Body::Machine(command)))) if state.machine.is_slow(&command) => {
+                    self.applying.slow_at = Some(self.now);
+                }
+                Ok(decoded) => {
+                    let outcome = state.apply(committed, decoded, self.options.compare_entries, &mut effects);
+                    self.applying.entries.pop_front();
+                    last_applied = Some(outcome.id.index);
+                    self.pass_on(&mut effects);
+                    self.on_applied(outcome);
+                }
             }
-            last_applied = Some(entry.id.index);
-            let outcome = executable.execute(&mut self.store, self.options.compare_entries);
-            self.jobs.extend(self.store.take_garbage().map(Job::Discard));
-            self.on_executed(outcome);
         }
         if let Some(index) = last_applied {
             self.node.on_applied(self.now, index);
         }
     }
 
-    /// Parses an entry. None if this member cannot execute it: then it stops, and applies nothing further.
-    fn parse(&mut self, entry: &Entry) -> Option<Executable> {
-        if self.halt.is_some() {
-            return None;
+    /// Gives the worker a slow entry and all entries behind it.
+    pub(super) fn apply_slow_entries(&mut self) {
+        if self.next_apply_deadline() <= self.now
+            && let Some(state) = self.slot.lend()
+        {
+            let entries = std::mem::take(&mut self.applying.entries);
+            (self.applying.slow_at, self.applying.is_running) = (None, true);
+            let (level, compare_entries) = (self.options.feature_level, self.options.compare_entries);
+            self.jobs.push_back(Job::Apply(ApplyJob { state, entries, level, compare_entries }));
         }
-        let removed = || match &entry.payload {
-            Payload::Configuration(configuration) => {
-                let before = self.node.log().configuration_at(entry.id.index.previous());
-                removed_between(before, configuration)
-            }
-            Payload::Empty | Payload::Command(_) => Vec::new(),
-        };
-        let is_awaited = |proposal| self.writes.awaits(proposal);
-        let parsed = Executable::parse(entry, removed, is_awaited, self.options.feature_level);
-        parsed.map_err(|not_understood| self.halt = Some(Halt::NotUnderstood(not_understood))).ok()
     }
 
-    /// The worker has executed its entries.
-    pub fn on_apply_done(&mut self, now: Time, done: ApplyDone) {
+    pub(super) fn next_apply_deadline(&self) -> Time {
+        self.applying.slow_at.filter(|_| self.slot.state().is_some()).unwrap_or(Time::NEVER)
+    }
+
+    /// The worker has applied its entries, or some of them.
+    pub fn on_apply_done(&mut self, now: Time, done: ApplyDone<M>) {
         self.observe(now);
-        assert!(self.is_applying, "the worker executes what it was given");
-        self.is_applying = false;
-        let ApplyDone { store, outcomes, garbage } = done;
-        self.replace_store(*store);
-        self.store.forget_compacted_tombstones(self.buried_through);
-        self.jobs.extend(garbage.into_iter().map(Job::Discard));
-        let last = outcomes.last().map(|outcome| outcome.id.index);
+        assert!(self.applying.is_running, "the worker applies what it was given");
+        self.applying.is_running = false;
+        let ApplyDone { state, outcomes, mut effects, mut remaining, error } = done;
+        self.replace_state(*state);
+        self.forget_changes(self.forgotten_through);
+        self.pass_on(&mut effects);
+        let last_applied = outcomes.last().map(|outcome| outcome.id.index);
         for outcome in outcomes {
-            self.on_executed(outcome);
+            self.on_applied(outcome);
         }
-        self.node.on_applied(self.now, last.expect("a job has entries"));
+        if let Some(index) = last_applied {
+            self.node.on_applied(self.now, index);
+        }
+        remaining.append(&mut self.applying.entries);
+        self.applying.entries = remaining;
+        match error {
+            Some(ApplyError::NotUnderstood(error)) => self.halt = Some(Halt::NotUnderstood(error)),
+            Some(ApplyError::Prefetch { .. }) => {
+                self.applying.slow_at = Some(self.now.after(PREFETCH_RETRY_US));
+            }
+            None => {}
+        }
     }
 
     /// Replaces the state; the old one is freed in the background.
-    pub(super) fn replace_store(&mut self, store: Store) {
-        let before = std::mem::replace(&mut self.store, store);
-        self.jobs.push_back(Job::Discard(before.into_garbage()));
-        self.check_table_of_cluster();
+    pub(super) fn replace_state(&mut self, state: State<M>) {
+        self.jobs.extend(self.slot.replace(state).map(|before| Job::Discard(Garbage::new(before))));
+        self.check_cluster_state();
     }
 
-    /// From now on no part of a checkpoint will begin at a revision before `revision`.
-    pub(super) fn forget_compacted_tombstones(&mut self, revision: i64) {
-        self.buried_through = revision;
-        self.store.forget_compacted_tombstones(revision);
+    /// From now on no incremental snapshot will begin before this cursor.
+    pub(super) fn forget_changes(&mut self, through: u64) {
+        self.forgotten_through = through;
+        if let Some(state) = self.slot.state_mut() {
+            state.machine.forget_changes(through);
+        }
     }
 
-    fn on_executed(&mut self, outcome: Outcome) {
-        let Outcome {
-            id,
-            size_bytes,
-            added_bytes,
-            operations,
-            state_hash,
-            proposal,
-            applied,
-            changes_roster,
-            compacted,
-        } = outcome;
-        self.operations += operations;
+    fn pass_on(&mut self, effects: &mut Effects) {
+        self.jobs.extend(effects.garbage.drain(..).map(Job::Discard));
+        self.jobs.extend(effects.notices.drain(..).map(Job::Notice));
+    }
+
+    fn on_applied(&mut self, outcome: Outcome<M::Output>) {
+        let Outcome { id, entry_bytes, state_bytes, state_hash, proposal, output, changes_cluster } = outcome;
         self.start.on_applied(id);
         if let Some(hash) = state_hash {
             self.note_state(id.index.0, hash);
         }
-        self.checkpoint.on_applied(size_bytes.max(added_bytes));
-        self.log_size.add(id.index.0, size_bytes as u64);
-        if changes_roster {
+        self.checkpoint.on_applied(entry_bytes as u64, state_bytes);
+        self.log_size.add(id.index.0, entry_bytes as u64);
+        if changes_cluster {
             self.membership_version += 1;
-            self.check_table_of_cluster();
-        }
-        if let Some((before, revision)) = compacted {
-            let is_recovered = self.start.is_recovered(id.index);
-            self.jobs.push_back(Job::Compacted { before, revision, is_recovered });
+            self.check_cluster_state();
         }
         let request = self.writes.on_applied(self.now, id.term, proposal);
-        // A client that has given up gets no answer.
-        if let (Some(request), Some(applied)) = (request, applied) {
-            let raft_term = self.node.current_term().0;
-            let Applied { result, revision, changes: _ } = applied;
-            self.end_write(request, Ok(Written { result, revision, raft_term }));
+        // A client that has timed out gets no response.
+        if let (Some(request), Some(output)) = (request, output) {
+            self.reply(request, Reply::Write(Ok(output)));
         }
     }
 }

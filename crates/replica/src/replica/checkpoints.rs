@@ -4,30 +4,35 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-use tenure_raft::{EntryId, Index, NodeId, Snapshot};
-use tenure_store::Store;
+use tenure_raft::{EntryId, Index, NodeId, Snapshot, Time};
 
 use super::{Install, Replica};
 use crate::Options;
-use crate::checkpoint::job::CheckpointJob;
+use crate::checkpoint::job::{CheckpointDone, CheckpointJob, CheckpointOutcome};
 use crate::checkpoint::schedule::Due;
 use crate::job::Job;
 use crate::log::job::LogJob;
 use crate::log::size::LogSize;
-use crate::request::Failure;
+use crate::machine::StateMachine;
+use crate::request::{Failure, Reply};
+use crate::state::State;
 
 /// The checkpoint chunks that are being read for followers: one at a time for each. If a member becomes leader
 /// repeatedly while its disk is stalled, it requests a chunk each time, and only the last request still needs an
 /// answer.
-#[derive(Clone, Default, Debug)]
-pub(super) struct Loads {
+#[derive(Clone, Debug)]
+pub(super) struct Loads<M> {
     /// The followers that a chunk is being read for, each with the job that comes next.
-    reading: BTreeMap<NodeId, Option<CheckpointJob>>,
+    reading: BTreeMap<NodeId, Option<CheckpointJob<M>>>,
 }
 
-impl Loads {
+impl<M> Loads<M> {
+    pub(super) fn new() -> Self {
+        Loads { reading: BTreeMap::new() }
+    }
+
     /// A follower needs a chunk. Returns the job if it can begin now.
-    pub(super) fn begin(&mut self, to: NodeId, job: CheckpointJob) -> Option<CheckpointJob> {
+    pub(super) fn begin(&mut self, to: NodeId, job: CheckpointJob<M>) -> Option<CheckpointJob<M>> {
         match self.reading.entry(to) {
             Entry::Vacant(vacant) => {
                 vacant.insert(None);
@@ -41,27 +46,98 @@ impl Loads {
     }
 
     /// A chunk was read for this follower. Returns the next job.
-    pub(super) fn end(&mut self, to: NodeId) -> Option<CheckpointJob> {
+    pub(super) fn end(&mut self, to: NodeId) -> Option<CheckpointJob<M>> {
         let next = self.reading.remove(&to)?;
         next.and_then(|job| self.begin(to, job))
     }
 }
 
-impl Replica {
+impl<M: StateMachine> Replica<M> {
+    /// The checkpoint worker has done a job.
+    pub fn on_checkpoint_done(&mut self, now: Time, outcome: CheckpointOutcome<M>) {
+        self.observe(now);
+        let CheckpointOutcome { done, mut state } = outcome;
+        if !matches!(done, CheckpointDone::Installed { .. })
+            && let Some(lent) = state.take()
+        {
+            self.replace_state(*lent);
+        }
+        match done {
+            CheckpointDone::Taken { snapshot, base_cursor, .. } => {
+                self.checkpoint.finish();
+                self.room.on_reserve_used();
+                self.forget_changes(base_cursor);
+                let covered = snapshot.last_included.index.0;
+                self.node.on_snapshot_taken(self.now, snapshot);
+                self.compact_log(covered);
+            }
+            CheckpointDone::NotTaken { .. } => {
+                self.checkpoint.fail(self.now, &self.options);
+                self.room.on_reserve_used();
+            }
+            CheckpointDone::Loaded { to, snapshot, chunk } => {
+                self.jobs.extend(self.loads.end(to).map(Job::Checkpoint));
+                self.node.on_snapshot_chunk_loaded(self.now, to, snapshot, chunk);
+            }
+            CheckpointDone::Unavailable { to, last_included, unreadable } => {
+                self.jobs.extend(self.loads.end(to).map(Job::Checkpoint));
+                if unreadable.is_some() {
+                    self.checkpoint.ask();
+                }
+                self.node.on_snapshot_unavailable(self.now, to, last_included);
+            }
+            CheckpointDone::Stored { last_included } => {
+                self.node.on_snapshot_chunk_stored(self.now, last_included);
+            }
+            CheckpointDone::Installed { last_included } => {
+                let Some(Install::Checking { snapshot }) = self.install.take() else {
+                    panic!("a checkpoint is installed when Raft asks for it only");
+                };
+                assert_eq!(snapshot.last_included, last_included, "the snapshot that was asked for");
+                let state = state.expect("an installed checkpoint has a state");
+                self.install = Some(Install::WaitsForLog { snapshot, state });
+            }
+            CheckpointDone::Damaged { last_included } | CheckpointDone::CannotFollow { last_included } => {
+                self.install = None;
+                self.node.on_snapshot_damaged(self.now, last_included);
+            }
+            CheckpointDone::NotKept { last_included, .. } => {
+                self.install = None;
+                self.room.on_reserve_used();
+                self.node.on_snapshot_damaged(self.now, last_included);
+            }
+            CheckpointDone::Reserved { bytes } => self.on_reserved(bytes),
+        }
+    }
+
     pub(super) fn checkpoint_if_due(&mut self) {
+        let Some(state) = self.slot.state().filter(|_| self.install.is_none()) else { return };
         let due = Due {
             is_held: self.node.snapshots_sent().next().is_some() && !self.room.is_short(),
             is_urgent: self.room.is_urgent(self.now),
             is_short: self.room.is_short(),
             now: self.now,
         };
-        if self.install.is_none() && self.checkpoint.is_due(&self.store, due, &self.options) {
+        // After a restart, a machine with its own storage may be ahead of the log that has been replayed.
+        if self.checkpoint.is_due(state.applied_index, due, &self.options)
+            && !state.has_stored(state.applied_index.next())
+        {
             if due.is_urgent {
                 self.room.on_urgent(self.now, &self.options);
             }
             self.take_checkpoint();
         }
-        self.let_go_of_log();
+    }
+
+    /// Has the worker load a snapshot that has arrived.
+    pub(super) fn begin_install(&mut self) {
+        if let Some(Install::Received { snapshot }) = &self.install
+            && let Some(state) = self.slot.lend()
+        {
+            self.jobs
+                .push_back(Job::Checkpoint(CheckpointJob::Install { snapshot: snapshot.clone(), state }));
+            self.install = Some(Install::Checking { snapshot: snapshot.clone() });
+        }
     }
 
     /// Has a checkpoint taken as soon as it would cover anything new.
@@ -72,14 +148,14 @@ impl Replica {
     /// Starts a checkpoint of the applied state.
     fn take_checkpoint(&mut self) {
         let snapshot = self.node.log().applied_snapshot();
-        self.checkpoint.begin(&self.store);
-        let state = Box::new(self.store.snapshot());
+        let Some(state) = self.slot.lend() else { return };
+        self.checkpoint.begin(state.applied_index);
         let sent = self.node.snapshots_sent().collect();
         self.jobs.push_back(Job::Checkpoint(CheckpointJob::Take { snapshot, state, sent }));
     }
 
     /// Discards the part of the log that was kept for a follower, once that follower no longer needs it.
-    fn let_go_of_log(&mut self) {
+    pub(super) fn let_go_of_log(&mut self) {
         let covered = self.node.log().snapshot().last_included.index.0;
         let usual = self.usual_start(covered);
         let is_needed = self.node.oldest_needed_index().is_some_and(|needed| needed.0 <= usual);
@@ -104,7 +180,7 @@ impl Replica {
         let usual = self.usual_start(covered);
         let needed = self.node.oldest_needed_index().map_or(usual, |needed| needed.previous().0.min(usual));
         let is_short = self.room.is_short();
-        let most_bytes = if is_short { 0 } else { self.options.held_log_bytes(self.store.size_bytes()) };
+        let most_bytes = if is_short { 0 } else { self.options.held_log_bytes(self.slot.size_bytes()) };
         let through = Index(self.log_size.start_of(covered, most_bytes).max(needed));
         self.is_log_held = through.0 < usual;
         let log = self.node.log();
@@ -125,25 +201,25 @@ impl Replica {
         }
         // The log is reset after all writes have finished: no earlier write may follow the reset.
         if self.log.is_idle() && matches!(self.install, Some(Install::WaitsForLog { .. })) {
-            let Some(Install::WaitsForLog { snapshot, store }) = self.install.take() else { return };
+            let Some(Install::WaitsForLog { snapshot, state }) = self.install.take() else { return };
             let start = snapshot.last_included;
-            self.install = Some(Install::ResetsLog { snapshot, store });
+            self.install = Some(Install::ResetsLog { snapshot, state });
             self.jobs.push_back(Job::Log(LogJob::Reset { start }));
         }
     }
 
-    pub(super) fn finish_install(&mut self, snapshot: &Snapshot, store: Store) {
+    pub(super) fn finish_install(&mut self, snapshot: &Snapshot, state: State<M>) {
         let last_included = snapshot.last_included;
-        assert!(!self.is_applying, "a snapshot is installed while nothing is being executed");
-        self.replace_store(store);
+        assert!(!self.applying.is_running, "a snapshot is installed while nothing is being executed");
+        self.replace_state(state);
         self.start.on_applied(last_included);
-        self.checkpoint.install(&self.store);
+        self.checkpoint.install(last_included.index, self.slot.size_bytes());
         self.log_size = LogSize::new(last_included.index.0, self.options.log_mark_bytes());
         self.is_log_held = false;
         self.membership_version += 1;
         self.node.on_snapshot_installed(self.now, last_included);
         for request in self.writes.on_snapshot_installed(last_included.term) {
-            self.end_write(request, Err(Failure::TimedOutLeaderFailed));
+            self.reply(request, Reply::Write(Err(Failure::TimedOutLeaderFailed)));
         }
     }
 }
@@ -162,11 +238,11 @@ mod tests {
             offset,
             max_bytes: 9,
         };
-        let offset = |job: Option<CheckpointJob>| match job {
+        let offset = |job: Option<CheckpointJob<()>>| match job {
             Some(CheckpointJob::Load { offset, .. }) => Some(offset),
             _ => None,
         };
-        let mut loads = Loads::default();
+        let mut loads = Loads::new();
         assert_eq!(offset(loads.begin(one, load(one, 1))), Some(1));
         assert_eq!(offset(loads.begin(other, load(other, 2))), Some(2));
         assert_eq!(offset(loads.begin(one, load(one, 3))), None);

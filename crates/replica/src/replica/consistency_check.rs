@@ -2,22 +2,19 @@
 //! memory or a wrong restore is the cause, and its clients would read something else.
 //!
 //! After certain entries each member notes the hash of its state and tells it to the leader. Once a quorum agrees on one, a
-//! member with another hash is named by an alarm, and stops. Messages may get lost: a state that differs once
-//! differs after all later entries, too. See docs/adr/0024-members-that-differ.md.
+//! member with another hash is named in the log, and stops. Messages may get lost: a state that differs once
+//! differs after all later entries, too.
 
 use std::collections::BTreeMap;
 
 use tenure_raft::quorum::quorum_value;
 use tenure_raft::{Configuration, Index, NodeId, Quorum, RoleKind};
-use tenure_store::{Alarm, AlarmKind, Caller, CallerCommand, ClusterCommand, Command, StateHash};
 
 use super::{Halt, Replica};
-use crate::FeatureLevel;
 use crate::job::Job;
+use crate::machine::StateMachine;
+use crate::membership::cluster_state::ClusterCommand;
 use crate::message::PeerMessage;
-
-/// The level that brought alarms, and with them this comparison.
-const LEVEL: FeatureLevel = FeatureLevel(6);
 
 /// For how many points the hashes are kept: those of a follower that is a little behind arrive later.
 const MAX_POINTS: usize = 64;
@@ -25,7 +22,7 @@ const MAX_POINTS: usize = 64;
 /// The hashes that are known, by the index of the last entry before them and by member.
 #[derive(Clone, Default, Debug)]
 pub(super) struct ConsistencyCheck {
-    points: BTreeMap<u64, BTreeMap<NodeId, StateHash>>,
+    points: BTreeMap<u64, BTreeMap<NodeId, u64>>,
 }
 
 /// What the hashes after one entry show.
@@ -41,7 +38,7 @@ enum Verdict {
 
 impl ConsistencyCheck {
     /// Notes this member's own hash.
-    fn note(&mut self, own_id: NodeId, index: u64, hash: StateHash) {
+    fn note(&mut self, own_id: NodeId, index: u64, hash: u64) {
         self.points.insert(index, BTreeMap::from([(own_id, hash)]));
         if self.points.len() > MAX_POINTS {
             self.points.pop_first();
@@ -49,7 +46,7 @@ impl ConsistencyCheck {
     }
 
     /// Notes another member's hash, if this member knows its own.
-    fn hear(&mut self, from: NodeId, index: u64, hash: StateHash) {
+    fn hear(&mut self, from: NodeId, index: u64, hash: u64) {
         if let Some(hashes) = self.points.get_mut(&index) {
             hashes.insert(from, hash);
         }
@@ -57,9 +54,8 @@ impl ConsistencyCheck {
 
     fn judge(&self, index: u64, configuration: &Configuration) -> Verdict {
         let Some(hashes) = self.points.get(&index) else { return Verdict::Nothing };
-        let agrees = |hash: StateHash| {
-            quorum_value(configuration, Quorum::Commit, |id| hashes.get(&id) == Some(&hash))
-        };
+        let agrees =
+            |hash: u64| quorum_value(configuration, Quorum::Commit, |id| hashes.get(&id) == Some(&hash));
         if let Some(agreed) = hashes.values().copied().find(|&hash| agrees(hash)) {
             let others = hashes.iter().filter(|&(_, &hash)| hash != agreed).map(|(&id, _)| id);
             let diverged: Vec<NodeId> = others.filter(|&id| configuration.is_member(id)).collect();
@@ -70,10 +66,10 @@ impl ConsistencyCheck {
     }
 }
 
-impl Replica {
+impl<M: StateMachine> Replica<M> {
     /// The entry at `index` has been executed, and has left a state with this hash.
-    pub(super) fn note_state(&mut self, index: u64, hash: StateHash) {
-        if self.start.is_recovered(Index(index)) || self.allowed_level() < LEVEL {
+    pub(super) fn note_state(&mut self, index: u64, hash: u64) {
+        if self.start.is_recovered(Index(index)) {
             return;
         }
         let own_id = self.node.id();
@@ -87,38 +83,38 @@ impl Replica {
     }
 
     /// Another member tells the hash of its state.
-    pub(super) fn on_state_hash(&mut self, from: NodeId, index: u64, hash: StateHash) {
+    pub(super) fn on_state_hash(&mut self, from: NodeId, index: u64, hash: u64) {
         self.comparison.hear(from, index, hash);
         self.compare(index);
     }
 
-    /// As the leader, raises an alarm if the states after an entry differ.
+    /// As the leader, tells all members if the states after an entry differ.
     fn compare(&mut self, index: u64) {
         if self.node.role() != RoleKind::Leader {
             return;
         }
-        let alarms = match self.comparison.judge(index, self.node.configuration()) {
-            Verdict::Nothing => return,
+        // If a proposal is lost, the states are compared again soon.
+        match self.comparison.judge(index, self.node.configuration()) {
+            Verdict::Nothing => {}
             Verdict::Diverged(members) => {
-                members.iter().map(|id| Alarm { kind: AlarmKind::Diverged, member: id.as_u64() }).collect()
+                for id in members {
+                    if !self.slot.cluster().has_diverged(id) {
+                        self.propose_for_cluster(ClusterCommand::Diverged(id));
+                    }
+                }
             }
-            Verdict::Disagreement => vec![Alarm { kind: AlarmKind::Corrupt, member: 0 }],
-        };
-        for alarm in alarms {
-            if self.store.alarms().all(|other| other != alarm) {
-                // If it is lost, the states are compared again soon.
-                let raise = Box::new(Command::Cluster(ClusterCommand::Raise(alarm)));
-                let _ =
-                    self.propose_own(&Command::By(CallerCommand { caller: Caller::Member, command: raise }));
+            Verdict::Disagreement => {
+                self.propose_for_cluster(ClusterCommand::Disagreement);
             }
         }
     }
 
     /// A member whose state differs from the others' must stop.
-    pub(super) fn check_alarms(&mut self) {
-        let own = Alarm { kind: AlarmKind::Diverged, member: self.node.id().as_u64() };
-        if self.store.alarms().any(|alarm| alarm == own) {
+    pub(super) fn check_consistency(&mut self) {
+        if self.slot.cluster().has_diverged(self.node.id()) {
             self.halt = Some(Halt::Diverged);
+        } else if self.slot.cluster().disagrees {
+            self.halt = Some(Halt::Disagreement);
         }
     }
 }
@@ -138,9 +134,9 @@ mod tests {
         let mut configuration = Configuration::of_voters([1, 2, 3].map(id));
         configuration.learners.insert(id(4), Learner::Waits);
         let mut comparison = ConsistencyCheck::default();
-        comparison.note(id(hashes[0].0), 8, StateHash(hashes[0].1));
+        comparison.note(id(hashes[0].0), 8, hashes[0].1);
         for &(member, hash) in &hashes[1..] {
-            comparison.hear(id(member), 8, StateHash(hash));
+            comparison.hear(id(member), 8, hash);
         }
         comparison.judge(8, &configuration)
     }
@@ -164,8 +160,8 @@ mod tests {
     #[test]
     fn only_recent_hashes_are_kept() {
         let mut comparison = ConsistencyCheck::default();
-        (0..1_000).for_each(|index| comparison.note(id(1), index, StateHash(index)));
-        comparison.hear(id(2), 5, StateHash(5));
+        (0..1_000).for_each(|index| comparison.note(id(1), index, index));
+        comparison.hear(id(2), 5, 5);
         assert_eq!(comparison.points.len(), MAX_POINTS);
         assert!(comparison.points.values().all(|hashes| hashes.len() == 1));
     }

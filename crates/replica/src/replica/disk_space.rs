@@ -1,17 +1,16 @@
 //! A disk that is short of room: what is reserved in advance, what is given up, and which writes are refused.
 
 use tenure_raft::quorum::quorum_value;
-use tenure_raft::{NodeId, Quorum, RoleKind};
-use tenure_store::{ClusterCommand, Command};
+use tenure_raft::{NodeId, Quorum};
 
 use super::Replica;
-use crate::FeatureLevel;
 use crate::checkpoint::job::CheckpointJob;
 use crate::job::Job;
 use crate::log::job::LogJob;
+use crate::machine::StateMachine;
 use crate::message::PeerMessage;
 
-impl Replica {
+impl<M: StateMachine> Replica<M> {
     /// Reserves room for the next checkpoint, and tells the others if there is not enough.
     pub(super) fn look_after_room(&mut self) {
         let needed_bytes = self.needed_bytes();
@@ -23,7 +22,7 @@ impl Replica {
             // There is no room now for the entries that are usually kept for followers.
             self.compact_log(self.node.log().snapshot().last_included.index.0);
         }
-        let is_news = self.room.judge_quota(self.store.size_bytes(), &self.options) || is_news;
+        let is_news = self.room.judge_quota(self.slot.size_bytes(), &self.options) || is_news;
         if let Some(is_short) = self.room.tell(self.now, is_news, &self.options) {
             let own_id = self.node.id();
             for to in self.node.configuration().members().filter(|&id| id != own_id) {
@@ -32,26 +31,9 @@ impl Replica {
         }
     }
 
-    /// As the leader, makes its quota the one that all members enforce when they apply an entry. The checks before a
-    /// write is proposed cannot know what the writes in flight will add. Returns whether an entry was appended.
-    pub(super) fn set_quota(&mut self) -> bool {
-        if self.store.quota_bytes() == self.options.quota_bytes || self.node.role() != RoleKind::Leader {
-            return false;
-        }
-        let command = Command::Cluster(ClusterCommand::SetQuota(self.options.quota_bytes));
-        let is_proposed = self.quota_set_by.term == self.node.current_term();
-        // Until an entry of this term is applied, the cluster's feature level may not be known.
-        let log = self.node.log();
-        let is_settled = log.term_at(log.last_applied()) == Some(self.node.current_term());
-        if is_proposed || !is_settled || FeatureLevel::of(&command) > self.allowed_level() {
-            return false;
-        }
-        self.propose_own(&command).map(|entry| self.quota_set_by = entry).is_ok()
-    }
-
     /// How much room the next checkpoint needs at most, including writes before it other than clients' puts.
     fn needed_bytes(&self) -> u64 {
-        self.store.checkpoint_bytes() + self.options.reserve_bytes
+        self.slot.snapshot_bytes() + self.options.reserve_bytes
     }
 
     /// The checkpoint worker has reserved this much room.

@@ -5,9 +5,10 @@ use tenure_raft::NodeId;
 use super::{Loss, Replica};
 use crate::FeatureLevel;
 use crate::apply::NotUnderstood;
+use crate::machine::StateMachine;
 
 /// Why a member must stop although no operation failed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Halt {
     /// It has less than it acknowledged.
     #[error(transparent)]
@@ -27,10 +28,16 @@ pub enum Halt {
     },
     /// Its state differs from the others'.
     #[error(
-        "the state of this member differs from the one that a quorum agrees on: its memory may be damaged, or it was \
-         restored from another snapshot. Remove it from the cluster and add it again"
+        "the state of this member differs from the one that a quorum agrees on: its memory may be damaged, it was \
+         restored from another snapshot, or the state machine is not deterministic. Remove it from the cluster and add it again"
     )]
     Diverged,
+    /// The members' states differ, and none is known to be right.
+    #[error(
+        "the states of the members differ, and no quorum agrees on one: the state machine is probably not deterministic. Correct \
+         it, restart one member with --force-new-cluster, and add the others again"
+    )]
+    Disagreement,
     /// A peer knows it with another data directory.
     #[error(
         "this member has already been bootstrapped: member {:x} knows it with another data directory, so its disk was \
@@ -47,17 +54,20 @@ pub enum Halt {
          must be restored from the same snapshot, with the same options"
     )]
     OtherInitialState,
+    /// Most of the others run another state machine.
+    #[error("the other members run another state machine")]
+    OtherStateMachine,
 }
 
-impl Replica {
+impl<M: StateMachine> Replica<M> {
     /// Why this member must stop, if it must.
     pub fn halt(&self) -> Option<Halt> {
-        self.halt
+        self.halt.clone()
     }
 
-    /// The table of the cluster may say that this member must stop.
-    pub(super) fn check_table_of_cluster(&mut self) {
+    /// The state of the cluster may say that this member must stop.
+    pub(super) fn check_cluster_state(&mut self) {
         self.check_level();
-        self.check_alarms();
+        self.check_consistency();
     }
 }

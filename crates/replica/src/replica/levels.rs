@@ -1,16 +1,17 @@
 //! The feature level that the log may use (see [`FeatureLevel`]): how it is raised, and which members must stop.
 
 use tenure_raft::{NodeId, RoleKind};
-use tenure_store::{ClusterCommand, Command};
 
 use super::{Halt, Replica};
+use crate::machine::StateMachine;
+use crate::membership::cluster_state::ClusterCommand;
 use crate::{FeatureLevel, MemberInfo};
 
-impl Replica {
+impl<M: StateMachine> Replica<M> {
     /// The highest level of a command that may be proposed. A new cluster uses everything that its first leader
     /// understands.
     pub(super) fn allowed_level(&self) -> FeatureLevel {
-        match self.store.level() {
+        match self.slot.cluster().level {
             0 => self.options.feature_level,
             level => FeatureLevel(level).min(self.options.feature_level),
         }
@@ -19,7 +20,7 @@ impl Replica {
     /// As the leader, raises the level to the one that all members have published. Returns whether the core may have
     /// something to do.
     pub(super) fn raise_level(&mut self) -> bool {
-        if self.store.level() >= self.options.feature_level.0 {
+        if self.slot.cluster().level >= self.options.feature_level.0 {
             return false;
         }
         let (term, log) = (self.node.current_term(), self.node.log());
@@ -29,15 +30,14 @@ impl Replica {
         if self.node.role() != RoleKind::Leader || !is_settled {
             return false;
         }
-        let level = match self.store.level() {
+        let level = match self.slot.cluster().level {
             0 => self.options.feature_level,
             _ => self.published_level(),
         };
-        if level.0 <= self.store.level() {
+        if level.0 <= self.slot.cluster().level {
             return false;
         }
-        let command = Command::Cluster(ClusterCommand::RaiseLevel(level.0));
-        let Ok(entry) = self.propose_own(&command) else { return false };
+        let Some(entry) = self.propose_for_cluster(ClusterCommand::RaiseLevel(level.0)) else { return false };
         self.raised_at = entry.index;
         true
     }
@@ -52,7 +52,7 @@ impl Replica {
 
     /// A member that does not understand the cluster's level must stop.
     pub(super) fn check_level(&mut self) {
-        let (cluster, own) = (FeatureLevel(self.store.level()), self.options.feature_level);
+        let (cluster, own) = (FeatureLevel(self.slot.cluster().level), self.options.feature_level);
         if cluster > own {
             self.halt = Some(Halt::TooOld { cluster, own });
         }

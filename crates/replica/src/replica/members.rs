@@ -4,11 +4,12 @@
 //! Both keep their requests in [`ChangeRequests`](crate::membership::requests::ChangeRequests);
 //! [`member_changes`](crate::membership::changes) decides what the next configuration is.
 
+use bytes::Bytes;
 use tenure_raft::{ChangeError, Configuration, NodeId, RoleKind, Time};
-use tenure_store::Caller;
 
 use super::Replica;
 use crate::job::Job;
+use crate::machine::StateMachine;
 use crate::membership::changes::{ChangeAnswer, ChangeRefusal, LeaderView, MemberChange};
 use crate::membership::requests::{ChangeTask, Requester};
 use crate::message::{ChangeMembers, MembersChanged, PeerMessage};
@@ -27,7 +28,7 @@ pub(super) struct Publication {
     done_in: Option<u64>,
 }
 
-impl Replica {
+impl<M: StateMachine> Replica<M> {
     /// Publishes this member's name, its addresses for clients and its data directory.
     pub fn publish(&mut self, info: MemberInfo) {
         let feature_level = Some(self.options.feature_level);
@@ -40,14 +41,14 @@ impl Replica {
     }
 
     /// Takes a change of the members. Always answered by a [`Job::Reply`]. With `force` the change is made even if the
-    /// reachable members would not be a quorum afterwards. While users are enabled, the leader makes it only if `caller`
-    /// has the role `root` at that time.
+    /// reachable members would not be a quorum afterwards. The leader passes `caller` to
+    /// [`StateMachine::may_change_members`].
     pub fn change_members(
         &mut self,
         now: Time,
         change: MemberChange,
         force: bool,
-        caller: Option<Caller>,
+        caller: Option<Bytes>,
     ) -> RequestId {
         self.observe(now);
         let request = self.next_request();
@@ -68,7 +69,12 @@ impl Replica {
     /// added again since.)
     pub fn is_removed(&self) -> bool {
         let id = self.identity.member_id;
-        self.store.is_removed(id.as_u64()) && !self.applied_configuration().is_member(id)
+        self.slot.cluster().is_removed(id) && !self.applied_configuration().is_member(id)
+    }
+
+    /// The most recently removed members.
+    pub fn removed_members(&self) -> &[NodeId] {
+        self.slot.cluster().removed()
     }
 
     /// The members as of the last entry that this member has applied.
@@ -100,7 +106,7 @@ impl Replica {
     fn is_stale_noop(&self, change: &MemberChange) -> Option<ChangeRefusal> {
         match *change {
             MemberChange::Remove { id }
-                if !self.applied_configuration().is_member(id) && self.store.is_removed(id.as_u64()) =>
+                if !self.applied_configuration().is_member(id) && self.slot.cluster().is_removed(id) =>
             {
                 Some(ChangeRefusal::MemberNotFound)
             }
@@ -138,11 +144,7 @@ impl Replica {
         let change = MemberChange::Publish { id, info: info.clone() };
         let request = self.next_request();
         let deadline = self.now.after(self.options.request_timeout_us);
-        if self.change_requests.insert(
-            request,
-            deadline,
-            ChangeTask { change, force: false, caller: Some(Caller::Member) },
-        ) {
+        if self.change_requests.insert(request, deadline, ChangeTask { change, force: false, caller: None }) {
             // No client waits for the answer, so a stale one does no harm.
             self.change_requests.allow(request);
             self.publication.request = Some(request);
@@ -239,17 +241,18 @@ impl Replica {
     /// Does the next step of a change. Returns the answer if it is finished.
     fn advance(&mut self, task: &ChangeTask) -> Option<ChangeAnswer> {
         let (node, log) = (&self.node, self.node.log());
-        // Only an applied configuration is certain to stay, and the store knows the members that it removed.
+        // Only an applied configuration is certain to stay, and the state knows the members that it removed.
         if log.configuration_index() > log.last_applied() || node.configuration().is_joint() {
             return None;
         }
         let view = LeaderView {
             configuration: node.configuration(),
-            store: &self.store,
+            cluster: self.slot.cluster(),
             is_caught_up: node.is_caught_up(task.change.id()),
             max_learners: self.options.max_learners,
         };
-        let is_permitted = self.store.users().permit(task.caller.as_ref(), true).is_ok();
+        let is_permitted = matches!(task.change, MemberChange::Publish { .. })
+            || self.slot.machine()?.may_change_members(task.caller.as_deref());
         let next = match task.change.next_configuration(&view) {
             Ok(Some(_)) if !is_permitted => Err(ChangeRefusal::PermissionDenied),
             next => next,

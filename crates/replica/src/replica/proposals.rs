@@ -1,35 +1,34 @@
 //! Clients' writes on their way into the leader's log: proposed by this member or forwarded, and those that other
 //! members forward to it.
 //!
-//! [`client_writes`](crate::proposal::pending) tracks what is known about each write, and [`forwards`](crate::proposal::forward_dedup)
+//! [`pending`](crate::proposal::pending) tracks what is known about each write, and [`forward_dedup`](crate::proposal::forward_dedup)
 //! makes sure that a forwarded write is executed at most once. docs/protocol.md describes the whole.
 
 use bytes::Bytes;
 use tenure_raft::{NodeId, ProposeError, RoleKind, Term};
-use tenure_store::{Command, Limits};
 
 use super::Replica;
 use crate::job::Job;
+use crate::machine::StateMachine;
 use crate::message::{Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, PeerMessage};
-use crate::proposal::command::{self, ProposalId};
+use crate::proposal::command::{self, Body, ProposalId};
 use crate::proposal::forward_dedup::Fate;
 use crate::proposal::pending::Attempt;
-use crate::request::{Failure, RequestId};
-use crate::{FeatureLevel, Identity};
+use crate::request::{Failure, Reply, RequestId};
 
 /// How many bytes of clients' writes may wait (one more write is accepted). The leader has a lower bound of its own for
 /// uncommitted entries.
 const MAX_WAITING_BYTES: usize = 256 << 20;
 
-impl Replica {
+impl<M: StateMachine> Replica<M> {
     /// Accepts a write, or returns why not: then it is certainly not done.
-    pub(super) fn take_write(&mut self, request: RequestId, command: &Command) -> Result<(), Failure> {
-        if FeatureLevel::of(command) > self.allowed_level() {
+    pub(super) fn take_write(&mut self, request: RequestId, command: &M::Command) -> Result<(), Failure> {
+        if command::level_of::<M>(command) > self.allowed_level() {
             return Err(Failure::Unsupported);
         }
-        let replacement = if command.needs_room() && self.refuses_puts() {
-            let is_allowed = |command: &Command| FeatureLevel::of(command) <= self.allowed_level();
-            Some(command.without_room().filter(is_allowed).ok_or(Failure::NoSpace)?)
+        let replacement = if M::needs_space(command) && self.refuses_puts() {
+            let is_allowed = |command: &M::Command| command::level_of::<M>(command) <= self.allowed_level();
+            Some(M::without_space(command).filter(is_allowed).ok_or(Failure::NoSpace)?)
         } else {
             None
         };
@@ -37,8 +36,7 @@ impl Replica {
         if self.writes.len() >= self.options.max_requests || self.writes.bytes() >= MAX_WAITING_BYTES {
             return Err(Failure::TooManyRequests);
         }
-        let Identity { member_id: member, boot, .. } = self.identity;
-        let command = command::encode(ProposalId { member, boot, attempt: 0 }, command);
+        let command = command::encode::<M>(self.own_proposal(), command).ok_or(Failure::Undecodable)?;
         if command.len() > self.options.raft.max_command_bytes {
             return Err(Failure::TooLarge);
         }
@@ -53,7 +51,7 @@ impl Replica {
         let term = self.node.current_term();
         if leader_id == self.node.id() {
             for attempt in self.writes.offer(self.now, term, usize::MAX) {
-                self.propose(&attempt);
+                self.append(&attempt);
             }
             return;
         }
@@ -67,7 +65,7 @@ impl Replica {
         }
     }
 
-    fn propose(&mut self, attempt: &Attempt) {
+    fn append(&mut self, attempt: &Attempt) {
         match self.node.propose(self.now, attempt.command.clone()) {
             Ok(_) => {}
             // It did not enter the log: certainly not done, and it may be tried again.
@@ -84,7 +82,7 @@ impl Replica {
 
     fn fail_write(&mut self, request: RequestId, failure: Failure) {
         self.writes.remove(request);
-        self.end_write(request, Err(failure));
+        self.reply(request, Reply::Write(Err(failure)));
     }
 
     fn fail_attempt(&mut self, attempt: u64, failure: Failure) {
@@ -182,11 +180,11 @@ impl Replica {
     /// Why the leader refuses a command that every member would have to execute. The sender has checked it by its own
     /// limits, which may differ.
     fn why_refused(&self, command: &Bytes) -> Option<ForwardRefusal> {
-        match command::decode(command, self.allowed_level()) {
-            Ok((_, decoded)) if tenure_store::check(&decoded, &Limits::NONE).is_ok() => {
+        match command::decode::<M>(command, self.allowed_level()) {
+            Ok((_, Body::Machine(decoded))) if M::is_valid(&decoded) => {
                 // The sender knows of full disks, too, and has taken care of repeated writes (`take_write`).
                 let is_refused =
-                    decoded.needs_room() && self.refuses_puts() && decoded.without_room().is_none();
+                    M::needs_space(&decoded) && self.refuses_puts() && M::without_space(&decoded).is_none();
                 is_refused.then_some(ForwardRefusal::NoSpace)
             }
             Ok(_) | Err(_) => Some(ForwardRefusal::Unsupported),

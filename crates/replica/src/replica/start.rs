@@ -6,6 +6,7 @@ use tenure_raft::{EntryId, Index, Node, NodeId, Restored, Time};
 
 use super::{Halt, Replica};
 use crate::bootstrap::{Bootstrap, Recognition, new_member_index};
+use crate::machine::StateMachine;
 
 /// What is known of this start.
 #[derive(Clone, Debug)]
@@ -51,7 +52,7 @@ impl StartState {
     }
 }
 
-impl Replica {
+impl<M: StateMachine> Replica<M> {
     /// Whether the state is certain to contain all that this member has shown before this start. The commit index is not
     /// stored, so a member that starts without a quorum has only its last checkpoint.
     pub fn has_caught_up(&self) -> bool {
@@ -69,9 +70,11 @@ impl Replica {
             }
             Recognition::Disowned => (true, Halt::Disowned { by: peer }),
             Recognition::Disputed => (is_new, Halt::Disowned { by: peer }),
+            // A member that joins knows no others yet, and has nothing to lose.
+            Recognition::OtherStateMachine => (self.node.configuration().is_empty(), Halt::OtherStateMachine),
             // An empty member must not outvote one that has a backup.
             Recognition::OtherInitialState => {
-                (is_new && self.store.applied_index() == 0, Halt::OtherInitialState)
+                (is_new && self.node.log().last_applied() == Index(0), Halt::OtherInitialState)
             }
         };
         self.hear_founder(peer);

@@ -1,9 +1,9 @@
 //! What a member tells of itself.
 
 use tenure_raft::{Configuration, Index, NodeId, Status};
-use tenure_store::{Alarm, AlarmKind, ApiVersion, OperationCounts};
 
 use super::Replica;
+use crate::machine::StateMachine;
 
 /// A member's status, for display.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -13,34 +13,18 @@ pub struct ReplicaStatus {
     /// The members as of the last applied entry, or of the last one in the log until the member has caught up.
     /// [`MemberInfo::of`](crate::MemberInfo::of) reads what is known about each.
     pub configuration: Configuration,
-    /// The store's revision; 0 until the member [has caught up](Replica::has_caught_up).
-    pub revision: i64,
-    /// The revision of its last compaction; -1 if there was none.
-    pub compact_revision: i64,
-    /// How many keys are present.
-    pub keys: usize,
-    /// How many leases there are.
-    pub leases: usize,
-    /// The operations on keys that were applied since the start.
-    pub operations: OperationCounts,
     /// The last entry that is in a checkpoint.
     pub checkpoint_index: Index,
     /// At the leader: how far each follower is behind.
     pub lags: Vec<Lag>,
-    /// What the cluster is to be downgraded to.
-    pub downgrade: Option<ApiVersion>,
-    /// The approximate size of the store in memory.
-    pub store_bytes: u64,
-    /// The part of it that a compaction would leave.
-    pub live_bytes: u64,
-    /// How much the store may take.
+    /// See [`StateMachine::size_bytes`].
+    pub state_bytes: u64,
+    /// How much the state may take.
     pub quota_bytes: Option<u64>,
     /// The size of the entries that are in memory.
     pub recent_log_bytes: usize,
     /// The members whose disks are short of room, or whose state is larger than allowed, as far as is known here.
     pub short: Vec<NodeId>,
-    /// The alarms in force.
-    pub alarms: Vec<Alarm>,
     /// Whether clients' puts are refused for lack of room.
     pub refuses_puts: bool,
     /// How many writes of clients are pending.
@@ -60,11 +44,11 @@ pub struct Lag {
     pub bytes: u64,
 }
 
-impl Replica {
+impl<M: StateMachine> Replica<M> {
     /// How much the state takes of what is allowed, in percent; none without a limit.
     pub fn quota_percent(&self) -> Option<u64> {
         let quota = self.options.quota_bytes?;
-        Some(self.store.size_bytes().saturating_mul(100) / quota.max(1))
+        Some(self.slot.size_bytes().saturating_mul(100) / quota.max(1))
     }
 
     /// How many writes and how many reads of clients are pending.
@@ -86,22 +70,13 @@ impl Replica {
         ReplicaStatus {
             raft: self.node.status(),
             configuration: configuration.clone(),
-            revision: if self.has_caught_up() { self.store.revision() } else { 0 },
-            compact_revision: self.store.compact_revision(),
-            keys: self.store.key_count(),
-            leases: self.store.lease_count(),
-            operations: self.operations,
             checkpoint_index: log.snapshot().last_included.index,
             lags: self.node.match_indexes().map(lag).collect(),
-            downgrade: self.store.downgrade(),
-            store_bytes: self.store.size_bytes(),
-            live_bytes: self.store.live_bytes(),
+            state_bytes: self.slot.size_bytes(),
             quota_bytes: self.options.quota_bytes,
             recent_log_bytes: log.recent_bytes(),
             short: self.short_members(),
-            alarms: self.store.alarms().collect(),
-            refuses_puts: self.refuses_puts()
-                || self.store.alarms().any(|alarm| alarm.kind == AlarmKind::NoSpace),
+            refuses_puts: self.refuses_puts(),
             pending_writes,
             pending_reads,
         }

@@ -101,7 +101,9 @@ pub(crate) fn failed(failure: Failure) -> ApiError {
         Failure::TooLarge => ApiError::RequestTooLarge,
         Failure::NoSpace => ApiError::NoSpace,
         // As in etcd: not every member has a version that supports it.
-        Failure::Unsupported => ApiError::NotCapable,
+        Failure::Unsupported | Failure::Undecodable => ApiError::NotCapable,
+        Failure::NotCaughtUp => ApiError::NotCaughtUp,
+        Failure::Stopped | Failure::Interrupted => ApiError::Stopped,
         Failure::TimedOut => ApiError::Timeout,
         Failure::TimedOutLeaderFailed => ApiError::TimeoutDueToLeaderFail,
     }

@@ -2,13 +2,12 @@
 //!
 //! The store knows the revision of an answer; the member, its cluster and its term are added here.
 
+use pb::response_op::Response;
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_api::pb::mvccpb;
 use tenure_raft::NodeId;
 use tenure_replica::MemberInfo;
 use tenure_store as store;
-
-use pb::response_op::Response;
 
 /// What every answer of a member contains about the member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

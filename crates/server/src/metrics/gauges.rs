@@ -4,17 +4,16 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
-use tenure_replica::ReplicaStatus;
+use tenure_raft::NodeId;
 use tenure_store::OperationCounts;
 use tenure_store::watch::Watches;
 
-use super::peers::hex;
 use crate::clients::Use;
 use crate::version::{API_VERSION, CLUSTER_VERSION, VERSION};
 
 /// What the gauges are made of.
 pub(crate) struct Moment {
-    pub(crate) status: ReplicaStatus,
+    pub(crate) status: tenure_kv::Status,
     pub(crate) auth_revision: u64,
     /// The writes that are under way.
     pub(crate) writes: Use,
@@ -79,18 +78,18 @@ impl Gauges {
         self.0.register(name, help, family);
     }
 
-    fn identity(&mut self, status: &ReplicaStatus) {
+    fn identity(&mut self, status: &tenure_kv::Status) {
         let cluster = status.downgrade.unwrap_or(CLUSTER_VERSION);
         let cluster = format!("{}.{}", cluster.major, cluster.minor);
-        self.by("etcd_server_id", "server_id", [(hex(status.raft.id), 1)], "This member");
+        self.by("etcd_server_id", "server_id", [(hex(status.replica.raft.id), 1)], "This member");
         self.by("etcd_server_version", "server_version", [(API_VERSION, 1)], "The version of the API");
         self.by("etcd_cluster_version", "cluster_version", [(cluster, 1)], "The cluster's version of it");
         self.by("tenure_version", "version", [(VERSION, 1)], "The version of Tenure");
     }
 
-    fn consensus(&mut self, status: &ReplicaStatus) {
-        let ReplicaStatus { raft, lags, .. } = status;
-        let is_learner = status.configuration.learners.contains_key(&raft.id);
+    fn consensus(&mut self, status: &tenure_kv::Status) {
+        let tenure_replica::ReplicaStatus { raft, lags, .. } = &status.replica;
+        let is_learner = status.replica.configuration.learners.contains_key(&raft.id);
         self.one("etcd_server_has_leader", raft.leader_id.is_some(), "Whether a leader is known");
         self.one("etcd_server_is_leader", raft.leader_id == Some(raft.id), "Whether this member leads");
         self.one("etcd_server_is_learner", is_learner, "Whether this member is a learner");
@@ -102,7 +101,7 @@ impl Gauges {
             ("persisted", raft.persisted_index.0),
             ("committed", raft.commit_index.0),
             ("applied", raft.last_applied.0),
-            ("checkpointed", status.checkpoint_index.0),
+            ("checkpointed", status.replica.checkpoint_index.0),
         ];
         self.by("tenure_log_index", "stage", stages, "The last entry that has reached a stage");
         let entries = lags.iter().map(|lag| (hex(lag.follower), lag.entries));
@@ -112,7 +111,7 @@ impl Gauges {
     }
 
     fn state(&mut self, Moment { status, auth_revision, .. }: &Moment) {
-        let (bytes, quota) = (status.store_bytes, status.quota_bytes.unwrap_or(0));
+        let (bytes, quota) = (status.replica.state_bytes, status.replica.quota_bytes.unwrap_or(0));
         self.one("etcd_mvcc_db_total_size_in_bytes", bytes, "What the store takes in memory, about");
         self.one("etcd_mvcc_db_total_size_in_use_in_bytes", bytes, "All of it: nothing is fragmented");
         self.one("etcd_server_quota_backend_bytes", quota, "How much the store may take; 0 for any amount");
@@ -123,7 +122,11 @@ impl Gauges {
         self.one("tenure_leases", status.leases, "Leases that have not ended");
         self.one("tenure_alarms", status.alarms.len(), "Alarms in the replicated state");
         self.one("tenure_refuses_puts", status.refuses_puts, "Whether puts are refused for lack of room");
-        self.one("tenure_members_without_room", status.short.len(), "Members with a full disk or quota");
+        self.one(
+            "tenure_members_without_room",
+            status.replica.short.len(),
+            "Members with a full disk or quota",
+        );
     }
 
     fn operations(&mut self, applied: OperationCounts, local_ranges: u64) {
@@ -139,8 +142,16 @@ impl Gauges {
 
     fn load(&mut self, Moment { status, writes, clients, .. }: &Moment, gauges: &WatchGauges) {
         let WatchGauges { watches, streams, cursors, queued_bytes } = gauges;
-        self.one("etcd_server_proposals_pending", status.pending_writes, "Writes that wait to be committed");
-        self.one("tenure_reads_pending", status.pending_reads, "Reads that wait for their read index");
+        self.one(
+            "etcd_server_proposals_pending",
+            status.replica.pending_writes,
+            "Writes that wait to be committed",
+        );
+        self.one(
+            "tenure_reads_pending",
+            status.replica.pending_reads,
+            "Reads that wait for their read index",
+        );
         self.one("etcd_debugging_mvcc_watcher_total", watches.get(), "Watches at this member");
         self.one("etcd_debugging_mvcc_watch_stream_total", streams.get(), "Streams of watches");
         self.one("etcd_debugging_mvcc_slow_watcher_total", cursors.get(), "Watches that read the history");
@@ -151,11 +162,16 @@ impl Gauges {
         self.by("tenure_queue_limit_bytes", "queue", limits, "The limits of these");
         let parts = [
             ("present", status.live_bytes),
-            ("history", status.store_bytes.saturating_sub(status.live_bytes)),
-            ("log", status.recent_log_bytes as u64),
+            ("history", status.replica.state_bytes.saturating_sub(status.live_bytes)),
+            ("log", status.replica.recent_log_bytes as u64),
             ("events", queued_bytes.get() as u64),
             ("clients", clients.bytes as u64),
         ];
         self.by("tenure_memory_bytes", "part", parts, "What the memory is taken for, about");
     }
+}
+
+/// A member, as etcd writes it.
+fn hex(member: NodeId) -> String {
+    format!("{:x}", member.as_u64())
 }

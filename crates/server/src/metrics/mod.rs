@@ -1,89 +1,62 @@
 //! The metrics: under etcd's names, so that its dashboards and alerts work, and under `tenure_` what etcd does not have.
 //!
-//! What happens is counted when it happens: here, in [`calls`], [`peers`] and [`elections`]. What a member is at a moment is read
+//! What happens is counted when it happens: here, in [`calls`] and in the runtime. What a member is at a moment is read
 //! when a scraper asks: [`gauges`], [`process`]. docs/metrics.md lists them all, and a test keeps it true.
 
 mod calls;
-mod elections;
 mod exposition;
 mod gauges;
-mod peers;
 mod process;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
-use tenure_raft::NodeId;
+use tenure_runtime::metrics::Metrics as MemberMetrics;
 
 use self::calls::CallMetrics;
 pub(crate) use self::calls::Metered;
-pub(crate) use self::elections::Elections;
 pub(crate) use self::exposition::CONTENT_TYPE;
 pub(crate) use self::gauges::{Moment, WatchGauges};
-pub(crate) use self::peers::{Link, PeerMetrics, RoundTrips};
 use self::process::ProcessMetrics;
-use crate::batches::Answer;
 use crate::config::Config;
-
-/// A write of the log that takes this long is a stall. etcd warns from the same time on.
-const STALL: Duration = Duration::from_secs(1);
 
 /// All metrics.
 pub(crate) struct Metrics {
     registry: Registry,
     pub(crate) calls: CallMetrics,
-    pub(crate) peers: PeerMetrics,
-    pub(crate) elections: Elections,
     pub(crate) watches: WatchGauges,
     pub(crate) max_clients: Gauge,
     pub(crate) connections_over_limit: Counter,
     pub(crate) memory_evictions: Counter,
-    pub(crate) snapshots_installed: Counter,
     /// Reads that did not go through the log.
     pub(crate) local_ranges: Counter,
     clients: Gauge,
-    proposals_failed: Counter,
-    reads_failed: Counter,
-    renewals: Counter,
-    stalls: Counter,
-    fsync_seconds: Histogram,
-    checkpoint_seconds: Histogram,
+    pub(crate) renewals: Counter,
 }
 
 impl Metrics {
-    pub(crate) fn new(member: NodeId, config: &Config) -> Arc<Metrics> {
-        // etcd's buckets: from one millisecond, doubled 13 times.
-        let seconds = || Histogram::new(exponential_buckets(0.001, 2.0, 14));
+    pub(crate) fn new(member: &MemberMetrics, watches: WatchGauges, config: &Config) -> Arc<Metrics> {
         let mut registry = Registry::default();
         registry.register_collector(Box::new(ProcessMetrics::new()));
         let mut all = Metrics {
             calls: CallMetrics::register(&mut registry, config.are_calls_timed, config.slow_request),
-            peers: PeerMetrics::register(&mut registry, member),
-            elections: Elections::register(&mut registry),
             registry,
-            watches: WatchGauges::default(),
+            watches,
             max_clients: Gauge::default(),
             connections_over_limit: Counter::default(),
             memory_evictions: Counter::default(),
-            snapshots_installed: Counter::default(),
             local_ranges: Counter::default(),
             clients: Gauge::default(),
-            proposals_failed: Counter::default(),
-            reads_failed: Counter::default(),
             renewals: Counter::default(),
-            stalls: Counter::default(),
-            fsync_seconds: seconds(),
-            checkpoint_seconds: seconds(),
         };
-        all.register();
+        all.register(member);
+        all.register_cluster(member.clone());
         Arc::new(all)
     }
 
-    fn register(&mut self) {
+    fn register(&mut self, member: &MemberMetrics) {
         for (name, help, gauge) in [
             ("tenure_clients", "Connections of clients", &self.clients),
             ("tenure_max_clients", "Most connections that clients may have; others wait", &self.max_clients),
@@ -91,10 +64,14 @@ impl Metrics {
             self.registry.register(name, help, gauge.clone());
         }
         for (name, help, counter) in [
-            ("etcd_server_proposals_failed", "Writes that were refused or timed out", &self.proposals_failed),
-            ("etcd_server_read_indexes_failed", "Reads that were refused or timed out", &self.reads_failed),
+            (
+                "etcd_server_proposals_failed",
+                "Writes that were refused or timed out",
+                &member.proposals_failed,
+            ),
+            ("etcd_server_read_indexes_failed", "Reads that were refused or timed out", &member.reads_failed),
             ("etcd_debugging_lease_renewed", "Renewals that this member has answered", &self.renewals),
-            ("tenure_disk_stalls", "Writes of the log that took a second or more", &self.stalls),
+            ("tenure_disk_stalls", "Writes of the log that took a second or more", &member.disk_stalls),
             (
                 "tenure_client_connections_over_limit",
                 "Client connections that were queued or refused at the limit",
@@ -108,12 +85,12 @@ impl Metrics {
             (
                 "tenure_snapshots_installed",
                 "Snapshots that were received from a leader and installed",
-                &self.snapshots_installed,
+                &member.snapshots_installed,
             ),
         ] {
             self.registry.register(name, help, counter.clone());
         }
-        let (fsync, checkpoint) = (&self.fsync_seconds, &self.checkpoint_seconds);
+        let (fsync, checkpoint) = (&member.fsync_seconds, &member.snapshot_seconds);
         for (name, help, histogram) in [
             ("etcd_disk_wal_fsync_duration_seconds", "Writes of the log, with their sync", fsync),
             (
@@ -133,25 +110,26 @@ impl Metrics {
         Connected(self.clients.clone())
     }
 
-    pub(crate) fn on_answer(&self, answer: &Answer) {
-        match answer {
-            Answer::Read(_, Err(_)) => self.reads_failed.inc(),
-            Answer::KeepAlive(_, Ok(_)) => self.renewals.inc(),
-            answer if answer.is_failure() => self.proposals_failed.inc(),
-            _ => return,
-        };
-    }
-
-    pub(crate) fn on_fsync(&self, took: Duration) {
-        self.fsync_seconds.observe(took.as_secs_f64());
-        if took >= STALL {
-            self.stalls.inc();
-            tracing::warn!(?took, "slow fdatasync");
-        }
-    }
-
-    pub(crate) fn on_checkpoint(&self, took: Duration) {
-        self.checkpoint_seconds.observe(took.as_secs_f64());
+    fn register_cluster(&mut self, MemberMetrics { elections, peers, .. }: MemberMetrics) {
+        let registry = &mut self.registry;
+        registry.register(
+            "etcd_server_leader_changes_seen",
+            "Leaders that were seen",
+            elections.leader_changes,
+        );
+        registry.register("tenure_elections", "Elections that this member has begun", elections.campaigns);
+        registry.register(
+            "tenure_step_downs",
+            "How often this member has stopped leading",
+            elections.step_downs,
+        );
+        let network = registry.sub_registry_with_prefix("etcd_network");
+        network.register("peer_sent_bytes", "Bytes sent to a member", peers.sent_bytes);
+        network.register("peer_received_bytes", "Bytes received from a member", peers.received_bytes);
+        network.register("peer_sent_failures", "Messages that could not be sent to a member", peers.not_sent);
+        network.register("active_peers", "Whether there is a connection to a member", peers.is_connected);
+        let help = "At the leader: from a heartbeat that confirms reads to its reply";
+        network.register("peer_round_trip_time_seconds", help, peers.round_trips);
     }
 
     /// All metrics as text.

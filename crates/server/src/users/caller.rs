@@ -9,7 +9,7 @@ use std::sync::Arc;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb::watch_server::SERVICE_NAME as WATCH;
-use tenure_replica::ReadPoint;
+use tenure_kv::ReadPoint;
 use tenure_store::{Caller, Proof, Rejection, Users};
 use tonic::{Request, Status};
 

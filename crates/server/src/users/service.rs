@@ -9,7 +9,7 @@ use tenure_api::pb::authpb;
 use tenure_api::pb::authpb::permission::Type;
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_api::pb::etcdserverpb::auth_server::Auth;
-use tenure_replica::ReadPoint;
+use tenure_kv::ReadPoint;
 use tenure_store::{Access, Caller, Permission, ROOT, Snapshot, UserCommand};
 use tonic::{Request, Response, Status};
 

@@ -17,7 +17,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use ring::hmac;
-use tenure_replica::ReadPoint;
+use tenure_kv::ReadPoint;
 use tenure_store::{Caller, Proof};
 
 use super::cache::TokenCache;

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -22,7 +23,6 @@ use super::hub::{Fate, Hub, Order, Outgoing};
 use super::slot::{ChangesSlot, PublishedChanges};
 use crate::clients::Taken;
 use crate::metrics::WatchGauges;
-use crate::workers::{self, Ended};
 
 /// No more requests are read from a client with this many waiting answers.
 const MAX_WAITING_ANSWERS: usize = 256;
@@ -47,7 +47,7 @@ impl HubSides {
         first: Changes,
         notify_interval: Duration,
         stopping: watch::Receiver<bool>,
-        ends: mpsc::UnboundedSender<Ended>,
+        faults: mpsc::UnboundedSender<String>,
         counted: WatchGauges,
     ) -> io::Result<HubSides> {
         let (hub, orders) = Hub::new();
@@ -65,9 +65,10 @@ impl HubSides {
             count_at: None,
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
-        workers::spawn("watches", ends, move || {
-            runtime.block_on(keeper.run());
-            Ok(())
+        std::thread::Builder::new().name("watches".into()).spawn(move || {
+            if catch_unwind(AssertUnwindSafe(|| runtime.block_on(keeper.run()))).is_err() {
+                let _ = faults.send("a bug in this program: the watches thread panicked".to_owned());
+            }
         })?;
         Ok(HubSides { hub, slot })
     }

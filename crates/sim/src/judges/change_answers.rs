@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use tenure_kv::KvReplica;
 use tenure_raft::{Configuration, Event, Index, Learner, NodeId, RoleKind};
 use tenure_replica::{
     ChangeFailure, ChangeMembers, ChangeRefusal, Changed, MemberChange, MemberInfo, PeerMessage, RequestId,

@@ -1,6 +1,8 @@
 //! What a healed cluster must reach (behaviours F2, Q3): the majority answers a write, a membership change is made, and
 //! at the end all members are equal.
 
+use tenure_kv::KvReplica;
+
 use super::judge::{Judge, Moment, Verdict, require};
 use crate::observation::{Goal, MemberView, Observation};
 

@@ -5,9 +5,10 @@
 use std::collections::BTreeMap;
 
 use tenure_raft::NodeId;
-use tenure_replica::{Reply, RequestId};
+use tenure_replica::RequestId;
 
 use super::judge::{Judge, Moment, Verdict, require};
+use crate::observation::Reply;
 use crate::observation::{Fault, Observation};
 use crate::workload::{LeaseAction, LockStep, place_of};
 

@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
+use tenure_kv::KvReplica;
 use tenure_raft::NodeId;
 use tenure_replica::Failure;
 use tenure_store::{

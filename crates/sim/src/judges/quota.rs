@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tenure_kv::KvReplica;
 use tenure_raft::{NodeId, Quorum};
 use tenure_replica::{PeerMessage, ReplicaStatus};
 use tenure_store::{ClusterCommand, Command};
@@ -90,7 +91,7 @@ impl Judge for Quota {
 
 impl Quota {
     fn check_size(&mut self, member: &MemberView<'_>, status: &ReplicaStatus, quota_bytes: u64) -> Verdict {
-        let (id, bytes, index) = (member.id(), status.store_bytes, member.replica.store().applied_index());
+        let (id, bytes, index) = (member.id(), status.state_bytes, member.replica.store().applied_index());
         let known = *self.sizes.entry(index).or_insert(bytes);
         require(ALIKE, known == bytes, || {
             format!("at {index} the state of {id} has {bytes} bytes, and that of another member {known}")

@@ -33,7 +33,7 @@ impl Judge for Recovery {
                     format!("{member} stops because its disk is full: {error}")
                 })
             }
-            Observation::CheckpointJobDone { member, done, is_misread } => {
+            Observation::CheckpointJobDone { member, done, is_misread, .. } => {
                 self.has_misread |= *is_misread;
                 let CheckpointDone::Damaged { last_included } = done else { return Ok(()) };
                 // The network flips no bits: a chunk arrives as the member has read it.

@@ -5,8 +5,9 @@
 
 use std::collections::VecDeque;
 
+use tenure_kv::{Kv, Replica};
 use tenure_raft::{Node, invariants};
-use tenure_replica::{CheckpointJob, LogJob, Options, Replica};
+use tenure_replica::{CheckpointJob, LogJob, Options};
 
 use super::judge::{Judge, Moment, Verdict, require};
 use crate::observation::Observation;
@@ -56,7 +57,7 @@ struct Queued {
 }
 
 impl Queued {
-    fn new(log_jobs: &VecDeque<LogJob>, checkpoint_jobs: &VecDeque<CheckpointJob>) -> Queued {
+    fn new(log_jobs: &VecDeque<LogJob>, checkpoint_jobs: &VecDeque<CheckpointJob<Kv>>) -> Queued {
         let mut queued = Queued::default();
         for job in log_jobs {
             match job {

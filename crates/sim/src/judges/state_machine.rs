@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use tenure_kv::KvReplica;
 use tenure_raft::NodeId;
 use tenure_replica::{CheckpointDone, CheckpointJob};
 use tenure_store::StateHash;
@@ -54,13 +55,15 @@ impl Judge for StateMachines {
                 self.on_state(id, checkpoint.index.0, store.state_hash())
             }
             Observation::CheckpointJobBegun { member, job: CheckpointJob::Take { state, .. }, .. } => {
-                self.on_state(member.id(), state.applied_index(), state.state_hash())
+                let store = state.machine().store();
+                self.on_state(member.id(), store.applied_index(), store.state_hash())
             }
             Observation::CheckpointJobDone {
                 member,
-                done: CheckpointDone::Installed { last_included, store },
+                done: CheckpointDone::Installed { last_included },
+                installed: Some(kv),
                 ..
-            } => self.on_state(*member, last_included.index.0, store.state_hash()),
+            } => self.on_state(*member, last_included.index.0, kv.store().state_hash()),
             _ => Ok(()),
         }
     }

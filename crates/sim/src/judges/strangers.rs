@@ -2,8 +2,9 @@
 //! one lately, a stranger's message has no effect. A member without a leader for a long time may have to accept it, and
 //! then the message raises the member's term by a bounded step at most.
 
+use tenure_kv::{KvReplica, Status};
 use tenure_raft::Term;
-use tenure_replica::{PeerMessage, ReplicaStatus};
+use tenure_replica::PeerMessage;
 
 use super::judge::{Judge, Moment, Verdict, require};
 use crate::observation::{MemberView, Observation};
@@ -13,7 +14,7 @@ const JUDGE: &str = "strangers-change-nothing";
 /// Compares members before and after a stranger's message.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Strangers {
-    before: Option<ReplicaStatus>,
+    before: Option<Status>,
 }
 
 impl Judge for Strangers {
@@ -26,11 +27,11 @@ impl Judge for Strangers {
                 check_heard(member, message)
             }
             Observation::StrangerSpoke { member, .. } => {
-                self.before = Some(member.replica.status());
+                self.before = Some(member.replica.kv_status());
                 Ok(())
             }
             Observation::StrangerIgnored { member } => {
-                let (before, after) = (self.before.take(), member.replica.status());
+                let (before, after) = (self.before.take(), member.replica.kv_status());
                 require(JUDGE, before.is_none_or(|before| before == after), || {
                     format!("{} is moved by a stranger, and is {after:?}", member.id())
                 })

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use tenure_kv::Kv;
 use tenure_replica::{CheckpointJob, LogJob};
 
 use super::{Fault, Observation, Sending, ShownMessage};
@@ -224,7 +225,7 @@ impl fmt::Display for ShownLogJob<'_> {
     }
 }
 
-struct ShownCheckpointJob<'a>(&'a CheckpointJob);
+struct ShownCheckpointJob<'a>(&'a CheckpointJob<Kv>);
 
 impl fmt::Display for ShownCheckpointJob<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

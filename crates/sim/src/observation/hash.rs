@@ -4,6 +4,7 @@
 use std::hash::{Hash, Hasher};
 use std::mem::discriminant;
 
+use tenure_kv::KvReplica;
 use tenure_raft::{AppendReply, Message, SnapshotReply};
 use tenure_replica::{LogJob, PeerMessage};
 
@@ -59,7 +60,7 @@ impl Hash for Observation<'_> {
                 put(&[member.id().as_u64(), takes_us]);
                 discriminant(job).hash(state);
             }
-            Observation::CheckpointJobDone { member, done, is_misread } => {
+            Observation::CheckpointJobDone { member, done, is_misread, .. } => {
                 put(&[member.as_u64(), u64::from(is_misread)]);
                 discriminant(done).hash(state);
             }
@@ -172,7 +173,7 @@ pub(crate) fn hash_message<H: Hasher>(message: &PeerMessage, state: &mut H) {
         PeerMessage::ChangeMembers(asked) => [asked.boot, asked.number.0, asked.change.id().as_u64()],
         PeerMessage::MembersChanged(changed) => [changed.boot, changed.number.0, 0],
         PeerMessage::Room { is_short } => [u64::from(*is_short), 0, 0],
-        PeerMessage::StateHash { index, hash } => [*index, hash.0, 0],
+        PeerMessage::StateHash { index, hash } => [*index, *hash, 0],
         PeerMessage::Acknowledged(said) => {
             [said.term.0, said.members.len() as u64, said.members.iter().map(|(_, index)| index.0).sum()]
         }

@@ -49,7 +49,7 @@ impl fmt::Display for ShownMessage<'_> {
                 members.iter().try_for_each(|(id, index)| write!(f, " {id} {index}"))
             }
             PeerMessage::StateHash { index, hash } => {
-                write!(f, "{} → {} state {hash} after entry {index}", self.from, self.to)
+                write!(f, "{} → {} state {hash:016x} after entry {index}", self.from, self.to)
             }
         }
     }

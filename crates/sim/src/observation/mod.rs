@@ -7,15 +7,16 @@
 mod display;
 mod hash;
 mod message;
+mod reply;
 mod views;
 
 use std::collections::VecDeque;
 
 use tenure_disk::{Crash, Fault as DiskFault};
+use tenure_kv::Kv;
 use tenure_raft::{ChangeError, ClusterTime, Configuration, EntryId, Event, NodeId};
 use tenure_replica::{
-    ChangeFailure, Changed, CheckpointDone, CheckpointJob, LogJob, MemberChange, PeerMessage, Reply,
-    RequestId,
+    ChangeFailure, Changed, CheckpointDone, CheckpointJob, LogJob, MemberChange, PeerMessage, RequestId,
 };
 use tenure_store::Caller;
 use tenure_store::watch::WatchResponse;
@@ -25,6 +26,7 @@ use crate::workload::{Action, Answer, Content, LeaseAction, OperationId, Respons
 
 pub(crate) use hash::hash_message;
 pub(crate) use message::ShownMessage;
+pub use reply::Reply;
 pub use views::{DiskPart, MemberError, MemberView, Recovered};
 
 /// The levels of detail of a trace.
@@ -132,7 +134,7 @@ pub enum Observation<'a> {
         /// The jobs that wait for the worker of its log.
         log_jobs: &'a VecDeque<LogJob>,
         /// The jobs that wait for the worker of its checkpoints.
-        checkpoint_jobs: &'a VecDeque<CheckpointJob>,
+        checkpoint_jobs: &'a VecDeque<CheckpointJob<Kv>>,
         /// Whether a worker has a job.
         is_busy: bool,
     },
@@ -167,7 +169,7 @@ pub enum Observation<'a> {
         /// The member.
         member: MemberView<'a>,
         /// The job.
-        job: &'a CheckpointJob,
+        job: &'a CheckpointJob<Kv>,
         /// How long it takes, in addition to the time for its bytes.
         takes_us: u64,
     },
@@ -177,6 +179,8 @@ pub enum Observation<'a> {
         member: NodeId,
         /// The result.
         done: &'a CheckpointDone,
+        /// The state that it has installed.
+        installed: Option<&'a Kv>,
         /// Whether a bit was flipped in the read data.
         is_misread: bool,
     },

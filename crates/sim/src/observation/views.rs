@@ -3,8 +3,9 @@
 use std::fmt;
 use std::io;
 
+use tenure_kv::Replica;
 use tenure_raft::{Configuration, Entry, EntryId, HardState, Node, NodeId, Time};
-use tenure_replica::{IdentityError, RecoveryError, Replica};
+use tenure_replica::{IdentityError, RecoveryError};
 
 /// A running member.
 #[derive(Clone, Copy)]

@@ -121,8 +121,9 @@ impl Operations {
             Payload::Configuration(configuration) => {
                 return (None, Content::Configuration(Configuration::clone(configuration)));
             }
-            Payload::Command(bytes) => command_bytes(bytes).unwrap_or_default(),
+            Payload::Command(bytes) => command_bytes(bytes),
         };
+        let Some(bytes) = bytes else { return (None, Content::Nothing) };
         if let Some(operation) = self.operation_of(&bytes) {
             return (None, operation);
         }

@@ -37,8 +37,12 @@ impl World {
         let it = &mut self.members[member];
         let now = it.clock.shows(self.now_us);
         let Some(process) = &mut it.process else { return };
-        let request =
-            process.replica.change_members(now, change.clone(), force, Some(tenure_store::Caller::Member));
+        let request = process.replica.change_members(
+            now,
+            change.clone(),
+            force,
+            Some(tenure_store::Caller::Member.to_bytes()),
+        );
         process.changes.insert(request, change.clone());
         self.operators.open_changes += 1;
         let asked = Observation::ChangeAsked { member: process.view(now), request, change, force };

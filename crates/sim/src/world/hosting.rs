@@ -1,5 +1,6 @@
 //! Runs a member: passes events to its process, and does the resulting jobs.
 
+use tenure_kv::{Compacted, Kv};
 use tenure_raft::{ClusterTime, EntryId, Event as RaftEvent, Index, Payload, RoleKind};
 use tenure_replica::{Job, command_bytes};
 use tenure_store::{ClusterCommand, Command, Rejection, Store};
@@ -23,7 +24,7 @@ impl World {
             Input::Timer if process.timer_at_us != Some(self.now_us) => return,
             Input::Timer => {
                 process.timer_at_us = None;
-                if process.replica.next_deadline() > now {
+                if process.next_deadline() > now {
                     return self.set_timer(member);
                 }
                 process.replica.on_time(now);
@@ -72,6 +73,10 @@ impl World {
 
     /// Does all jobs of the member.
     pub(super) fn drain(&mut self, member: usize) {
+        let it = &mut self.members[member];
+        if let Some(process) = &mut it.process {
+            process.renew_leases(it.clock.shows(self.now_us));
+        }
         // A member that has broken a rule may emit jobs without end.
         while self.audience.violation().is_none()
             && let Some(job) =
@@ -86,16 +91,18 @@ impl World {
         self.set_timer(member);
     }
 
-    fn on_job(&mut self, member: usize, job: Job) {
+    fn on_job(&mut self, member: usize, job: Job<Kv>) {
         match job {
             Job::Send { to, message } => self.send(member, to, message),
             Job::Log(job) => self.process(member).workers.log_jobs.push_back(job),
             Job::Checkpoint(job) => self.process(member).workers.checkpoint_jobs.push_back(job),
             Job::Apply(job) => self.begin_to_apply(member, job),
             // The hash of what is removed is for operators, and not part of the state.
-            Job::Compacted { before, .. } => {
+            Job::Notice(notice) => {
                 let process = self.process(member);
-                if process.watches.is_some() {
+                if let Some(Compacted { before, .. }) = notice.get()
+                    && process.watches.is_some()
+                {
                     process.compacted.push(before.history());
                 }
             }
@@ -174,7 +181,7 @@ impl World {
     pub(super) fn set_timer(&mut self, member: usize) {
         let it = &mut self.members[member];
         let Some(process) = &mut it.process else { return };
-        let Some(at_us) = it.clock.when(process.replica.next_deadline()) else { return };
+        let Some(at_us) = it.clock.when(process.next_deadline()) else { return };
         let at_us = at_us.max(self.now_us);
         if process.timer_at_us.is_none_or(|set_us| at_us < set_us) {
             process.timer_at_us = Some(at_us);

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use tenure_disk::{Crash, clear_leftovers, keep_room};
+use tenure_kv::Kv;
 use tenure_raft::{Configuration, NodeId, Quorums};
 use tenure_replica::data_dir::identity;
 use tenure_replica::{MemberInfo, Start};
@@ -211,7 +212,9 @@ impl Member {
             seed: random.next_u64(),
         };
         let now = self.clock.shows(now_us);
-        let mut started = tenure_replica::start(how, log_disk.clone(), checkpoint_disk.clone(), now)?;
+        let machine = Kv::default().with_max_inline_keys(plan.max_inline_keys);
+        let mut started =
+            tenure_replica::start(how, machine, log_disk.clone(), checkpoint_disk.clone(), now)?;
         let is_torn = started.torn_tail.is_some();
         if plan.publishes_names {
             started.replica.publish(MemberInfo {

@@ -6,11 +6,12 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use tenure_disk::MemoryDisk;
+use tenure_kv::{Kv, Renewals, Replica};
 use tenure_raft::{Configuration, EntryId, Event, HardState, Index, NodeId, Term, Time};
 use tenure_replica::record::from_record;
 use tenure_replica::{
-    ApplyDone, Begun, CheckpointDone, CheckpointJob, CheckpointWorker, LogJob, LogWorker, MemberChange,
-    MemberInfo, Replica, RequestId, Started,
+    ApplyDone, Begun, CheckpointJob, CheckpointOutcome, CheckpointWorker, LogJob, LogWorker, MemberChange,
+    MemberInfo, RequestId, Started,
 };
 use tenure_store::watch::{Changes, Watches};
 
@@ -55,10 +56,10 @@ pub(super) struct Workers {
     pub(super) log_running: Option<Begun>,
     pub(super) log_room: LogRoom,
     pub(super) checkpoints: CheckpointWorker<MemoryDisk>,
-    pub(super) checkpoint_jobs: VecDeque<CheckpointJob>,
-    pub(super) checkpoint_running: Option<CheckpointDone>,
+    pub(super) checkpoint_jobs: VecDeque<CheckpointJob<Kv>>,
+    pub(super) checkpoint_running: Option<CheckpointOutcome<Kv>>,
     /// The result of the worker that executes entries.
-    pub(super) apply_running: Option<ApplyDone>,
+    pub(super) apply_running: Option<ApplyDone<Kv>>,
 }
 
 impl Workers {
@@ -114,6 +115,11 @@ pub(super) struct Process {
     pub(super) requests: BTreeMap<RequestId, Waiter>,
     /// The clients that wait for an answer about a lease.
     pub(super) leases: BTreeMap<RequestId, LeaseWaiter>,
+    pub(super) renewals: Renewals<RequestId>,
+    /// The write with the renewals in flight.
+    pub(super) renewing: Option<RequestId>,
+    /// Renewals are numbered downward, so that they differ from the replica's requests.
+    last_renewal: u64,
     /// The watches of its clients, if there were any.
     pub(super) watches: Option<Watches>,
     /// The changes from before each compaction since the watches received the latest ones.
@@ -133,7 +139,7 @@ pub(super) struct Process {
 }
 
 impl Process {
-    pub(super) fn new(started: Started<MemoryDisk>) -> Process {
+    pub(super) fn new(started: Started<Kv, MemoryDisk>) -> Process {
         let Started { replica, log, checkpoints, .. } = started;
         Process {
             in_force: replica.node().configuration().clone(),
@@ -150,6 +156,9 @@ impl Process {
             },
             requests: BTreeMap::new(),
             leases: BTreeMap::new(),
+            renewals: Renewals::default(),
+            renewing: None,
+            last_renewal: u64::MAX,
             watches: None,
             compacted: Vec::new(),
             changes: BTreeMap::new(),
@@ -167,6 +176,9 @@ impl Process {
             workers: self.workers.fork_onto(disks),
             requests: self.requests.clone(),
             leases: self.leases.clone(),
+            renewals: self.renewals.clone(),
+            renewing: self.renewing,
+            last_renewal: self.last_renewal,
             watches: self.watches.clone(),
             compacted: self.compacted.clone(),
             changes: self.changes.clone(),
@@ -176,6 +188,24 @@ impl Process {
             in_force: self.in_force.clone(),
             hands_over: self.hands_over,
         }
+    }
+
+    /// Queues the renewal of a lease.
+    pub(super) fn keep_alive(&mut self, lease: i64) -> RequestId {
+        self.last_renewal -= 1;
+        self.renewals.push(RequestId(self.last_renewal), lease);
+        RequestId(self.last_renewal)
+    }
+
+    /// Proposes the queued renewals, if they are due.
+    pub(super) fn renew_leases(&mut self, now: Time) {
+        if let Some(batch) = self.renewals.begin(now) {
+            self.renewing = Some(self.replica.propose(now, &batch));
+        }
+    }
+
+    pub(super) fn next_deadline(&self) -> Time {
+        self.replica.next_deadline().min(self.renewals.next_deadline())
     }
 
     /// The observable state, when its clock shows `clock`.

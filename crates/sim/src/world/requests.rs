@@ -1,6 +1,7 @@
 //! Requests of clients, and the members' answers.
 
-use tenure_replica::{ReadPoint, Reply, RequestId};
+use tenure_kv::{KvReplica, ReadPoint, Written};
+use tenure_replica::RequestId;
 use tenure_store::{Access, Response as StoreResponse};
 
 use super::World;
@@ -8,6 +9,7 @@ use super::event::Event;
 use super::process::Waiter;
 use super::users::in_name_of;
 use crate::observation::Observation;
+use crate::observation::Reply;
 use crate::workload::{Action, Answer, OperationId, Request, Response, Waiting};
 
 /// How long a client waits before it tries another member.
@@ -50,10 +52,10 @@ impl World {
             self.clients.operations.set_caller(operation, caller);
         }
         let number = match command {
-            Some(command) => process.replica.write(now, &in_name_of(caller, command)),
+            Some(command) => process.replica.propose(now, &in_name_of(caller, command)),
             None if action.is_linearizable() => process.replica.read(now),
             None => {
-                let state = process.replica.state().expect("it has caught up");
+                let state = process.replica.store().snapshot();
                 return self.answer_read(member, client, operation, action, &state);
             }
         };
@@ -63,7 +65,30 @@ impl World {
     }
 
     /// A member answers a request.
-    pub(super) fn on_reply(&mut self, member: usize, number: RequestId, reply: Reply) {
+    pub(super) fn on_reply(
+        &mut self,
+        member: usize,
+        number: RequestId,
+        reply: tenure_replica::Reply<Written>,
+    ) {
+        let process = self.process(member);
+        let reply = match reply {
+            tenure_replica::Reply::Write(outcome) if process.renewing == Some(number) => {
+                for (renewal, kept) in process.renewals.finish(outcome) {
+                    self.deliver(member, renewal, Reply::KeepAlive(kept));
+                }
+                return;
+            }
+            tenure_replica::Reply::Write(outcome) => Reply::Write(outcome),
+            tenure_replica::Reply::Read(outcome) => {
+                Reply::Read(outcome.map(|()| process.replica.read_point()))
+            }
+            tenure_replica::Reply::Change(outcome) => Reply::Change(outcome),
+        };
+        self.deliver(member, number, reply);
+    }
+
+    fn deliver(&mut self, member: usize, number: RequestId, reply: Reply) {
         let process = self.process(member);
         if let Reply::Change(outcome) = &reply {
             let change = process.changes.remove(&number).expect("an operator asked for a change");

@@ -1,6 +1,7 @@
 //! The checks of a healed cluster: which probes were answered, whether all members are equal, and whether anything is still
 //! pending.
 
+use tenure_kv::KvReplica;
 use tenure_raft::{Learner, NodeId, Status};
 use tenure_replica::{MemberChange, MemberInfo, ReplicaStatus};
 
@@ -91,7 +92,7 @@ impl World {
                         // Its disk may have free space again that it has not noticed yet.
                         && !process.replica.is_low_on_space()
                         // The same holds for a state that has become small enough.
-                        && !(status.refuses_puts && quota_bytes.is_some_and(|quota| status.store_bytes <= quota))
+                        && !(status.refuses_puts && quota_bytes.is_some_and(|quota| status.state_bytes <= quota))
                 })
             })
     }

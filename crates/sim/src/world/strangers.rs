@@ -6,13 +6,14 @@
 //! (docs/adr/0013-strangers.md).
 
 use bytes::Bytes;
+use tenure_kv::Replica;
 use tenure_raft::{
     ClusterTime, Entry, EntryId, Envelope, Index, LogSlice, Message, Node, NodeId, Payload, RoleKind, Round,
     Snapshot, SnapshotChunk, Term, Time,
 };
 use tenure_replica::{
     ChangeAnswer, ChangeMembers, Forward, ForwardRefusal, ForwardRefused, MemberChange, MembersChanged,
-    PeerMessage, Replica, RequestId,
+    PeerMessage, RequestId,
 };
 use tenure_store::{Command, PutRequest};
 
@@ -78,7 +79,7 @@ fn lie(replica: &Replica, from: NodeId, random: &mut Random) -> PeerMessage {
         2 => {
             let change = MemberChange::Remove { id: to };
             PeerMessage::ChangeMembers(ChangeMembers {
-                caller: Some(tenure_store::Caller::Member),
+                caller: Some(tenure_store::Caller::Member.to_bytes()),
                 term,
                 boot: 1,
                 number: RequestId(1),

@@ -1,5 +1,6 @@
 //! Requests in the name of users, and the operators who change the users.
 
+use tenure_kv::{KvReplica, Proposal};
 use tenure_raft::Time;
 use tenure_replica::RequestId;
 use tenure_store::{Caller, CallerCommand, Command};
@@ -31,7 +32,7 @@ impl World {
         let state = process.replica.store().snapshot();
         let (caller, change) = self.wardens.draw(state.users());
         let caller = Some(caller).filter(|_| state.users().is_enabled());
-        process.replica.write(now, &in_name_of(caller, Command::Users(change)));
+        process.replica.propose(now, &in_name_of(caller, Command::Users(change)));
         self.wake(member);
     }
 }
@@ -40,14 +41,14 @@ impl Process {
     /// Writes as `root`, if this member knows that users are enabled.
     pub(super) fn write_as_root(&mut self, now: Time, command: Command) -> RequestId {
         let caller = self.replica.store().users().is_enabled().then(root);
-        self.replica.write(now, &in_name_of(caller, command))
+        self.replica.propose(now, &in_name_of(caller, command))
     }
 }
 
 /// A command, as the server proposes it for this caller.
-pub(super) fn in_name_of(caller: Option<Caller>, command: Command) -> Command {
-    match caller {
+pub(super) fn in_name_of(caller: Option<Caller>, command: Command) -> Proposal {
+    Proposal(match caller {
         Some(caller) => Command::By(CallerCommand { caller, command: Box::new(command) }),
         None => command,
-    }
+    })
 }

@@ -1,6 +1,7 @@
 //! Clients that wait for events from the cluster: changes, and the ends of leases.
 
-use tenure_replica::{KeptAlive, ReadPoint, Reply, RequestId, Written};
+use tenure_kv::{KeptAlive, KvReplica, ReadPoint, Written};
+use tenure_replica::RequestId;
 use tenure_store::watch::{StreamId, WatchBody, WatchBounds, Watches};
 use tenure_store::{Command, Lease, LeaseCommand, Rejection};
 
@@ -9,6 +10,7 @@ use super::event::Event;
 use super::process::LeaseWaiter;
 use super::users::in_name_of;
 use crate::observation::Observation;
+use crate::observation::Reply;
 use crate::random::{CERTAIN_PPM, Random};
 use crate::workload::{
     Client, LeaseAction, LockStep, Purpose, SESSION_TTL_S, Watcher, Watchers, next_after, place_of,
@@ -53,7 +55,7 @@ impl World {
         let request = match action.to_command() {
             Some(command) => process.write_as_root(now, command),
             None if matches!(action, LeaseAction::Lock { .. }) => process.replica.read(now),
-            None => process.replica.keep_alive(now, action.id()),
+            None => process.keep_alive(action.id()),
         };
         process.leases.insert(request, waiter);
         let asked = Observation::LeaseAsked { member: it.id, request, action };
@@ -114,7 +116,7 @@ impl World {
         let grant = LeaseCommand::Grant { id: session.lease, ttl_s: SESSION_TTL_S };
         // A session belongs to the user who was granted its lease.
         let caller = badge.as_mut().and_then(|badge| badge.caller(process.replica.store().users()));
-        let request = process.replica.write(now, &in_name_of(caller, Command::Leases(grant)));
+        let request = process.replica.propose(now, &in_name_of(caller, Command::Leases(grant)));
         process.leases.insert(request, LeaseWaiter::Session(client));
         let asked = Observation::LeaseAsked { member: it.id, request, action };
         self.audience.observe(self.now_us, &asked);

@@ -1,7 +1,8 @@
 //! The workers of a member: each does one job at a time, which takes simulated time.
 
 use bytes::Bytes;
-use tenure_replica::{ApplyJob, Begun, CheckpointDone, CheckpointJob, LogDone, LogJob, RecoveryError};
+use tenure_kv::Kv;
+use tenure_replica::{ApplyJob, Begun, CheckpointDone, CheckpointJob, LogDone, LogJob, RecoveryError, State};
 use tenure_wal::WalError;
 
 use super::World;
@@ -145,7 +146,7 @@ impl World {
     // ---- The worker that executes entries ------------------------------------------------------------
 
     /// Long-running entries take as long as the plan says, and the member continues meanwhile.
-    pub(super) fn begin_to_apply(&mut self, member: usize, job: ApplyJob) {
+    pub(super) fn begin_to_apply(&mut self, member: usize, job: ApplyJob<Kv>) {
         let mean_us = self.plan.mean_apply_us;
         // Most are short: if all were long, the cluster would only be slow.
         let is_long = self.random.chance(CERTAIN_PPM / 16);
@@ -175,22 +176,25 @@ impl World {
         let Some(view) = it.view(self.now_us) else { return };
         let begun = Observation::CheckpointJobBegun { member: view, job: &job, takes_us };
         self.audience.observe(self.now_us, &begun);
-        let mut done = match self.process(member).workers.checkpoints.run(job) {
-            Ok(done) => done,
+        let mut outcome = match self.process(member).workers.checkpoints.run(job) {
+            Ok(outcome) => outcome,
             Err(error) => {
                 return self.on_disk_failed(member, &MemberError::Data(RecoveryError::Checkpoint(error)));
             }
         };
-        let is_misread = self.misreads(&mut done);
-        self.audience
-            .observe(self.now_us, &Observation::CheckpointJobDone { member: id, done: &done, is_misread });
-        match &done {
+        let is_misread = self.misreads(&mut outcome.done);
+        let (done, installed) = (&outcome.done, outcome.state.as_deref().map(State::machine));
+        self.audience.observe(
+            self.now_us,
+            &Observation::CheckpointJobDone { member: id, done, installed, is_misread },
+        );
+        match done {
             CheckpointDone::Taken { written_bytes, .. } => self.checkpoint_bytes += written_bytes,
             CheckpointDone::Stored { .. } => self.pieces_kept += 1,
             _ => {}
         }
-        let bytes_us = self.plan.disks.checkpoint_us(handled_bytes(&done));
-        self.process(member).workers.checkpoint_running = Some(done);
+        let bytes_us = self.plan.disks.checkpoint_us(handled_bytes(done, installed));
+        self.process(member).workers.checkpoint_running = Some(outcome);
         self.add_in(takes_us + bytes_us, Event::To { member, start, input: Input::CheckpointDone });
     }
 
@@ -206,7 +210,7 @@ impl World {
 
     /// How long a job of the checkpoints takes; sometimes the disk stalls during it. A fault may hit a member in the
     /// middle of it.
-    fn checkpoint_job_us(&mut self, member: usize, job: &CheckpointJob) -> u64 {
+    fn checkpoint_job_us(&mut self, member: usize, job: &CheckpointJob<Kv>) -> u64 {
         let is_target = match job {
             CheckpointJob::Install { .. } => true,
             CheckpointJob::Store { .. } => self.nemesis.random.chance(CERTAIN_PPM / 16),
@@ -236,11 +240,11 @@ fn sync_us(disks: &DiskPlan, random: &mut Random) -> u64 {
 }
 
 /// How many bytes of a checkpoint a job has encoded and written, read, or decoded.
-fn handled_bytes(done: &CheckpointDone) -> u64 {
+fn handled_bytes(done: &CheckpointDone, installed: Option<&Kv>) -> u64 {
     match done {
         CheckpointDone::Taken { written_bytes, .. } => *written_bytes,
         CheckpointDone::Loaded { chunk, .. } => chunk.data.len() as u64,
-        CheckpointDone::Installed { store, .. } => store.checkpoint_bytes(),
+        CheckpointDone::Installed { .. } => installed.map_or(0, |kv| kv.store().checkpoint_bytes()),
         // A chunk that is stored needs its sync; the others were discarded.
         CheckpointDone::Stored { .. }
         | CheckpointDone::NotTaken { .. }

@@ -67,7 +67,7 @@ impl Tables {
     pub(crate) fn permit_command(&self, caller: Option<&Caller>, command: &Command) -> Result<(), Rejection> {
         let is_of_members = matches!(
             command,
-            Command::Cluster(ClusterCommand::RaiseLevel(_) | ClusterCommand::SetQuota(_))
+            Command::Cluster(ClusterCommand::SetQuota(_))
                 | Command::Leases(LeaseCommand::Renew { .. } | LeaseCommand::Expire { .. })
         );
         if is_of_members {

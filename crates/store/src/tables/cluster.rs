@@ -1,21 +1,14 @@
-//! The table of the cluster: data that must be kept when the configuration changes.
+//! The table of the cluster: settings and conditions that concern all members.
 //!
-//! The members and their addresses are in Raft's configuration. Five facts are not: the ids of removed members, which
-//! are never used again; the feature level that the log may use, which never decreases; the version that an operator
-//! wants to downgrade the cluster to; the quota; and the alarms.
+//! The version that an operator wants to downgrade the cluster to, the quota, and the alarms.
 //!
 //! ```text
-//! command  = kind:u8 body                        1 raise the feature level: level:u8
-//!                                                2 downgrade: major:u8 minor:u8    3 no downgrade any more
+//! command  = kind:u8 body                        2 downgrade: major:u8 minor:u8    3 no downgrade any more
 //!                                                4 raise an alarm    5 disarm an alarm    6 no space
 //!                                                7 set the quota: bytes, 0 for none
-//! item     = kind:u8 body                        1 id of a removed member, 2 the feature level: level:u8
-//!                                                3 the target of a downgrade: major:u8 minor:u8
+//! item     = kind:u8 body                        3 the target of a downgrade: major:u8 minor:u8
 //!                                                4 an alarm    5 the quota: bytes
 //! ```
-
-use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use super::alarms::{Alarm, Alarms, MAX_ALARMS};
 use crate::checkpoint::error::{CheckpointError, require};
@@ -24,16 +17,9 @@ use crate::hash::Hasher;
 use crate::table::{Items, Table};
 use crate::wire::{DecodeError, Reader, put_varint};
 
-/// How many removed members are remembered. Ids are random, so they are hardly ever repeated; they are remembered so
-/// that a server that missed its own removal can be told of it.
-pub const MAX_REMOVED_MEMBERS: usize = 1024;
-
 /// A change of the cluster as a whole.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ClusterCommand {
-    /// From here on the log may contain commands of this feature level. A lower level than the current one changes
-    /// nothing.
-    RaiseLevel(u8),
     /// An operator wants to downgrade the cluster to this version; to none any more, if there is none.
     Downgrade(Option<ApiVersion>),
     /// An alarm is in force from here on. If there are too many, it is ignored.
@@ -58,10 +44,6 @@ pub struct ApiVersion {
 /// Data about the cluster.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Cluster {
-    /// The ids of the members that were removed last, in that order.
-    removed: Arc<Vec<u64>>,
-    /// The feature level that the log may use; 0 if none has been set.
-    level: u8,
     /// What the cluster is to be downgraded to.
     downgrade: Option<ApiVersion>,
     quota_bytes: Option<u64>,
@@ -74,11 +56,6 @@ impl Cluster {
         &self.alarms
     }
 
-    /// The feature level that the log may use; 0 if none has been set.
-    pub(crate) fn level(&self) -> u8 {
-        self.level
-    }
-
     /// What the cluster is to be downgraded to.
     pub(crate) fn downgrade(&self) -> Option<ApiVersion> {
         self.downgrade
@@ -89,14 +66,8 @@ impl Cluster {
         self.quota_bytes
     }
 
-    /// The ids of the members that were removed last, in that order.
-    pub(crate) fn removed(&self) -> &[u64] {
-        &self.removed
-    }
-
     pub(crate) fn apply(&mut self, command: &ClusterCommand) {
         match command {
-            ClusterCommand::RaiseLevel(level) => self.level = self.level.max(*level),
             ClusterCommand::Downgrade(target) => self.downgrade = *target,
             ClusterCommand::Raise(alarm) => self.alarms.raise(*alarm),
             ClusterCommand::Disarm(alarm) => self.alarms.disarm(*alarm),
@@ -105,21 +76,12 @@ impl Cluster {
         }
     }
 
-    /// Remembers the id of a removed member. If there are too many, the oldest is forgotten.
+    /// A removed member has no alarms.
     pub(crate) fn remove(&mut self, id: u64) {
         self.alarms.forget(id);
-        if self.removed.contains(&id) {
-            return;
-        }
-        let removed = Arc::make_mut(&mut self.removed);
-        if removed.len() == MAX_REMOVED_MEMBERS {
-            removed.remove(0);
-        }
-        removed.push(id);
     }
 }
 
-const RAISE_LEVEL: u8 = 1;
 const DOWNGRADE: u8 = 2;
 const END_DOWNGRADE: u8 = 3;
 const RAISE_ALARM: u8 = 4;
@@ -130,7 +92,6 @@ const SET_QUOTA: u8 = 7;
 impl ClusterCommand {
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         match self {
-            Self::RaiseLevel(level) => out.extend([RAISE_LEVEL, *level]),
             Self::Downgrade(Some(ApiVersion { major, minor })) => out.extend([DOWNGRADE, *major, *minor]),
             Self::Downgrade(None) => out.push(END_DOWNGRADE),
             Self::Raise(alarm) => {
@@ -151,7 +112,6 @@ impl ClusterCommand {
 
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         match reader.byte("command on the cluster")? {
-            RAISE_LEVEL => Ok(Self::RaiseLevel(reader.byte("feature level")?)),
             DOWNGRADE => Ok(Self::Downgrade(Some(take_version(reader)?))),
             END_DOWNGRADE => Ok(Self::Downgrade(None)),
             RAISE_ALARM => Alarm::decode(reader).map(Self::Raise),
@@ -167,45 +127,35 @@ fn take_version(reader: &mut Reader<'_>) -> Result<ApiVersion, DecodeError> {
     Ok(ApiVersion { major: reader.byte("version")?, minor: reader.byte("version")? })
 }
 
-/// The items of the table in a checkpoint: the ids of removed members in the order of their removal, then the level, then the
-/// target of a downgrade, if there is one, then the alarms, then the quota, if there is one.
+/// The items of the table in a checkpoint: the target of a downgrade, if there is one, then the alarms, then the quota, if there
+/// is one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Item {
-    Removed(u64),
-    Level(u8),
     Downgrade(ApiVersion),
     Alarm(Alarm),
     Quota(u64),
 }
 
-const REMOVED_ITEM: u8 = 1;
-const LEVEL_ITEM: u8 = 2;
 const DOWNGRADE_ITEM: u8 = 3;
 const ALARM_ITEM: u8 = 4;
 const QUOTA_ITEM: u8 = 5;
 
 impl Cluster {
     fn item(&self, position: usize) -> Option<Item> {
-        let Some(behind) = position.checked_sub(self.removed.len()) else {
-            return Some(Item::Removed(self.removed[position]));
-        };
-        let level = std::iter::once(Item::Level(self.level));
         let downgrade = self.downgrade.map(Item::Downgrade);
         let alarms = self.alarms.iter().map(Item::Alarm);
-        level.chain(downgrade).chain(alarms).chain(self.quota_bytes.map(Item::Quota)).nth(behind)
+        downgrade.into_iter().chain(alarms).chain(self.quota_bytes.map(Item::Quota)).nth(position)
     }
 
     /// How many there are.
     fn len(&self) -> u64 {
         let optional = u64::from(self.downgrade.is_some()) + u64::from(self.quota_bytes.is_some());
-        (self.removed.len() + self.alarms.iter().len()) as u64 + 1 + optional
+        self.alarms.iter().len() as u64 + optional
     }
 }
 
 fn take_item(reader: &mut Reader<'_>) -> Result<Item, DecodeError> {
     match reader.byte("item of the cluster")? {
-        REMOVED_ITEM => reader.varint().map(Item::Removed),
-        LEVEL_ITEM => reader.byte("feature level").map(Item::Level),
         DOWNGRADE_ITEM => take_version(reader).map(Item::Downgrade),
         ALARM_ITEM => Alarm::decode(reader).map(Item::Alarm),
         QUOTA_ITEM => reader.varint().map(Item::Quota),
@@ -222,11 +172,6 @@ struct ClusterItems {
 impl Items for ClusterItems {
     fn put_next(&mut self, out: &mut Vec<u8>) -> bool {
         match self.cluster.item(self.next) {
-            Some(Item::Removed(id)) => {
-                out.push(REMOVED_ITEM);
-                put_varint(id, out);
-            }
-            Some(Item::Level(level)) => out.extend([LEVEL_ITEM, level]),
             Some(Item::Downgrade(ApiVersion { major, minor })) => out.extend([DOWNGRADE_ITEM, major, minor]),
             Some(Item::Alarm(alarm)) => {
                 out.push(ALARM_ITEM);
@@ -247,10 +192,7 @@ const DOMAIN: u64 = 5;
 
 impl Table for Cluster {
     fn hash(&self) -> u64 {
-        let hasher = Hasher::new(DOMAIN).word(u64::from(self.level));
-        // In the order of their removal, which determines the id that is forgotten first.
-        let hasher = self.removed.iter().fold(hasher, |hasher, &id| hasher.word(id));
-        // Members that do not know downgrades or alarms have the same hash while there are none. No id is zero.
+        let hasher = Hasher::new(DOMAIN);
         let downgrade = self.downgrade.map(|version| [0, version.major.into(), version.minor.into()]);
         let hasher = downgrade.into_iter().flatten().fold(hasher, Hasher::word);
         let alarms =
@@ -292,13 +234,6 @@ impl Table for Cluster {
             return Ok(());
         }
         match item {
-            Item::Removed(id) => {
-                let has_room = self.removed.len() < MAX_REMOVED_MEMBERS;
-                require(has_room, "more removed members than are remembered")?;
-                require(!self.removed.contains(&id), "a removed member stands twice")?;
-                self.remove(id);
-            }
-            Item::Level(level) => self.level = level,
             Item::Quota(bytes) => self.quota_bytes = Some(bytes),
             Item::Downgrade(target) => self.downgrade = Some(target),
             Item::Alarm(alarm) => {
@@ -311,17 +246,10 @@ impl Table for Cluster {
 
     fn verify(&self, item: &mut Reader<'_>, progress: &mut Progress) -> Result<(), CheckpointError> {
         let expected = self.item(progress.position());
-        require(
-            Some(take_item(item)?) == expected,
-            "a removed member, the feature level, a downgrade, an alarm or the quota is not the state's",
-        )
+        require(Some(take_item(item)?) == expected, "a downgrade, an alarm or the quota is not the state's")
     }
 
     fn check_invariants(&self) {
-        let removed = self.removed();
-        assert!(removed.len() <= MAX_REMOVED_MEMBERS, "the memory of removed members is bounded");
         assert!(self.alarms.iter().len() <= MAX_ALARMS, "the number of alarms is bounded");
-        let distinct: BTreeSet<&u64> = removed.iter().collect();
-        assert!(distinct.len() == removed.len(), "a member is removed once");
     }
 }

@@ -20,13 +20,12 @@ fn small_store() -> Store {
     let commands =
         ["put k=a v=1", "put k=b v=1", "put k=c v=1", "put k=a v=2", "del k=c", "put k=a v=3", "del k=b"];
     let mut store = Store::new();
-    for line in commands.iter().chain(&["compact rev=6", "level to=2", "put k=d v=long-value"]) {
+    for line in commands.iter().chain(&["compact rev=6", "quota gib=2", "put k=d v=long-value"]) {
         let crate::common::Operation::Command(command) = crate::common::parse::operation(line) else {
             panic!("{line}")
         };
         assert!(store.apply(store.applied_index() + 1, &command).result.is_ok());
     }
-    store.apply_removal(store.applied_index() + 1, &[7, 6]);
     store
 }
 
@@ -272,9 +271,8 @@ proptest! {
 }
 
 #[test]
-fn removed_members_and_the_feature_level_come_back() {
+fn the_quota_is_restored() {
     let store = small_store();
     let restored = restore(&checkpoint(&store)).expect("a checkpoint can be read");
-    assert_eq!(restored.level(), 2);
-    assert_eq!(restored.removed_members(), [7, 6], "in the order of their removal");
+    assert_eq!(restored.quota_bytes(), Some(2 << 30));
 }

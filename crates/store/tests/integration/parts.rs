@@ -330,7 +330,7 @@ fn p3_too_many_deletes_are_forgotten_and_no_part_is_written_without_them() {
 /// With a delete that is compacted between any two parts.
 fn three_parts() -> [Vec<u8>; 3] {
     let mut machine = Machine::new();
-    machine.run_all(&["put k=a v=1", "put k=b v=1", "level to=1"]);
+    machine.run_all(&["put k=a v=1", "put k=b v=1", "quota gib=1"]);
     machine.write_part(0).unwrap();
     machine.run_all(&["del k=a", "put k=b v=2", "put k=c v=1", "compact rev=6", "put k=b v=3", "del k=c"]);
     machine.write_part(1).unwrap();
@@ -340,7 +340,7 @@ fn three_parts() -> [Vec<u8>; 3] {
         "put k=d v=1",
         "compact rev=10",
         "put k=a v=9",
-        "level to=2",
+        "quota gib=2",
     ]);
     machine.write_part(2).unwrap();
     machine.compare();
@@ -406,7 +406,7 @@ fn a_part_without_records_is_passed_over_once_it_is_there() {
     let mut machine = Machine::new();
     machine.run("put k=a v=1");
     machine.write_part(0).unwrap();
-    machine.run("level to=1");
+    machine.run("quota gib=1");
     machine.write_part(1).unwrap();
     machine.compare();
     let [first, second] = &machine.parts[..] else { panic!("two parts") };
@@ -431,7 +431,7 @@ fn a_part_that_names_another_revision_before_it_is_refused() {
 #[test]
 fn a_part_of_a_state_that_had_another_past_is_refused() {
     let mut other = Machine::new();
-    other.run_all(&["put k=x v=1", "put k=b v=1", "level to=1"]);
+    other.run_all(&["put k=x v=1", "put k=b v=1", "quota gib=1"]);
     other.write_part(0).unwrap();
     let [_, second, _] = three_parts();
     let why = "its state has another hash than it says";

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use tenure_store::{
-    ClusterCommand, Command, Compare, DecodeError, DeleteRangeRequest, KeyCommand, KeyResponse, LeaseCommand,
-    Limits, MAX_COMPARED_KEYS, MAX_REMOVED_MEMBERS, MAX_TXN_DEPTH, Operand, PutRequest, RangeRequest,
-    Rejection, Relation, RequestOp, Response, ResponseOp, Snapshot, Store, TxnRequest, UserCommand, check,
+    Command, Compare, DecodeError, DeleteRangeRequest, KeyCommand, KeyResponse, LeaseCommand, Limits,
+    MAX_COMPARED_KEYS, MAX_TXN_DEPTH, Operand, PutRequest, RangeRequest, Rejection, Relation, RequestOp,
+    Response, ResponseOp, Snapshot, Store, TxnRequest, UserCommand, check,
 };
 
 fn put(key: &'static str, value: Bytes) -> Command {
@@ -164,41 +164,6 @@ fn every_value_of_a_key_that_changed_a_thousand_times_is_found() {
         &crate::common::restore(&crate::common::checkpoint(&store)).expect("a checkpoint can be read"),
         457,
     );
-}
-
-#[test]
-fn a_removed_member_is_remembered_once() {
-    let mut store = Store::new();
-    let before = store.state_hash();
-    store.apply_removal(1, &[7]);
-    store.check_invariants();
-    assert_ne!(store.state_hash(), before);
-    assert_eq!((store.is_removed(7), store.is_removed(8)), (true, false));
-    store.apply_removal(2, &[7]);
-    assert_eq!(store.removed_members(), [7]);
-    store.check_invariants();
-}
-
-#[test]
-fn the_feature_level_never_falls() {
-    let mut store = Store::new();
-    for (index, level) in [(1, 1), (2, 3), (3, 2)] {
-        assert!(store.apply(index, &Command::Cluster(ClusterCommand::RaiseLevel(level))).result.is_ok());
-    }
-    assert_eq!(store.level(), 3);
-}
-
-#[test]
-fn who_was_removed_longest_ago_is_forgotten_first() {
-    let mut store = Store::new();
-    for id in 1..=MAX_REMOVED_MEMBERS as u64 + 1 {
-        store.apply_removal(id, &[id]);
-    }
-    store.check_invariants();
-    assert!(!store.is_removed(1) && store.is_removed(2), "the bound holds, and the oldest went");
-    let restored =
-        crate::common::restore(&crate::common::checkpoint(&store)).expect("a checkpoint can be read");
-    assert_eq!(restored.state_hash(), store.state_hash());
 }
 
 /// This many keys, each in its own revision.

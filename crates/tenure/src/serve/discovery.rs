@@ -94,7 +94,7 @@ impl DiscoveryArguments {
             // As in etcd, the token also distinguishes the ids of this cluster.
             config.initial_cluster_token = Some(self.discovery_token.clone());
             let entries: Vec<String> = urls.iter().map(|url| format!("{}={url}", config.name)).collect();
-            let member_id = tenure_server::founder_id(config);
+            let member_id = config.founder_id();
             let registration =
                 Registration { token: &self.discovery_token, member_id, entry: &entries.join(",") };
             tracing::info!(

@@ -156,6 +156,7 @@ async fn strangers_at_the_peer_port_are_told_why_they_are_refused() {
         known_directory_id: None,
         initial_state: None,
         published_directories: [].into(),
+        state_machine: "tenure-kv".into(),
     };
     for (handshake, expected) in [
         (Handshake { protocol_version: 99, ..good.clone() }, HandshakeRefusal::ProtocolVersion),
@@ -212,6 +213,7 @@ async fn strangers_who_say_nothing_keep_no_member_out() {
         known_directory_id: None,
         initial_state: None,
         published_directories: [].into(),
+        state_machine: "tenure-kv".into(),
     };
     let mut bytes = BytesMut::new();
     encode_handshake(&handshake, &mut bytes);

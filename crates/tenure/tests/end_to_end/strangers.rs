@@ -38,6 +38,7 @@ pub(crate) async fn introduce(
         known_directory_id: None,
         initial_state: None,
         published_directories: [].into(),
+        state_machine: "tenure-kv".into(),
     };
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
     let mut bytes = BytesMut::new();
@@ -128,6 +129,7 @@ async fn a_stranger_moves_no_term_and_writes_nothing() {
             known_directory_id: None,
             initial_state: None,
             published_directories: [].into(),
+            state_machine: "tenure-kv".into(),
         };
         encode_handshake(&again, &mut bytes);
         stream.write_all(&bytes).await.expect("nobody minds");

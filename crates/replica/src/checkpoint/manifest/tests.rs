@@ -10,8 +10,8 @@ fn member(number: u64) -> NodeId {
     NodeId::new(number).unwrap()
 }
 
-fn segment(last_included: EntryId, revision: i64) -> Segment {
-    Segment { last_included, revision, len_bytes: 12345, crc: 678 }
+fn segment(last_included: EntryId, cursor: u64) -> Segment {
+    Segment { last_included, cursor, len_bytes: 12345, crc: 678 }
 }
 
 fn manifest() -> Manifest {
@@ -69,11 +69,11 @@ fn bytes_with_a_right_checksum_need_not_make_sense_either() {
 #[test]
 fn another_version_is_refused_by_its_number() {
     let bytes = manifest().encode();
-    for version in [1_u32, 3, 5] {
+    for version in [1_u32, 4, 6] {
         let mut body = bytes[..bytes.len() - 4].to_vec();
         body[8..12].copy_from_slice(&version.to_le_bytes());
         let refused = Manifest::decode(&with_checksum(&body));
-        assert_eq!(refused, Err(FrameError::UnknownVersion { found: version, supported: 4 }.into()));
+        assert_eq!(refused, Err(FrameError::UnknownVersion { found: version, supported: 5 }.into()));
     }
 }
 

@@ -2,23 +2,24 @@
 
 use tenure_disk::{Crash, MemoryDisk, Operation};
 use tenure_raft::{ClusterTime, Configuration, Index, Term};
-use tenure_store::{Command, PutRequest};
 
 use super::*;
+use crate::test_machine::Text;
 
-fn put(store: &mut Store, value: usize) {
-    let index = store.applied_index() + 1;
-    let key = format!("key{}", index % 7);
-    let put = PutRequest { key: key.into(), value: vec![b'v'; value].into(), ..PutRequest::default() };
-    store.apply(index, &Command::put(put)).result.expect("a put");
+fn empty() -> State<Text> {
+    State::new(Text::default(), Index(0))
 }
 
-fn take(worker: &mut CheckpointWorker<MemoryDisk>, store: &Store) -> CheckpointDone {
-    let last_included = EntryId::new(Index(store.applied_index()), Term(1));
+fn put(state: &mut State<Text>, bytes: usize) {
+    state.applied_index = state.applied_index.next();
+    state.machine.0 += &"v".repeat(bytes);
+}
+
+fn take(worker: &mut CheckpointWorker<MemoryDisk>, state: &State<Text>) -> CheckpointDone {
+    let last_included = EntryId::new(state.applied_index, Term(1));
     let snapshot = Snapshot { last_included, time: ClusterTime(0), configuration: Configuration::default() };
-    worker
-        .run(CheckpointJob::Take { snapshot, state: Box::new(store.snapshot()), sent: Vec::new() })
-        .expect("no fault but a full disk")
+    let job = CheckpointJob::Take { snapshot, state: Box::new(state.clone()), sent: Vec::new() };
+    worker.run(job).expect("no fault but a full disk").done
 }
 
 /// Whatever is removed to free space, the files that a manifest lists stay.
@@ -27,20 +28,21 @@ fn a_checkpoint_that_there_is_hardly_room_for_is_whole_or_not_there() {
     let mut taken = 0;
     for room in 0..2_000 {
         let disk = MemoryDisk::new();
-        let (mut worker, _) = CheckpointWorker::open(disk.clone(), 0).expect("an empty disk");
-        let mut store = Store::new();
+        let (mut worker, _) = CheckpointWorker::open(disk.clone(), 0, &mut empty()).expect("an empty disk");
+        let mut state = empty();
         for value in [400, 300] {
-            put(&mut store, value);
-            take(&mut worker, &store);
+            put(&mut state, value);
+            take(&mut worker, &state);
         }
         disk.set_capacity_bytes(Some(disk.used_bytes() + room));
-        put(&mut store, 200);
-        let is_taken = matches!(take(&mut worker, &store), CheckpointDone::Taken { .. });
+        put(&mut state, 200);
+        let is_taken = matches!(take(&mut worker, &state), CheckpointDone::Taken { .. });
         taken += u64::from(is_taken);
         disk.set_capacity_bytes(None);
         disk.crash(Crash::Power, room);
-        let (_, found) = CheckpointWorker::open(disk, 0).expect("whatever was taken can be read");
-        let (snapshot, _) = found.expect("there is one");
+        let (_, found) =
+            CheckpointWorker::open(disk, 0, &mut empty()).expect("whatever was taken can be read");
+        let snapshot = found.expect("there is one");
         assert_eq!(snapshot.last_included.index.0, if is_taken { 3 } else { 2 }, "with {room} bytes");
     }
     assert!((1..2_000).contains(&taken), "both ends were seen: {taken}");
@@ -49,10 +51,10 @@ fn a_checkpoint_that_there_is_hardly_room_for_is_whole_or_not_there() {
 #[test]
 fn a_long_file_is_synced_in_steps() {
     let syncs = |value_bytes| {
-        let (disk, mut store) = (MemoryDisk::new(), Store::new());
-        let (mut worker, _) = CheckpointWorker::open(disk.clone(), 0).expect("an empty disk");
-        put(&mut store, value_bytes);
-        take(&mut worker, &store);
+        let (disk, mut state) = (MemoryDisk::new(), empty());
+        let (mut worker, _) = CheckpointWorker::open(disk.clone(), 0, &mut empty()).expect("an empty disk");
+        put(&mut state, value_bytes);
+        take(&mut worker, &state);
         disk.count(Operation::Sync)
     };
     assert_eq!(syncs(3 * SYNC_BYTES as usize), syncs(1) + 3);

@@ -15,7 +15,7 @@ fn url(number: u64) -> Vec<String> {
 
 /// A leader of members 1, 2 and 3, whose addresses contain their numbers.
 struct Leader {
-    store: Store,
+    cluster: ClusterState,
     configuration: Configuration,
     is_caught_up: bool,
 }
@@ -25,12 +25,12 @@ impl Leader {
         let info = |number| MemberInfo { peer_urls: url(number), ..MemberInfo::default() };
         let context = (1..=3).map(|number| (id(number), info(number).encode())).collect();
         let configuration = Configuration { context, ..Configuration::of_voters((1..=3).map(id)) };
-        Leader { store: Store::new(), configuration, is_caught_up: true }
+        Leader { cluster: ClusterState::default(), configuration, is_caught_up: true }
     }
 
     fn next(&self, change: &MemberChange) -> NextConfiguration {
-        let Leader { store, configuration, is_caught_up } = self;
-        let view = LeaderView { store, configuration, is_caught_up: *is_caught_up, max_learners: 1 };
+        let Leader { cluster, configuration, is_caught_up } = self;
+        let view = LeaderView { cluster, configuration, is_caught_up: *is_caught_up, max_learners: 1 };
         change.next_configuration(&view)
     }
 
@@ -41,9 +41,9 @@ impl Leader {
     /// Makes the change, if it is not refused.
     fn make(&mut self, change: &MemberChange) -> Result<(), ChangeRefusal> {
         while let Some(next) = self.next(change)? {
-            let gone = self.configuration.members().filter(|&id| !next.is_member(id));
-            let gone: Vec<u64> = gone.map(NodeId::as_u64).collect();
-            self.store.apply_removal(self.store.applied_index() + 1, &gone);
+            for id in crate::apply::removed_between(&self.configuration, &next) {
+                self.cluster.remove(id);
+            }
             self.configuration = next;
         }
         Ok(())
@@ -173,7 +173,7 @@ fn what_a_member_publishes_is_added_to_what_is_known_of_it() {
         peer_urls: url(9),
         client_urls: url(8),
         directory_id: Some(directory_id),
-        feature_level: Some(FeatureLevel::FIRST),
+        feature_level: Some(FeatureLevel(1)),
     };
     let publish = |id, info| MemberChange::Publish { id, info };
     let before = leader.configuration.clone();

@@ -2,18 +2,29 @@
 
 use proptest::collection::vec;
 use proptest::prelude::*;
-use tenure_store::PutRequest;
 
 use super::*;
+use crate::test_machine::{Append, Text};
 
-const LEVEL: FeatureLevel = FeatureLevel::NEWEST;
+const LEVEL: FeatureLevel = FeatureLevel(1);
 
 fn proposal(member: u64, boot: u64, attempt: u64) -> ProposalId {
     ProposalId { member: NodeId::new(member).unwrap(), boot, attempt }
 }
 
-fn put() -> Command {
-    Command::put(PutRequest { key: "key".into(), value: "value".into(), ..PutRequest::default() })
+fn put() -> Append {
+    Append("value".into())
+}
+
+fn encode(id: ProposalId, command: &Append) -> Bytes {
+    super::encode::<Text>(id, command).expect("it can be decoded")
+}
+
+fn decode(bytes: &Bytes, level: FeatureLevel) -> Result<(ProposalId, Append), CommandError> {
+    match super::decode::<Text>(bytes, level)? {
+        (id, Body::Machine(command)) => Ok((id, command)),
+        (_, Body::Cluster(_)) => Err(CommandError::Malformed),
+    }
 }
 
 proptest! {
@@ -43,7 +54,7 @@ fn no_part_of_a_command_is_a_command() {
     let whole = encode(proposal(1, 2, 3), &put());
     for length in 0..whole.len() {
         let part = whole.slice(..length);
-        assert_eq!(decode(&part, LEVEL), Err(CommandError::Malformed), "{length} bytes");
+        assert!(decode(&part, LEVEL).is_err(), "{length} bytes");
     }
 }
 
@@ -67,4 +78,9 @@ fn what_a_newer_version_wrote_is_refused_with_the_reason() {
         assert_eq!(decode_id(&newer), Some(proposal(1, 2, 3)));
         assert_eq!(command_bytes(&newer), command_bytes(&whole));
     }
+}
+
+#[test]
+fn a_command_that_cannot_be_decoded_is_not_encoded() {
+    assert_eq!(super::encode::<Text>(proposal(1, 2, 3), &Append("two\nlines".into())), None);
 }

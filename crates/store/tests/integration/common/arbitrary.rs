@@ -174,7 +174,6 @@ pub(crate) fn usual_command() -> impl Strategy<Value = Command> {
             6 => txn_of(op().boxed()).prop_map(Command::txn),
             2 => (revision(), any::<bool>())
                 .prop_map(|(revision, physical)| Command::Keys(KeyCommand::Compact { revision, physical })),
-            1 => any::<u8>().prop_map(|level| Command::Cluster(ClusterCommand::RaiseLevel(level))),
             1 => option::of((3..5_u8, any::<u8>())).prop_map(|target| {
                 let target = target.map(|(major, minor)| ApiVersion { major, minor });
                 Command::Cluster(ClusterCommand::Downgrade(target))

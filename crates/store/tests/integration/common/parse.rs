@@ -24,9 +24,9 @@ pub(crate) fn operation(line: &str) -> Operation {
             let revision = number(words.arguments().get("rev"));
             Operation::Command(Command::Keys(KeyCommand::Compact { revision, physical: true }))
         }
-        "level" => {
-            let level = number(words.arguments().get("to")) as u8;
-            Operation::Command(Command::Cluster(ClusterCommand::RaiseLevel(level)))
+        "quota" => {
+            let bytes = (number(words.arguments().get("gib")) as u64) << 30;
+            Operation::Command(Command::Cluster(ClusterCommand::SetQuota(Some(bytes))))
         }
         "range" => Operation::Range(range(&words.arguments())),
         "hashkv" => Operation::HashKv { revision: number(words.arguments().get("rev")) },

@@ -1,0 +1,15 @@
+//! The key-value store as a [`StateMachine`](tenure_replica::StateMachine): what the server runs, and the simulator checks.
+//!
+//! What this crate does not know: sockets, threads, clocks, protobuf, gRPC.
+#![forbid(unsafe_code)]
+#![warn(missing_docs)]
+
+mod command;
+mod machine;
+mod renewals;
+mod view;
+
+pub use command::Proposal;
+pub use machine::{Compacted, Kv, Written};
+pub use renewals::{KeptAlive, Renewals};
+pub use view::{KvReplica, ReadPoint, Replica, Status};

@@ -1,0 +1,248 @@
+//! The store behind the interface of a state machine.
+
+use std::io::{self, Read, Write};
+
+use bytes::Bytes;
+use tenure_raft::ClusterTime;
+use tenure_replica::{ClusterEvent, Context, Options, StateMachine};
+use tenure_store::checkpoint::{Reader, Verifier, Writer};
+use tenure_store::{
+    Alarm, AlarmKind, Applied, Caller, CallerCommand, ClusterCommand, Command, KeyCommand, LeaseCommand,
+    Limits, OperationCounts, Rejection, Response, Snapshot, Store,
+};
+
+use crate::command::{self, Proposal};
+
+/// A command that touches more keys than this is slow.
+const MAX_INLINE_KEYS: usize = 256;
+
+/// The replicated key-value store.
+#[derive(Clone, Debug)]
+pub struct Kv {
+    store: Store,
+    /// What this member has applied since its start. Not part of the state.
+    operations: OperationCounts,
+    max_inline_keys: usize,
+}
+
+/// The result of a command.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Written {
+    /// The result. A rejection, too, was decided by all members alike.
+    pub result: Result<Response, Rejection>,
+    /// The store's revision after it.
+    pub revision: i64,
+}
+
+/// A [notice](Context::notify) that the history was compacted. Watches may still need what was removed, and etcd's API has a
+/// hash of it.
+#[derive(Debug)]
+pub struct Compacted {
+    /// The state before.
+    pub before: Snapshot,
+    /// The compact revision.
+    pub revision: i64,
+    /// See [`Context::is_replay`].
+    pub is_replay: bool,
+}
+
+impl Default for Kv {
+    fn default() -> Kv {
+        Kv::new(Store::new())
+    }
+}
+
+impl Kv {
+    /// A state machine with this store.
+    pub fn new(store: Store) -> Kv {
+        Kv { store, operations: OperationCounts::default(), max_inline_keys: MAX_INLINE_KEYS }
+    }
+
+    /// The same, but a command is slow if it touches more than `keys` keys.
+    #[must_use]
+    pub fn with_max_inline_keys(self, keys: usize) -> Kv {
+        Kv { max_inline_keys: keys, ..self }
+    }
+
+    /// The store.
+    pub fn store(&self) -> &Store {
+        &self.store
+    }
+
+    /// The operations on keys that this member has applied since its start.
+    pub fn operations(&self) -> OperationCounts {
+        self.operations
+    }
+
+    fn execute(&mut self, index: u64, command: &Command, is_awaited: bool) -> Written {
+        if is_awaited {
+            let Applied { result, revision, .. } = self.store.apply_lazily(index, command);
+            return Written { result, revision };
+        }
+        // Only the member that took the request makes the response, which may be many times as large as the state.
+        let applied = self.store.apply_unheard(index, command);
+        Written { result: applied.result.map(|()| Response::Cluster), revision: applied.revision }
+    }
+
+    fn write(&self, writer: Writer, since: i64, out: &mut dyn Write) -> io::Result<()> {
+        // Otherwise an unreadable snapshot would be noticed only at the next start, by all members at once.
+        let mut verifier = Verifier::new(self.store.snapshot(), since);
+        let unreadable = |why| {
+            io::Error::other(format!(
+                "a bug in this program, or faulty memory: it cannot be read back ({why})"
+            ))
+        };
+        for block in writer {
+            verifier.push(&block).map_err(unreadable)?;
+            out.write_all(&block)?;
+        }
+        verifier.finish().map_err(unreadable)
+    }
+
+    fn read(&mut self, mut reader: Reader, input: &mut dyn Read) -> io::Result<()> {
+        let mut buffer = vec![0; 64 << 10];
+        while let count @ 1.. = input.read(&mut buffer)? {
+            reader.push(&buffer[..count]).map_err(io::Error::other)?;
+        }
+        self.store = reader.finish().map_err(io::Error::other)?;
+        Ok(())
+    }
+}
+
+impl StateMachine for Kv {
+    type Command = Proposal;
+    type Output = Written;
+
+    const FEATURE_LEVEL: u8 = command::FEATURE_LEVEL;
+    /// The alarm CORRUPT refuses writes until an operator disarms it, as in etcd.
+    const STOPS_ON_DISAGREEMENT: bool = false;
+
+    fn apply(&mut self, context: &mut Context<'_>, Proposal(command): &Proposal) -> Written {
+        self.store.set_time(context.time.0);
+        let compaction = match command.without_caller() {
+            Command::Keys(KeyCommand::Compact { revision, .. }) => Some((self.store.snapshot(), *revision)),
+            _ => None,
+        };
+        let written = self.execute(context.index.0, command, context.is_awaited);
+        self.operations += self.store.take_operations();
+        if let Some(garbage) = self.store.take_garbage() {
+            context.drop_in_background(garbage);
+        }
+        if let Some((before, revision)) = compaction.filter(|_| written.result.is_ok()) {
+            context.notify(Compacted { before, revision, is_replay: context.is_replay });
+        }
+        written
+    }
+
+    fn advance(&mut self, context: &mut Context<'_>, event: ClusterEvent<'_>) {
+        let index = context.index.0;
+        self.store.set_time(context.time.0);
+        let alarm = match event {
+            ClusterEvent::NoOp => return self.store.apply_nothing(index),
+            ClusterEvent::Removed(ids) => {
+                return self
+                    .store
+                    .apply_removal(index, &ids.iter().map(|id| id.as_u64()).collect::<Vec<_>>());
+            }
+            ClusterEvent::Diverged(id) => Alarm { kind: AlarmKind::Diverged, member: id.as_u64() },
+            ClusterEvent::Disagreement => Alarm { kind: AlarmKind::Corrupt, member: 0 },
+        };
+        let command = Box::new(Command::Cluster(ClusterCommand::Raise(alarm)));
+        self.execute(index, &Command::By(CallerCommand { caller: Caller::Member, command }), false);
+    }
+
+    fn save(&self, out: &mut dyn Write) -> io::Result<()> {
+        self.write(Writer::new(self.store.snapshot()), 0, out)
+    }
+
+    fn load(&mut self, input: &mut dyn Read) -> io::Result<()> {
+        self.read(Reader::new(), input)
+    }
+
+    fn name() -> String {
+        "tenure-kv".to_owned()
+    }
+
+    fn feature_level(Proposal(command): &Proposal) -> u8 {
+        command::feature_level(command)
+    }
+
+    /// The sender has checked it by its own limits, which may differ.
+    fn is_valid(Proposal(command): &Proposal) -> bool {
+        tenure_store::check(command, &Limits::NONE).is_ok()
+    }
+
+    fn state_hash(&self) -> Option<u64> {
+        Some(self.store.state_hash().0)
+    }
+
+    fn fork(&self) -> Option<Kv> {
+        Some(Kv { store: self.store.fork(), ..*self })
+    }
+
+    fn is_slow(&self, Proposal(command): &Proposal) -> bool {
+        self.store.is_heavy(command, self.max_inline_keys)
+    }
+
+    fn next_timer(&self) -> Option<ClusterTime> {
+        self.store.next_lease_end_us().map(ClusterTime)
+    }
+
+    fn on_timer(&self, now: ClusterTime) -> Option<Proposal> {
+        Some(Proposal(Command::Leases(LeaseCommand::Expire { ids: self.store.leases_over(now.0) })))
+    }
+
+    /// The leader's quota is the one that all members enforce when they apply an entry. The checks before a write is proposed
+    /// cannot know what the writes in flight will add.
+    fn leader_command(&self, options: &Options) -> Option<Proposal> {
+        let differs = self.store.quota_bytes() != options.quota_bytes;
+        differs.then_some(Proposal(Command::Cluster(ClusterCommand::SetQuota(options.quota_bytes))))
+    }
+
+    /// While authentication is enabled, only users with the role `root` may.
+    fn may_change_members(&self, credentials: Option<&[u8]>) -> bool {
+        let caller = credentials.map(|bytes| Caller::from_bytes(&Bytes::copy_from_slice(bytes))).transpose();
+        caller.is_ok_and(|caller| self.store.users().permit(caller.as_ref(), true).is_ok())
+    }
+
+    fn size_bytes(&self) -> u64 {
+        self.store.size_bytes()
+    }
+
+    fn snapshot_bytes(&self) -> u64 {
+        self.store.checkpoint_bytes()
+    }
+
+    fn needs_space(Proposal(command): &Proposal) -> bool {
+        command.needs_room()
+    }
+
+    fn without_space(Proposal(command): &Proposal) -> Option<Proposal> {
+        command.without_room().map(Proposal)
+    }
+
+    fn cursor(&self) -> u64 {
+        self.store.revision() as u64
+    }
+
+    fn can_save_changes(&self, since: u64) -> bool {
+        self.store.snapshot().can_build_on(since as i64)
+    }
+
+    fn changes_bytes(&self, since: u64) -> u64 {
+        self.store.snapshot().part_bytes(since as i64)
+    }
+
+    fn save_changes(&self, since: u64, out: &mut dyn Write) -> io::Result<()> {
+        self.write(Writer::part(self.store.snapshot(), since as i64), since as i64, out)
+    }
+
+    fn load_changes(&mut self, input: &mut dyn Read) -> io::Result<()> {
+        let reader = Reader::onto(std::mem::take(&mut self.store));
+        self.read(reader, input)
+    }
+
+    fn forget_changes(&mut self, through: u64) {
+        self.store.forget_compacted_tombstones(through as i64);
+    }
+}

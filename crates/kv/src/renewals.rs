@@ -1,0 +1,129 @@
+//! Batches lease renewals: those that arrive within a short time share one entry of the log.
+//!
+//! Clients renew leases far more often than they write. So while one entry with renewals is in flight, and for a little longer,
+//! others are collected for the next.
+
+use std::collections::BTreeSet;
+
+use tenure_raft::Time;
+use tenure_replica::Failure;
+use tenure_store::{Command, LeaseCommand, LeaseResponse, MAX_LEASES_IN_ENTRY, Response};
+
+use crate::{Proposal, Written};
+
+/// The least time between two batches.
+const INTERVAL_US: u64 = 20_000;
+
+/// The pending renewals of a member, each with a `W` that identifies who waits for it.
+#[derive(Clone, Debug)]
+pub struct Renewals<W> {
+    queued: Vec<(W, i64)>,
+    in_flight: Vec<(W, i64)>,
+    /// The leases in flight, ascending, each once.
+    ids: Vec<i64>,
+    not_before: Time,
+}
+
+/// A lease was renewed, or does not exist.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct KeptAlive {
+    /// How long it lasts from now on, in seconds; 0 if the lease does not exist.
+    pub ttl_s: i64,
+    /// The store's revision at that moment.
+    pub revision: i64,
+}
+
+impl<W> Default for Renewals<W> {
+    fn default() -> Self {
+        Renewals { queued: Vec::new(), in_flight: Vec::new(), ids: Vec::new(), not_before: Time(0) }
+    }
+}
+
+impl<W> Renewals<W> {
+    /// Queues the renewal of a lease.
+    pub fn push(&mut self, waiter: W, lease: i64) {
+        self.queued.push((waiter, lease));
+    }
+
+    /// How many wait for the next batch.
+    pub fn queued(&self) -> usize {
+        self.queued.len()
+    }
+
+    /// When the next batch is due.
+    pub fn next_deadline(&self) -> Time {
+        if self.in_flight.is_empty() && !self.queued.is_empty() { self.not_before } else { Time::NEVER }
+    }
+
+    /// The next batch, if it is due. The caller proposes it, and passes its outcome to [`Renewals::finish`].
+    pub fn begin(&mut self, now: Time) -> Option<Proposal> {
+        if self.next_deadline() > now {
+            return None;
+        }
+        let mut ids = BTreeSet::new();
+        let fits = |(_, lease): &&(W, i64)| {
+            ids.contains(lease) || ids.len() < MAX_LEASES_IN_ENTRY && ids.insert(*lease)
+        };
+        let count = self.queued.iter().take_while(fits).count();
+        self.in_flight.extend(self.queued.drain(..count));
+        (self.ids, self.not_before) = (ids.into_iter().collect(), now.after(INTERVAL_US));
+        Some(Proposal(Command::Leases(LeaseCommand::Renew { ids: self.ids.clone() })))
+    }
+
+    /// The results of the batch in flight.
+    pub fn finish(&mut self, outcome: Result<Written, Failure>) -> Vec<(W, Result<KeptAlive, Failure>)> {
+        let renewed = outcome.map(|written| match written.result {
+            Ok(Response::Leases(LeaseResponse::Renewed(ttls))) => (ttls, written.revision),
+            other => panic!("a renewal is executed as one: {other:?}"),
+        });
+        let result = |(waiter, lease)| {
+            let position = self.ids.binary_search(&lease).expect("the batch has its leases");
+            let kept = renewed
+                .as_ref()
+                .map(|(ttls, revision)| KeptAlive { ttl_s: ttls[position], revision: *revision });
+            (waiter, kept.map_err(|failure| *failure))
+        };
+        self.in_flight.drain(..).map(result).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn renew(ids: &[i64]) -> Proposal {
+        Proposal(Command::Leases(LeaseCommand::Renew { ids: ids.to_vec() }))
+    }
+
+    #[test]
+    fn renewals_within_the_interval_share_an_entry() {
+        let mut renewals = Renewals::default();
+        assert_eq!(renewals.begin(Time(0)), None);
+        for (waiter, lease) in [('a', 7), ('b', 5), ('c', 7)] {
+            renewals.push(waiter, lease);
+        }
+        assert_eq!(renewals.begin(Time(0)), Some(renew(&[5, 7])));
+        renewals.push('d', 5);
+        assert_eq!(renewals.next_deadline(), Time::NEVER, "one batch at a time");
+        let written =
+            Written { result: Ok(Response::Leases(LeaseResponse::Renewed(vec![50, 70]))), revision: 3 };
+        let kept = |ttl_s| Ok(KeptAlive { ttl_s, revision: 3 });
+        assert_eq!(renewals.finish(Ok(written)), [('a', kept(70)), ('b', kept(50)), ('c', kept(70))]);
+        assert_eq!(renewals.begin(Time(INTERVAL_US - 1)), None);
+        assert_eq!(renewals.begin(Time(INTERVAL_US)), Some(renew(&[5])));
+    }
+
+    #[test]
+    fn a_batch_has_a_bounded_number_of_leases() {
+        let mut renewals = Renewals::default();
+        (0..2 * MAX_LEASES_IN_ENTRY as i64).chain([-2]).for_each(|number| renewals.push((), number / 2));
+        assert_eq!(
+            renewals.begin(Time(0)),
+            Some(renew(&(0..MAX_LEASES_IN_ENTRY as i64).collect::<Vec<_>>()))
+        );
+        assert_eq!(
+            (renewals.finish(Err(Failure::NoLeader)).len(), renewals.queued()),
+            (2 * MAX_LEASES_IN_ENTRY, 1)
+        );
+    }
+}

@@ -1,0 +1,93 @@
+//! What can be read from a replica of the store.
+
+use tenure_raft::ClusterTime;
+use tenure_replica::ReplicaStatus;
+use tenure_store::{Alarm, AlarmKind, ApiVersion, OperationCounts, Snapshot, Store};
+
+use crate::Kv;
+
+/// A member of the key-value service.
+pub type Replica = tenure_replica::Replica<Kv>;
+
+/// A state for reads, and when it was taken.
+#[derive(Clone, Debug)]
+pub struct ReadPoint {
+    /// The state.
+    pub state: Snapshot,
+    /// The time of the cluster's clock, as this member knows it.
+    pub time: ClusterTime,
+    /// This member's term.
+    pub raft_term: u64,
+}
+
+/// A member's status, for display.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Status {
+    /// The part that every replica has.
+    pub replica: ReplicaStatus,
+    /// The store's revision; 0 until the member has caught up.
+    pub revision: i64,
+    /// The revision of its last compaction; -1 if there was none.
+    pub compact_revision: i64,
+    /// How many keys are present.
+    pub keys: usize,
+    /// How many leases there are.
+    pub leases: usize,
+    /// The operations on keys that were applied since the start.
+    pub operations: OperationCounts,
+    /// What the cluster is to be downgraded to.
+    pub downgrade: Option<ApiVersion>,
+    /// The part of the store that a compaction would leave, in bytes.
+    pub live_bytes: u64,
+    /// The alarms in force.
+    pub alarms: Vec<Alarm>,
+    /// Whether puts are refused, for lack of space or by an alarm.
+    pub refuses_puts: bool,
+}
+
+/// The store of a [`Replica`]. It can be forked, so it is always present.
+pub trait KvReplica {
+    /// The store, as this member has applied it.
+    fn store(&self) -> &Store;
+
+    /// A snapshot of it.
+    fn read_point(&self) -> ReadPoint;
+
+    /// The status of the member and its store.
+    fn kv_status(&self) -> Status;
+}
+
+fn machine(replica: &Replica) -> &Kv {
+    replica.machine().expect("workers get a fork of the store")
+}
+
+impl KvReplica for Replica {
+    fn store(&self) -> &Store {
+        machine(self).store()
+    }
+
+    fn read_point(&self) -> ReadPoint {
+        ReadPoint {
+            state: self.store().snapshot(),
+            time: self.cluster_time(),
+            raft_term: self.node().current_term().0,
+        }
+    }
+
+    fn kv_status(&self) -> Status {
+        let (replica, store) = (self.status(), self.store());
+        Status {
+            revision: if self.has_caught_up() { store.revision() } else { 0 },
+            compact_revision: store.compact_revision(),
+            keys: store.key_count(),
+            leases: store.lease_count(),
+            operations: machine(self).operations(),
+            downgrade: store.downgrade(),
+            live_bytes: store.live_bytes(),
+            alarms: store.alarms().collect(),
+            refuses_puts: replica.refuses_puts
+                || store.alarms().any(|alarm| alarm.kind == AlarmKind::NoSpace),
+            replica,
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! Members of two versions in one cluster: a command that one of them does not understand is never executed
+//! by only some of them.
+
+use tenure_kv::{Kv, KvReplica};
+use tenure_replica::{FeatureLevel, Halt, Options, Reply, StateMachine};
+use tenure_store::{ClusterCommand, Command};
+
+use crate::harness::{Cluster, Disks, Member};
+
+/// The options of the version before this one.
+fn older() -> Options {
+    Options { feature_level: FeatureLevel(Kv::FEATURE_LEVEL - 1), ..Options::default() }
+}
+
+/// A command that needs the newest level.
+fn newest() -> Command {
+    Command::Cluster(ClusterCommand::SetQuota(Some(1 << 30)))
+}
+
+#[test]
+fn a_member_that_does_not_understand_its_own_log_does_not_start() {
+    let mut cluster = Cluster::new(Options::default());
+    let leader = cluster.await_leader();
+    let request = cluster.write(leader, &newest());
+    cluster.await_reply(leader, request);
+    let disks = cluster.members[&leader].disks.fork();
+    let refused = Member::open(leader, 3, &older(), disks, cluster.now);
+    let refused = refused.err().expect("its log is of a newer version").to_string();
+    let (needed, has) = (FeatureLevel(Kv::FEATURE_LEVEL), older().feature_level);
+    let why = format!(
+        "it needs feature level {needed}, this member has {has}. Start this member with that version"
+    );
+    assert!(refused.ends_with(&why), "{refused}");
+}
+
+#[test]
+fn a_member_that_is_older_than_the_cluster_stops() {
+    let mut cluster = Cluster::new(Options::default());
+    let follower = 3;
+    let is_older = Member::open(follower, 3, &older(), Disks::default(), cluster.now);
+    cluster.members.insert(follower, is_older.expect("its log is empty"));
+    let leader = cluster.await_leader();
+    assert_ne!(leader, follower);
+    cluster.run_until("it is told the level", |cluster| cluster.members[&follower].replica.halt().is_some());
+    let halt = cluster.members[&follower].replica.halt();
+    assert_eq!(
+        halt,
+        Some(Halt::TooOld { cluster: FeatureLevel(Kv::FEATURE_LEVEL), own: older().feature_level }),
+        "it understands everything else"
+    );
+    let applied = cluster.members[&follower].replica.store().applied_index();
+    let request = cluster.write(leader, &newest());
+    let reply = cluster.await_reply(leader, request);
+    assert!(matches!(reply, Reply::Write(Ok(_))), "{reply:?}");
+    assert_eq!(cluster.members[&follower].replica.store().applied_index(), applied, "it goes no further");
+}

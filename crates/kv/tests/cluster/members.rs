@@ -1,0 +1,482 @@
+//! Clients add and remove members through any member.
+
+use tenure_kv::{Kv, Written};
+use tenure_raft::{AppendReply, Configuration, Envelope, Learner, Message, RoleKind};
+use tenure_replica::{
+    ChangeFailure, ChangeRefusal, FeatureLevel, MemberChange, MemberInfo, Options, PeerMessage, StateMachine,
+};
+
+use crate::harness::{Cluster, Disks, Reply, id, url};
+
+fn add(number: u64, learner: Learner) -> MemberChange {
+    MemberChange::Add { id: id(number), peer_urls: url(number), learner }
+}
+
+fn remove(number: u64) -> MemberChange {
+    MemberChange::Remove { id: id(number) }
+}
+
+fn promote(number: u64, replaces: Option<u64>) -> MemberChange {
+    MemberChange::Promote { id: id(number), votes: None, replaces: replaces.map(id) }
+}
+
+const JOINS: Learner = Learner::Joins { votes: 1 };
+
+/// Requests a change, and waits for the answer.
+fn change(cluster: &mut Cluster, at: u64, change: MemberChange, force: bool) -> Result<(), ChangeRefusal> {
+    let request = cluster.change_members(at, change, force);
+    match cluster.await_reply(at, request) {
+        Reply::Change(Ok(_)) => Ok(()),
+        Reply::Change(Err(ChangeFailure::Refused(why))) => Err(why),
+        other => panic!("{other:?}"),
+    }
+}
+
+fn shows(cluster: &Cluster, at: u64) -> String {
+    cluster.members[&at].replica.applied_configuration().to_string()
+}
+
+fn await_configuration(cluster: &mut Cluster, wanted: &str) {
+    cluster.run_until(wanted, |cluster| cluster.members.keys().all(|&at| shows(cluster, at) == wanted));
+}
+
+fn put(cluster: &mut Cluster, at: u64, key: &str) {
+    let request = cluster.put(at, key, "value");
+    assert!(
+        matches!(cluster.await_reply(at, request), Reply::Write(Ok(Written { result: Ok(_), .. }))),
+        "{key}"
+    );
+}
+
+fn follower_of(leader: u64) -> u64 {
+    leader % 3 + 1
+}
+
+/// A cluster of three whose members have published their names.
+fn cluster() -> (Cluster, u64) {
+    let mut cluster = Cluster::new(Options::default());
+    publish(&mut cluster);
+    let leader = cluster.await_leader();
+    cluster.run_until("all names are known", |cluster| {
+        (1..=3).all(|at| (1..=3).all(|of| !cluster.info(at, of).name.is_empty()))
+    });
+    (cluster, leader)
+}
+
+/// Each member publishes what its flags say.
+fn publish(cluster: &mut Cluster) {
+    for (&number, member) in &mut cluster.members {
+        member.replica.publish(MemberInfo {
+            name: format!("m{number}"),
+            peer_urls: url(number),
+            directory_id: Some(number),
+            ..MemberInfo::default()
+        });
+    }
+}
+
+#[test]
+fn the_addresses_of_all_first_members_are_known_before_any_of_them_is_added() {
+    let mut cluster = Cluster::new(Options::default());
+    let leader = cluster.await_leader();
+    let taken = MemberChange::Add { id: id(4), peer_urls: url(3), learner: JOINS };
+    assert_eq!(change(&mut cluster, leader, taken, false), Err(ChangeRefusal::PeerUrlExists));
+    assert_eq!(change(&mut cluster, leader, add(4, JOINS), false), Ok(()));
+}
+
+#[test]
+fn members_that_start_together_are_all_known_soon() {
+    let mut cluster = Cluster::new(Options::default());
+    publish(&mut cluster);
+    cluster.await_leader();
+    for _ in 0..5 {
+        cluster.tick();
+    }
+    for (at, of) in [(1, 2), (2, 3), (3, 1)] {
+        let info = cluster.info(at, of);
+        assert_eq!((info.name, info.peer_urls, info.directory_id), (format!("m{of}"), url(of), Some(of)));
+        assert_eq!(info.feature_level, Some(FeatureLevel(Kv::FEATURE_LEVEL)));
+    }
+}
+
+#[test]
+fn a_member_that_is_added_joins_and_votes_when_it_has_caught_up() {
+    let (mut cluster, leader) = cluster();
+    put(&mut cluster, leader, "before");
+    let at = follower_of(leader);
+    assert_eq!(change(&mut cluster, at, add(4, JOINS), false), Ok(()));
+    assert_eq!(shows(&cluster, at), "{n1 n2 n3 + n4!}", "the one that was asked has applied it");
+    assert_eq!(cluster.info(at, 4).peer_urls, url(4));
+    // The new member does not run yet: its vote is not needed.
+    put(&mut cluster, at, "during");
+    cluster.boot(4, Disks::default()).unwrap();
+    await_configuration(&mut cluster, "{n1 n2 n3 n4}");
+    assert_eq!(cluster.get(4, "before").as_deref(), Some("value"));
+    put(&mut cluster, 4, "after");
+    cluster.assert_equal_states();
+}
+
+#[test]
+fn a_member_joins_by_a_snapshot_where_the_log_is_gone() {
+    let options = Options { checkpoint_entries: 10, catch_up_entries: 2, ..Options::default() };
+    let mut cluster = Cluster::new(options);
+    let leader = cluster.await_leader();
+    for number in 0..40 {
+        put(&mut cluster, leader, &format!("key {number}"));
+    }
+    assert_eq!(change(&mut cluster, leader, add(4, JOINS), false), Ok(()));
+    cluster.boot(4, Disks::default()).unwrap();
+    await_configuration(&mut cluster, "{n1 n2 n3 n4}");
+    cluster.restart(4);
+    cluster.await_leader();
+    cluster.assert_equal_states();
+}
+
+#[test]
+fn a_learner_waits_to_be_promoted_and_is_refused_before_it_has_caught_up() {
+    let (mut cluster, leader) = cluster();
+    let at = follower_of(leader);
+    assert_eq!(change(&mut cluster, at, add(4, Learner::Waits), false), Ok(()));
+    assert_eq!(change(&mut cluster, at, add(5, Learner::Waits), false), Err(ChangeRefusal::TooManyLearners));
+    assert_eq!(change(&mut cluster, at, promote(4, None), false), Err(ChangeRefusal::NotCaughtUp));
+    assert_eq!(change(&mut cluster, at, promote(9, None), false), Err(ChangeRefusal::MemberNotFound));
+    assert_eq!(change(&mut cluster, at, promote(leader, None), false), Err(ChangeRefusal::NotALearner));
+    cluster.boot(4, Disks::default()).unwrap();
+    cluster.run_until("the learner has caught up", |cluster| {
+        cluster.members[&leader].replica.node().is_caught_up(id(4))
+    });
+    assert_eq!(shows(&cluster, leader), "{n1 n2 n3 + n4}", "it stays a learner");
+    assert_eq!(change(&mut cluster, at, promote(4, None), false), Ok(()));
+    await_configuration(&mut cluster, "{n1 n2 n3 n4}");
+}
+
+#[test]
+fn a_removed_member_is_known_no_more_and_its_id_is_never_used_again() {
+    let (mut cluster, leader) = cluster();
+    let (at, gone) = (leader, follower_of(leader));
+    assert_eq!(change(&mut cluster, at, remove(gone), false), Ok(()));
+    assert_eq!(cluster.members[&at].replica.removed_members(), [id(gone)]);
+    assert_eq!(cluster.info(at, gone), MemberInfo::default());
+    assert_eq!(change(&mut cluster, at, remove(gone), false), Err(ChangeRefusal::MemberNotFound));
+    assert_eq!(change(&mut cluster, at, add(gone, JOINS), false), Err(ChangeRefusal::MemberNotFound));
+    cluster.members.remove(&gone);
+    put(&mut cluster, at, "after");
+    cluster.assert_equal_states();
+}
+
+/// Requests through members never do that, but the library's own call can.
+#[test]
+fn a_member_that_was_removed_and_added_again_is_a_member() {
+    let (mut cluster, leader) = cluster();
+    let again = follower_of(leader);
+    let change_to = |cluster: &mut Cluster, members: &[u64]| {
+        let target = Configuration::of_voters(members.iter().copied().map(id));
+        let now = cluster.now;
+        let replica = &mut cluster.members.get_mut(&leader).expect("it runs").replica;
+        replica.change_membership(now, &target, true).expect("nothing else changes");
+        cluster.run_until("it is done", |cluster| shows(cluster, leader) == target.to_string());
+    };
+    change_to(&mut cluster, &[leader, follower_of(again)]);
+    change_to(&mut cluster, &[1, 2, 3]);
+    await_configuration(&mut cluster, "{n1 n2 n3}");
+    let replica = &cluster.members[&again].replica;
+    assert!(replica.removed_members().contains(&id(again)) && !replica.is_removed());
+}
+
+#[test]
+fn c4_a_leader_that_is_asked_to_remove_itself_answers_and_another_one_leads() {
+    for ask_the_leader in [true, false] {
+        let (mut cluster, leader) = cluster();
+        let at = if ask_the_leader { leader } else { follower_of(leader) };
+        assert_eq!(change(&mut cluster, at, remove(leader), false), Ok(()));
+        cluster.run_until("the removed one knows", |cluster| cluster.members[&leader].replica.is_removed());
+        cluster.members.remove(&leader);
+        let next = cluster.await_leader();
+        assert_ne!(next, leader);
+        put(&mut cluster, next, "after");
+        cluster.assert_equal_states();
+    }
+}
+
+#[test]
+fn one_member_takes_the_place_of_another_in_one_step() {
+    let (mut cluster, leader) = cluster();
+    let (at, old) = (follower_of(leader), follower_of(follower_of(leader)));
+    assert_eq!(change(&mut cluster, at, add(4, Learner::Waits), false), Ok(()));
+    cluster.boot(4, Disks::default()).unwrap();
+    cluster.run_until("the learner has caught up", |cluster| {
+        cluster.members[&leader].replica.node().is_caught_up(id(4))
+    });
+    assert_eq!(change(&mut cluster, at, promote(4, Some(old)), false), Ok(()));
+    cluster.members.remove(&old);
+    let others = [at, leader, 4];
+    await_configuration(&mut cluster, &Configuration::of_voters(others.map(id)).to_string());
+    put(&mut cluster, 4, "after");
+    cluster.assert_equal_states();
+}
+
+/// The old leader may or may not have begun the change. Its successor is asked: there the change is already done, or it
+/// is begun again. It is answered once, and done once.
+#[test]
+fn a_change_outlives_the_leader_that_was_asked_for_it() {
+    for ticks_before in 0..4 {
+        let (mut cluster, leader) = cluster();
+        let at = follower_of(leader);
+        let request = cluster.change_members(at, add(4, JOINS), false);
+        for _ in 0..ticks_before {
+            cluster.tick();
+        }
+        cluster.cut_off = Some(leader);
+        assert!(matches!(cluster.await_reply(at, request), Reply::Change(Ok(_))), "after {ticks_before}");
+        cluster.cut_off = None;
+        cluster.boot(4, Disks::default()).unwrap();
+        await_configuration(&mut cluster, "{n1 n2 n3 n4}");
+        cluster.assert_equal_states();
+    }
+}
+
+#[test]
+fn a_request_that_is_lost_on_the_way_is_made_again() {
+    let (mut cluster, leader) = cluster();
+    let mut left_to_lose = 4;
+    cluster.network = Box::new(move |_, _, message| match message {
+        PeerMessage::ChangeMembers(_) | PeerMessage::MembersChanged(_) if left_to_lose > 0 => {
+            left_to_lose -= 1;
+            0
+        }
+        // Duplicated, too.
+        PeerMessage::ChangeMembers(_) | PeerMessage::MembersChanged(_) => 2,
+        PeerMessage::Raft(_)
+        | PeerMessage::Forward(_)
+        | PeerMessage::ForwardRefused(_)
+        | PeerMessage::Room { .. }
+        | PeerMessage::StateHash { .. }
+        | PeerMessage::Acknowledged(_)
+        | PeerMessage::ForwardProbe(_)
+        | PeerMessage::ForwardMissing(_) => 1,
+    });
+    let gone = follower_of(leader);
+    let at = follower_of(gone);
+    assert_eq!(change(&mut cluster, at, remove(gone), false), Ok(()));
+}
+
+#[test]
+fn a_late_copy_of_a_request_that_was_answered_changes_nothing() {
+    let (mut cluster, mut leader) = cluster();
+    let at = follower_of(leader);
+    let (sender, copies) = std::sync::mpsc::channel();
+    cluster.network = Box::new(move |_, _, message| {
+        if let PeerMessage::ChangeMembers(_) = message {
+            sender.send(message.clone()).unwrap();
+        }
+        1
+    });
+    let update = |member, address| MemberChange::Update { id: id(member), peer_urls: url(address) };
+    assert_eq!(change(&mut cluster, at, update(1, 7), false), Ok(()));
+    assert_eq!(change(&mut cluster, at, update(2, 1), false), Ok(()));
+    assert_eq!(change(&mut cluster, at, update(3, 1), false), Err(ChangeRefusal::PeerUrlExists));
+    let copies: Vec<PeerMessage> = copies.try_iter().collect();
+    assert_eq!(change(&mut cluster, at, update(1, 8), false), Ok(()));
+    assert_eq!(change(&mut cluster, at, update(2, 9), false), Ok(()));
+    // In their own term, and in a later one.
+    for _ in 0..2 {
+        for copy in copies.iter().rev() {
+            cluster.deliver(at, leader, copy.clone());
+            put(&mut cluster, leader, "meanwhile");
+            assert_eq!([1, 2, 3].map(|of| cluster.info(leader, of).peer_urls), [8, 9, 3].map(url));
+        }
+        loop {
+            cluster.restart(leader);
+            leader = cluster.await_leader();
+            if leader != at {
+                break;
+            }
+        }
+    }
+}
+
+/// A cluster of three whose third member is dead, which the leader knows.
+fn cluster_with_a_dead_member() -> (Cluster, [u64; 3]) {
+    let (mut cluster, leader) = cluster();
+    let dead = follower_of(leader);
+    let alive = follower_of(dead);
+    cluster.cut_off = Some(dead);
+    cluster.run_until("the dead one is noticed", |cluster| {
+        let target = Configuration::of_voters([id(leader), id(dead)]);
+        let mut probe = cluster.members[&leader].replica.node().clone();
+        probe.change_membership(cluster.now, &target, false).is_err()
+    });
+    (cluster, [leader, alive, dead])
+}
+
+#[test]
+fn a_change_that_leaves_too_few_who_answer_is_refused_with_the_numbers_unless_it_is_forced() {
+    let (mut cluster, [leader, alive, _]) = cluster_with_a_dead_member();
+    let refused = ChangeRefusal::WouldLoseQuorum { needed: 2, of: 2, reachable: 1 };
+    assert_eq!(change(&mut cluster, leader, remove(alive), false), Err(refused));
+    let request = cluster.change_members(leader, remove(alive), true);
+    cluster.tick();
+    assert!(cluster.members[&leader].replica.node().configuration().is_joint(), "forced");
+    assert!(!cluster.members[&leader].replies.contains_key(&request), "but not done");
+    cluster.cut_off = None;
+    assert!(matches!(cluster.await_reply(leader, request), Reply::Change(Ok(_))), "somebody came back");
+}
+
+#[test]
+fn a_dead_member_can_go_so_that_two_are_left_who_decide() {
+    let (mut cluster, [leader, alive, dead]) = cluster_with_a_dead_member();
+    assert_eq!(change(&mut cluster, leader, remove(dead), false), Ok(()));
+    put(&mut cluster, alive, "decided");
+}
+
+#[test]
+fn a_learner_that_goes_while_voters_change_is_remembered_as_removed() {
+    let (mut cluster, leader) = cluster();
+    assert_eq!(change(&mut cluster, leader, add(4, Learner::Waits), false), Ok(()));
+    let gone = follower_of(leader);
+    let target = Configuration::of_voters((1..=3).filter(|&number| number != gone).map(id));
+    let now = cluster.now;
+    let member = cluster.members.get_mut(&leader).unwrap();
+    member.replica.change_membership(now, &target, false).unwrap();
+    cluster.run_until("both are gone", |cluster| {
+        let removed = cluster.members[&leader].replica.removed_members();
+        removed.contains(&id(gone)) && removed.contains(&id(4))
+    });
+}
+
+#[test]
+fn where_a_member_is_reached_can_change_and_no_two_share_an_address() {
+    let (mut cluster, leader) = cluster();
+    let (at, other) = (follower_of(leader), leader);
+    let update = |to: u64| MemberChange::Update { id: id(at), peer_urls: url(to) };
+    assert_eq!(change(&mut cluster, at, update(9), false), Ok(()));
+    assert_eq!(cluster.info(at, at).peer_urls, url(9), "and what is published does not undo it");
+    assert_eq!(change(&mut cluster, at, update(other), false), Err(ChangeRefusal::PeerUrlExists));
+    cluster.assert_equal_states();
+}
+
+#[test]
+fn of_two_that_are_to_be_reached_at_one_address_one_is() {
+    let (mut cluster, leader) = cluster();
+    let update = |number| MemberChange::Update { id: id(number), peer_urls: url(9) };
+    let asked = [1, 2].map(|number| cluster.change_members(leader, update(number), false));
+    let replies = asked.map(|request| cluster.await_reply(leader, request));
+    let made = replies.iter().filter(|reply| matches!(reply, Reply::Change(Ok(_)))).count();
+    let is_refused = |reply: &&Reply| {
+        matches!(reply, Reply::Change(Err(ChangeFailure::Refused(ChangeRefusal::PeerUrlExists))))
+    };
+    let refused = replies.iter().filter(is_refused).count();
+    assert_eq!((made, refused), (1, 1), "{replies:?}");
+}
+
+/// A deposed leader that does not know yet that it was deposed has stale state.
+#[test]
+fn a_deposed_leader_does_not_say_that_what_was_so_once_is_done() {
+    let (mut cluster, old) = cluster();
+    let new = follower_of(old);
+    put(&mut cluster, old, "all are equal");
+    cluster.tick();
+    cluster.network = Box::new(move |_, to, _| usize::from(to != old));
+    let now = cluster.now;
+    cluster.members.get_mut(&old).unwrap().replica.transfer_leadership(now, Some(id(new))).unwrap();
+    cluster.run_until("another leads", |cluster| {
+        cluster.members[&new].replica.node().role() == RoleKind::Leader
+    });
+    let update = |to: u64| MemberChange::Update { id: id(old), peer_urls: url(to) };
+    assert_eq!(change(&mut cluster, new, update(9), false), Ok(()));
+    let request = cluster.change_members(old, update(old), false);
+    cluster.tick();
+    assert_eq!(cluster.members[&old].replica.node().role(), RoleKind::Leader, "it does not know");
+    assert!(!cluster.members[&old].replies.contains_key(&request), "it was moved to another address");
+    cluster.network = Box::new(|_, _, _| 1);
+    assert!(matches!(cluster.await_reply(old, request), Reply::Change(Ok(_))));
+    assert_eq!(cluster.info(new, old).peer_urls, url(old));
+}
+
+/// The last thing that a removed member receives is its own removal, even if the leader has applied more when it
+/// reports that this is done.
+#[test]
+fn a_follower_that_is_asked_to_remove_itself_answers_under_load() {
+    let (mut cluster, leader) = cluster();
+    let gone = follower_of(leader);
+    put(&mut cluster, leader, "all are equal");
+    let other = follower_of(gone);
+    // Without replies C-new, the second entry from here, is not committed. Later entries are committed, and applied,
+    // together with it.
+    let joint = cluster.members[&leader].replica.node().log().last_index().next();
+    cluster.network = Box::new(move |_, to, message| {
+        let is_late = matches!(message, PeerMessage::Raft(Envelope {
+            message: Message::AppendEntriesReply(AppendReply::Accepted { match_index }), ..
+        }) if *match_index > joint);
+        usize::from(to != leader || !is_late)
+    });
+    let request = cluster.change_members(gone, MemberChange::Remove { id: id(gone) }, false);
+    let wanted = Configuration::of_voters([id(leader), id(other)]);
+    cluster.run_until("C-new is appended", |cluster| {
+        cluster.members[&leader].replica.node().configuration().has_same_members(&wanted)
+    });
+    let last = (0..5).map(|number| {
+        let put = cluster.put(leader, &format!("k{number}"), "value");
+        cluster.tick();
+        put
+    });
+    let last = last.last().unwrap();
+    cluster.network = Box::new(move |from, to, _| usize::from((from, to) != (gone, leader)));
+    cluster.await_reply(leader, last);
+    cluster.run_until("it answers", |cluster| cluster.members[&gone].replies.contains_key(&request));
+    assert!(matches!(cluster.members[&gone].replies[&request], Reply::Change(Ok(_))));
+}
+
+/// A restarted leader leads before it has applied its log: its flags must not undo what is in the log.
+#[test]
+fn where_a_member_is_reached_is_not_undone_by_the_flags_of_a_later_start() {
+    let (mut cluster, leader) = cluster();
+    let at = follower_of(leader);
+    let update = MemberChange::Update { id: id(at), peer_urls: url(9) };
+    assert_eq!(change(&mut cluster, at, update, false), Ok(()));
+    (1..=3).for_each(|number| cluster.restart(number));
+    publish(&mut cluster);
+    let leader = cluster.await_leader();
+    put(&mut cluster, leader, "k");
+    assert_eq!(cluster.info(leader, at).peer_urls, url(9));
+}
+
+/// The same holds for a change that was requested before there was a leader.
+#[test]
+fn where_a_member_is_reached_is_not_undone_by_what_it_publishes_at_first() {
+    let mut cluster = Cluster::new(Options::default());
+    publish(&mut cluster);
+    let update = |number| MemberChange::Update { id: id(number), peer_urls: url(10 + number) };
+    let asked = [1, 2, 3].map(|at| (at, cluster.change_members(at, update(follower_of(at)), false)));
+    let leader = cluster.await_leader();
+    for (at, request) in asked {
+        assert!(matches!(cluster.await_reply(at, request), Reply::Change(Ok(_))));
+    }
+    put(&mut cluster, leader, "k");
+    for number in 1..=3 {
+        assert_eq!(cluster.info(leader, number).peer_urls, url(10 + number));
+    }
+}
+
+#[test]
+fn the_leader_refuses_a_change_whose_caller_is_not_root() {
+    use tenure_store::{Caller, Command, Proof, UserCommand};
+    let mut cluster = Cluster::new(Options::default());
+    let follower = cluster.await_leader() % 3 + 1;
+    for command in [
+        UserCommand::AddUser { name: "root".into(), password: None },
+        UserCommand::GrantRole { user: "root".into(), role: "root".into() },
+        UserCommand::Enable { secret: "secret".into() },
+    ] {
+        let request = cluster.write(follower, &Command::Users(command));
+        cluster.await_reply(follower, request);
+    }
+    for name in ["ann", "root"] {
+        let (now, caller) = (cluster.now, Caller::User { name: name.into(), proof: Proof::Certificate });
+        let replica = &mut cluster.members.get_mut(&follower).unwrap().replica;
+        let request = replica.change_members(now, add(4, Learner::Waits), false, Some(caller.to_bytes()));
+        let Reply::Change(outcome) = cluster.await_reply(follower, request) else { panic!("no change") };
+        let expected = (name == "ann").then_some(ChangeFailure::Refused(ChangeRefusal::PermissionDenied));
+        assert_eq!(outcome.err(), expected, "{name}");
+    }
+}

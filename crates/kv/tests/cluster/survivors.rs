@@ -1,0 +1,153 @@
+//! A majority is lost for good, and a member that is left becomes the only one.
+
+use tenure_disk::MemoryDisk;
+use tenure_kv::{Kv, KvReplica, Written};
+use tenure_raft::{Configuration, Learner, Message, Term};
+use tenure_replica::{MemberChange, Options, PeerMessage, RecoveryError, Reply, begin_with};
+use tenure_store::Store;
+
+use crate::crashes::{crash, crashes};
+use crate::harness::{Cluster, Disks, id, url};
+
+/// How much is written before the loss.
+const WRITES: u64 = 30;
+
+fn options() -> Options {
+    Options { checkpoint_entries: 8, catch_up_entries: 3, ..Options::default() }
+}
+
+fn put(cluster: &mut Cluster, at: u64, number: u64) {
+    let request = cluster.put(at, &format!("key {number}"), "value");
+    let reply = cluster.await_reply(at, request);
+    assert!(matches!(reply, Reply::Write(Ok(Written { result: Ok(_), .. }))), "{reply:?}");
+}
+
+/// A message that only says how far the log is committed.
+fn tells_commit(message: &PeerMessage) -> bool {
+    let PeerMessage::Raft(envelope) = message else { return false };
+    match &envelope.message {
+        Message::CommitNotice { .. } | Message::Heartbeat { .. } => true,
+        Message::AppendEntries { slice, .. } => slice.is_empty(),
+        _ => false,
+    }
+}
+
+/// Three members write; then two are lost, and the third was never told that the last writes are committed, although its
+/// acknowledgement committed them. Returns its number, its disks, and its cluster.
+fn loss() -> (u64, Disks, Cluster) {
+    let mut cluster = Cluster::new(options());
+    let leader = cluster.await_leader();
+    for number in 0..WRITES - 1 {
+        put(&mut cluster, leader, number);
+    }
+    let survivor = leader % 3 + 1;
+    cluster.cut_off = Some(survivor % 3 + 1);
+    cluster.network = Box::new(move |_, to, message| usize::from(to != survivor || !tells_commit(message)));
+    put(&mut cluster, leader, WRITES - 1);
+    let log = cluster.members[&survivor].replica.node().log();
+    assert!(log.commit_index() < log.persisted_index(), "it does not know of the last write");
+    let disks = cluster.members[&survivor].disks.clone();
+    cluster.members.clear();
+    cluster.cut_off = None;
+    cluster.network = Box::new(|_, _, _| 1);
+    (survivor, disks, cluster)
+}
+
+/// Starts the survivor, which must have everything, and be alone.
+fn assert_alone(cluster: &mut Cluster, survivor: u64, disks: Disks) {
+    cluster.boot(survivor, disks).unwrap_or_else(|error| panic!("it starts: {error}"));
+    assert_eq!(
+        cluster.members[&survivor].replica.applied_configuration().to_string(),
+        format!("{{n{survivor}}}")
+    );
+    assert_eq!(cluster.await_leader(), survivor);
+    for number in 0..WRITES {
+        let found = cluster.get_versioned(survivor, &format!("key {number}"));
+        assert_eq!(found, Some(("value".to_owned(), 1)), "write {number} was acknowledged");
+    }
+    let replica = &cluster.members[&survivor].replica;
+    replica.store().check_invariants();
+    assert!((1..=3).all(|number| replica.removed_members().contains(&id(number)) == (number != survivor)));
+}
+
+#[test]
+fn a_survivor_keeps_all_that_was_acknowledged_and_takes_in_new_members() {
+    let (survivor, disks, mut cluster) = loss();
+    let lost_term = {
+        cluster.boot(survivor, disks.clone()).unwrap();
+        let term = cluster.members[&survivor].replica.node().current_term();
+        cluster.members.clear();
+        term
+    };
+    cluster.go_on_alone(&disks).unwrap();
+    assert_alone(&mut cluster, survivor, disks);
+    let term = cluster.members[&survivor].replica.node().current_term();
+    assert!(term > Term(lost_term.0 + 1000), "no entry of the lost members has the place of a new one");
+    for number in [4, 5] {
+        let learner = Learner::Joins { votes: 1 };
+        let add = MemberChange::Add { id: id(number), peer_urls: url(number), learner };
+        let request = cluster.change_members(survivor, add, false);
+        assert!(matches!(cluster.await_reply(survivor, request), Reply::Change(Ok(_))));
+        cluster.boot(number, Disks::default()).unwrap();
+        cluster.run_until("it votes", |cluster| {
+            cluster.members[&survivor].replica.applied_configuration().voters.contains(id(number))
+        });
+    }
+    put(&mut cluster, 5, WRITES);
+    cluster.assert_equal_states();
+}
+
+/// Whenever the power fails, the member is what it was, or alone; and it can try again.
+#[test]
+fn the_power_may_fail_while_a_member_becomes_the_only_one() {
+    let (survivor, disks, mut cluster) = loss();
+    for which in [|disks: &Disks| disks.snap.clone(), |disks: &Disks| disks.log.clone()] {
+        let mut befores = 0;
+        for changes in 0.. {
+            let disks = disks.fork();
+            which(&disks).fail_power_after(changes);
+            let result = cluster.go_on_alone(&disks);
+            let through = !which(&disks).has_power_failed();
+            assert!(result.is_ok() || !through, "only the power stops it: {result:?}");
+            for how in crashes(3) {
+                let disks = disks.fork();
+                crash(&disks, how);
+                cluster.boot(survivor, disks.clone()).unwrap_or_else(|error| panic!("it starts: {error}"));
+                let members = cluster.members[&survivor].replica.applied_configuration().members().count();
+                cluster.members.clear();
+                assert!(members == 1 || result.is_err() && members == 3, "{members} members");
+                if members > 1 {
+                    befores += 1;
+                    cluster.go_on_alone(&disks).unwrap();
+                }
+                assert_alone(&mut cluster, survivor, disks);
+                cluster.members.clear();
+            }
+            if through {
+                break;
+            }
+        }
+        assert!(befores > 0, "the power never failed early enough");
+    }
+}
+
+#[test]
+fn a_server_that_is_not_a_member_yet_does_not_go_on_alone() {
+    let mut cluster = Cluster::new(options());
+    let disks = Disks::default();
+    cluster.boot(4, disks.clone()).unwrap();
+    cluster.members.clear();
+    let error = cluster.go_on_alone(&disks).unwrap_err();
+    assert!(matches!(error.downcast_ref(), Some(RecoveryError::NotAMember)), "{error}");
+}
+
+/// Otherwise the member would begin without the state that it was given.
+#[test]
+fn a_state_that_does_not_fit_on_the_disk_is_no_beginning() {
+    let disk = MemoryDisk::new();
+    disk.set_capacity_bytes(Some(10));
+    let mut store = Store::new();
+    store.apply_nothing(1);
+    let result = begin_with(disk, Kv::new(store), Configuration::of_voters([id(1)]));
+    assert!(matches!(result, Err(RecoveryError::NoRoom { .. })), "{result:?}");
+}

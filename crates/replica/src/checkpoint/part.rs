@@ -1,0 +1,302 @@
+//! The container of what a state machine saves. A segment is one or more parts; a part is a whole state, or the changes since an
+//! earlier one.
+//!
+//! ```text
+//! part   = header-block body-block… empty-block                 numbers are little endian
+//! block  = length:4 checksum:4 payload                          CRC32C of the lengths and payloads of the part so far
+//! header = applied_index:8 cursor:8 is_whole:1 since:8 stored_index:8 cluster-state
+//! ```
+//!
+//! No byte reaches the state machine before its checksum is verified.
+
+use std::io::{self, Read, Write};
+
+use bytes::{Buf, BufMut};
+use tenure_disk::{DiskFile, read_exact_at};
+use tenure_raft::Index;
+
+use crate::machine::StateMachine;
+use crate::membership::cluster_state::ClusterState;
+use crate::state::State;
+
+const HEAD_BYTES: usize = 8;
+const MAX_PAYLOAD_BYTES: usize = 256 << 10;
+
+/// What a part says about itself.
+pub(crate) struct Header {
+    pub(crate) applied_index: Index,
+    pub(crate) cursor: u64,
+    /// The cursor that its changes begin after; none if it is a whole state.
+    pub(crate) since: Option<u64>,
+    /// [`StateMachine::applied_index`] when it was saved.
+    stored_index: Index,
+    cluster: ClusterState,
+}
+
+/// Why a part was not written or read.
+#[derive(Debug)]
+pub(crate) enum PartError {
+    Disk(io::Error),
+    /// The bytes are not those that were written.
+    Damaged(&'static str),
+    /// The state machine has failed.
+    Machine(io::Error),
+}
+
+/// Writes a part, and passes its blocks to `sink`.
+pub(crate) fn save<M: StateMachine>(
+    state: &State<M>,
+    since: Option<u64>,
+    sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
+) -> Result<(), PartError> {
+    let mut writer = BlockWriter { sink, block: vec![0; HEAD_BYTES], crc: 0, error: None };
+    writer.block.put_u64_le(state.applied_index.0);
+    writer.block.put_u64_le(state.machine.cursor());
+    writer.block.put_u8(since.is_none().into());
+    writer.block.put_u64_le(since.unwrap_or(0));
+    writer.block.put_u64_le(state.machine.applied_index().unwrap_or(state.applied_index).0);
+    state.cluster.encode(&mut writer.block);
+    writer.end_block();
+    let saved = match since {
+        Some(since) => state.machine.save_changes(since, &mut writer),
+        None => state.machine.save(&mut writer),
+    };
+    if writer.block.len() > HEAD_BYTES {
+        writer.end_block();
+    }
+    writer.end_block();
+    // The machine may have wrapped or ignored an error of the disk.
+    writer.error.map_or(Ok(()), |error| Err(PartError::Disk(error)))?;
+    saved.map_err(PartError::Machine)
+}
+
+struct BlockWriter<'a> {
+    sink: &'a mut dyn FnMut(&[u8]) -> io::Result<()>,
+    block: Vec<u8>,
+    crc: u32,
+    error: Option<io::Error>,
+}
+
+impl BlockWriter<'_> {
+    fn end_block(&mut self) {
+        let (head, payload) = self.block.split_at_mut(HEAD_BYTES);
+        self.crc = checksum(self.crc, payload);
+        head[..4].copy_from_slice(&(payload.len() as u32).to_le_bytes());
+        head[4..].copy_from_slice(&self.crc.to_le_bytes());
+        if self.error.is_none() {
+            self.error = (self.sink)(&self.block).err();
+        }
+        self.block.truncate(HEAD_BYTES);
+    }
+}
+
+impl Write for BlockWriter<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.block.len() == HEAD_BYTES + MAX_PAYLOAD_BYTES {
+            self.end_block();
+        }
+        if self.error.is_some() {
+            return Err(io::Error::other("the checkpoint cannot be written"));
+        }
+        let taken = bytes.len().min(HEAD_BYTES + MAX_PAYLOAD_BYTES - self.block.len());
+        self.block.extend_from_slice(&bytes[..taken]);
+        Ok(taken)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+fn checksum(before: u32, payload: &[u8]) -> u32 {
+    crc32c::crc32c_append(crc32c::crc32c_append(before, &(payload.len() as u32).to_le_bytes()), payload)
+}
+
+/// Reads the parts of a segment. As a [`Read`], it ends with the body of the current part.
+pub(crate) struct SegmentReader<'a, F> {
+    file: &'a F,
+    offset: u64,
+    len_bytes: u64,
+    payload: Vec<u8>,
+    /// How much of the payload has been read.
+    taken: usize,
+    part_crc: u32,
+    /// The checksum of the file up to `offset`.
+    pub(crate) crc: u32,
+    error: Option<PartError>,
+}
+
+impl<'a, F: DiskFile> SegmentReader<'a, F> {
+    pub(crate) fn new(file: &'a F, len_bytes: u64) -> Self {
+        SegmentReader {
+            file,
+            offset: 0,
+            len_bytes,
+            payload: Vec::new(),
+            taken: 0,
+            part_crc: 0,
+            crc: 0,
+            error: None,
+        }
+    }
+
+    /// Verifies all checksums. Returns where the first part begins, and the header of the last one.
+    pub(crate) fn verify(&mut self) -> Result<(Option<u64>, Header), PartError> {
+        let mut last = self.begin_part()?;
+        let since = last.since;
+        self.end_part()?;
+        while self.offset < self.len_bytes {
+            last = self.begin_part()?;
+            self.end_part()?;
+        }
+        Ok((since, last))
+    }
+
+    /// Loads all parts. Those from another member may repeat what the state has already.
+    pub(crate) fn load<M: StateMachine>(&mut self, state: &mut State<M>) -> Result<(), PartError> {
+        while self.offset < self.len_bytes {
+            let Header { applied_index, since, stored_index, cluster, .. } = self.begin_part()?;
+            let is_new = since.is_none() || applied_index > state.applied_index;
+            let is_needed = is_new && !state.has_stored(stored_index);
+            let loaded = match since {
+                _ if !is_needed => Ok(()),
+                Some(_) => state.machine.load_changes(self),
+                None => state.machine.load(self),
+            };
+            let unread_bytes = self.end_part()?;
+            loaded.map_err(PartError::Machine)?;
+            if is_needed && unread_bytes > 0 {
+                return Err(PartError::Machine(io::Error::other(format!(
+                    "it has left {unread_bytes} bytes unread"
+                ))));
+            }
+            if is_new {
+                (state.applied_index, state.cluster) = (applied_index, cluster);
+            }
+        }
+        Ok(())
+    }
+
+    fn begin_part(&mut self) -> Result<Header, PartError> {
+        self.part_crc = 0;
+        self.next_block()?;
+        self.taken = self.payload.len();
+        let mut input = &self.payload[..];
+        let mut parse = || {
+            let (applied_index, cursor) = (Index(input.try_get_u64_le().ok()?), input.try_get_u64_le().ok()?);
+            let (is_whole, since) = (input.try_get_u8().ok()? != 0, input.try_get_u64_le().ok()?);
+            let stored_index = Index(input.try_get_u64_le().ok()?);
+            let cluster = ClusterState::decode(&mut input)?;
+            input.is_empty().then_some(Header {
+                applied_index,
+                cursor,
+                since: (!is_whole).then_some(since),
+                stored_index,
+                cluster,
+            })
+        };
+        parse().ok_or(PartError::Damaged("a part has no header"))
+    }
+
+    /// Skips the rest of the body, and returns its length.
+    fn end_part(&mut self) -> Result<usize, PartError> {
+        self.error.take().map_or(Ok(()), Err)?;
+        let mut unread_bytes = 0;
+        while !self.payload.is_empty() {
+            unread_bytes += self.payload.len() - self.taken;
+            self.next_block()?;
+        }
+        Ok(unread_bytes)
+    }
+
+    fn next_block(&mut self) -> Result<(), PartError> {
+        self.read_file(HEAD_BYTES)?;
+        let mut head = &self.payload[..];
+        let (length, crc) = (head.get_u32_le() as usize, head.get_u32_le());
+        if length > MAX_PAYLOAD_BYTES {
+            return Err(PartError::Damaged("a block is too long"));
+        }
+        self.read_file(length)?;
+        (self.part_crc, self.taken) = (checksum(self.part_crc, &self.payload), 0);
+        if self.part_crc == crc { Ok(()) } else { Err(PartError::Damaged("a block has a wrong checksum")) }
+    }
+
+    fn read_file(&mut self, length: usize) -> Result<(), PartError> {
+        if self.offset + length as u64 > self.len_bytes {
+            return Err(PartError::Damaged("it is truncated"));
+        }
+        self.payload.resize(length, 0);
+        read_exact_at(self.file, self.offset, &mut self.payload).map_err(PartError::Disk)?;
+        self.offset += length as u64;
+        self.crc = crc32c::crc32c_append(self.crc, &self.payload);
+        Ok(())
+    }
+}
+
+impl<F: DiskFile> Read for SegmentReader<'_, F> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        if self.error.is_none() && self.taken == self.payload.len() && !self.payload.is_empty() {
+            self.error = self.next_block().err();
+        }
+        if self.error.is_some() {
+            return Err(io::Error::other("the checkpoint cannot be read"));
+        }
+        let count = (&self.payload[self.taken..]).read(out)?;
+        self.taken += count;
+        Ok(count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_disk::{Disk, MemoryDisk};
+
+    use super::*;
+    use crate::test_machine::Text;
+
+    fn part(text: &str, index: u64, since: Option<u64>) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        save(&State::new(Text(text.into()), Index(index)), since, &mut |block| bytes.write_all(block))
+            .expect("it is saved");
+        bytes
+    }
+
+    fn load(bytes: &[u8]) -> Result<(String, u64), PartError> {
+        let disk = MemoryDisk::new();
+        disk.place("segment", bytes);
+        let mut state = State::new(Text("old".into()), Index(0));
+        SegmentReader::new(&disk.open("segment").expect("it is there"), bytes.len() as u64)
+            .load(&mut state)?;
+        Ok((state.machine.0, state.applied_index.0))
+    }
+
+    #[test]
+    fn parts_may_overlap_and_span_blocks() {
+        let parts = [
+            part("abc", 3, None),
+            part("ab", 2, Some(1)),
+            part("abcde", 5, Some(2)),
+            part("abcd", 4, Some(3)),
+        ];
+        assert_eq!(load(&parts.concat()).expect("it is intact"), ("abcde".into(), 5));
+        for length in [MAX_PAYLOAD_BYTES - 8, 3 * MAX_PAYLOAD_BYTES] {
+            let text = "x".repeat(length);
+            assert_eq!(load(&part(&text, 1, None)).expect("it is intact"), (text, 1));
+        }
+    }
+
+    #[test]
+    fn any_damage_is_blamed_on_the_file_and_not_on_the_machine() {
+        let bytes = part("abc", 3, None);
+        for offset in 0..bytes.len() {
+            let mut flipped = bytes.clone();
+            flipped[offset] ^= 1;
+            assert!(matches!(load(&flipped), Err(PartError::Damaged(_))), "byte {offset}");
+            assert!(
+                offset == 0 || matches!(load(&bytes[..offset]), Err(PartError::Damaged(_))),
+                "{offset} bytes"
+            );
+        }
+        assert!(matches!(load(&[0; 64]), Err(PartError::Damaged(_))));
+    }
+}

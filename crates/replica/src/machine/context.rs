@@ -1,0 +1,90 @@
+//! What a state machine is told about an entry, and what it can hand to its member.
+
+use std::any::Any;
+use std::fmt;
+use std::sync::Arc;
+
+use tenure_raft::{ClusterTime, Index, NodeId};
+
+/// The entry that is being applied.
+pub struct Context<'a> {
+    /// Its index in the log. The same on all members.
+    pub index: Index,
+    /// When the leader appended it, in microseconds of the cluster's clock. The same on all members. That clock starts at 0,
+    /// never goes back, and stands still while all members are down.
+    pub time: ClusterTime,
+    /// Whether the output is used. It differs between members: it may save the work of making an output, and must not affect
+    /// the state.
+    pub is_awaited: bool,
+    /// Whether this member may have applied the entry before its restart. It must not affect the state either.
+    pub is_replay: bool,
+    pub(crate) effects: &'a mut Effects,
+}
+
+impl Context<'_> {
+    /// Passes a value to the code that runs this member, as [`Job::Notice`](crate::Job::Notice), before the proposer gets its
+    /// response.
+    pub fn notify(&mut self, notice: impl Any + Send + Sync) {
+        self.effects.notices.push(Notice(Arc::new(notice)));
+    }
+
+    /// Drops a value on a background thread, because that takes long.
+    pub fn drop_in_background(&mut self, value: impl Send + 'static) {
+        self.effects.garbage.push(Garbage::new(value));
+    }
+}
+
+/// What an entry without a command means.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ClusterEvent<'a> {
+    /// Only that time has passed.
+    NoOp,
+    /// These members are removed from the cluster.
+    Removed(&'a [NodeId]),
+    /// A quorum agrees on another hash than this member has. It stops.
+    Diverged(NodeId),
+    /// The members' hashes differ, and no quorum agrees on one.
+    Disagreement,
+}
+
+/// What applying entries has left for the member.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Effects {
+    pub(crate) notices: Vec<Notice>,
+    pub(crate) garbage: Vec<Garbage>,
+}
+
+/// A value from [`Context::notify`].
+#[derive(Clone, Debug)]
+pub struct Notice(Arc<dyn Any + Send + Sync>);
+
+impl Notice {
+    /// The value, if it has this type.
+    pub fn get<T: Any>(&self) -> Option<&T> {
+        self.0.downcast_ref()
+    }
+}
+
+/// A value that only waits to be dropped. A clone is empty.
+pub struct Garbage {
+    _value: Box<dyn Send>,
+}
+
+impl Garbage {
+    /// Takes over a value.
+    pub fn new(value: impl Send + 'static) -> Garbage {
+        Garbage { _value: Box::new(value) }
+    }
+}
+
+impl Clone for Garbage {
+    fn clone(&self) -> Garbage {
+        Garbage::new(())
+    }
+}
+
+impl fmt::Debug for Garbage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Garbage")
+    }
+}

@@ -1,0 +1,152 @@
+//! The replicated state that belongs to the cluster, whatever its state machine, and the commands that change it.
+//!
+//! ```text
+//! state    = level:1 disagrees:1 removed diverged     ids = count:2 id:8…     numbers are little endian
+//! command  = 1 level:1 | 2 id:8 | 3                   raise the level; a member has diverged; no quorum agrees
+//! ```
+
+use std::sync::Arc;
+
+use bytes::{Buf, BufMut};
+use tenure_raft::NodeId;
+
+/// How many removed members are remembered. Ids are random, so they are hardly ever repeated; they are remembered so that a
+/// server that missed its own removal can be told of it.
+const MAX_IDS: usize = 1024;
+
+/// What is known about the cluster besides its configuration.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub(crate) struct ClusterState {
+    /// The feature level that the log may use; 0 until the first leader has set it. It never decreases.
+    pub(crate) level: u8,
+    /// The members' states differ, and none is known to be right.
+    pub(crate) disagrees: bool,
+    /// The most recently removed members, in that order.
+    removed: Arc<Vec<NodeId>>,
+    /// The members whose state differs from that of a quorum.
+    diverged: Vec<NodeId>,
+}
+
+/// A command that a leader proposes by itself.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum ClusterCommand {
+    RaiseLevel(u8),
+    Diverged(NodeId),
+    Disagreement,
+}
+
+impl ClusterState {
+    pub(crate) fn removed(&self) -> &[NodeId] {
+        &self.removed
+    }
+
+    pub(crate) fn is_removed(&self, id: NodeId) -> bool {
+        self.removed.contains(&id)
+    }
+
+    pub(crate) fn has_diverged(&self, id: NodeId) -> bool {
+        self.diverged.contains(&id)
+    }
+
+    pub(crate) fn remove(&mut self, id: NodeId) {
+        self.diverged.retain(|&other| other != id);
+        remember(Arc::make_mut(&mut self.removed), id);
+    }
+
+    pub(crate) fn mark_diverged(&mut self, id: NodeId) {
+        remember(&mut self.diverged, id);
+    }
+
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        out.extend([self.level, self.disagrees.into()]);
+        for ids in [&self.removed[..], &self.diverged] {
+            out.put_u16_le(ids.len() as u16);
+            for id in ids {
+                out.put_u64_le(id.as_u64());
+            }
+        }
+    }
+
+    pub(crate) fn decode(input: &mut &[u8]) -> Option<ClusterState> {
+        let (level, disagrees) = (input.try_get_u8().ok()?, input.try_get_u8().ok()? != 0);
+        let mut ids = || -> Option<Vec<NodeId>> {
+            let count = input.try_get_u16_le().ok().filter(|&count| usize::from(count) <= MAX_IDS)?;
+            (0..count).map(|_| NodeId::new(input.try_get_u64_le().ok()?)).collect()
+        };
+        Some(ClusterState { level, disagrees, removed: Arc::new(ids()?), diverged: ids()? })
+    }
+}
+
+/// Adds an id. If there are too many, the oldest is forgotten.
+fn remember(ids: &mut Vec<NodeId>, id: NodeId) {
+    if !ids.contains(&id) {
+        if ids.len() == MAX_IDS {
+            ids.remove(0);
+        }
+        ids.push(id);
+    }
+}
+
+impl ClusterCommand {
+    pub(crate) fn encode(self, out: &mut Vec<u8>) {
+        match self {
+            ClusterCommand::RaiseLevel(level) => out.extend([1, level]),
+            ClusterCommand::Diverged(id) => {
+                out.push(2);
+                out.put_u64_le(id.as_u64());
+            }
+            ClusterCommand::Disagreement => out.push(3),
+        }
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Option<ClusterCommand> {
+        match bytes {
+            &[1, level] => Some(ClusterCommand::RaiseLevel(level)),
+            [2, id @ ..] => {
+                NodeId::new(u64::from_le_bytes(id.try_into().ok()?)).map(ClusterCommand::Diverged)
+            }
+            [3] => Some(ClusterCommand::Disagreement),
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn id(number: u64) -> NodeId {
+        NodeId::new(number).expect("not zero")
+    }
+
+    #[test]
+    fn a_removed_member_is_remembered_once_and_the_oldest_is_forgotten_first() {
+        let mut state = ClusterState::default();
+        state.mark_diverged(id(1));
+        state.remove(id(1));
+        state.remove(id(1));
+        assert_eq!((state.removed(), state.has_diverged(id(1))), (&[id(1)][..], false));
+        (2..=MAX_IDS as u64 + 1).for_each(|number| state.remove(id(number)));
+        assert!(!state.is_removed(id(1)) && state.is_removed(id(2)));
+    }
+
+    #[test]
+    fn the_state_and_the_commands_are_decoded_whole_or_not_at_all() {
+        let mut state = ClusterState { level: 3, disagrees: true, ..ClusterState::default() };
+        state.remove(id(7));
+        state.remove(id(6));
+        state.mark_diverged(id(2));
+        let mut bytes = Vec::new();
+        state.encode(&mut bytes);
+        assert_eq!(ClusterState::decode(&mut &bytes[..]), Some(state));
+        assert!((0..bytes.len()).all(|length| ClusterState::decode(&mut &bytes[..length]).is_none()));
+        for command in
+            [ClusterCommand::RaiseLevel(9), ClusterCommand::Diverged(id(5)), ClusterCommand::Disagreement]
+        {
+            bytes.clear();
+            command.encode(&mut bytes);
+            assert_eq!(ClusterCommand::decode(&bytes), Some(command));
+            assert_eq!(ClusterCommand::decode(&bytes[..bytes.len() - 1]), None);
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! The replicated state, and how a replica lends it to a worker.
+
+use tenure_raft::Index;
+
+use crate::machine::StateMachine;
+use crate::membership::cluster_state::ClusterState;
+
+/// Everything that entries change: the state machine, and the replica's own part.
+#[derive(Clone, Debug)]
+pub struct State<M> {
+    pub(crate) machine: M,
+    pub(crate) cluster: ClusterState,
+    pub(crate) applied_index: Index,
+    /// The replica still has the original.
+    pub(crate) is_fork: bool,
+}
+
+impl<M: StateMachine> State<M> {
+    /// A state as if entries up to `applied_index` had made `machine`.
+    pub fn new(machine: M, applied_index: Index) -> State<M> {
+        State { machine, cluster: ClusterState::default(), applied_index, is_fork: false }
+    }
+
+    /// The state machine.
+    pub fn machine(&self) -> &M {
+        &self.machine
+    }
+
+    /// Whether a machine with its own storage contains the entry at `index` already.
+    pub(crate) fn has_stored(&self, index: Index) -> bool {
+        self.machine.applied_index().is_some_and(|stored| stored >= index)
+    }
+}
+
+/// Where a replica keeps its state.
+#[derive(Clone, Debug)]
+pub(crate) enum Slot<M> {
+    Present(State<M>),
+    /// A worker has the machine. The rest is as it was at that moment.
+    Lent {
+        cluster: ClusterState,
+        size_bytes: u64,
+        snapshot_bytes: u64,
+    },
+}
+
+impl<M: StateMachine> Slot<M> {
+    pub(crate) fn state(&self) -> Option<&State<M>> {
+        if let Slot::Present(state) = self { Some(state) } else { None }
+    }
+
+    pub(crate) fn state_mut(&mut self) -> Option<&mut State<M>> {
+        if let Slot::Present(state) = self { Some(state) } else { None }
+    }
+
+    pub(crate) fn machine(&self) -> Option<&M> {
+        self.state().map(State::machine)
+    }
+
+    pub(crate) fn cluster(&self) -> &ClusterState {
+        match self {
+            Slot::Present(State { cluster, .. }) | Slot::Lent { cluster, .. } => cluster,
+        }
+    }
+
+    pub(crate) fn size_bytes(&self) -> u64 {
+        match self {
+            Slot::Present(state) => state.machine.size_bytes(),
+            Slot::Lent { size_bytes, .. } => *size_bytes,
+        }
+    }
+
+    pub(crate) fn snapshot_bytes(&self) -> u64 {
+        match self {
+            Slot::Present(state) => state.machine.snapshot_bytes(),
+            Slot::Lent { snapshot_bytes, .. } => *snapshot_bytes,
+        }
+    }
+
+    /// The state for a worker: a fork if the machine has one, else the state itself. None if it is lent already.
+    pub(crate) fn lend(&mut self) -> Option<Box<State<M>>> {
+        let state = self.state()?;
+        let (cluster, applied_index) = (state.cluster.clone(), state.applied_index);
+        if let Some(machine) = state.machine.fork() {
+            return Some(Box::new(State { machine, cluster, applied_index, is_fork: true }));
+        }
+        let lent =
+            Slot::Lent { cluster, size_bytes: self.size_bytes(), snapshot_bytes: self.snapshot_bytes() };
+        self.swap(lent).map(Box::new)
+    }
+
+    /// Makes a state from a worker the current one. Returns the one that it replaces.
+    pub(crate) fn replace(&mut self, state: State<M>) -> Option<State<M>> {
+        self.swap(Slot::Present(State { is_fork: false, ..state }))
+    }
+
+    fn swap(&mut self, next: Slot<M>) -> Option<State<M>> {
+        if let Slot::Present(state) = std::mem::replace(self, next) { Some(state) } else { None }
+    }
+}

@@ -1,0 +1,70 @@
+//! A state machine for unit tests.
+
+use std::io::{self, Read, Write};
+
+use bytes::Bytes;
+
+use crate::machine::{Codec, Context, StateMachine};
+
+/// A text that only grows.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Text(pub(crate) String);
+
+/// Appends to it. Encoded as one line.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Append(pub(crate) String);
+
+impl Codec for Append {
+    fn encode(&self, out: &mut Vec<u8>) -> io::Result<()> {
+        writeln!(out, "{}", self.0)
+    }
+
+    fn decode(bytes: &Bytes) -> io::Result<Append> {
+        match std::str::from_utf8(bytes).map_err(io::Error::other)?.split_once('\n') {
+            Some((line, "")) => Ok(Append(line.to_owned())),
+            _ => Err(io::Error::other("not one line")),
+        }
+    }
+}
+
+impl StateMachine for Text {
+    type Command = Append;
+    type Output = ();
+
+    fn apply(&mut self, _: &mut Context<'_>, command: &Append) {
+        self.0 += &command.0;
+    }
+
+    fn save(&self, out: &mut dyn Write) -> io::Result<()> {
+        self.save_changes(0, out)
+    }
+
+    fn load(&mut self, input: &mut dyn Read) -> io::Result<()> {
+        self.0.clear();
+        self.load_changes(input)
+    }
+
+    fn size_bytes(&self) -> u64 {
+        self.0.len() as u64
+    }
+
+    fn cursor(&self) -> u64 {
+        self.0.len() as u64
+    }
+
+    fn can_save_changes(&self, _: u64) -> bool {
+        true
+    }
+
+    fn save_changes(&self, since: u64, out: &mut dyn Write) -> io::Result<()> {
+        out.write_all(&since.to_le_bytes())?;
+        out.write_all(&self.0.as_bytes()[since as usize..])
+    }
+
+    fn load_changes(&mut self, input: &mut dyn Read) -> io::Result<()> {
+        let mut since = [0; 8];
+        input.read_exact(&mut since)?;
+        self.0.truncate(u64::from_le_bytes(since) as usize);
+        input.read_to_string(&mut self.0).map(drop)
+    }
+}

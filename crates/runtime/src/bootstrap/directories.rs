@@ -1,0 +1,63 @@
+//! The folders of the log and of the checkpoints, while a member starts.
+
+use std::path::PathBuf;
+
+use tenure_disk::{DiskError, RealDisk, is_full};
+use tenure_replica::data_dir::identity::IdentityError;
+use tenure_replica::{CheckpointWorker, RecoveryError};
+use tenure_wal::{Wal, WalError};
+
+use crate::error::StartError;
+
+/// The folders of the log and of the checkpoints.
+pub(crate) struct Directories {
+    pub(crate) log: PathBuf,
+    pub(crate) checkpoints: PathBuf,
+}
+
+impl Directories {
+    pub(crate) fn log_disk(&self) -> Result<RealDisk, DiskError> {
+        RealDisk::open_for_log(&self.log)
+    }
+
+    pub(crate) fn checkpoint_disk(&self) -> Result<RealDisk, DiskError> {
+        RealDisk::open(&self.checkpoints)
+    }
+
+    /// Runs one step of a start. If the disk is full, releases a reserve and tries again: first the space for a
+    /// checkpoint, then that for a segment of the log. Neither folder is open in the meantime.
+    pub(crate) fn with_room<T>(
+        &self,
+        mut step: impl FnMut() -> Result<T, StartError>,
+    ) -> Result<T, StartError> {
+        let gives_up: [&dyn Fn() -> Result<bool, StartError>; 2] = [
+            &|| Ok(CheckpointWorker::give_up_reserve(&self.checkpoint_disk()?).map_err(RecoveryError::from)?),
+            &|| Ok(Wal::remove_spares(&self.log_disk()?)?),
+        ];
+        let mut result = step();
+        for give_up in gives_up {
+            match result {
+                Err(error) if is_for_room(&error) => {
+                    result = if give_up()? { step() } else { Err(error) };
+                }
+                done => return done,
+            }
+        }
+        result.map_err(|error| {
+            if is_for_room(&error) { StartError::NoRoom { why: error.to_string() } } else { error }
+        })
+    }
+}
+
+/// Whether a start failed only for lack of space.
+fn is_for_room(error: &StartError) -> bool {
+    let cause = match error {
+        StartError::File { source, .. }
+        | StartError::Identity(IdentityError::Io { source, .. })
+        | StartError::Disk(DiskError::Io { source, .. })
+        | StartError::Log(WalError::Io { source, .. } | WalError::NoSpace { source, .. }) => Some(source),
+        StartError::Recovery(error) => error.io_error(),
+        _ => None,
+    };
+    cause.is_some_and(is_full)
+}

@@ -1,0 +1,116 @@
+//! How a joining server learns which member it is: it asks the members in its flags, as etcd does.
+//!
+//! Only the cluster knows the id of a member that was added with `member add`. The server finds it by its own peer
+//! URLs in the member list, which also has the cluster's id.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use tenure_net::tls::{self, Tls};
+use tenure_net::{Url, socket};
+use tenure_peer::{
+    Frame, FrameDecoder, MemberAddress, Members, PROTOCOL_VERSION, decode_frame, encode_members_request,
+};
+use tenure_raft::NodeId;
+use tenure_replica::MemberInfo;
+use tokio::io::AsyncWriteExt;
+use tokio::time::Instant;
+
+use crate::initial_cluster::InitialCluster;
+use crate::transport::connection::{invalid, read_frame};
+
+/// How long the members are asked. One that does not know this server yet soon will, if the server was added.
+const ASK_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long one of them may take to answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long to wait before they are asked again.
+const RETRY: Duration = Duration::from_millis(200);
+
+/// The member id and the cluster id of a server, and the other members.
+pub(crate) struct Assignment {
+    pub(crate) cluster_id: u64,
+    pub(crate) member_id: NodeId,
+    pub(crate) members: BTreeMap<NodeId, MemberInfo>,
+}
+
+/// Asks the members in the flags until one knows this server; an error says what to do.
+pub(crate) async fn find_assignment(
+    founders: &InitialCluster,
+    advertised: &[Url],
+    tls: Option<&Tls>,
+) -> Result<Assignment, String> {
+    let urls: Vec<&Url> = founders.others_urls().collect();
+    if urls.is_empty() {
+        return Err(
+            "--initial-cluster-state existing needs the members of the cluster in --initial-cluster, to ask \
+                    them which one this is"
+                .to_owned(),
+        );
+    }
+    let give_up = Instant::now() + ASK_TIMEOUT;
+    let mut why = String::new();
+    while Instant::now() < give_up {
+        for url in &urls {
+            match tokio::time::timeout(ANSWER_TIMEOUT, ask(url, tls)).await {
+                Ok(Ok(answer)) => match assignment_in(answer, founders.own_urls(), advertised) {
+                    Ok(place) => return Ok(place),
+                    Err(unknown) => why = format!("{url}: {unknown}"),
+                },
+                Ok(Err(error)) => why = format!("{url}: {error}"),
+                Err(_) => why = format!("{url}: no answer within {ANSWER_TIMEOUT:?}"),
+            }
+        }
+        tokio::time::sleep(RETRY).await;
+    }
+    Err(format!("cannot join the cluster: {why}"))
+}
+
+/// Asks a member for the list of members.
+pub(crate) async fn ask(url: &Url, tls: Option<&Tls>) -> io::Result<Members> {
+    let stream = socket::connect(url).await?;
+    let mut stream = tls::connect(url, stream, tls).await?;
+    let mut out = BytesMut::new();
+    encode_members_request(PROTOCOL_VERSION, &mut out);
+    stream.write_all(&out).await?;
+    let mut decoder = FrameDecoder::new();
+    // The operator configured it, and we asked it: so its answer may be long.
+    decoder.accept_messages();
+    match decode_frame(read_frame(&mut stream, &mut decoder).await?).map_err(invalid)? {
+        Frame::Members(members) => Ok(members),
+        Frame::Handshake(_) | Frame::HandshakeReply(_) | Frame::Message(_) | Frame::MembersRequest { .. } => {
+            Err(invalid("no list of members"))
+        }
+    }
+}
+
+/// The member whose peer URLs are those that `--initial-cluster` lists for this server, as in etcd, or those that
+/// it advertises.
+fn assignment_in(answer: Members, own: &[Url], advertised: &[Url]) -> Result<Assignment, String> {
+    let [own, advertised] = [own, advertised].map(|urls| sorted(urls.iter().map(Url::to_string)));
+    let has = |urls: &[String]| {
+        answer.members.iter().find(|member| sorted(member.peer_urls.iter().cloned()) == urls)
+    };
+    let Some(found) = has(&own).or_else(|| has(&advertised)) else {
+        return Err(format!(
+            "no member of cluster {:x} has the peer URLs {}: add it with `member add`, or check \
+             --initial-advertise-peer-urls",
+            answer.cluster_id,
+            own.join(",")
+        ));
+    };
+    let member_id = found.id;
+    let member = |member: MemberAddress| {
+        let MemberAddress { id, name, peer_urls } = member;
+        (id, MemberInfo { name, peer_urls, ..MemberInfo::default() })
+    };
+    let members = answer.members.into_iter().map(member).collect();
+    Ok(Assignment { cluster_id: answer.cluster_id, member_id, members })
+}
+
+fn sorted(urls: impl Iterator<Item = String>) -> Vec<String> {
+    let mut urls: Vec<String> = urls.collect();
+    urls.sort();
+    urls
+}

@@ -1,0 +1,194 @@
+//! Why a proposal failed, and why a member did not start or had to stop.
+//!
+//! Messages name an option as a flag: `--initial-cluster` is [`Options::initial_cluster`](crate::Options::initial_cluster).
+
+use std::io;
+use std::path::PathBuf;
+
+use tenure_disk::DiskError;
+use tenure_replica::{Failure, IdentityError, RecoveryError};
+use tenure_tls::TlsError;
+use tenure_wal::WalError;
+
+/// Why a proposal has no output.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum ProposeError {
+    /// The command was not applied, and never will be. It is safe to propose it again.
+    #[error("not executed: {0}")]
+    NotExecuted(Failure),
+    /// The command may have been applied, or may be applied later. Proposing it again may apply it twice.
+    #[error("outcome unknown: {0}")]
+    Unknown(Failure),
+}
+
+impl From<Failure> for ProposeError {
+    fn from(failure: Failure) -> ProposeError {
+        if failure.is_certainly_not_done() {
+            ProposeError::NotExecuted(failure)
+        } else {
+            ProposeError::Unknown(failure)
+        }
+    }
+}
+
+/// Invalid options.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum OptionsError {
+    /// The member is not in the list of members.
+    #[error(
+        "couldn't find local name {name:?} in the initial cluster configuration ({known}): check --name and \
+         --initial-cluster"
+    )]
+    NameNotInCluster {
+        /// The name.
+        name: String,
+        /// The names in the list.
+        known: String,
+    },
+    /// The other members would look for this one at an address that it does not advertise.
+    #[error(
+        "--initial-cluster has {name}={in_cluster} but missing from --initial-advertise-peer-urls={advertised}"
+    )]
+    PeerUrlsDiffer {
+        /// The name.
+        name: String,
+        /// Its URLs in `--initial-cluster`.
+        in_cluster: String,
+        /// Its URLs in `--initial-advertise-peer-urls`.
+        advertised: String,
+    },
+    /// Two members have the same address.
+    #[error("--initial-cluster names {url} twice: every member needs a peer URL of its own")]
+    DuplicateUrl {
+        /// The address.
+        url: String,
+    },
+    /// It cannot be parsed.
+    #[error("--initial-cluster: {0}")]
+    InitialCluster(String),
+    /// A value is out of its range.
+    #[error("{0}")]
+    Invalid(&'static str),
+}
+
+/// Why a member did not start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// Invalid options.
+    #[error(transparent)]
+    Options(#[from] OptionsError),
+    /// A certificate or a key cannot be used.
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+    /// An address cannot be bound.
+    #[error(
+        "cannot listen for peers at {url}: {source}. Is another process running there? --listen-peer-urls takes another address"
+    )]
+    Listen {
+        /// The address.
+        url: String,
+        /// The system's error.
+        r#source: io::Error,
+    },
+    /// The data directory belongs to another state machine.
+    #[error("{data_dir} holds the data of the state machine {found:?}, and this one is {own:?}")]
+    OtherStateMachine {
+        /// The data directory.
+        data_dir: PathBuf,
+        /// The name in it.
+        found: String,
+        /// [`StateMachine::name`](crate::StateMachine::name).
+        own: String,
+    },
+    /// The directory for a restored member is in use.
+    #[error("{data_dir} is not empty: a snapshot is restored into a new directory")]
+    NotEmpty {
+        /// The data directory.
+        data_dir: PathBuf,
+    },
+    /// A restore has begun in the directory, and its state is not there.
+    #[error(
+        "the restore of a snapshot into {data_dir} is incomplete: delete that directory, and restore again"
+    )]
+    RestoreIncomplete {
+        /// The data directory.
+        data_dir: PathBuf,
+    },
+    /// The data directory belongs to another member.
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    /// The data directory cannot be opened.
+    #[error(transparent)]
+    Disk(#[from] DiskError),
+    /// The log cannot be opened.
+    #[error(transparent)]
+    Log(#[from] WalError),
+    /// The data cannot be recovered.
+    #[error(transparent)]
+    Recovery(#[from] RecoveryError),
+    /// A file of the data directory cannot be read or written.
+    #[error("cannot {op} {path}: {source}")]
+    File {
+        /// The operation.
+        op: &'static str,
+        /// The file.
+        path: PathBuf,
+        /// The system's error.
+        r#source: io::Error,
+    },
+    /// The system provides no more threads or randomness.
+    #[error("{what}: {source}")]
+    Io {
+        /// The operation.
+        what: &'static str,
+        /// The system's error.
+        r#source: io::Error,
+    },
+    /// The disk is full, and no reserve is left to release.
+    #[error(
+        "there is no room to start, though very little is needed ({why}): free a megabyte on the volume of --data-dir"
+    )]
+    NoRoom {
+        /// The operation, and the system's error.
+        why: String,
+    },
+    /// The cluster that is to be joined does not know this member, or cannot be asked.
+    #[error("{0}")]
+    Join(String),
+    /// The cluster has not lost these members.
+    #[error(
+        "--force-new-cluster is for a cluster whose majority is lost for good, but there is {members}. A member that is not \
+         to be part of the new cluster must be stopped first, and its data directory emptied"
+    )]
+    OthersRun {
+        /// Their names and addresses.
+        members: String,
+    },
+    /// An earlier start has found that a peer knows this member with another data directory.
+    #[error(
+        "{why}. (An earlier start has found this. If that peer was the one out of date, stop it and delete {path})"
+    )]
+    Disowned {
+        /// The message of that start.
+        why: String,
+        /// The file that records it.
+        path: PathBuf,
+    },
+}
+
+/// Why a member that ran had to stop.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum StopError {
+    /// The member was removed from the cluster.
+    #[error(
+        "the member has been permanently removed from the cluster; its data in {data_dir} is of no more use, and \
+         must be removed before a new member can begin there"
+    )]
+    Removed {
+        /// The data directory.
+        data_dir: PathBuf,
+    },
+    /// The disk, the state machine or another essential part has failed. The text says what to do.
+    #[error("{0}")]
+    Failed(String),
+}

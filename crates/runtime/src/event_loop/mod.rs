@@ -1,0 +1,406 @@
+//! The one task that owns the [`Replica`]: all others send it messages over bounded queues.
+//!
+//! It takes the messages that have gathered in the queues, feeds them to the replica, and passes on the resulting jobs: disk work
+//! to that disk's thread, messages into the queue of the peer, responses to the callers. It never waits for any of them. Proposals
+//! that arrived together go into one append.
+//!
+//! Messages of peers and disks are handled before requests, and responses of peers first of all: before a leader concludes that
+//! no follower responds, it has processed every response that has arrived. The event loop shares its thread with the connections
+//! to the peers, and with nothing of the application.
+
+mod clock;
+mod events;
+pub(crate) mod failure_detector;
+pub(crate) mod requests;
+pub(crate) mod workers;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tenure_net::LogThrottle;
+use tenure_raft::{Event, NodeId, Time};
+use tenure_replica::bootstrap::Recognition;
+use tenure_replica::{
+    ChangeFailure, Changed, CheckpointDone, Halt, Job, MemberInfo, Replica, Reply, RequestId, StateMachine,
+};
+use tokio::sync::{mpsc, oneshot, watch};
+
+use self::clock::{Alarm, Clock};
+use self::failure_detector::FailureDetector;
+use self::requests::{Callers, ChangeRequest, Proposer, Query, Request, Response};
+use self::workers::{Returned, Workers};
+use crate::input::{Input, Stop};
+use crate::metrics::{Elections, Metrics};
+use crate::observer::Observer;
+use crate::transport::member_list::MemberList;
+use crate::transport::peers::Peers;
+use crate::transport::verifier::{PeerVerifier, REMOVAL_GRACE_PERIOD};
+use crate::view::{ClusterMember, Leadership};
+
+/// How many inputs one turn takes.
+const MAX_TURN: usize = 1024;
+/// If the task is woken so much too late, the process was paused or its machine is overloaded: messages that arrived
+/// meanwhile may still be in the sockets.
+const LATE_US: u64 = 50_000;
+/// How long the tasks that read the sockets get to catch up.
+const READERS_TIME: Duration = Duration::from_millis(2);
+
+/// The other parts that the event loop needs.
+pub(crate) struct Context<M: StateMachine> {
+    pub(crate) inputs: mpsc::Receiver<Input>,
+    pub(crate) own_inputs: mpsc::Sender<Input>,
+    pub(crate) callers: Callers<M>,
+    pub(crate) workers: Workers<M>,
+    pub(crate) verifier: Arc<PeerVerifier>,
+    pub(crate) peers: Peers,
+    /// The members that a joining server was given.
+    pub(crate) contacts: BTreeMap<NodeId, MemberInfo>,
+    pub(crate) leadership: watch::Sender<Leadership>,
+    pub(crate) members: watch::Sender<Vec<ClusterMember>>,
+    pub(crate) metrics: Metrics,
+    pub(crate) observer: Box<dyn Observer<M>>,
+    /// None if only the election timeout is to end the wait for a leader.
+    pub(crate) failure_detector: Option<FailureDetector>,
+}
+
+struct EventLoop<M: StateMachine> {
+    replica: Replica<M>,
+    context: Context<M>,
+    clock: Clock,
+    alarm: Alarm,
+    proposals: BTreeMap<RequestId, Proposer<M::Output>>,
+    reads: BTreeMap<RequestId, Box<dyn Query<M>>>,
+    changes: BTreeMap<RequestId, oneshot::Sender<Result<Changed, ChangeFailure>>>,
+    /// Queries that wait for the end of the batch, or for a state machine that a worker has.
+    inspections: Vec<Box<dyn Query<M>>>,
+    elections: Elections,
+    /// The version of the member list that the transport has.
+    membership_version: Option<u64>,
+    /// It knows that it was removed, and is about to stop.
+    is_leaving: bool,
+    /// What was last logged about the disk.
+    is_low_on_space: bool,
+    apply_errors: LogThrottle,
+    /// The last refusal by a peer with another state machine.
+    other_state_machine: String,
+}
+
+/// The inputs of one batch.
+struct Batch<M: StateMachine> {
+    inputs: Vec<Input>,
+    returned: Vec<Returned<M>>,
+    requests: Vec<Request<M>>,
+}
+
+/// Runs the member until it is told to stop; an error is the reason why it had to. The replica's time begins now.
+pub(crate) async fn run<M: StateMachine>(replica: Replica<M>, context: Context<M>) -> Result<(), Stop> {
+    let mut this = EventLoop {
+        replica,
+        elections: context.metrics.elections.clone(),
+        context,
+        clock: Clock::start(),
+        alarm: Alarm::new(),
+        proposals: BTreeMap::new(),
+        reads: BTreeMap::new(),
+        changes: BTreeMap::new(),
+        inspections: Vec::new(),
+        membership_version: None,
+        is_leaving: false,
+        is_low_on_space: false,
+        apply_errors: LogThrottle::default(),
+        other_state_machine: String::new(),
+    };
+    let mut batch = Batch { inputs: Vec::new(), returned: Vec::new(), requests: Vec::new() };
+    loop {
+        this.finish_batch()?;
+        let deadline = this.replica.next_deadline();
+        let suspicion = this.context.failure_detector.as_ref().map_or(Time::NEVER, FailureDetector::deadline);
+        this.await_batch(deadline.min(suspicion), &mut batch).await;
+        this.context.observer.before_batch();
+        let now = this.clock.now();
+        batch.inputs.iter_mut().for_each(|input| this.take_answers(now, input));
+        for input in batch.inputs.drain(..) {
+            match input {
+                Input::Stop => {
+                    this.note_acknowledged();
+                    return Ok(());
+                }
+                Input::Fatal(why) => return Err(why),
+                input => this.on_input(now, input),
+            }
+        }
+        batch.returned.drain(..).for_each(|returned| this.on_returned(now, returned));
+        this.judge_silence(now);
+        if deadline <= now {
+            this.replica.on_time(now);
+        }
+        batch.requests.drain(..).for_each(|request| this.on_request(now, request));
+    }
+}
+
+impl<M: StateMachine> EventLoop<M> {
+    /// Waits for inputs, until `deadline` at the latest, and takes those that are there.
+    async fn await_batch(&mut self, deadline: Time, batch: &mut Batch<M>) {
+        let Context { inputs, callers, workers, .. } = &mut self.context;
+        tokio::select! {
+            biased;
+            _ = inputs.recv_many(&mut batch.inputs, MAX_TURN) => {}
+            Some(returned) = workers.returned.recv() => batch.returned.push(returned),
+            Some(requests) = callers.requests.recv() => batch.requests = requests,
+            () = self.alarm.ring(self.clock.instant(deadline)) => {}
+        }
+        if self.clock.now().since_us(deadline) > LATE_US {
+            tokio::time::sleep(READERS_TIME).await;
+        }
+        // Those that arrived during the wait for others.
+        while batch.inputs.len() < MAX_TURN
+            && let Ok(input) = inputs.try_recv()
+        {
+            batch.inputs.push(input);
+        }
+        batch.returned.extend(std::iter::from_fn(|| workers.returned.try_recv().ok()));
+    }
+
+    fn on_request(&mut self, now: Time, request: Request<M>) {
+        match request {
+            Request::Propose(command, proposer) => {
+                self.proposals.insert(self.replica.propose(now, &command), proposer);
+            }
+            Request::Read(query) => drop(self.reads.insert(self.replica.read(now), query)),
+            Request::Inspect(query) => self.inspections.push(query),
+            Request::Transfer(target, reply) => {
+                let result = self.replica.transfer_leadership(now, target);
+                self.context.callers.batch.push(Response::Other(Box::new((reply, result))));
+            }
+            Request::ChangeMembers(request) => {
+                let ChangeRequest { change, force, credentials, reply } = *request;
+                self.changes.insert(self.replica.change_members(now, change, force, credentials), reply);
+            }
+        }
+    }
+
+    fn on_returned(&mut self, now: Time, returned: Returned<M>) {
+        match returned {
+            Returned::Checkpoint(outcome) => {
+                if let CheckpointDone::Taken { .. } = outcome.done {
+                    self.note_acknowledged();
+                }
+                self.replica.on_checkpoint_done(now, outcome);
+            }
+            Returned::Apply(done) => {
+                if let Some(error) = &done.error
+                    && let Some(times) = self.apply_errors.again()
+                {
+                    tracing::warn!(%error, times, "apply is paused");
+                }
+                self.replica.on_apply_done(now, done);
+            }
+        }
+        // Those that have waited for the state machine: under load it leaves again before the end of the batch.
+        self.run_inspections();
+    }
+
+    /// Does the jobs that the batch has caused, publishes its effects, and then responds.
+    fn finish_batch(&mut self) -> Result<(), Stop> {
+        while let Some(job) = self.replica.poll_job() {
+            self.on_job(job);
+        }
+        // Before the responses: a client that has its response and then starts a watch must not get its write as a new event.
+        self.context.observer.after_batch(&self.replica, &self.context.workers.garbage);
+        self.publish_status();
+        self.sync_members();
+        self.run_inspections();
+        self.context.callers.flush();
+        match self.replica.halt() {
+            None => Ok(()),
+            Some(halt @ Halt::Disowned { .. }) => Err(Stop::Disowned(halt.to_string())),
+            Some(halt @ Halt::OtherStateMachine) => {
+                Err(Stop::Failed(format!("{halt}: {}", self.other_state_machine)))
+            }
+            Some(halt) => Err(Stop::Failed(halt.to_string())),
+        }
+    }
+
+    fn run_inspections(&mut self) {
+        if self.replica.machine().is_some() {
+            for mut query in self.inspections.drain(..) {
+                query.run(Ok(&self.replica));
+                self.context.callers.batch.push(Response::Other(query));
+            }
+        }
+    }
+
+    fn on_job(&mut self, job: Job<M>) {
+        let Context { workers, verifier, peers, observer, metrics, .. } = &mut self.context;
+        match job {
+            Job::Send { to, mut message } => {
+                verifier.add_boots(&mut message);
+                let now = self.clock.now();
+                if let Some(message) = peers.send(now, to, message) {
+                    self.replica.on_not_sent(now, message);
+                }
+            }
+            Job::Log(job) => workers.log.give(job),
+            Job::Checkpoint(job) => workers.checkpoints.give(job),
+            Job::Apply(job) => workers.apply.give(job),
+            Job::Discard(garbage) => workers.garbage.drop_in_background(garbage),
+            Job::Notice(notice) => {
+                observer.on_notice(&notice, &workers.garbage);
+                workers.garbage.drop_in_background(notice);
+            }
+            Job::Reply { request, reply } => {
+                let response = self.response(request, reply).expect("every request has a caller");
+                self.context.callers.batch.push(response);
+            }
+            Job::Event(event) => {
+                if let Event::BecameLeader { .. } = event {
+                    verifier.look();
+                } else if let Event::SnapshotInstalled { .. } = event {
+                    metrics.snapshots_installed.inc();
+                }
+                events::log(self.replica.node().id(), &event);
+                self.elections.on_event(&event, || self.clock.now());
+            }
+        }
+    }
+
+    fn response(&mut self, request: RequestId, reply: Reply<M::Output>) -> Option<Response<M::Output>> {
+        let Metrics { proposals_failed, reads_failed, .. } = &self.context.metrics;
+        if matches!(reply, Reply::Write(Err(_)) | Reply::Change(Err(ChangeFailure::Failed(_)))) {
+            proposals_failed.inc();
+        } else if matches!(reply, Reply::Read(Err(_))) {
+            reads_failed.inc();
+        }
+        Some(match reply {
+            Reply::Write(outcome) => Response::Proposal(self.proposals.remove(&request)?, outcome),
+            Reply::Read(outcome) => {
+                let mut query = self.reads.remove(&request)?;
+                query.run(outcome.map(|()| &self.replica));
+                Response::Other(query)
+            }
+            Reply::Change(outcome) => Response::Other(Box::new((self.changes.remove(&request)?, outcome))),
+        })
+    }
+
+    fn publish_status(&mut self) {
+        let (node, metrics) = (self.replica.node(), &self.context.metrics);
+        let leader_id = node.leader_id();
+        let is_leader = leader_id == Some(node.id());
+        metrics.has_leader.set(leader_id.is_some().into());
+        metrics.is_leader.set(is_leader.into());
+        metrics.commit_index.set(node.log().commit_index().0 as i64);
+        metrics.applied_index.set(node.log().last_applied().0 as i64);
+        let is_learner = !node.configuration().is_voter(node.id());
+        publish(
+            &self.context.leadership,
+            Leadership { leader_id, raft_term: node.current_term().0, is_leader, is_learner },
+        );
+        let is_low = self.replica.is_low_on_space();
+        match (std::mem::replace(&mut self.is_low_on_space, is_low), is_low) {
+            (false, true) => tracing::warn!("low on disk space: free some, or delete data"),
+            (true, false) => tracing::info!("disk space is sufficient again"),
+            _ => {}
+        }
+    }
+
+    /// Treats a leader that has fallen silent like one whose connection broke.
+    fn judge_silence(&mut self, now: Time) {
+        let Some(silence) = &mut self.context.failure_detector else { return };
+        let node = self.replica.node();
+        silence.follow(now, node.leader_id().filter(|&leader| leader != node.id()));
+        if now.since_us(silence.deadline()) > LATE_US {
+            silence.excuse(now);
+        } else if let Some(leader) = silence.suspect(now) {
+            tracing::info!(%leader, "the leader has fallen silent");
+            self.elections.on_leader_silent(now);
+            self.replica.on_unreachable(now, leader);
+        }
+    }
+
+    /// Processes the replies among a peer's messages.
+    fn take_answers(&mut self, now: Time, input: &mut Input) {
+        let Input::Peer { from, messages, bytes, .. } = input else { return };
+        let from = *from;
+        if let Some(silence) = &mut self.context.failure_detector {
+            silence.hear(now, from);
+        }
+        self.context.peers.count_received(now, from, messages, *bytes);
+        for message in messages.iter_mut() {
+            self.context.verifier.drop_unmet(message);
+        }
+        if self.context.peers.is_known(from) {
+            for message in messages.extract_if(.., |message| message.is_answer()) {
+                self.replica.on_peer(now, from, message);
+            }
+        }
+    }
+
+    fn on_input(&mut self, now: Time, input: Input) {
+        match input {
+            Input::Handshake { peer, recognition } => self.replica.on_handshake(now, peer, recognition),
+            Input::OtherStateMachine { peer, detail } => {
+                self.other_state_machine = detail;
+                self.replica.on_handshake(now, peer, Recognition::OtherStateMachine);
+            }
+            Input::Heard { peer, urls } => self.context.peers.hear(peer, &urls),
+            Input::Peer { from, urls, messages, .. } => {
+                for message in messages {
+                    // If messages from a process that is not a member here are accepted, it must also get answers.
+                    let peers = &mut self.context.peers;
+                    if !peers.is_known(from) && self.replica.listens_to(now, from, &message) {
+                        peers.welcome(from, &urls);
+                    }
+                    self.replica.on_peer(now, from, message);
+                }
+            }
+            Input::Unreachable { peer } => {
+                self.note_acknowledged();
+                if self.replica.node().leader_id() == Some(peer) {
+                    self.elections.on_leader_unreachable(now);
+                }
+                self.replica.on_unreachable(now, peer);
+            }
+            Input::NotSent { message } => self.replica.on_not_sent(now, message),
+            Input::LogDone(done) => self.replica.on_log_done(now, done),
+            Input::Fatal(_) | Input::Stop => {}
+        }
+    }
+
+    /// Has the gate store how much of the log the others have acknowledged: a member that comes back with less was
+    /// restored from an older copy.
+    fn note_acknowledged(&mut self) {
+        self.context.verifier.note(self.replica.acknowledged());
+    }
+
+    /// Tells the gate and the senders of members that were added, removed, or moved.
+    fn sync_members(&mut self) {
+        let version = self.replica.membership_version();
+        if self.membership_version == Some(version) {
+            return;
+        }
+        self.membership_version = Some(version);
+        let Context { verifier, peers, contacts, own_inputs, members, .. } = &mut self.context;
+        let member_list = MemberList::of(&self.replica, contacts);
+        peers.update(self.replica.node().id(), &member_list);
+        verifier.update(member_list);
+        publish(members, ClusterMember::all(self.replica.applied_configuration()));
+        if self.replica.is_removed() && !self.is_leaving {
+            self.is_leaving = true;
+            let inputs = own_inputs.clone();
+            tokio::spawn(async move {
+                // The member that asked for it must get an answer.
+                tokio::time::sleep(REMOVAL_GRACE_PERIOD).await;
+                let _ = inputs.send(Input::Fatal(Stop::Removed)).await;
+            });
+        }
+    }
+}
+
+/// Wakes the receivers only if the value is another one.
+fn publish<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
+    sender.send_if_modified(|published| {
+        let old = std::mem::replace(published, value);
+        old != *published
+    });
+}

@@ -1,0 +1,160 @@
+//! Requests to the event loop and its responses, which cross between threads in batches.
+//!
+//! Waking another thread costs a system call, and an event loop that is woken for each request sends its peers one message for
+//! each. So a task on the callers' runtime collects the requests of one scheduler turn and passes them on together; the event
+//! loop returns the responses of a batch together, and a second task distributes them.
+
+use bytes::Bytes;
+use tenure_raft::{NodeId, TransferError};
+use tenure_replica::{ChangeFailure, Changed, Failure, MemberChange, Replica, StateMachine};
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinSet;
+
+use crate::input::MAX_WAITING;
+
+/// How many requests one batch has at most.
+const MAX_BATCH: usize = 1024;
+/// How many batches may wait for the event loop.
+const MAX_BATCHES: usize = 8;
+
+/// A request to the event loop. Inputs from peers and disks are handled first.
+pub(crate) enum Request<M: StateMachine> {
+    Propose(M::Command, Proposer<M::Output>),
+    /// Runs after a ReadIndex round.
+    Read(Box<dyn Query<M>>),
+    /// Runs at the end of the batch.
+    Inspect(Box<dyn Query<M>>),
+    Transfer(Option<NodeId>, oneshot::Sender<Result<(), TransferError>>),
+    ChangeMembers(Box<ChangeRequest>),
+}
+
+pub(crate) struct ChangeRequest {
+    pub(crate) change: MemberChange,
+    pub(crate) force: bool,
+    pub(crate) credentials: Option<Bytes>,
+    pub(crate) reply: oneshot::Sender<Result<Changed, ChangeFailure>>,
+}
+
+/// The caller that waits for a proposal.
+pub(crate) struct Proposer<O> {
+    pub(crate) reply: oneshot::Sender<Result<O, Failure>>,
+    pub(crate) guard: Option<Box<dyn Send>>,
+}
+
+/// A response that is ready to be delivered.
+pub(crate) enum Response<O> {
+    /// The most frequent one needs no allocation.
+    Proposal(Proposer<O>, Result<O, Failure>),
+    Other(Box<dyn Deliver>),
+}
+
+pub(crate) trait Deliver: Send {
+    /// Wakes the caller, if it still waits.
+    fn deliver(self: Box<Self>);
+}
+
+impl<T: Send> Deliver for (oneshot::Sender<T>, T) {
+    fn deliver(self: Box<Self>) {
+        let _ = self.0.send(self.1);
+    }
+}
+
+/// A function of the replica, and the caller that waits for its value.
+pub(crate) trait Query<M: StateMachine>: Deliver {
+    fn run(&mut self, replica: Result<&Replica<M>, Failure>);
+}
+
+/// The one kind of [`Query`].
+pub(crate) struct Closure<F, T> {
+    function: Option<F>,
+    result: Result<T, Failure>,
+    reply: oneshot::Sender<Result<T, Failure>>,
+}
+
+impl<F, T> Closure<F, T> {
+    pub(crate) fn new(function: F, reply: oneshot::Sender<Result<T, Failure>>) -> Self {
+        Closure { function: Some(function), result: Err(Failure::Stopped), reply }
+    }
+}
+
+impl<F: Send, T: Send> Deliver for Closure<F, T> {
+    fn deliver(self: Box<Self>) {
+        let _ = self.reply.send(self.result);
+    }
+}
+
+impl<M: StateMachine, F: FnOnce(&Replica<M>) -> T + Send, T: Send> Query<M> for Closure<F, T> {
+    fn run(&mut self, replica: Result<&Replica<M>, Failure>) {
+        self.result = replica.map(self.function.take().expect("a query runs once"));
+    }
+}
+
+/// The event loop's ends of both directions.
+pub(crate) struct Callers<M: StateMachine> {
+    pub(super) requests: mpsc::Receiver<Vec<Request<M>>>,
+    responses: mpsc::UnboundedSender<Vec<Response<M::Output>>>,
+    pub(super) batch: Vec<Response<M::Output>>,
+}
+
+impl<M: StateMachine> Callers<M> {
+    /// Starts the two tasks on the current runtime. Returns the end for requests, and the event loop's.
+    pub(crate) fn start(tasks: &mut JoinSet<()>) -> (mpsc::Sender<Request<M>>, Callers<M>) {
+        let (sender, single) = mpsc::channel(MAX_WAITING);
+        let (batches, requests) = mpsc::channel(MAX_BATCHES);
+        let (responses, ready) = mpsc::unbounded_channel();
+        tasks.spawn(collect(single, batches));
+        // It ends by itself, after the responses of the last batch.
+        tokio::spawn(distribute(ready));
+        (sender, Callers { requests, responses, batch: Vec::new() })
+    }
+
+    /// Sends the batch. There are never more responses in flight than requests were admitted.
+    pub(super) fn flush(&mut self) {
+        if !self.batch.is_empty() {
+            // If the task that distributes them has ended, the member is stopping.
+            let _ = self.responses.send(std::mem::take(&mut self.batch));
+        }
+    }
+}
+
+/// Passes requests on, until the event loop or all senders are gone.
+async fn collect<R>(mut single: mpsc::Receiver<R>, batches: mpsc::Sender<Vec<R>>) {
+    loop {
+        let mut batch = Vec::new();
+        if single.recv_many(&mut batch, MAX_BATCH).await == 0 || batches.send(batch).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Distributes the responses, until the event loop is gone.
+async fn distribute<O>(mut ready: mpsc::UnboundedReceiver<Vec<Response<O>>>) {
+    while let Some(batch) = ready.recv().await {
+        for response in batch {
+            match response {
+                Response::Proposal(Proposer { reply, guard }, outcome) => drop((reply.send(outcome), guard)),
+                Response::Other(response) => response.deliver(),
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_requests_of_one_scheduler_turn_cross_together() {
+        let ((sender, single), (batches, mut requests)) =
+            (mpsc::channel(MAX_WAITING), mpsc::channel(MAX_BATCHES));
+        tokio::spawn(collect(single, batches));
+        for number in 0..100 {
+            let sender = sender.clone();
+            tokio::spawn(async move { sender.send(number).await });
+        }
+        assert_eq!(requests.recv().await, Some((0..100).collect()));
+        drop(requests);
+        sender.send(0).await.expect("it is noticed with the next request");
+        sender.closed().await;
+    }
+}

@@ -1,0 +1,35 @@
+//! Replicates a state machine of your own.
+//!
+#![doc = include_str!("../README.md")]
+#![forbid(unsafe_code)]
+#![warn(missing_docs)]
+
+mod bootstrap;
+mod error;
+mod event_loop;
+mod initial_cluster;
+mod input;
+mod member;
+pub mod metrics;
+mod observer;
+mod options;
+mod start;
+mod transport;
+mod view;
+
+pub use bootstrap::open::restore;
+pub use error::{OptionsError, ProposeError, StartError, StopError};
+pub use member::Member;
+pub use observer::{Dropper, Observer};
+pub use options::Options;
+pub use start::Recovered;
+pub use tenure_net::Url;
+pub use tenure_net::tls::{TlsProtocol, TlsSettings};
+pub use tenure_raft::{ClusterTime, Index, NodeId, TransferError};
+#[cfg(feature = "serde")]
+pub use tenure_replica::serde_snapshots;
+pub use tenure_replica::{
+    ChangeFailure, ChangeRefusal, ClusterEvent, Codec, Context, Failure, FeatureLevel, MemberChange, Notice,
+    Replica, ReplicaStatus, StateMachine,
+};
+pub use view::{Change, Changes, ClusterMember, Leadership};

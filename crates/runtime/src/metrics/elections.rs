@@ -1,0 +1,100 @@
+//! How often leaders change, and why.
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use tenure_raft::{Event, StepDownReason, Time};
+
+/// A pre-vote that begins this soon after a hint that the leader is gone is caused by that.
+const SOON_US: u64 = 100_000;
+
+type ByCause = Family<[(&'static str, &'static str); 1], Counter>;
+
+/// The counters, and what the core remembers to tell the causes apart.
+#[derive(Clone, Default)]
+pub struct Elections {
+    /// The leaders that this member has seen.
+    pub leader_changes: Counter,
+    /// The elections that it has begun, by their cause.
+    pub campaigns: ByCause,
+    /// How often it has stopped leading, by the cause.
+    pub step_downs: ByCause,
+    hint: Option<(Time, &'static str)>,
+    /// Why this member asks for pre-votes, if it does. Only a transfer needs none.
+    cause: Option<&'static str>,
+}
+
+impl Elections {
+    pub(super) fn new() -> Elections {
+        let elections = Elections::default();
+        let Elections { campaigns, step_downs, .. } = &elections;
+        // A rate shows the first of a kind only if there was a sample before it.
+        for cause in ["timeout", "broken_connection", "silence", "transfer"] {
+            drop(campaigns.get_or_create(&[("cause", cause)]));
+        }
+        for cause in ["higher_term", "lost_quorum", "disk_stalled", "removed"] {
+            drop(step_downs.get_or_create(&[("cause", cause)]));
+        }
+        elections
+    }
+
+    pub(crate) fn on_leader_unreachable(&mut self, now: Time) {
+        self.hint = Some((now, "broken_connection"));
+    }
+
+    pub(crate) fn on_leader_silent(&mut self, now: Time) {
+        self.hint = Some((now, "silence"));
+    }
+
+    pub(crate) fn on_event(&mut self, event: &Event, now: impl FnOnce() -> Time) {
+        match event {
+            Event::BecamePreCandidate { .. } => {
+                let hint = self.hint.filter(|&(at, _)| now().since_us(at) < SOON_US);
+                self.cause.get_or_insert(hint.map_or("timeout", |(_, cause)| cause));
+            }
+            Event::BecameCandidate { .. } => {
+                self.campaigns.get_or_create(&[("cause", self.cause.unwrap_or("transfer"))]).inc();
+            }
+            Event::BecameLeader { .. } | Event::BecameFollower { leader_id: Some(_), .. } => {
+                self.cause = None;
+                self.leader_changes.inc();
+            }
+            Event::SteppedDown { reason, .. } => {
+                let cause = match reason {
+                    StepDownReason::HigherTerm => "higher_term",
+                    StepDownReason::LostQuorum => "lost_quorum",
+                    StepDownReason::DiskStalled => "disk_stalled",
+                    StepDownReason::Removed => "removed",
+                };
+                self.step_downs.get_or_create(&[("cause", cause)]).inc();
+            }
+            _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_raft::{EntryId, Term};
+
+    use super::*;
+
+    #[test]
+    fn an_election_counts_by_what_came_before_it() {
+        let term = Term(1);
+        let events = [
+            Event::BecamePreCandidate { proposed_term: term },
+            Event::BecameCandidate { term },
+            Event::BecameLeader { term, last: EntryId::ZERO },
+        ];
+        let mut elections = Elections::default();
+        elections.on_leader_unreachable(Time(0));
+        for (cause, first, at_us) in
+            [("broken_connection", 0, 1), ("transfer", 1, 2), ("timeout", 0, SOON_US)]
+        {
+            for event in &events[first..] {
+                elections.on_event(event, || Time(at_us));
+            }
+            assert_eq!(elections.campaigns.get_or_create(&[("cause", cause)]).get(), 1, "{cause}");
+        }
+    }
+}

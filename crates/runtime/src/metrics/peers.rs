@@ -1,0 +1,112 @@
+//! The traffic between this member and each of the others.
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use tenure_raft::{Envelope, Message, NodeId, Round, Term, Time};
+use tenure_replica::PeerMessage;
+
+type Labels = Vec<(&'static str, String)>;
+
+/// A member, as etcd writes it.
+fn hex(member: NodeId) -> String {
+    format!("{:x}", member.as_u64())
+}
+
+/// The metrics of all peers. Only those that this member sends to have any, so strangers cannot add samples without end.
+#[derive(Clone)]
+pub struct PeerMetrics {
+    member: NodeId,
+    /// Bytes sent to each peer.
+    pub sent_bytes: Family<Labels, Counter>,
+    /// Bytes received from each peer.
+    pub received_bytes: Family<Labels, Counter>,
+    /// Messages that could not be sent to each peer.
+    pub not_sent: Family<Labels, Counter>,
+    /// Whether there is a connection to each peer.
+    pub is_connected: Family<Labels, Gauge>,
+    /// At the leader: seconds from a heartbeat that confirms reads to its response.
+    pub round_trips: Family<Labels, Histogram>,
+}
+
+/// Those of one peer.
+#[derive(Clone)]
+pub(crate) struct Link {
+    pub(crate) sent_bytes: Counter,
+    pub(crate) received_bytes: Counter,
+    pub(crate) not_sent: Counter,
+    pub(crate) is_connected: Gauge,
+}
+
+impl PeerMetrics {
+    pub(super) fn new(member: NodeId) -> PeerMetrics {
+        PeerMetrics {
+            member,
+            sent_bytes: Family::default(),
+            received_bytes: Family::default(),
+            not_sent: Family::default(),
+            is_connected: Family::default(),
+            // etcd's buckets.
+            round_trips: Family::new_with_constructor(|| Histogram::new(exponential_buckets(1e-4, 2.0, 16))),
+        }
+    }
+
+    /// The three ways in which etcd names a peer.
+    fn labels(&self, peer: NodeId) -> [Labels; 3] {
+        let both = vec![("Local", hex(self.member)), ("Remote", hex(peer))];
+        [vec![("To", hex(peer))], vec![("From", hex(peer))], both]
+    }
+
+    pub(crate) fn add(&self, peer: NodeId) -> (Link, RoundTrips) {
+        let [to, from, both] = self.labels(peer);
+        let link = Link {
+            sent_bytes: self.sent_bytes.get_or_create_owned(&to),
+            received_bytes: self.received_bytes.get_or_create_owned(&from),
+            not_sent: self.not_sent.get_or_create_owned(&to),
+            is_connected: self.is_connected.get_or_create_owned(&both),
+        };
+        (link, RoundTrips { seconds: self.round_trips.get_or_create_owned(&to), newest: None, timed: None })
+    }
+
+    pub(crate) fn remove(&self, peer: NodeId) {
+        let [to, from, both] = self.labels(peer);
+        self.sent_bytes.remove(&to);
+        self.received_bytes.remove(&from);
+        self.not_sent.remove(&to);
+        self.is_connected.remove(&both);
+        self.round_trips.remove(&to);
+    }
+}
+
+/// Times heartbeats to one peer, one at a time. A reply names only the round, so only the first heartbeat of a round can be timed.
+pub(crate) struct RoundTrips {
+    seconds: Histogram,
+    newest: Option<(Term, Round)>,
+    timed: Option<((Term, Round), Time)>,
+}
+
+impl RoundTrips {
+    pub(crate) fn on_sent(&mut self, now: Time, message: &PeerMessage, is_connected: bool) {
+        let &PeerMessage::Raft(Envelope { term, message: Message::Heartbeat { round, .. }, .. }) = message
+        else {
+            return;
+        };
+        let is_first = self.newest.replace((term, round)) != Some((term, round));
+        if !is_connected {
+            self.timed = None;
+        } else if is_first {
+            self.timed.get_or_insert(((term, round), now));
+        }
+    }
+
+    pub(crate) fn on_received(&mut self, now: Time, message: &PeerMessage) {
+        // After a reply to a later round, the one that is timed will get none.
+        if let &PeerMessage::Raft(Envelope { term, message: Message::HeartbeatReply { round }, .. }) = message
+            && let Some((timed, sent_at)) = self.timed.take_if(|(timed, _)| *timed <= (term, round))
+            && timed == (term, round)
+        {
+            self.seconds.observe(now.since_us(sent_at) as f64 / 1e6);
+        }
+    }
+}

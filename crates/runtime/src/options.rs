@@ -1,0 +1,203 @@
+//! The settings of a member.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use tenure_net::Url;
+use tenure_net::tls::{TlsProtocol, TlsSettings};
+use tenure_peer::MAX_FRAME_BYTES;
+use tenure_raft::NodeId;
+use tenure_replica::FeatureLevel;
+use tenure_replica::data_dir::names::{IDENTITY_FILE, MEMBER_DIR};
+use tenure_wal::MAX_BATCH_BYTES;
+
+use crate::error::OptionsError;
+use crate::initial_cluster::{self, InitialCluster};
+
+const MAX_COMMAND_BYTES: usize = 48 << 20;
+const _: () = assert!(MAX_COMMAND_BYTES < MAX_FRAME_BYTES && (MAX_COMMAND_BYTES as u64) < MAX_BATCH_BYTES);
+/// Member and cluster ids are derived as in etcd, so this is its default too.
+const DEFAULT_TOKEN: &str = "etcd-cluster";
+
+/// The settings of a member. Begin with [`Options::new`].
+#[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a setting")]
+pub struct Options {
+    /// The member's name, by which it finds itself in `initial_cluster`.
+    pub name: String,
+    /// Where it keeps its log and its snapshots. Created if it does not exist.
+    pub data_dir: PathBuf,
+    /// The members of the cluster as `name=URL,name=URL`, with the schemes `http`, `https`, `unix` or `unixs`. (The protocol is
+    /// not HTTP; the scheme only selects TLS.) None for this member alone. After the first start the log knows the members.
+    pub initial_cluster: Option<String>,
+    /// Distinguishes clusters that have the same addresses.
+    pub initial_cluster_token: Option<String>,
+    /// The member's own URLs; by default those in `initial_cluster`.
+    pub initial_advertise_peer_urls: Option<Vec<Url>>,
+    /// Where it listens for the other members; by default at its own URLs.
+    pub listen_peer_urls: Option<Vec<Url>>,
+    /// Addresses of the application, which are published in the member list.
+    pub client_urls: Vec<String>,
+    /// Whether the cluster exists, and has [added](crate::Member::add_member) this member. It then joins the members in
+    /// `initial_cluster` instead of bootstrapping a cluster with them.
+    pub joins_existing: bool,
+    /// Disaster recovery after a quorum is lost for good: this member becomes the only one, with all that its log contains.
+    /// It acts once, and again only after a start without it.
+    pub forces_new_cluster: bool,
+    /// Certificates for `https` and `unixs`. With a trusted CA, members authenticate each other (mTLS). Without TLS, anybody
+    /// who can reach the peer port can read and change the state.
+    pub tls: TlsSettings,
+    /// TLS versions and cipher suites.
+    pub tls_protocol: TlsProtocol,
+    /// Sets `SO_REUSEPORT`.
+    pub reuses_port: bool,
+    /// How often a leader sends heartbeats; 100 ms by default.
+    pub heartbeat_interval: Duration,
+    /// The longest that a follower waits for its leader; 1 s by default, and at least five heartbeat intervals. Requests time
+    /// out after twice this, plus `request_timeout`.
+    pub election_timeout: Duration,
+    /// See `election_timeout`; 5 s by default.
+    pub request_timeout: Duration,
+    /// Whether a follower gives up sooner on a leader whose heartbeats were regular and have stopped.
+    pub suspects_silent_leader: bool,
+    /// Whether a member that has just started waits only one or two heartbeat intervals for a leader.
+    pub campaigns_at_start: bool,
+    /// The largest encoded command, in bytes; 16 MiB by default, and at most 48 MiB.
+    pub max_command_bytes: usize,
+    /// How many learners may wait for a manual promotion.
+    pub max_learners: usize,
+    /// Commands that need space are refused while [`StateMachine::size_bytes`](crate::StateMachine::size_bytes) is above this.
+    pub quota_bytes: Option<u64>,
+    /// After how many entries a snapshot is taken, give or take an eighth; 10,000 by default.
+    pub snapshot_entries: u64,
+    /// How many entries before a snapshot are kept for followers that lag; 5,000 by default.
+    pub catch_up_entries: u64,
+    /// A limit on [`StateMachine::FEATURE_LEVEL`](crate::StateMachine::FEATURE_LEVEL), to keep a downgrade possible.
+    pub max_feature_level: FeatureLevel,
+    /// How many connections may be open from servers that are not known to be members.
+    pub max_unknown_peers: usize,
+    /// How many connections may be in their handshake.
+    pub max_handshakes: usize,
+}
+
+impl Options {
+    /// The defaults, for the member `name` of `initial_cluster`, which is like `a=http://10.0.0.1:7000,b=http://10.0.0.2:7000`.
+    pub fn new(name: &str, data_dir: impl Into<PathBuf>, initial_cluster: &str) -> Options {
+        Options {
+            name: name.to_owned(),
+            data_dir: data_dir.into(),
+            initial_cluster: Some(initial_cluster.to_owned()),
+            initial_cluster_token: None,
+            initial_advertise_peer_urls: None,
+            listen_peer_urls: None,
+            client_urls: Vec::new(),
+            joins_existing: false,
+            forces_new_cluster: false,
+            tls: TlsSettings::default(),
+            tls_protocol: TlsProtocol::default(),
+            reuses_port: false,
+            heartbeat_interval: Duration::from_millis(100),
+            election_timeout: Duration::from_secs(1),
+            request_timeout: Duration::from_secs(5),
+            suspects_silent_leader: true,
+            campaigns_at_start: true,
+            max_command_bytes: 16 << 20,
+            max_learners: 1,
+            quota_bytes: None,
+            snapshot_entries: 10_000,
+            catch_up_entries: 5_000,
+            max_feature_level: FeatureLevel::MAX,
+            max_unknown_peers: 32,
+            max_handshakes: 64,
+        }
+    }
+
+    /// Checks the settings without touching the disk or the network. [`Member::start`](crate::Member::start) does it too.
+    pub fn check(&self) -> Result<(), OptionsError> {
+        let require = |holds: bool, rule| if holds { Ok(()) } else { Err(OptionsError::Invalid(rule)) };
+        let hour = Duration::from_hours(1);
+        require(!self.name.is_empty(), "name must not be empty")?;
+        require(
+            self.heartbeat_interval >= Duration::from_millis(1),
+            "heartbeat_interval must be at least 1 ms",
+        )?;
+        require(
+            self.election_timeout / 5 >= self.heartbeat_interval,
+            "election_timeout must be at least 5 heartbeat intervals",
+        )?;
+        require(self.election_timeout.max(self.request_timeout) <= hour, "timeouts must be at most an hour")?;
+        require(self.max_command_bytes <= MAX_COMMAND_BYTES, "max_command_bytes must be at most 48 MiB")?;
+        require(
+            self.snapshot_entries > 0 && self.quota_bytes != Some(0),
+            "snapshot_entries and quota_bytes must not be 0",
+        )?;
+        require(
+            self.max_feature_level.0 > 0 && self.max_handshakes > 0,
+            "max_feature_level and max_handshakes must not be 0",
+        )?;
+        let has_plain_urls = !self.listen_urls()?.iter().any(Url::is_encrypted);
+        require(has_plain_urls || !self.tls.is_empty(), "a peer URL with TLS needs a certificate in tls")?;
+        let has_ca = self.tls.trusted_ca_file.is_some();
+        require(
+            has_ca || self.tls.is_empty() || !self.tls.requirements().contains(&true),
+            "rules for the certificates of peers need tls.trusted_ca_file",
+        )?;
+        if self.is_bootstrapped() { Ok(()) } else { self.founders().map(drop) }
+    }
+
+    /// Whether the member was started before. Then its data directory says which cluster it belongs to.
+    pub fn is_bootstrapped(&self) -> bool {
+        self.data_dir.join(MEMBER_DIR).join(IDENTITY_FILE).exists()
+    }
+
+    /// The id that this member gets as one of the first members of a cluster, whatever the others are.
+    pub fn founder_id(&self) -> Result<NodeId, OptionsError> {
+        Ok(initial_cluster::member_id(&self.advertised_urls()?, self.token()))
+    }
+
+    pub(crate) fn founders(&self) -> Result<InitialCluster, OptionsError> {
+        let own = self.initial_advertise_peer_urls.as_deref().unwrap_or_default();
+        InitialCluster::new(self.initial_cluster.as_deref(), &self.name, own, self.token())
+    }
+
+    pub(crate) fn advertised_urls(&self) -> Result<Vec<Url>, OptionsError> {
+        self.initial_advertise_peer_urls.clone().map_or_else(|| Ok(self.founders()?.own_urls().to_vec()), Ok)
+    }
+
+    pub(crate) fn listen_urls(&self) -> Result<Vec<Url>, OptionsError> {
+        let urls = self.listen_peer_urls.clone().map_or_else(|| self.advertised_urls(), Ok)?;
+        if urls.is_empty() { Err(OptionsError::Invalid("a member needs a peer URL")) } else { Ok(urls) }
+    }
+
+    pub(crate) fn token(&self) -> &str {
+        self.initial_cluster_token.as_deref().unwrap_or(DEFAULT_TOKEN)
+    }
+
+    /// The settings of the replica.
+    pub(crate) fn for_replica(&self, id: NodeId) -> tenure_replica::Options {
+        let mut options = tenure_replica::Options::default();
+        let election_us = self.election_timeout.as_micros() as u64;
+        options.raft.election_timeout_us = election_us / 4 * 3;
+        options.raft.election_spread_us = election_us / 4;
+        options.raft.heartbeat_interval_us = self.heartbeat_interval.as_micros() as u64;
+        options.raft.first_election_timeout_us =
+            self.campaigns_at_start.then_some(options.raft.heartbeat_interval_us);
+        options.raft.disk_stall_timeout_us = election_us * 2;
+        options.raft.max_command_bytes = self.max_command_bytes;
+        options.bootstrap_timeout_us = 5_000_000;
+        options.request_timeout_us = self.request_timeout.as_micros() as u64 + 2 * election_us;
+        options.feature_level = self.max_feature_level;
+        options.max_learners = self.max_learners;
+        options.checkpoint_entries = staggered(self.snapshot_entries, id);
+        options.quota_bytes = self.quota_bytes;
+        options.catch_up_entries = self.catch_up_entries;
+        options
+    }
+}
+
+/// A member's own interval between checkpoints, within an eighth of the given one. With equal intervals all members write theirs
+/// at the same moment, and no quorum is quick then: the p99 of 64 clients' puts was a tenth higher.
+fn staggered(entries: u64, id: NodeId) -> u64 {
+    let spread = entries / 8;
+    (entries - spread).saturating_add(id.as_u64() % (2 * spread + 1))
+}

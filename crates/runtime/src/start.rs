@@ -1,0 +1,231 @@
+//! Starts the threads and tasks of a member, and supervises them until all have ended.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tenure_net::Listener;
+use tenure_net::tls::Tls;
+use tenure_replica::{MemberInfo, Replica, Started, StateMachine};
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::{mpsc, watch};
+use tokio::task::{JoinError, JoinHandle, JoinSet};
+
+use crate::bootstrap::markers;
+use crate::bootstrap::open::{Opened, open};
+use crate::error::{StartError, StopError};
+use crate::event_loop::failure_detector::FailureDetector;
+use crate::event_loop::requests::Callers;
+use crate::event_loop::workers::{Ended, LOG_THREAD, Workers, panicked};
+use crate::event_loop::{self, Context};
+use crate::input::{Input, MAX_WAITING, Stop};
+use crate::member::{Member, Shared};
+use crate::metrics::Metrics;
+use crate::observer::Observer;
+use crate::options::Options;
+use crate::transport::acceptor::accept;
+use crate::transport::peers::Peers;
+use crate::view::{ClusterMember, Leadership};
+
+/// How long shutdown waits for a disk. Acknowledged data is already safe on it.
+const DISK_TIMEOUT: Duration = Duration::from_secs(5);
+const EVENT_LOOP_THREAD: &str = "event-loop";
+
+impl<M: StateMachine> Member<M> {
+    /// Starts a member: bootstraps or joins a cluster the first time, and recovers from its data directory afterwards. `machine` is
+    /// in its initial state, which must be the same on all members, or in the one that it has stored itself.
+    ///
+    /// It needs a tokio runtime with I/O and time, and blocks it while the disk is read. It does not wait for other members.
+    pub async fn start(options: Options, machine: M) -> Result<Member<M>, StartError> {
+        Recovered::open(options, machine).await?.start(())
+    }
+}
+
+/// A member that has read its data directory and bound its ports, and does not run yet: [`Member::start`] in two steps.
+pub struct Recovered<M: StateMachine> {
+    options: Options,
+    opened: Opened<M>,
+    listeners: Vec<Listener>,
+    tls: Option<Arc<Tls>>,
+}
+
+impl<M: StateMachine> Recovered<M> {
+    /// The first step.
+    pub async fn open(options: Options, machine: M) -> Result<Recovered<M>, StartError> {
+        options.check()?;
+        let urls = options.listen_urls()?;
+        let tls = Tls::for_urls(&options.tls, &options.tls_protocol, &urls)?;
+        let mut listeners = Vec::new();
+        for url in urls {
+            let bound = Listener::bind(&url, tls.as_ref(), options.reuses_port).await;
+            listeners.push(bound.map_err(|source| StartError::Listen { url: url.to_string(), source })?);
+        }
+        let opened = open(&options, machine, tls.as_ref()).await?;
+        Ok(Recovered { options, opened, listeners, tls })
+    }
+
+    /// The replica, with the state of its last snapshot.
+    pub fn replica(&self) -> &Replica<M> {
+        &self.opened.started.replica
+    }
+
+    /// The commands in the log after that snapshot.
+    pub fn unapplied_commands(&self) -> impl Iterator<Item = M::Command> {
+        self.opened.started.unapplied_commands()
+    }
+
+    /// The listeners for peers.
+    pub fn listeners(&self) -> &[Listener] {
+        &self.listeners
+    }
+
+    /// The second step.
+    pub fn start(self, observer: impl Observer<M>) -> Result<Member<M>, StartError> {
+        self.spawn(Box::new(observer))
+            .map_err(|source| StartError::Io { what: "cannot start a thread", source })
+    }
+
+    fn spawn(self, observer: Box<dyn Observer<M>>) -> io::Result<Member<M>> {
+        let Recovered { options, opened: Opened { started, verifier, pins, contacts }, listeners, tls } =
+            self;
+        let Started { mut replica, log, checkpoints, .. } = started;
+        let identity = *replica.identity();
+        let Options { name, client_urls, heartbeat_interval, election_timeout, .. } = options;
+        replica.publish(MemberInfo {
+            name,
+            client_urls,
+            directory_id: Some(identity.directory_id),
+            ..MemberInfo::default()
+        });
+        let metrics = Metrics::new(identity.member_id);
+        let (inputs, queue) = mpsc::channel(MAX_WAITING);
+        let (ends, ended) = mpsc::unbounded_channel();
+        // A thread of its own, whatever the number of cores: the application must never delay a heartbeat.
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(1)
+            .thread_name(EVENT_LOOP_THREAD)
+            .enable_all()
+            .build()?;
+        let (executor, runtime) = (runtime.handle().clone(), OwnRuntime(Some(runtime)));
+        let mut tasks = JoinSet::new();
+        for listener in listeners {
+            let limits = (options.max_handshakes, options.max_unknown_peers);
+            tasks.spawn_on(accept(listener, limits, verifier.clone(), inputs.clone()), &executor);
+        }
+        let (requests, callers) = Callers::start(&mut tasks);
+        let (publish_leadership, leadership) = watch::channel(Leadership::default());
+        let (publish_members, members) = watch::channel(ClusterMember::all(replica.applied_configuration()));
+        let detector =
+            FailureDetector::new(heartbeat_interval.as_millis() as u64, election_timeout.as_millis() as u64);
+        let context = Context {
+            workers: Workers::start(log, checkpoints, pins, &inputs, ends, metrics.clone())?,
+            peers: Peers::new(verifier.clone(), inputs.clone(), tls, metrics.peers.clone()),
+            inputs: queue,
+            own_inputs: inputs.clone(),
+            callers,
+            verifier,
+            contacts,
+            leadership: publish_leadership,
+            members: publish_members,
+            metrics: metrics.clone(),
+            observer,
+            failure_detector: options.suspects_silent_leader.then_some(detector),
+        };
+        let event_loop = executor.spawn(event_loop::run(replica, context));
+        let (report, end) = watch::channel(None);
+        let supervisor = Supervisor { event_loop, _runtime: runtime, inputs: inputs.clone(), ended, tasks };
+        tokio::spawn(supervisor.run(report, options.data_dir));
+        let shared =
+            Shared { identity, election_timeout, requests, inputs, leadership, members, metrics, end };
+        Ok(Member { shared: Arc::new(shared) })
+    }
+}
+
+/// A runtime that may be dropped by a task of another one.
+struct OwnRuntime(Option<Runtime>);
+
+impl Drop for OwnRuntime {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+/// What has to be awaited when a member stops.
+struct Supervisor {
+    event_loop: JoinHandle<Result<(), Stop>>,
+    _runtime: OwnRuntime,
+    inputs: mpsc::Sender<Input>,
+    /// How the threads ended.
+    ended: mpsc::UnboundedReceiver<Ended>,
+    tasks: JoinSet<()>,
+}
+
+impl Supervisor {
+    async fn run(mut self, report: watch::Sender<Option<Result<(), StopError>>>, data_dir: PathBuf) {
+        let mut ended = BTreeSet::new();
+        let end = tokio::select! {
+            result = &mut self.event_loop => joined(result),
+            Some(Ended { name, result }) = self.ended.recv() => {
+                ended.insert(name);
+                match result {
+                    // The event loop is gone, and knows why.
+                    Ok(()) => joined((&mut self.event_loop).await),
+                    Err(why) => Err(Stop::Failed(why)),
+                }
+            }
+            () = report.closed() => {
+                let _ = self.inputs.send(Input::Stop).await;
+                joined((&mut self.event_loop).await)
+            }
+        };
+        self.event_loop.abort();
+        self.tasks.shutdown().await;
+        let end = end.and(self.join_threads(ended).await.map_err(Stop::Failed));
+        report.send_replace(Some(end.map_err(|stop| match stop {
+            Stop::Removed => StopError::Removed { data_dir },
+            Stop::Disowned(why) => {
+                markers::mark_disowned(&data_dir, &why);
+                StopError::Failed(why)
+            }
+            Stop::Failed(why) => StopError::Failed(why),
+        })));
+    }
+
+    /// Waits until the threads have ended; returns the first error.
+    async fn join_threads(&mut self, mut ended: BTreeSet<&'static str>) -> Result<(), String> {
+        let mut first = Ok(());
+        let all = async {
+            while let Some(Ended { name, result }) = self.ended.recv().await {
+                tracing::debug!(name, "thread ended");
+                ended.insert(name);
+                if first.is_ok() {
+                    first = result;
+                }
+            }
+        };
+        if tokio::time::timeout(DISK_TIMEOUT, all).await.is_err() {
+            if !ended.contains(LOG_THREAD) {
+                return first
+                    .and(Err("the disk does not respond: stopped without closing the log".to_owned()));
+            }
+            // A checkpoint is written completely or does not count, and the log still has its entries.
+            tracing::info!("stopping without waiting for background work");
+        }
+        first
+    }
+}
+
+/// How the event loop ended.
+fn joined(result: Result<Result<(), Stop>, JoinError>) -> Result<(), Stop> {
+    result.unwrap_or_else(|error| {
+        Err(Stop::Failed(
+            error
+                .try_into_panic()
+                .map_or_else(|error| error.to_string(), |panic| panicked(EVENT_LOOP_THREAD, &*panic)),
+        ))
+    })
+}

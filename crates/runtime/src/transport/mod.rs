@@ -1,0 +1,19 @@
+//! The connections between members: one TCP connection per direction, peer and lane.
+//!
+//! A sender task for each connection takes the messages that gathered in its queue, encodes them into one
+//! buffer and writes it; a receiver task for each accepted connection turns each read into one input for
+//! the core. The core never waits for either: a full queue returns messages. A broken connection is
+//! reported, since that is the first sign of a dead leader.
+//!
+//! The handshake identifies the sender before anything else is read; see [`verifier`].
+
+pub(crate) mod acceptor;
+pub(crate) mod connection;
+mod handshake;
+pub(crate) mod identities;
+pub(crate) mod member_list;
+pub(crate) mod peers;
+mod queue;
+mod sender;
+mod slots;
+pub(crate) mod verifier;
