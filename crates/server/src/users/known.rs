@@ -2,7 +2,7 @@
 //!
 //! A member that starts has the users of its last checkpoint, or none if it joins; the entries that changed them may be in its log, where
 //! it cannot execute them yet, or elsewhere. So it judges nobody before it has caught up once. A member that is alone cannot catch up.
-//! It can still tell its status if its log contains no change of users.
+//! It can still tell its status and its members if its log contains no change of users.
 
 use std::time::Duration;
 
@@ -19,6 +19,9 @@ const PATIENCE: Duration = Duration::from_secs(7);
 /// The methods that an operator may try on a member without a quorum.
 const LOCAL_READS: [&str; 7] = ["Range", "RangeStream", "Watch", "Snapshot", "Hash", "HashKV", "Status"];
 
+/// The methods that are served by the users of the member's own log. They show no keys, and end at once.
+const STATUS_READS: [&str; 2] = ["Status", "MemberList"];
+
 /// Whether a member can judge its callers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum UsersKnown {
@@ -26,6 +29,8 @@ pub(crate) enum UsersKnown {
     NotYet,
     /// It has no leader, and calls are refused.
     NotWhileAlone,
+    /// It has no leader, and knows all users that its own log has. The cluster may have enabled authentication since.
+    OfOwnLog,
     Yes,
 }
 
@@ -51,7 +56,7 @@ pub(crate) async fn learn(
                 known.send_replace(UsersKnown::NotYet);
                 leadership.wait_for(|now| now.leader_id.is_none()).await?;
             } else if has_all {
-                return Ok(());
+                known.send_replace(UsersKnown::OfOwnLog);
             } else {
                 known.send_replace(UsersKnown::NotWhileAlone);
             }
@@ -73,9 +78,14 @@ pub(super) async fn wait(handle: &Handle, method: &str) -> Result<(), ApiError> 
         return Ok(());
     }
     let mut known = handle.shared.users_known.clone();
-    let waited = timeout(PATIENCE, known.wait_for(|known| *known != UsersKnown::NotYet)).await;
-    match waited.map(|known| known.map(|known| *known)) {
+    let is_decided = |known: &UsersKnown| match known {
+        UsersKnown::NotYet => false,
+        UsersKnown::OfOwnLog => STATUS_READS.contains(&method) || LOCAL_READS.contains(&method),
+        UsersKnown::NotWhileAlone | UsersKnown::Yes => true,
+    };
+    match timeout(PATIENCE, known.wait_for(is_decided)).await.map(|known| known.map(|known| *known)) {
         Ok(Ok(UsersKnown::Yes)) => Ok(()),
+        Ok(Ok(UsersKnown::OfOwnLog)) if STATUS_READS.contains(&method) => Ok(()),
         Ok(Err(_)) => Err(ApiError::Stopped),
         // Clients retry a write only after etcd's own error.
         Ok(Ok(_)) | Err(_) if !LOCAL_READS.contains(&method) => Err(ApiError::NoLeader),

@@ -47,3 +47,22 @@ async fn it_refuses_reads_backups_and_watches_until_it_has_caught_up() {
     assert!(local_reads(&cluster.members[0]).await.iter().all(Option::is_none));
     assert_eq!(client.kv.clone().range(get("k", "", true)).await.expect("a read").into_inner().count, 1);
 }
+
+/// Its checkpoint covers its whole log, so nothing tells it that the others have enabled authentication.
+#[tokio::test]
+#[ignore = "slow"]
+async fn it_serves_no_keys_by_the_users_of_its_own_log() {
+    let mut cluster =
+        Cluster::with_flags(3, &["--snapshot-count", "1", crate::cluster::DEFAULT_TIMEOUT]).await;
+    cluster.members[0].client().put("k", "v").await.expect("a put");
+    let member = &cluster.members[0];
+    let index = async |stage: &str| member.metric("tenure_log_index", &format!("stage=\"{stage}\"")).await;
+    eventually("a checkpoint", async || {
+        (index("checkpointed").await == index("appended").await).then_some(())
+    })
+    .await;
+    cluster.members.iter_mut().for_each(Member::kill);
+    cluster.launch(0);
+    eventually("it tells its status", async || cluster.members[0].client().status().await.ok()).await;
+    assert!(local_reads(&cluster.members[0]).await.iter().all(Option::is_some));
+}
