@@ -121,9 +121,7 @@ fn parse_handshake(handshake: pb::Handshake) -> Result<Handshake, DecodeError> {
         known_directory_id: handshake.known_directory_id,
         initial_state: handshake.initial_state,
         state_machine: handshake.state_machine,
-        published_directories: (handshake.published_directories.iter())
-            .filter_map(|it| Some((NodeId::new(it.member_id)?, it.directory_id)))
-            .collect(),
+        history_id: handshake.history_id,
     })
 }
 

@@ -55,9 +55,7 @@ pub fn encode_handshake(handshake: &Handshake, out: &mut BytesMut) {
         known_directory_id: handshake.known_directory_id,
         initial_state: handshake.initial_state,
         state_machine: handshake.state_machine.clone(),
-        published_directories: (handshake.published_directories.iter())
-            .map(|(id, &directory_id)| pb::PublishedDirectory { member_id: id.as_u64(), directory_id })
-            .collect(),
+        history_id: handshake.history_id,
     };
     let result = put_frame(pb::frame::Body::Handshake(handshake), MAX_HANDSHAKE_BYTES, out);
     assert!(result.is_ok(), "the addresses were cut to fit");

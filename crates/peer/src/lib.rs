@@ -90,6 +90,8 @@ pub struct Members {
     pub cluster_id: u64,
     /// Its members.
     pub members: Vec<MemberAddress>,
+    /// As in the [`Handshake`]; the server that joins takes it over.
+    pub initial_state: u64,
 }
 
 /// The addresses of a member.
@@ -128,8 +130,8 @@ pub struct Handshake {
     pub initial_state: Option<u64>,
     /// [`StateMachine::name`](tenure_replica::StateMachine::name).
     pub state_machine: String,
-    /// The data directories that members have published in the sender's log.
-    pub published_directories: std::collections::BTreeMap<NodeId, u64>,
+    /// See [`Replica::history_id`](tenure_replica::Replica::history_id).
+    pub history_id: Option<u64>,
 }
 
 /// The purpose of a connection, so that large messages cannot delay the others.

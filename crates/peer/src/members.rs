@@ -14,16 +14,20 @@ pub(crate) fn members(members: &Members) -> pb::Members {
         name: member.name.clone(),
         peer_urls: member.peer_urls.clone(),
     };
-    pb::Members { cluster_id: members.cluster_id, members: members.members.iter().map(address).collect() }
+    pb::Members {
+        cluster_id: members.cluster_id,
+        initial_state: members.initial_state,
+        members: members.members.iter().map(address).collect(),
+    }
 }
 
 pub(crate) fn parse_members(members: pb::Members) -> Result<Members, DecodeError> {
-    let pb::Members { cluster_id, members } = members;
+    let pb::Members { cluster_id, members, initial_state } = members;
     let address = |member: pb::MemberAddress| {
         Ok(MemberAddress { id: node_id(member.id)?, name: member.name, peer_urls: member.peer_urls })
     };
     let members = members.into_iter().map(address).collect::<Result<_, DecodeError>>()?;
-    Ok(Members { cluster_id, members })
+    Ok(Members { cluster_id, members, initial_state })
 }
 
 pub(crate) fn change_members(asked: &ChangeMembers) -> pb::ChangeMembers {

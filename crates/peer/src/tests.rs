@@ -250,7 +250,11 @@ fn any_members() -> impl Strategy<Value = Members> {
         name,
         peer_urls,
     });
-    (any::<u64>(), vec(member, 0..5)).prop_map(|(cluster_id, members)| Members { cluster_id, members })
+    (any::<u64>(), vec(member, 0..5)).prop_map(|(cluster_id, members)| Members {
+        cluster_id,
+        members,
+        initial_state: !cluster_id,
+    })
 }
 
 fn any_standing() -> impl Strategy<Value = Incarnation> {
@@ -265,7 +269,7 @@ fn any_handshake() -> impl Strategy<Value = Handshake> {
         |((protocol_version, cluster_id, directory_id), from, to, lane, peer_urls, incarnation)| Handshake {
             known_directory_id: directory_id.checked_mul(2),
             initial_state: cluster_id.checked_mul(2),
-            published_directories: [(from, cluster_id)].into(),
+            history_id: cluster_id.checked_mul(3),
             state_machine: "tenure-kv".into(),
             protocol_version,
             cluster_id,
@@ -455,7 +459,7 @@ fn addresses_that_are_too_long_are_left_out() {
         incarnation,
         known_directory_id: None,
         initial_state: None,
-        published_directories: [].into(),
+        history_id: None,
         state_machine: "tenure-kv".into(),
     };
     let mut out = BytesMut::new();

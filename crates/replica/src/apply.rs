@@ -133,7 +133,10 @@ impl<M: StateMachine> State<M> {
         let is_new = !self.has_stored(context.index);
         let event = match body {
             Some(Body::Machine(command)) => return is_new.then(|| self.machine.apply(context, &command)),
-            Some(Body::Cluster(ClusterCommand::RaiseLevel(level))) => {
+            Some(Body::Cluster(ClusterCommand::RaiseLevel { level, history_id })) => {
+                if self.cluster.level == 0 {
+                    self.cluster.history_id = history_id;
+                }
                 self.cluster.level = self.cluster.level.max(level);
                 ClusterEvent::NoOp
             }

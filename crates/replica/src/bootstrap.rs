@@ -4,7 +4,7 @@
 //! directory ([`peers`](crate::data_dir::peer_identities)). So a new member takes no part in Raft until every other founder has accepted it,
 //! or has been silent for some seconds, and any member stops when a peer knows it with another directory.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use tenure_raft::{Index, NodeId, Restored, Time};
 
@@ -17,7 +17,7 @@ pub struct Introduction {
     pub directory_id: u64,
     /// The directory that it knows the other side with, if any.
     pub known_directory_id: Option<u64>,
-    /// For a founder, the hash of the state that it was restored with, or [`EMPTY_STATE`]. None for a member that joined.
+    /// The hash of the state that its cluster was restored with, or [`EMPTY_STATE`]. None if it is not known.
     pub initial_state: Option<u64>,
 }
 
@@ -56,14 +56,6 @@ impl Introduction {
             (false, false) => Some(Recognition::Accepted),
         }
     }
-}
-
-/// A member that two logs have with different data directories. Within one history a member publishes one directory, so these
-/// logs are of two clusters that have begun with the same founders: equal indexes and terms say nothing about their entries.
-pub fn diverging_member(own: &BTreeMap<NodeId, u64>, peers: &BTreeMap<NodeId, u64>) -> Option<NodeId> {
-    own.iter()
-        .find(|&(id, directory)| peers.get(id).is_some_and(|other| other != directory))
-        .map(|(&id, _)| id)
 }
 
 /// The index of a new member's initial state, if it has neither voted nor received anything: 0, or 1 if it was restored.

@@ -46,7 +46,7 @@ pub mod frame {
         StateHash(super::StateHash),
     }
 }
-#[derive(Clone, PartialEq, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Handshake {
     #[prost(uint32, tag = "1")]
     pub protocol_version: u32,
@@ -70,22 +70,15 @@ pub struct Handshake {
     /// The data directory that the sender knows the receiver with.
     #[prost(fixed64, optional, tag = "9")]
     pub known_directory_id: ::core::option::Option<u64>,
-    /// For a founder, the hash of the state that it was restored with, or 0.
+    /// The hash of the state that its cluster was restored with, or 0.
     #[prost(fixed64, optional, tag = "10")]
     pub initial_state: ::core::option::Option<u64>,
-    /// The data directories that members have published in the sender's log.
-    #[prost(message, repeated, tag = "11")]
-    pub published_directories: ::prost::alloc::vec::Vec<PublishedDirectory>,
+    /// The id of the history that its log belongs to, if it knows it.
+    #[prost(fixed64, optional, tag = "11")]
+    pub history_id: ::core::option::Option<u64>,
     /// The name of its state machine.
     #[prost(string, tag = "12")]
     pub state_machine: ::prost::alloc::string::String,
-}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct PublishedDirectory {
-    #[prost(fixed64, tag = "1")]
-    pub member_id: u64,
-    #[prost(fixed64, tag = "2")]
-    pub directory_id: u64,
 }
 /// What a member says of the start that it is in.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -207,6 +200,9 @@ pub struct Members {
     pub cluster_id: u64,
     #[prost(message, repeated, tag = "2")]
     pub members: ::prost::alloc::vec::Vec<MemberAddress>,
+    /// As in the handshake.
+    #[prost(fixed64, tag = "3")]
+    pub initial_state: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MemberAddress {

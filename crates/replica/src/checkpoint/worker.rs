@@ -128,6 +128,12 @@ impl<D: Disk> CheckpointWorker<D> {
         Ok((worker, newest))
     }
 
+    /// Whether a directory that is not open has a checkpoint.
+    pub fn has_checkpoint(disk: &D) -> Result<bool, CheckpointFault> {
+        let names = disk.list().map_err(fault("list", disk.path_of("")))?;
+        Ok(names.iter().any(|name| id_of(name, MANIFEST_SUFFIX).is_some()))
+    }
+
     /// Removes what an interrupted job left behind, in a directory that is not open.
     pub fn clear_leftovers(disk: &D) -> Result<(), CheckpointFault> {
         remove_if_there(disk, INCOMING_FILE).map_err(fault("remove", disk.path_of(INCOMING_FILE)))?;

@@ -2,6 +2,7 @@
 
 pub(crate) mod bootstrap_record;
 pub mod first_configuration;
+pub mod history;
 pub mod identity;
 pub mod names;
 pub mod peer_identities;

@@ -22,7 +22,9 @@ pub const BOOTSTRAP_RECORD_FILE: &str = "beginning";
 pub const PEERS_FILE: &str = "peers";
 /// The latest start had the flag `--force-new-cluster`. It contains no data.
 pub const FORCED_FILE: &str = "forced";
-/// The hash of the state that this member was restored with, if it was.
+/// The id of the history that the log belongs to, once it is known.
+pub const HISTORY_FILE: &str = "history";
+/// The hash of the state that the cluster was restored with, if it was.
 pub const RESTORED_FILE: &str = "restored";
 /// A peer knows this member with another data directory, so it must not start. It contains the message.
 pub const DISOWNED_FILE: &str = "disowned";

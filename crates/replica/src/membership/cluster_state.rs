@@ -1,8 +1,8 @@
 //! The replicated state that belongs to the cluster, whatever its state machine, and the commands that change it.
 //!
 //! ```text
-//! state    = level:1 disagrees:1 removed diverged     ids = count:2 id:8…     numbers are little endian
-//! command  = 1 level:1 | 2 id:8 | 3                   raise the level; a member has diverged; no quorum agrees
+//! state    = level:1 disagrees:1 history:8 removed diverged     ids = count:2 id:8…     numbers are little endian
+//! command  = 1 level:1 history:8 | 2 id:8 | 3                   raise the level; a member has diverged; no quorum agrees
 //! ```
 
 use std::sync::Arc;
@@ -19,6 +19,8 @@ const MAX_IDS: usize = 1024;
 pub(crate) struct ClusterState {
     /// The feature level that the log may use; 0 until the first leader has set it. It never decreases.
     pub(crate) level: u8,
+    /// Tells apart clusters that began with the same founders; 0 until the first leader has set it.
+    pub(crate) history_id: u64,
     /// The members' states differ, and none is known to be right.
     pub(crate) disagrees: bool,
     /// The most recently removed members, in that order.
@@ -30,7 +32,11 @@ pub(crate) struct ClusterState {
 /// A command that a leader proposes by itself.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ClusterCommand {
-    RaiseLevel(u8),
+    /// The first of these also gives the history its id.
+    RaiseLevel {
+        level: u8,
+        history_id: u64,
+    },
     Diverged(NodeId),
     Disagreement,
 }
@@ -59,6 +65,7 @@ impl ClusterState {
 
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         out.extend([self.level, self.disagrees.into()]);
+        out.put_u64_le(self.history_id);
         for ids in [&self.removed[..], &self.diverged] {
             out.put_u16_le(ids.len() as u16);
             for id in ids {
@@ -69,11 +76,12 @@ impl ClusterState {
 
     pub(crate) fn decode(input: &mut &[u8]) -> Option<ClusterState> {
         let (level, disagrees) = (input.try_get_u8().ok()?, input.try_get_u8().ok()? != 0);
+        let history_id = input.try_get_u64_le().ok()?;
         let mut ids = || -> Option<Vec<NodeId>> {
             let count = input.try_get_u16_le().ok().filter(|&count| usize::from(count) <= MAX_IDS)?;
             (0..count).map(|_| NodeId::new(input.try_get_u64_le().ok()?)).collect()
         };
-        Some(ClusterState { level, disagrees, removed: Arc::new(ids()?), diverged: ids()? })
+        Some(ClusterState { level, history_id, disagrees, removed: Arc::new(ids()?), diverged: ids()? })
     }
 }
 
@@ -90,7 +98,10 @@ fn remember(ids: &mut Vec<NodeId>, id: NodeId) {
 impl ClusterCommand {
     pub(crate) fn encode(self, out: &mut Vec<u8>) {
         match self {
-            ClusterCommand::RaiseLevel(level) => out.extend([1, level]),
+            ClusterCommand::RaiseLevel { level, history_id } => {
+                out.extend([1, level]);
+                out.put_u64_le(history_id);
+            }
             ClusterCommand::Diverged(id) => {
                 out.push(2);
                 out.put_u64_le(id.as_u64());
@@ -101,7 +112,10 @@ impl ClusterCommand {
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<ClusterCommand> {
         match bytes {
-            &[1, level] => Some(ClusterCommand::RaiseLevel(level)),
+            [1, level, id @ ..] => Some(ClusterCommand::RaiseLevel {
+                level: *level,
+                history_id: u64::from_le_bytes(id.try_into().ok()?),
+            }),
             [2, id @ ..] => {
                 NodeId::new(u64::from_le_bytes(id.try_into().ok()?)).map(ClusterCommand::Diverged)
             }
@@ -132,7 +146,7 @@ mod tests {
 
     #[test]
     fn the_state_and_the_commands_are_decoded_whole_or_not_at_all() {
-        let mut state = ClusterState { level: 3, disagrees: true, ..ClusterState::default() };
+        let mut state = ClusterState { level: 3, history_id: 5, disagrees: true, ..ClusterState::default() };
         state.remove(id(7));
         state.remove(id(6));
         state.mark_diverged(id(2));
@@ -140,9 +154,11 @@ mod tests {
         state.encode(&mut bytes);
         assert_eq!(ClusterState::decode(&mut &bytes[..]), Some(state));
         assert!((0..bytes.len()).all(|length| ClusterState::decode(&mut &bytes[..length]).is_none()));
-        for command in
-            [ClusterCommand::RaiseLevel(9), ClusterCommand::Diverged(id(5)), ClusterCommand::Disagreement]
-        {
+        for command in [
+            ClusterCommand::RaiseLevel { level: 9, history_id: 8 },
+            ClusterCommand::Diverged(id(5)),
+            ClusterCommand::Disagreement,
+        ] {
             bytes.clear();
             command.encode(&mut bytes);
             assert_eq!(ClusterCommand::decode(&bytes), Some(command));

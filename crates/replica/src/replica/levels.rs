@@ -37,7 +37,12 @@ impl<M: StateMachine> Replica<M> {
         if level.0 <= self.slot.cluster().level {
             return false;
         }
-        let Some(entry) = self.propose_for_cluster(ClusterCommand::RaiseLevel(level.0)) else { return false };
+        // A data directory has one log, so its random id names one history.
+        let history_id = self.identity.directory_id.max(1);
+        let Some(entry) = self.propose_for_cluster(ClusterCommand::RaiseLevel { level: level.0, history_id })
+        else {
+            return false;
+        };
         self.raised_at = entry.index;
         true
     }

@@ -32,6 +32,7 @@ const RETRY: Duration = Duration::from_millis(200);
 pub(crate) struct Assignment {
     pub(crate) cluster_id: u64,
     pub(crate) member_id: NodeId,
+    pub(crate) initial_state: u64,
     pub(crate) members: BTreeMap<NodeId, MemberInfo>,
 }
 
@@ -106,7 +107,7 @@ fn assignment_in(answer: Members, own: &[Url], advertised: &[Url]) -> Result<Ass
         (id, MemberInfo { name, peer_urls, ..MemberInfo::default() })
     };
     let members = answer.members.into_iter().map(member).collect();
-    Ok(Assignment { cluster_id: answer.cluster_id, member_id, members })
+    Ok(Assignment { cluster_id: answer.cluster_id, initial_state: answer.initial_state, member_id, members })
 }
 
 fn sorted(urls: impl Iterator<Item = String>) -> Vec<String> {

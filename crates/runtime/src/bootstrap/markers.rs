@@ -41,13 +41,13 @@ pub(crate) fn refuse_disowned(data_dir: &Path) -> Result<(), StartError> {
     }
 }
 
-/// Records the state that a founder is restored with. To be called before the directory has an identity.
+/// Records the state that the cluster is restored with. To be called before the directory has an identity.
 pub(crate) fn mark_restored(disk: &RealDisk, hash: u64) -> Result<(), StartError> {
     let content = RESTORED.encode(&hash.to_le_bytes());
     replace_file(disk, RESTORED_FILE, &content).map_err(failed("write", disk.path_of(RESTORED_FILE)))
 }
 
-/// The hash of the state that a founder began with.
+/// The hash of the state that the cluster began with.
 pub(crate) fn initial_state(disk: &RealDisk) -> Result<u64, StartError> {
     let load = || -> io::Result<u64> {
         let Some(body) = RESTORED.load(disk, RESTORED_FILE)? else { return Ok(EMPTY_STATE) };

@@ -10,12 +10,13 @@ use tenure_net::Url;
 use tenure_net::tls::Tls;
 use tenure_raft::{Configuration, Index, NodeId, Time};
 use tenure_replica::bootstrap::EMPTY_STATE;
-use tenure_replica::data_dir::first_configuration;
 use tenure_replica::data_dir::identity::{self, Identity};
 use tenure_replica::data_dir::names::{
-    BOOTSTRAP_RECORD_FILE, CHECKPOINT_DIR, FIRST_CONFIGURATION_FILE, LOG_DIR, MEMBER_DIR, PEERS_FILE,
+    BOOTSTRAP_RECORD_FILE, CHECKPOINT_DIR, FIRST_CONFIGURATION_FILE, HISTORY_FILE, LOG_DIR, MEMBER_DIR,
+    PEERS_FILE,
 };
 use tenure_replica::data_dir::peer_identities::{Incarnation, PeerIdentities};
+use tenure_replica::data_dir::{first_configuration, history};
 use tenure_replica::{
     BootstrapRecord, CheckpointWorker, MemberInfo, RecoveryError, Start, Started, State, StateMachine,
     begin_with, prepare_log, recover,
@@ -129,8 +130,14 @@ pub(crate) async fn open<M: StateMachine>(
     };
     keep_room(&member_disk).map_err(file("keep room in", folder.clone()))?;
     let pins = PeerIdentities::load(&member_disk).map_err(file("read", folder.join(PEERS_FILE)))?;
-    let is_founder = !first_configuration.is_empty();
-    let initial_state = is_founder.then(|| markers::initial_state(&member_disk)).transpose()?;
+    let history_id = history::load(&member_disk).map_err(file("read", folder.join(HISTORY_FILE)))?;
+    let initial_state = markers::initial_state(&member_disk)?;
+    let is_restored = !first_configuration.is_empty() && initial_state != EMPTY_STATE;
+    if is_restored
+        && !CheckpointWorker::has_checkpoint(&directories.checkpoint_disk()?).map_err(RecoveryError::from)?
+    {
+        return Err(StartError::RestoreIncomplete { data_dir: options.data_dir.clone() });
+    }
     let start = Start {
         identity,
         first_configuration,
@@ -147,12 +154,7 @@ pub(crate) async fn open<M: StateMachine>(
         Ok(recover(&start, &mut state, directories.log_disk()?, directories.checkpoint_disk()?)?)
     })?;
     let started = recovery.start(start, state, Time(0));
-    if initial_state.is_some_and(|state| state != EMPTY_STATE)
-        && started.replica.node().log().last_applied() == Index(0)
-    {
-        return Err(StartError::RestoreIncomplete { data_dir: options.data_dir.clone() });
-    }
-    let member_list = MemberList::of(&started.replica, &contacts);
+    let member_list = MemberList { history_id, ..MemberList::of(&started.replica, &contacts) };
     let incarnation = Incarnation {
         boot: identity.boot,
         start_id: random("cannot draw a number for this start")?,
@@ -196,6 +198,7 @@ fn claim(
         }
         // It learns the members from the log.
         Origin::Joins(place) => {
+            markers::mark_restored(disk, place.initial_state)?;
             (place.cluster_id, place.member_id, place.members.clone(), Configuration::default())
         }
     };

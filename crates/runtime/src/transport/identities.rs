@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use tenure_disk::{Disk, RealDisk, lacks_room};
 use tenure_raft::{EntryId, NodeId};
+use tenure_replica::data_dir::history;
 use tenure_replica::data_dir::identity::{self, Identity};
 use tenure_replica::data_dir::peer_identities::{Incarnation, NotTheSame, PeerIdentities};
 use tokio::sync::oneshot;
@@ -64,6 +65,7 @@ enum Job {
     Forget {
         members: BTreeSet<NodeId>,
     },
+    History(u64),
     Look,
 }
 
@@ -143,6 +145,12 @@ impl Identities {
         }
     }
 
+    /// Requests that the id of the history is stored, soon.
+    pub(crate) fn keep_history(&self, history_id: u64) {
+        // If the thread has ended, the member is about to stop.
+        let _ = self.jobs.send(Job::History(history_id));
+    }
+
     /// Requests an immediate check that the directory is still ours.
     pub(crate) fn look(&self) {
         // If the thread has ended, the member is about to stop.
@@ -198,6 +206,8 @@ impl IdentityWriter {
                     }
                     written(self.pins.save(&self.disk))?;
                 }
+                Job::History(id) if history::load(&self.disk).is_ok_and(|stored| stored == Some(id)) => {}
+                Job::History(id) => written(history::keep(&self.disk, id))?,
                 Job::Look => self.check_directory()?,
                 Job::Forget { members } => {
                     written(self.pins.forget(&self.disk, |member| members.contains(&member)))?;

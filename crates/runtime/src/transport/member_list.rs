@@ -16,6 +16,8 @@ pub(crate) struct MemberList {
     pub(crate) certain: BTreeSet<NodeId>,
     /// The members that were removed by a configuration that is applied here.
     pub(crate) removed: BTreeSet<NodeId>,
+    /// See [`Replica::history_id`].
+    pub(crate) history_id: Option<u64>,
 }
 
 impl MemberList {
@@ -33,12 +35,12 @@ impl MemberList {
         }
         let certain = replica.applied_configuration().members().collect();
         let removed = replica.removed_members().iter().copied().collect();
-        MemberList { members, certain, removed }
+        MemberList { members, certain, removed, history_id: replica.history_id() }
     }
 
     /// The answer to a server that is about to join. The server writes down which member it is, so a member whose addition
     /// may still be lost with its leader is left out.
-    pub(crate) fn answer(&self, cluster_id: u64) -> Members {
+    pub(crate) fn answer(&self, cluster_id: u64, initial_state: u64) -> Members {
         let address = |(&id, member): (&NodeId, &MemberInfo)| MemberAddress {
             id,
             name: member.name.clone(),
@@ -46,6 +48,7 @@ impl MemberList {
         };
         Members {
             cluster_id,
+            initial_state,
             members: self.members.iter().filter(|(id, _)| self.certain.contains(id)).map(address).collect(),
         }
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tenure_peer::{Handshake, HandshakeRefusal, HandshakeReply, Lane, Members, PROTOCOL_VERSION};
 use tenure_raft::{EntryId, NodeId};
-use tenure_replica::bootstrap::{Introduction, Recognition, diverging_member};
+use tenure_replica::bootstrap::{Introduction, Recognition};
 use tenure_replica::data_dir::peer_identities::{Incarnation, NotTheSame};
 use tenure_replica::{Acknowledged, Identity, PeerMessage};
 use tokio::sync::watch;
@@ -29,7 +29,7 @@ pub(crate) struct PeerVerifier {
     /// What we send about this start.
     incarnation: Incarnation,
     /// See [`Introduction::initial_state`].
-    initial_state: Option<u64>,
+    initial_state: u64,
     state_machine: String,
     /// The address of this member that peers are told, as long as the cluster's member list has none.
     own_peer_urls: Vec<String>,
@@ -50,7 +50,7 @@ impl PeerVerifier {
     pub(crate) fn new(
         identity: Identity,
         incarnation: Incarnation,
-        initial_state: Option<u64>,
+        initial_state: u64,
         state_machine: String,
         own_peer_urls: Vec<String>,
         member_list: MemberList,
@@ -74,14 +74,20 @@ impl PeerVerifier {
     }
 
     /// Sets the current members.
-    pub(crate) fn update(&self, member_list: MemberList) {
+    pub(crate) fn update(&self, mut member_list: MemberList) {
         self.removed.send_if_modified(|removed| {
             let is_news = *removed != member_list.removed;
             removed.clone_from(&member_list.removed);
             is_news
         });
         self.pins.forget(&member_list.removed);
-        self.known().member_list = member_list;
+        let mut known = self.known();
+        // After a restart the file knows it before the log is applied again.
+        member_list.history_id = member_list.history_id.or(known.member_list.history_id);
+        if let Some(history_id) = member_list.history_id {
+            self.pins.keep_history(history_id);
+        }
+        known.member_list = member_list;
     }
 
     /// Records up to which index others have acknowledged the log. Does not block.
@@ -128,7 +134,7 @@ impl PeerVerifier {
 
     /// The answer to a server that is about to join.
     pub(crate) fn members(&self) -> Members {
-        self.known().member_list.answer(self.identity.cluster_id)
+        self.known().member_list.answer(self.identity.cluster_id, self.initial_state)
     }
 
     /// Our first message to a peer.
@@ -143,19 +149,10 @@ impl PeerVerifier {
             peer_urls: self.peer_urls(),
             incarnation: self.incarnation,
             known_directory_id: self.directory_of(to),
-            initial_state: self.initial_state,
+            initial_state: Some(self.initial_state),
             state_machine: self.state_machine.clone(),
-            published_directories: self.published_directories(),
+            history_id: self.known().member_list.history_id,
         }
-    }
-
-    fn published_directories(&self) -> BTreeMap<NodeId, u64> {
-        self.known()
-            .member_list
-            .members
-            .iter()
-            .filter_map(|(&id, member)| Some((id, member.directory_id?)))
-            .collect()
     }
 
     /// The data directory that a peer is known with: the pinned one, or the one that it has published.
@@ -194,21 +191,25 @@ impl PeerVerifier {
         let own = Introduction {
             directory_id: self.identity.directory_id,
             known_directory_id: self.directory_of(from),
-            initial_state: self.initial_state,
+            initial_state: Some(self.initial_state),
         };
         let other_directory = || {
             let pinned = own.known_directory_id.unwrap_or_default();
             NotTheSame::Directory { member: from.as_u64(), pinned, found: directory_id }.to_string()
         };
-        let diverging = diverging_member(&self.published_directories(), &handshake.published_directories);
+        let histories = self.known().member_list.history_id.zip(handshake.history_id);
+        let has_other_history = histories.is_some_and(|(own, its)| own != its);
+        // A member of another history, or one that has lost its data, has no say about who was removed.
+        let is_recognized = own.recognition_by(&peer).is_none_or(|seen| seen == Recognition::Accepted);
+        if self.is_removed(from) && is_recognized && !has_other_history {
+            let detail = format!("member {:x} was removed from the cluster", from.as_u64());
+            return Ok((HandshakeReply::Refused { reason: HandshakeRefusal::Removed, detail }, None));
+        }
         let (reason, detail) = match peer.recognition_by(&own) {
             // Neither can tell which of the two clusters is the wanted one, so neither stops.
-            Some(Recognition::Accepted) if diverging.is_some() => {
-                let detail = format!(
-                    "the two members have different histories: they know member {:x} with different data directories. A \
-                     second cluster was founded while a member with the data was away; choose one with --force-new-cluster",
-                    diverging.map_or(0, NodeId::as_u64)
-                );
+            Some(Recognition::Accepted) if has_other_history => {
+                let detail = "the two members have different histories: a second cluster was bootstrapped while a member with the \
+                    data was away. Choose one with --force-new-cluster".to_owned();
                 return Ok((HandshakeReply::Refused { reason: HandshakeRefusal::Cluster, detail }, None));
             }
             Some(Recognition::Disowned) => (HandshakeRefusal::Directory, other_directory()),
@@ -256,8 +257,7 @@ impl PeerVerifier {
             let detail = format!("this is member {:x}, not {theirs:x}", member_id.as_u64());
             return Some((HandshakeRefusal::Member, detail));
         }
-        let detail = format!("member {:x} was removed from the cluster", handshake.from.as_u64());
-        self.is_removed(handshake.from).then_some((HandshakeRefusal::Removed, detail))
+        None
     }
 
     /// Checks the data directory of a peer: it must be the pinned one; the first one is pinned. That waits for the disk,

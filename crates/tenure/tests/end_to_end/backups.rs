@@ -162,8 +162,37 @@ async fn a_restore_that_was_interrupted_does_not_start_empty() {
         for path in missing.iter().map(|name| cluster.members[0].data_dir.join("member").join(name)) {
             fs::remove_dir_all(&path).or_else(|_| fs::remove_file(&path)).expect("it exists");
         }
-        cluster.launch(0);
-        assert!(!cluster.members[0].ended().await.success());
-        assert!(cluster.members[0].log().contains("is incomplete"), "{}", cluster.members[0].log());
+        for (flags, times) in [(&[][..], 1), (&["--force-new-cluster"], 2)] {
+            let mut command = cluster.command(0);
+            command.args(flags);
+            cluster.members[0].launch(command);
+            assert!(!cluster.members[0].ended().await.success());
+            assert_eq!(
+                cluster.members[0].log().matches("is incomplete").count(),
+                times,
+                "{}",
+                cluster.members[0].log()
+            );
+        }
     }
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_member_that_joins_does_not_link_founders_of_different_snapshots() {
+    let folder = TempDir::new().expect("a folder");
+    let files = ["old.db", "new.db"].map(|name| folder.path().join(name).to_str().expect("text").to_owned());
+    let source = Cluster::with_flags(1, &[]).await;
+    for file in &files {
+        source.members[0].client().put("k", file).await.expect("a put");
+        run(&["snapshot", "save", file, "--endpoints", &source.endpoints()]).await.expect("a snapshot");
+    }
+    let mut cluster = Cluster::of(3, &[crate::cluster::DEFAULT_TIMEOUT]);
+    restore(&cluster, &[&files[1], &files[0]]).await;
+    cluster.launch(0);
+    cluster.launch_joining(2);
+    cluster.healthy().await;
+    cluster.members[0].kill();
+    cluster.launch(1);
+    cluster.members[1].await_log("not restored from the same snapshot").await;
 }

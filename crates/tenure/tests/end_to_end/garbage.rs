@@ -155,7 +155,7 @@ async fn strangers_at_the_peer_port_are_told_why_they_are_refused() {
         incarnation: Incarnation::default(),
         known_directory_id: None,
         initial_state: None,
-        published_directories: [].into(),
+        history_id: None,
         state_machine: "tenure-kv".into(),
     };
     for (handshake, expected) in [
@@ -212,7 +212,7 @@ async fn strangers_who_say_nothing_keep_no_member_out() {
         incarnation: Incarnation::default(),
         known_directory_id: None,
         initial_state: None,
-        published_directories: [].into(),
+        history_id: None,
         state_machine: "tenure-kv".into(),
     };
     let mut bytes = BytesMut::new();

@@ -37,7 +37,7 @@ pub(crate) async fn introduce(
         incarnation: Incarnation::default(),
         known_directory_id: None,
         initial_state: None,
-        published_directories: [].into(),
+        history_id: None,
         state_machine: "tenure-kv".into(),
     };
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
@@ -128,7 +128,7 @@ async fn a_stranger_moves_no_term_and_writes_nothing() {
             incarnation,
             known_directory_id: None,
             initial_state: None,
-            published_directories: [].into(),
+            history_id: None,
             state_machine: "tenure-kv".into(),
         };
         encode_handshake(&again, &mut bytes);

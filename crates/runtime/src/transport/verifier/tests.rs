@@ -32,7 +32,7 @@ fn verifier_and_writer(folder: &TempDir) -> (PeerVerifier, JoinHandle<Result<(),
     let verifier = PeerVerifier::new(
         identity,
         OWN_INCARNATION,
-        Some(0),
+        0,
         "tenure-kv".into(),
         vec!["http://own".into()],
         MemberList::default(),
@@ -47,6 +47,7 @@ fn member_list(members: &[u64], removed: &[u64]) -> MemberList {
         members: members.iter().map(|&id| (member(id), MemberInfo::default())).collect(),
         certain: members.iter().map(|&id| member(id)).collect(),
         removed: removed.iter().map(|&id| member(id)).collect(),
+        history_id: None,
     }
 }
 
@@ -62,7 +63,7 @@ fn handshake() -> Handshake {
         incarnation: INCARNATION,
         known_directory_id: None,
         initial_state: Some(0),
-        published_directories: [].into(),
+        history_id: None,
         state_machine: "tenure-kv".into(),
     }
 }
@@ -247,4 +248,27 @@ async fn a_start_is_not_refused_for_what_it_has_acknowledged_before_it_reaches_u
         follower.meet(member(3), 30, INCARNATION).await.unwrap();
         assert_eq!(follower.meet(member(2), 20, next).await.is_err(), is_put_back);
     }
+}
+
+#[tokio::test]
+async fn a_member_of_another_history_is_refused_and_never_told_that_it_was_removed() {
+    let directory = TempDir::new().unwrap();
+    let (verifier, writer) = verifier_and_writer(&directory);
+    let of = |history_id| Handshake { history_id, ..handshake() };
+    verifier.update(MemberList { history_id: Some(5), ..member_list(&[1, 2, 3], &[]) });
+    for history_id in [None, Some(5)] {
+        assert!(matches!(verifier.answer(&of(history_id)).await.unwrap().0, HandshakeReply::Accepted { .. }));
+    }
+    assert_eq!(refusal(&verifier, &of(Some(6))).await, HandshakeRefusal::Cluster);
+    verifier.update(member_list(&[1, 3], &[2]));
+    assert_eq!(refusal(&verifier, &of(Some(5))).await, HandshakeRefusal::Removed);
+    assert_eq!(refusal(&verifier, &of(Some(6))).await, HandshakeRefusal::Cluster);
+    let of_holder = Handshake { known_directory_id: Some(11), ..handshake() };
+    let (reply, recognition) = verifier.answer(&of_holder).await.unwrap();
+    assert!(!matches!(reply, HandshakeReply::Refused { reason: HandshakeRefusal::Removed, .. }));
+    assert!(matches!(recognition, Some(Recognition::Disowned | Recognition::Disputed)));
+    drop(verifier);
+    writer.join().unwrap().unwrap();
+    let stored = tenure_replica::data_dir::history::load(&RealDisk::open(directory.path()).unwrap());
+    assert_eq!(stored.unwrap(), Some(5));
 }
