@@ -11,7 +11,7 @@ pub struct RestoreArguments {
     /// The snapshot, of etcd or of Tenure
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
-    /// The directory to make [default: NAME.tenure]
+    /// The directory to make [default: NAME.etcd]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<OsString>,
     /// Name of the member

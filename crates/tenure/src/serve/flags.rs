@@ -34,7 +34,7 @@ pub(crate) struct ServeArguments {
     /// Name of this member, under which --initial-cluster lists it
     #[arg(long, value_name = "NAME", default_value = "default")]
     pub(crate) name: String,
-    /// Where this member keeps its data [default: NAME.tenure]
+    /// Where this member keeps its data [default: NAME.etcd]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
     /// Where to listen for clients, separated by commas [default: http://localhost:2379]
@@ -262,7 +262,7 @@ impl ServeArguments {
         Ok(Config {
             name: self.name.clone(),
             data_dir: match self.data_dir.as_deref() {
-                None | Some("") => format!("{}.tenure", self.name).into(),
+                None | Some("") => format!("{}.etcd", self.name).into(),
                 Some(folder) => folder.into(),
             },
             listen_client_urls: or_url(client_urls(&self.listen_client_urls), DEFAULT_CLIENT_URL),
@@ -420,7 +420,7 @@ mod tests {
         let config = config("");
         assert_eq!(config.check(), Ok(()));
         assert_eq!(config.name, "default");
-        assert_eq!(config.data_dir, PathBuf::from("default.tenure"));
+        assert_eq!(config.data_dir, PathBuf::from("default.etcd"));
         assert_eq!(texts(&config.listen_client_urls), [DEFAULT_CLIENT_URL]);
         assert_eq!(config.initial_cluster, None);
         assert_eq!((config.heartbeat_interval_ms, config.election_timeout_ms), (100, 1000));
@@ -441,7 +441,7 @@ mod tests {
     fn zero_stands_for_a_default_where_it_does_in_etcd() {
         let config = config("--snapshot-count 0 --snapshot-catchup-entries 0 --data-dir=");
         assert_eq!((config.snapshot_count, config.snapshot_catchup_entries), (10_000, 5_000));
-        assert_eq!(config.data_dir, PathBuf::from("default.tenure"));
+        assert_eq!(config.data_dir, PathBuf::from("default.etcd"));
     }
 
     #[test]
