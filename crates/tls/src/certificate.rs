@@ -50,6 +50,11 @@ pub(crate) struct Extensions {
     pub(crate) policies: Vec<String>,
     /// After how many further certificates a chain needs a policy.
     pub(crate) requires_policy_after: Option<u32>,
+    /// The same for the ends of policy mappings, and of `anyPolicy`.
+    pub(crate) inhibits_mapping_after: Option<u32>,
+    pub(crate) inhibits_any_policy_after: Option<u32>,
+    /// Policies of the issuer, and the names that they have below it.
+    pub(crate) policy_mappings: Vec<(String, String)>,
     /// The OID of a critical extension that is not understood.
     pub(crate) unhandled: Option<String>,
 }
@@ -176,11 +181,18 @@ impl Extensions {
             ParsedExtension::CertificatePolicies(it) => {
                 self.policies = it.iter().map(|policy| policy.policy_id.to_id_string()).collect();
             }
-            ParsedExtension::PolicyConstraints(it) => self.requires_policy_after = it.require_explicit_policy,
-            // These matter only to a chain that needs a policy, and has no common one without them.
-            ParsedExtension::PolicyMappings(_)
-            | ParsedExtension::InhibitAnyPolicy(_)
-            | ParsedExtension::CRLDistributionPoints(_) => {}
+            ParsedExtension::PolicyConstraints(it) => {
+                (self.requires_policy_after, self.inhibits_mapping_after) =
+                    (it.require_explicit_policy, it.inhibit_policy_mapping);
+            }
+            ParsedExtension::PolicyMappings(it) => {
+                let pairs = it.mappings.iter().map(|it| {
+                    (it.issuer_domain_policy.to_id_string(), it.subject_domain_policy.to_id_string())
+                });
+                self.policy_mappings = pairs.collect();
+            }
+            ParsedExtension::InhibitAnyPolicy(it) => self.inhibits_any_policy_after = Some(it.skip_certs),
+            ParsedExtension::CRLDistributionPoints(_) => {}
             _ => return (!RESTRICTING.contains(&id)).then_some(false),
         }
         Some(true)

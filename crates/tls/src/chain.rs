@@ -3,6 +3,8 @@
 //! Unlike on the public web, a certificate of version 1 is accepted, a CA may be a server or a client too, and a certificate
 //! that is itself trusted needs no issuer. A trusted certificate has to be valid like any other.
 
+use std::collections::BTreeSet;
+
 use crate::certificate::Certificate;
 
 /// How many signatures are checked for one chain, as in Go. The other side chooses the intermediates.
@@ -118,22 +120,45 @@ impl<'a> Search<'a> {
     }
 }
 
-/// If a certificate below the trusted one requires a policy, all of them must have one in common (RFC 5280 §6.1, without
-/// mappings).
+/// If a certificate below the trusted one requires a policy, one must be valid for the whole chain (RFC 5280 §6.1). No policy is
+/// preferred, so the last level of that section's tree is enough.
 fn check_policies(chain: &[&Certificate]) -> Result<(), String> {
     const ANY: &str = "2.5.29.32.0";
-    let requires = |(below, it): &(usize, &&Certificate)| {
-        it.extensions.requires_policy_after.is_some_and(|after| after as usize <= *below)
-    };
-    let Some((_, requiring)) = chain.iter().enumerate().find(requires) else { return Ok(()) };
-    let all_have = |policy: &String| {
-        chain.iter().all(|it| it.extensions.policies.iter().any(|own| own == policy || own == ANY))
-    };
-    if chain.iter().flat_map(|it| &it.extensions.policies).any(all_have) {
-        Ok(())
-    } else {
-        Err(about(requiring, "requires a certificate policy that not all of the chain have"))
+    let mut expected = BTreeSet::from([ANY]);
+    // After how many more certificates each restriction applies.
+    let (mut explicit, mut mapping, mut any) = (u32::MAX, u32::MAX, u32::MAX);
+    let count_down = |left: u32, own: Option<u32>| left.saturating_sub(1).min(own.unwrap_or(u32::MAX));
+    for (below, certificate) in chain.iter().enumerate().rev() {
+        let says = &certificate.extensions;
+        let named = says.policies.iter().map(String::as_str).filter(|&policy| policy != ANY);
+        let mut valid: BTreeSet<&str> =
+            named.filter(|policy| expected.contains(policy) || expected.contains(ANY)).collect();
+        if any > 0 && says.policies.iter().any(|policy| policy == ANY) {
+            valid.extend(&expected);
+        }
+        let was_required = explicit == 0;
+        explicit = count_down(explicit, says.requires_policy_after);
+        if valid.is_empty() && (was_required || below == 0 && explicit == 0) {
+            return Err(about(certificate, "lacks a certificate policy that its chain requires"));
+        }
+        let mappings = says.policy_mappings.iter().map(|(from, to)| (from.as_str(), to.as_str()));
+        if below > 0 && mappings.clone().any(|(from, to)| from == ANY || to == ANY) {
+            return Err(about(certificate, "maps anyPolicy"));
+        }
+        expected = valid
+            .iter()
+            .copied()
+            .filter(|&policy| mappings.clone().all(|(from, _)| from != policy))
+            .collect();
+        expected.extend(
+            mappings
+                .filter(|(from, _)| mapping > 0 && (valid.contains(from) || valid.contains(ANY)))
+                .map(|(_, to)| to),
+        );
+        mapping = count_down(mapping, says.inhibits_mapping_after);
+        any = count_down(any, says.inhibits_any_policy_after);
     }
+    Ok(())
 }
 
 fn about(certificate: &Certificate, what: &str) -> String {

@@ -94,7 +94,10 @@ fn names(list: &str) -> Vec<String> {
     if let Some(exact) = list.strip_prefix(EXACT_ITEM) {
         return exact.split(EXACT_ITEM).map(str::to_owned).collect();
     }
-    list.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect()
+    let names: Vec<String> =
+        list.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect();
+    // An empty list allows every name, which a flag with a value must never come to.
+    if names.is_empty() && !list.is_empty() { vec![list.to_owned()] } else { names }
 }
 
 impl TlsArguments {
@@ -140,5 +143,15 @@ impl TlsArguments {
             speaks_tls13: newest != "TLS1.2",
             cipher_suites: names(&self.cipher_suites),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_of_separators_is_not_an_empty_list() {
+        assert_eq!([names(""), names(","), names("a, b,")], [vec![], vec![","], vec!["a", "b"]]);
     }
 }
