@@ -162,8 +162,20 @@ impl<M: StateMachine> State<M> {
         None
     }
 
+    /// Applies the next committed entry without a replica: for tools and checkers. `before` is the configuration in force before it.
+    pub fn replay(&mut self, entry: Entry, before: &Configuration) -> Result<Option<M::Output>, ApplyError> {
+        let removed = match &entry.payload {
+            Payload::Configuration(configuration) => removed_between(before, configuration),
+            Payload::Empty | Payload::Command(_) => Vec::new(),
+        };
+        let committed = Committed { entry, removed, is_awaited: true, is_replay: true };
+        Ok(self
+            .apply_slowly(&committed, (FeatureLevel(M::FEATURE_LEVEL), 0), &mut Effects::default())?
+            .output)
+    }
+
     /// Applies the next entry where it may take long.
-    pub(crate) fn apply_slowly(
+    fn apply_slowly(
         &mut self,
         committed: &Committed,
         (level, compare_entries): (FeatureLevel, u64),

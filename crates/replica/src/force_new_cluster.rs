@@ -11,8 +11,7 @@
 use tenure_disk::Disk;
 use tenure_raft::{Configuration, Entry, EntryId, NodeId, Payload, Snapshot, Term};
 
-use crate::apply::{Committed, removed_between};
-use crate::machine::{Effects, StateMachine};
+use crate::machine::StateMachine;
 use crate::recovery::{Recovery, take_checkpoint};
 use crate::state::State;
 use crate::{MemberInfo, RecoveryError, Start};
@@ -62,17 +61,11 @@ impl<D: Disk> Recovery<D> {
             Entry { id: last_included, time, payload: Payload::Configuration(configuration.clone().into()) };
         let mut before = self.restored.snapshot.configuration;
         for entry in self.restored.entries.into_iter().chain([alone]) {
-            let mut removed = Vec::new();
-            if let Payload::Configuration(next) = &entry.payload {
-                removed = removed_between(&before, next);
-                before = Configuration::clone(next);
+            let payload = entry.payload.clone();
+            state.replay(entry, &before)?;
+            if let Payload::Configuration(next) = payload {
+                before = Configuration::clone(&next);
             }
-            let committed = Committed { entry, removed, is_awaited: false, is_replay: true };
-            state.apply_slowly(
-                &committed,
-                (start.feature_level::<M>(), u64::MAX),
-                &mut Effects::default(),
-            )?;
         }
         state.cluster.disagrees = false;
         take_checkpoint(&mut self.checkpoints, Snapshot { last_included, time, configuration }, state)

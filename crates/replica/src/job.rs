@@ -4,7 +4,7 @@
 //! [`CheckpointWorker`](crate::CheckpointWorker)); each does its jobs in order and answers each. This crate does not
 //! know whether they run on threads or in simulated time.
 
-use tenure_raft::{Event, NodeId};
+use tenure_raft::{Event, Index, NodeId};
 
 use crate::apply::ApplyJob;
 use crate::checkpoint::job::CheckpointJob;
@@ -37,6 +37,8 @@ pub enum Job<M: StateMachine> {
         request: RequestId,
         /// The answer.
         reply: Reply<M::Output>,
+        /// The entry of a successful proposal; otherwise the last one that was applied.
+        index: Index,
     },
     /// Something happened that logs and metrics may show.
     Event(Event),

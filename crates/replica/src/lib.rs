@@ -47,7 +47,10 @@ pub use lane::{Lane, LaneBounds};
 pub use log::job::{LogDone, LogJob};
 pub use log::record;
 pub use log::worker::{Begun, LogWorker};
-pub use machine::{ClusterEvent, Codec, Context, Garbage, Notice, StateMachine};
+pub use machine::{
+    ClusterEvent, Codec, Context, ExactlyOnce, Garbage, Notice, SessionCommand, SessionId, SessionOutput,
+    StateMachine,
+};
 #[cfg(feature = "serde")]
 pub use machine::{load_with_serde, save_with_serde};
 pub use membership::changes::{ChangeAnswer, ChangeRefusal, MemberChange};

@@ -461,7 +461,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     fn reply(&mut self, request: RequestId, reply: Reply<M::Output>) {
-        self.jobs.push_back(Job::Reply { request, reply });
+        self.jobs.push_back(Job::Reply { request, reply, index: self.node.log().last_applied() });
     }
 
     /// Creates the jobs that follow from the inputs so far.

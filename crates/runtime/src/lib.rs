@@ -13,6 +13,7 @@ mod member;
 pub mod metrics;
 mod observer;
 mod options;
+mod session;
 mod start;
 mod transport;
 mod view;
@@ -22,6 +23,7 @@ pub use error::{OptionsError, ProposeError, StartError, StopError};
 pub use member::Member;
 pub use observer::{Dropper, Observer};
 pub use options::Options;
+pub use session::SessionError;
 pub use start::Recovered;
 pub use tenure_net::Url;
 pub use tenure_net::tls::{TlsProtocol, TlsSettings};
@@ -29,7 +31,7 @@ pub use tenure_raft::{ClusterTime, Index, NodeId, TransferError};
 #[cfg(feature = "serde")]
 pub use tenure_replica::serde_snapshots;
 pub use tenure_replica::{
-    ChangeFailure, ChangeRefusal, ClusterEvent, Codec, Context, Failure, FeatureLevel, MemberChange, Notice,
-    Replica, ReplicaStatus, StateMachine,
+    ChangeFailure, ChangeRefusal, ClusterEvent, Codec, Context, ExactlyOnce, Failure, FeatureLevel,
+    MemberChange, Notice, Replica, ReplicaStatus, SessionCommand, SessionId, SessionOutput, StateMachine,
 };
 pub use view::{Change, Changes, ClusterMember, Leadership};

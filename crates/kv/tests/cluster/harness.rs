@@ -119,7 +119,7 @@ impl Member {
                 Ok(done) => self.replica.on_checkpoint_done(now, done),
                 Err(error) => self.failed = Some(error.to_string()),
             },
-            Job::Reply { request, reply } => {
+            Job::Reply { request, reply, .. } => {
                 assert!(self.replies.insert(request, reply).is_none(), "one reply a request");
             }
             Job::Apply(job) => self.replica.on_apply_done(now, job.run()),

@@ -149,7 +149,7 @@ impl<M: StateMachine> Replica<M> {
         let request = self.writes.on_applied(self.now, id.term, proposal);
         // A client that has timed out gets no response.
         if let (Some(request), Some(output)) = (request, output) {
-            self.reply(request, Reply::Write(Ok(output)));
+            self.jobs.push_back(Job::Reply { request, reply: Reply::Write(Ok(output)), index: id.index });
         }
     }
 }

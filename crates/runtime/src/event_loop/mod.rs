@@ -249,7 +249,7 @@ impl<M: StateMachine> EventLoop<M> {
                 observer.on_notice(&notice, &workers.garbage);
                 workers.garbage.drop_in_background(notice);
             }
-            Job::Reply { request, reply } => {
+            Job::Reply { request, reply, .. } => {
                 let response = self.response(request, reply).expect("every request has a caller");
                 self.context.callers.batch.push(response);
             }

@@ -107,7 +107,7 @@ impl World {
                 }
             }
             Job::Discard(_) => {}
-            Job::Reply { request, reply } => self.on_reply(member, request, reply),
+            Job::Reply { request, reply, .. } => self.on_reply(member, request, reply),
             Job::Event(event) => {
                 self.process(member).note(&event);
                 self.on_raft_event(member, &event);

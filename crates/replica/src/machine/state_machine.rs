@@ -1,0 +1,192 @@
+//! The trait that an application implements.
+
+use std::io::{self, Read, Write};
+
+use tenure_raft::{ClusterTime, Index};
+
+use super::codec::Codec;
+use super::context::{ClusterEvent, Context};
+use crate::Options;
+
+/// A deterministic state machine. Every member applies the same commands in the same order, so all have the same state.
+///
+/// Three methods are required: [`apply`](Self::apply), [`save`](Self::save) and [`load`](Self::load). The others have
+/// defaults that suit a small state in memory.
+///
+/// # Large states
+///
+/// The machine does not have to be `Clone`. To be saved, it is moved to a background thread: Raft goes on, but commands and
+/// reads wait until it is back. A machine that can be copied cheaply, because it is built from `Arc`s or persistent data
+/// structures, avoids that pause by implementing [`fork`](Self::fork). One that can list its recent changes avoids writing
+/// the rest again with [`save_changes`](Self::save_changes).
+///
+/// # States on disk
+///
+/// A machine with its own storage stores [`Context::index`] atomically with the effects of each command, and reports it
+/// by [`applied_index`](Self::applied_index). It does not have to sync: what it loses in a crash is applied again. It should
+/// return true from [`is_slow`](Self::is_slow), so that the event loop never waits for its disk.
+#[expect(unused_variables, reason = "the defaults ignore their arguments")]
+pub trait StateMachine: Send + Sized + 'static {
+    /// A request to change the state, as stored in the log.
+    type Command: Codec + Send;
+    /// The result of a command. It goes to the proposer only, and is never encoded.
+    type Output: Send;
+
+    /// Applies a committed command.
+    ///
+    /// The new state and the output must depend only on the old state, the command, [`Context::index`] and
+    /// [`Context::time`]: not on a clock, random numbers, the iteration order of a hash table or the environment. To reject
+    /// a command, return an error as its output. A panic stops the member; the log is kept, so a corrected program
+    /// continues from it.
+    fn apply(&mut self, context: &mut Context<'_>, command: &Self::Command) -> Self::Output;
+
+    /// Writes a snapshot of the whole state (paper §7). `out` is buffered and checksummed. An error stops the member.
+    fn save(&self, out: &mut dyn Write) -> io::Result<()>;
+
+    /// Replaces the whole state by one that [`save`](Self::save) wrote, perhaps on another member. It must read `input` to
+    /// its end. An error stops the member.
+    fn load(&mut self, input: &mut dyn Read) -> io::Result<()>;
+
+    // ---- Identity and versions ----------------------------------------------------------------------
+
+    /// Members with different names refuse each other, and each other's data directories. By default the name of the type,
+    /// without its module and parameters; override it before you rename the type.
+    fn name() -> String {
+        let path = std::any::type_name::<Self>().split('<').next().unwrap_or_default();
+        path.rsplit("::").next().unwrap_or(path).to_owned()
+    }
+
+    /// The newest [`FeatureLevel`](crate::FeatureLevel) that this version implements, from 1. Raise it with every release
+    /// that adds commands.
+    const FEATURE_LEVEL: u8 = 1;
+
+    /// The feature level that introduced a command. It is refused until all members implement that level.
+    fn feature_level(command: &Self::Command) -> u8 {
+        Self::FEATURE_LEVEL
+    }
+
+    /// Whether a leader accepts a command that another member has forwarded.
+    fn is_valid(command: &Self::Command) -> bool {
+        true
+    }
+
+    // ---- Consistency checks -------------------------------------------------------------------------
+
+    /// A hash of the state. If there is one, members compare it every thousand entries, and a member that a quorum
+    /// contradicts stops. It runs where commands are applied, so for a large state it should be maintained incrementally.
+    fn state_hash(&self) -> Option<u64> {
+        None
+    }
+
+    /// Whether all members stop if their hashes differ and no quorum agrees on one. Otherwise the machine has to act on
+    /// [`ClusterEvent::Disagreement`].
+    const STOPS_ON_DISAGREEMENT: bool = true;
+
+    // ---- Background work ----------------------------------------------------------------------------
+
+    /// An independent copy, if one takes only microseconds to make. Snapshots and slow commands then use the copy, and do not
+    /// block reads.
+    fn fork(&self) -> Option<Self> {
+        None
+    }
+
+    /// Whether a command may take more than about a millisecond. It is then applied on a background thread, with the
+    /// commands behind it, so that heartbeats are not delayed.
+    fn is_slow(&self, command: &Self::Command) -> bool {
+        false
+    }
+
+    /// Reads from disk what a slow command needs; called on the background thread just before [`apply`](Self::apply). After
+    /// an error no command is applied until a later attempt succeeds. Raft goes on meanwhile.
+    fn prefetch(&mut self, command: &Self::Command) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// For a machine with its own storage, the index of the last command that it contains, or 0. Snapshots and commands up to
+    /// this index are skipped. None for a machine in memory.
+    fn applied_index(&self) -> Option<Index> {
+        None
+    }
+
+    // ---- Timers and the cluster ---------------------------------------------------------------------
+
+    /// When the leader should call [`on_timer`](Self::on_timer). While there is a timer, the leader logs the time every
+    /// second, so that a restart of all members does not set the clock back by more.
+    fn next_timer(&self) -> Option<ClusterTime> {
+        None
+    }
+
+    /// The command that the leader proposes when the timer has expired; applying it should move the timer. Other commands may
+    /// be applied first, so it must check again, by [`Context::time`], that there is still something to do.
+    fn on_timer(&self, now: ClusterTime) -> Option<Self::Command> {
+        None
+    }
+
+    /// A command that a leader proposes at most once in its term, to make one of its settings part of the state.
+    fn leader_command(&self, options: &Options) -> Option<Self::Command> {
+        None
+    }
+
+    /// Applies an entry that has no command. It must be deterministic, like [`apply`](Self::apply).
+    fn advance(&mut self, context: &mut Context<'_>, event: ClusterEvent<'_>) {}
+
+    /// Whether the leader carries out a membership change that was requested with these credentials.
+    fn may_change_members(&self, credentials: Option<&[u8]>) -> bool {
+        true
+    }
+
+    // ---- Sizes and disk space -----------------------------------------------------------------------
+
+    /// The approximate size of the state in bytes, for [`Options::quota_bytes`]; 0 if it is not known. Called often.
+    fn size_bytes(&self) -> u64 {
+        0
+    }
+
+    /// An upper estimate of what [`save`](Self::save) writes, in bytes. This much disk space is reserved. Called often.
+    fn snapshot_bytes(&self) -> u64 {
+        self.size_bytes()
+    }
+
+    /// Whether a command is refused while no quorum has disk space. Commands that free space should not be.
+    fn needs_space(command: &Self::Command) -> bool {
+        true
+    }
+
+    /// What is proposed instead of a command that would be refused for lack of space, such as a lookup of the result of an
+    /// earlier attempt.
+    fn without_space(command: &Self::Command) -> Option<Self::Command> {
+        None
+    }
+
+    // ---- Incremental snapshots ----------------------------------------------------------------------
+
+    /// A position in the history of changes, such as a revision or the index of the last command. It never decreases, and is
+    /// the same on all members after the same entry.
+    fn cursor(&self) -> u64 {
+        0
+    }
+
+    /// Whether the changes after an earlier [`cursor`](Self::cursor) are known, including deletions.
+    fn can_save_changes(&self, since: u64) -> bool {
+        false
+    }
+
+    /// An estimate of what [`save_changes`](Self::save_changes) writes, in bytes. It decides when increments are merged.
+    fn changes_bytes(&self, since: u64) -> u64 {
+        0
+    }
+
+    /// Writes the changes after `since`. Called only if [`can_save_changes`](Self::can_save_changes) allows it.
+    fn save_changes(&self, since: u64, out: &mut dyn Write) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Applies what [`save_changes`](Self::save_changes) wrote. The state is at `since` or later, so it may contain some of
+    /// the changes already.
+    fn load_changes(&mut self, input: &mut dyn Read) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Changes up to this cursor will not be asked for again. This must not affect outputs or the hash.
+    fn forget_changes(&mut self, through: u64) {}
+}
