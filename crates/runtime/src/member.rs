@@ -120,7 +120,7 @@ impl<M: StateMachine> Member<M> {
         self.shared.identity
     }
 
-    /// Who leads, now and later. The channel closes when the member stops.
+    /// The leader, now and later. The channel closes when the member stops.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.shared.leadership.clone()
     }

@@ -50,7 +50,7 @@ impl<M: StateMachine<Command: Clone, Output: Codec>> Member<ExactlyOnce<M>> {
         loop {
             match self.propose_guarded(command.clone(), None).await {
                 Err(NoLeader | LeaderChanged | TooManyRequests | TimedOut | TimedOutLeaderFailed) => {
-                    tokio::time::sleep(BACKOFF).await
+                    tokio::time::sleep(BACKOFF).await;
                 }
                 outcome => return outcome,
             }

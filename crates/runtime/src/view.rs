@@ -4,7 +4,7 @@ use tenure_raft::{Configuration, NodeId};
 use tenure_replica::MemberInfo;
 use tokio::sync::watch;
 
-/// Who leads. It may be out of date: a deposed leader learns that up to an election timeout later.
+/// The leader. It may be out of date: a deposed leader learns that up to an election timeout later.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Leadership {
     /// The leader, if one is known.

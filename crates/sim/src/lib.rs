@@ -40,7 +40,6 @@ mod workload;
 mod world;
 
 mod quorum;
-mod random;
 
 pub use audience::Listener;
 pub use coverage::{Coverage, Mark};

@@ -4,9 +4,9 @@
 //! hide each other. So each kind of fault, each size and each rate is drawn for a run as a whole, and is often off.
 
 use tenure_replica::{FeatureLevel, LaneBounds};
+use tenure_testkit::{CERTAIN_PPM, Random};
 
 use crate::plan::{ClientPlan, DiskPlan, FaultPlan, NetworkPlan, Plan, Weights};
-use crate::random::{CERTAIN_PPM, Random};
 
 const MILLISECOND_US: u64 = 1_000;
 const SECOND_US: u64 = 1_000_000;

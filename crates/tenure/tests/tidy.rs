@@ -8,8 +8,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Crates that must always give the same result from the same inputs.
-const DETERMINISTIC: [&str; 10] =
-    ["raft", "disk", "wal", "store", "replica", "kv", "sim", "linear", "lab", "protocols"];
+const DETERMINISTIC: [&str; 11] =
+    ["raft", "disk", "wal", "store", "replica", "kv", "testkit", "sim", "linear", "lab", "protocols"];
 /// Sources of time, randomness, hash order, threads, or dependence on one operating system.
 const BANNED: [&str; 14] = [
     "Instant::now",
@@ -34,6 +34,8 @@ const WITH_CLOCK: [&str; 8] = ["bench", "client", "ctl", "discovery", "net", "ru
 const REAL_DISK: &str = "crates/disk/src/real_disk.rs";
 /// The model checker needs the speed of hash tables. It never iterates over them, and their hasher has no seed.
 const LOOKUP_TABLES: &str = "crates/sim/src/exhaustive/search.rs";
+/// Sleeps between two runs, to find state machines that read a clock.
+const CLOCK_PROBE: &str = "crates/testkit/src/simulation.rs";
 /// A longer file should be split.
 const MAX_LINES: usize = 700;
 
@@ -86,7 +88,7 @@ fn deterministic_crates_use_no_clock_no_chance_and_no_random_order() {
     let mut found = Vec::new();
     for name in DETERMINISTIC {
         for (file, source) in rust_files_below(&root().join("crates").join(name).join("src")) {
-            if file == REAL_DISK || file == LOOKUP_TABLES {
+            if [REAL_DISK, LOOKUP_TABLES, CLOCK_PROBE].contains(&file.as_str()) {
                 continue;
             }
             for (line, text) in code_lines(&source) {

@@ -45,6 +45,13 @@ pub struct ProposalId {
     pub attempt: u64,
 }
 
+impl ProposalId {
+    /// The id in the payload of an entry.
+    pub fn of(payload: &Bytes) -> Option<ProposalId> {
+        decode_id(payload)
+    }
+}
+
 /// Why a command cannot be executed by this version.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum CommandError {

@@ -5,6 +5,7 @@
 //! makes comparisons succeed often enough to matter.
 
 use tenure_store::{Command, Relation};
+use tenure_testkit::{CERTAIN_PPM, Random};
 
 use super::action::Action;
 use super::answer::Answer;
@@ -14,7 +15,6 @@ use super::keys::{MAX_KEYS, OperationId, Pair};
 use super::operations::Operations;
 use super::selection::Selection;
 use crate::plan::{ClientPlan, Plan, Weights};
-use crate::random::{CERTAIN_PPM, Random};
 
 /// The probability that a client retries an operation that was certainly not done.
 const AGAIN_PPM: u32 = CERTAIN_PPM / 2;

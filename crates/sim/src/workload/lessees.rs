@@ -2,10 +2,10 @@
 //! lock.
 
 use tenure_store::{Command, LeaseCommand};
+use tenure_testkit::{CERTAIN_PPM, Random};
 
 use super::claims::{LockStep, Place};
 use super::pace::Pace;
-use crate::random::{CERTAIN_PPM, Random};
 
 /// The longest lease, in seconds.
 const MAX_TTL_S: u64 = 3;

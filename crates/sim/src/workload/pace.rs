@@ -1,6 +1,6 @@
 //! How often those make requests who do not wait for the answers: clients with leases, and operators who change the users.
 
-use crate::random::Random;
+use tenure_testkit::Random;
 
 /// So often a pause is doubled at most.
 const MAX_DOUBLINGS: u32 = 5;

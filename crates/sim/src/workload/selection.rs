@@ -3,9 +3,9 @@
 use std::cmp::Ordering;
 
 use tenure_store::{RangeRequest, SortOrder, SortTarget};
+use tenure_testkit::Random;
 
 use super::keys::Pair;
-use crate::random::Random;
 
 /// A part of the keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use tenure_store::{Caller, Permission, Proof, ROOT, UserCommand, Users};
+use tenure_testkit::{CERTAIN_PPM, Random};
 
 use super::callers::{root, user_name};
 use super::keys::{FIRST_KEY, KEYS_END, MAX_KEYS, end_of, name_of};
 use super::pace::Pace;
-use crate::random::{CERTAIN_PPM, Random};
 
 /// The mean time between two changes.
 const CHANGE_US: u64 = 400_000;

@@ -2,9 +2,9 @@
 //! that it received: when the member dies, when the revisions that it needs are compacted, or at random.
 
 use tenure_store::watch::{WatchBody, WatchRequest, WatchResponse};
+use tenure_testkit::{CERTAIN_PPM, Random};
 
 use super::keys::{MAX_KEYS, end_of, name_of};
-use crate::random::{CERTAIN_PPM, Random};
 
 /// All watchers of a run.
 #[derive(Clone, Debug)]

@@ -3,11 +3,11 @@
 
 use tenure_raft::{Learner, NodeId};
 use tenure_replica::{ChangeFailure, Changed, MemberChange, RequestId};
+use tenure_testkit::{CERTAIN_PPM, Random};
 
 use super::World;
 use super::member::peer_urls;
 use crate::observation::Observation;
-use crate::random::{CERTAIN_PPM, Random};
 
 impl World {
     /// An operator asks this member, or some, for a change.

@@ -1,8 +1,7 @@
 //! The simulated disks of one machine, and their faults.
 
 use tenure_disk::{Crash, MemoryDisk, ROOM_FILE};
-
-use crate::random::{CERTAIN_PPM, Random};
+use tenure_testkit::{CERTAIN_PPM, Random};
 
 /// The three directories of a member.
 #[derive(Debug, Default)]

@@ -2,6 +2,7 @@
 
 use tenure_disk::Crash;
 use tenure_raft::NodeId;
+use tenure_testkit::CERTAIN_PPM;
 
 use super::World;
 use super::event::{Event, Input};
@@ -9,7 +10,6 @@ use super::member::ArmedCrash;
 use super::nemesis::FaultKind;
 use super::network::Cut;
 use crate::observation::{DiskPart, Fault, Observation};
-use crate::random::CERTAIN_PPM;
 
 /// A crash that waits for the middle of a job happens after this time at the latest.
 const ARMED_US: u64 = 500_000;

@@ -1,12 +1,12 @@
 //! How a broken cluster is healed: first the fewest machines that form a quorum, then all.
 
 use tenure_disk::Crash;
+use tenure_testkit::CERTAIN_PPM;
 
 use super::event::Event;
 use super::network::Cut;
 use super::{World, views};
 use crate::observation::{DiskPart, Observation};
-use crate::random::CERTAIN_PPM;
 
 /// One of the seven states in which the other machines are left.
 const SOME_LINKS: u64 = 5;

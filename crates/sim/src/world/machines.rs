@@ -5,12 +5,12 @@
 //! in force. The members have to tolerate everything else, including forced changes to machines that do not run.
 
 use tenure_raft::NodeId;
+use tenure_testkit::CERTAIN_PPM;
 
 use super::World;
 use super::event::Event;
 use crate::observation::{Fault, Observation};
 use crate::quorum::can_decide;
-use crate::random::CERTAIN_PPM;
 
 impl World {
     /// Starts the machines of future members.

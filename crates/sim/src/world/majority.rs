@@ -1,11 +1,11 @@
 //! Which machines have to be healed so that the cluster can make progress.
 
 use tenure_raft::{Configuration, Learner, NodeId, Quorum, RoleKind};
+use tenure_testkit::CERTAIN_PPM;
 
 use super::World;
 use super::process::Process;
 use crate::quorum::{can_decide, is_quorum};
-use crate::random::CERTAIN_PPM;
 
 impl World {
     /// The fewest machines that form a quorum in every configuration that could still come into force: the committed one,

@@ -7,6 +7,7 @@ use tenure_kv::Kv;
 use tenure_raft::{Configuration, NodeId, Quorums};
 use tenure_replica::data_dir::identity;
 use tenure_replica::{MemberInfo, Start};
+use tenure_testkit::Random;
 
 use super::clock::Clock;
 use super::disks::Disks;
@@ -15,7 +16,6 @@ use super::process::Process;
 use super::wipes::{BOOTSTRAP_LISTEN_US, BOOTSTRAP_TIMEOUT_US};
 use crate::observation::{MemberError, MemberView};
 use crate::plan::Plan;
-use crate::random::Random;
 
 const CLUSTER_ID: u64 = 0x51_4d;
 

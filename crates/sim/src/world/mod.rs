@@ -24,7 +24,6 @@ mod nemesis;
 mod network;
 mod operators;
 mod process;
-mod queue;
 mod replays;
 mod requests;
 mod rest;
@@ -38,18 +37,17 @@ use std::collections::BTreeSet;
 
 use tenure_raft::{Node, NodeId, RoleKind};
 use tenure_store::Store;
+use tenure_testkit::{Queue, Random};
 
 use self::clock::Clock;
 use self::event::Event;
 use self::member::{Member, number_of};
 use self::nemesis::{FaultKind, Nemesis};
 use self::network::Network;
-use self::queue::Queue;
 use self::wipes::Connections;
 use crate::audience::Audience;
 use crate::observation::MemberView;
 use crate::plan::Plan;
-use crate::random::Random;
 use crate::workload::{Answer, Clients, Lessees, Wardens, Watchers};
 
 /// The machine of a member, present or former, counted from 0.
@@ -117,7 +115,7 @@ impl World {
         World {
             now_us: 0,
             events: 0,
-            queue: Queue::new(),
+            queue: Queue::default(),
             network: Network::new(plan.network.clone(), plan.machines(), random.split()),
             archive: replays::Archive::new(plan.seed),
             members,

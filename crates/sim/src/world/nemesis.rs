@@ -4,11 +4,11 @@
 //! It only decides; the world carries the faults out.
 
 use tenure_disk::{Crash, Fault as DiskFault, FaultKind as DiskFaultKind, Operation};
+use tenure_testkit::{CERTAIN_PPM, Random};
 
 use super::network::Cut;
 use crate::observation::DiskPart;
 use crate::plan::{FaultPlan, Plan};
-use crate::random::{CERTAIN_PPM, Random};
 
 /// The mean downtime of a process that is restarted at once.
 const BLINK_US: u64 = 2_000;

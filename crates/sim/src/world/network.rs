@@ -7,9 +7,9 @@
 
 use tenure_raft::{NodeId, Time};
 use tenure_replica::{Lane, LaneBounds, PeerMessage};
+use tenure_testkit::{CERTAIN_PPM, Random};
 
 use crate::plan::{Disturbance, NetworkPlan};
-use crate::random::{CERTAIN_PPM, Random};
 
 /// What happens to a transmitted message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use tenure_raft::{Configuration, Learner, NodeId, Quorums, Voters};
+use tenure_testkit::{CERTAIN_PPM, Random};
 
 use super::World;
 use crate::observation::Observation;
-use crate::random::{CERTAIN_PPM, Random};
 
 /// The most votes that a member gets.
 const MAX_VOTES: u64 = 3;

@@ -8,11 +8,11 @@ use std::mem::discriminant;
 
 use tenure_raft::NodeId;
 use tenure_replica::PeerMessage;
+use tenure_testkit::Random;
 
 use super::World;
 use super::event::Event;
 use super::member::number_of;
-use crate::random::Random;
 use crate::trace::TraceHash;
 
 /// How many messages of one kind are kept of each sender.

@@ -16,10 +16,10 @@ use tenure_replica::{
     PeerMessage, RequestId,
 };
 use tenure_store::{Command, PutRequest};
+use tenure_testkit::Random;
 
 use super::World;
 use crate::observation::Observation;
-use crate::random::Random;
 
 /// The last generation of a machine: there are never so many.
 const STRANGER: u64 = 64;

@@ -4,6 +4,7 @@ use tenure_kv::{KeptAlive, KvReplica, ReadPoint, Written};
 use tenure_replica::RequestId;
 use tenure_store::watch::{StreamId, WatchBody, WatchBounds, Watches};
 use tenure_store::{Command, Lease, LeaseCommand, Rejection};
+use tenure_testkit::{CERTAIN_PPM, Random};
 
 use super::World;
 use super::event::Event;
@@ -11,7 +12,6 @@ use super::process::LeaseWaiter;
 use super::users::in_name_of;
 use crate::observation::Observation;
 use crate::observation::Reply;
-use crate::random::{CERTAIN_PPM, Random};
 use crate::workload::{
     Client, LeaseAction, LockStep, Purpose, SESSION_TTL_S, Watcher, Watchers, next_after, place_of,
 };

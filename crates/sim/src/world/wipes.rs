@@ -9,13 +9,13 @@ use tenure_disk::Crash;
 use tenure_raft::NodeId;
 use tenure_replica::MemberInfo;
 use tenure_replica::bootstrap::{EMPTY_STATE, Introduction, Recognition};
+use tenure_testkit::CERTAIN_PPM;
 
 use super::event::Event;
 use super::member::number_of;
 use super::network::Cut;
 use super::{World, views};
 use crate::observation::{Fault, Observation};
-use crate::random::CERTAIN_PPM;
 
 /// How often a member dials its peers, as the server does while they are down.
 const DIAL_US: u64 = 100_000;

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use tenure_kv::Kv;
 use tenure_replica::{ApplyJob, Begun, CheckpointDone, CheckpointJob, LogDone, LogJob, RecoveryError, State};
+use tenure_testkit::{CERTAIN_PPM, Random};
 use tenure_wal::WalError;
 
 use super::World;
@@ -10,7 +11,6 @@ use super::event::{Event, Input};
 use super::member::ArmedCrash;
 use crate::observation::{MemberError, Observation};
 use crate::plan::DiskPlan;
-use crate::random::{CERTAIN_PPM, Random};
 
 /// The longest sync, as a multiple of the mean.
 const LONGEST_SYNC: u64 = 3;

@@ -21,7 +21,8 @@ fn f1_a_hundred_short_seeds_break_no_rule() {
     let coverage = run_seeds(201, 100, 6_000_000, Plan::of_seed);
     // A situation that never occurred was not tested. Some are rare in so short a time: a write that is torn in
     // a particular way, a disk that stalls for longer than a leader waits, one that returns corrupted data, a
-    // watcher that misses revisions which are then compacted, and a log that uses up its reserve (tested below).
+    // watcher that misses revisions which are then compacted, a log that uses up its reserve, and a member that is
+    // lost for good (both tested below).
     let missing = coverage.missing();
     let rare = [
         Mark::TornTail,
@@ -30,6 +31,7 @@ fn f1_a_hundred_short_seeds_break_no_rule() {
         Mark::SnapshotDamaged,
         Mark::WatchForgotten,
         Mark::LogWaited,
+        Mark::DiskLost,
     ];
     let cast = missing.iter().all(|mark| rare.contains(mark));
     assert!(cast, "{missing:?} never happened, in\n{coverage}");

@@ -82,7 +82,7 @@ async fn a_cluster_needs_no_port() {
 
     let second_server = members.serve("n1").args(["--data-dir", "other"]).output().expect("it starts");
     let said = String::from_utf8_lossy(&second_server.stderr);
-    assert!(said.contains("cannot listen for peers at unix://n1:2"), "{said}");
+    assert!(said.contains("cannot listen for clients at unix://n1:1"), "{said}");
 
     // What a killed member leaves is replaced.
     first.kill();

@@ -27,7 +27,8 @@ impl Fixture {
     }
 
     fn commit(&mut self, command: &Command) -> (Verdict, tenure_store::Applied) {
-        let mut bytes = vec![0; 28];
+        // A header of version 1, at feature level 1.
+        let mut bytes = [&[1, 1][..], &[0; 26]].concat();
         command.encode(&mut bytes);
         self.index += 1;
         let (_, content) = self.clients.content_of(&Payload::Command(bytes.into()));

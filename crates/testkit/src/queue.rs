@@ -5,7 +5,7 @@ use std::collections::BinaryHeap;
 
 /// Future events. Those at the same time are in the order in which they were added.
 #[derive(Clone, Debug)]
-pub(super) struct Queue<E> {
+pub struct Queue<E> {
     /// Time, number, slot: small, because a heap moves its elements.
     heap: BinaryHeap<Reverse<(u64, u64, u32)>>,
     slots: Vec<Option<E>>,
@@ -13,13 +13,15 @@ pub(super) struct Queue<E> {
     added: u64,
 }
 
-impl<E> Queue<E> {
-    pub(super) fn new() -> Queue<E> {
+impl<E> Default for Queue<E> {
+    fn default() -> Queue<E> {
         Queue { heap: BinaryHeap::new(), slots: Vec::new(), free: Vec::new(), added: 0 }
     }
+}
 
+impl<E> Queue<E> {
     /// Schedules `event` at `at_us`.
-    pub(super) fn add(&mut self, at_us: u64, event: E) {
+    pub fn add(&mut self, at_us: u64, event: E) {
         let slot = if let Some(slot) = self.free.pop() {
             self.slots[slot as usize] = Some(event);
             slot
@@ -32,12 +34,12 @@ impl<E> Queue<E> {
     }
 
     /// The time of the next event.
-    pub(super) fn next_at_us(&self) -> Option<u64> {
+    pub fn next_at_us(&self) -> Option<u64> {
         self.heap.peek().map(|Reverse((at_us, _, _))| *at_us)
     }
 
     /// The next event and its time.
-    pub(super) fn pop(&mut self) -> Option<(u64, E)> {
+    pub fn pop(&mut self) -> Option<(u64, E)> {
         let Reverse((at_us, _, slot)) = self.heap.pop()?;
         self.free.push(slot);
         let event = self.slots[slot as usize].take().expect("a slot in the heap is taken");
@@ -51,7 +53,7 @@ mod tests {
 
     #[test]
     fn events_come_by_time_and_then_in_the_order_they_were_added() {
-        let mut queue = Queue::new();
+        let mut queue = Queue::default();
         for (at_us, event) in [(5, "c"), (1, "a"), (5, "d"), (3, "b")] {
             queue.add(at_us, event);
         }

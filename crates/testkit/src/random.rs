@@ -6,22 +6,26 @@
 
 /// A seeded generator.
 #[derive(Clone, Debug)]
-pub(crate) struct Random(u64);
+pub struct Random(u64);
 
 /// A probability in millionths.
-pub(crate) const CERTAIN_PPM: u32 = 1_000_000;
+pub const CERTAIN_PPM: u32 = 1_000_000;
 
 impl Random {
-    pub(crate) fn new(seed: u64) -> Random {
+    /// The generator of a seed.
+    pub fn new(seed: u64) -> Random {
         Random(seed)
     }
 
     /// Splits off a separate generator.
-    pub(crate) fn split(&mut self) -> Random {
+    #[must_use]
+    pub fn split(&mut self) -> Random {
         Random(self.next_u64())
     }
 
-    pub(crate) fn next_u64(&mut self) -> u64 {
+    /// Any number.
+    #[inline]
+    pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -30,30 +34,35 @@ impl Random {
     }
 
     /// A number below `bound`; zero when `bound` is zero.
-    pub(crate) fn below(&mut self, bound: u64) -> u64 {
+    #[inline]
+    pub fn below(&mut self, bound: u64) -> u64 {
         // The high half of the product is as good as a remainder and needs no division.
         ((u128::from(self.next_u64()) * u128::from(bound)) >> 64) as u64
     }
 
     /// A number from `low` to `high`, both included.
-    pub(crate) fn between(&mut self, low: u64, high: u64) -> u64 {
+    #[inline]
+    pub fn between(&mut self, low: u64, high: u64) -> u64 {
         assert!(low <= high, "a range has a number in it");
         low + self.below(high - low + 1)
     }
 
-    /// Whether an event of this probability happens.
-    pub(crate) fn chance(&mut self, ppm: u32) -> bool {
+    /// Whether an event of this probability, in millionths, happens.
+    #[inline]
+    pub fn chance(&mut self, ppm: u32) -> bool {
         ppm > 0 && self.below(u64::from(CERTAIN_PPM)) < u64::from(ppm)
     }
 
     /// A random one of these.
-    pub(crate) fn pick<T: Copy>(&mut self, of: &[T]) -> T {
+    #[inline]
+    pub fn pick<T: Copy>(&mut self, of: &[T]) -> T {
         of[self.below(of.len() as u64) as usize]
     }
 
     /// The time to the next event, if events are `mean` apart: exponentially distributed, to within a few
     /// percent. −ln u is computed as −log₂ u · ln 2, with the logarithm's fraction taken as linear.
-    pub(crate) fn exponential(&mut self, mean: u64) -> u64 {
+    #[inline]
+    pub fn exponential(&mut self, mean: u64) -> u64 {
         const LN_2_Q16: u128 = 45_426;
         let drawn = self.next_u64() | 1;
         let zeros = drawn.leading_zeros();

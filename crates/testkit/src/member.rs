@@ -1,0 +1,90 @@
+//! One simulated machine: its disks, and the process that runs on them.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::error::Error;
+
+use tenure_disk::{Crash, MemoryDisk};
+use tenure_raft::{Configuration, Index, NodeId, Time};
+use tenure_replica::data_dir::identity;
+use tenure_replica::{
+    Begun, CheckpointJob, LogJob, Options, RequestId, Start, Started, StateMachine, prepare_log, start,
+};
+
+use crate::random::Random;
+
+/// A machine.
+pub(crate) struct Host<M: StateMachine> {
+    /// The configuration that it begins with; empty if it joins.
+    first: Configuration,
+    /// For the identity, the log and the checkpoints.
+    disks: [MemoryDisk; 3],
+    pub(crate) process: Option<Process<M>>,
+    /// How often it has crashed. Events for an earlier process are dropped.
+    pub(crate) crashes: u64,
+}
+
+/// A running member.
+pub(crate) struct Process<M: StateMachine> {
+    pub(crate) started: Started<M, MemoryDisk>,
+    pub(crate) log_jobs: VecDeque<LogJob>,
+    /// A write that is not synced yet.
+    pub(crate) log_running: Option<Begun>,
+    pub(crate) checkpoint_jobs: VecDeque<CheckpointJob<M>>,
+    pub(crate) requests: BTreeMap<RequestId, Pending>,
+    /// The index at which its state was last compared.
+    pub(crate) compared: Option<Index>,
+}
+
+/// A proposal or a read without a response.
+pub(crate) struct Pending {
+    /// What had been acknowledged when it began.
+    pub(crate) floor: Index,
+    /// The encoded command; empty for a read.
+    pub(crate) command: Vec<u8>,
+}
+
+impl<M: StateMachine> Host<M> {
+    pub(crate) fn new(first: Configuration) -> Host<M> {
+        Host { first, disks: Default::default(), process: None, crashes: 0 }
+    }
+
+    /// Recovers from the disks.
+    pub(crate) fn boot(
+        &mut self,
+        id: NodeId,
+        machine: M,
+        options: Options,
+        seed: u64,
+        now: Time,
+    ) -> Result<(), Box<dyn Error>> {
+        let [identity_disk, log_disk, checkpoint_disk] = self.disks.clone();
+        let log_options = tenure_wal::Options { segment_bytes: 16 << 10, ..tenure_wal::Options::default() };
+        prepare_log(&identity_disk, log_disk.clone(), log_options)?;
+        let identity = identity::claim(&identity_disk, 1, id, id.as_u64())?;
+        let how = Start {
+            identity,
+            first_configuration: self.first.clone(),
+            contacts: BTreeSet::new(),
+            options,
+            log_options,
+            seed,
+        };
+        self.process = Some(Process {
+            started: start(how, machine, log_disk, checkpoint_disk, now)?,
+            log_jobs: VecDeque::new(),
+            log_running: None,
+            checkpoint_jobs: VecDeque::new(),
+            requests: BTreeMap::new(),
+            compared: None,
+        });
+        Ok(())
+    }
+
+    /// Ends the process. If the power fails, any part of what was not synced is lost.
+    pub(crate) fn crash(&mut self, crash: Crash, random: &mut Random) {
+        (self.process, self.crashes) = (None, self.crashes + 1);
+        for disk in &self.disks {
+            disk.crash(crash, random.next_u64());
+        }
+    }
+}

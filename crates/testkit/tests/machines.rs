@@ -1,0 +1,226 @@
+//! Correct state machines pass, and the usual mistakes are found.
+
+use std::collections::{BTreeMap, HashMap};
+use std::io::{self, Read, Write};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use serde::{Deserialize, Serialize};
+use tenure_raft::{ClusterTime, Index};
+use tenure_replica::{
+    Context, ExactlyOnce, SessionCommand, SessionId, StateMachine, load_with_serde, save_with_serde,
+    serde_snapshots,
+};
+use tenure_testkit::{Random, Report, Simulation, Violation};
+
+/// Defines a machine whose commands are numbers.
+macro_rules! machine {
+    ($name:ident { $($fields:tt)* } |$this:ident, $number:ident| $apply:block) => {
+        #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
+        struct $name { $($fields)* }
+
+        impl StateMachine for $name {
+            type Command = u64;
+            type Output = u64;
+
+            fn apply(&mut self, _: &mut Context<'_>, &$number: &u64) -> u64 {
+                let $this = self;
+                $apply
+            }
+
+            serde_snapshots!();
+        }
+    };
+}
+
+fn number<M>(random: &mut Random, _: &M) -> u64 {
+    random.below(1_000)
+}
+
+fn violation<M: StateMachine<Command = u64, Output = u64> + Clone + PartialEq + Default + std::fmt::Debug>()
+-> Violation {
+    let simulation = Simulation::new(M::default, number);
+    let (seed, violation) = simulation.check(0..5).expect_err("the mistake is found");
+    let (_, again) = simulation.check(seed..seed + 1).expect_err("its seed finds it again");
+    assert_eq!(std::mem::discriminant(&again), std::mem::discriminant(&violation));
+    violation
+}
+
+machine!(
+    Counter { total: u64 } | this,
+    amount | {
+        this.total += amount;
+        this.total
+    }
+);
+
+#[test]
+fn a_correct_machine_passes_all_kinds_of_faults() {
+    let Report { outputs, reads, crashes, power_losses, partitions, membership_changes, snapshots_installed } =
+        Simulation::new(Counter::default, number).check(0..30).expect("it is correct");
+    let counts = [outputs, reads, crashes, power_losses, partitions, membership_changes, snapshots_installed];
+    assert!(counts.iter().all(|&count| count >= 10), "{counts:?}");
+}
+
+#[test]
+fn a_machine_that_iterates_a_hash_map_is_found() {
+    machine!(Cache { entries: HashMap<u64, u64> } |this, key| {
+        this.entries.insert(key, key);
+        if let Some(&victim) = this.entries.keys().next().filter(|_| this.entries.len() > 8) {
+            this.entries.remove(&victim);
+        }
+        0
+    });
+    assert!(matches!(violation::<Cache>(), Violation::Diverged { .. }));
+}
+
+#[test]
+fn a_machine_that_reads_the_clock_is_found() {
+    machine!(
+        Precise { at: u128 } | this,
+        _number | {
+            this.at = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_nanos();
+            0
+        }
+    );
+    machine!(
+        Coarse { at: u64 } | this,
+        _number | {
+            this.at = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
+            0
+        }
+    );
+    assert!(matches!(violation::<Precise>(), Violation::Diverged { .. }));
+    let (_, found) = Simulation::new(Coarse::default, number).check(0..1).expect_err("it is found");
+    assert!(matches!(found, Violation::NotRepeatable { .. } | Violation::Diverged { .. }), "{found}");
+}
+
+#[test]
+fn a_snapshot_that_forgets_a_field_is_found() {
+    machine!(
+        Forgetful {
+            total: u64,
+            #[serde(skip)]
+            count: u64
+        } | this,
+        amount | {
+            (this.total, this.count) = (this.total + amount, this.count + 1);
+            this.total
+        }
+    );
+    assert!(matches!(violation::<Forgetful>(), Violation::Snapshot { .. }));
+}
+
+#[test]
+fn a_panic_is_reported_with_its_entry() {
+    machine!(
+        Fragile {} | _this,
+        number | {
+            assert!(number < 900, "too large");
+            0
+        }
+    );
+    let text = violation::<Fragile>().to_string();
+    assert!(
+        text.starts_with("the state machine panicked at index ") && text.ends_with(": too large"),
+        "{text}"
+    );
+}
+
+#[test]
+#[should_panic(expected = "replay it with TENURE_SEED=7")]
+fn run_prints_the_seed() {
+    machine!(Broken {} | _this, _number | { panic!("at once") });
+    Simulation::new(Broken::default, number).run(7..9);
+}
+
+#[test]
+fn sessions_survive_all_faults() {
+    let generate = |random: &mut Random, _: &ExactlyOnce<Counter>| match random.below(3) {
+        0 => SessionCommand::Open,
+        _ => SessionCommand::Once(SessionId(random.below(30)), random.below(4), 1),
+    };
+    Simulation::new(|| ExactlyOnce::new(Counter::default()), generate).check(0..5).expect("it is correct");
+}
+
+/// Uses the optional methods: values that expire, slow commands, incremental snapshots, a hash; with `FORKS` a fork, and
+/// otherwise the index of a machine with its own storage.
+#[derive(Clone, PartialEq, Default, Debug)]
+struct Journal<const FORKS: bool> {
+    /// By the index of their entries.
+    values: BTreeMap<u64, u64>,
+    expires_us: Option<u64>,
+}
+
+impl<const FORKS: bool> StateMachine for Journal<FORKS> {
+    /// None is the timer's.
+    type Command = Option<u64>;
+    type Output = usize;
+
+    fn apply(&mut self, context: &mut Context<'_>, command: &Option<u64>) -> usize {
+        self.values.insert(context.index.0, command.unwrap_or(0));
+        self.expires_us = command.map(|_| context.time.0 + 20_000);
+        self.values.len()
+    }
+
+    fn save(&self, out: &mut dyn Write) -> io::Result<()> {
+        self.save_changes(0, out)
+    }
+
+    fn load(&mut self, input: &mut dyn Read) -> io::Result<()> {
+        self.values.clear();
+        self.load_changes(input)
+    }
+
+    fn state_hash(&self) -> Option<u64> {
+        Some(self.values.values().sum())
+    }
+
+    fn fork(&self) -> Option<Self> {
+        FORKS.then(|| self.clone())
+    }
+
+    fn is_slow(&self, command: &Option<u64>) -> bool {
+        command.is_some_and(|value| value % 3 == 0)
+    }
+
+    fn applied_index(&self) -> Option<Index> {
+        (!FORKS).then(|| Index(self.cursor()))
+    }
+
+    fn next_timer(&self) -> Option<ClusterTime> {
+        self.expires_us.map(ClusterTime)
+    }
+
+    fn on_timer(&self, _: ClusterTime) -> Option<Option<u64>> {
+        Some(None)
+    }
+
+    fn cursor(&self) -> u64 {
+        self.values.last_key_value().map_or(0, |(&index, _)| index)
+    }
+
+    fn can_save_changes(&self, _: u64) -> bool {
+        true
+    }
+
+    fn save_changes(&self, since: u64, out: &mut dyn Write) -> io::Result<()> {
+        save_with_serde(&(self.values.range(since + 1..).collect::<Vec<_>>(), self.expires_us), out)
+    }
+
+    fn load_changes(&mut self, input: &mut dyn Read) -> io::Result<()> {
+        let values: Vec<(u64, u64)>;
+        (values, self.expires_us) = load_with_serde(input)?;
+        self.values.extend(values);
+        Ok(())
+    }
+}
+
+#[test]
+fn the_optional_methods_work_with_and_without_a_fork() {
+    Simulation::new(Journal::<true>::default, |random, _| Some(random.below(1_000)))
+        .check(0..15)
+        .expect("with a fork");
+    Simulation::new(Journal::<false>::default, |random, _| Some(random.below(1_000)))
+        .check(0..15)
+        .expect("without");
+}
