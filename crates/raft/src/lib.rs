@@ -47,8 +47,8 @@
 //! ```
 //!
 //! `examples/counter.rs` is a whole cluster in under a hundred lines: a replicated counter of three servers
-//! in one process, which loses its leader and elects it again. `examples/three_processes.rs` has processes, files and
-//! sockets, and is the one to begin with.
+//! in one process, which loses its leader and elects it again. To replicate a state machine without writing a log and a
+//! transport, use the crate `tenure-runtime`.
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 

@@ -28,10 +28,10 @@ pub use start::Recovered;
 pub use tenure_net::Url;
 pub use tenure_net::tls::{TlsProtocol, TlsSettings};
 pub use tenure_raft::{ClusterTime, Index, NodeId, TransferError};
-#[cfg(feature = "serde")]
-pub use tenure_replica::serde_snapshots;
 pub use tenure_replica::{
     ChangeFailure, ChangeRefusal, ClusterEvent, Codec, Context, ExactlyOnce, Failure, FeatureLevel,
     MemberChange, Notice, Replica, ReplicaStatus, SessionCommand, SessionId, SessionOutput, StateMachine,
 };
+#[cfg(feature = "serde")]
+pub use tenure_replica::{load_with_serde, save_with_serde, serde_snapshots};
 pub use view::{Change, Changes, ClusterMember, Leadership};

@@ -38,6 +38,17 @@ fn f1_a_hundred_short_seeds_break_no_rule() {
 }
 
 #[test]
+fn a_member_that_is_lost_for_good_is_replaced() {
+    let coverage = run_seeds(1, 20, 10_000_000, |seed| {
+        let mut plan = Plan::of_seed(seed);
+        // Only these plans have an operator that can replace a member.
+        plan.faults.disk_loss_us = plan.faults.disk_loss_us.map(|_| 1_000_000);
+        plan
+    });
+    assert!(coverage.count(Mark::DiskLost) > 0, "{coverage}");
+}
+
+#[test]
 fn a_log_that_has_used_up_its_reserve_waits_for_disk_space() {
     let coverage = run_seeds(1, 20, 10_000_000, |seed| {
         let mut plan = Plan::of_seed(seed);

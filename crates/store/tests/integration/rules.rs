@@ -121,8 +121,7 @@ fn a_snapshot_runs_no_transaction_that_writes() {
 fn the_state_hash_is_the_same_in_every_version() {
     assert_eq!(Store::new().state_hash().to_string(), "b44b7751d462a3d9");
     let mut machine = crate::common::Machine::new(Limits::default());
-    for line in ["put k=a v=1", "put k=a v=2", "del k=a", "put k=b v=12345678", "compact rev=3"]
-    {
+    for line in ["put k=a v=1", "put k=a v=2", "del k=a", "put k=b v=12345678", "compact rev=3"] {
         machine.run(&crate::common::parse::operation(line));
     }
     for command in [

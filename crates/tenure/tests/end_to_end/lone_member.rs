@@ -52,8 +52,7 @@ async fn it_refuses_reads_backups_and_watches_until_it_has_caught_up() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn it_serves_no_keys_by_the_users_of_its_own_log() {
-    let mut cluster =
-        Cluster::with_flags(3, &["--snapshot-count", "1", DEFAULT_TIMEOUT]).await;
+    let mut cluster = Cluster::with_flags(3, &["--snapshot-count", "1", DEFAULT_TIMEOUT]).await;
     cluster.members[0].client().put("k", "v").await.expect("a put");
     let member = &cluster.members[0];
     let index = async |stage: &str| member.metric("tenure_log_index", &format!("stage=\"{stage}\"")).await;

@@ -1,0 +1,185 @@
+//! A state machine with a bug, or of another version, gets a clear error, and no data is lost.
+
+use std::io::{self, Read, Write};
+
+use serde::{Deserialize, Serialize};
+use tenure_runtime::{Context, Failure, Member, ProposeError, StartError, StateMachine};
+
+use crate::cluster::{Cluster, Counter, eventually, in_time, propose, propose_until_compacted, read};
+
+#[derive(Clone, Copy, PartialEq, Default)]
+enum Bug {
+    #[default]
+    None,
+    Panics,
+    Miscounts,
+    CannotSave,
+    CannotLoad,
+}
+
+/// A counter in its release `LEVEL`. Amounts from 1,000 on came with the second release.
+#[derive(Default)]
+struct Sum<const LEVEL: u8 = 1>(u64, Bug);
+
+impl<const LEVEL: u8> StateMachine for Sum<LEVEL> {
+    type Command = u64;
+    type Output = u64;
+    const FEATURE_LEVEL: u8 = LEVEL;
+
+    fn apply(&mut self, _: &mut Context, &amount: &u64) -> u64 {
+        assert!(self.1 != Bug::Panics || amount != 13, "unlucky");
+        self.0 += amount + u64::from(self.1 == Bug::Miscounts);
+        self.0
+    }
+
+    fn save(&self, out: &mut dyn Write) -> io::Result<()> {
+        if self.1 == Bug::CannotSave {
+            return Err(io::Error::other("save is broken"));
+        }
+        out.write_all(&self.0.to_le_bytes())
+    }
+
+    fn load(&mut self, input: &mut dyn Read) -> io::Result<()> {
+        if self.1 == Bug::CannotLoad {
+            return Err(io::Error::other("load is broken"));
+        }
+        let mut bytes = [0; 8];
+        input.read_exact(&mut bytes).map(|()| self.0 = u64::from_le_bytes(bytes))
+    }
+
+    fn feature_level(&amount: &u64) -> u8 {
+        if amount < 1_000 { 1 } else { 2 }
+    }
+
+    fn state_hash(&self) -> Option<u64> {
+        Some(self.0)
+    }
+}
+
+fn with(bug: Bug) -> Sum {
+    Sum(0, bug)
+}
+
+async fn assert_stops<M: StateMachine>(member: &Member<M>, texts: &[&str]) {
+    let error = in_time(member.stopped()).await.unwrap_err().to_string();
+    assert!(texts.iter().all(|text| error.contains(text)), "{error}");
+}
+
+#[tokio::test]
+async fn a_panic_stops_the_member_and_a_corrected_program_continues() {
+    let cluster = Cluster::new(1);
+    let member = cluster.start(0, with(Bug::Panics)).await;
+    propose(&member, 1).await;
+    assert!(matches!(member.propose(13).await, Err(ProposeError::Unknown(_))));
+    assert_stops(&member, &["state machine panicked at index", "unlucky"]).await;
+    assert_eq!(read(&cluster.start(0, with(Bug::None)).await, |sum| sum.0).await, 14);
+}
+
+#[tokio::test]
+async fn a_failed_save_stops_the_member_and_the_log_is_kept() {
+    let cluster = Cluster::with_snapshots(1);
+    let member = cluster.start(0, with(Bug::CannotSave)).await;
+    let mut sum = propose(&member, 1).await;
+    while let Ok(next) = member.propose(1).await {
+        sum = next;
+    }
+    assert_stops(&member, &["save is broken"]).await;
+    assert!(read(&cluster.start(0, with(Bug::None)).await, |sum| sum.0).await >= sum);
+}
+
+#[tokio::test]
+async fn a_failed_load_is_reported_and_the_snapshot_is_kept() {
+    let cluster = Cluster::with_snapshots(1);
+    let member = cluster.start(0, with(Bug::None)).await;
+    let sum = propose_until_compacted(&member, 1).await;
+    member.shutdown().await.unwrap();
+    let error = Member::start(cluster.options(0), with(Bug::CannotLoad)).await.unwrap_err();
+    assert!(error.to_string().contains("load is broken"), "{error}");
+    assert_eq!(read(&cluster.start(0, with(Bug::None)).await, |sum| sum.0).await, sum);
+}
+
+#[tokio::test]
+async fn a_snapshot_from_the_leader_that_does_not_load_stops_the_follower() {
+    let cluster = Cluster::with_snapshots(3);
+    let members = cluster.start_all::<Sum>().await;
+    read(&members[2], |_| ()).await;
+    members[2].shutdown().await.unwrap();
+    let sum = propose_until_compacted(&members[0], 1).await + propose_until_compacted(&members[1], 1).await;
+    assert_stops(&cluster.start(2, with(Bug::CannotLoad)).await, &["load is broken"]).await;
+    assert_eq!(read(&cluster.start(2, with(Bug::None)).await, |sum| sum.0).await, sum);
+}
+
+#[tokio::test]
+async fn a_member_that_diverges_stops_and_the_others_go_on() {
+    let cluster = Cluster::new(3);
+    let sound = [cluster.start(0, with(Bug::None)).await, cluster.start(1, with(Bug::None)).await];
+    let faulty = cluster.start(2, with(Bug::Miscounts)).await;
+    for sum in 1..=40 {
+        assert_eq!(propose(&sound[0], 1).await, sum);
+    }
+    assert_stops(&faulty, &["differs from the one that a quorum agrees on"]).await;
+    assert_eq!(read(&sound[1], |sum| sum.0).await, 40);
+}
+
+#[tokio::test]
+async fn another_state_machine_is_refused_as_a_peer_and_on_the_disk() {
+    let cluster = Cluster::new(3);
+    let members = [cluster.start(0, with(Bug::None)).await, cluster.start(1, with(Bug::None)).await];
+    assert_stops(&cluster.start(2, Counter::default()).await, &["state machine", "Sum", "Counter"]).await;
+    propose(&members[0], 1).await;
+    members[0].stop(None).await.unwrap();
+    let error = Member::start(cluster.options(0), Counter::default()).await.unwrap_err();
+    assert!(matches!(error, StartError::OtherStateMachine { .. }), "{error}");
+}
+
+#[tokio::test]
+async fn new_commands_wait_for_the_last_upgrade_and_rule_out_a_downgrade() {
+    let cluster = Cluster::new(2);
+    let (new, old) =
+        (cluster.start(0, Sum::<2>::default()).await, cluster.start(1, Sum::<1>::default()).await);
+    propose(&new, 1).await;
+    assert_eq!(new.propose(1_000).await, Err(ProposeError::NotExecuted(Failure::Unsupported)));
+    old.shutdown().await.unwrap();
+
+    let upgraded = cluster.start(1, Sum::<2>::default()).await;
+    assert_eq!(propose(&upgraded, 1_000).await, 1_001);
+    upgraded.shutdown().await.unwrap();
+    let error = match Member::start(cluster.options(1), Sum::<1>::default()).await {
+        Ok(member) => in_time(member.stopped()).await.unwrap_err().to_string(),
+        Err(error) => error.to_string(),
+    };
+    assert!(error.contains("newer version"), "{error}");
+}
+
+/// Serde can write it in a format without field names, but not read it.
+#[derive(Serialize, Deserialize)]
+struct Sparse(#[serde(skip_serializing_if = "Option::is_none")] Option<u8>, u8);
+
+#[derive(Default, Serialize, Deserialize)]
+struct Calls(u64);
+
+impl StateMachine for Calls {
+    type Command = Sparse;
+    type Output = u64;
+
+    fn apply(&mut self, _: &mut Context, _: &Sparse) -> u64 {
+        self.0 += 1;
+        self.0
+    }
+
+    tenure_runtime::serde_snapshots!();
+}
+
+#[tokio::test]
+async fn a_command_that_cannot_be_decoded_never_enters_the_log() {
+    let cluster = Cluster::new(2);
+    let members = cluster.start_all::<Calls>().await;
+    eventually(async || members[0].propose(Sparse(Some(1), 2)).await.ok()).await;
+    for member in &members {
+        assert_eq!(
+            member.propose(Sparse(None, 2)).await,
+            Err(ProposeError::NotExecuted(Failure::Undecodable))
+        );
+    }
+    assert_eq!(members[1].propose(Sparse(Some(1), 2)).await, Ok(2));
+}

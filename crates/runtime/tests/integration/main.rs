@@ -1,0 +1,8 @@
+//! The runtime as an embedder uses it: members in one process, and the examples as processes.
+
+mod cluster;
+mod examples;
+mod faulty_machines;
+mod membership;
+mod proposals;
+mod storage;

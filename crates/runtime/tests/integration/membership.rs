@@ -1,0 +1,76 @@
+//! Adding, promoting and removing members; leadership transfer; recovery from a lost quorum.
+
+use tenure_runtime::{Change, Member, Options, StopError};
+
+use crate::cluster::{Cluster, Counter, eventually, in_time, leader, propose, propose_until_compacted, read};
+
+async fn join(cluster: &mut Cluster) -> Member<Counter> {
+    cluster.size += 1;
+    let options = Options { joins_existing: true, ..cluster.options(cluster.size - 1) };
+    Member::start(options, Counter::default()).await.unwrap()
+}
+
+fn voters(member: &Member<Counter>) -> usize {
+    member.members().iter().filter(|member| !member.is_learner).count()
+}
+
+#[tokio::test]
+async fn a_cluster_grows_from_one_member_and_outlives_it() {
+    let mut cluster = Cluster::with_snapshots(1);
+    let first = cluster.start(0, Counter::default()).await;
+    let sum = propose_until_compacted(&first, 1).await;
+    let mut changes = first.changes();
+
+    let id = first.add_member(&cluster.url(1)).await.unwrap();
+    let second = join(&mut cluster).await;
+    assert_eq!(second.id(), id);
+    let has_two_voters =
+        |change| matches!(change, Change::Members(all) if all.iter().filter(|m| !m.is_learner).count() == 2);
+    while !has_two_voters(in_time(changes.next()).await.unwrap()) {}
+    assert_eq!(read(&second, |counter| counter.0).await, sum);
+    assert!(second.metrics().snapshots_installed.get() > 0);
+
+    // Through the follower.
+    let id = eventually(async || second.add_learner(&cluster.url(2)).await.ok()).await;
+    let third = join(&mut cluster).await;
+    assert_eq!(read(&third, |counter| counter.0).await, sum);
+    assert_eq!(voters(&third), 2);
+    eventually(async || second.promote(id).await.ok()).await;
+    eventually(async || second.remove_member(first.id()).await.ok()).await;
+    assert!(matches!(in_time(first.stopped()).await, Err(StopError::Removed { .. })));
+    assert_eq!(propose(&third, 1).await, sum + 1);
+    assert_eq!(voters(&third), 2);
+}
+
+#[tokio::test]
+async fn leadership_is_transferred_on_request_and_at_shutdown() {
+    let cluster = Cluster::new(3);
+    let members = cluster.start_all::<Counter>().await;
+    propose(&members[0], 1).await;
+    let target = &members[(leader(&members).await + 1) % 3];
+    eventually(async || {
+        let _ = members[leader(&members).await].transfer_leadership(Some(target.id())).await;
+        target.leadership().borrow().is_leader.then_some(())
+    })
+    .await;
+    read(target, |_| ()).await;
+    target.shutdown().await.unwrap();
+    assert!(!target.leadership().borrow().is_leader);
+    assert_eq!(propose(&members[leader(&members).await], 1).await, 2);
+}
+
+#[tokio::test]
+async fn a_member_with_an_emptied_directory_stops_and_a_survivor_forces_a_new_cluster() {
+    let cluster = Cluster::new(2);
+    let members = cluster.start_all::<Counter>().await;
+    propose(&members[0], 7).await;
+    members[1].stop(None).await.unwrap();
+    std::fs::remove_dir_all(cluster.options(1).data_dir).unwrap();
+    let error = in_time(cluster.start(1, Counter::default()).await.stopped()).await.unwrap_err();
+    assert!(error.to_string().contains("already been bootstrapped"), "{error}");
+
+    members[0].stop(None).await.unwrap();
+    let options = Options { forces_new_cluster: true, ..cluster.options(0) };
+    let survivor = Member::start(options, Counter::default()).await.unwrap();
+    assert_eq!(propose(&survivor, 1).await, 8);
+}

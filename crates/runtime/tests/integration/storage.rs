@@ -1,0 +1,157 @@
+//! State machines that are slow, large, or on their own disk.
+
+use std::io::{self, Read, Write};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
+
+use tenure_runtime::{Context, Index, StateMachine, load_with_serde, save_with_serde};
+
+use crate::cluster::{Cluster, eventually, in_time, propose, propose_until_compacted, read};
+
+/// What outlives a member, in place of a database.
+#[derive(Default)]
+struct Disk {
+    /// The index of the last command, and the sum.
+    stored: Mutex<(u64, u64)>,
+    is_unreadable: AtomicBool,
+    failed_reads: AtomicU64,
+}
+
+struct Stored(Arc<Disk>);
+
+impl Stored {
+    fn sum(&self) -> u64 {
+        self.0.stored.lock().unwrap().1
+    }
+}
+
+impl StateMachine for Stored {
+    type Command = u64;
+    type Output = u64;
+
+    fn apply(&mut self, context: &mut Context, amount: &u64) -> u64 {
+        let mut stored = self.0.stored.lock().unwrap();
+        *stored = (context.index.0, stored.1 + amount);
+        stored.1
+    }
+
+    fn save(&self, out: &mut dyn Write) -> io::Result<()> {
+        save_with_serde(&*self.0.stored.lock().unwrap(), out)
+    }
+
+    fn load(&mut self, input: &mut dyn Read) -> io::Result<()> {
+        *self.0.stored.lock().unwrap() = load_with_serde(input)?;
+        Ok(())
+    }
+
+    fn applied_index(&self) -> Option<Index> {
+        Some(Index(self.0.stored.lock().unwrap().0))
+    }
+
+    fn is_slow(&self, _: &u64) -> bool {
+        true
+    }
+
+    fn prefetch(&mut self, _: &u64) -> io::Result<()> {
+        if self.0.is_unreadable.load(SeqCst) {
+            self.0.failed_reads.fetch_add(1, SeqCst);
+            return Err(io::Error::other("the disk is away"));
+        }
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn a_machine_on_its_own_disk_gets_each_command_once_whatever_it_has_lost() {
+    let (cluster, disk) = (Cluster::with_snapshots(1), Arc::new(Disk::default()));
+    let mut member = cluster.start(0, Stored(disk.clone())).await;
+    let mut sum = propose_until_compacted(&member, 1).await;
+    for lost in ["nothing", "the last command", "everything"] {
+        let before = *disk.stored.lock().unwrap();
+        sum += 1;
+        assert_eq!(propose(&member, 1).await, sum);
+        member.stop(None).await.unwrap();
+        match lost {
+            "the last command" => *disk.stored.lock().unwrap() = before,
+            "everything" => *disk.stored.lock().unwrap() = (0, 0),
+            _ => {}
+        }
+        member = cluster.start(0, Stored(disk.clone())).await;
+        assert_eq!(read(&member, Stored::sum).await, sum, "after it has lost {lost}");
+    }
+}
+
+#[tokio::test]
+async fn a_command_waits_until_the_machine_can_read_its_disk() {
+    let (cluster, disk) = (Cluster::new(1), Arc::new(Disk::default()));
+    let member = cluster.start(0, Stored(disk.clone())).await;
+    propose(&member, 1).await;
+    disk.is_unreadable.store(true, SeqCst);
+    let repair = async {
+        eventually(async || (disk.failed_reads.load(SeqCst) >= 2).then_some(())).await;
+        assert_eq!(disk.stored.lock().unwrap().1, 1);
+        disk.is_unreadable.store(false, SeqCst);
+    };
+    assert_eq!(in_time(async { tokio::join!(member.propose(1), repair).0 }).await, Ok(2));
+}
+
+/// An append-only list, with incremental snapshots.
+#[derive(Default)]
+struct Journal {
+    lines: Vec<String>,
+    increments: Arc<AtomicU64>,
+}
+
+impl StateMachine for Journal {
+    type Command = String;
+    type Output = ();
+
+    fn apply(&mut self, _: &mut Context, line: &String) {
+        self.lines.push(line.clone());
+    }
+
+    fn save(&self, out: &mut dyn Write) -> io::Result<()> {
+        save_with_serde(&self.lines, out)
+    }
+
+    fn load(&mut self, input: &mut dyn Read) -> io::Result<()> {
+        load_with_serde(input).map(|lines| self.lines = lines)
+    }
+
+    fn cursor(&self) -> u64 {
+        self.lines.len() as u64
+    }
+
+    fn can_save_changes(&self, _: u64) -> bool {
+        true
+    }
+
+    fn save_changes(&self, since: u64, out: &mut dyn Write) -> io::Result<()> {
+        self.increments.fetch_add(1, SeqCst);
+        save_with_serde(&(since, &self.lines[since as usize..]), out)
+    }
+
+    fn load_changes(&mut self, input: &mut dyn Read) -> io::Result<()> {
+        let (since, lines): (u64, Vec<String>) = load_with_serde(input)?;
+        self.lines.truncate(since as usize);
+        self.lines.extend(lines);
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn incremental_snapshots_restore_a_member_and_reach_a_follower() {
+    let (cluster, increments) = (Cluster::with_snapshots(3), Arc::new(AtomicU64::new(0)));
+    let journal = || Journal { lines: Vec::new(), increments: increments.clone() };
+    let members = [cluster.start(0, journal()).await, cluster.start(1, journal()).await];
+    for member in members.iter().cycle().take(4) {
+        propose_until_compacted(member, format!("{member:?}")).await;
+    }
+    assert!(increments.load(SeqCst) > 0);
+    let lines = read(&members[0], |journal| journal.lines.clone()).await;
+    members[0].shutdown().await.unwrap();
+    let restarted = [cluster.start(0, journal()).await, cluster.start(2, journal()).await];
+    for member in &restarted {
+        assert_eq!(read(member, |journal| journal.lines.clone()).await, lines);
+    }
+}
