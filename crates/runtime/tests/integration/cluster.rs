@@ -7,7 +7,7 @@ use tempfile::TempDir;
 use tenure_runtime::{Context, Member, Options, ProposeError, StateMachine};
 
 /// Only a failing test waits this long.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_mins(1);
 
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Counter(pub(crate) u64);

@@ -27,7 +27,8 @@ async fn concurrent_proposals_each_get_their_own_output() {
         read(member, |_| ()).await;
     }
     let mut proposals = JoinSet::new();
-    for member in members.iter().cycle().take(300).cloned() {
+    for member in members.iter().cycle().take(300) {
+        let member = member.clone();
         proposals.spawn(async move { member.propose(1).await.unwrap() });
     }
     let mut sums = proposals.join_all().await;
