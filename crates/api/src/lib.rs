@@ -1,12 +1,6 @@
-//! The etcd v3 API as clients and servers share it.
+//! The messages, services and errors of etcd's API.
 //!
-//! - [`pb`]: the generated messages and gRPC services of etcd v3;
-//! - [`error`]: the one table of errors, with etcd's exact codes and texts;
-//! - [`session`]: what a client adds to a write that is to be executed once.
-//!
-//! It depends on no other part of Tenure, so that a client of the API links neither Raft nor a log nor a store. The
-//! server decides what a request means, and which error answers it.
-
+#![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 

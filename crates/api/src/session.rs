@@ -1,7 +1,7 @@
 //! Writes that are executed once: what a client says beside etcd's requests, in the metadata of the call.
 //!
 //! A put, a delete, a transaction, or the grant or revocation of a lease, whose call carries [`SESSION`] and [`SERIAL`] can be
-//! repeated until it is answered. `docs/guarantees.md` says what is promised. Another server ignores both.
+//! repeated until it is answered. Another server ignores both.
 
 use tonic::{Code, Status};
 

@@ -1,23 +1,6 @@
-//! The disk of a member: one flat directory of files, and the few operations that all durable data needs.
+//! A directory of files, real or simulated.
 //!
-//! Two disks implement the [`Disk`] trait: [`RealDisk`], a directory of the operating system (on Unix), and
-//! `MemoryDisk` (feature `simulated`), which loses data, tears writes and fails on command. This crate also has what
-//! every small file needs: atomic replacement ([`replace_file`]), even on a disk that others have filled
-//! ([`keep_room`]), and a recognisable format ([`SmallFile`]: magic, version, body, checksum).
-//!
-//! What this crate does not know: the content of files, its callers; when to sync, except where it replaces a whole file; clocks and threads.
-//!
-//! ```
-//! use tenure_disk::{FrameError, SmallFile};
-//!
-//! const GREETING: SmallFile = SmallFile { magic: b"GREETING", version: 1 };
-//!
-//! let mut bytes = GREETING.encode(b"hello");
-//! assert_eq!(GREETING.decode(&bytes)?, b"hello");
-//! bytes[13] ^= 1;
-//! assert_eq!(GREETING.decode(&bytes), Err(FrameError::Damaged));
-//! # Ok::<(), FrameError>(())
-//! ```
+#![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 

@@ -1,7 +1,6 @@
-//! Listeners and connections over TCP, Unix sockets and TLS, addressed by URL. Used by the peer transport and by the client
-//! front ends.
+//! TCP, Unix sockets and TLS behind one URL type.
 //!
-//! What this crate does not know: what is sent over a connection.
+#![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 

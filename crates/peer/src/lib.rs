@@ -1,36 +1,6 @@
-//! The protocol between the members: frames on a TCP connection.
+//! The wire protocol between members.
 //!
-//! A member opens one long-lived connection per lane to each peer, identifies itself (with a [`Handshake`]), waits for
-//! the [`HandshakeReply`], and then sends [`PeerMessage`]s; the peer sends its own messages on connections that it has
-//! opened. A frame is a length (32 bits, big endian) and a protobuf message (`proto/peer.proto`).
-//!
-//! Input from a socket is parsed, never trusted: [`FrameDecoder`] refuses a frame that is too long before anything is
-//! allocated, [`decode_frame`] returns a [`DecodeError`] for anything that is not a message. Entries are copied once
-//! when they are sent, into the socket's buffer, and once when they arrive, out of it: decoded data are slices of the
-//! frame.
-//!
-//! This crate does not know sockets, which peers there are, or when to reconnect.
-//!
-//! ```
-//! use bytes::BytesMut;
-//! use tenure_peer::{Frame, FrameDecoder, decode_frame, encode_frame};
-//! use tenure_raft::{Envelope, Message, NodeId, Round, Term};
-//! use tenure_replica::PeerMessage;
-//!
-//! let (from, to) = (NodeId::new(1).unwrap(), NodeId::new(2).unwrap());
-//! let message = Message::HeartbeatReply { round: Round(7) };
-//! let message = PeerMessage::Raft(Envelope { from, to, term: Term(3), message });
-//! let mut socket = BytesMut::new();
-//! encode_frame(&message, &mut socket)?;
-//!
-//! let mut decoder = FrameDecoder::new();
-//! decoder.accept_messages();
-//! decoder.push(&socket);
-//! let frame = decoder.next_frame()?.expect("it is whole");
-//! assert_eq!(decode_frame(frame)?, Frame::Message(message));
-//! # Ok::<(), Box<dyn std::error::Error>>(())
-//! ```
-
+#![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 

@@ -20,7 +20,7 @@ pub enum Quorum {
     Commit,
 }
 
-/// How many votes each kind of decision needs (behaviour Q5: the numbers of replicas written and read can be adapted to
+/// How many votes each kind of decision needs (the numbers of replicas written and read can be adapted to
 /// the workload, trading reliability for speed).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
@@ -114,7 +114,7 @@ impl Voters {
     }
 
     /// How many votes a decision needs: by default more than half of *all* votes, not of those of live servers (paper
-    /// §5.1; behaviour Q1), so that any two quorums share a voter.
+    /// §5.1), so that any two quorums share a voter.
     pub fn quorum_votes(&self, quorum: Quorum) -> u64 {
         match (self.quorums, quorum) {
             (None, _) => self.total_votes() / 2 + 1,

@@ -84,11 +84,11 @@ pub enum Effect {
 pub enum StepDownReason {
     /// A message named a higher term.
     HigherTerm,
-    /// No quorum has answered for an election timeout (behaviour E9).
+    /// No quorum has answered for an election timeout.
     LostQuorum,
     /// The leader's own disk has not finished a write for too long.
     DiskStalled,
-    /// A committed change has left it without a vote (behaviour C4).
+    /// A committed change has left it without a vote.
     Removed,
 }
 

@@ -13,7 +13,7 @@ use crate::{
 impl Node {
     // ---- Timeouts -----------------------------------------------------------------------------------
 
-    /// No leader was heard in time, or a campaign failed (behaviours E1, E3).
+    /// No leader was heard in time, or a campaign failed.
     pub(crate) fn on_election_timeout(&mut self) {
         if self.may_campaign() && !self.is_disk_stalled() {
             self.pre_campaign();
@@ -67,7 +67,7 @@ impl Node {
     /// An undecided campaign is repeated sooner than after an election timeout: a PreVote is harmless, and after a
     /// split vote there is no leader to wait for. But every failed candidacy doubles the time for the next, up to a
     /// whole election timeout. Otherwise, with slow messages or disks, each election would begin before the last one
-    /// has ended, forever (behaviour E5). The transcript `candidates_with_slow_disks_grow_patient` shows it.
+    /// has ended, forever. The transcript `candidates_with_slow_disks_grow_patient` shows it.
     fn patience_us(&mut self, failed: u32) -> u64 {
         const MOST_DOUBLINGS: u32 = 2;
         let least_us = (self.options.election_timeout_us / 4) << failed.min(MOST_DOUBLINGS);
@@ -192,7 +192,7 @@ impl Node {
         self.clock.start(self.now, self.current_term(), last.term, self.log.last_time());
         self.event(Event::BecameLeader { term: self.current_term(), last });
         // The blank entry commits the entries of earlier terms (paper §5.4.2) and allows reads (§8). Sent at once, it
-        // also makes the leader known (behaviour E4).
+        // also makes the leader known.
         if let Some(mut leading) = self.leading() {
             leading.append(Payload::Empty);
         }
@@ -299,7 +299,7 @@ impl Node {
             // Its PreVote was granted, so the voter has just voted for a rival. If the rival wins, it will be heard at
             // once. After a split vote, waiting for a full timeout gains nothing. The next attempt comes within ten
             // times the time that this reply took. That includes our own disk write, because the rival's voters write
-            // too. With that spread a second split vote is rare (behaviour E5).
+            // too. With that spread a second split vote is rare.
             let spread_us = 10 * self.now.since_us(campaign.began);
             let spread_us = spread_us.max(self.options.broken_connection_spread_us);
             let soon = self.now.after(1 + self.random.below(spread_us));
@@ -311,7 +311,7 @@ impl Node {
     // ---- The end of a role --------------------------------------------------------------------------
 
     /// Becomes a follower of `term`. A newer term has a new vote. Within a term the vote stays: forgetting it would
-    /// allow a second one (behaviour E2).
+    /// allow a second one.
     pub(crate) fn become_follower(&mut self, term: Term, leader_id: Option<NodeId>) {
         assert!(term >= self.current_term(), "terms only grow (paper §5.1)");
         if let Role::Leader(_) = self.role {
@@ -343,8 +343,8 @@ impl Node {
     }
 
     /// If this server leads, checks that it still may. If a quorum has not answered for an election timeout, the leader
-    /// steps down at the next input of any kind, so that voters are free to elect another one (thesis §6.2, behaviour
-    /// E9). It also steps down if its disk has stalled.
+    /// steps down at the next input of any kind, so that voters are free to elect another one (thesis §6.2). It also
+    /// steps down if its disk has stalled.
     pub(crate) fn check_leadership(&mut self) {
         let Role::Leader(leader) = &self.role else { return };
         let quorum_until =

@@ -14,7 +14,7 @@ use crate::Time;
 /// once.
 const QUEUE_US: u64 = 100_000;
 /// For a follower that is far behind, it covers this time. If all disks are equally fast and fully used, that follower gains on
-/// the others only by writing more for each sync than they do (docs/adr/0032-reading-ahead.md).
+/// the others only by writing more for each sync than they do.
 const CATCH_UP_QUEUE_US: u64 = 300_000;
 /// Larger writes than this would gain nothing more.
 const MAX_CATCH_UP_BYTES: u64 = 32 << 20;

@@ -107,7 +107,7 @@ impl Following<'_> {
     }
 }
 
-/// The leader says how far it is safe to apply (behaviour M9). A delayed message may have a lower index than is known
+/// The leader says how far it is safe to apply. A delayed message may have a lower index than is known
 /// here.
 pub(crate) fn follow_commit(log: &mut RaftLog, outbox: &mut Outbox, index: Index) {
     if index > log.commit_index {

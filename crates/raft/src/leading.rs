@@ -53,7 +53,7 @@ impl Leading<'_> {
     }
 
     /// The only place where new entries are made. A leader never overwrites or deletes its own (paper
-    /// §5.3, behaviour R1).
+    /// §5.3).
     pub(crate) fn append(&mut self, payload: Payload) -> EntryId {
         let id = EntryId { term: self.outbox.current_term(), index: self.log.last_index().next() };
         let entry = Entry { id, time: self.time, payload };

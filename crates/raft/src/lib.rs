@@ -11,8 +11,7 @@
 //! disk is, what a command means, what a snapshot contains, what time it is.
 //!
 //! It follows "In Search of an Understandable Consensus Algorithm (Extended Version)" (cited as *paper*)
-//! and Ongaro's dissertation (*thesis*), in their words. In the repository, `docs/protocol.md` lists where it departs,
-//! and `docs/behaviours.md` has the list that *behaviour* with a number refers to.
+//! and Ongaro's dissertation (*thesis*), and uses their terms.
 //!
 //! # Driving a node
 //!

@@ -1,4 +1,4 @@
-//! Changes of the members by joint consensus (paper §6, behaviours C1–C5).
+//! Changes of the members by joint consensus (paper §6).
 //!
 //! ```text
 //!   C-old ────────▶ C-old,new ────────▶ C-new
@@ -172,7 +172,7 @@ impl Leading<'_> {
 
     /// Once a change is committed, its removed members are dropped. Returns whether this leader is one of them: it
     /// has managed a cluster without itself until now. Then it asks the voter that can take over soonest to campaign
-    /// at once, and must step down (paper §6, behaviour C4).
+    /// at once, and must step down (paper §6).
     pub(crate) fn finish_change(&mut self) -> bool {
         let changed_at = Some(self.log.configuration_index());
         let is_finished = self.leader.finished_change == changed_at;

@@ -1,7 +1,7 @@
 //! The messages between servers: one variant for each kind, with only its own fields.
 //!
-//! Every message is sent in an [`Envelope`] that names the sender's current term (paper §5.1; behaviour T2). Departures
-//! from the paper's messages, with their reasons, are listed in docs/protocol.md: Heartbeat is a message of its own,
+//! Every message is sent in an [`Envelope`] that names the sender's current term (paper §5.1). Unlike
+//! in the paper, Heartbeat is a message of its own,
 //! replies are enums, PreVote, ReadIndex and TimeoutNow come from the dissertation.
 
 use std::fmt;
@@ -143,7 +143,7 @@ pub enum AppendReply {
         /// The entry that it lacks.
         prev: EntryId,
         /// The last entry of the follower that could agree with the leader's log: at or before `prev`, in index and in
-        /// term. One reply skips a whole term (paper §5.3, behaviour R4).
+        /// term. One reply skips a whole term (paper §5.3).
         hint: EntryId,
     },
 }
@@ -206,7 +206,7 @@ impl Message {
         )
     }
 
-    /// Whether only the leader of the envelope's term can have sent this (behaviour T3).
+    /// Whether only the leader of the envelope's term can have sent this.
     pub fn is_from_leader(&self) -> bool {
         matches!(
             self,

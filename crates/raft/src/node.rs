@@ -56,7 +56,7 @@ impl Restored {
     }
 }
 
-/// Why a command was not accepted. It is in no log, so it is certainly not done (behaviour M3).
+/// Why a command was not accepted. It is in no log, so it is certainly not done.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ProposeError {
     /// This server does not lead.
@@ -201,7 +201,7 @@ impl Node {
     }
 
     /// Appends a command to the leader's log and returns its entry. The entry may still be lost if this server loses
-    /// its leadership (behaviour M3). [`Pending`](crate::Pending) tells the outcome.
+    /// its leadership. [`Pending`](crate::Pending) tells the outcome.
     pub fn propose(&mut self, now: Time, command: Bytes) -> Result<EntryId, ProposeError> {
         let mut leading = self.take_proposal(now)?;
         let Options { max_command_bytes, max_uncommitted_bytes, .. } = *leading.options;
@@ -253,8 +253,7 @@ impl Node {
         }
     }
 
-    /// Drops applied entries from memory, unless a follower is known to lack them. That saves a busy member 12 MiB
-    /// (docs/benchmarks.md, "Memory").
+    /// Drops applied entries from memory, unless a follower is known to lack them. That saves a busy member 12 MiB.
     fn shrink_log(&mut self) {
         let lacked_after = match &self.role {
             Role::Leader(leader) => leader.progress.values().map(|follower| follower.match_index).min(),
@@ -415,7 +414,7 @@ impl Node {
         Some(())
     }
 
-    /// A message of an old term has no effect; the reply tells its sender our term (paper §5.1, behaviour T2).
+    /// A message of an old term has no effect; the reply tells its sender our term (paper §5.1).
     ///
     /// The sender may lead our term by now, and then takes the reply for a current one. So nothing in it may count.
     fn answer_stale(&mut self, envelope: &Envelope) {

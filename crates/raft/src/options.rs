@@ -3,18 +3,18 @@
 /// Settings of a [`Node`](crate::Node). Durations are in microseconds, sizes in bytes.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Options {
-    /// The minimum time that a follower waits for a leader (behaviour E1). Also how long a leader continues
+    /// The minimum time that a follower waits for a leader. Also how long a leader continues
     /// without replies from a quorum, and how long a voter refuses other candidates after it heard a leader.
     pub election_timeout_us: u64,
     /// The maximum additional wait. Each wait is randomized, so that split votes are rare (paper §5.2). It
     /// must be much longer than an election takes; otherwise a second election begins before the first has
-    /// ended (behaviour E5).
+    /// ended.
     pub election_spread_us: u64,
     /// If set, a server that has just started waits only between this and twice this for a leader, so that a new or
     /// restarted cluster is available sooner. A leader that others hear is safe from it: it begins with a pre-vote
     /// (thesis §9.6).
     pub first_election_timeout_us: Option<u64>,
-    /// How often a leader sends heartbeats. Much less than the election timeout (behaviour E6).
+    /// How often a leader sends heartbeats. Much less than the election timeout.
     pub heartbeat_interval_us: u64,
     /// After its connection to the leader broke, a follower starts a pre-vote within this time.
     pub broken_connection_spread_us: u64,

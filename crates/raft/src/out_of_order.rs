@@ -1,6 +1,6 @@
 //! Appends that arrived before their predecessors.
 //!
-//! Raft refuses them, "simplicity bought with speed" (behaviour R8). With several appends in flight, one
+//! Raft refuses them, "simplicity bought with speed". With several appends in flight, one
 //! reordered append would then cost a round trip, and all appends after it would have to be sent again.
 //! Instead a follower keeps them, up to a bound, until the gap before them is filled. They are used only if
 //! the log then contains the entry before them, so their effect is the same as if they had arrived in order.

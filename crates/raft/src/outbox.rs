@@ -2,8 +2,7 @@
 //!
 //! Every message contains the term of its sender. That is a promise: this server will never again act in an older term,
 //! nor vote twice in this one. So no message is sent before the term and the vote are durable, and no acknowledgement
-//! before the acknowledged entries are (paper figure 2: "updated on stable storage before responding to RPCs";
-//! behaviour P1).
+//! before the acknowledged entries are (paper figure 2: "updated on stable storage before responding to RPCs").
 
 use std::collections::VecDeque;
 

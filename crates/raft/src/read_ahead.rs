@@ -2,7 +2,7 @@
 //!
 //! A read waits for the same disk as the leader's writes. If it brought only one append for each of them, a follower whose
 //! next entry has left a busy leader's memory would fall further behind, however fast it is. So a read takes more than the
-//! leader is about to write, and the next one begins while it is being sent (docs/adr/0032-reading-ahead.md).
+//! leader is about to write, and the next one begins while it is being sent.
 //!
 //! What was read stays valid: a leader never changes its entries (paper §5.3).
 

@@ -1,4 +1,4 @@
-//! Linearizable reads without a log entry (thesis §6.4, behaviour L3).
+//! Linearizable reads without a log entry (thesis §6.4).
 //!
 //! A read is up to date if it sees everything that was committed when it was requested. The leader's commit index is
 //! current once the leader has committed an entry of its own term. To be sure that it still leads, it needs replies

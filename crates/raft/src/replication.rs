@@ -171,7 +171,7 @@ impl Replication<'_> {
         }
     }
 
-    /// The follower lacks `prev`. While probing, go back to where the logs can agree (behaviours R3, R4);
+    /// The follower lacks `prev`. While probing, go back to where the logs can agree;
     /// while streaming, a message may only have been lost or reordered.
     fn on_rejected(&mut self, prev: EntryId, hint: EntryId) {
         self.progress.release();
@@ -206,7 +206,7 @@ impl Replication<'_> {
     }
 
     /// Sends again what is missing between the follower's last entry and an out-of-order append, which the follower has
-    /// kept (behaviour R8). The stream continues meanwhile.
+    /// kept. The stream continues meanwhile.
     fn on_gap(&mut self, have: EntryId, kept: EntryId) {
         let next_index = self.progress.next_index;
         let ProgressState::Replicate { gap, .. } = &mut self.progress.state else { return };

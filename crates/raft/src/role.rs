@@ -45,7 +45,7 @@ impl std::fmt::Display for RoleKind {
 /// A follower's data.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Follower {
-    /// The leader of this term, once it has been heard (behaviour E4).
+    /// The leader of this term, once it has been heard.
     pub(crate) leader_id: Option<NodeId>,
     /// When the leader was last heard; none after the connection to it broke.
     pub(crate) heard_at: Option<Time>,

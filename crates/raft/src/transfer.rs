@@ -1,4 +1,4 @@
-//! Leadership transfer (thesis §3.10, behaviour L4).
+//! Leadership transfer (thesis §3.10).
 
 use crate::leading::Leading;
 use crate::role::{Role, Transfer};

@@ -1,8 +1,9 @@
-//! Keeps members that have lost their data directories from founding a second cluster (ADR 35).
+//! Keeps members that have lost their data directories from founding a second cluster.
 //!
 //! To itself, such a member looks like one of a new cluster. Only the others know better: they have pinned its former
-//! directory ([`peers`](crate::data_dir::peer_identities)). So a new member takes no part in Raft until every other founder has accepted it,
-//! or has been silent for some seconds, and any member stops when a peer knows it with another directory.
+//! directory ([`peers`](crate::data_dir::peer_identities)). So a new member takes no part in Raft until every other
+//! founder has accepted it, or has been silent for some seconds, and any member stops when a peer knows it with another
+//! directory.
 
 use std::collections::BTreeSet;
 

@@ -3,7 +3,7 @@
 //! A member needs room for the next segment of its log and for its next checkpoint, which may have to be written
 //! completely. Both are reserved in advance. While one of them cannot be reserved, the member's disk is *short*. The
 //! member tells the others repeatedly, so that their information about a member that is gone expires. The consequences
-//! are decided where writes are accepted. See docs/adr/0012-a-full-disk.md.
+//! are decided where writes are accepted.
 
 use std::collections::BTreeMap;
 

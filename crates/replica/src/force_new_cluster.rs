@@ -4,9 +4,9 @@
 //! clients, without this member knowing. All of them are applied. The next place in the log is taken by a configuration
 //! with this member alone.
 //!
-//! The result is stored as a checkpoint that replaces the log, like one that another member has sent
-//! (docs/data-directory.md). Until its manifest is durable nothing has changed, and from then on the others are removed
-//! members: there is no moment at which this member would listen to them. (docs/adr/0025-the-only-survivor.md)
+//! The result is stored as a checkpoint that replaces the log, like one that another member has sent. Until its
+//! manifest is durable nothing has changed, and from then on the others are removed members: there is no moment at
+//! which this member would listen to them.
 
 use tenure_disk::Disk;
 use tenure_raft::{Configuration, Entry, EntryId, NodeId, Payload, Snapshot, Term};

@@ -1,14 +1,6 @@
-//! One member of a replicated state machine, without I/O: Raft, a write-ahead log, checkpoints and request forwarding.
+//! A replica of a state machine, without I/O.
 //!
-//! Most programs use `tenure-runtime`, which runs a [`Replica`] on threads, sockets and a disk, and `tenure-testkit`, which
-//! runs it in simulated time. This crate is for those who bring their own I/O.
-//!
-//! A replica decides what to do and returns it as [`Job`]s: send this, write that, take a checkpoint, respond to this
-//! request. The caller does them and reports back. It tracks what neither Raft nor the [`StateMachine`] know: which client
-//! waits for which entry, what is known of a proposal whose leader was lost, when a read may be served, when a checkpoint is
-//! due, and which member a data directory belongs to.
-//!
-//! What this crate does not know: sockets, threads, clocks, wire formats, what a command means.
+#![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 

@@ -252,7 +252,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Whether a message from `from` is accepted. The sender must be a member, or possibly one that this member does
-    /// not know yet because it is too far behind (thesis §4.2.2; docs/adr/0013-strangers.md). A member that has a
+    /// not know yet because it is too far behind (thesis §4.2.2). A member that has a
     /// leader learns of new members from it. So an unknown server is accepted only after a long time without a leader,
     /// and only its Raft messages.
     pub fn listens_to(&self, now: Time, from: NodeId, message: &PeerMessage) -> bool {

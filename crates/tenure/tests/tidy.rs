@@ -10,6 +10,9 @@ use std::path::{Path, PathBuf};
 /// Crates that must always give the same result from the same inputs.
 const DETERMINISTIC: [&str; 11] =
     ["raft", "disk", "wal", "store", "replica", "kv", "testkit", "sim", "linear", "lab", "protocols"];
+/// Crates that are published for other programs.
+const REUSABLE: [&str; 11] =
+    ["api", "client", "disk", "net", "peer", "raft", "replica", "runtime", "testkit", "tls", "wal"];
 /// Sources of time, randomness, hash order, threads, or dependence on one operating system.
 const BANNED: [&str; 14] = [
     "Instant::now",
@@ -126,6 +129,25 @@ fn clients_need_nothing_but_the_api() {
             let needed = line.strip_prefix("tenure-").and_then(|rest| rest.split(['.', ' ']).next());
             let is_allowed = |needed| name != "api" && FOR_CLIENTS.contains(&needed);
             assert!(needed.is_none_or(is_allowed), "{name} depends on {line}");
+        }
+    }
+}
+
+/// A reader of a published crate has neither the repository nor its documents.
+#[test]
+fn reusable_crates_have_an_example_and_cite_nothing_outside_their_package() {
+    for name in REUSABLE {
+        let directory = root().join("crates").join(name);
+        let readme = fs::read_to_string(directory.join("README.md")).unwrap_or_default();
+        assert!(readme.contains("```rust"), "{name} has no README with an example");
+        let sources = rust_files_below(&directory.join("src"))
+            .into_iter()
+            .filter(|(file, _)| !file.ends_with("/tests.rs"));
+        for (file, text) in sources.chain([(format!("README of {name}"), readme)]) {
+            assert!(
+                !text.contains("docs/") && !text.contains("ADR "),
+                "{file} cites a document of the repository"
+            );
         }
     }
 }

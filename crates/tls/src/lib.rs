@@ -1,8 +1,6 @@
-//! What servers and client commands share of TLS: keys and certificates from files (PEM), and their verification.
+//! Certificates for rustls, verified by the rules of Go.
 //!
-//! The PKIs that protect etcd were made for Go's `crypto/x509`, and often break the rules of the public web that rustls
-//! enforces. So certificates are verified here, by Go's rules (ADR 21). rustls does the handshake.
-
+#![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 

@@ -1,4 +1,4 @@
-//! The bytes on the disk: segment headers and batch records (`docs/log-format.md` has the same as tables).
+//! The bytes on the disk: segment headers and batch records.
 //!
 //! Everything that is read is parsed here and verified before it is used; a length is compared with the
 //! available data before memory is allocated for it. All numbers are little-endian. The meaning of a sequence

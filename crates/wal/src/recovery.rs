@@ -2,7 +2,7 @@
 //!
 //! The records of a segment are read one after another; each must refer to the checksum of the one before it.
 //! Where that ends in the newest segment, a write was either never completed or was damaged later. It is
-//! damage if anything after that point proves that everything up to it had been synced (ADR 4). Nothing is
+//! damage if anything after that point proves that everything up to it had been synced. Nothing is
 //! changed on the disk here.
 
 use std::io;

@@ -5,7 +5,7 @@
 //! with an invalid header is damaged, never incomplete.
 //!
 //! Segments start small and grow up to the full size. From the start, the log holds the disk space of two full-size
-//! segments: on a full disk it continues in those, and reuses them in turn (ADR 33).
+//! segments: on a full disk it continues in those, and reuses them in turn.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -384,7 +384,7 @@ impl<D: Disk> Wal<D> {
     }
 
     /// The size of the part of the newest segment, from its beginning, that a durable record proves to be synced: if
-    /// any of it is lost, that will be noticed when the log is opened (ADR 4).
+    /// any of it is lost, that will be noticed when the log is opened.
     pub fn vouched_bytes(&self) -> u64 {
         self.tail.vouched_offset
     }

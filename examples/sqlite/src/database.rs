@@ -120,7 +120,9 @@ pub fn query(path: &Path, sql: &str) -> rusqlite::Result<Vec<String>> {
     let mut rows = statement.query([])?;
     let mut lines = Vec::new();
     while let Some(row) = rows.next()? {
-        lines.push(columns.clone().map(|column| text(row.get_ref_unwrap(column))).collect::<Vec<_>>().join("|"));
+        lines.push(
+            columns.clone().map(|column| text(row.get_ref_unwrap(column))).collect::<Vec<_>>().join("|"),
+        );
     }
     Ok(lines)
 }
@@ -132,7 +134,8 @@ fn stored_index(connection: &Connection) -> rusqlite::Result<Index> {
 /// Refuses what would leave the transaction, touch the stored index, or create state outside the file.
 fn authorize(context: AuthContext) -> Authorization {
     use AuthAction::{
-        AlterTable, Attach, CreateIndex, CreateTrigger, Delete, DropTable, Insert, Pragma, Transaction, Update,
+        AlterTable, Attach, CreateIndex, CreateTrigger, Delete, DropTable, Insert, Pragma, Transaction,
+        Update,
     };
     match context.action {
         Attach { .. } | Pragma { .. } | Transaction { .. } => Authorization::Deny,
@@ -153,10 +156,14 @@ fn authorize(context: AuthContext) -> Authorization {
 }
 
 fn is_local_fault(error: &Error) -> bool {
-    use ErrorCode::{CannotOpen, DatabaseBusy, DatabaseCorrupt, DiskFull, OutOfMemory, ReadOnly, SystemIoFailure};
+    use ErrorCode::{
+        CannotOpen, DatabaseBusy, DatabaseCorrupt, DiskFull, OutOfMemory, ReadOnly, SystemIoFailure,
+    };
     matches!(
         error.sqlite_error_code(),
-        Some(CannotOpen | DatabaseBusy | DatabaseCorrupt | DiskFull | OutOfMemory | ReadOnly | SystemIoFailure)
+        Some(
+            CannotOpen | DatabaseBusy | DatabaseCorrupt | DiskFull | OutOfMemory | ReadOnly | SystemIoFailure
+        )
     )
 }
 
@@ -164,7 +171,7 @@ fn is_local_fault(error: &Error) -> bool {
 mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
-    use tenure_testkit::Simulation;
+    use tenure_testkit::{Random, Simulation};
 
     use super::*;
 
@@ -190,7 +197,10 @@ mod tests {
         for (sql, index) in refused.into_iter().zip(2..) {
             let outcome = database.execute(Index(index), &format!("INSERT INTO t VALUES (1, 1); {sql}"));
             assert!(outcome.unwrap().is_err(), "{sql}");
-            assert_eq!(query(&path, "SELECT count(*), applied FROM _raft LEFT JOIN t WHERE k IS NULL").unwrap(), [format!("1|{index}")]);
+            assert_eq!(
+                query(&path, "SELECT count(*), applied FROM _raft LEFT JOIN t WHERE k IS NULL").unwrap(),
+                [format!("1|{index}")]
+            );
         }
     }
 
@@ -206,10 +216,10 @@ mod tests {
             let sql = "SELECT group_concat(k || '=' || v ORDER BY k) FROM t";
             database.connection.query_row(sql, [], |row| row.get::<_, Option<String>>(0)).unwrap_or_default()
         };
-        Simulation::with_view(new, rows, |random, _| {
+        let generate = |random: &mut Random, _: &Database| {
             let (key, amount) = (random.below(20), random.below(9));
             format!("{CREATE}; INSERT INTO t VALUES ({key}, 0) ON CONFLICT DO UPDATE SET v = v + {amount}")
-        })
-        .run(0..3);
+        };
+        Simulation::with_view(new, generate, rows).run(0..3);
     }
 }

@@ -313,7 +313,7 @@ pub struct AppendEntries {
 pub struct Entry {
     #[prost(uint64, tag = "1")]
     pub term: u64,
-    /// As in the log on disk (docs/log-format.md).
+    /// As in the log on disk.
     #[prost(uint32, tag = "2")]
     pub kind: u32,
     #[prost(bytes = "bytes", tag = "3")]

@@ -5,11 +5,11 @@
 //! names them. The manifest is renamed into place after the segments are durable, so a checkpoint is complete or does
 //! not exist. A new one shares segments with the one before it, as [`crate::checkpoint::segments`] decides. A follower receives the
 //! segments that it lacks as one sequence of bytes. It stores them as one segment after its own or, if it was sent all
-//! segments, in place of its own (docs/adr/0017-what-a-follower-lacks.md). The newest two checkpoints are kept, and
+//! segments, in place of its own. The newest two checkpoints are kept, and
 //! those that are being sent to followers.
 //!
 //! Space for the next checkpoint is reserved by a file. That file is removed when a checkpoint is written and there is
-//! no other space. A full disk is no reason to stop: the checkpoint is taken later. See docs/adr/0012-a-full-disk.md.
+//! no other space. A full disk is no reason to stop: the checkpoint is taken later.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -36,8 +36,7 @@ use crate::state::State;
 const KEPT_CHECKPOINTS: usize = 2;
 /// The maximum size of a manifest.
 const MAX_MANIFEST_BYTES: u64 = 1 << 20;
-/// A long file is synced after every so many bytes. The log's syncs wait behind whatever the disk is given at once
-/// (docs/benchmarks.md, "Growth").
+/// A long file is synced after every so many bytes. The log's syncs wait behind whatever the disk is given at once.
 const SYNC_BYTES: u64 = 4 << 20;
 
 /// The checkpoints of a member, in a directory of their own.

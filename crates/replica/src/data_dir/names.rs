@@ -1,4 +1,4 @@
-//! The names of all files in a data directory (docs/data-directory.md).
+//! The names of all files in a data directory.
 //!
 //! The log defines the names of its own files, and the disk those of the files that it uses itself (`lock`, `room`,
 //! `*.new`).

@@ -3,14 +3,13 @@
 //! A member whose disk was emptied would come back without the entries it acknowledged and without its vote, so it must
 //! not count as the same member. Therefore a member pins the random id of each peer's data directory, durably, before
 //! it accepts anything else from that peer. Later it refuses the same member id with another directory.
-//! docs/adr/0007-wiped-disk.md describes the remaining window.
 //!
 //! A directory that was restored from an older copy has the right id. It is recognised by its start: each start has a
 //! unique number, and begins with a term and a log that include everything that the member acknowledged before. A peer
-//! that knows of a later state refuses the member as well (docs/adr/0016-an-older-copy.md). This state is saved from
+//! that knows of a later state refuses the member as well. This state is saved from
 //! time to time, and never delays a write.
 //!
-//! The file `peers` is a [`SmallFile`], its body is a list of pins, 48 bytes each. See docs/data-directory.md.
+//! The file `peers` is a [`SmallFile`], its body is a list of pins, 48 bytes each.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -37,8 +37,7 @@ impl MemberInfo {
     }
 
     /// What is known after the member has published `info`. Its addresses for members stay, because its flags may be
-    /// older than the last change of them. Its directory stays too: a different one would belong to an emptied disk
-    /// (docs/adr/0007-wiped-disk.md).
+    /// older than the last change of them. Its directory stays too: a different one would belong to an emptied disk.
     #[must_use]
     pub(crate) fn published(&self, info: &MemberInfo) -> MemberInfo {
         let directory_id = self.directory_id.or(info.directory_id);

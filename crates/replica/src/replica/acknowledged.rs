@@ -1,6 +1,6 @@
 //! Up to where each member has the log durably. The leader knows it, and tells all members from time to time. So every
 //! member can recognise a peer that comes back with less, and a member can recognise that it has lost data itself. This
-//! never delays a write. See docs/adr/0016-an-older-copy.md.
+//! never delays a write.
 
 use std::collections::BTreeMap;
 

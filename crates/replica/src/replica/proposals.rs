@@ -2,7 +2,7 @@
 //! members forward to it.
 //!
 //! [`pending`](crate::proposal::pending) tracks what is known about each write, and [`forward_dedup`](crate::proposal::forward_dedup)
-//! makes sure that a forwarded write is executed at most once. docs/protocol.md describes the whole.
+//! makes sure that a forwarded write is executed at most once.
 
 use bytes::Bytes;
 use tenure_raft::{NodeId, ProposeError, RoleKind, Term};

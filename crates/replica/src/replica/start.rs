@@ -15,7 +15,7 @@ pub(super) struct StartState {
     pub(super) bootstrap: Option<Bootstrap>,
     /// For a member that was new at this start, the index of its initial state.
     new_at: Option<Index>,
-    /// The last entry in the log at the start. Nothing beyond it was applied before (ADR 2).
+    /// The last entry in the log at the start. Nothing beyond it was applied before.
     recovered_last: EntryId,
     has_caught_up: bool,
     /// The peers that have rejected this member without proving that it is the one at fault.

@@ -32,7 +32,7 @@ pub(crate) enum PinError {
     /// Its directory is not the one that is pinned for this id.
     #[error(transparent)]
     Changed(#[from] NotTheSame),
-    /// Our own disk failed, which is final (docs/adr/0005-failed-fsync-is-final.md).
+    /// Our own disk failed, which is final.
     #[error("a peer's data directory cannot be written down: {0}")]
     Disk(io::Error),
     /// Our own disk has no space for it now: the peer will connect again.

@@ -293,7 +293,7 @@ impl PeerVerifier {
         }
         let recognition = match reason {
             // One peer that knows is enough: it has applied the removal, so it is committed; or an operator has said that this
-            // member is lost (docs/adr/0025-the-only-survivor.md).
+            // member is lost.
             HandshakeRefusal::Removed => return Some(Input::Fatal(Stop::Removed)),
             // The same applies here: that peer has evidence of the lost data.
             HandshakeRefusal::RolledBack => {
