@@ -11,7 +11,7 @@ use jwt::{Jwt, JwtSettings, SignMethod};
 use libfuzzer_sys::fuzz_target;
 use ring::hmac;
 
-#[path = "../../crates/server/src/users/jwt/mod.rs"]
+#[path = "../../crates/server/src/auth/jwt/mod.rs"]
 mod jwt;
 /// No token is remembered, so that an input always takes the same way.
 mod cache {

@@ -10,46 +10,31 @@
 #![warn(missing_docs)]
 
 pub mod arguments;
-mod check;
-mod cluster;
+mod commands;
 mod connection;
 mod destination;
 pub mod dial;
 mod discovery;
 pub(crate) mod duration;
-mod import;
-mod kv;
-mod leases;
-mod locks;
-mod maintenance;
-mod members;
-mod mirror;
 mod operations;
 pub mod options;
 mod output;
 mod quote;
 mod reading;
 pub mod registry;
-mod restore;
 mod session;
-mod snapshots;
 pub mod stdout;
 mod tls;
-mod txn;
-mod users;
-mod watch;
-mod watch_lines;
 
 use std::fmt;
 use std::pin::Pin;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use tenure_api::pb::etcdserverpb::downgrade_request::DowngradeAction;
-
+pub use commands::restore::RestoreArguments;
 use options::Options;
 pub use output::Format;
-pub use restore::RestoreArguments;
+use tenure_api::pb::etcdserverpb::downgrade_request::DowngradeAction;
 
 /// Executes `snapshot restore`; an error is a message for the user.
 pub type Restore = fn(RestoreArguments) -> Pin<Box<dyn Future<Output = Result<(), String>>>>;
@@ -82,25 +67,25 @@ pub enum ClientCommand {
     /// Delete a key or a range of keys
     Del(WithOptions<operations::DelArguments>),
     /// Run several requests as one transaction
-    Txn(WithOptions<txn::TxnArguments>),
+    Txn(WithOptions<commands::txn::TxnArguments>),
     /// Remove the history below a revision
     #[command(alias = "compaction")]
-    Compact(WithOptions<kv::CompactArguments>),
+    Compact(WithOptions<commands::kv::CompactArguments>),
     /// Print changes of a key or a range of keys as they happen, or run a command for each
-    Watch(WithOptions<watch::WatchArguments>),
+    Watch(WithOptions<commands::watch::WatchArguments>),
     /// Manage leases, to which keys can be attached
     #[command(subcommand)]
     Lease(LeaseCommand),
     /// Hold a lock, or run a command while it is held
-    Lock(WithOptions<locks::LockArguments>),
+    Lock(WithOptions<commands::locks::LockArguments>),
     /// Take part in an election, or observe its leaders
-    Elect(WithOptions<locks::ElectArguments>),
+    Elect(WithOptions<commands::locks::ElectArguments>),
     /// Show the status of each endpoint: leader, term, index, size
-    Status(WithOptions<cluster::StatusArguments>),
+    Status(WithOptions<commands::cluster::StatusArguments>),
     /// List the members of the cluster
-    Members(WithOptions<cluster::MembersArguments>),
+    Members(WithOptions<commands::cluster::MembersArguments>),
     /// Hash each endpoint's keys and their history, to compare them
-    Hash(WithOptions<cluster::HashArguments>),
+    Hash(WithOptions<commands::cluster::HashArguments>),
     /// Check the health or the status of each endpoint
     #[command(subcommand)]
     Endpoint(EndpointCommand),
@@ -108,7 +93,7 @@ pub enum ClientCommand {
     #[command(subcommand)]
     Member(MemberCommand),
     /// Transfer leadership to another member
-    MoveLeader(WithOptions<members::MoveLeaderArguments>),
+    MoveLeader(WithOptions<commands::members::MoveLeaderArguments>),
     /// List alarms, or switch them off
     #[command(subcommand)]
     Alarm(AlarmCommand),
@@ -116,7 +101,7 @@ pub enum ClientCommand {
     #[command(subcommand)]
     Downgrade(DowngradeCommand),
     /// Have each endpoint defragment its storage, which Tenure does not need
-    Defrag(WithOptions<maintenance::DefragArguments>),
+    Defrag(WithOptions<commands::maintenance::DefragArguments>),
     /// Save the state to a file, or restore it
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
@@ -124,9 +109,9 @@ pub enum ClientCommand {
     #[command(subcommand)]
     Check(CheckCommand),
     /// Copy keys to another cluster, and then each change, until it is stopped
-    MakeMirror(WithOptions<mirror::MirrorArguments>),
+    MakeMirror(WithOptions<commands::mirror::MirrorArguments>),
     /// Copy a cluster that goes on serving into a new one
-    Import(WithOptions<import::ImportArguments>),
+    Import(WithOptions<commands::import::ImportArguments>),
     /// Enable or disable users
     #[command(subcommand)]
     Auth(AuthCommand),
@@ -142,132 +127,132 @@ pub enum ClientCommand {
 #[derive(Debug, Subcommand)]
 pub enum AlarmCommand {
     /// List all alarms
-    List(WithOptions<users::NoArguments>),
+    List(WithOptions<commands::users::NoArguments>),
     /// Switch all alarms off
-    Disarm(WithOptions<users::NoArguments>),
+    Disarm(WithOptions<commands::users::NoArguments>),
 }
 
 /// `check perf|datascale`.
 #[derive(Debug, Subcommand)]
 pub enum CheckCommand {
     /// Put keys for a minute, and judge throughput and latency
-    Perf(WithOptions<check::PerfArguments>),
+    Perf(WithOptions<commands::check::PerfArguments>),
     /// Put many keys, and show how much memory the first endpoint takes for them
-    Datascale(WithOptions<check::DatascaleArguments>),
+    Datascale(WithOptions<commands::check::DatascaleArguments>),
 }
 
 /// `downgrade validate|enable|cancel`.
 #[derive(Debug, Subcommand)]
 pub enum DowngradeCommand {
     /// Check whether the cluster can be downgraded
-    Validate(WithOptions<maintenance::DowngradeArguments>),
+    Validate(WithOptions<commands::maintenance::DowngradeArguments>),
     /// Announce a downgrade
-    Enable(WithOptions<maintenance::DowngradeArguments>),
+    Enable(WithOptions<commands::maintenance::DowngradeArguments>),
     /// Take the announcement back
-    Cancel(WithOptions<users::NoArguments>),
+    Cancel(WithOptions<commands::users::NoArguments>),
 }
 
 /// `snapshot save|restore|status`.
 #[derive(Debug, Subcommand)]
 pub enum SnapshotCommand {
     /// Save the state to a file of etcd's database, which etcdutl can restore
-    Save(WithOptions<snapshots::SaveArguments>),
+    Save(WithOptions<commands::snapshots::SaveArguments>),
     /// Make the data directory of a new member from a snapshot of etcd or Tenure
     Restore(RestoreArguments),
     /// Show what is in a snapshot: hash, revision, keys, size, version of the format
-    Status(WithOptions<snapshots::StatusArguments>),
+    Status(WithOptions<commands::snapshots::StatusArguments>),
 }
 
 /// `auth enable|disable|status`.
 #[derive(Debug, Subcommand)]
 pub enum AuthCommand {
     /// From now on, every request needs a user
-    Enable(WithOptions<users::NoArguments>),
+    Enable(WithOptions<commands::users::NoArguments>),
     /// From now on, no request needs a user
-    Disable(WithOptions<users::NoArguments>),
+    Disable(WithOptions<commands::users::NoArguments>),
     /// Show whether users are enabled
-    Status(WithOptions<users::NoArguments>),
+    Status(WithOptions<commands::users::NoArguments>),
 }
 
 /// `user add|delete|get|list|passwd|grant-role|revoke-role`.
 #[derive(Debug, Subcommand)]
 pub enum UserCommand {
     /// Add a user
-    Add(WithOptions<users::AddArguments>),
+    Add(WithOptions<commands::users::AddArguments>),
     /// Delete a user
-    Delete(WithOptions<users::UserArguments>),
+    Delete(WithOptions<commands::users::UserArguments>),
     /// Show the roles of a user
-    Get(WithOptions<users::GetArguments>),
+    Get(WithOptions<commands::users::GetArguments>),
     /// List all users
-    List(WithOptions<users::NoArguments>),
+    List(WithOptions<commands::users::NoArguments>),
     /// Change the password of a user
-    Passwd(WithOptions<users::PasswordArguments>),
+    Passwd(WithOptions<commands::users::PasswordArguments>),
     /// Give a role to a user
-    GrantRole(WithOptions<users::GrantArguments>),
+    GrantRole(WithOptions<commands::users::GrantArguments>),
     /// Take a role from a user
-    RevokeRole(WithOptions<users::GrantArguments>),
+    RevokeRole(WithOptions<commands::users::GrantArguments>),
 }
 
 /// `role add|delete|get|list|grant-permission|revoke-permission`.
 #[derive(Debug, Subcommand)]
 pub enum RoleCommand {
     /// Add a role
-    Add(WithOptions<users::RoleArguments>),
+    Add(WithOptions<commands::users::RoleArguments>),
     /// Delete a role
-    Delete(WithOptions<users::RoleArguments>),
+    Delete(WithOptions<commands::users::RoleArguments>),
     /// Show the permissions of a role
-    Get(WithOptions<users::RoleArguments>),
+    Get(WithOptions<commands::users::RoleArguments>),
     /// List all roles
-    List(WithOptions<users::NoArguments>),
+    List(WithOptions<commands::users::NoArguments>),
     /// Let a role read or write some keys
-    GrantPermission(WithOptions<users::GrantPermissionArguments>),
+    GrantPermission(WithOptions<commands::users::GrantPermissionArguments>),
     /// Take a permission from a role
-    RevokePermission(WithOptions<users::RevokePermissionArguments>),
+    RevokePermission(WithOptions<commands::users::RevokePermissionArguments>),
 }
 
 /// `lease grant|revoke|timetolive|list|keep-alive`.
 #[derive(Debug, Subcommand)]
 pub enum LeaseCommand {
     /// Grant a lease that ends after this many seconds unless it is renewed
-    Grant(WithOptions<leases::GrantArguments>),
+    Grant(WithOptions<commands::leases::GrantArguments>),
     /// Revoke a lease, which deletes its keys
-    Revoke(WithOptions<leases::LeaseArguments>),
+    Revoke(WithOptions<commands::leases::LeaseArguments>),
     /// Show the remaining time of a lease
     #[command(name = "timetolive")]
-    TimeToLive(WithOptions<leases::TimeToLiveArguments>),
+    TimeToLive(WithOptions<commands::leases::TimeToLiveArguments>),
     /// List all leases
-    List(WithOptions<leases::ListArguments>),
+    List(WithOptions<commands::leases::ListArguments>),
     /// Renew a lease, repeatedly
-    KeepAlive(WithOptions<leases::KeepAliveArguments>),
+    KeepAlive(WithOptions<commands::leases::KeepAliveArguments>),
 }
 
 /// `endpoint health`, `endpoint status`, `endpoint hashkv`.
 #[derive(Debug, Subcommand)]
 pub enum EndpointCommand {
     /// Check whether each endpoint can do a linearizable read, without an alarm
-    Health(WithOptions<cluster::HealthArguments>),
+    Health(WithOptions<commands::cluster::HealthArguments>),
     /// The same as `tenure status`
-    Status(WithOptions<cluster::StatusArguments>),
+    Status(WithOptions<commands::cluster::StatusArguments>),
     /// The same as `tenure hash`
     #[command(name = "hashkv")]
-    Hash(WithOptions<cluster::HashArguments>),
+    Hash(WithOptions<commands::cluster::HashArguments>),
 }
 
 /// `member list|add|remove|update|promote|replace`.
 #[derive(Debug, Subcommand)]
 pub enum MemberCommand {
     /// The same as `tenure members`
-    List(WithOptions<cluster::MembersArguments>),
+    List(WithOptions<commands::cluster::MembersArguments>),
     /// Add a member, and print the settings to start it with
-    Add(WithOptions<members::AddArguments>),
+    Add(WithOptions<commands::members::AddArguments>),
     /// Remove a member permanently
-    Remove(WithOptions<members::RemoveArguments>),
+    Remove(WithOptions<commands::members::RemoveArguments>),
     /// Change the peer URLs of a member
-    Update(WithOptions<members::UpdateArguments>),
+    Update(WithOptions<commands::members::UpdateArguments>),
     /// Make a learner that has caught up a voter
-    Promote(WithOptions<members::PromoteArguments>),
+    Promote(WithOptions<commands::members::PromoteArguments>),
     /// Replace a voter by a learner that has caught up, in one step
-    Replace(WithOptions<members::ReplaceArguments>),
+    Replace(WithOptions<commands::members::ReplaceArguments>),
 }
 
 /// A command's own arguments, and the options of all client commands.
@@ -331,77 +316,93 @@ fn report(failure: &Failure) -> ExitCode {
 
 async fn run(command: ClientCommand, restore: Restore) -> Result<(), Failure> {
     match command {
-        ClientCommand::Put(put) => kv::put(&put.options, put.arguments).await,
-        ClientCommand::Get(get) => kv::get(&get.options, get.arguments).await,
-        ClientCommand::Del(del) => kv::del(&del.options, del.arguments).await,
-        ClientCommand::Txn(txn) => txn::txn(&txn.options, &txn.arguments).await,
-        ClientCommand::Compact(compact) => kv::compact(&compact.options, &compact.arguments).await,
+        ClientCommand::Put(put) => commands::kv::put(&put.options, put.arguments).await,
+        ClientCommand::Get(get) => commands::kv::get(&get.options, get.arguments).await,
+        ClientCommand::Del(del) => commands::kv::del(&del.options, del.arguments).await,
+        ClientCommand::Txn(txn) => commands::txn::txn(&txn.options, &txn.arguments).await,
+        ClientCommand::Compact(compact) => commands::kv::compact(&compact.options, &compact.arguments).await,
         ClientCommand::Watch(watch) if watch.arguments.interactive => {
-            watch_lines::watch_lines(&watch.options).await
+            commands::watch_lines::watch_lines(&watch.options).await
         }
-        ClientCommand::Watch(watch) => watch::watch(&watch.options, watch.arguments, None).await,
+        ClientCommand::Watch(watch) => commands::watch::watch(&watch.options, watch.arguments, None).await,
         ClientCommand::Lease(LeaseCommand::Grant(grant)) => {
-            leases::grant(&grant.options, &grant.arguments).await
+            commands::leases::grant(&grant.options, &grant.arguments).await
         }
         ClientCommand::Lease(LeaseCommand::Revoke(revoke)) => {
-            leases::revoke(&revoke.options, &revoke.arguments).await
+            commands::leases::revoke(&revoke.options, &revoke.arguments).await
         }
         ClientCommand::Lease(LeaseCommand::TimeToLive(asked)) => {
-            leases::time_to_live(&asked.options, &asked.arguments).await
+            commands::leases::time_to_live(&asked.options, &asked.arguments).await
         }
-        ClientCommand::Lease(LeaseCommand::List(list)) => leases::list(&list.options).await,
+        ClientCommand::Lease(LeaseCommand::List(list)) => commands::leases::list(&list.options).await,
         ClientCommand::Lease(LeaseCommand::KeepAlive(kept)) => {
-            leases::keep_alive(&kept.options, &kept.arguments).await
+            commands::leases::keep_alive(&kept.options, &kept.arguments).await
         }
-        ClientCommand::Lock(lock) => locks::lock(&lock.options, lock.arguments).await,
-        ClientCommand::Elect(elect) => locks::elect(&elect.options, elect.arguments).await,
+        ClientCommand::Lock(lock) => commands::locks::lock(&lock.options, lock.arguments).await,
+        ClientCommand::Elect(elect) => commands::locks::elect(&elect.options, elect.arguments).await,
         ClientCommand::Status(status) | ClientCommand::Endpoint(EndpointCommand::Status(status)) => {
-            cluster::status(&status.options, &status.arguments).await
+            commands::cluster::status(&status.options, &status.arguments).await
         }
         ClientCommand::Endpoint(EndpointCommand::Health(health)) => {
-            cluster::health(&health.options, &health.arguments).await
+            commands::cluster::health(&health.options, &health.arguments).await
         }
         ClientCommand::Members(members) | ClientCommand::Member(MemberCommand::List(members)) => {
-            cluster::members(&members.options, &members.arguments).await
+            commands::cluster::members(&members.options, &members.arguments).await
         }
-        ClientCommand::Member(MemberCommand::Add(add)) => members::add(&add.options, &add.arguments).await,
+        ClientCommand::Member(MemberCommand::Add(add)) => {
+            commands::members::add(&add.options, &add.arguments).await
+        }
         ClientCommand::Member(MemberCommand::Remove(remove)) => {
-            members::remove(&remove.options, &remove.arguments).await
+            commands::members::remove(&remove.options, &remove.arguments).await
         }
         ClientCommand::Member(MemberCommand::Update(update)) => {
-            members::update(&update.options, &update.arguments).await
+            commands::members::update(&update.options, &update.arguments).await
         }
         ClientCommand::Member(MemberCommand::Promote(promote)) => {
-            members::promote(&promote.options, &promote.arguments).await
+            commands::members::promote(&promote.options, &promote.arguments).await
         }
         ClientCommand::Member(MemberCommand::Replace(replace)) => {
-            members::replace(&replace.options, &replace.arguments).await
+            commands::members::replace(&replace.options, &replace.arguments).await
         }
-        ClientCommand::Alarm(AlarmCommand::List(list)) => maintenance::list_alarms(&list.options).await,
-        ClientCommand::Alarm(AlarmCommand::Disarm(disarm)) => maintenance::disarm(&disarm.options).await,
+        ClientCommand::Alarm(AlarmCommand::List(list)) => {
+            commands::maintenance::list_alarms(&list.options).await
+        }
+        ClientCommand::Alarm(AlarmCommand::Disarm(disarm)) => {
+            commands::maintenance::disarm(&disarm.options).await
+        }
         ClientCommand::Downgrade(command) => run_downgrade(command).await,
-        ClientCommand::Defrag(defrag) => maintenance::defragment(&defrag.options, &defrag.arguments).await,
+        ClientCommand::Defrag(defrag) => {
+            commands::maintenance::defragment(&defrag.options, &defrag.arguments).await
+        }
         ClientCommand::Snapshot(SnapshotCommand::Save(save)) => {
-            snapshots::save(&save.options, &save.arguments).await
+            commands::snapshots::save(&save.options, &save.arguments).await
         }
         ClientCommand::Snapshot(SnapshotCommand::Restore(arguments)) => {
             restore(arguments).await.map_err(|why| Failure::new(exit::ERROR, why))
         }
         ClientCommand::Snapshot(SnapshotCommand::Status(status)) => {
-            snapshots::status(&status.options, &status.arguments)
+            commands::snapshots::status(&status.options, &status.arguments)
         }
-        ClientCommand::Check(CheckCommand::Perf(perf)) => check::perf(&perf.options, perf.arguments).await,
+        ClientCommand::Check(CheckCommand::Perf(perf)) => {
+            commands::check::perf(&perf.options, perf.arguments).await
+        }
         ClientCommand::Check(CheckCommand::Datascale(scale)) => {
-            check::datascale(&scale.options, scale.arguments).await
+            commands::check::datascale(&scale.options, scale.arguments).await
         }
-        ClientCommand::MakeMirror(mirror) => mirror::make_mirror(&mirror.options, mirror.arguments).await,
-        ClientCommand::Import(import) => Box::pin(import::import(&import.options, import.arguments)).await,
+        ClientCommand::MakeMirror(mirror) => {
+            commands::mirror::make_mirror(&mirror.options, mirror.arguments).await
+        }
+        ClientCommand::Import(import) => {
+            Box::pin(commands::import::import(&import.options, import.arguments)).await
+        }
         ClientCommand::Auth(command) => run_auth(command).await,
         ClientCommand::User(command) => run_user(command).await,
         ClientCommand::Role(command) => run_role(command).await,
-        ClientCommand::MoveLeader(moved) => members::move_leader(&moved.options, &moved.arguments).await,
+        ClientCommand::MoveLeader(moved) => {
+            commands::members::move_leader(&moved.options, &moved.arguments).await
+        }
         ClientCommand::Hash(hash) | ClientCommand::Endpoint(EndpointCommand::Hash(hash)) => {
-            cluster::hash(&hash.options, &hash.arguments).await
+            commands::cluster::hash(&hash.options, &hash.arguments).await
         }
     }
 }
@@ -410,46 +411,53 @@ async fn run_downgrade(command: DowngradeCommand) -> Result<(), Failure> {
     use DowngradeAction::{Cancel, Enable, Validate};
     match command {
         DowngradeCommand::Validate(validate) => {
-            maintenance::downgrade(&validate.options, Validate, &validate.arguments.target_version).await
+            commands::maintenance::downgrade(&validate.options, Validate, &validate.arguments.target_version)
+                .await
         }
         DowngradeCommand::Enable(enable) => {
-            maintenance::downgrade(&enable.options, Enable, &enable.arguments.target_version).await
+            commands::maintenance::downgrade(&enable.options, Enable, &enable.arguments.target_version).await
         }
-        DowngradeCommand::Cancel(cancel) => maintenance::downgrade(&cancel.options, Cancel, "").await,
+        DowngradeCommand::Cancel(cancel) => {
+            commands::maintenance::downgrade(&cancel.options, Cancel, "").await
+        }
     }
 }
 
 async fn run_auth(command: AuthCommand) -> Result<(), Failure> {
     match command {
-        AuthCommand::Enable(enable) => users::enable(&enable.options).await,
-        AuthCommand::Disable(disable) => users::disable(&disable.options).await,
-        AuthCommand::Status(status) => users::status(&status.options).await,
+        AuthCommand::Enable(enable) => commands::users::enable(&enable.options).await,
+        AuthCommand::Disable(disable) => commands::users::disable(&disable.options).await,
+        AuthCommand::Status(status) => commands::users::status(&status.options).await,
     }
 }
 
 async fn run_user(command: UserCommand) -> Result<(), Failure> {
     match command {
-        UserCommand::Add(add) => users::add(&add.options, &add.arguments).await,
-        UserCommand::Delete(delete) => users::delete(&delete.options, &delete.arguments).await,
-        UserCommand::Get(get) => users::get(&get.options, &get.arguments).await,
-        UserCommand::List(list) => users::list(&list.options).await,
-        UserCommand::Passwd(change) => users::change_password(&change.options, &change.arguments).await,
-        UserCommand::GrantRole(grant) => users::grant_role(&grant.options, &grant.arguments).await,
-        UserCommand::RevokeRole(revoke) => users::revoke_role(&revoke.options, &revoke.arguments).await,
+        UserCommand::Add(add) => commands::users::add(&add.options, &add.arguments).await,
+        UserCommand::Delete(delete) => commands::users::delete(&delete.options, &delete.arguments).await,
+        UserCommand::Get(get) => commands::users::get(&get.options, &get.arguments).await,
+        UserCommand::List(list) => commands::users::list(&list.options).await,
+        UserCommand::Passwd(change) => {
+            commands::users::change_password(&change.options, &change.arguments).await
+        }
+        UserCommand::GrantRole(grant) => commands::users::grant_role(&grant.options, &grant.arguments).await,
+        UserCommand::RevokeRole(revoke) => {
+            commands::users::revoke_role(&revoke.options, &revoke.arguments).await
+        }
     }
 }
 
 async fn run_role(command: RoleCommand) -> Result<(), Failure> {
     match command {
-        RoleCommand::Add(add) => users::role_add(&add.options, &add.arguments).await,
-        RoleCommand::Delete(delete) => users::role_delete(&delete.options, &delete.arguments).await,
-        RoleCommand::Get(get) => users::role_get(&get.options, &get.arguments).await,
-        RoleCommand::List(list) => users::role_list(&list.options).await,
+        RoleCommand::Add(add) => commands::users::role_add(&add.options, &add.arguments).await,
+        RoleCommand::Delete(delete) => commands::users::role_delete(&delete.options, &delete.arguments).await,
+        RoleCommand::Get(get) => commands::users::role_get(&get.options, &get.arguments).await,
+        RoleCommand::List(list) => commands::users::role_list(&list.options).await,
         RoleCommand::GrantPermission(grant) => {
-            users::grant_permission(&grant.options, &grant.arguments).await
+            commands::users::grant_permission(&grant.options, &grant.arguments).await
         }
         RoleCommand::RevokePermission(revoke) => {
-            users::revoke_permission(&revoke.options, &revoke.arguments).await
+            commands::users::revoke_permission(&revoke.options, &revoke.arguments).await
         }
     }
 }

@@ -7,10 +7,11 @@ use std::time::Duration;
 use clap::builder::BoolishValueParser;
 use clap::{Args, Command, FromArgMatches};
 
-use super::discovery::DiscoveryOptions;
-use super::output::Format;
-use super::tls::TlsOptions;
-use super::{Failure, duration, users};
+use crate::commands::users;
+use crate::discovery::DiscoveryOptions;
+use crate::output::Format;
+use crate::tls::TlsOptions;
+use crate::{Failure, duration};
 
 /// The environment variables that can replace an option: ours before etcdctl's.
 const ENVIRONMENT: [(&str, [&str; 2]); 18] = [

@@ -3,10 +3,10 @@
 use tenure_api::pb::etcdserverpb::RangeRequest;
 use tenure_api::pb::mvccpb::{Event, KeyValue};
 
-use super::Failure;
-use super::connection::Lasting;
-use super::kv::client;
-use super::options::Options;
+use crate::Failure;
+use crate::commands::kv::client;
+use crate::connection::Lasting;
+use crate::options::Options;
 
 /// Gives the pairs of a range to `take`, as many at a time as the request's limit. All are as they were at one revision, which is
 /// returned.

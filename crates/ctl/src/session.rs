@@ -7,10 +7,10 @@ use tenure_api::pb::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
-use super::connection::{self, Kind, RETRY_PAUSE};
-use super::leases::{renew, renewal_interval};
-use super::options::Options;
-use super::{Failure, exit};
+use crate::commands::leases::{renew, renewal_interval};
+use crate::connection::{self, Kind, RETRY_PAUSE};
+use crate::options::Options;
+use crate::{Failure, exit};
 
 /// The lease of locks and candidacies.
 pub(super) struct Session<'a> {

@@ -6,8 +6,8 @@
 
 use std::fmt;
 
-use crate::snapshot::Above;
-use crate::write::write_entries;
+use crate::persistence::write::write_entries;
+use crate::snapshot::metadata::Above;
 use crate::{
     Configuration, Entry, EntryId, Envelope, Index, NodeId, ReadId, Snapshot, SnapshotChunk, Term, Write,
 };

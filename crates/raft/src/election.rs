@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::leader_reads::LeaderReads;
-use crate::progress::Progress;
 use crate::quorum::{VoteResult, vote_result};
+use crate::read::leader_reads::LeaderReads;
+use crate::replication::progress::Progress;
 use crate::role::{Campaign, Follower, Leader, Role};
 use crate::{
     EntryId, Envelope, Event, Message, Node, NodeId, Payload, StepDownReason, Term, Time, VoteRefusal,

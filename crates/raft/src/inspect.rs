@@ -1,6 +1,6 @@
 //! What a caller can learn of a node without changing it.
 
-use crate::progress::{Progress, ProgressState};
+use crate::replication::progress::{Progress, ProgressState};
 use crate::role::{Leader, Role, RoleKind};
 use crate::{ClusterTime, Configuration, EntryId, HardState, Index, Node, NodeId, RaftLog, Term, Time};
 

@@ -4,8 +4,8 @@
 //! `first ≤ snapshot + 1`, `snapshot ≤ applied ≤ applying ≤ commit ≤ last`, `applying ≤ persisted ≤ last`.
 //! `commit ≤ persisted` is *not* required: a quorum can commit what this server's disk has yet to finish.
 
-use crate::outbox::MAX_AFTER_DISK;
-use crate::progress::{Progress, ProgressState};
+use crate::persistence::outbox::MAX_AFTER_DISK;
+use crate::replication::progress::{Progress, ProgressState};
 use crate::role::Role;
 use crate::{ClusterTime, EntryId, HardState, Index, Node, NodeId};
 

@@ -58,35 +58,23 @@ mod entry;
 mod message;
 mod options;
 pub mod quorum;
-mod snapshot;
 mod types;
-mod write;
 
 // The state of a server, in independent parts.
 mod cluster_clock;
-mod flow;
-mod incoming_snapshot;
-mod leader_reads;
 mod log;
-mod out_of_order;
-mod outbox;
-mod progress;
 mod random;
 mod role;
-mod snapshot_stream;
-mod writes;
 
 // The server, with one module for each chapter's rules.
 mod election;
-mod following;
 mod inspect;
-mod leading;
 mod membership;
 mod node;
-mod read_ahead;
-mod read_index;
+mod persistence;
+mod read;
 mod replication;
-mod snapshot_transfer;
+mod snapshot;
 mod transfer;
 
 // Optional extras.
@@ -104,13 +92,13 @@ pub use membership::ChangeError;
 pub use message::{AppendReply, Envelope, Message, ReadId, Round, SnapshotReply};
 pub use node::{Node, ProposeError, Restored};
 pub use options::{Options, OptionsError};
+pub use persistence::write::{Write, WriteToken};
 pub use proposals::{Fate, Pending};
-pub use read_index::ReadError;
+pub use read::read_index::ReadError;
 pub use role::RoleKind;
-pub use snapshot::{Snapshot, SnapshotChunk};
+pub use snapshot::metadata::{Snapshot, SnapshotChunk};
 pub use transfer::TransferError;
 pub use types::{ClusterTime, EntryId, HardState, Index, NodeId, Term, Time};
-pub use write::{Write, WriteToken};
 
 /// The code in the README is compiled and run with the other examples of the docs.
 #[cfg(doctest)]

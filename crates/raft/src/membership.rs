@@ -14,8 +14,8 @@
 //! this leader and of an earlier one, could lead to majorities that do not overlap (Ongaro's message to raft-dev of
 //! July 2015 shows it for single-server changes).
 
-use crate::leading::Leading;
-use crate::progress::Progress;
+use crate::replication::leading::Leading;
+use crate::replication::progress::Progress;
 use crate::{
     Configuration, EntryId, Event, InvalidConfiguration, Learner, LogSlice, Message, Node, NodeId, Payload,
     Quorum, Time, Voters,

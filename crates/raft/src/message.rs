@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-use crate::snapshot::Above;
+use crate::snapshot::metadata::Above;
 use crate::{ClusterTime, EntryId, Index, LogSlice, NodeId, Snapshot, SnapshotChunk, Term};
 
 /// A message with its sender and receiver, and the sender's term.

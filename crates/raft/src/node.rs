@@ -11,13 +11,13 @@
 use bytes::Bytes;
 
 use crate::cluster_clock::ClusterClock;
-use crate::following::Following;
-use crate::incoming_snapshot::IncomingSnapshot;
-use crate::leading::Leading;
-use crate::outbox::Outbox;
+use crate::persistence::outbox::Outbox;
 use crate::random::Random;
-use crate::replication::Replication;
+use crate::replication::append::Replication;
+use crate::replication::following::Following;
+use crate::replication::leading::Leading;
 use crate::role::{Follower, Role};
+use crate::snapshot::incoming::IncomingSnapshot;
 use crate::{
     Configuration, Effect, Entry, EntryId, Envelope, Event, HardState, Index, Message, NodeId, Options,
     Payload, RaftLog, Snapshot, StepDownReason, Time, WriteToken,

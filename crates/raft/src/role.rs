@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::leader_reads::LeaderReads;
-use crate::out_of_order::OutOfOrderAppends;
-use crate::progress::{Progress, ProgressState};
 use crate::quorum::quorum_value;
+use crate::read::leader_reads::LeaderReads;
+use crate::replication::out_of_order::OutOfOrderAppends;
+use crate::replication::progress::{Progress, ProgressState};
 use crate::{Configuration, Index, NodeId, Options, Quorum, ReadId, Time};
 
 /// The current role of a server.

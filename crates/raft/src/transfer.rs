@@ -1,6 +1,6 @@
 //! Leadership transfer (thesis §3.10).
 
-use crate::leading::Leading;
+use crate::replication::leading::Leading;
 use crate::role::{Role, Transfer};
 use crate::{Event, Message, Node, NodeId, Time};
 

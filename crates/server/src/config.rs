@@ -9,8 +9,8 @@ use tenure_net::Url;
 use tenure_net::tls::{TlsProtocol, TlsSettings};
 use tenure_runtime::{FeatureLevel, Options, OptionsError};
 
-use crate::auto_compaction::AutoCompaction;
-use crate::users::JwtSettings;
+use crate::auth::JwtSettings;
+use crate::tasks::auto_compaction::AutoCompaction;
 
 /// How much longer a command may be than the request that it comes from.
 const COMMAND_SLACK_BYTES: usize = 16 << 20;

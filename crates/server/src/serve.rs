@@ -14,26 +14,31 @@ use tenure_store::{Command, Limits};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
-use crate::client_port::ClientPort;
-use crate::compaction_hashes::CompactionHashes;
+use crate::admission::blocking_pool::Heavy;
+use crate::admission::fd_budget::{Descriptors, TooFewDescriptors};
+use crate::admission::write_admission::Writes;
+use crate::auth::{AcceptedTokens, Jwt, Passwords, UsersKnown, draw_secret, learn_users};
+use crate::backup::restore::RestoreError;
 use crate::config::{Config, ConfigError};
-use crate::debugging::OnLogLevel;
-use crate::descriptors::{Descriptors, TooFewDescriptors};
-use crate::handle::{Handle, Shared};
-use crate::heavy::Heavy;
-use crate::lease_ids::LeaseIds;
-use crate::listeners::ListenError;
+use crate::http::debugging::OnLogLevel;
+use crate::markers;
+use crate::member::compaction_hashes::CompactionHashes;
+use crate::member::handle::{Handle, Shared};
+use crate::member::lease_ids::LeaseIds;
+use crate::member::published_state::ShownState;
+use crate::member::publisher::Publisher;
+use crate::member::renewals;
 use crate::metrics::{Metrics, WatchGauges};
-use crate::publisher::Publisher;
-use crate::readiness::{OnPhase, Phase};
-use crate::restored_snapshot::RestoreError;
-use crate::services::{Scope, Services};
-use crate::shown_state::ShownState;
-use crate::users::{AcceptedTokens, Jwt, Passwords, UsersKnown, draw_secret, learn_users};
+use crate::port::connections::ClientPort;
+use crate::port::listeners;
+use crate::port::listeners::ListenError;
+use crate::port::router::{Scope, Services};
+use crate::tasks::auto_compaction;
+use crate::tasks::readiness;
+use crate::tasks::readiness::{OnPhase, Phase};
+use crate::tasks::scrub;
 use crate::version::VERSION;
-use crate::watching::HubSides;
-use crate::writes::Writes;
-use crate::{auto_compaction, damage, listeners, markers, readiness, renewals};
+use crate::watch::HubSides;
 
 /// How long requests under way may take when the member stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -207,7 +212,7 @@ impl Running {
             users_known,
             heavy,
             writes: Writes::default(),
-            no_space: crate::no_space_alarm::NoSpaceAlarm::default(),
+            no_space: crate::member::no_space_alarm::NoSpaceAlarm::default(),
             clients: Arc::default(),
             compaction_hashes,
             watches: hub,
@@ -219,7 +224,7 @@ impl Running {
         let handle = Handle::new(Arc::new(shared));
         let alone_after = Duration::from_millis(2 * config.election_timeout_ms);
         tasks.spawn(learn_users(handle.clone(), publish_users_known, has_all_users, alone_after));
-        tasks.spawn(damage::look_for_it(handle.clone(), report_fault, config.corrupt_check_interval));
+        tasks.spawn(scrub::look_for_it(handle.clone(), report_fault, config.corrupt_check_interval));
         Ok(Running { handle, faults, tasks, clients: JoinSet::new(), stop_clients })
     }
 

@@ -445,7 +445,7 @@ fn replica_options(
     let options = tenure_replica::Options {
         raft,
         feature_level: FeatureLevel::MAX,
-        // Only members whose disks were wiped wait: see `world/wipes.rs`.
+        // Only members whose disks were wiped wait: see `world/faults/wipes.rs`.
         bootstrap_timeout_us: 0,
         bootstrap_listen_us: 0,
         request_timeout_us,

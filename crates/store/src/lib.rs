@@ -52,15 +52,15 @@ pub use tables::cluster::{ApiVersion, ClusterCommand};
 pub use tables::keys::check::{Limits, MAX_TXN_DEPTH, check_delete_range, check_put, check_range, check_txn};
 pub use tables::keys::command::{KeyCommand, KeyResponse};
 pub use tables::keys::hash_kv::HashKv;
-pub use tables::keys::later::Later;
+pub use tables::keys::read::deferred_range::Later;
+pub use tables::keys::read::selection::{Budget, KeyValueRef, Pairs, Selection};
 pub use tables::keys::request::{
     Compare, DeleteRangeRequest, Operand, PutRequest, RangeRequest, Relation, RequestOp, SortOrder,
     SortTarget, TxnRequest,
 };
 pub use tables::keys::response::{DeleteRangeResponse, KeyValue, PutResponse, RangeResponse};
-pub use tables::keys::selection::{Budget, KeyValueRef, Pairs, Selection};
-pub use tables::keys::txn::MAX_COMPARED_KEYS;
-pub use tables::keys::txn_response::{ResponseOp, TxnResponse};
+pub use tables::keys::txn::execute::MAX_COMPARED_KEYS;
+pub use tables::keys::txn::response::{ResponseOp, TxnResponse};
 pub use tables::leases::{Lease, LeaseCommand, LeaseResponse, MAX_LEASES_IN_ENTRY, MAX_TTL_S};
 pub use tables::sessions::{SESSION_WINDOW, SessionCommand};
 pub use tables::users::caller::{Caller, CallerCommand, Proof};

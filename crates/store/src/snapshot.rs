@@ -6,12 +6,12 @@ use bytes::Bytes;
 
 use crate::state::State;
 use crate::table::Answers;
+use crate::tables::keys::checkpoint::items::records;
 use crate::tables::keys::hash_kv;
-use crate::tables::keys::items::records;
-use crate::tables::keys::range::{self, Extent};
+use crate::tables::keys::read::range::{self, Extent};
 use crate::tables::keys::record::Record;
 use crate::tables::keys::state::Keys;
-use crate::tables::keys::txn::Plan;
+use crate::tables::keys::txn::execute::Plan;
 use crate::tables::keys::write::Writer;
 use crate::watch::Changes;
 use crate::{

@@ -10,10 +10,10 @@ use tenure_api::pb::etcdserverpb::{
 };
 use tenure_api::pb::mvccpb::KeyValue;
 
-use crate::cluster::{Answer, Health};
+use crate::commands::cluster::{Answer, Health};
+use crate::commands::snapshots::SnapshotStatus;
 use crate::duration;
 use crate::quote::quote;
-use crate::snapshots::SnapshotStatus;
 
 /// Collects the output. A missing message is shown as zeros, as in protobuf.
 pub(super) struct Writer {

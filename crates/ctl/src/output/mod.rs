@@ -18,9 +18,9 @@ use tenure_api::pb::etcdserverpb::{
     MemberRemoveResponse, PutResponse, RangeResponse, ResponseHeader, StatusResponse, TxnResponse,
 };
 
-use super::cluster::{Answer, Health};
-use super::options::Options;
-use super::{Failure, exit};
+use crate::commands::cluster::{Answer, Health};
+use crate::options::Options;
+use crate::{Failure, exit};
 
 pub(crate) use leases::LeasePrinter;
 pub(crate) use snapshots::SnapshotPrinter;

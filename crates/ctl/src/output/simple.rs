@@ -8,7 +8,7 @@ use tenure_api::pb::etcdserverpb::{
 };
 use tenure_api::pb::mvccpb::{Event, KeyValue};
 
-use crate::cluster::Health;
+use crate::commands::cluster::Health;
 use crate::duration::text;
 
 /// Collects the output. It consists of bytes, because keys and values do.

@@ -2,7 +2,7 @@
 
 use tenure_api::pb::etcdserverpb::{HashKvResponse, MemberListResponse, StatusResponse};
 
-use crate::cluster::{Answer, Health};
+use crate::commands::cluster::{Answer, Health};
 use crate::duration;
 
 pub(super) const STATUS_HEADER: [&str; 16] = [

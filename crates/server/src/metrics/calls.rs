@@ -19,8 +19,8 @@ use tenure_net::LogThrottle;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-use crate::framing::Messages;
-use crate::grpc::DESCRIPTORS;
+use crate::grpc::compat::DESCRIPTORS;
+use crate::grpc::framing::Messages;
 
 /// The usual buckets of Prometheus, in seconds.
 const BUCKETS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];

@@ -8,7 +8,7 @@ use tenure_raft::NodeId;
 use tenure_store::OperationCounts;
 use tenure_store::watch::Watches;
 
-use crate::clients::Use;
+use crate::admission::memory_budget::Use;
 use crate::version::{API_VERSION, CLUSTER_VERSION, VERSION};
 
 /// What the gauges are made of.

@@ -3,22 +3,23 @@
 
 mod action;
 mod answer;
+pub(crate) mod auth_admins;
 mod callers;
 mod claims;
 mod clients;
 mod expected;
 mod keys;
-mod lessees;
+pub(crate) mod lease_clients;
 mod needs;
 mod operations;
 mod outcome;
 mod pace;
 mod selection;
-mod wardens;
 mod watchers;
 
 pub use action::Action;
 pub use answer::{Answer, Response};
+pub(crate) use auth_admins::Wardens;
 pub(crate) use callers::root;
 pub use claims::LockStep;
 pub(crate) use claims::{is_of_lock, place_of};
@@ -26,13 +27,12 @@ pub(crate) use clients::{Client, Clients, Purpose, Request, SESSION_TTL_S, Waiti
 pub use expected::{Expected, Side};
 pub(crate) use keys::MAX_KEYS;
 pub use keys::{OperationId, Pair};
-pub use lessees::LeaseAction;
-pub(crate) use lessees::Lessees;
+pub use lease_clients::LeaseAction;
+pub(crate) use lease_clients::Lessees;
 pub(crate) use needs::Need;
 pub use operations::Content;
 #[cfg(test)]
 pub(crate) use operations::Operations;
 pub(crate) use outcome::{Change, Outcome, Seen, View, change_of, outcome_of, view_of};
 pub use selection::{Filter, Selection};
-pub(crate) use wardens::Wardens;
 pub(crate) use watchers::{Watcher, Watchers, next_after};

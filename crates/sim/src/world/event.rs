@@ -4,10 +4,10 @@ use tenure_disk::Crash;
 use tenure_raft::NodeId;
 use tenure_replica::PeerMessage;
 
-use super::nemesis::FaultKind;
-use super::network::{Cut, Way};
 use crate::intervention::Intervention;
 use crate::workload::{Answer, OperationId, Request};
+use crate::world::faults::nemesis::FaultKind;
+use crate::world::network::{Cut, Way};
 
 /// An event at a point of simulated time. Members and clients are numbered from 0; `start` is the start
 /// of the member that the event is meant for.

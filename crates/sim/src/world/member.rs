@@ -9,13 +9,13 @@ use tenure_replica::data_dir::identity;
 use tenure_replica::{MemberInfo, Start};
 use tenure_testkit::Random;
 
-use super::clock::Clock;
-use super::disks::Disks;
-use super::event::Event;
-use super::process::Process;
-use super::wipes::{BOOTSTRAP_LISTEN_US, BOOTSTRAP_TIMEOUT_US};
 use crate::observation::{MemberError, MemberView};
 use crate::plan::Plan;
+use crate::world::clock::Clock;
+use crate::world::disks::Disks;
+use crate::world::event::Event;
+use crate::world::faults::wipes::{BOOTSTRAP_LISTEN_US, BOOTSTRAP_TIMEOUT_US};
+use crate::world::process::Process;
 
 const CLUSTER_ID: u64 = 0x51_4d;
 

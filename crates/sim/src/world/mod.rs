@@ -7,30 +7,22 @@
 //! workers (`workers`), its start and end (`lifecycle`); of clients (`requests`); of faults (`faults`), strangers and
 //! operators.
 
-mod change_requests;
+pub(crate) mod clients;
 mod clock;
 mod disks;
 mod event;
-mod faults;
+pub(crate) mod faults;
 mod healing;
 mod hosting;
 mod interventions;
 mod lifecycle;
-mod machines;
 mod majority;
 mod member;
+pub(crate) mod membership;
 mod messages;
-mod nemesis;
 mod network;
-mod operators;
 mod process;
-mod replays;
-mod requests;
-mod rest;
-mod strangers;
-mod users;
-mod waiting;
-mod wipes;
+pub(crate) mod quiescence;
 mod workers;
 
 use std::collections::BTreeSet;
@@ -41,10 +33,10 @@ use tenure_testkit::{Queue, Random};
 
 use self::clock::Clock;
 use self::event::Event;
+use self::faults::nemesis::{FaultKind, Nemesis};
+use self::faults::wipes::Connections;
 use self::member::{Member, number_of};
-use self::nemesis::{FaultKind, Nemesis};
 use self::network::Network;
-use self::wipes::Connections;
 use crate::audience::Audience;
 use crate::observation::MemberView;
 use crate::plan::Plan;
@@ -63,7 +55,7 @@ pub(crate) struct World {
     events: u64,
     queue: Queue<Event>,
     network: Network,
-    archive: replays::Archive,
+    archive: faults::replays::Archive,
     members: Vec<Member>,
     clients: Clients,
     watchers: Watchers,
@@ -117,7 +109,7 @@ impl World {
             events: 0,
             queue: Queue::default(),
             network: Network::new(plan.network.clone(), plan.machines(), random.split()),
-            archive: replays::Archive::new(plan.seed),
+            archive: faults::replays::Archive::new(plan.seed),
             members,
             clients: Clients::new(&plan, random.split()),
             watchers: Watchers::new(plan.watchers, plan.clients.keys, waiting.split()),

@@ -41,7 +41,7 @@ pub(super) struct Departure {
 
 /// A part of the network that is cut: the links, each from one member to another.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Cut {
+pub(crate) struct Cut {
     pub(super) name: String,
     pub(super) links: Vec<(usize, usize)>,
 }

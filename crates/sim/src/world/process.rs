@@ -31,7 +31,7 @@ pub(super) struct Waiter {
 
 /// A client that waits for an answer about a lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum LeaseWaiter {
+pub(crate) enum LeaseWaiter {
     /// One that holds leases, and its request.
     Lessee(usize, LeaseAction),
     /// One that wants a session.

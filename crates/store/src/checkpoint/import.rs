@@ -8,7 +8,7 @@ use super::error::CheckpointError;
 use super::part::Header;
 use super::restoring::Restoring;
 use crate::tables::KEYS;
-use crate::tables::keys::items::put_record;
+use crate::tables::keys::checkpoint::items::put_record;
 use crate::wire::Reader;
 use crate::{Event, Lease, Permission, Revision, Store, Users};
 

@@ -3,7 +3,7 @@
 //! `apply` repeats them without limits, because limits may differ between members. A command in the log may come from a
 //! member with a bug. Its effect must still be the same everywhere, and must be valid in a checkpoint.
 
-use super::overlap;
+use crate::tables::keys::txn::overlap;
 use crate::{
     DeleteRangeRequest, PutRequest, RangeRequest, Rejection, RequestOp, SortOrder, SortTarget, TxnRequest,
 };

@@ -1,17 +1,17 @@
 //! The commands on keys: what each does when it is applied, and how many keys it touches.
 
-use super::check::{Limits, check_delete_range, check_put, check_txn};
-use super::interval::Interval;
-use super::record::Record;
-use super::request::{Compare, DeleteRangeRequest, Operand, PutRequest, RequestOp, TxnRequest};
-use super::response::{DeleteRangeResponse, PutResponse};
-use super::state::Keys;
-use super::txn::{MAX_COMPARED_KEYS, Plan};
-use super::txn_response::TxnResponse;
-use super::write::{self, Writer};
 use crate::Rejection;
 use crate::garbage::Garbage;
 use crate::table::{Answers, Applying};
+use crate::tables::keys::check::{Limits, check_delete_range, check_put, check_txn};
+use crate::tables::keys::interval::Interval;
+use crate::tables::keys::record::Record;
+use crate::tables::keys::request::{Compare, DeleteRangeRequest, Operand, PutRequest, RequestOp, TxnRequest};
+use crate::tables::keys::response::{DeleteRangeResponse, PutResponse};
+use crate::tables::keys::state::Keys;
+use crate::tables::keys::txn::execute::{MAX_COMPARED_KEYS, Plan};
+use crate::tables::keys::txn::response::TxnResponse;
+use crate::tables::keys::write::{self, Writer};
 use crate::tables::leases::Leases;
 
 /// A command that changes keys, or compacts their history.

@@ -6,31 +6,22 @@
 //! `invariants`, and `table` (the common interface of all tables).
 
 pub(crate) mod check;
+pub(crate) mod checkpoint;
 pub(crate) mod codec;
 pub(crate) mod command;
-pub(crate) mod compacted_tombstones;
 pub(crate) mod compaction;
-pub(crate) mod gathered;
 pub(crate) mod hash_kv;
 pub(crate) mod history;
 pub(crate) mod interval;
 pub(crate) mod invariants;
-pub(crate) mod items;
-pub(crate) mod later;
 mod numbers;
-pub(crate) mod overlap;
-pub(crate) mod plausible;
-pub(crate) mod range;
+pub(crate) mod read;
 pub(crate) mod record;
 pub(crate) mod request;
 pub(crate) mod response;
-pub(crate) mod restoring;
-pub(crate) mod selection;
-pub(crate) mod sorting;
 pub(crate) mod state;
 pub(crate) mod table;
 pub(crate) mod totals;
 pub(crate) mod tree;
 pub(crate) mod txn;
-pub(crate) mod txn_response;
 pub(crate) mod write;

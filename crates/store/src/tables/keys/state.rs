@@ -24,14 +24,14 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
 
-use super::compacted_tombstones::CompactedTombstones;
-use super::history::{History, Run};
-use super::interval::Interval;
-use super::record::Record;
-use super::totals::Totals;
-use super::tree::{self, Tree};
 use crate::Revision;
 use crate::hash::Hasher;
+use crate::tables::keys::checkpoint::compacted_tombstones::CompactedTombstones;
+use crate::tables::keys::history::{History, Run};
+use crate::tables::keys::interval::Interval;
+use crate::tables::keys::record::Record;
+use crate::tables::keys::totals::Totals;
+use crate::tables::keys::tree::{self, Tree};
 use crate::watch::Changes;
 
 /// The revision of an empty store, as in etcd.

@@ -1,11 +1,12 @@
 //! The keys as one of the tables of the state.
 
-use super::items::{KeyItems, checkpoint_bytes, part_bytes};
-use super::state::Keys;
-use super::{invariants, restoring};
 use crate::checkpoint::error::CheckpointError;
 use crate::checkpoint::part::{Header, Progress};
 use crate::table::{Items, Table};
+use crate::tables::keys::checkpoint::items::{KeyItems, checkpoint_bytes, part_bytes};
+use crate::tables::keys::checkpoint::restoring;
+use crate::tables::keys::invariants;
+use crate::tables::keys::state::Keys;
 use crate::wire::Reader;
 
 impl Table for Keys {

@@ -4,19 +4,18 @@ use std::any::Any;
 
 use bytes::Bytes;
 
-use super::interval::Interval;
-use super::later::{End, Later};
-use super::range::{self, Extent};
-use super::record::{Change, Record};
-use super::state::Keys;
-use crate::OperationCounts;
 use crate::garbage::Garbage;
 use crate::table::Answers;
 use crate::table::Applying;
+use crate::tables::keys::interval::Interval;
+use crate::tables::keys::read::deferred_range::{End, Later};
+use crate::tables::keys::read::range::{self, Extent};
+use crate::tables::keys::record::{Change, Record};
+use crate::tables::keys::state::Keys;
 use crate::tables::leases::Leases;
 use crate::{
-    Budget, DeleteRangeRequest, DeleteRangeResponse, KeyValue, PutRequest, PutResponse, RangeRequest,
-    RangeResponse, Rejection, ResponseOp, Revision,
+    Budget, DeleteRangeRequest, DeleteRangeResponse, KeyValue, OperationCounts, PutRequest, PutResponse,
+    RangeRequest, RangeResponse, Rejection, ResponseOp, Revision,
 };
 
 /// The limit of all immediate reads together in a transaction whose large reads are deferred.

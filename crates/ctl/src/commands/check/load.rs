@@ -1,0 +1,234 @@
+//! Many clients that put keys, as fast as they are allowed to.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::io::{IsTerminal, stderr};
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use tenure_api::pb::etcdserverpb::PutRequest;
+use tokio::task::{JoinHandle, JoinSet, LocalSet, spawn_local};
+use tokio::time::{sleep, sleep_until};
+
+use crate::commands::kv::client;
+use crate::connection::{Connection, describe, open, with_deadline};
+use crate::options::Options;
+use crate::session::signaled;
+use crate::{Failure, exit};
+
+const SHOW_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What to do.
+pub(super) struct Load {
+    pub(super) prefix: Bytes,
+    /// Without the prefix.
+    pub(super) key_bytes: usize,
+    pub(super) value_bytes: usize,
+    /// Each has a connection, to one of the endpoints in turn, and one request at a time.
+    pub(super) clients: usize,
+    /// All clients together; `None` for as many as they can.
+    pub(super) puts_per_s: Option<u32>,
+    pub(super) stop: Stop,
+}
+
+/// When to stop, if there is no signal before.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Stop {
+    After(Duration),
+    AfterPuts(u64),
+}
+
+/// What came of it.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(super) struct Outcome {
+    pub(super) latencies_s: Vec<f64>,
+    /// How often each error was received.
+    pub(super) errors: BTreeMap<String, usize>,
+    pub(super) took: Duration,
+}
+
+impl Outcome {
+    pub(super) fn slowest_s(&self) -> f64 {
+        self.latencies_s.iter().copied().fold(0.0, f64::max)
+    }
+
+    /// The standard deviation.
+    pub(super) fn deviation_s(&self) -> f64 {
+        let count = self.latencies_s.len().max(1) as f64;
+        let mean = self.latencies_s.iter().sum::<f64>() / count;
+        (self.latencies_s.iter().map(|latency| (latency - mean).powi(2)).sum::<f64>() / count).sqrt()
+    }
+}
+
+/// Says which client puts next, and when.
+struct Turns {
+    stop: Stop,
+    began: Instant,
+    /// Between two puts.
+    interval: Duration,
+    /// How far the clients may lag behind and then catch up.
+    slack: Duration,
+    next: Cell<Instant>,
+    given: Cell<u64>,
+    is_stopped: Cell<bool>,
+}
+
+impl Turns {
+    fn new(load: &Load) -> Turns {
+        let began = Instant::now();
+        let interval = load.puts_per_s.map_or(Duration::ZERO, |puts| Duration::from_secs(1) / puts);
+        Turns {
+            stop: load.stop,
+            began,
+            interval,
+            slack: interval * load.clients as u32,
+            next: Cell::new(began),
+            given: Cell::new(0),
+            is_stopped: Cell::new(false),
+        }
+    }
+
+    /// The number and the time of the next put; `None` at the end.
+    fn take(&self) -> Option<(u64, Instant)> {
+        let at = self.next.get().max(Instant::now().checked_sub(self.slack).unwrap_or(self.began));
+        let number = self.given.get();
+        let is_over = match self.stop {
+            Stop::After(duration) => at >= self.began + duration,
+            Stop::AfterPuts(count) => number >= count,
+        };
+        if is_over || self.is_stopped.get() {
+            return None;
+        }
+        self.next.set(at + self.interval);
+        self.given.set(number + 1);
+        Some((number, at))
+    }
+
+    /// How much is done: seconds or puts, of how many.
+    fn progress(&self) -> (u64, u64) {
+        match self.stop {
+            Stop::After(duration) => {
+                (self.began.elapsed().as_secs().min(duration.as_secs()), duration.as_secs())
+            }
+            Stop::AfterPuts(count) => (self.given.get(), count),
+        }
+    }
+}
+
+impl Load {
+    /// Runs it until its end, or until SIGINT or SIGTERM.
+    pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
+        let mut connections = Vec::new();
+        for endpoint in options.endpoints()?.iter().cycle().take(self.clients) {
+            let cannot = |status| Failure::new(exit::ERROR, format!("{endpoint}: {}", describe(&status)));
+            connections.push(open(options, endpoint).await.map_err(cannot)?);
+        }
+        let turns = Turns::new(&self);
+        let running =
+            Rc::new(Running { load: self, options: options.clone(), turns, outcome: RefCell::default() });
+        let all = async {
+            let mut clients = JoinSet::new();
+            for connection in connections {
+                clients.spawn_local(running.clone().put_all(connection));
+            }
+            let others = [running.clone().await_signal(), running.clone().show_progress()];
+            while clients.join_next().await.is_some() {}
+            others.iter().for_each(JoinHandle::abort);
+        };
+        LocalSet::new().run_until(all).await;
+        Ok(Outcome { took: running.turns.began.elapsed(), ..running.outcome.take() })
+    }
+}
+
+/// What the clients share.
+struct Running {
+    load: Load,
+    options: Options,
+    turns: Turns,
+    outcome: RefCell<Outcome>,
+}
+
+impl Running {
+    async fn put_all(self: Rc<Self>, connection: Connection) {
+        let mut client = client(&self.options, connection);
+        let value = Bytes::from(vec![0; self.load.value_bytes]);
+        while let Some((number, at)) = self.turns.take() {
+            sleep_until(at.into()).await;
+            let request =
+                PutRequest { key: self.load.key(number), value: value.clone(), ..PutRequest::default() };
+            let began = Instant::now();
+            let answer = with_deadline(self.options.command_timeout, client.put(request)).await;
+            let mut outcome = self.outcome.borrow_mut();
+            match answer {
+                Ok(_) => outcome.latencies_s.push(began.elapsed().as_secs_f64()),
+                Err(status) => *outcome.errors.entry(describe(&status)).or_default() += 1,
+            }
+        }
+    }
+
+    /// Ends the load at a signal, so that its keys are deleted.
+    fn await_signal(self: Rc<Self>) -> JoinHandle<()> {
+        spawn_local(async move {
+            if signaled().await.is_ok() {
+                self.turns.is_stopped.set(true);
+            }
+        })
+    }
+
+    /// For a person who waits.
+    fn show_progress(self: Rc<Self>) -> JoinHandle<()> {
+        spawn_local(async move {
+            while stderr().is_terminal() {
+                let (done, all) = self.turns.progress();
+                eprint!("\r{done} / {all}\r");
+                sleep(SHOW_INTERVAL).await;
+            }
+        })
+    }
+}
+
+impl Load {
+    /// The keys of all puts differ, and are in no order.
+    fn key(&self, number: u64) -> Bytes {
+        let scattered = number.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes();
+        let mut key = self.prefix.to_vec();
+        key.extend(scattered);
+        key.resize(self.prefix.len() + self.key_bytes, 0);
+        key.into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    fn load(clients: usize, stop: Stop) -> Load {
+        let prefix = "p/".into();
+        Load { prefix, key_bytes: 20, value_bytes: 1, clients, puts_per_s: Some(1000), stop }
+    }
+
+    #[test]
+    fn puts_have_their_times_and_end() {
+        // So many that no delay of this test matters.
+        let load = load(1_000_000, Stop::After(Duration::from_secs(2)));
+        let turns = Turns::new(&load);
+        let taken: Vec<_> = std::iter::from_fn(|| turns.take()).collect();
+        assert_eq!(taken.len(), 2000);
+        assert_eq!(taken[7], (7, turns.began + Duration::from_millis(7)));
+        let keys: BTreeSet<Bytes> = taken.iter().map(|(number, _)| load.key(*number)).collect();
+        assert!(keys.len() == 2000 && keys.iter().all(|key| key.starts_with(b"p/") && key.len() == 22));
+    }
+
+    #[test]
+    fn only_a_little_is_made_up_for() {
+        let mut turns = Turns::new(&load(10, Stop::AfterPuts(2)));
+        turns.began -= Duration::from_secs(1);
+        turns.next.set(turns.began);
+        let (_, at) = turns.take().expect("the first");
+        assert!(at >= turns.began + Duration::from_millis(990), "ten clients may lag behind by ten puts");
+        assert!(turns.take().is_some() && turns.take().is_none());
+    }
+}

@@ -1,0 +1,159 @@
+//! The commands `lock` and `elect`.
+
+use std::ffi::OsString;
+use std::future::pending;
+use std::os::unix::ffi::OsStringExt;
+use std::process::ExitStatus;
+
+use bytes::Bytes;
+use tenure_api::pb::etcdserverpb::{RangeRequest, RangeResponse};
+use tenure_api::pb::v3electionpb::election_client::ElectionClient;
+use tenure_api::pb::v3electionpb::{CampaignRequest, LeaderRequest};
+use tenure_api::pb::v3lockpb::LockRequest;
+use tenure_api::pb::v3lockpb::lock_client::LockClient;
+use tonic::Status;
+
+use crate::commands::kv::client;
+use crate::connection::{self, Kind};
+use crate::options::Options;
+use crate::output::KvPrinter;
+use crate::session::{End, Session};
+use crate::{Failure, exit, print};
+
+/// How long a lock lasts after its holder has died, as in etcdctl.
+const LOCK_TTL_S: i64 = 10;
+/// How long a leader's key lasts after the leader has died, as in etcdctl.
+const ELECTION_TTL_S: i64 = 60;
+
+/// Arguments of `lock`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(override_usage = "tenure lock [OPTIONS] <NAME> [COMMAND] [ARGUMENTS]")]
+pub struct LockArguments {
+    /// The lock, and the command to run while it is held; it finds the lock's key in ETCD_LOCK_KEY and its fencing token in
+    /// ETCD_LOCK_REV
+    #[arg(value_name = "NAME COMMAND", trailing_var_arg = true)]
+    name_and_command: Vec<OsString>,
+    /// The TTL of the lock's lease in seconds: how long the lock lasts after this process has died
+    #[arg(long, value_name = "SECONDS", default_value_t = LOCK_TTL_S)]
+    ttl: i64,
+}
+
+/// Arguments of `elect`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(
+    override_usage = "tenure elect [OPTIONS] <ELECTION> <PROPOSAL>\n       tenure elect [OPTIONS] --listen <ELECTION>"
+)]
+pub struct ElectArguments {
+    /// The name of the election, and the value to proclaim as its leader
+    #[arg(value_name = "ELECTION PROPOSAL")]
+    election_and_proposal: Vec<OsString>,
+    /// Print the current leader and all later ones
+    #[arg(long, short)]
+    listen: bool,
+}
+
+fn bytes(word: OsString) -> Bytes {
+    word.into_vec().into()
+}
+
+fn bad_arguments(message: &str) -> Failure {
+    Failure::new(exit::BAD_ARGUMENTS, message)
+}
+
+/// `tenure lock`.
+pub(crate) async fn lock(options: &Options, arguments: LockArguments) -> Result<(), Failure> {
+    let printer = KvPrinter::new(options)?;
+    let mut words = arguments.name_and_command.into_iter().peekable();
+    let name = words.next().ok_or_else(|| {
+        bad_arguments("lock takes one lock name argument and an optional command to execute")
+    })?;
+    // etcdctl needs it before a command with options.
+    words.next_if(|word| word == "--");
+    let (name, command): (_, Vec<OsString>) = (bytes(name), words.collect());
+    let session = Session::begin(options, arguments.ttl).await?;
+    let lease = session.lease;
+    let hold = async {
+        let request = LockRequest { name, lease };
+        let take = async |channel| LockClient::new(channel).lock(request.clone()).await;
+        let key = connection::persist(options, take).await?.into_inner().key;
+        let held = get(options, key).await?;
+        if command.is_empty() {
+            print(&printer.get(&held))?;
+            return pending().await;
+        }
+        run(command, &held).await
+    };
+    let (ended, released) = session.during(hold).await;
+    match ended? {
+        End::Done(status) if !status.success() => {
+            // `None` if a signal has ended the command.
+            let code = status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(exit::ERROR);
+            Err(Failure::new(code, format!("exit status {code}")))
+        }
+        End::Done(_) | End::Signal => released,
+    }
+}
+
+/// Runs the command while the lock is held.
+async fn run(command: Vec<OsString>, held: &RangeResponse) -> Result<ExitStatus, Failure> {
+    let pair = held.kvs.first().ok_or_else(|| Failure::new(exit::ERROR, "lock lost on init"))?;
+    let mut child = tokio::process::Command::new(&command[0]);
+    child.args(&command[1..]).kill_on_drop(true);
+    child.env("ETCD_LOCK_KEY", OsString::from_vec(pair.key.to_vec()));
+    child.env("ETCD_LOCK_REV", pair.create_revision.to_string());
+    let cannot = |error| Failure::new(exit::ERROR, format!("cannot run {}: {error}", command[0].display()));
+    child.status().await.map_err(cannot)
+}
+
+async fn get(options: &Options, key: Bytes) -> Result<RangeResponse, Failure> {
+    let request = RangeRequest { key, ..RangeRequest::default() };
+    let get = async |channel| client(options, channel).range(request.clone()).await;
+    Ok(connection::request(options, Kind::Read, get).await?.into_inner())
+}
+
+/// `tenure elect`.
+pub(crate) async fn elect(options: &Options, arguments: ElectArguments) -> Result<(), Failure> {
+    let printer = KvPrinter::new(options)?;
+    let mut words = arguments.election_and_proposal.into_iter().map(bytes);
+    match (words.next(), words.next(), words.next()) {
+        (Some(name), None, None) if arguments.listen => listen(options, name, printer).await,
+        (Some(name), Some(value), None) if !arguments.listen => campaign(options, name, value, printer).await,
+        _ if arguments.listen => Err(bad_arguments("election name expected but got none or too much")),
+        _ => Err(bad_arguments("elect takes one election name argument and an optional proposal argument")),
+    }
+}
+
+async fn campaign(options: &Options, name: Bytes, value: Bytes, printer: KvPrinter) -> Result<(), Failure> {
+    let session = Session::begin(options, ELECTION_TTL_S).await?;
+    let lease = session.lease;
+    let lead = async {
+        let request = CampaignRequest { name, lease, value };
+        let win = async |channel| ElectionClient::new(channel).campaign(request.clone()).await;
+        let won = connection::persist(options, win).await?.into_inner();
+        let key = won.leader.unwrap_or_default().key;
+        print(&printer.get(&get(options, key).await?))?;
+        pending::<Result<(), Failure>>().await
+    };
+    let (ended, resigned) = session.during(lead).await;
+    ended.and(resigned)
+}
+
+async fn listen(options: &Options, name: Bytes, printer: KvPrinter) -> Result<(), Failure> {
+    let request = LeaderRequest { name };
+    let mut last_revision = 0;
+    connection::persist(options, async |channel| {
+        let mut leaders = ElectionClient::new(channel).observe(request.clone()).await?.into_inner();
+        while let Some(leader) = leaders.message().await? {
+            // Another endpoint begins with the leader that was already reported.
+            let revision = leader.kv.as_ref().map_or(0, |pair| pair.mod_revision);
+            if revision > last_revision {
+                last_revision = revision;
+                let kvs = leader.kv.into_iter().collect();
+                let response = RangeResponse { header: leader.header, kvs, count: 1, more: false };
+                print(&printer.get(&response)).map_err(|failure| Status::unknown(failure.to_string()))?;
+            }
+        }
+        Err(Status::unavailable("the stream has ended"))
+    })
+    .await
+}

@@ -1,0 +1,17 @@
+//! The commands, one file for each family.
+
+pub(crate) mod check;
+pub(crate) mod cluster;
+pub(crate) mod import;
+pub(crate) mod kv;
+pub(crate) mod leases;
+pub(crate) mod locks;
+pub(crate) mod maintenance;
+pub(crate) mod members;
+pub(crate) mod mirror;
+pub(crate) mod restore;
+pub(crate) mod snapshots;
+pub(crate) mod txn;
+pub(crate) mod users;
+pub(crate) mod watch;
+pub(crate) mod watch_lines;

@@ -1,0 +1,205 @@
+//! `snapshot save`: the state as a file of etcd's database; and `snapshot status`: what is in such a file.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use prost::Message;
+use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
+use tenure_api::pb::etcdserverpb::maintenance_client::MaintenanceClient;
+use tenure_api::pb::etcdserverpb::{SnapshotRequest, SnapshotResponse};
+use tenure_api::pb::mvccpb::KeyValue;
+use tonic::{Status, Streaming};
+
+use crate::connection::{self, Kind};
+use crate::options::Options;
+use crate::output::SnapshotPrinter;
+use crate::{Failure, exit, print};
+
+/// Arguments of `snapshot save`.
+#[derive(Clone, Debug, clap::Args)]
+pub struct SaveArguments {
+    /// The file to write; one of that name is replaced when the snapshot is complete
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+}
+
+/// Arguments of `snapshot status`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(override_usage = "tenure snapshot status [OPTIONS] <FILE>")]
+pub struct StatusArguments {
+    /// The snapshot, of etcd or of Tenure
+    #[arg(value_name = "FILE")]
+    file: Vec<PathBuf>,
+}
+
+/// What is in a snapshot.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct SnapshotStatus {
+    /// CRC-32C of the names of all buckets and their pairs.
+    pub(crate) hash: u32,
+    pub(crate) revision: i64,
+    /// The keys that exist at that revision.
+    pub(crate) keys: usize,
+    /// Without the checksum at the end.
+    pub(crate) size_bytes: u64,
+    /// The version of the format of the records; empty before etcd 3.6.
+    pub(crate) version: String,
+}
+
+/// `tenure snapshot save`.
+pub(crate) async fn save(options: &Options, arguments: &SaveArguments) -> Result<(), Failure> {
+    let path = &arguments.file;
+    let call = async |connection| MaintenanceClient::new(connection).snapshot(SnapshotRequest {}).await;
+    let pieces = connection::request(options, Kind::Read, call).await?.into_inner();
+    let part = path.with_added_extension("part");
+    let saved = receive(pieces, &part).await;
+    let version = saved.and_then(|version| fs::rename(&part, path).map(|()| version));
+    let version = version.map_err(|error| {
+        // It may not even exist.
+        let _ = fs::remove_file(&part);
+        Failure::new(exit::ERROR, format!("cannot save {}: {error}", path.display()))
+    })?;
+    print(format!("Snapshot saved at {}\nServer version {version}\n", path.display()).as_bytes())
+}
+
+/// Writes the pieces to a file, which is durable then. The last bytes are the checksum of those before them, and are part of the
+/// file. Returns the version of the server.
+async fn receive(mut pieces: Streaming<SnapshotResponse>, path: &Path) -> io::Result<String> {
+    let mut file: File = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+    let (mut digest, mut last, mut version) = (Context::new(&SHA256), Vec::new(), String::new());
+    let failed = |status: Status| io::Error::other(status.message().to_owned());
+    while let Some(piece) = pieces.message().await.map_err(failed)? {
+        file.write_all(&piece.blob)?;
+        last.extend_from_slice(&piece.blob);
+        let before = last.len().saturating_sub(SHA256_OUTPUT_LEN);
+        digest.update(&last[..before]);
+        last.drain(..before);
+        version = piece.version;
+    }
+    if digest.finish().as_ref() != last {
+        return Err(io::Error::other("it did not arrive as it was sent"));
+    }
+    file.sync_all()?;
+    Ok(version)
+}
+
+/// `tenure snapshot status`.
+pub(crate) fn status(options: &Options, arguments: &StatusArguments) -> Result<(), Failure> {
+    let [path] = &arguments.file[..] else {
+        return Err(Failure::new(exit::BAD_ARGUMENTS, "snapshot status requires exactly one argument"));
+    };
+    let printer = SnapshotPrinter::new(options)?;
+    let cannot = |why: String| Failure::new(exit::ERROR, format!("{}: {why}", path.display()));
+    let file = fs::read(path).map_err(|error| cannot(error.to_string()))?;
+    print(&printer.status(&status_of(&file.into()).map_err(cannot)?))
+}
+
+/// Examines the file of a database. An error is a sentence.
+fn status_of(file: &Bytes) -> Result<SnapshotStatus, String> {
+    let size_bytes = tenure_bolt::len_bytes(file).map_err(|error| error.to_string())?;
+    let mut status = SnapshotStatus { size_bytes, ..SnapshotStatus::default() };
+    let (mut keys, mut is_valid) = (BTreeSet::new(), true);
+    tenure_bolt::read_all(file, |bucket, pair| {
+        let Some((key, value)) = pair else {
+            status.hash = crc32c::crc32c_append(status.hash, bucket);
+            return;
+        };
+        status.hash = crc32c::crc32c_append(crc32c::crc32c_append(status.hash, &key), &value);
+        if bucket == "key" {
+            is_valid &= count(&key, value, &mut keys).map(|revision| status.revision = revision).is_some();
+        } else if bucket == "meta" && key == "storageVersion" {
+            status.version = version(&value).unwrap_or_default();
+        }
+    })
+    .map_err(|error| error.to_string())?;
+    status.keys = keys.len();
+    if is_valid { Ok(status) } else { Err("a record in the bucket key is invalid".to_owned()) }
+}
+
+/// Three numbers.
+fn version(text: &[u8]) -> Option<String> {
+    let text = str::from_utf8(text).ok()?;
+    let numbers: Vec<u64> = text.split('.').map(|part| part.parse().ok()).collect::<Option<_>>()?;
+    (numbers.len() == 3).then(|| text.to_owned())
+}
+
+/// Adds the key of a record to those that exist, or removes it; returns the revision.
+fn count(revision: &[u8], record: Bytes, keys: &mut BTreeSet<Bytes>) -> Option<i64> {
+    let (main, rest) = revision.split_first_chunk()?;
+    let is_deletion = match rest.strip_prefix(b"_")? {
+        [_, _, _, _, _, _, _, _] => false,
+        [_, _, _, _, _, _, _, _, b't'] => true,
+        _ => return None,
+    };
+    let key = KeyValue::decode(record).ok()?.key;
+    if is_deletion {
+        keys.remove(&key)
+    } else {
+        keys.insert(key)
+    };
+    i64::try_from(u64::from_be_bytes(*main)).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use tenure_bolt::{Bucket, File};
+
+    use super::*;
+
+    /// A record of the bucket `key`: the revision, and a mark if it is a deletion.
+    fn record(revision: u64, mark: &[u8], key: &'static str) -> (Bytes, Bytes) {
+        let pair = KeyValue { key: key.into(), ..KeyValue::default() };
+        let revision = [&revision.to_be_bytes()[..], b"_", &[0; 8], mark].concat();
+        (revision.into(), pair.encode_to_vec().into())
+    }
+
+    fn file(buckets: &[(&'static str, Vec<(Bytes, Bytes)>)]) -> Bytes {
+        let buckets = buckets.iter().cloned().map(|(name, pairs)| Bucket {
+            name,
+            pairs: Box::new(move || Box::new(pairs.clone().into_iter())),
+        });
+        let mut file = Vec::new();
+        let Ok(()) = File::new(buckets.collect()).write(|page| {
+            file.extend_from_slice(page);
+            Ok::<_, Infallible>(())
+        });
+        file.into()
+    }
+
+    #[test]
+    fn the_status_counts_the_keys_that_are_left() {
+        let records = vec![record(2, b"", "a"), record(3, b"", "b"), record(9, b"t", "a")];
+        let version = ("storageVersion".into(), "3.7.0".into());
+        let database = file(&[("alarm", vec![]), ("key", records.clone()), ("meta", vec![version])]);
+        let pairs = records.into_iter().flat_map(|(key, value)| [key, value]).collect::<Vec<_>>().concat();
+        let hashed = [&b"alarmkey"[..], &pairs, b"metastorageVersion3.7.0"].concat();
+        let expected = SnapshotStatus {
+            hash: crc32c::crc32c(&hashed),
+            revision: 9,
+            keys: 1,
+            size_bytes: database.len() as u64,
+            version: "3.7.0".to_owned(),
+        };
+        // A checksum follows.
+        assert_eq!(status_of(&[&database[..], &[0; 32]].concat().into()), Ok(expected));
+    }
+
+    #[test]
+    fn a_file_that_is_no_snapshot_has_no_status() {
+        let wrong = ("no revision".into(), Bytes::new());
+        for (bytes, said) in [
+            (file(&[("key", vec![wrong])]), "a record in the bucket key is invalid"),
+            (file(&[]).slice(..4096 * 3), "cut off"),
+            (Bytes::from_static(b"text"), "no database of bbolt"),
+        ] {
+            let error = status_of(&bytes).expect_err(said);
+            assert!(error.contains(said), "{error}");
+        }
+    }
+}

@@ -1,0 +1,246 @@
+//! The command `watch`.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+use std::process::Command;
+use std::{env, future};
+
+use tenure_api::ApiError;
+use tenure_api::pb::etcdserverpb::watch_client::WatchClient;
+use tenure_api::pb::etcdserverpb::watch_request::RequestUnion;
+use tenure_api::pb::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse};
+use tenure_api::pb::mvccpb::Event;
+use tokio::sync::{mpsc, watch};
+use tonic::codegen::tokio_stream::wrappers::UnboundedReceiverStream;
+use tonic::{Request, Status};
+
+use crate::connection::Connection;
+use crate::operations::key_range;
+use crate::options::Options;
+use crate::output::WatchPrinter;
+use crate::quote::quote;
+use crate::{Failure, connection, exit, print};
+
+/// Arguments of `watch`.
+#[derive(Clone, Debug, clap::Args)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
+#[command(override_usage = "tenure watch [OPTIONS] <KEY> [RANGE_END] [-- COMMAND ARGUMENTS]")]
+pub struct WatchArguments {
+    /// The key, or the first key of a range and the key after its last (or ETCDCTL_WATCH_KEY and
+    /// ETCDCTL_WATCH_RANGE_END)
+    #[arg(value_name = "KEY RANGE_END")]
+    range: Vec<OsString>,
+    /// A command to run for each event; the event is in ETCD_WATCH_REVISION, ETCD_WATCH_EVENT_TYPE, ETCD_WATCH_KEY and
+    /// ETCD_WATCH_VALUE
+    #[arg(last = true, value_name = "COMMAND")]
+    command: Vec<OsString>,
+    /// Watch all keys that begin with the key
+    #[arg(long)]
+    prefix: bool,
+    /// Begin with the events of this revision; 0 for new ones only
+    #[arg(long, value_name = "REVISION", default_value_t = 0)]
+    rev: i64,
+    /// Also print the previous pair
+    #[arg(long)]
+    prev_kv: bool,
+    /// Print progress notifications: up to which revision there were no more events
+    #[arg(long)]
+    progress_notify: bool,
+    /// Read what to watch from standard input: lines like "watch --prefix a", and "progress"
+    #[arg(short, long)]
+    pub(crate) interactive: bool,
+}
+
+impl WatchArguments {
+    fn range(&self) -> Vec<OsString> {
+        let variables = ["ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END"];
+        if self.range.is_empty() {
+            variables.into_iter().filter_map(env::var_os).collect()
+        } else {
+            self.range.clone()
+        }
+    }
+
+    pub(crate) fn names_a_key(&self) -> bool {
+        !self.range().is_empty()
+    }
+
+    fn request(&self) -> Result<WatchCreateRequest, Failure> {
+        let range = self.range();
+        if range.is_empty() || range.len() > 2 {
+            return Err(Failure::new(exit::BAD_ARGUMENTS, "bad number of arguments"));
+        }
+        let (key, range_end) = key_range(range, self.prefix, false)?;
+        Ok(WatchCreateRequest {
+            key,
+            range_end,
+            start_revision: self.rev,
+            prev_kv: self.prev_kv,
+            progress_notify: self.progress_notify,
+            ..WatchCreateRequest::default()
+        })
+    }
+}
+
+/// `tenure watch`: prints the events until the server ends the watch. `progress` changes when its progress is asked for.
+pub(crate) async fn watch(
+    options: &Options,
+    arguments: WatchArguments,
+    progress: Option<watch::Receiver<()>>,
+) -> Result<(), Failure> {
+    let printer = WatchPrinter::new(options)?;
+    let request = arguments.request()?;
+    let tell = async |response: &WatchResponse| tell(response, printer, &arguments.command);
+    let reason = follow(options, request, progress, tell).await?;
+    eprintln!("watch was canceled ({reason})");
+    Err(Failure::new(exit::INTERRUPTED, "watch is canceled by the server"))
+}
+
+/// Gives the responses of a watch to `take`, until the server ends it; returns why. When an endpoint fails, the watch resumes on
+/// another one, after the last revision that it was told of: also that of a progress notification, since what lies before it may
+/// be compacted. Those are only given to `take` if they were asked for.
+pub(crate) async fn follow(
+    options: &Options,
+    mut request: WatchCreateRequest,
+    mut progress: Option<watch::Receiver<()>>,
+    mut take: impl AsyncFnMut(&WatchResponse) -> Result<(), Failure>,
+) -> Result<String, Failure> {
+    let wants_progress = std::mem::replace(&mut request.progress_notify, true);
+    connection::persist(options, async |channel| {
+        let (requests, mut responses) = open(channel, request.clone()).await?;
+        loop {
+            let response = tokio::select! {
+                response = responses.message() => response?,
+                () = change(&mut progress) => {
+                    let ask = RequestUnion::ProgressRequest(WatchProgressRequest {});
+                    // If the stream is broken, the next message says so.
+                    let _ = requests.send(WatchRequest { request_union: Some(ask) });
+                    continue;
+                }
+            };
+            let Some(response) = response else { return Err(Status::unavailable("the stream has ended")) };
+            request.start_revision = next_revision(request.start_revision, &response);
+            // The answer to a request for progress is about all watches of the stream.
+            let is_unwanted = is_progress(&response) && !wants_progress && response.watch_id != ALL_WATCHES;
+            if response.created && !response.canceled || is_unwanted {
+                continue;
+            }
+            // A local failure is no reason to ask another endpoint.
+            if let Err(failure) = take(&response).await {
+                return Ok(Err(failure));
+            }
+            if response.canceled {
+                return Ok(Ok(reason(&response)));
+            }
+        }
+    })
+    .await?
+}
+
+/// Waits until the value changes; forever if there is none.
+async fn change(value: &mut Option<watch::Receiver<()>>) {
+    if let Some(value) = value
+        && value.changed().await.is_ok()
+    {
+        return;
+    }
+    future::pending::<()>().await;
+}
+
+/// The request stream, which ends the watch stream when it is dropped, and the watch stream.
+type Stream = (mpsc::UnboundedSender<WatchRequest>, tonic::Streaming<WatchResponse>);
+
+async fn open(connection: Connection, create: WatchCreateRequest) -> Result<Stream, Status> {
+    let (requests, stream) = mpsc::unbounded_channel();
+    let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    requests.send(create).map_err(|_| Status::internal("the stream was just made"))?;
+    // A member without a leader reports it, and another one is asked.
+    let mut request = Request::new(UnboundedReceiverStream::new(stream));
+    request.metadata_mut().insert("hasleader", "true".parse().map_err(|_| Status::internal("plain text"))?);
+    let mut client = WatchClient::new(connection).max_decoding_message_size(usize::MAX);
+    Ok((requests, client.watch(request).await?.into_inner()))
+}
+
+/// The id in a response about all watches of a stream.
+const ALL_WATCHES: i64 = -1;
+
+/// Whether a response says only that nothing else has happened up to its revision.
+fn is_progress(response: &WatchResponse) -> bool {
+    !response.created && !response.canceled && response.events.is_empty()
+}
+
+/// Where a watch from `start` resumes after this response, if its stream breaks.
+fn next_revision(start: i64, response: &WatchResponse) -> i64 {
+    let last = response.events.last().and_then(|event| event.kv.as_ref());
+    match (last, &response.header) {
+        (Some(last), _) => last.mod_revision + 1,
+        // The watch is for new events: it resumes after the current revision. A watch from a past revision has received
+        // nothing yet.
+        (None, Some(header)) if start == 0 && response.created => header.revision + 1,
+        // A watch for future events only may be told of a revision before them.
+        (None, Some(header)) if is_progress(response) => start.max(header.revision + 1),
+        (None, _) => start,
+    }
+}
+
+fn reason(response: &WatchResponse) -> String {
+    if response.compact_revision != 0 {
+        ApiError::Compacted.message().to_owned()
+    } else {
+        response.cancel_reason.clone()
+    }
+}
+
+/// Prints a response, and runs the command for each of its events.
+fn tell(response: &WatchResponse, printer: WatchPrinter, command: &[OsString]) -> Result<(), Failure> {
+    let revision = response.header.as_ref().map_or(0, |header| header.revision);
+    if response.events.is_empty() && !response.canceled {
+        print(format!("progress notify: {revision}\n").as_bytes())?;
+    }
+    print(&printer.response(response))?;
+    match command {
+        [] => Ok(()),
+        [program, arguments @ ..] => {
+            response.events.iter().try_for_each(|event| run(program, arguments, revision, event))
+        }
+    }
+}
+
+fn run(program: &OsString, arguments: &[OsString], revision: i64, event: &Event) -> Result<(), Failure> {
+    let pair = event.kv.clone().unwrap_or_default();
+    let status = Command::new(program)
+        .args(arguments)
+        .env("ETCD_WATCH_REVISION", revision.to_string())
+        .env("ETCD_WATCH_EVENT_TYPE", quote(event.r#type().as_str_name().as_bytes()))
+        .env("ETCD_WATCH_KEY", OsString::from_vec(quote(&pair.key).into_bytes()))
+        .env("ETCD_WATCH_VALUE", OsString::from_vec(quote(&pair.value).into_bytes()))
+        .status();
+    match status {
+        Ok(status) if status.success() => Ok(()),
+        Ok(status) => Err(Failure::new(exit::ERROR, format!("{} ended with {status}", program.display()))),
+        Err(error) => Err(Failure::new(exit::ERROR, format!("cannot run {}: {error}", program.display()))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_api::pb::etcdserverpb::ResponseHeader;
+    use tenure_api::pb::mvccpb::KeyValue;
+
+    use super::*;
+
+    #[test]
+    fn a_stream_that_breaks_goes_on_behind_what_was_told() {
+        let header = Some(ResponseHeader { revision: 30, ..ResponseHeader::default() });
+        let created = WatchResponse { header, created: true, ..WatchResponse::default() };
+        assert_eq!(next_revision(0, &created), 31);
+        assert_eq!(next_revision(5, &created), 5, "nothing of the past was told");
+        let kv = Some(KeyValue { mod_revision: 7, ..KeyValue::default() });
+        let events = vec![Event { kv, ..Event::default() }];
+        assert_eq!(next_revision(5, &WatchResponse { header, events, ..WatchResponse::default() }), 8);
+        let progress = WatchResponse { header, ..WatchResponse::default() };
+        assert_eq!((next_revision(8, &progress), next_revision(50, &progress)), (31, 50));
+        let canceled = WatchResponse { header, canceled: true, ..WatchResponse::default() };
+        assert_eq!(next_revision(8, &canceled), 8);
+    }
+}

@@ -1,0 +1,69 @@
+//! `watch --interactive`: each line of standard input begins another watch, or asks all of them for their progress.
+
+use std::ffi::OsString;
+use std::rc::Rc;
+use std::{io, thread};
+
+use clap::Parser;
+use tokio::sync::{mpsc, watch};
+use tokio::task::{LocalSet, spawn_local};
+
+use crate::commands::txn::split_words;
+use crate::commands::watch::{self as one, WatchArguments};
+use crate::options::Options;
+use crate::{Failure, exit};
+
+/// The words after `watch`.
+#[derive(Parser)]
+#[command(no_binary_name = true, args_override_self = true)]
+struct Line {
+    #[command(flatten)]
+    arguments: WatchArguments,
+}
+
+/// Reads lines until there are no more, which is an error, as in etcdctl.
+pub(crate) async fn watch_lines(options: &Options) -> Result<(), Failure> {
+    let (options, mut lines) = (Rc::new(options.clone()), lines()?);
+    let (progress, asked) = watch::channel(());
+    let read = async {
+        while let Some(line) = lines.recv().await {
+            let words = split_words(&line)?;
+            match words.first().and_then(|word| word.to_str()) {
+                Some("watch") => begin(&options, words, asked.clone())?,
+                Some("progress") => progress.send_replace(()),
+                Some(_) => eprintln!("Invalid command {line} (only support watch)"),
+                None => eprintln!("Invalid command: {line} (watch and progress supported)"),
+            }
+        }
+        Err(Failure::new(exit::INVALID_INPUT, "error reading watch request line: EOF"))
+    };
+    LocalSet::new().run_until(read).await
+}
+
+/// Begins a watch that prints its events beside the others.
+fn begin(options: &Rc<Options>, words: Vec<OsString>, asked: watch::Receiver<()>) -> Result<(), Failure> {
+    let Line { arguments } = Line::try_parse_from(words.into_iter().skip(1))
+        .map_err(|error| Failure::new(exit::BAD_ARGUMENTS, error.render().to_string().trim_end()))?;
+    if !arguments.names_a_key() {
+        eprintln!("Invalid command watch (command type or key is not provided)");
+        return Ok(());
+    }
+    let options = Rc::clone(options);
+    spawn_local(async move {
+        if let Err(failure) = one::watch(&options, arguments, Some(asked)).await {
+            eprintln!("{failure}");
+        }
+    });
+    Ok(())
+}
+
+/// The lines of standard input. Reading them blocks a thread, which ends with the process.
+fn lines() -> Result<mpsc::Receiver<String>, Failure> {
+    let (sender, lines) = mpsc::channel(1);
+    let read = move || {
+        io::stdin().lines().map_while(Result::ok).try_for_each(|line| sender.blocking_send(line).ok());
+    };
+    let started = thread::Builder::new().name("standard input".to_owned()).spawn(read);
+    started.map_err(|error| Failure::new(exit::ERROR, format!("cannot start: {error}")))?;
+    Ok(lines)
+}

@@ -1,0 +1,129 @@
+//! Linearizable reads without a log entry (thesis §6.4).
+//!
+//! A read is up to date if it sees everything that was committed when it was requested. The leader's commit index is
+//! current once the leader has committed an entry of its own term. To be sure that it still leads, it needs replies
+//! from a quorum *after* the read was requested. So a read waits for a round of heartbeats that began after it; reads
+//! that arrive while a round is in progress share the next one.
+
+use crate::persistence::outbox::Outbox;
+use crate::read::leader_reads::{Batch, Reader};
+use crate::replication::leading::Leading;
+use crate::role::{Follower, Role};
+use crate::{Effect, Index, Message, Node, NodeId, RaftLog, ReadId, Time};
+
+/// Why a read was not accepted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum ReadError {
+    /// No leader is known.
+    #[error("no leader")]
+    NoLeader,
+    /// Too many reads wait.
+    #[error("more than {limit} reads wait")]
+    TooManyReads {
+        /// The bound.
+        limit: usize,
+    },
+}
+
+impl Node {
+    /// Requests the read index for a new read. Answered by [`Effect::ReadReady`] or [`Effect::ReadFailed`] — or not at
+    /// all if messages are lost: the caller needs its own deadline.
+    pub fn read_index(&mut self, now: Time) -> Result<ReadId, ReadError> {
+        self.observe(now);
+        self.check_leadership();
+        let limit = self.options.max_waiting_reads;
+        let read = ReadId(self.next_read);
+        match &mut self.role {
+            Role::Leader(leader) if leader.reads.len() >= limit => {
+                return Err(ReadError::TooManyReads { limit });
+            }
+            Role::Leader(leader) => leader.reads.push(Reader { follower: None, read }),
+            Role::Follower(Follower { leader_id: Some(leader_id), reads, .. }) => {
+                reads.insert(read);
+                // A reply may be lost, and its read would stay in the set forever: the oldest one is dropped.
+                let forgotten = if reads.len() > limit { reads.pop_first() } else { None };
+                if let Some(read) = forgotten {
+                    self.outbox.push(Effect::ReadFailed { read });
+                }
+                self.outbox.send(&self.log, *leader_id, Message::ReadIndex { read });
+            }
+            Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => {
+                return Err(ReadError::NoLeader);
+            }
+        }
+        self.next_read = self.next_read.wrapping_add(1);
+        Ok(read)
+    }
+
+    /// A follower asks on behalf of its own clients.
+    pub(crate) fn on_remote_read(&mut self, from: NodeId, read: ReadId) {
+        let limit = self.options.max_waiting_reads;
+        match &mut self.role {
+            Role::Leader(leader) if leader.reads.len() < limit => {
+                leader.reads.push(Reader { follower: Some(from), read });
+            }
+            _ => self.send(from, Message::ReadIndexReply { read, index: None }),
+        }
+    }
+
+    /// The leader has answered. Only a follower has such reads: they fail when its role changes.
+    pub(crate) fn on_read_index_reply(&mut self, read: ReadId, index: Option<Index>) {
+        if let Role::Follower(follower) = &mut self.role
+            && follower.reads.remove(&read)
+        {
+            answer(&mut self.outbox, &self.log, Reader { follower: None, read }, index);
+        }
+    }
+
+    /// This server is about to change its role, or to follow another leader: the waiting reads will not be confirmed.
+    pub(crate) fn fail_reads(&mut self) {
+        match &mut self.role {
+            Role::Follower(follower) => {
+                for read in std::mem::take(&mut follower.reads) {
+                    answer(&mut self.outbox, &self.log, Reader { follower: None, read }, None);
+                }
+            }
+            Role::Leader(leader) => {
+                for reader in leader.reads.take_all() {
+                    answer(&mut self.outbox, &self.log, reader, None);
+                }
+            }
+            Role::PreCandidate(_) | Role::Candidate(_) => {}
+        }
+    }
+}
+
+impl Leading<'_> {
+    /// Finishes the current round if a quorum has answered it, and begins the next if reads wait.
+    pub(crate) fn confirm_reads(&mut self) {
+        while let Some(Batch { index, readers, .. }) = self.take_confirmed_batch() {
+            for reader in readers {
+                answer(self.outbox, self.log, reader, Some(index));
+            }
+        }
+    }
+
+    fn take_confirmed_batch(&mut self) -> Option<Batch> {
+        // Before a leader has committed the first entry of its term, it does not know the current commit index (paper
+        // §8).
+        let commit_index = self.log.commit_index;
+        if commit_index >= self.leader.first_index_of_term && self.leader.reads.begin_round(commit_index) {
+            self.broadcast_heartbeat();
+        }
+        let round = self.leader.reads.confirming()?;
+        let configuration = self.log.configuration();
+        let answered =
+            self.leader.reached_by_quorum(configuration, self.id, round, |follower| follower.acked_round);
+        if answered >= round { self.leader.reads.take_confirmed() } else { None }
+    }
+}
+
+/// Sends the read index to the server that asked; none if it was not confirmed.
+fn answer(outbox: &mut Outbox, log: &RaftLog, reader: Reader, index: Option<Index>) {
+    let Reader { follower, read } = reader;
+    match (follower, index) {
+        (Some(id), index) => outbox.send(log, id, Message::ReadIndexReply { read, index }),
+        (None, Some(index)) => outbox.push(Effect::ReadReady { read, index }),
+        (None, None) => outbox.push(Effect::ReadFailed { read }),
+    }
+}

@@ -1,0 +1,117 @@
+//! A follower that receives messages from its leader: AppendEntries, heartbeats and commitment (paper §5.3).
+//!
+//! [`Following`] is a short-lived view of a server that has just received a message from the leader of its term. It
+//! contains only what such a message may change. The other side is in [`replication`](crate::replication::append).
+
+use crate::cluster_clock::ClusterClock;
+use crate::log::Splice;
+use crate::persistence::outbox::Outbox;
+use crate::role::Follower;
+use crate::{
+    AppendReply, ClusterTime, EntryId, Event, Index, LogSlice, Message, NodeId, Options, RaftLog, Round,
+};
+
+/// A follower and the leader that has just sent it a message.
+pub(crate) struct Following<'a> {
+    pub(crate) leader_id: NodeId,
+    pub(crate) options: &'a Options,
+    pub(crate) clock: &'a mut ClusterClock,
+    pub(crate) log: &'a mut RaftLog,
+    pub(crate) outbox: &'a mut Outbox,
+    pub(crate) follower: &'a mut Follower,
+    /// A snapshot is replacing the log, which must not change until then.
+    pub(crate) is_installing: bool,
+}
+
+impl Following<'_> {
+    fn send(&mut self, message: Message) {
+        self.outbox.send(self.log, self.leader_id, message);
+    }
+
+    pub(crate) fn on_append_entries(&mut self, slice: LogSlice, leader_commit: Index) {
+        if self.is_installing {
+            // The leader sent the snapshot, and continues after it is installed.
+            return;
+        }
+        if slice.last().term > self.outbox.current_term() {
+            // A leader has no entries of a later term than its own: this message is not from a leader.
+            return;
+        }
+        // Up to our commit index the leader's log agrees with ours (Leader Completeness, paper §5.4.3), even where
+        // it is compacted here.
+        let Some(slice) = slice.above(self.log.id_at(self.log.commit_index)) else { return };
+        self.clock.hear(self.outbox.current_term(), slice.last_time());
+        // The leader's messages may arrive in any order: the highest commit index counts.
+        self.follower.leader_commit = self.follower.leader_commit.max(leader_commit);
+        let prev = slice.prev();
+        if prev.index > self.log.last_index() {
+            self.follower.out_of_order.keep(slice, self.options.max_out_of_order_bytes);
+            self.reject(prev);
+            return;
+        }
+        let Some(verified) = self.splice(slice) else {
+            self.reject(prev);
+            return;
+        };
+        let verified = self.splice_out_of_order(verified);
+        // Not our last index: the entries after the verified ones may be an old leader's (paper figure 2,
+        // AppendEntries 5: "index of last new entry").
+        follow_commit(self.log, self.outbox, self.follower.leader_commit.min(verified));
+        self.send(Message::AppendEntriesReply(AppendReply::Accepted { match_index: verified }));
+    }
+
+    /// Makes the log agree with the slice. Returns the last index that agrees, or none if the log lacks the entry
+    /// before the slice.
+    fn splice(&mut self, slice: LogSlice) -> Option<Index> {
+        let last = slice.last().index;
+        let Splice::Done { truncated, reconfigured } = self.log.splice(slice) else { return None };
+        if let Some(first) = truncated {
+            self.outbox.cut_back(first.previous());
+            self.outbox.event(Event::Truncated { first, last: self.log.id_at(first.previous()) });
+        }
+        if reconfigured {
+            let configuration = Box::new(self.log.configuration().clone());
+            self.outbox.event(Event::ConfigurationChanged { configuration });
+        }
+        Some(last)
+    }
+
+    /// Appends the out-of-order entries that now follow the log. It is checked like any other append: one that
+    /// contradicts the committed log is ignored.
+    fn splice_out_of_order(&mut self, mut verified: Index) -> Index {
+        while let Some(slice) = self.follower.out_of_order.take_up_to(verified) {
+            let committed = self.log.id_at(self.log.commit_index);
+            if let Some(last) = slice.above(committed).and_then(|slice| self.splice(slice)) {
+                verified = verified.max(last);
+            }
+        }
+        verified
+    }
+
+    fn reject(&mut self, prev: EntryId) {
+        let hint = self.log.last_not_after(prev).unwrap_or(self.log.start());
+        self.outbox.event(Event::AppendRejected { prev });
+        self.send(Message::AppendEntriesReply(AppendReply::Rejected { prev, hint }));
+    }
+
+    pub(crate) fn on_heartbeat(&mut self, commit_index: Index, round: Round, time: ClusterTime) {
+        self.clock.hear(self.outbox.current_term(), time);
+        self.on_commit_notice(commit_index);
+        self.send(Message::HeartbeatReply { round });
+    }
+
+    pub(crate) fn on_commit_notice(&mut self, commit_index: Index) {
+        if !self.is_installing {
+            follow_commit(self.log, self.outbox, commit_index.min(self.log.last_index()));
+        }
+    }
+}
+
+/// The leader says how far it is safe to apply. A delayed message may have a lower index than is known
+/// here.
+pub(crate) fn follow_commit(log: &mut RaftLog, outbox: &mut Outbox, index: Index) {
+    if index > log.commit_index {
+        let commit = log.commit_to(index);
+        outbox.event(Event::CommitAdvanced { commit });
+    }
+}

@@ -1,0 +1,111 @@
+//! A leader at work: new entries, heartbeats and commitment (paper §5.3, §5.4.2).
+//!
+//! [`Leading`] is a short-lived view of a server that leads. It contains what a leader may change, so its methods
+//! cannot be called on other servers. [`membership`](crate::membership), [`read_index`](crate::read::read_index) and
+//! [`transfer`](crate::transfer) add the rules of their chapters.
+
+use crate::persistence::outbox::Outbox;
+use crate::replication::append::Replication;
+use crate::role::Leader;
+use crate::{
+    ClusterTime, Configuration, Entry, EntryId, Event, Message, NodeId, Options, Payload, RaftLog, Round,
+    Time,
+};
+
+/// A server that leads.
+pub(crate) struct Leading<'a> {
+    pub(crate) id: NodeId,
+    pub(crate) now: Time,
+    /// The current time of the cluster's clock.
+    pub(crate) time: ClusterTime,
+    pub(crate) options: &'a Options,
+    pub(crate) log: &'a mut RaftLog,
+    pub(crate) outbox: &'a mut Outbox,
+    pub(crate) leader: &'a mut Leader,
+}
+
+impl<'a> Leading<'a> {
+    /// The replication to one follower, if `id` is one.
+    pub(crate) fn follower(self, id: NodeId) -> Option<Replication<'a>> {
+        let Leading { now, options, log, outbox, leader, .. } = self;
+        let progress = leader.progress.get_mut(&id)?;
+        Some(Replication { to: id, now, options, log, outbox, progress })
+    }
+
+    /// A follower has answered a heartbeat.
+    pub(crate) fn on_heartbeat_reply(self, from: NodeId, round: Round) {
+        // A round that has not begun is not ours, and says nothing about the one under way.
+        if round <= self.leader.reads.round()
+            && let Some(mut replication) = self.follower(from)
+        {
+            replication.on_heartbeat_reply(round);
+        }
+    }
+}
+
+impl Leading<'_> {
+    pub(crate) fn send(&mut self, to: NodeId, message: Message) {
+        self.outbox.send(self.log, to, message);
+    }
+
+    pub(crate) fn configuration(&self) -> &Configuration {
+        self.log.configuration()
+    }
+
+    /// The only place where new entries are made. A leader never overwrites or deletes its own (paper
+    /// §5.3).
+    pub(crate) fn append(&mut self, payload: Payload) -> EntryId {
+        let id = EntryId { term: self.outbox.current_term(), index: self.log.last_index().next() };
+        let entry = Entry { id, time: self.time, payload };
+        self.leader.uncommitted_bytes += entry.size_bytes();
+        self.log.append(entry);
+        id
+    }
+
+    /// Time has passed: a transfer may have timed out, a heartbeat may be due.
+    pub(crate) fn on_time(&mut self) {
+        self.abort_late_transfer();
+        if self.leader.heartbeat_deadline <= self.now {
+            self.leader.heartbeat_deadline = self.now.after(self.options.heartbeat_interval_us);
+            self.broadcast_heartbeat();
+        }
+    }
+
+    /// Tells each follower to commit no further than it is known to hold our log: a heartbeat can overtake
+    /// appends, and carries no entry by which the follower could check.
+    pub(crate) fn broadcast_heartbeat(&mut self) {
+        let round = self.leader.reads.round();
+        for (&id, progress) in &mut self.leader.progress {
+            let commit_index = self.log.commit_index.min(progress.match_index);
+            progress.sent_commit = progress.sent_commit.max(commit_index);
+            self.outbox.send(self.log, id, Message::Heartbeat { commit_index, round, time: self.time });
+        }
+    }
+
+    /// Sends every follower as much as its window allows.
+    pub(crate) fn replicate(&mut self) {
+        for (&to, progress) in &mut self.leader.progress {
+            let (now, options, log, outbox) = (self.now, self.options, &*self.log, &mut *self.outbox);
+            Replication { to, now, options, log, outbox, progress }.replicate();
+        }
+    }
+
+    /// Commits what a quorum holds durably. This server counts up to its own persisted index.
+    pub(crate) fn advance_commit_index(&mut self) {
+        if self.log.commit_index == self.log.last_index() {
+            return;
+        }
+        let own = self.log.persisted_index;
+        let replicated = self
+            .leader
+            .reached_by_quorum(self.log.configuration(), self.id, own, |follower| follower.match_index);
+        // Only entries of our own term commit by counting; those before it commit with it (paper §5.4.2,
+        // figure 8).
+        let is_of_own_term = self.log.term_at(replicated) == Some(self.outbox.current_term());
+        if replicated > self.log.commit_index && is_of_own_term {
+            self.leader.uncommitted_bytes -= self.log.bytes_between(self.log.commit_index.next(), replicated);
+            let commit = self.log.commit_to(replicated);
+            self.outbox.event(Event::CommitAdvanced { commit });
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! Passwords: bcrypt, on threads of its own. With the usual cost each takes about 60 ms of a processor; so the clients
+//! have their turns, and one that tries a thousand passwords does not keep others from signing in.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tenure_api::ApiError;
+use tonic::Status;
+
+use crate::admission::blocking_pool::Heavy;
+
+/// bcrypt ignores what is longer, so that is refused, as in etcd.
+const MAX_PASSWORD_BYTES: usize = 72;
+
+/// Hashes and checks passwords.
+pub(crate) struct Passwords {
+    heavy: Arc<Heavy>,
+    cost: u32,
+    /// The hash of a password that nobody has: a user who does not exist takes as long to check as any other.
+    of_nobody: Bytes,
+}
+
+impl Passwords {
+    pub(crate) fn new(heavy: Arc<Heavy>, cost: u32) -> Passwords {
+        // Any salt and any hash, in bcrypt's digits: to compute one would delay each start.
+        let of_nobody = format!("$2b${cost:02}${:.<53}", "").into();
+        Passwords { heavy, cost, of_nobody }
+    }
+
+    /// The hash that is kept of a password.
+    pub(super) async fn hash(&self, password: String) -> Result<Bytes, Status> {
+        if password.len() > MAX_PASSWORD_BYTES {
+            return Err(Status::unknown("bcrypt: password length exceeds 72 bytes"));
+        }
+        let cost = self.cost;
+        let hash = self.run(move || bcrypt::hash(password, cost)).await?;
+        hash.map(Bytes::from).map_err(|error| Status::internal(error.to_string()))
+    }
+
+    /// Whether this is the password with that hash. Without a hash it is not, after the same time.
+    pub(super) async fn matches(&self, password: String, hash: Option<Bytes>) -> Result<bool, Status> {
+        let hash = hash.filter(|hash| !hash.is_empty());
+        let is_somebody = hash.is_some();
+        let hash = hash.unwrap_or_else(|| self.of_nobody.clone());
+        let is_equal = self.run(move || {
+            let hash = std::str::from_utf8(&hash).unwrap_or_default();
+            bcrypt::verify(password, hash).unwrap_or(false)
+        });
+        Ok(is_equal.await? && is_somebody)
+    }
+
+    async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
+        let turn = self.heavy.turn_for_a_password().await?;
+        let result = self.heavy.run_for_password(move || {
+            let _turn = turn;
+            work()
+        });
+        Ok(result.await.map_err(|_| ApiError::Stopped)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_user_who_does_not_exist_has_no_password_and_it_is_checked_all_the_same() {
+        let passwords = Passwords::new(Heavy::start().expect("threads"), 4);
+        let of_nobody = std::str::from_utf8(&passwords.of_nobody).expect("text");
+        assert_eq!(bcrypt::verify("", of_nobody).ok(), Some(false), "bcrypt can read it");
+        for password in ["", "root"] {
+            assert!(!passwords.matches(password.to_owned(), None).await.expect("a check"));
+            let hash = passwords.hash(password.to_owned()).await.expect("a hash");
+            assert!(passwords.matches(password.to_owned(), Some(hash)).await.expect("a check"));
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! Pairs as protobuf, from where they are in memory. A message of its own for each would cost more than to encode it: it counts
+//! the references to key and value.
+//!
+//! Fields are in the order of their numbers, and zero values are omitted, as in prost; a test compares the two.
+
+use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
+use tenure_store::KeyValueRef;
+
+/// Numbers of fields.
+const KEY: u32 = 1;
+const CREATE_REVISION: u32 = 2;
+const MOD_REVISION: u32 = 3;
+const VERSION: u32 = 4;
+const VALUE: u32 = 5;
+const LEASE: u32 = 6;
+
+/// The length of a pair as a field of a message.
+pub(crate) fn encoded_len(field: u32, pair: KeyValueRef<'_>) -> usize {
+    let len = message_len(pair);
+    key_len(field) + encoded_len_varint(len as u64) + len
+}
+
+/// Appends a pair as a field of a message.
+pub(crate) fn encode(field: u32, pair: KeyValueRef<'_>, out: &mut Vec<u8>) {
+    encode_key(field, WireType::LengthDelimited, out);
+    encode_varint(message_len(pair) as u64, out);
+    put_bytes(KEY, pair.key, out);
+    put_number(CREATE_REVISION, pair.create_revision, out);
+    put_number(MOD_REVISION, pair.mod_revision, out);
+    put_number(VERSION, pair.version, out);
+    put_bytes(VALUE, pair.value, out);
+    put_number(LEASE, pair.lease, out);
+}
+
+fn message_len(pair: KeyValueRef<'_>) -> usize {
+    let KeyValueRef { key, create_revision, mod_revision, version, value, lease } = pair;
+    let bytes = [key, value].map(bytes_len);
+    let numbers = [create_revision, mod_revision, version, lease].map(number_len);
+    bytes.into_iter().chain(numbers).sum()
+}
+
+/// The keys of all fields above take one byte.
+fn bytes_len(bytes: &[u8]) -> usize {
+    if bytes.is_empty() { 0 } else { 1 + encoded_len_varint(bytes.len() as u64) + bytes.len() }
+}
+
+fn number_len(number: i64) -> usize {
+    if number == 0 { 0 } else { 1 + encoded_len_varint(number as u64) }
+}
+
+fn put_bytes(field: u32, bytes: &[u8], out: &mut Vec<u8>) {
+    if !bytes.is_empty() {
+        encode_key(field, WireType::LengthDelimited, out);
+        encode_varint(bytes.len() as u64, out);
+        out.extend_from_slice(bytes);
+    }
+}
+
+fn put_number(field: u32, number: i64, out: &mut Vec<u8>) {
+    if number != 0 {
+        encode_key(field, WireType::Varint, out);
+        encode_varint(number as u64, out);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use tenure_store::KeyValue;
+
+    use super::*;
+    use crate::convert::response::key_value;
+
+    fn number() -> impl Strategy<Value = i64> {
+        prop_oneof![Just(0), 0..300_i64, any::<i64>()]
+    }
+
+    fn bytes() -> impl Strategy<Value = Vec<u8>> {
+        proptest::collection::vec(any::<u8>(), 0..300)
+    }
+
+    proptest! {
+        #[test]
+        fn a_pair_has_the_bytes_that_prost_gives_it(
+            (key, value) in (bytes(), bytes()),
+            numbers in [number(), number(), number(), number()],
+            field in 1..40_u32,
+        ) {
+            let [create_revision, mod_revision, version, lease] = numbers;
+            let (key, value) = (key.into(), value.into());
+            let pair = KeyValue { key, create_revision, mod_revision, version, value, lease };
+            let (mut ours, mut expected) = (Vec::new(), Vec::new());
+            encode(field, (&pair).into(), &mut ours);
+            prop_assert_eq!(encoded_len(field, (&pair).into()), ours.len());
+            prost::encoding::message::encode(field, &key_value(pair), &mut expected);
+            prop_assert_eq!(ours, expected);
+        }
+    }
+}

@@ -1,0 +1,269 @@
+//! Ends a call when its client no longer wants it: at its deadline (`grpc-timeout`), or, for a stream with `hasleader`,
+//! when this member has had no leader for a while, so that the client moves to another member.
+
+use std::future::pending;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use axum::body::{Bytes, HttpBody};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Response};
+use http_body::Frame;
+use tenure_api::ApiError;
+use tenure_runtime::Leadership;
+use tokio::sync::watch;
+use tokio::time::{Instant, Sleep, sleep_until, timeout, timeout_at};
+use tonic::Status;
+use tonic::body::Body;
+
+use crate::grpc::framing::Messages;
+
+const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
+const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
+/// The most digits allowed.
+const MAX_DIGITS: usize = 8;
+
+/// Detects that this member has been without a leader for long.
+#[derive(Clone)]
+pub(crate) struct LeaderLoss {
+    pub(crate) leadership: watch::Receiver<Leadership>,
+    /// Longer than an election takes: a new stream costs more than a failed request.
+    pub(crate) grace_period: Duration,
+}
+
+impl LeaderLoss {
+    async fn occurs(mut self) {
+        while self.leadership.wait_for(|now| now.leader_id.is_none()).await.is_ok() {
+            let has_leader = self.leadership.wait_for(|now| now.leader_id.is_some());
+            match timeout(self.grace_period, has_leader).await.map(|result| result.is_ok()) {
+                Err(_) => return,
+                Ok(true) => {}
+                Ok(false) => break,
+            }
+        }
+        // The member stops, which ends the stream with another status.
+        pending::<()>().await;
+    }
+}
+
+/// What ends a call early.
+pub(crate) struct Cancellation {
+    deadline: Option<Instant>,
+    leader_loss: Option<LeaderLoss>,
+}
+
+impl Cancellation {
+    /// What the metadata of a call ask for, if anything.
+    pub(crate) fn of(headers: &HeaderMap, leader_loss: &LeaderLoss) -> Result<Option<Cancellation>, Status> {
+        let malformed = |text| Status::internal(format!("malformed grpc-timeout: {text:?}"));
+        let timeout = headers.get(GRPC_TIMEOUT).map(|text| parse(text).ok_or_else(|| malformed(text)));
+        let deadline = timeout.transpose()?.and_then(|timeout| Instant::now().checked_add(timeout));
+        let requires_leader = headers.get(HAS_LEADER).is_some_and(|value| value == "true");
+        let leader_loss = requires_leader.then(|| leader_loss.clone());
+        Ok((deadline.is_some() || requires_leader).then_some(Cancellation { deadline, leader_loss }))
+    }
+
+    /// Applies it to a response and its body.
+    pub(crate) async fn apply(self, response: impl Future<Output = Response<Body>>) -> Response<Body> {
+        let response = match self.deadline {
+            None => Ok(response.await),
+            Some(deadline) => timeout_at(deadline, response).await,
+        };
+        let Ok(response) = response else { return expired().into_http() };
+        response.map(|body| {
+            let messages = Messages::default();
+            Body::new(Cancellable { body, cancellation: self, messages, timer: None, leader_lost: None })
+        })
+    }
+}
+
+/// The message of a server written in Go when the time of a request has passed.
+fn expired() -> Status {
+    Status::deadline_exceeded("context deadline exceeded")
+}
+
+/// At most eight digits and a unit.
+fn parse(text: &HeaderValue) -> Option<Duration> {
+    let text = text.to_str().ok()?;
+    let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    if digits.is_empty() || digits.len() > MAX_DIGITS || !digits.bytes().all(|digit| digit.is_ascii_digit()) {
+        return None;
+    }
+    let number: u64 = digits.parse().ok()?;
+    match unit {
+        "H" => Some(Duration::from_hours(number)),
+        "M" => Some(Duration::from_mins(number)),
+        "S" => Some(Duration::from_secs(number)),
+        "m" => Some(Duration::from_millis(number)),
+        "u" => Some(Duration::from_micros(number)),
+        "n" => Some(Duration::from_nanos(number)),
+        _ => None,
+    }
+}
+
+/// The body of a response that may be ended early.
+struct Cancellable {
+    body: Body,
+    cancellation: Cancellation,
+    messages: Messages,
+    /// These are made when the body has to be waited for; a response that is ready at once never needs them.
+    timer: Option<Pin<Box<Sleep>>>,
+    leader_lost: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
+}
+
+impl Cancellable {
+    fn poll_cancelled(&mut self, cx: &mut Context<'_>) -> Poll<Status> {
+        if let Some(deadline) = self.cancellation.deadline {
+            let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(deadline)));
+            if timer.as_mut().poll(cx).is_ready() {
+                return Poll::Ready(expired());
+            }
+        }
+        // A message that has begun is completed: the client still waits for it.
+        if self.messages.is_incomplete() {
+            return Poll::Pending;
+        }
+        if let Some(loss) = self.cancellation.leader_loss.take() {
+            self.leader_lost = Some(Box::pin(loss.occurs()));
+        }
+        let Some(lost) = &mut self.leader_lost else { return Poll::Pending };
+        lost.as_mut().poll(cx).map(|()| ApiError::NoLeader.into())
+    }
+
+    /// The last frame.
+    fn end(&mut self, mut status: Status) -> Result<Frame<Bytes>, Status> {
+        self.body = Body::empty();
+        if self.messages.is_incomplete() {
+            // Trailers here would be a protocol error. Clients read a reset with CANCEL after their deadline as
+            // DEADLINE_EXCEEDED; hyper takes the code from the error's source.
+            status.set_source(Arc::new(h2::Error::from(h2::Reason::CANCEL)));
+            return Err(status);
+        }
+        let mut trailers = HeaderMap::new();
+        status.add_header(&mut trailers).expect("the status fits into headers");
+        Ok(Frame::trailers(trailers))
+    }
+}
+
+impl HttpBody for Cancellable {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let Poll::Ready(next) = Pin::new(&mut self.body).poll_frame(cx) else {
+            return self.poll_cancelled(cx).map(|status| Some(self.end(status)));
+        };
+        if let Some(Ok(frame)) = &next
+            && let Some(data) = frame.data_ref()
+        {
+            // A body that always has more data is never waited for.
+            if self.cancellation.deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+                return Poll::Ready(Some(self.end(expired())));
+            }
+            self.messages.begun_in(data);
+        }
+        Poll::Ready(next)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> http_body::SizeHint {
+        self.body.size_hint()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::error::Error;
+
+    use tenure_raft::NodeId;
+    use tokio::sync::mpsc::{Sender, channel};
+    use tonic::Code;
+    use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
+
+    use super::*;
+
+    #[test]
+    fn a_timeout_is_read_as_the_protocol_has_it() {
+        let parse = |text: &'static str| parse(&HeaderValue::from_static(text));
+        assert_eq!(parse("7H"), Some(Duration::from_hours(7)));
+        assert_eq!(parse("2M"), Some(Duration::from_mins(2)));
+        assert_eq!(parse("99999999S"), Some(Duration::from_secs(99_999_999)));
+        assert_eq!(parse("50m"), Some(Duration::from_millis(50)));
+        assert_eq!(parse("0u"), Some(Duration::ZERO));
+        assert_eq!(parse("3n"), Some(Duration::from_nanos(3)));
+        for text in ["", "5", "S", "123456789S", "-1S", "1.5S", "5s", "5 S"] {
+            assert_eq!(parse(text), None, "{text}");
+        }
+    }
+
+    const GRACE_PERIOD: Duration = Duration::from_secs(3);
+
+    fn leadership(leader: u64) -> Leadership {
+        Leadership { leader_id: NodeId::new(leader), raft_term: 1, is_leader: false, is_learner: false }
+    }
+
+    /// A call with this header: the leadership that it sees, the producer of its response, and the response.
+    async fn call(
+        name: HeaderName,
+        value: &'static str,
+    ) -> (watch::Sender<Leadership>, Sender<Result<Bytes, Status>>, Body) {
+        let (leader, leadership) = watch::channel(leadership(1));
+        let headers = HeaderMap::from_iter([(name, HeaderValue::from_static(value))]);
+        let cancellation = Cancellation::of(&headers, &LeaderLoss { leadership, grace_period: GRACE_PERIOD });
+        let (sender, data) = channel(4);
+        let response = Response::new(Body::new(axum::body::Body::from_stream(ReceiverStream::new(data))));
+        let response =
+            cancellation.expect("it is valid").expect("it asks for it").apply(async { response }).await;
+        (leader, sender, response.into_body())
+    }
+
+    async fn next(body: &mut Body) -> Result<Frame<Bytes>, Status> {
+        std::future::poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await.expect("a frame")
+    }
+
+    async fn status(body: &mut Body) -> Status {
+        let trailers = next(body).await.expect("no reset").into_trailers().expect("trailers");
+        Status::from_header_map(&trailers).expect("a status")
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_waits_no_longer_than_its_client() {
+        let cancellation = Cancellation { deadline: Some(Instant::now() + GRACE_PERIOD), leader_loss: None };
+        let status =
+            Status::from_header_map(cancellation.apply(pending()).await.headers()).expect("a status");
+        assert_eq!((status.code(), status.message()), (Code::DeadlineExceeded, "context deadline exceeded"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_deadline_gives_trailers_between_messages_and_a_reset_within_one() {
+        let (_leader, sender, mut body) = call(GRPC_TIMEOUT, "50m").await;
+        sender.try_send(Ok(vec![0, 0, 0, 0, 1, 7].into())).expect("room");
+        assert!(next(&mut body).await.is_ok_and(|frame| frame.is_data()));
+        assert_eq!(status(&mut body).await.code(), Code::DeadlineExceeded);
+
+        let (_leader, sender, mut body) = call(GRPC_TIMEOUT, "50m").await;
+        sender.try_send(Ok(vec![0, 0, 0, 0, 2, 7].into())).expect("room");
+        assert!(next(&mut body).await.is_ok_and(|frame| frame.is_data()));
+        let error = next(&mut body).await.expect_err("a reset");
+        let reason = error.source().and_then(|source| source.downcast_ref::<h2::Error>()?.reason());
+        assert_eq!(reason, Some(h2::Reason::CANCEL));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stream_outlasts_an_election_and_not_the_loss_of_the_quorum() {
+        let (leader, _sender, mut body) = call(HAS_LEADER, "true").await;
+        for (leader_id, time) in [(0, GRACE_PERIOD / 2), (2, GRACE_PERIOD * 10)] {
+            leader.send_replace(leadership(leader_id));
+            assert!(timeout(time, next(&mut body)).await.is_err());
+        }
+        leader.send_replace(leadership(0));
+        assert_eq!(status(&mut body).await.message(), "etcdserver: no leader");
+    }
+}

@@ -1,0 +1,175 @@
+//! Differences between our gRPC library and grpc-go, which clients of etcd rely on: which requests are calls, the error for an
+//! unknown method, and when an answer is compressed.
+
+use std::sync::LazyLock;
+
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, Response, Version, header};
+use prost_reflect::DescriptorPool;
+use tonic::body::Body;
+use tonic::codec::CompressionEncoding;
+use tonic::{Code, Status};
+
+use crate::grpc::oversize;
+
+/// The accepted compression of requests.
+pub(crate) const ENCODING: CompressionEncoding = CompressionEncoding::Gzip;
+
+/// The services and messages of the API.
+pub(crate) static DESCRIPTORS: LazyLock<DescriptorPool> = LazyLock::new(|| {
+    DescriptorPool::decode(tenure_api::DESCRIPTORS).expect("the build has checked the descriptors")
+});
+
+const GRPC_ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
+const GRPC_ACCEPT_ENCODING: &str = "grpc-accept-encoding";
+
+/// Whether a request is a call of gRPC: over HTTP/2, with gRPC's content type. Other types, such as
+/// `text/plain`, a browser sends to a foreign server without asking it first, and with the certificate of the person before it:
+/// any page could make calls in that person's name.
+pub(crate) fn is_call(version: Version, headers: &HeaderMap) -> bool {
+    let content_type = headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
+    let rest = content_type.and_then(|content_type| content_type.strip_prefix(b"application/grpc"));
+    version == Version::HTTP_2 && matches!(rest, Some([] | [b'+' | b';', ..]))
+}
+
+/// Whether a request is not compressed.
+pub(crate) fn is_plain(headers: &HeaderMap) -> bool {
+    headers.get(GRPC_ENCODING).is_none_or(|encoding| encoding == "identity" || encoding.is_empty())
+}
+
+/// The response to a call whose body is not encoded by the library.
+pub(crate) fn response(body: Body, is_compressed: bool) -> Response<Body> {
+    let mut response = Response::new(body);
+    response.headers_mut().insert(header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
+    if is_compressed {
+        response.headers_mut().insert(GRPC_ENCODING, HeaderValue::from_static("gzip"));
+    }
+    response
+}
+
+/// Wraps the library's services: a request may be compressed, and then its answer is too; the error for an unknown method names
+/// it; and a message that is too long is refused with etcd's text.
+pub(crate) async fn as_grpc_go<B, F>(
+    mut request: Request<B>,
+    next: impl FnOnce(Request<B>) -> F,
+) -> Response<Body>
+where
+    F: Future<Output = Response<Body>>,
+{
+    if let Err(status) = answer_as_asked(request.headers_mut()) {
+        return status.into_http();
+    }
+    let path = request.uri().path().to_owned();
+    let response = next(request).await;
+    // The status is in the headers only if the request was refused before it was read, or at once by a handler.
+    let Some(status) = Status::from_header_map(response.headers()) else { return response };
+    // An existing handler returns its own error.
+    if status.code() == Code::Unimplemented && status.message().is_empty() {
+        return unknown_method(&path).into_http();
+    }
+    oversize::in_etcds_words(&status).map_or(response, Status::into_http)
+}
+
+/// Compresses an answer if the request is compressed. That is grpc-go's only criterion; our library would compress
+/// whenever the client could read it, and so spend processor time for clients that never asked for it.
+fn answer_as_asked(headers: &mut HeaderMap) -> Result<(), Status> {
+    let encoding = headers.get(GRPC_ENCODING).map(HeaderValue::as_bytes);
+    match encoding {
+        None | Some(b"" | b"identity") => {
+            headers.remove(GRPC_ACCEPT_ENCODING);
+            Ok(())
+        }
+        Some(b"gzip") => {
+            headers.insert(GRPC_ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
+            Ok(())
+        }
+        Some(other) => {
+            let other = String::from_utf8_lossy(other);
+            Err(Status::unimplemented(format!(
+                "grpc: Decompressor is not installed for grpc-encoding {other:?}"
+            )))
+        }
+    }
+}
+
+/// The error for an unknown service.
+pub(crate) fn unknown_service(path: &str) -> Status {
+    match service_and_method(path) {
+        Some((service, _)) => Status::unimplemented(format!("unknown service {service}")),
+        None => Status::unimplemented(format!("malformed method name: {path:?}")),
+    }
+}
+
+/// The error for an unknown method of an existing service.
+fn unknown_method(path: &str) -> Status {
+    match service_and_method(path) {
+        // For our library the service name ends at the first slash, for grpc-go at the last.
+        Some((service, method)) if !service.contains('/') => {
+            Status::unimplemented(format!("unknown method {method} for service {service}"))
+        }
+        Some(_) | None => unknown_service(path),
+    }
+}
+
+/// Splits a path at its last slash, as grpc-go does.
+pub(crate) fn service_and_method(path: &str) -> Option<(&str, &str)> {
+    path.strip_prefix('/')?.rsplit_once('/')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_not_there_is_named_as_grpc_go_names_it() {
+        for (path, of_service, of_method) in [
+            (
+                "/etcdserverpb.KV/Nope",
+                "unknown service etcdserverpb.KV",
+                "unknown method Nope for service etcdserverpb.KV",
+            ),
+            ("/a.B/c/D", "unknown service a.B/c", "unknown service a.B/c"),
+            ("/", "malformed method name: \"/\"", "malformed method name: \"/\""),
+            ("/a.B", "malformed method name: \"/a.B\"", "malformed method name: \"/a.B\""),
+            ("/a.B/", "unknown service a.B", "unknown method  for service a.B"),
+        ] {
+            for (status, text) in [(unknown_service(path), of_service), (unknown_method(path), of_method)] {
+                assert_eq!((status.code(), status.message()), (Code::Unimplemented, text));
+            }
+        }
+    }
+
+    #[test]
+    fn only_http2_with_grpcs_content_type_is_a_call() {
+        let is_taken = |version, content_type| {
+            let headers =
+                HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static(content_type))]);
+            is_call(version, &headers)
+        };
+        for content_type in ["application/grpc", "application/grpc+proto", "application/grpc;charset=utf-8"] {
+            assert!(is_taken(Version::HTTP_2, content_type), "{content_type}");
+            assert!(!is_taken(Version::HTTP_11, content_type), "{content_type}");
+        }
+        for content_type in ["text/plain", "text/plain;application/grpc", "application/grpc-web", ""] {
+            assert!(!is_taken(Version::HTTP_2, content_type), "{content_type}");
+        }
+        assert!(!is_call(Version::HTTP_2, &HeaderMap::new()));
+    }
+
+    #[test]
+    fn an_answer_is_compressed_exactly_if_the_request_is() {
+        let accepted = |encoding: Option<&'static str>| {
+            let mut headers = HeaderMap::new();
+            headers.insert(GRPC_ACCEPT_ENCODING, HeaderValue::from_static("deflate,gzip"));
+            if let Some(encoding) = encoding {
+                headers.insert(GRPC_ENCODING, HeaderValue::from_static(encoding));
+            }
+            answer_as_asked(&mut headers).map(|()| headers.remove(GRPC_ACCEPT_ENCODING))
+        };
+        assert_eq!(accepted(None).expect("taken"), None);
+        assert_eq!(accepted(Some("identity")).expect("taken"), None);
+        assert_eq!(accepted(Some("gzip")).expect("taken"), Some(HeaderValue::from_static("gzip")));
+        let refused = accepted(Some("snappy")).expect_err("not known");
+        let text = "grpc: Decompressor is not installed for grpc-encoding \"snappy\"";
+        assert_eq!((refused.code(), refused.message()), (Code::Unimplemented, text));
+    }
+}

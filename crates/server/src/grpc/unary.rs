@@ -1,0 +1,180 @@
+//! Calls with one message each way, without the library's streams.
+//!
+//! The library treats every call as a stream in both directions, with a buffer of 8 KiB for each. For a small put or get that is more
+//! work than the request itself (docs/benchmarks.md, "Where a request's time goes"). So those calls come here, unless they are
+//! compressed. Their handlers are the same either way.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use axum::http::{HeaderMap, HeaderValue, Request, Response, header};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use http_body::{Body as HttpBody, Frame};
+use prost::Message;
+use tonic::Status;
+use tonic::body::Body;
+use tonic::metadata::{GRPC_CONTENT_TYPE, MetadataMap};
+
+use crate::grpc::request_body::PREFIX_BYTES;
+use crate::grpc::response_body::Call;
+
+/// Reads a request, has it handled, and encodes the answer. `admit` is told the message's length with each piece that arrives,
+/// and may refuse it.
+pub(crate) fn call<B, In, Out, F>(
+    request: Request<B>,
+    admit: impl FnMut(usize) -> Result<(), Status> + Send + 'static,
+    handler: impl FnOnce(tonic::Request<In>) -> F + Send + 'static,
+) -> Call
+where
+    B: HttpBody<Data = Bytes, Error = Status> + Unpin + Send + 'static,
+    In: Message + Default,
+    Out: Message,
+    F: Future<Output = Result<tonic::Response<Out>, Status>> + Send,
+{
+    let (head, mut body) = request.into_parts();
+    let (metadata, extensions) = (MetadataMap::from_headers(head.headers), head.extensions);
+    Box::pin(async move {
+        let message = match read(&mut body, admit).await {
+            Ok(message) => message,
+            Err(status) => return Ok(status.into_http()),
+        };
+        let answer = handler(tonic::Request::from_parts(metadata, extensions, message)).await;
+        Ok(answer.map_or_else(Status::into_http, encode))
+    })
+}
+
+/// Reads a body to its end, and returns its first message.
+async fn read<B, In>(body: &mut B, mut admit: impl FnMut(usize) -> Result<(), Status>) -> Result<In, Status>
+where
+    B: HttpBody<Data = Bytes, Error = Status> + Unpin,
+    In: Message + Default,
+{
+    let (mut bytes, mut length) = (BytesMut::new(), None);
+    while let Some(frame) = poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await {
+        if let Ok(data) = frame?.into_data()
+            && length.is_none()
+        {
+            bytes.extend_from_slice(&data);
+            length = whole_length(&bytes, &mut admit)?;
+        }
+    }
+    let length = length.ok_or_else(|| Status::internal("the request ends before its message does"))?;
+    bytes.advance(PREFIX_BYTES);
+    bytes.truncate(length);
+    In::decode(bytes.freeze()).map_err(|error| Status::internal(error.to_string()))
+}
+
+/// The length of the message that these bytes begin with, if it is all there.
+fn whole_length(
+    bytes: &[u8],
+    mut admit: impl FnMut(usize) -> Result<(), Status>,
+) -> Result<Option<usize>, Status> {
+    let Some((&[compression, length @ ..], rest)) = bytes.split_first_chunk::<PREFIX_BYTES>() else {
+        return Ok(None);
+    };
+    let length = u32::from_be_bytes(length) as usize;
+    if compression != 0 {
+        return Err(Status::internal("the message is compressed, but the request has no grpc-encoding"));
+    }
+    admit(length)?;
+    Ok((rest.len() >= length).then_some(length))
+}
+
+fn encode(answer: tonic::Response<impl Message>) -> Response<Body> {
+    let (metadata, message, extensions) = answer.into_parts();
+    let length = message.encoded_len();
+    let mut bytes = Vec::with_capacity(PREFIX_BYTES + length);
+    put_prefix(length, &mut bytes);
+    message.encode(&mut bytes).expect("a vector takes everything");
+    let mut response = Response::new(Body::new(Answer::Message(bytes.into())));
+    *response.extensions_mut() = extensions;
+    *response.headers_mut() = metadata.into_headers();
+    response.headers_mut().insert(header::CONTENT_TYPE, GRPC_CONTENT_TYPE);
+    response
+}
+
+/// The flag for "not compressed", and the length.
+pub(crate) fn put_prefix(message_bytes: usize, out: &mut Vec<u8>) {
+    out.put_u8(0);
+    out.put_u32(u32::try_from(message_bytes).expect("no longer message is made"));
+}
+
+/// The end of a call that has succeeded.
+pub(crate) fn ok_trailers() -> HeaderMap {
+    HeaderMap::from_iter([(Status::GRPC_STATUS, HeaderValue::from_static("0"))])
+}
+
+/// What comes next of an answer.
+enum Answer {
+    Message(Bytes),
+    Trailers,
+    Nothing,
+}
+
+impl HttpBody for Answer {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let (frame, next) = match &mut *self {
+            Answer::Message(bytes) => (Frame::data(std::mem::take(bytes)), Answer::Trailers),
+            Answer::Trailers => (Frame::trailers(ok_trailers()), Answer::Nothing),
+            Answer::Nothing => return Poll::Ready(None),
+        };
+        *self = next;
+        Poll::Ready(Some(Ok(frame)))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        matches!(self, Answer::Nothing)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_api::pb::etcdserverpb::PutRequest;
+    use tonic::codegen::tokio_stream;
+    use tonic::{Code, Streaming};
+    use tonic_prost::ProstDecoder;
+
+    use super::*;
+    use crate::grpc::oversize;
+
+    const MAX_BYTES: usize = 8;
+
+    fn in_pieces(bytes: &'static [u8], piece_bytes: usize) -> Body {
+        let pieces = tokio_stream::iter(bytes.chunks(piece_bytes).map(Ok::<_, Status>));
+        Body::new(axum::body::Body::from_stream(pieces))
+    }
+
+    #[tokio::test]
+    async fn a_request_is_read_as_the_library_reads_it_however_it_is_cut() {
+        for (what, bytes) in [
+            ("a put", &b"\0\0\0\0\x06\x0a\x01k\x12\x01v"[..]),
+            ("an empty message", b"\0\0\0\0\0"),
+            ("two messages", b"\0\0\0\0\x03\x0a\x01k\0\0\0\0\x03\x0a\x01l"),
+            ("nothing", b""),
+            ("half a prefix", b"\0\0\0"),
+            ("half a message", b"\0\0\0\0\x06\x0a\x01k"),
+            ("no protobuf", b"\0\0\0\0\x01\x0a"),
+            ("compressed", b"\x01\0\0\0\0"),
+            ("too long", b"\0\0\0\0\x09"),
+        ] {
+            let decoder = ProstDecoder::<PutRequest>::default();
+            let mut library = Streaming::new_request(decoder, in_pieces(bytes, 99), None, Some(MAX_BYTES));
+            let expected = match library.message().await {
+                Ok(message) => message.ok_or(Code::Internal),
+                Err(status) => Err(oversize::in_etcds_words(&status).unwrap_or(status).code()),
+            };
+            for piece_bytes in 1..20 {
+                let admit = |length| oversize::check(length, MAX_BYTES);
+                let found = read(&mut in_pieces(bytes, piece_bytes), admit).await;
+                assert_eq!(found.map_err(|status| status.code()), expected, "{what} in {piece_bytes}s");
+            }
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! Requests over plain HTTP may come from the scripts of any web page that a person near the member has opened: `--cors` says
+//! which pages may read the answers, `--host-whitelist` by which names the member can be called.
+//!
+//! Browsers keep to the first, as they tell a server where a page is from (`Origin`) and obey its `Access-Control` headers. The
+//! second is against pages that have their own name resolved to the member's address (DNS rebinding): to the browser these are
+//! one site. A certificate protects from that, so encrypted connections are not checked.
+//!
+//! gRPC needs neither. Only HTTP/2 with gRPC's content type is a call (`grpc::is_call`). Browsers speak HTTP/2 on encrypted
+//! connections alone, and before they send this type to a foreign server they ask (`OPTIONS`): no answer of ours lets a page use
+//! the certificate of the person before it.
+
+use axum::http::uri::Authority;
+use axum::http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
+use axum::response::IntoResponse;
+use tenure_net::Url;
+use tonic::body::Body;
+
+use crate::http::endpoints::NOSNIFF;
+
+/// Which pages and which names are allowed; nothing means all.
+pub(crate) struct Browsers {
+    origins: Vec<String>,
+    hosts: Vec<String>,
+}
+
+/// What the browser is told of an answer: the pages that may read it, if any.
+pub(crate) struct Readers(Option<HeaderValue>);
+
+impl Browsers {
+    pub(crate) fn new(origins: &[Url], hosts: &[String]) -> Browsers {
+        let mut texts: Vec<_> = origins.iter().map(Url::to_string).collect();
+        // Browsers leave out the usual port, which `--cors` must have.
+        for origin in origins {
+            let port = if origin.is_encrypted() { ":443" } else { ":80" };
+            texts.extend(origin.to_string().strip_suffix(port).map(str::to_owned));
+        }
+        Browsers { origins: texts, hosts: hosts.to_vec() }
+    }
+
+    /// Which pages may read the answer to a request; or the answer, if the request must not be served, or only asks for that.
+    pub(crate) fn admit<B>(
+        &self,
+        request: &Request<B>,
+        is_encrypted: bool,
+    ) -> Result<Readers, Box<Response<Body>>> {
+        // Browsers speak HTTP/2 only with TLS, and its authority is masked (`authority.rs`).
+        if !is_encrypted && !self.hosts.is_empty() && request.version() != Version::HTTP_2 {
+            let host = host(authority(request));
+            if !self.hosts.iter().any(|known| known == host) {
+                return Err(Box::new(misdirected(host)));
+            }
+        }
+        let readers = Readers(self.readers(request.headers().get(header::ORIGIN)));
+        if request.method() == Method::OPTIONS {
+            Err(Box::new(readers.mark(Response::default())))
+        } else {
+            Ok(readers)
+        }
+    }
+
+    /// Whether a WebSocket may be opened. Browsers do not apply CORS to these, so its rule is applied here: a foreign
+    /// page must be allowed, and `*` does not cover credentials that the browser adds by itself.
+    pub(crate) fn admits_websocket<B>(&self, request: &Request<B>, has_ambient_credentials: bool) -> bool {
+        let Some(origin) = request.headers().get(header::ORIGIN) else { return true };
+        let page = origin.to_str().ok().and_then(|origin| origin.split_once("://"));
+        if page.is_some_and(|(_, page)| page.eq_ignore_ascii_case(authority(request))) {
+            return true;
+        }
+        if self.origins.is_empty() { !has_ambient_credentials } else { self.readers(Some(origin)).is_some() }
+    }
+
+    fn readers(&self, origin: Option<&HeaderValue>) -> Option<HeaderValue> {
+        if self.origins.is_empty() {
+            return Some(HeaderValue::from_static("*"));
+        }
+        origin
+            .filter(|origin| self.origins.iter().any(|known| known.as_bytes() == origin.as_bytes()))
+            .cloned()
+    }
+}
+
+impl Readers {
+    /// The answer, with these headers.
+    pub(crate) fn mark(self, mut response: Response<Body>) -> Response<Body> {
+        if let Some(origin) = self.0 {
+            let headers = response.headers_mut();
+            headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+            for (name, value) in [
+                (header::ACCESS_CONTROL_ALLOW_METHODS, "POST, GET, OPTIONS, PUT, DELETE"),
+                (header::ACCESS_CONTROL_ALLOW_HEADERS, "accept, content-type, authorization"),
+            ] {
+                headers.insert(name, HeaderValue::from_static(value));
+            }
+        }
+        response
+    }
+}
+
+fn authority<B>(request: &Request<B>) -> &str {
+    let authority = request.uri().authority().map(Authority::as_str);
+    authority.or_else(|| request.headers().get(header::HOST)?.to_str().ok()).unwrap_or_default()
+}
+
+/// The host in `host:port`, as Go's parser finds it.
+fn host(authority: &str) -> &str {
+    match authority.rsplit_once(':') {
+        Some((host, _)) if host.starts_with('[') && host.ends_with(']') => &host[1..host.len() - 1],
+        Some((host, _)) if !host.contains(':') => host,
+        _ => authority,
+    }
+}
+
+fn misdirected(host: &str) -> Response<Body> {
+    let text = format!(
+        "This member does not know itself as {host:?}, which may be the name of a foreign page (DNS rebinding).\n\
+         Add the name to --host-whitelist, or use https, where every name is accepted.\n"
+    );
+    (StatusCode::MISDIRECTED_REQUEST, [NOSNIFF], text).into_response().map(Body::new)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pages(url: &str) -> Vec<Url> {
+        vec![url.parse().expect("a URL")]
+    }
+
+    /// The status of an answer and the pages that may read it; no status if the request is served.
+    fn ask(browsers: &Browsers, method: Method, host: &str, origin: &str) -> (Option<u16>, Option<String>) {
+        let request = Request::builder().method(method).uri("/health").header(header::HOST, host);
+        let request = request.header(header::ORIGIN, origin).body(()).expect("a request");
+        let (status, response) = match browsers.admit(&request, false) {
+            Ok(readers) => (None, readers.mark(Response::default())),
+            Err(response) => (Some(response.status().as_u16()), *response),
+        };
+        let readers = response.headers().get(header::ACCESS_CONTROL_ALLOW_ORIGIN);
+        assert_eq!(readers.is_some(), response.headers().contains_key(header::ACCESS_CONTROL_ALLOW_HEADERS));
+        (status, readers.map(|origin| origin.to_str().expect("text").to_owned()))
+    }
+
+    #[test]
+    fn only_pages_of_the_list_may_read_answers() {
+        let everybody = Some("*".to_owned());
+        assert_eq!(ask(&Browsers::new(&[], &[]), Method::GET, "x", "http://a.org"), (None, everybody));
+        for (listed, page) in [
+            ("http://a.org:8080", "http://a.org:8080"),
+            ("http://a.org:80", "http://a.org"),
+            ("https://a.org:443", "https://a.org"),
+        ] {
+            let browsers = Browsers::new(&pages(listed), &[]);
+            let readers = Some(page.to_owned());
+            assert_eq!(ask(&browsers, Method::POST, "x", page), (None, readers.clone()));
+            assert_eq!(ask(&browsers, Method::OPTIONS, "x", page), (Some(200), readers));
+            for other in ["http://b.org", "http://a.org:81", ""] {
+                assert_eq!(ask(&browsers, Method::POST, "x", other), (None, None), "{listed}: {other}");
+                assert_eq!(ask(&browsers, Method::OPTIONS, "x", other), (Some(200), None));
+            }
+        }
+    }
+
+    #[test]
+    fn only_names_of_the_list_reach_a_member_without_a_certificate() {
+        let browsers = Browsers::new(&[], &["a.org", "::1", "127.0.0.1"].map(str::to_owned));
+        for (host, status) in [
+            ("a.org", None),
+            ("a.org:2379", None),
+            ("127.0.0.1:2379", None),
+            ("[::1]:2379", None),
+            ("b.org", Some(421)),
+            ("a.org.b.org:2379", Some(421)),
+            ("a.org:1:2", Some(421)),
+            ("", Some(421)),
+        ] {
+            assert_eq!(ask(&browsers, Method::POST, host, "").0, status, "{host}");
+        }
+        let request = Request::builder().header(header::HOST, "b.org").body(()).expect("a request");
+        assert!(browsers.admit(&request, true).is_ok(), "a certificate says who the member is");
+    }
+}

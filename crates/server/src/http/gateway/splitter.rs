@@ -1,0 +1,236 @@
+//! Cuts the response messages of a call into parts that are converted to JSON one at a time, so that a message of any size
+//! takes bounded memory.
+//!
+//! A small message is one part. Of a large one, a part is a field or some elements of a repeated field; a field that is a large
+//! message is cut in the same way. The elements of a repeated field must be adjacent, as all encoders write them.
+
+use std::fmt::Write;
+
+use bytes::{Buf, Bytes, BytesMut};
+use prost::encoding::{WireType, decode_key, decode_varint};
+use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, SerializeOptions};
+use tonic::Status;
+
+const PREFIX_BYTES: usize = 5;
+/// The size of a part, unless it is one string of bytes.
+const PART_BYTES: usize = 64 << 10;
+
+/// The position in the messages of a response.
+pub(super) struct Splitter {
+    output: MessageDescriptor,
+    /// What surrounds the object of each message.
+    wrapper: (&'static str, &'static str),
+    /// The large messages that have begun, the outermost first.
+    open: Vec<Open>,
+}
+
+struct Open {
+    descriptor: MessageDescriptor,
+    left_bytes: usize,
+    /// The last field that was written. If it is repeated, its array is still open.
+    last: Option<FieldDescriptor>,
+}
+
+/// A piece of JSON text, before it is rendered.
+#[derive(Default)]
+pub(super) struct Part {
+    before: String,
+    content: Option<Content>,
+    after: &'static str,
+    /// How many bytes of the response it stands for.
+    pub(super) source_bytes: usize,
+}
+
+struct Content {
+    descriptor: MessageDescriptor,
+    encoded: Bytes,
+    /// If only this field's value is wanted, and not the whole object.
+    field: Option<FieldDescriptor>,
+}
+
+impl Splitter {
+    /// For a stream, each message becomes a line with an object that has it as its `result`.
+    pub(super) fn new(output: MessageDescriptor, is_stream: bool) -> Splitter {
+        Splitter {
+            output,
+            wrapper: if is_stream { ("{\"result\":", "}\n") } else { ("", "") },
+            open: Vec::new(),
+        }
+    }
+
+    /// Whether some of a message's parts have been taken, and not all.
+    pub(super) fn is_within_message(&self) -> bool {
+        !self.open.is_empty()
+    }
+
+    /// Takes the next part from what has arrived, if it is there.
+    pub(super) fn next(&mut self, data: &mut BytesMut) -> Option<Part> {
+        let before_bytes = data.len();
+        let part = match self.open.last() {
+            None => self.begin(data)?,
+            Some(open) if open.left_bytes == 0 => self.close(),
+            Some(_) => self.field(data)?,
+        };
+        Some(Part { source_bytes: before_bytes - data.len(), ..part })
+    }
+
+    fn begin(&mut self, data: &mut BytesMut) -> Option<Part> {
+        let (&[_, length @ ..], rest) = data.split_first_chunk::<PREFIX_BYTES>()?;
+        let (length, descriptor) = (u32::from_be_bytes(length) as usize, self.output.clone());
+        let (before, after) = self.wrapper;
+        if length > PART_BYTES {
+            data.advance(PREFIX_BYTES);
+            self.open.push(Open { descriptor, left_bytes: length, last: None });
+            return Some(Part { before: format!("{before}{{"), ..Part::default() });
+        }
+        rest.get(..length)?;
+        let encoded = data.split_to(PREFIX_BYTES + length).split_off(PREFIX_BYTES).freeze();
+        let content = Some(Content { descriptor, encoded, field: None });
+        Some(Part { before: before.to_owned(), content, after, source_bytes: 0 })
+    }
+
+    fn close(&mut self) -> Part {
+        let is_in_array = self.open.pop().and_then(|open| open.last).is_some_and(|last| last.is_list());
+        let after = if self.open.is_empty() { self.wrapper.1 } else { "" };
+        Part { before: if is_in_array { "]}" } else { "}" }.to_owned(), after, ..Part::default() }
+    }
+
+    fn field(&mut self, data: &mut BytesMut) -> Option<Part> {
+        let open = self.open.last_mut()?;
+        let available = &data[..data.len().min(open.left_bytes)];
+        let first = Extent::of(available)?;
+        let field = open.descriptor.get_field(first.number).expect("responses have only declared fields");
+        if let Kind::Message(descriptor) = field.kind()
+            && first.value_bytes > PART_BYTES
+        {
+            let before = open.introduce(&field, first.bytes()) + "{";
+            data.advance(first.header_bytes);
+            self.open.push(Open { descriptor, left_bytes: first.value_bytes, last: None });
+            return Some(Part { before, ..Part::default() });
+        }
+        let mut length = available.get(..first.bytes())?.len();
+        while let Some(next) = Extent::of(&available[length..])
+            && next.number == first.number
+            && length + next.bytes() <= PART_BYTES.min(available.len())
+        {
+            length += next.bytes();
+        }
+        let (before, encoded) = (open.introduce(&field, length), data.split_to(length).freeze());
+        let content = Some(Content { descriptor: open.descriptor.clone(), encoded, field: Some(field) });
+        Some(Part { before, content, ..Part::default() })
+    }
+}
+
+impl Open {
+    /// The text before the next value, which takes this many bytes.
+    fn introduce(&mut self, field: &FieldDescriptor, bytes: usize) -> String {
+        self.left_bytes -= bytes;
+        let mut text = match self.last.replace(field.clone()) {
+            Some(last) if last == *field => return ",".to_owned(),
+            Some(last) => if last.is_list() { "]," } else { "," }.to_owned(),
+            None => String::new(),
+        };
+        let _ = write!(text, "\"{}\":{}", field.name(), if field.is_list() { "[" } else { "" });
+        text
+    }
+}
+
+/// The size of an encoded field.
+struct Extent {
+    number: u32,
+    header_bytes: usize,
+    value_bytes: usize,
+}
+
+impl Extent {
+    /// Of the first field; none if too little of it is there.
+    fn of(data: &[u8]) -> Option<Extent> {
+        let mut rest = data;
+        let (number, wire_type) = decode_key(&mut rest).ok()?;
+        let value_bytes = match wire_type {
+            WireType::LengthDelimited => decode_varint(&mut rest).ok()? as usize,
+            WireType::SixtyFourBit => 8,
+            WireType::ThirtyTwoBit => 4,
+            _ => rest.iter().position(|byte| byte & 0x80 == 0)? + 1,
+        };
+        Some(Extent { number, header_bytes: data.len() - rest.len(), value_bytes })
+    }
+
+    fn bytes(&self) -> usize {
+        self.header_bytes + self.value_bytes
+    }
+}
+
+impl Part {
+    /// Its JSON text.
+    pub(super) fn render(self) -> Result<Vec<u8>, Status> {
+        let mut text = self.before.into_bytes();
+        if let Some(Content { descriptor, encoded, field }) = self.content {
+            let message = DynamicMessage::decode(descriptor, encoded);
+            let message = message.map_err(|error| Status::internal(error.to_string()))?;
+            let (start, options) = (text.len(), SerializeOptions::new().use_proto_field_name(true));
+            message
+                .serialize_with_options(&mut serde_json::Serializer::new(&mut text), &options)
+                .map_err(|error| Status::internal(error.to_string()))?;
+            if let Some(field) = field {
+                // Of `{"name":value}` or `{"name":[values]}`. A default value is left out of the object.
+                let brackets = usize::from(field.is_list());
+                if text.len() == start + "{}".len() {
+                    text.splice(start.., *b"null");
+                } else {
+                    text.truncate(text.len() - 1 - brackets);
+                    text.drain(start..start + "{\"\":".len() + field.name().len() + brackets);
+                }
+            }
+        }
+        text.extend_from_slice(self.after.as_bytes());
+        Ok(text)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message;
+    use tenure_api::pb::etcdserverpb::response_op::Response;
+    use tenure_api::pb::etcdserverpb::{RangeResponse, ResponseHeader, ResponseOp, TxnResponse};
+    use tenure_api::pb::mvccpb::KeyValue;
+
+    use super::*;
+    use crate::grpc::compat::DESCRIPTORS;
+
+    #[test]
+    fn the_parts_add_up_to_the_json_of_the_whole_message() {
+        let header = Some(ResponseHeader { revision: 300, ..ResponseHeader::default() });
+        let range = |count: i64, value_bytes| {
+            let pair = |version| KeyValue {
+                key: "k".into(),
+                value: vec![7; value_bytes].into(),
+                version,
+                ..KeyValue::default()
+            };
+            let range = RangeResponse { header, kvs: (0..count).map(pair).collect(), more: true, count };
+            ResponseOp { response: Some(Response::ResponseRange(range)) }
+        };
+        let responses =
+            vec![range(0, 0), range(5_000, 20), range(1, 1), range(3, 100_000), ResponseOp::default()];
+        let encoded = Bytes::from(TxnResponse { header, succeeded: true, responses }.encode_to_vec());
+        let descriptor = DESCRIPTORS.get_message_by_name("etcdserverpb.TxnResponse").expect("a message");
+        let content = Some(Content { descriptor: descriptor.clone(), encoded: encoded.clone(), field: None });
+        let whole = Part { before: "{\"result\":".to_owned(), content, after: "}\n", source_bytes: 0 };
+        let expected = whole.render().expect("JSON").repeat(2);
+        let body = [&[0][..], &(encoded.len() as u32).to_be_bytes(), &encoded].concat().repeat(2);
+        for piece_bytes in [37, 4096, body.len()] {
+            let (mut splitter, mut data) = (Splitter::new(descriptor.clone(), true), BytesMut::new());
+            let (mut text, mut source_bytes) = (Vec::new(), 0);
+            for piece in body.chunks(piece_bytes) {
+                data.extend_from_slice(piece);
+                while let Some(part) = splitter.next(&mut data) {
+                    assert!(part.source_bytes < 101_000);
+                    source_bytes += part.source_bytes;
+                    text.extend(part.render().expect("JSON"));
+                }
+            }
+            assert!(text == expected && source_bytes == body.len(), "in pieces of {piece_bytes}");
+        }
+    }
+}

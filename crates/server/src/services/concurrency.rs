@@ -1,0 +1,411 @@
+//! Claims to a name: what locks and elections have in common (etcd's recipes, `client/v3/concurrency`).
+//!
+//! A claim is a key under the name, attached to the lease of its owner: `NAME/LEASE`, the lease in hexadecimal. The owner
+//! of the oldest claim holds the lock or leads the election. Each of the others watches only the claim before its own, so
+//! that the end of one wakes only one (behaviour Z3). The create revision of a claim grows from holder to holder: it is the
+//! fencing token (behaviour Z4).
+//!
+//! A client may repeat its request, at this member or another one: it keeps its claim and its place. The call that has
+//! written the claim last is the only one that may withdraw it. So a call that finds that it is the holder, and that another
+//! call has written the claim since, writes it again before it answers: nobody can take away what a client was given.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tenure_api::ApiError;
+use tenure_store::watch::{WatchBody, WatchFilter, WatchRequest};
+use tenure_store::{
+    Access, Compare, DeleteRangeRequest, KeyValue, LeaseCommand, Operand, PutRequest, RangeRequest, Relation,
+    RequestOp, ResponseOp, Snapshot, SortOrder, SortTarget, TxnRequest, TxnResponse,
+};
+use tokio::sync::oneshot;
+use tokio::time::sleep;
+use tonic::{Code, Status};
+
+use crate::admission::memory_budget::{self, Taken};
+use crate::convert::{Responder, rejected};
+use crate::member::handle::{Executed, Handle};
+use crate::services::kv::AT_ONCE;
+use crate::services::lease::grant;
+
+/// The TTL of the lease that is granted to a client without one, as in etcd.
+const OWN_LEASE_TTL_S: i64 = 60;
+/// How often such a lease is renewed while its claim waits.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(OWN_LEASE_TTL_S as u64 / 3);
+/// etcd's text for a claim whose lease ended while it waited.
+const SESSION_EXPIRED: &str = "mutex: session is expired";
+
+/// The cost of a claim in addition to its name and value: its task, what it watches. It may outlast its request.
+const CLAIM_BYTES: usize = 8 << 10;
+
+/// What is claimed, and for which client.
+struct Claimant {
+    handle: Handle,
+    name: Bytes,
+    lease: i64,
+    /// The lease was granted for this claim, and is revoked with it.
+    has_own_lease: bool,
+    /// The value of the claim.
+    value: Bytes,
+}
+
+/// A claim.
+pub(crate) struct Claim {
+    pub(crate) key: Bytes,
+    pub(crate) lease: i64,
+    /// Its create revision.
+    pub(crate) fencing_token: i64,
+    /// The revision at which it became the holder; until then, the one at which it was created.
+    pub(crate) revision: i64,
+    pub(crate) responder: Responder,
+    /// Its mod revision, until another call with the same lease writes it.
+    written_at: i64,
+    /// Nobody can have been told that it is the holder, as long as no other call writes it: it did not exist before, or it
+    /// had to wait.
+    is_unheld: bool,
+}
+
+/// Creates a claim and waits until it is the holder. The claim is withdrawn if the caller gives up before. Without a lease
+/// (0) the claim gets one of its own.
+pub(crate) async fn hold(handle: &Handle, name: Bytes, lease: i64, value: Bytes) -> Result<Claim, Status> {
+    let has_own_lease = lease == 0;
+    let (answer, outcome) = oneshot::channel();
+    let taken = Taken::nothing_for_served();
+    if let Some(taken) = &taken {
+        taken.take(CLAIM_BYTES + name.len() + value.len())?;
+    }
+    let mut claimant = Claimant { handle: handle.clone(), name, lease, has_own_lease, value };
+    // In a task: if the caller gives up while the claim is being written, the claim must still be removed.
+    memory_budget::spawn(async move {
+        let _taken = taken;
+        let mut answer = answer;
+        let outcome = claimant.hold(&mut answer).await;
+        if let Err(Ok(unheard)) = answer.send(outcome) {
+            claimant.withdraw(&unheard).await;
+        }
+    });
+    outcome.await.map_err(|_| ApiError::Stopped)?
+}
+
+impl Claimant {
+    async fn hold(&mut self, answer: &mut oneshot::Sender<Result<Claim, Status>>) -> Result<Claim, Status> {
+        if self.has_own_lease {
+            (self.lease, _) = grant(&self.handle, 0, OWN_LEASE_TTL_S, None).await.map_err(as_etcd)?.answer;
+        }
+        let mut claim = match self.claim_surely().await {
+            Ok(claim) => claim,
+            Err(status) => {
+                // It may have been written all the same.
+                self.end_own_lease().await;
+                return Err(as_etcd(status));
+            }
+        };
+        loop {
+            let turn = tokio::select! {
+                turn = self.turn(&mut claim) => turn,
+                () = answer.closed() => Err(ApiError::Canceled.into()),
+                never = self.renew() => match never {},
+            };
+            match turn {
+                Ok(Some(revision)) => return Ok(Claim { revision, ..claim }),
+                // Its lease has ended; or an earlier call for it was given up, and has withdrawn it.
+                Ok(None) => claim = self.claim().await.map_err(|status| as_etcd(as_expired(status)))?,
+                Err(status) => {
+                    self.withdraw(&claim).await;
+                    return Err(status);
+                }
+            }
+        }
+    }
+
+    /// Writes the claim. If it is unknown whether that was done, it is written again: the client must not leave behind a claim
+    /// of which it knows nothing.
+    async fn claim_surely(&self) -> Result<Claim, Status> {
+        match self.claim().await {
+            Err(status) if is_unknown(&status) => self.patiently(|| self.claim()).await,
+            outcome => outcome,
+        }
+    }
+
+    /// Writes the claim. If it exists, it keeps its place.
+    async fn claim(&self) -> Result<Claim, Status> {
+        let key = [&self.name[..], format!("/{:x}", self.lease).as_bytes()].concat();
+        let key = Bytes::from(key);
+        let put = PutRequest {
+            key: key.clone(),
+            value: self.value.clone(),
+            lease: self.lease,
+            ..PutRequest::default()
+        };
+        let look = RequestOp::Range(RangeRequest { key: key.clone(), ..RangeRequest::default() });
+        let claim = TxnRequest { success: vec![RequestOp::Put(put), look], ..TxnRequest::default() };
+        let Executed { answer, revision, responder } = execute(&self.handle, claim).await?;
+        let mut answer = answer.settled();
+        let Some(ResponseOp::Range(found)) = answer.responses.pop() else {
+            panic!("the last operation is a range, and is answered as such");
+        };
+        let fencing_token = found.kvs[0].create_revision;
+        let is_unheld = fencing_token == revision;
+        let lease = self.lease;
+        Ok(Claim { key, lease, fencing_token, revision, responder, written_at: revision, is_unheld })
+    }
+
+    /// Waits until no older claim is left, and makes sure that no other call can withdraw this one. Returns the revision at
+    /// which the last older one was deleted, or `None` if this claim itself is gone.
+    async fn turn(&self, claim: &mut Claim) -> Result<Option<i64>, Status> {
+        // This member has applied the claim: if there was no older one then, it has been the holder from the beginning.
+        let (mut state, _) = self.handle.state().await?;
+        let mut revision = claim.revision;
+        loop {
+            let Some(own) = self.find(claim, &state).await? else { return Ok(None) };
+            let Some(older) = self.next_older(claim, &state).await? else {
+                let is_there = own.mod_revision == claim.written_at || self.take_over(claim).await?;
+                return Ok(is_there.then_some(revision));
+            };
+            claim.is_unheld = true;
+            let after = state.revision();
+            // No old state is kept in memory while it waits.
+            drop(state);
+            revision = self.deletion([&claim.key, &older.key], after).await?.unwrap_or(after);
+            // Whatever this member has seen, the claim may have ended since.
+            state = self.patiently(|| self.read()).await?;
+        }
+    }
+
+    /// Writes the claim again after another call did. Returns whether it was still there.
+    async fn take_over(&self, claim: &mut Claim) -> Result<bool, Status> {
+        // The other call may have answered its client.
+        claim.is_unheld = false;
+        let (key, token) = (&claim.key, claim.fencing_token);
+        let put =
+            PutRequest { key: key.clone(), ignore_value: true, ignore_lease: true, ..PutRequest::default() };
+        let write = || if_held(&self.handle, key.clone(), token, RequestOp::Put(put.clone()));
+        let written = self.patiently(write).await?;
+        claim.written_at = written.revision;
+        Ok(written.answer)
+    }
+
+    /// The claim's pair, if it is still there.
+    async fn find(&self, claim: &Claim, state: &Snapshot) -> Result<Option<KeyValue>, Status> {
+        let key = claim.key.clone();
+        let own = first(&self.handle, state, RangeRequest { key, ..RangeRequest::default() }).await?;
+        Ok(own.filter(|own| own.create_revision == claim.fencing_token))
+    }
+
+    /// The youngest of the claims that are older.
+    async fn next_older(&self, claim: &Claim, state: &Snapshot) -> Result<Option<KeyValue>, Status> {
+        let older = RangeRequest {
+            sort_order: SortOrder::Descend,
+            max_create_revision: claim.fencing_token - 1,
+            ..claims(&self.name)
+        };
+        first(&self.handle, state, older).await
+    }
+
+    /// Waits until one of the keys is deleted after a revision. Returns the revision of the delete, if it is known.
+    async fn deletion(&self, keys: [&Bytes; 2], after: i64) -> Result<Option<i64>, Status> {
+        let deletes = keys.map(|key| WatchRequest {
+            key: key.clone(),
+            start_revision: after + 1,
+            filter: WatchFilter { no_put: true, no_delete: false },
+            ..WatchRequest::default()
+        });
+        let mut responses = self.handle.shared.watches.watch(deletes.into());
+        loop {
+            match responses.next().await?.body {
+                WatchBody::Events { events, .. } => {
+                    return Ok(events.iter().next().map(|event| event.kv.mod_revision));
+                }
+                WatchBody::Compacted { .. } => return Ok(None),
+                WatchBody::Created | WatchBody::Progress => {}
+                WatchBody::Canceled | WatchBody::Refused(_) => {
+                    panic!("nobody cancels it, and keys are ranges")
+                }
+            }
+        }
+    }
+
+    /// A state that contains everything that was done before this call.
+    async fn read(&self) -> Result<Snapshot, Status> {
+        Ok(self.handle.read().await?.state)
+    }
+
+    /// Repeats a request that may be executed twice until a leader has answered it. While there is none, the claim keeps its
+    /// place.
+    async fn patiently<T, F>(&self, request: impl Fn() -> F) -> Result<T, Status>
+    where
+        F: Future<Output = Result<T, Status>>,
+    {
+        let mut leadership = self.handle.shared.leadership.clone();
+        loop {
+            match request().await {
+                Err(status) if is_unknown(&status) || is_undone(&status) => {
+                    let led = leadership.wait_for(|leadership| leadership.leader_id.is_some()).await;
+                    led.map_err(|_| ApiError::Stopped)?;
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
+    /// Renews the lease while the claim waits, if the lease was granted for this claim.
+    async fn renew(&self) -> Infallible {
+        if !self.has_own_lease {
+            return pending().await;
+        }
+        loop {
+            sleep(RENEWAL_INTERVAL).await;
+            if let Ok(renewed) = self.handle.ask_to_keep_alive(self.lease, None).await {
+                // Failed renewals are tried again.
+                let _ = renewed.await;
+            }
+        }
+    }
+
+    /// Withdraws a claim that no client waits for any more. On a member that stops the claim stays: the client may continue
+    /// on another member, with its place kept.
+    async fn withdraw(&self, claim: &Claim) {
+        if *self.handle.shared.stopping.borrow() {
+            return;
+        }
+        // If it fails, the claim ends with its lease.
+        if self.has_own_lease {
+            self.end_own_lease().await;
+        } else if claim.is_unheld || self.waits(claim).await {
+            let delete = DeleteRangeRequest { key: claim.key.clone(), ..DeleteRangeRequest::default() };
+            let is_unchanged = Operand::ModRevision(claim.written_at);
+            let _ =
+                if_equal(&self.handle, claim.key.clone(), is_unchanged, RequestOp::DeleteRange(delete)).await;
+        }
+    }
+
+    /// Whether an older claim is left, so that nobody can have been told that this one is the holder.
+    async fn waits(&self, claim: &Claim) -> bool {
+        let Ok(state) = self.read().await else { return false };
+        matches!(self.next_older(claim, &state).await, Ok(Some(_)))
+    }
+
+    async fn end_own_lease(&self) {
+        if self.has_own_lease && self.lease != 0 {
+            let _ = self.handle.execute(LeaseCommand::Revoke { id: self.lease }, 0).await;
+        }
+    }
+}
+
+/// Whether it is unknown if the request was executed.
+fn is_unknown(status: &Status) -> bool {
+    matches!(
+        ApiError::from_message(status.message()),
+        Some(ApiError::Timeout | ApiError::TimeoutDueToLeaderFail)
+    )
+}
+
+/// Whether the request was not executed, since there was no leader.
+fn is_undone(status: &Status) -> bool {
+    matches!(ApiError::from_message(status.message()), Some(ApiError::NoLeader | ApiError::LeaderChanged))
+}
+
+/// etcd's text, if a claim cannot be written again because its lease has ended.
+fn as_expired(status: Status) -> Status {
+    let is_gone = ApiError::from_message(status.message()) == Some(ApiError::LeaseNotFound);
+    if is_gone { Status::unknown(SESSION_EXPIRED) } else { status }
+}
+
+/// Deletes a claim, if it is still the one with this fencing token. Returns whether it was.
+pub(crate) async fn release(
+    handle: &Handle,
+    key: Bytes,
+    fencing_token: i64,
+) -> Result<Executed<bool>, Status> {
+    let delete = DeleteRangeRequest { key: key.clone(), ..DeleteRangeRequest::default() };
+    if_held(handle, key, fencing_token, RequestOp::DeleteRange(delete)).await
+}
+
+/// Runs an operation if a claim still has this fencing token. Returns whether it had.
+pub(crate) async fn if_held(
+    handle: &Handle,
+    key: Bytes,
+    fencing_token: i64,
+    operation: RequestOp,
+) -> Result<Executed<bool>, Status> {
+    if_equal(handle, key, Operand::CreateRevision(fencing_token), operation).await
+}
+
+/// Runs an operation if this is so of a key. Returns whether it was.
+async fn if_equal(
+    handle: &Handle,
+    key: Bytes,
+    operand: Operand,
+    operation: RequestOp,
+) -> Result<Executed<bool>, Status> {
+    let compare = vec![Compare { key, range_end: Bytes::new(), relation: Relation::Equal, operand }];
+    let request = TxnRequest { compare, success: vec![operation], failure: Vec::new() };
+    let Executed { answer, revision, responder } = execute(handle, request).await?;
+    Ok(Executed { answer: answer.succeeded, revision, responder })
+}
+
+/// Has the cluster execute a transaction, unless it is larger than a request may be.
+async fn execute(handle: &Handle, request: TxnRequest) -> Result<Executed<TxnResponse>, Status> {
+    let size_bytes = size_bytes(&request);
+    handle.execute(request, size_bytes).await
+}
+
+/// The keys and values of a transaction without nested ones: the rest is small.
+fn size_bytes(request: &TxnRequest) -> usize {
+    let of_operation = |operation: &RequestOp| match operation {
+        RequestOp::Put(put) => put.key.len() + put.value.len(),
+        RequestOp::Range(range) => range.key.len(),
+        RequestOp::DeleteRange(delete) => delete.key.len(),
+        RequestOp::Txn(_) | RequestOp::Unset => 0,
+    };
+    let compared: usize = request.compare.iter().map(|compare| compare.key.len()).sum();
+    compared + request.success.iter().chain(&request.failure).map(of_operation).sum::<usize>()
+}
+
+/// The claim of the current holder.
+pub(crate) async fn holder(
+    handle: &Handle,
+    state: &Snapshot,
+    name: &Bytes,
+) -> Result<Option<KeyValue>, Status> {
+    first(handle, state, RangeRequest { sort_order: SortOrder::Ascend, ..claims(name) }).await
+}
+
+/// The first and the last key that a claim to a name may have.
+pub(crate) fn interval(name: &Bytes) -> (Bytes, Bytes) {
+    // The byte after the slash.
+    ([name, &b"/"[..]].concat().into(), [name, &b"0"[..]].concat().into())
+}
+
+/// One of the claims to a name, by age.
+fn claims(name: &Bytes) -> RangeRequest {
+    let (key, range_end) = interval(name);
+    RangeRequest { key, range_end, sort_target: SortTarget::Create, limit: 1, ..RangeRequest::default() }
+}
+
+/// The first pair of a range. Where there is much to look at, that is done on a thread for it.
+async fn first(handle: &Handle, state: &Snapshot, request: RangeRequest) -> Result<Option<KeyValue>, Status> {
+    let access = Access::Range { key: &request.key, range_end: &request.range_end };
+    handle.permit(state, access).map_err(as_etcd)?;
+    if let Some(mut selection) = state.select_within(&request, AT_ONCE).map_err(rejected)? {
+        return Ok(selection.pairs.next());
+    }
+    let heavy = &handle.shared.heavy;
+    let (turn, state) = (heavy.turn_to_read().await?, state.clone());
+    let selection = heavy.run(move || {
+        let (_turn, state) = (turn, state);
+        state.select(&request)
+    });
+    Ok(selection.await.map_err(|_| ApiError::Stopped)?.map_err(rejected)?.pairs.next())
+}
+
+/// etcd's Lock and Election services are clients of their own member, and errors of that member lose their code on the way.
+/// Errors after which the client should retry keep it here.
+pub(crate) fn as_etcd(status: Status) -> Status {
+    match status.code() {
+        Code::Unavailable | Code::ResourceExhausted => status,
+        _ => Status::unknown(status.message()),
+    }
+}

@@ -1,0 +1,272 @@
+//! The KV service. Each call is four steps: check, ask, map the error, fill in the header.
+
+use prost::Message;
+use tenure_api::ApiError;
+use tenure_api::pb::etcdserverpb as pb;
+use tenure_api::pb::etcdserverpb::kv_server::Kv;
+use tenure_kv::ReadPoint;
+use tenure_store::{Access, Budget, RangeRequest, Rejection, Snapshot, TxnRequest};
+use tonic::{Request, Response, Status};
+
+use crate::admission::blocking_pool::Turn;
+use crate::convert::{IntoStore, Pieces, Responder, Unanswerable, check_range_stream, rejected};
+use crate::grpc::chunked_body::Large;
+use crate::grpc::session::Serial;
+use crate::member::handle::{Executed, Handle};
+use crate::services::range_chunks::{ChunkStream, RangeChunks};
+
+/// The KV service.
+#[derive(Clone)]
+pub(crate) struct KvService {
+    pub(crate) handle: Handle,
+}
+
+/// The limit for reads that are done and sent at once. A larger read is queued, runs on a thread for heavy reads, and
+/// is sent in pieces. The request's own limit does not help: all keys of a range are counted.
+pub(crate) const AT_ONCE: Budget = Budget { keys: 1024, bytes: 256 << 10 };
+/// How many keys all comparisons of a transaction that only reads may look at: a few seconds of work.
+const MAX_COMPARED_KEYS: usize = 1 << 26;
+
+impl KvService {
+    /// The service in the name of the caller of a request.
+    fn of<T>(&self, request: &Request<T>) -> KvService {
+        KvService { handle: self.handle.of(request) }
+    }
+
+    /// The state that a read may be done on, if the caller may do it.
+    async fn state(
+        &self,
+        is_serializable: bool,
+        access: Access<'_>,
+    ) -> Result<(Snapshot, Responder), Status> {
+        let (state, responder) = if is_serializable {
+            self.handle.state().await?
+        } else {
+            let ReadPoint { state, raft_term, .. } = self.handle.read().await?;
+            (state, self.handle.responder(raft_term))
+        };
+        self.handle.permit(&state, access)?;
+        Ok((state, responder))
+    }
+}
+
+#[tonic::async_trait]
+impl Kv for KvService {
+    async fn range(&self, request: Request<pb::RangeRequest>) -> Result<Response<pb::RangeResponse>, Status> {
+        if request.get_ref().serializable {
+            self.handle.admit_at_learner(&request)?;
+        } else {
+            self.handle.admit(&request)?;
+        }
+        let service = self.of(&request);
+        let request = request.into_inner();
+        let is_serializable = request.serializable;
+        let request = request.into_store();
+        tenure_store::check_range(&request).map_err(rejected)?;
+        let (state, responder) = service.state(is_serializable, access(&request)).await?;
+        self.handle.shared.metrics.local_ranges.inc();
+        if let Some(selection) = state.select_within(&request, AT_ONCE).map_err(rejected)? {
+            return Ok(Response::new(responder.selection(selection)));
+        }
+        // Boxed: there are many small ones at a time, which should not need space for this.
+        Box::pin(service.range_at_length(request, is_serializable, state, responder)).await
+    }
+
+    type RangeStreamStream = ChunkStream;
+
+    async fn range_stream(
+        &self,
+        request: Request<pb::RangeRequest>,
+    ) -> Result<Response<Self::RangeStreamStream>, Status> {
+        self.handle.admit(&request)?;
+        let service = self.of(&request);
+        let request = request.into_inner();
+        let is_serializable = request.serializable;
+        let request = request.into_store();
+        check_range_stream(&request)?;
+        let max_chunk_bytes = self.handle.shared.max_request_bytes;
+        let heavy = &self.handle.shared.heavy;
+        let (state, responder) = service.state(is_serializable, access(&request)).await?;
+        self.handle.shared.metrics.local_ranges.inc();
+        // An invalid request fails at once, as an error of the call.
+        if let Some(selection) = state.select_within(&request, AT_ONCE).map_err(rejected)? {
+            let chunks = RangeChunks::new(selection, responder, max_chunk_bytes);
+            return Ok(Response::new(chunks.send(heavy, None)));
+        }
+        let Turns { read, answer, state, responder } =
+            service.turns(is_serializable, access(&request), state, responder).await?;
+        let selection = heavy.run(move || {
+            let (_read, state) = (read, state);
+            state.select(&request).map_err(rejected)
+        });
+        let selection = selection.await.map_err(|_| ApiError::Stopped)??;
+        let chunks = RangeChunks::new(selection, responder, max_chunk_bytes);
+        Ok(Response::new(chunks.send(heavy, Some(answer))))
+    }
+
+    async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
+        self.handle.admit(&request)?;
+        let (serial, service) = (Serial::of(&request)?, self.of(&request));
+        let request = request.into_inner();
+        let size_bytes = request.encoded_len();
+        let Executed { answer, responder, .. } =
+            service.handle.execute_once(request.into_store(), size_bytes, serial).await?;
+        Ok(Response::new(responder.put(answer)))
+    }
+
+    async fn delete_range(
+        &self,
+        request: Request<pb::DeleteRangeRequest>,
+    ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
+        self.handle.admit(&request)?;
+        let (serial, service) = (Serial::of(&request)?, self.of(&request));
+        let request = request.into_inner();
+        let size_bytes = request.encoded_len();
+        let Executed { answer, responder, .. } =
+            service.handle.execute_once(request.into_store(), size_bytes, serial).await?;
+        if answer.size_bytes() <= AT_ONCE.bytes {
+            return Ok(Response::new(responder.delete_range(answer)));
+        }
+        Box::pin(self.answer_at_length(move |_| Pieces::delete_range(responder, answer))).await
+    }
+
+    async fn txn(&self, request: Request<pb::TxnRequest>) -> Result<Response<pb::TxnResponse>, Status> {
+        self.handle.admit(&request)?;
+        let (serial, service) = (Serial::of(&request)?, self.of(&request));
+        let request = request.into_inner();
+        let size_bytes = request.encoded_len();
+        let request = request.into_store();
+        if request.is_read_only() && serial.is_none() {
+            return service.read_txn(request).await;
+        }
+        let Executed { answer, responder, .. } =
+            service.handle.execute_once(request, size_bytes, serial).await?;
+        if answer.size_bytes() <= AT_ONCE.bytes {
+            return Ok(Response::new(responder.txn(answer)));
+        }
+        Box::pin(self.answer_at_length(move |is_over| Pieces::txn(responder, answer, is_over))).await
+    }
+
+    async fn compact(
+        &self,
+        request: Request<pb::CompactionRequest>,
+    ) -> Result<Response<pb::CompactionResponse>, Status> {
+        self.handle.admit(&request)?;
+        let Executed { revision, responder, .. } =
+            self.handle.of(&request).execute(request.into_inner().into_store(), 0).await?;
+        Ok(Response::new(responder.compaction(revision)))
+    }
+}
+
+impl KvService {
+    /// A transaction that only reads does not go through the log.
+    async fn read_txn(&self, request: TxnRequest) -> Result<Response<pb::TxnResponse>, Status> {
+        tenure_store::check_txn(&request, &self.handle.shared.limits).map_err(rejected)?;
+        let is_serializable = request.is_serializable();
+        let (state, responder) = self.state(is_serializable, Access::Txn(&request)).await?;
+        self.handle
+            .shared
+            .metrics
+            .local_ranges
+            .inc_by(request.success.len().max(request.failure.len()) as u64);
+        let response = state.read_txn_lazily(&request, AT_ONCE.keys).map_err(rejected)?;
+        if let Some(response) = response.filter(|response| response.size_bytes() <= AT_ONCE.bytes) {
+            return Ok(Response::new(responder.txn(response)));
+        }
+        Box::pin(self.read_txn_at_length(request, state, responder)).await
+    }
+
+    /// A large range.
+    async fn range_at_length(
+        &self,
+        request: RangeRequest,
+        is_serializable: bool,
+        state: Snapshot,
+        responder: Responder,
+    ) -> Result<Response<pb::RangeResponse>, Status> {
+        let heavy = &self.handle.shared.heavy;
+        let Turns { read, answer, state, responder } =
+            self.turns(is_serializable, access(&request), state, responder).await?;
+        let pieces = heavy.run(move || {
+            let (_read, selection) = (read, state.select(&request).map_err(rejected)?);
+            Pieces::range(responder, selection).map_err(unanswerable)
+        });
+        let pieces = pieces.await.map_err(|_| ApiError::Stopped)??;
+        Ok(Large::new(heavy, pieces, answer).respond())
+    }
+
+    /// A read-only transaction with large comparisons or results.
+    async fn read_txn_at_length(
+        &self,
+        request: TxnRequest,
+        state: Snapshot,
+        responder: Responder,
+    ) -> Result<Response<pb::TxnResponse>, Status> {
+        let heavy = &self.handle.shared.heavy;
+        let is_serializable = request.is_serializable();
+        let Turns { read, answer, state, responder } =
+            self.turns(is_serializable, Access::Txn(&request), state, responder).await?;
+        let pieces = heavy.run_in_steps(move |is_over| {
+            let (_read, response) =
+                (read, state.read_txn_lazily(&request, MAX_COMPARED_KEYS).map_err(rejected)?);
+            let response = response.ok_or_else(|| rejected(Rejection::TooManyOps))?;
+            Pieces::txn(responder, response, is_over).map_err(unanswerable)
+        });
+        let pieces = pieces.await.map_err(|_| ApiError::Stopped)??;
+        Ok(Large::new(heavy, pieces, answer).respond())
+    }
+
+    /// Waits for the permits to read much and to send a large answer. A queued request holds no state: it takes a new
+    /// one afterwards.
+    async fn turns(
+        &self,
+        is_serializable: bool,
+        access: Access<'_>,
+        state: Snapshot,
+        responder: Responder,
+    ) -> Result<Turns, Status> {
+        let heavy = &self.handle.shared.heavy;
+        if let Some(answer) = heavy.free_turn_to_answer()
+            && let Some(read) = heavy.free_turn_to_read()
+        {
+            return Ok(Turns { read, answer, state, responder });
+        }
+        heavy.discard(state);
+        let (answer, read) = (heavy.turn_to_answer().await?, heavy.turn_to_read().await?);
+        let (state, responder) = self.state(is_serializable, access).await?;
+        Ok(Turns { read, answer, state, responder })
+    }
+
+    /// Sends the large answer to a request that was executed.
+    async fn answer_at_length<T: Default>(
+        &self,
+        pieces: impl FnOnce(&dyn Fn() -> bool) -> Result<Pieces, Unanswerable> + Send + 'static,
+    ) -> Result<Response<T>, Status> {
+        let heavy = &self.handle.shared.heavy;
+        let (read, answer) = heavy.turns_for_a_write().await?;
+        let pieces = heavy.run_in_steps(move |is_over| {
+            let (_read, pieces) = (read, pieces(is_over));
+            pieces
+        });
+        let pieces = pieces.await.map_err(|_| ApiError::Stopped)?.map_err(unanswerable)?;
+        Ok(Large::new(heavy, pieces, answer).respond())
+    }
+}
+
+/// What a range reads.
+fn access(request: &RangeRequest) -> Access<'_> {
+    Access::Range { key: &request.key, range_end: &request.range_end }
+}
+
+/// What a heavy read needs: its permits, and the state to read.
+struct Turns {
+    read: Turn,
+    answer: Turn,
+    state: Snapshot,
+    responder: Responder,
+}
+
+/// gRPC's own error, as in etcd, which does not send longer messages either.
+pub(crate) fn unanswerable(error: Unanswerable) -> Status {
+    Status::resource_exhausted(format!("grpc: {error}"))
+}

@@ -1,0 +1,247 @@
+//! The Lease service.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tenure_api::ApiError;
+use tenure_api::pb::etcdserverpb as pb;
+use tenure_api::pb::etcdserverpb::lease_server::Lease;
+use tenure_kv::{KeptAlive, ReadPoint};
+use tenure_replica::Failure;
+use tenure_store::{Access, LeaseCommand, LeaseResponse, Snapshot};
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status, Streaming};
+
+use crate::admission::memory_budget;
+use crate::auth::Credentials;
+use crate::convert::failed;
+use crate::grpc::session::Serial;
+use crate::member::handle::{Executed, Handle};
+use crate::services::lists;
+
+/// How many renewals of one stream may be under way. The renewals of a client with many leases
+/// share log entries.
+const MAX_RENEWALS: usize = 4096;
+/// How many renewals of all streams may be under way, besides the first of each. This is far below the replica's own limit, beyond
+/// which it refuses those of every client.
+const MAX_SHARED_RENEWALS: usize = 4 * MAX_RENEWALS;
+/// How many answers of a stream may wait to be sent.
+const MAX_ANSWERS: usize = 64;
+const MICROS: u64 = 1_000_000;
+
+/// The Lease service.
+#[derive(Clone)]
+pub(crate) struct LeaseService {
+    handle: Handle,
+    /// One for each of the [`MAX_SHARED_RENEWALS`]. Streams that wait get one each, in turn.
+    places: Arc<Semaphore>,
+}
+
+impl LeaseService {
+    pub(crate) fn new(handle: Handle) -> LeaseService {
+        LeaseService { handle, places: Arc::new(Semaphore::new(MAX_SHARED_RENEWALS)) }
+    }
+}
+
+/// Grants a lease; with the id 0, one with an id that is free. Returns the id, and how long it lasts in seconds.
+pub(crate) async fn grant(
+    handle: &Handle,
+    id: i64,
+    ttl_s: i64,
+    serial: Option<Serial>,
+) -> Result<Executed<(i64, i64)>, Status> {
+    let ttl_s = ttl_s.max(handle.shared.min_lease_ttl_s);
+    let id = if id == 0 { handle.shared.lease_ids.next() } else { id };
+    let Executed { answer, revision, responder } =
+        handle.execute_once(LeaseCommand::Grant { id, ttl_s }, 0, serial).await?;
+    // One that is repeated has been given another id the first time.
+    let LeaseResponse::Granted { id, ttl_s } = answer else {
+        return Err(Status::internal(format!("a grant is answered {answer:?}")));
+    };
+    Ok(Executed { answer: (id, ttl_s), revision, responder })
+}
+
+#[tonic::async_trait]
+impl Lease for LeaseService {
+    async fn lease_grant(
+        &self,
+        request: Request<pb::LeaseGrantRequest>,
+    ) -> Result<Response<pb::LeaseGrantResponse>, Status> {
+        self.handle.admit(&request)?;
+        let serial = Serial::of(&request)?;
+        let handle = self.handle.of(&request);
+        let pb::LeaseGrantRequest { ttl, id } = request.into_inner();
+        let granted = grant(&handle, id, ttl, serial).await?;
+        let (id, ttl) = granted.answer;
+        let header = Some(granted.header());
+        Ok(Response::new(pb::LeaseGrantResponse { header, id, ttl, error: String::new() }))
+    }
+
+    async fn lease_revoke(
+        &self,
+        request: Request<pb::LeaseRevokeRequest>,
+    ) -> Result<Response<pb::LeaseRevokeResponse>, Status> {
+        self.handle.admit(&request)?;
+        let serial = Serial::of(&request)?;
+        let revoke = LeaseCommand::Revoke { id: request.get_ref().id };
+        let revoked = self.handle.of(&request).execute_once(revoke, 0, serial).await?;
+        Ok(Response::new(pb::LeaseRevokeResponse { header: Some(revoked.header()) }))
+    }
+
+    type LeaseKeepAliveStream = ReceiverStream<Result<pb::LeaseKeepAliveResponse, Status>>;
+
+    async fn lease_keep_alive(
+        &self,
+        request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
+    ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
+        self.handle.admit(&request)?;
+        let (answers, stream) = mpsc::channel(MAX_ANSWERS);
+        let renewing = Renewing {
+            handle: self.handle.clone(),
+            credentials: Credentials::of(&request),
+            places: self.places.clone(),
+            under_way: VecDeque::new(),
+        };
+        memory_budget::spawn(renewing.run(request.into_inner(), answers));
+        Ok(Response::new(ReceiverStream::new(stream)))
+    }
+
+    async fn lease_time_to_live(
+        &self,
+        request: Request<pb::LeaseTimeToLiveRequest>,
+    ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
+        self.handle.admit(&request)?;
+        let caller = self.handle.of(&request);
+        let handle = self.handle.clone();
+        let pb::LeaseTimeToLiveRequest { id, keys } = request.into_inner();
+        let access = if keys { Access::KeysOfLease(id) } else { Access::AnyUser };
+        let is_long = |state: &Snapshot| keys && lists::are_long(state.leased_keys(id).map(Bytes::len));
+        let list = move |ReadPoint { state, time, raft_term }| {
+            let header = Some(handle.responder(raft_term).header(state.revision()));
+            let unknown = pb::LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() };
+            let Some(lease) = state.lease(id) else { return unknown };
+            let attached = if keys { state.leased_keys(id).cloned().collect() } else { Vec::new() };
+            pb::LeaseTimeToLiveResponse {
+                ttl: (lease.end_us.saturating_sub(time.0) / MICROS) as i64,
+                granted_ttl: lease.ttl_s,
+                keys: attached,
+                ..unknown
+            }
+        };
+        lists::answer(&caller, access, is_long, list).await
+    }
+
+    async fn lease_leases(
+        &self,
+        request: Request<pb::LeaseLeasesRequest>,
+    ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
+        self.handle.admit(&request)?;
+        let handle = self.handle.clone();
+        let list = move |ReadPoint { state, raft_term, .. }| {
+            let header = Some(handle.responder(raft_term).header(state.revision()));
+            let leases = state.leases().map(|lease| pb::LeaseStatus { id: lease.id }).collect();
+            pb::LeaseLeasesResponse { header, leases }
+        };
+        let is_long = |state: &Snapshot| lists::are_long(state.leases().map(|_| 0));
+        lists::answer(&self.handle.of(&request), Access::KeysOfAllLeases, is_long, list).await
+    }
+}
+
+/// The renewals of one stream, answered in the order of the requests.
+struct Renewing {
+    handle: Handle,
+    credentials: Credentials,
+    places: Arc<Semaphore>,
+    under_way: VecDeque<(i64, oneshot::Receiver<Result<KeptAlive, Failure>>)>,
+}
+
+type Answers = mpsc::Sender<Result<pb::LeaseKeepAliveResponse, Status>>;
+
+impl Renewing {
+    /// Until the client has sent its last request and has the answer, or until the first error.
+    async fn run(mut self, requests: Streaming<pb::LeaseKeepAliveRequest>, answers: Answers) {
+        let mut stopping = self.handle.shared.stopping.clone();
+        let end = tokio::select! {
+            end = self.renew(requests, &answers) => end,
+            _ = stopping.wait_for(|stops| *stops) => Err(ApiError::Stopped.into()),
+            () = answers.closed() => return,
+        };
+        if let Err(status) = end {
+            let _ = answers.send(Err(status)).await;
+        }
+    }
+
+    async fn renew(
+        &mut self,
+        mut requests: Streaming<pb::LeaseKeepAliveRequest>,
+        answers: &Answers,
+    ) -> Result<(), Status> {
+        let mut asks_for_more = true;
+        while asks_for_more || !self.under_way.is_empty() {
+            let _unread = if self.under_way.len() < MAX_RENEWALS { None } else { memory_budget::unread()? };
+            tokio::select! {
+                request = requests.message(), if asks_for_more && self.under_way.len() < MAX_RENEWALS => {
+                    match request? {
+                        Some(pb::LeaseKeepAliveRequest { id }) => {
+                            self.permit(id).await?;
+                            let place = self.find_place().await?;
+                            self.under_way.push_back((id, self.handle.ask_to_keep_alive(id, place).await?));
+                        }
+                        None => asks_for_more = false,
+                    }
+                }
+                Some((id, outcome)) = next(&mut self.under_way) => {
+                    let KeptAlive { ttl_s, revision } = outcome.map_err(failed)?;
+                    let header = Some(self.handle.responder_now().header(revision));
+                    let answer = pb::LeaseKeepAliveResponse { header, id, ttl: ttl_s };
+                    send(answers, answer).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// As in etcd, each renewal is authorized on its own: the token may have expired since the stream was opened.
+    async fn permit(&self, lease: i64) -> Result<(), Status> {
+        if !self.handle.shared.users.borrow().is_enabled() {
+            return Ok(());
+        }
+        self.handle.with(&self.credentials).await?.permit_here(Access::Renewal(lease)).await
+    }
+
+    /// Waits until one more renewal may be under way.
+    async fn find_place(&self) -> Result<Option<OwnedSemaphorePermit>, ApiError> {
+        if self.under_way.is_empty() {
+            return Ok(None);
+        }
+        if let Ok(place) = self.places.clone().try_acquire_owned() {
+            return Ok(Some(place));
+        }
+        let _unread = memory_budget::unread()?;
+        self.places.clone().acquire_owned().await.map(Some).map_err(|_| ApiError::Stopped)
+    }
+}
+
+/// Waits until there is room for an answer. Meanwhile nobody reads the client's requests.
+async fn send(answers: &Answers, answer: pb::LeaseKeepAliveResponse) -> Result<(), Status> {
+    if let Err(TrySendError::Full(answer)) = answers.try_send(Ok(answer)) {
+        let _unread = memory_budget::unread()?;
+        // If the client is gone, the stream ends.
+        let _ = answers.send(answer).await;
+    }
+    Ok(())
+}
+
+/// Waits for the first of the renewals, and removes it from the queue.
+async fn next(
+    under_way: &mut VecDeque<(i64, oneshot::Receiver<Result<KeptAlive, Failure>>)>,
+) -> Option<(i64, Result<KeptAlive, Failure>)> {
+    let (id, answer) = under_way.front_mut()?;
+    // A member that stops does not answer: it is unknown whether the lease was renewed.
+    let outcome = (*id, answer.await.unwrap_or(Err(Failure::TimedOut)));
+    under_way.pop_front();
+    Some(outcome)
+}

@@ -1,0 +1,185 @@
+//! Clients that hold leases. Each renews its own in time, lets it expire, or revokes it. Meanwhile they contend for a
+//! lock.
+
+use tenure_store::{Command, LeaseCommand};
+use tenure_testkit::{CERTAIN_PPM, Random};
+
+use crate::workload::claims::{LockStep, Place};
+use crate::workload::pace::Pace;
+
+/// The longest lease, in seconds.
+const MAX_TTL_S: u64 = 3;
+/// The probability that a client stops renewing its lease.
+const FORGETS_PPM: u32 = CERTAIN_PPM / 8;
+/// The probability that it revokes it.
+const REVOKES_PPM: u32 = CERTAIN_PPM / 16;
+/// The probability that it does something about the lock, and does not renew the lease.
+const CONTENDS_PPM: u32 = CERTAIN_PPM * 2 / 3;
+/// The probability that it releases the lock.
+const RELEASES_PPM: u32 = CERTAIN_PPM / 4;
+const SECOND_US: u64 = 1_000_000;
+
+/// A client's request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LeaseAction {
+    /// Grant a lease.
+    Grant {
+        /// Its id.
+        id: i64,
+        /// Its TTL, in seconds.
+        ttl_s: i64,
+    },
+    /// Renew a lease.
+    Renew {
+        /// Its id.
+        id: i64,
+    },
+    /// Revoke a lease.
+    Revoke {
+        /// Its id.
+        id: i64,
+    },
+    /// Contend for the lock.
+    Lock {
+        /// The id of the client's lease.
+        id: i64,
+        /// What it does.
+        step: LockStep,
+    },
+}
+
+impl LeaseAction {
+    /// The lease in the request.
+    pub fn id(self) -> i64 {
+        match self {
+            LeaseAction::Grant { id, .. }
+            | LeaseAction::Renew { id }
+            | LeaseAction::Revoke { id }
+            | LeaseAction::Lock { id, .. } => id,
+        }
+    }
+
+    /// Whether it begins a lease.
+    pub(crate) fn is_grant(self) -> bool {
+        matches!(self, LeaseAction::Grant { .. })
+    }
+
+    /// The command; `None` for a read, and for a renewal, which is not a command by itself.
+    pub(crate) fn to_command(self) -> Option<Command> {
+        match self {
+            LeaseAction::Grant { id, ttl_s } => Some(Command::Leases(LeaseCommand::Grant { id, ttl_s })),
+            LeaseAction::Revoke { id } => Some(Command::Leases(LeaseCommand::Revoke { id })),
+            LeaseAction::Renew { .. } => None,
+            LeaseAction::Lock { id, step } => step.to_command(id),
+        }
+    }
+}
+
+/// A lease that a client has asked for.
+#[derive(Clone, Copy, Debug)]
+struct Held {
+    id: i64,
+    /// The next step towards the lock, or with it.
+    next: LockStep,
+}
+
+/// All clients with leases.
+#[derive(Clone, Debug)]
+pub(crate) struct Lessees {
+    /// The lease of each client, if it has one.
+    each: Vec<Option<Held>>,
+    paces: Vec<Pace>,
+    random: Random,
+    next_id: i64,
+    /// No client makes another request.
+    pub(crate) is_over: bool,
+}
+
+impl Lessees {
+    pub(crate) fn new(count: usize, random: Random) -> Lessees {
+        Lessees {
+            each: vec![None; count],
+            paces: vec![Pace::default(); count],
+            random,
+            next_id: 1,
+            is_over: false,
+        }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.each.len()
+    }
+
+    /// When a client acts again.
+    pub(crate) fn next_in_us(&mut self, lessee: usize) -> u64 {
+        self.paces[lessee].next_in_us(MAX_TTL_S * SECOND_US / 12, &mut self.random)
+    }
+
+    /// A request of a client has succeeded.
+    pub(crate) fn on_success(&mut self, lessee: usize) {
+        self.paces[lessee].on_effect();
+    }
+
+    /// The machine that a client sends its request to.
+    pub(crate) fn choose(&mut self, machines: &[usize]) -> usize {
+        self.random.pick(machines)
+    }
+
+    /// The next request of a client; `None` if clients make no more requests.
+    pub(crate) fn act(&mut self, lessee: usize) -> Option<LeaseAction> {
+        if self.is_over {
+            return None;
+        }
+        let held = &mut self.each[lessee];
+        if self.random.chance(FORGETS_PPM) {
+            *held = None;
+        }
+        if let Some(Held { id, next }) = held {
+            let id = *id;
+            if self.random.chance(REVOKES_PPM) {
+                *held = None;
+                return Some(LeaseAction::Revoke { id });
+            }
+            if !self.random.chance(CONTENDS_PPM) {
+                return Some(LeaseAction::Renew { id });
+            }
+            let step = match *next {
+                LockStep::Write { token } if self.random.chance(RELEASES_PPM) => LockStep::Release { token },
+                step => step,
+            };
+            // Until a release is answered it may still be under way, and is repeated.
+            *next = if step == LockStep::Claim { LockStep::Look } else { step };
+            return Some(LeaseAction::Lock { id, step });
+        }
+        let (id, ttl_s) = (self.next_id, self.random.between(1, MAX_TTL_S) as i64);
+        self.next_id += 1;
+        *held = Some(Held { id, next: LockStep::Claim });
+        Some(LeaseAction::Grant { id, ttl_s })
+    }
+
+    /// A client learns that its lease has ended.
+    pub(crate) fn on_ended(&mut self, lessee: usize, id: i64) {
+        self.each[lessee].take_if(|held| held.id == id);
+    }
+
+    /// A client learns that its claim with this token is released.
+    pub(crate) fn on_released(&mut self, lessee: usize, id: i64, token: i64) {
+        let held = self.each[lessee].as_mut().filter(|held| held.id == id);
+        if let Some(held) = held.filter(|held| held.next == LockStep::Release { token }) {
+            held.next = LockStep::Claim;
+        }
+    }
+
+    /// A client has read the claims.
+    pub(crate) fn on_claims(&mut self, lessee: usize, id: i64, own: Option<Place>) {
+        let Some(held) = self.each[lessee].as_mut().filter(|held| held.id == id) else { return };
+        if held.next == LockStep::Look {
+            held.next = match own {
+                // The claim was not executed, or is on its way.
+                None => LockStep::Claim,
+                Some(Place { token, is_first: true }) => LockStep::Write { token },
+                Some(Place { is_first: false, .. }) => LockStep::Look,
+            };
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! Requests of clients, and the members' answers.
+
+use tenure_kv::{KvReplica, ReadPoint, Written};
+use tenure_replica::RequestId;
+use tenure_store::{Access, Response as StoreResponse};
+
+use crate::observation::Observation;
+use crate::observation::Reply;
+use crate::workload::{Action, Answer, OperationId, Request, Response, Waiting};
+use crate::world::World;
+use crate::world::clients::users::in_name_of;
+use crate::world::event::Event;
+use crate::world::process::Waiter;
+
+/// How long a client waits before it tries another member.
+const RETRY_US: u64 = 200;
+/// After this time a client learns that no process runs there.
+const REFUSED_US: u64 = 100;
+
+impl World {
+    /// A client begins an operation, or repeats one.
+    pub(crate) fn act(&mut self, client: usize) {
+        self.ask_for_session(client);
+        let Some(request) = self.clients.act(client) else { return };
+        let Request { operation, action, member, .. } = request;
+        let member = self.members[member].id;
+        let is_repeatable = self.clients.operations.is_repeatable(operation);
+        let invoked = Observation::Invoked { client, operation, action, member, is_repeatable };
+        self.audience.observe(self.now_us, &invoked);
+        self.add_in(self.clients.timeout_us(), Event::Timeout { client, operation });
+        if !self.network.loses() {
+            let delay_us = self.network.delay_us();
+            self.add_in(delay_us, Event::Request { client, request });
+        }
+    }
+
+    /// A client's request arrives.
+    pub(crate) fn on_request(&mut self, client: usize, request: Request) {
+        let Request { operation, action, command, member } = request;
+        let it = &mut self.members[member];
+        let (id, now) = (it.id, it.clock.shows(self.now_us));
+        let is_local = command.is_none() && !action.is_linearizable();
+        let Some(process) = it.process.as_mut().filter(|it| !is_local || it.replica.has_caught_up()) else {
+            // No process runs there, or it does not serve yet: certainly nothing was done.
+            self.audience.observe(self.now_us, &Observation::Rejected { operation });
+            self.add_in(REFUSED_US, Event::Answer { client, operation, answer: Answer::NotDone });
+            return;
+        };
+        let badge = self.clients.each[client].badge.as_mut();
+        let caller = badge.and_then(|badge| badge.caller(process.replica.store().users()));
+        if let Some(caller) = &caller {
+            self.clients.operations.set_caller(operation, caller);
+        }
+        let number = match command {
+            Some(command) => process.replica.propose(now, &in_name_of(caller, command)),
+            None if action.is_linearizable() => process.replica.read(now),
+            None => {
+                let state = process.replica.store().snapshot();
+                return self.answer_read(member, client, operation, action, &state);
+            }
+        };
+        process.requests.insert(number, Waiter { client, operation });
+        self.audience.observe(self.now_us, &Observation::Accepted { member: id, operation, action });
+        self.wake(member);
+    }
+
+    /// A member answers a request.
+    pub(crate) fn on_reply(
+        &mut self,
+        member: usize,
+        number: RequestId,
+        reply: tenure_replica::Reply<Written>,
+    ) {
+        let process = self.process(member);
+        let reply = match reply {
+            tenure_replica::Reply::Write(outcome) if process.renewing == Some(number) => {
+                for (renewal, kept) in process.renewals.finish(outcome) {
+                    self.deliver(member, renewal, Reply::KeepAlive(kept));
+                }
+                return;
+            }
+            tenure_replica::Reply::Write(outcome) => Reply::Write(outcome),
+            tenure_replica::Reply::Read(outcome) => {
+                Reply::Read(outcome.map(|()| process.replica.read_point()))
+            }
+            tenure_replica::Reply::Change(outcome) => Reply::Change(outcome),
+        };
+        self.deliver(member, number, reply);
+    }
+
+    fn deliver(&mut self, member: usize, number: RequestId, reply: Reply) {
+        let process = self.process(member);
+        if let Reply::Change(outcome) = &reply {
+            let change = process.changes.remove(&number).expect("an operator asked for a change");
+            return self.on_change_answered(member, number, &change, outcome);
+        }
+        if let Some(asked) = process.leases.remove(&number) {
+            return self.on_lease_answered(member, number, asked, &reply);
+        }
+        // No client waits for the member's own writes, and some clients are gone.
+        let Some(Waiter { client, operation }) = process.requests.remove(&number) else { return };
+        let action = self.clients.operations.action(operation);
+        match reply {
+            Reply::Write(Ok(written)) => {
+                // As the server does before it answers.
+                let result = written.result.map(StoreResponse::settled);
+                let response = Response::Written { result: &result, revision: written.revision };
+                self.answer(member, client, operation, action, response);
+            }
+            Reply::Read(Ok(ReadPoint { state, .. })) => {
+                self.answer_read(member, client, operation, action, &state);
+            }
+            Reply::Write(Err(failure)) | Reply::Read(Err(failure)) => {
+                self.answer(member, client, operation, action, Response::Failed(failure));
+            }
+            Reply::Change(_) | Reply::KeepAlive(_) => panic!("that is no answer to a client: {reply:?}"),
+        }
+    }
+
+    fn answer_read(
+        &mut self,
+        member: usize,
+        client: usize,
+        operation: OperationId,
+        action: Action,
+        state: &tenure_store::Snapshot,
+    ) {
+        let range = action.to_range().expect("reads have a range");
+        let access = Access::Range { key: &range.key, range_end: &range.range_end };
+        let permitted = state.permit(self.clients.operations.caller(operation), access);
+        let result = permitted.and_then(|()| state.range(&range));
+        self.answer(member, client, operation, action, Response::Read { state, result: &result });
+    }
+
+    fn answer(
+        &mut self,
+        member: usize,
+        client: usize,
+        operation: OperationId,
+        action: Action,
+        response: Response<'_>,
+    ) {
+        let member = self.members[member].id;
+        let caller = self.clients.operations.caller(operation);
+        let answered = Observation::Answered { member, operation, action, caller, response };
+        self.audience.observe(self.now_us, &answered);
+        self.send_answer(client, operation, Answer::of(operation, action, response));
+    }
+
+    /// An answer is sent, and may be lost.
+    pub(crate) fn send_answer(&mut self, client: usize, operation: OperationId, answer: Answer) {
+        if !self.network.loses() {
+            let delay_us = self.network.delay_us();
+            self.add_in(delay_us, Event::Answer { client, operation, answer });
+        }
+    }
+
+    /// An answer, or the lack of one, reaches a client.
+    pub(crate) fn on_answer(&mut self, client: usize, operation: OperationId, answer: Answer) {
+        if self.clients.each[client].waiting != Waiting::Answer(operation) {
+            return;
+        }
+        let action = self.clients.operations.action(operation);
+        let completed = Observation::Completed { client, operation, action, answer };
+        self.audience.observe(self.now_us, &completed);
+        if let Some(think_us) = self.clients.on_answer(client, operation, answer) {
+            self.add_in(think_us.max(RETRY_US), Event::Act { client });
+        }
+    }
+}

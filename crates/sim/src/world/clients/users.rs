@@ -1,0 +1,54 @@
+//! Requests in the name of users, and the operators who change the users.
+
+use tenure_kv::{KvReplica, Proposal};
+use tenure_raft::Time;
+use tenure_replica::RequestId;
+use tenure_store::{Caller, CallerCommand, Command};
+
+use crate::workload::root;
+use crate::world::World;
+use crate::world::event::Event;
+use crate::world::process::Process;
+
+impl World {
+    /// Schedules the next change of the users, in runs with users.
+    pub(crate) fn await_warden(&mut self) {
+        if let Some(in_us) = self.wardens.next_in_us() {
+            self.add_in(in_us, Event::Warden);
+        }
+    }
+
+    /// An operator asks some member for a change.
+    pub(crate) fn on_warden(&mut self) {
+        // The last changes are made before everything is healed.
+        if self.clients.closed {
+            return;
+        }
+        self.await_warden();
+        let member = self.wardens.choose(&self.clients.reachable);
+        let it = &mut self.members[member];
+        let now = it.clock.shows(self.now_us);
+        let Some(process) = it.process.as_mut().filter(|_| it.held.is_none()) else { return };
+        let state = process.replica.store().snapshot();
+        let (caller, change) = self.wardens.draw(state.users());
+        let caller = Some(caller).filter(|_| state.users().is_enabled());
+        process.replica.propose(now, &in_name_of(caller, Command::Users(change)));
+        self.wake(member);
+    }
+}
+
+impl Process {
+    /// Writes as `root`, if this member knows that users are enabled.
+    pub(crate) fn write_as_root(&mut self, now: Time, command: Command) -> RequestId {
+        let caller = self.replica.store().users().is_enabled().then(root);
+        self.replica.propose(now, &in_name_of(caller, command))
+    }
+}
+
+/// A command, as the server proposes it for this caller.
+pub(crate) fn in_name_of(caller: Option<Caller>, command: Command) -> Proposal {
+    Proposal(match caller {
+        Some(caller) => Command::By(CallerCommand { caller, command: Box::new(command) }),
+        None => command,
+    })
+}

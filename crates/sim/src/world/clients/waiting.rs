@@ -1,0 +1,248 @@
+//! Clients that wait for events from the cluster: changes, and the ends of leases.
+
+use tenure_kv::{KeptAlive, KvReplica, ReadPoint, Written};
+use tenure_replica::RequestId;
+use tenure_store::watch::{StreamId, WatchBody, WatchBounds, Watches};
+use tenure_store::{Command, Lease, LeaseCommand, Rejection};
+use tenure_testkit::{CERTAIN_PPM, Random};
+
+use crate::observation::Observation;
+use crate::observation::Reply;
+use crate::workload::{
+    Client, LeaseAction, LockStep, Purpose, SESSION_TTL_S, Watcher, Watchers, next_after, place_of,
+};
+use crate::world::World;
+use crate::world::clients::users::in_name_of;
+use crate::world::event::Event;
+use crate::world::process::LeaseWaiter;
+
+/// The probability that a watcher changes members whenever there is an event at its member.
+const MOVES_PPM: u32 = CERTAIN_PPM / 64;
+/// The probability that a member's watches receive applied changes at once, and not together with
+/// the next ones.
+const PROMPT_PPM: u32 = CERTAIN_PPM * 3 / 4;
+/// The probability that a watcher requests a progress notification.
+const ASKS_PPM: u32 = CERTAIN_PPM / 16;
+/// How many responses a watcher reads at a time, while it is busy.
+const MAX_READ: u64 = 3;
+
+impl World {
+    // ---- Leases -------------------------------------------------------------------------------------
+
+    /// Schedules the first actions of the clients with leases.
+    pub(crate) fn begin_leases(&mut self) {
+        for lessee in 0..self.lessees.len() {
+            let in_us = self.lessees.next_in_us(lessee);
+            self.add_in(in_us, Event::Lessee { lessee });
+        }
+    }
+
+    /// A client that holds or wants a lease sends a request to some member.
+    pub(crate) fn on_lessee(&mut self, lessee: usize) {
+        let next_us = self.lessees.next_in_us(lessee);
+        let member = self.lessees.choose(&self.clients.reachable);
+        let Some(action) = self.lessees.act(lessee) else { return };
+        self.add_in(next_us, Event::Lessee { lessee });
+        self.ask_about_lease(member, action, LeaseWaiter::Lessee(lessee, action));
+    }
+
+    /// A client sends a member a request about a lease.
+    pub(crate) fn ask_about_lease(&mut self, member: usize, action: LeaseAction, waiter: LeaseWaiter) {
+        let it = &mut self.members[member];
+        let now = it.clock.shows(self.now_us);
+        // If no process runs there, the client tries again next time.
+        let Some(process) = it.process.as_mut().filter(|_| it.held.is_none()) else { return };
+        let request = match action.to_command() {
+            Some(command) => process.write_as_root(now, command),
+            None if matches!(action, LeaseAction::Lock { .. }) => process.replica.read(now),
+            None => process.keep_alive(action.id()),
+        };
+        process.leases.insert(request, waiter);
+        let asked = Observation::LeaseAsked { member: it.id, request, action };
+        self.audience.observe(self.now_us, &asked);
+        self.wake(member);
+    }
+
+    /// A member answers a request about a lease.
+    pub(crate) fn on_lease_answered(
+        &mut self,
+        member: usize,
+        request: RequestId,
+        waiter: LeaseWaiter,
+        reply: &Reply,
+    ) {
+        let answered = Observation::LeaseAnswered { member: self.members[member].id, request, reply };
+        self.audience.observe(self.now_us, &answered);
+        let is_success = matches!(reply, Reply::Write(Ok(_)) | Reply::Read(Ok(_)) | Reply::KeepAlive(Ok(_)));
+        if let LeaseWaiter::Lessee(lessee, _) = waiter
+            && is_success
+        {
+            self.lessees.on_success(lessee);
+        }
+        match (waiter, reply) {
+            // Users were just enabled, and the request had named none.
+            (_, Reply::Write(Ok(Written { result: Err(Rejection::User(_)), .. }))) => {}
+            (LeaseWaiter::Lessee(lessee, asked), Reply::KeepAlive(Ok(KeptAlive { ttl_s: 0, .. }))) => {
+                self.lessees.on_ended(lessee, asked.id());
+            }
+            (LeaseWaiter::Lessee(lessee, asked), Reply::Read(Ok(ReadPoint { state, .. }))) => {
+                self.lessees.on_claims(lessee, asked.id(), place_of(asked.id(), state));
+            }
+            (
+                LeaseWaiter::Lessee(lessee, LeaseAction::Lock { id, step: LockStep::Release { token } }),
+                Reply::Write(Ok(_)),
+            ) => self.lessees.on_released(lessee, id, token),
+            // It may have been asked for before.
+            (LeaseWaiter::Session(client), Reply::Write(Ok(_))) => {
+                let Client { session, purpose, .. } = &mut self.clients.each[client];
+                let is_new = session.as_mut().is_some_and(|it| !std::mem::replace(&mut it.is_granted, true));
+                // Clients of the load try again by themselves.
+                if is_new && matches!(purpose, Purpose::Errand(_)) {
+                    self.act(client);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// A client that wants a session asks for its lease, until it knows that it has it.
+    pub(crate) fn ask_for_session(&mut self, client: usize) {
+        let Client { session, member, badge, .. } = &mut self.clients.each[client];
+        let Some(session) = session.filter(|session| !session.is_granted) else { return };
+        let it = &mut self.members[*member];
+        let now = it.clock.shows(self.now_us);
+        let Some(process) = it.process.as_mut().filter(|_| it.held.is_none()) else { return };
+        let action = LeaseAction::Grant { id: session.lease, ttl_s: SESSION_TTL_S };
+        let grant = LeaseCommand::Grant { id: session.lease, ttl_s: SESSION_TTL_S };
+        // A session belongs to the user who was granted its lease.
+        let caller = badge.as_mut().and_then(|badge| badge.caller(process.replica.store().users()));
+        let request = process.replica.propose(now, &in_name_of(caller, Command::Leases(grant)));
+        process.leases.insert(request, LeaseWaiter::Session(client));
+        let asked = Observation::LeaseAsked { member: it.id, request, action };
+        self.audience.observe(self.now_us, &asked);
+        let member = *member;
+        self.wake(member);
+    }
+
+    // ---- Watches ------------------------------------------------------------------------------------
+
+    /// Something has happened at a member: its watches receive the changes, and the clients that
+    /// watch there read a little.
+    pub(crate) fn tell_watchers(&mut self, member: usize) {
+        let World { members, watchers, audience, now_us, .. } = self;
+        let Watchers { each, random, is_over } = watchers;
+        let it = &mut members[member];
+        let Some(process) = it.process.as_mut().filter(|_| !each.is_empty()) else { return };
+        let store = process.replica.store();
+        let (changes, revision, compact_revision) =
+            (store.changes(), store.revision(), store.compact_revision());
+        let watches = process.watches.get_or_insert_with(|| Watches::new(bounds(random), changes.clone()));
+        if *is_over || random.chance(PROMPT_PPM) {
+            for changes in process.compacted.drain(..).chain([changes]) {
+                watches.on_applied(changes);
+                let quick = each.iter_mut().enumerate().filter(|(_, watcher)| watcher.is_quick);
+                for (number, watcher) in quick.filter(|(_, watcher)| watcher.at == Some(member)) {
+                    read(watches, number, watcher, u64::MAX, |told| audience.observe(*now_us, &told));
+                }
+            }
+        }
+        for (number, watcher) in each.iter_mut().enumerate() {
+            let stream = StreamId(number as u64);
+            match watcher.at {
+                Some(at) if at != member => continue,
+                Some(_) if !*is_over && random.chance(MOVES_PPM) => {
+                    watches.close(stream);
+                    watcher.at = None;
+                    continue;
+                }
+                Some(_) => {}
+                None if random.chance(CERTAIN_PPM / 2) && process.replica.has_caught_up() => {
+                    watches.open(stream);
+                    watches.create(stream, &watcher.request());
+                    watcher.at = Some(member);
+                    let &mut Watcher { keys, next, is_quick, .. } = watcher;
+                    let must_last = is_quick && next >= compact_revision;
+                    let begun =
+                        Observation::WatchBegun { watcher: number, member: it.id, keys, next, must_last };
+                    audience.observe(*now_us, &begun);
+                }
+                None => continue,
+            }
+            if random.chance(ASKS_PPM) || *is_over && watcher.next <= revision {
+                watches.request_progress(stream);
+            }
+            let reads_all = *is_over || watcher.is_quick;
+            let most = if reads_all { u64::MAX } else { random.below(MAX_READ + 1) };
+            read(watches, number, watcher, most, |told| audience.observe(*now_us, &told));
+        }
+    }
+
+    // ---- The end ------------------------------------------------------------------------------------
+
+    /// No client makes another request, and all read their responses.
+    pub(crate) fn end_waiting(&mut self) {
+        self.lessees.is_over = true;
+        self.watchers.is_over = true;
+    }
+
+    /// Whether all leases have ended, since they are not renewed any more, and all watchers are up
+    /// to date.
+    pub(crate) fn has_nobody_waiting(&self) -> bool {
+        let members = self.committed_members();
+        let is_done = |&member: &usize| {
+            let process = self.members[member].process.as_ref();
+            let is_session = |lease: &Lease| lease.ttl_s == SESSION_TTL_S;
+            process.is_some_and(|process| process.replica.store().snapshot().leases().all(is_session))
+        };
+        let knows_all = |at: usize, next: i64| {
+            let process = self.members[at].process.as_ref();
+            process.is_some_and(|process| next > process.replica.store().revision())
+        };
+        members.iter().all(is_done)
+            && self.watchers.each.iter().all(|watcher| {
+                watcher.at.is_some_and(|at| !members.contains(&at) || knows_all(at, watcher.next))
+            })
+    }
+}
+
+/// A watcher reads at most so many responses, or all.
+fn read(
+    watches: &mut Watches,
+    number: usize,
+    client: &mut Watcher,
+    most: u64,
+    mut show: impl FnMut(Observation<'_>),
+) {
+    let stream = StreamId(number as u64);
+    for _ in 0..most {
+        let Some(response) = watches.next_response(stream) else {
+            // A pass over the history may find nothing, and another one more.
+            if most == u64::MAX && watches.has_more(stream) {
+                continue;
+            }
+            return;
+        };
+        show(Observation::WatchTold { watcher: number, response: &response });
+        client.next = next_after(client.next, &response);
+        if let WatchBody::Compacted { .. } = response.body {
+            watches.close(stream);
+            client.at = None;
+            return;
+        }
+    }
+}
+
+/// Small ones, so that events are split over several responses.
+fn bounds(random: &mut Random) -> WatchBounds {
+    let queue_bytes = random.pick(&[1, 1_000, 1 << 20]);
+    WatchBounds {
+        queue_bytes,
+        // Not drawn, so that the runs of earlier seeds do not change.
+        revision_changes: if queue_bytes == 1_000 { 1 } else { 1024 },
+        queue_responses: random.pick(&[1, 8, 128]),
+        response_bytes: random.pick(&[1, 500, 256 << 10]),
+        pass_records: random.pick(&[1, 20, 10_000]),
+        pass_interval: random.pick(&[1, 64]),
+        ..WatchBounds::default()
+    }
+}

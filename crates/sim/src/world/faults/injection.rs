@@ -1,0 +1,273 @@
+//! The faults when their time has come. The nemesis decides which, when and for how long.
+
+use tenure_disk::Crash;
+use tenure_raft::NodeId;
+use tenure_testkit::CERTAIN_PPM;
+
+use crate::observation::{DiskPart, Fault, Observation};
+use crate::world::World;
+use crate::world::event::{Event, Input};
+use crate::world::faults::nemesis::FaultKind;
+use crate::world::member::ArmedCrash;
+use crate::world::network::Cut;
+
+/// A crash that waits for the middle of a job happens after this time at the latest.
+const ARMED_US: u64 = 500_000;
+/// How many times a repeated cut happens within the time of a single one.
+const FLAPS: u32 = 8;
+
+impl World {
+    /// A fault of this kind happens now, and the next one is planned.
+    pub(crate) fn on_fault(&mut self, kind: FaultKind) {
+        let Some(next_us) = self.nemesis.next_in_us(kind) else { return };
+        self.add_in(next_us, Event::Fault(kind));
+        let leader = self.leader();
+        match kind {
+            FaultKind::ProcessCrash => self.plan_crash(leader, Crash::Process),
+            FaultKind::PowerLoss => self.plan_crash(leader, Crash::Power),
+            FaultKind::TotalOutage => {
+                let crash = self.nemesis.any_crash();
+                (0..self.members.len()).for_each(|member| self.crash(member, crash));
+            }
+            FaultKind::Partition => self.partition(leader),
+            FaultKind::Pause => {
+                let (member, lasts_us) = (self.nemesis.victim(leader), self.nemesis.pause_us());
+                self.pause(member, lasts_us);
+            }
+            FaultKind::DiskStall => {
+                let member = self.nemesis.victim(leader);
+                let (disk, lasts_us) = self.nemesis.disk_stall();
+                self.stall(member, disk, lasts_us);
+            }
+            FaultKind::DiskError => self.inject_disk_error(leader),
+            FaultKind::Transfer => self.transfer(leader),
+            FaultKind::ConnectionLoss => {
+                let member = self.nemesis.victim(leader);
+                self.break_connections(member);
+            }
+            FaultKind::MemberChange => {
+                self.recycle();
+                self.begin_change(leader);
+            }
+            FaultKind::DiskLoss => self.lose_disk(leader),
+            FaultKind::Rot => {
+                let member = self.nemesis.victim(leader);
+                self.rot(member);
+            }
+            FaultKind::FullDisk => self.fill_disks(leader),
+            FaultKind::Stranger => self.speak_as_stranger(leader),
+            FaultKind::Replay => {
+                let member = self.nemesis.victim(leader);
+                self.replay(member);
+            }
+            FaultKind::ClockChange => {
+                let member = self.nemesis.victim(leader);
+                let (rate_ppm, jump_us) = self.nemesis.clock_change();
+                self.change_clock(member, rate_ppm, jump_us);
+            }
+        }
+    }
+
+    /// A fault of a member that is shown in the trace.
+    pub(crate) fn show_fault(&mut self, member: NodeId, fault: Fault<'_>) {
+        self.audience.observe(self.now_us, &Observation::Fault { member, fault });
+    }
+
+    // ---- Crashes ------------------------------------------------------------------------------------
+
+    /// Crashes a member now, or in the middle of an upcoming job.
+    fn plan_crash(&mut self, leader: Option<usize>, crash: Crash) {
+        let member = self.nemesis.victim(leader);
+        self.members[member].troubles.crashes_left = self.nemesis.crashes_in_a_row();
+        if !self.nemesis.is_mid_job() {
+            return self.crash(member, crash);
+        }
+        let it = &mut self.members[member];
+        if it.process.is_some() {
+            it.troubles.armed_crash = Some(if self.nemesis.random.chance(CERTAIN_PPM / 2) {
+                it.disks.arm_worker_crash(&mut self.nemesis.random);
+                ArmedCrash::InChange(crash)
+            } else {
+                ArmedCrash::BeforeSync(crash)
+            });
+            let start = it.start;
+            let soon_us = self.nemesis.random.below(ARMED_US);
+            self.add_in(soon_us, Event::Crash { member, start, crash });
+        }
+    }
+
+    /// A member has begun work that others wait for: a fault may hit it in the middle of it.
+    pub(crate) fn schedule_targeted_fault(&mut self, member: usize) {
+        let (network_us, disk_us) = (self.network.delay_us(), self.plan.disks.mean_sync_us);
+        if let Some(in_us) = self.nemesis.targeted_fault_in_us(network_us, disk_us) {
+            let start = self.members[member].start;
+            self.add_in(in_us, Event::TargetedFault { member, start });
+        }
+    }
+
+    /// A fault of some kind hits this member.
+    pub(crate) fn hit(&mut self, member: usize) {
+        match self.nemesis.random.below(5) {
+            0 => self.crash(member, Crash::Process),
+            1 => self.crash(member, Crash::Power),
+            2 if self.members.len() > 1 => {
+                let (cut, lasts_us) = self.nemesis.isolation(member);
+                self.cut(&cut, 0);
+                self.add_in(lasts_us, Event::Mend(cut));
+            }
+            3 => self.transfer(Some(member)),
+            _ => {
+                let lasts_us = self.nemesis.pause_us();
+                self.pause(member, lasts_us);
+            }
+        }
+    }
+
+    // ---- The network --------------------------------------------------------------------------------
+
+    fn partition(&mut self, leader: Option<usize>) {
+        let Some((cut, lasts_us)) = self.nemesis.partition(leader) else { return };
+        if self.nemesis.flaps() {
+            self.flap(&cut, lasts_us / u64::from(FLAPS) + 1, FLAPS);
+        } else {
+            self.cut(&cut, 0);
+            self.add_in(lasts_us, Event::Mend(cut));
+        }
+    }
+
+    /// Cuts the network. The cut will be repeated `repeats` more times.
+    pub(crate) fn cut(&mut self, cut: &Cut, repeats: u32) {
+        self.network.cut(cut);
+        let Cut { name, links } = cut;
+        self.audience.observe(self.now_us, &Observation::Cut { name, links, repeats });
+        // A member that is cut off in one direction may notice it by its broken connection.
+        for &(from, to) in links {
+            if self.network.is_noticed() {
+                let delay_us = self.network.delay_us();
+                self.add_unreachable(delay_us, to, from);
+            }
+        }
+    }
+
+    pub(crate) fn flap(&mut self, cut: &Cut, every_us: u64, left: u32) {
+        if self.nemesis.is_over {
+            return;
+        }
+        self.cut(cut, left);
+        self.add_in(every_us / 2, Event::Mend(cut.clone()));
+        if left > 0 {
+            self.add_in(every_us, Event::Flap { cut: cut.clone(), every_us, left: left - 1 });
+        }
+    }
+
+    pub(crate) fn mend(&mut self, cut: &Cut) {
+        self.network.mend(cut);
+        self.audience.observe(self.now_us, &Observation::Healed { name: &cut.name, links: &cut.links });
+    }
+
+    /// A member's connections break, though all peers are alive.
+    fn break_connections(&mut self, member: usize) {
+        for other in 0..self.members.len() {
+            if other != member {
+                let delay_us = self.network.delay_us();
+                self.add_unreachable(delay_us, other, member);
+                self.add_unreachable(delay_us, member, other);
+            }
+        }
+    }
+
+    /// `member` will be notified that its connection to `peer` broke.
+    pub(crate) fn add_unreachable(&mut self, in_us: u64, member: usize, peer: usize) {
+        let (start, peer) = (self.members[member].start, self.members[peer].id);
+        self.add_in(in_us, Event::To { member, start, input: Input::Unreachable(peer) });
+    }
+
+    // ---- Processes and clocks -----------------------------------------------------------------------
+
+    pub(crate) fn pause(&mut self, member: usize, lasts_us: u64) {
+        let it = &mut self.members[member];
+        if it.process.is_none() || it.held.is_some() {
+            return;
+        }
+        it.held = Some(Vec::new());
+        let (id, start) = (it.id, it.start);
+        self.show_fault(id, Fault::Paused { lasts_us });
+        self.add_in(lasts_us, Event::Resume { member, start });
+    }
+
+    pub(crate) fn resume(&mut self, member: usize) {
+        let it = &mut self.members[member];
+        let Some(held) = it.held.take() else { return };
+        let id = it.id;
+        self.show_fault(id, Fault::Resumed);
+        for event in held {
+            self.add_in(0, event);
+        }
+        self.reset_timer(member);
+    }
+
+    pub(crate) fn change_clock(&mut self, member: usize, rate_ppm: u64, jump_us: u64) {
+        let it = &mut self.members[member];
+        it.clock.change(self.now_us, rate_ppm, jump_us);
+        let id = it.id;
+        self.show_fault(id, Fault::ClockChanged { rate_ppm, jump_us });
+        self.reset_timer(member);
+    }
+
+    // ---- Disks --------------------------------------------------------------------------------------
+
+    /// Further jobs of this disk wait.
+    pub(crate) fn stall(&mut self, member: usize, disk: DiskPart, lasts_us: u64) {
+        let until_us = self.now_us.saturating_add(lasts_us);
+        let it = &mut self.members[member];
+        match disk {
+            DiskPart::Log => it.troubles.log_stalled_until_us = until_us,
+            DiskPart::Checkpoints => it.troubles.checkpoints_stalled_until_us = until_us,
+        }
+        let id = it.id;
+        self.show_fault(id, Fault::DiskStalled { disk, lasts_us });
+    }
+
+    fn inject_disk_error(&mut self, leader: Option<usize>) {
+        let member = self.nemesis.victim(leader);
+        let (disk, fault) = self.nemesis.disk_error();
+        let it = &self.members[member];
+        match disk {
+            DiskPart::Log => it.disks.log.inject(fault),
+            DiskPart::Checkpoints => it.disks.checkpoints.inject(fault),
+        }
+        let id = it.id;
+        self.show_fault(id, Fault::DiskFails { disk, fault });
+    }
+
+    fn fill_disks(&mut self, leader: Option<usize>) {
+        let (lasts_us, are_all) = self.nemesis.full_disk();
+        let victim = self.nemesis.victim(leader);
+        let members = if are_all { 0..self.members.len() } else { victim..victim + 1 };
+        for member in members {
+            self.fill(member, lasts_us);
+        }
+    }
+
+    /// Other programs take all free space of a member's disk.
+    pub(crate) fn fill(&mut self, member: usize, lasts_us: u64) {
+        let it = &mut self.members[member];
+        if it.process.is_none() && it.start == 0 || it.is_lost {
+            return;
+        }
+        it.disks.fill();
+        it.troubles.fillings += 1;
+        let (id, fillings) = (it.id, it.troubles.fillings);
+        self.show_fault(id, Fault::DiskFilled { lasts_us });
+        self.add_in(lasts_us, Event::Emptied { member, fillings });
+    }
+
+    pub(crate) fn empty(&mut self, member: usize, fillings: u64) {
+        let it = &mut self.members[member];
+        if it.troubles.fillings == fillings {
+            it.disks.empty();
+            let id = it.id;
+            self.show_fault(id, Fault::DiskHasRoom);
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! A network that forgets nothing: now and then, any message that was ever sent is delivered again.
+//!
+//! Duplicates that follow their original closely never meet a later term or start of their sender. These do.
+
+use std::collections::BTreeMap;
+use std::hash::{Hash, Hasher};
+use std::mem::discriminant;
+
+use tenure_raft::NodeId;
+use tenure_replica::PeerMessage;
+use tenure_testkit::Random;
+
+use crate::trace::TraceHash;
+use crate::world::World;
+use crate::world::event::Event;
+use crate::world::member::number_of;
+
+/// How many messages of one kind are kept of each sender.
+const SAMPLE_SIZE: usize = 8;
+
+/// For each machine and kind of message, a uniform sample of all that it has sent. Otherwise nearly all would be heartbeats.
+#[derive(Clone, Debug)]
+pub(crate) struct Archive {
+    samples: BTreeMap<(usize, u64), Sample>,
+    random: Random,
+}
+
+#[derive(Clone, Default, Debug)]
+struct Sample {
+    sent: u64,
+    kept: Vec<(NodeId, NodeId, PeerMessage)>,
+}
+
+impl Archive {
+    pub(crate) fn new(seed: u64) -> Archive {
+        Archive { samples: BTreeMap::new(), random: Random::new(seed ^ 0xa7c1).split() }
+    }
+
+    pub(crate) fn keep(&mut self, from: NodeId, to: NodeId, message: &PeerMessage) {
+        let mut kind = TraceHash::default();
+        discriminant(message).hash(&mut kind);
+        if let PeerMessage::Raft(envelope) = message {
+            discriminant(&envelope.message).hash(&mut kind);
+        }
+        let sample = self.samples.entry((number_of(from), kind.finish())).or_default();
+        sample.sent += 1;
+        if sample.kept.len() < SAMPLE_SIZE {
+            sample.kept.push((from, to, message.clone()));
+        } else if let Some(replaced) = sample.kept.get_mut(self.random.below(sample.sent) as usize) {
+            *replaced = (from, to, message.clone());
+        }
+    }
+}
+
+impl World {
+    /// One old message of each kind that this machine has sent arrives again soon.
+    pub(crate) fn replay(&mut self, machine: usize) {
+        if self.plan.faults.replay_us.is_none() || self.nemesis.is_over {
+            return;
+        }
+        let Archive { samples, random } = &mut self.archive;
+        for (_, sample) in samples.range((machine, 0)..(machine + 1, 0)) {
+            let (from, to, message) = sample.kept[random.below(sample.kept.len() as u64) as usize].clone();
+            let at_us = self.now_us
+                + random.exponential(self.plan.network.min_delay_us + self.plan.network.mean_extra_delay_us);
+            if !self.network.is_cut(machine, number_of(to)) {
+                self.queue.add(at_us, Event::Arrival { from, to, message });
+            }
+        }
+    }
+}

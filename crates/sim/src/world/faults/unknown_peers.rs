@@ -1,0 +1,151 @@
+//! A process that is not a member, knows the cluster, and sends messages that would do harm if members accepted them.
+//!
+//! While there is a leader, or was one lately, these messages must have no effect. A member without a leader for a long
+//! time may have to accept them (thesis §4.2.2), and nothing then distinguishes an impostor from a member that it does
+//! not know yet: to such a member the stranger sends what a candidate sends, and not what a leader would
+//! (docs/adr/0013-strangers.md).
+
+use bytes::Bytes;
+use tenure_kv::Replica;
+use tenure_raft::{
+    ClusterTime, Entry, EntryId, Envelope, Index, LogSlice, Message, Node, NodeId, Payload, RoleKind, Round,
+    Snapshot, SnapshotChunk, Term, Time,
+};
+use tenure_replica::{
+    ChangeAnswer, ChangeMembers, Forward, ForwardRefusal, ForwardRefused, MemberChange, MembersChanged,
+    PeerMessage, RequestId,
+};
+use tenure_store::{Command, PutRequest};
+use tenure_testkit::Random;
+
+use crate::observation::Observation;
+use crate::world::World;
+
+/// The last generation of a machine: there are never so many.
+const STRANGER: u64 = 64;
+/// More attempts and requests than are ever pending.
+const NUMBERS: u64 = 64;
+
+impl World {
+    /// Sends a message to a member, or to the leader.
+    pub(crate) fn speak_as_stranger(&mut self, leader: Option<usize>) {
+        let member = self.nemesis.victim(leader);
+        let it = &mut self.members[member];
+        let Some(process) = it.process.as_mut().filter(|_| it.held.is_none()) else { return };
+        let from = NodeId::new(STRANGER).expect("it is not zero");
+        let now = it.clock.shows(self.now_us);
+        let lie = lie(&process.replica, from, &mut self.nemesis.random);
+        let (to, node) = (it.id, process.replica.node());
+        let patience_us = self.plan.replica.raft.election_timeout_us;
+        let hears =
+            |(leader, at): (NodeId, Time)| node.leader_id() == Some(leader) && now.since_us(at) < patience_us;
+        let is_led = node.role() == RoleKind::Leader || process.heard_leader.is_some_and(hears);
+        let is_heard = !is_led && process.replica.listens_to(now, from, &lie);
+        let spoke = Observation::StrangerSpoke { member: process.view(now), from, message: &lie, is_heard };
+        self.audience.observe(self.now_us, &spoke);
+        if is_heard {
+            if is_harmless(process.replica.node(), &lie) {
+                self.on_arrival(from, to, lie);
+            }
+            return;
+        }
+        process.replica.on_peer(now, from, lie);
+        self.audience.observe(self.now_us, &Observation::StrangerIgnored { member: process.view(now) });
+        self.wake(member);
+    }
+}
+
+/// Whether this may be sent to a member without a leader: a candidate's message, in a term that the member accepts.
+fn is_harmless(node: &Node, lie: &PeerMessage) -> bool {
+    let PeerMessage::Raft(envelope) = lie else { return false };
+    let is_believed = node.believed_term(envelope.from, envelope.term) == Some(envelope.term);
+    is_believed && !envelope.message.is_from_leader()
+}
+
+fn lie(replica: &Replica, from: NodeId, random: &mut Random) -> PeerMessage {
+    let node = replica.node();
+    let (to, term, last) = (node.id(), node.current_term(), node.log().last());
+    let boot = replica.identity().boot;
+    match random.below(6) {
+        0 => forward(from, term),
+        1 => {
+            let why = random.pick(&[
+                ForwardRefusal::NotLeader,
+                ForwardRefusal::Overloaded,
+                ForwardRefusal::Unsupported,
+            ]);
+            PeerMessage::ForwardRefused(ForwardRefused { term, boot, attempts: (1..NUMBERS).collect(), why })
+        }
+        2 => {
+            let change = MemberChange::Remove { id: to };
+            PeerMessage::ChangeMembers(ChangeMembers {
+                caller: Some(tenure_store::Caller::Member.to_bytes()),
+                term,
+                boot: 1,
+                number: RequestId(1),
+                change,
+                force: true,
+            })
+        }
+        3 => {
+            let number = RequestId(random.below(NUMBERS));
+            let answer = ChangeAnswer::Done(last.index);
+            PeerMessage::MembersChanged(MembersChanged { term, boot, number, answer })
+        }
+        _ => {
+            let ahead = random.pick(&[0, 1, 2, 1 << 20, 1 << 32, 1 << 33, 1 << 62]);
+            let term = Term(term.0.saturating_add(ahead).min(Term::LIMIT.0));
+            let message = consensus(replica, from, term, random);
+            PeerMessage::Raft(Envelope { from, to, term, message })
+        }
+    }
+}
+
+fn consensus(replica: &Replica, from: NodeId, term: Term, random: &mut Random) -> Message {
+    let node = replica.node();
+    let last = node.log().last();
+    let far = EntryId::new(Index(last.index.0 + (1 << 20)), term);
+    match random.below(10) {
+        0 => Message::PreVote { proposed_term: term.next(), last: far },
+        1 => Message::PreVoteReply { proposed_term: term.next(), granted: true },
+        2 => Message::RequestVote { last: far, leadership_transfer: false },
+        3 => Message::RequestVote { last: far, leadership_transfer: true },
+        4 => Message::TimeoutNow,
+        5 => Message::Heartbeat { commit_index: last.index, round: Round(1), time: ClusterTime(0) },
+        6 => Message::HeartbeatReply { round: Round(u64::MAX) },
+        7 => Message::CommitNotice { commit_index: last.index },
+        8 => {
+            let id = EntryId::new(last.index.next(), term.max(last.term));
+            let entry = Entry { id, time: ClusterTime(0), payload: Payload::Command(command(from, 1)) };
+            let slice = LogSlice::parse(last, vec![entry]).expect("it follows");
+            Message::AppendEntries { slice, leader_commit: id.index }
+        }
+        _ => {
+            let snapshot = Snapshot {
+                last_included: far,
+                time: ClusterTime(0),
+                configuration: node.configuration().clone(),
+            };
+            let chunk =
+                SnapshotChunk { data: Bytes::from_static(b"lie"), done: true, ..SnapshotChunk::default() };
+            Message::InstallSnapshot { snapshot: Box::new(snapshot), chunk }
+        }
+    }
+}
+
+fn forward(from: NodeId, term: Term) -> PeerMessage {
+    let commands = vec![command(from, 1), command(from, 2)];
+    PeerMessage::Forward(Forward { term, boot: 1, oldest_attempt: 1, commands })
+}
+
+/// A write of a key that no client uses, encoded as in the log.
+fn command(from: NodeId, attempt: u64) -> Bytes {
+    let mut bytes = vec![1, 1, 0, 0];
+    for number in [from.as_u64(), 1, attempt] {
+        bytes.extend_from_slice(&number.to_le_bytes());
+    }
+    let key = if attempt == 1 { Bytes::from_static(b"stranger") } else { Bytes::new() };
+    Command::put(PutRequest { key, value: Bytes::from_static(b"lie"), ..PutRequest::default() })
+        .encode(&mut bytes);
+    bytes.into()
+}

@@ -1,0 +1,112 @@
+//! Machines: started for new members, emptied when their members are removed, and lost with their disks.
+//!
+//! Operators destroy nothing that the cluster relies on: only the machine of a member that is not in the committed
+//! configuration is emptied, and a disk is only lost while the others are a quorum in every configuration that might be
+//! in force. The members have to tolerate everything else, including forced changes to machines that do not run.
+
+use tenure_raft::NodeId;
+use tenure_testkit::CERTAIN_PPM;
+
+use crate::observation::{Fault, Observation};
+use crate::quorum::can_decide;
+use crate::world::World;
+use crate::world::event::Event;
+
+impl World {
+    /// Starts the machines of future members.
+    pub(crate) fn start_newcomers(&mut self, is_new: impl Fn(NodeId) -> bool) {
+        for member in 0..self.members.len() {
+            let it = &self.members[member];
+            if is_new(it.id) && !self.operators.restartable.contains(&member) {
+                self.operators.restartable.push(member);
+                let start = it.start;
+                let in_us = self.nemesis.down_us();
+                self.add_in(in_us, Event::Boot { member, start });
+            }
+        }
+    }
+
+    /// Machines with members that are no longer in the committed configuration are emptied from time to time, for new
+    /// members. Until then those members continue to run, whether or not they know of their removal.
+    pub(crate) fn recycle(&mut self) {
+        for member in 0..self.members.len() {
+            let id = self.members[member].id;
+            let has_been_member =
+                self.operators.restartable.contains(&member) || self.members[member].is_lost;
+            // A member that an operator has asked to add may still be added at any time.
+            let may_come =
+                self.operators.asked_to_come.contains(&id) && !self.audience.history.was_member(id);
+            // Even if all members that knew of it have restarted, the proposal may still be in flight, until another
+            // change is committed.
+            let changes = self.audience.history.configurations.len();
+            let is_wanted = may_come
+                || self.operators.proposed.contains(&(id, changes))
+                || self.audience.history.configuration().is_member(id)
+                || self.members.iter().any(|other| other.id != id && other.in_force().is_member(id));
+            if has_been_member && !is_wanted && self.nemesis.random.chance(CERTAIN_PPM / 2) {
+                self.operators.restartable.retain(|&other| other != member);
+                let crash = self.nemesis.any_crash();
+                self.crash(member, crash);
+                self.members[member].become_spare();
+                let next = self.members[member].id;
+                self.audience.observe(self.now_us, &Observation::Recycled { member: id, next });
+            }
+        }
+    }
+
+    /// Whether the cluster can lose a member: one at a time, until it is removed from the configuration. Its
+    /// acknowledgements still count for the judges: it never votes again, so every later quorum consists of the others.
+    pub(crate) fn can_be_lost(&self, member: usize) -> bool {
+        let committed = self.audience.history.configuration();
+        let id = self.members[member].id;
+        let is_lost = |id: NodeId| self.members.iter().any(|other| other.is_lost && other.id == id);
+        let mut members = self.members.iter().filter(|other| committed.is_member(other.id));
+        let is_settled = !committed.is_joint()
+            && !committed.members().any(is_lost)
+            && members.all(|other| other.in_force() == committed);
+        // A change that is still asked for may need this member, and its loss may not be noticed before it is made.
+        let is_asked = self.operators.open_changes > 0;
+        // A learner can become a voter a moment later, before its loss is noticed.
+        let is_learner = committed.learners.contains_key(&id);
+        is_settled
+            && !is_asked
+            && !is_learner
+            && self.operators.restartable.contains(&member)
+            && can_decide(committed, |other| other != id)
+    }
+
+    /// A disk is lost.
+    pub(crate) fn lose_disk(&mut self, leader: Option<usize>) {
+        let member = self.nemesis.victim(leader);
+        if !self.can_be_lost(member) {
+            return;
+        }
+        let id = self.members[member].id;
+        self.operators.restartable.retain(|&other| other != member);
+        let crash = self.nemesis.any_crash();
+        self.crash(member, crash);
+        self.members[member].is_lost = true;
+        self.audience.observe(self.now_us, &Observation::Fault { member: id, fault: Fault::Gone });
+    }
+
+    /// An operator transfers leadership to another member.
+    pub(crate) fn transfer(&mut self, leader: Option<usize>) {
+        let Some(member) = leader else { return };
+        let target = self.nemesis.victim(None);
+        let target = self.nemesis.random.chance(700_000).then(|| self.members[target].id);
+        self.hand_over(member, target);
+    }
+
+    /// An operator has `member` transfer leadership to `target`, or to a member of its choice.
+    pub(crate) fn hand_over(&mut self, member: usize, target: Option<NodeId>) {
+        let it = &mut self.members[member];
+        let Some(process) = it.process.as_mut().filter(|_| it.held.is_none()) else { return };
+        if self.plan.is_calm() && process.hands_over {
+            // In a calm run operators make no other request during a transfer of leadership.
+            return;
+        }
+        // Refused if it is too late: then there is nothing to observe.
+        let _ = process.replica.transfer_leadership(it.clock.shows(self.now_us), target);
+        self.wake(member);
+    }
+}

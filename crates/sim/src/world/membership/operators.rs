@@ -1,0 +1,144 @@
+//! Operators that make the core of a leader change from any configuration to any other, with any votes and quorums,
+//! by force or not. Unsafe changes must be refused.
+
+use std::collections::BTreeMap;
+
+use tenure_raft::{Configuration, Learner, NodeId, Quorums, Voters};
+use tenure_testkit::{CERTAIN_PPM, Random};
+
+use crate::observation::Observation;
+use crate::world::World;
+
+/// The most votes that a member gets.
+const MAX_VOTES: u64 = 3;
+
+/// A planned configuration.
+struct Draft {
+    voters: Vec<(NodeId, u32)>,
+    learners: BTreeMap<NodeId, Learner>,
+}
+
+impl Draft {
+    /// Changes something, and leaves at least one voter.
+    fn change(&mut self, random: &mut Random, available: &[NodeId]) {
+        let is_member =
+            |id: &NodeId| self.learners.contains_key(id) || self.voters.iter().any(|(voter, _)| voter == id);
+        let outside: Vec<NodeId> = available.iter().copied().filter(|id| !is_member(id)).collect();
+        let inside: Vec<NodeId> = available.iter().copied().filter(is_member).collect();
+        match random.below(8) {
+            0 | 1 if !outside.is_empty() => self.add(random, &outside),
+            2 if inside.len() > 1 => {
+                let goes = random.pick(&inside);
+                self.voters.retain(|&(id, _)| id != goes);
+                self.learners.remove(&goes);
+            }
+            // Whether or not it has caught up.
+            3 if !self.learners.is_empty() => {
+                let learners: Vec<NodeId> = self.learners.keys().copied().collect();
+                let promoted = random.pick(&learners);
+                self.learners.remove(&promoted);
+                self.voters.push((promoted, 1));
+            }
+            // One replaces another.
+            4 if !outside.is_empty() && !self.voters.is_empty() => {
+                let place = random.below(self.voters.len() as u64) as usize;
+                self.voters[place].0 = random.pick(&outside);
+            }
+            5 => {
+                for (_, votes) in &mut self.voters {
+                    *votes = random.between(1, MAX_VOTES) as u32;
+                }
+            }
+            _ => self.draw_anew(random, available),
+        }
+        if self.voters.is_empty() {
+            self.voters = available.iter().map(|&id| (id, 1)).collect();
+        }
+    }
+
+    fn add(&mut self, random: &mut Random, outside: &[NodeId]) {
+        let votes = 1 + random.below(MAX_VOTES) as u32 / 2;
+        let kinds = [Learner::Joins { votes }, Learner::Joins { votes: 1 }, Learner::Waits];
+        self.learners.insert(random.pick(outside), random.pick(&kinds));
+    }
+
+    /// From any members to any others.
+    fn draw_anew(&mut self, random: &mut Random, available: &[NodeId]) {
+        self.voters.clear();
+        self.learners.clear();
+        for &id in available {
+            match random.below(4) {
+                0 => {}
+                1 => drop(self.learners.insert(id, Learner::Waits)),
+                _ => self.voters.push((id, 1)),
+            }
+        }
+    }
+}
+
+impl World {
+    /// An operator requests other members, from any member or from the leader's core.
+    pub(crate) fn begin_change(&mut self, leader: Option<usize>) {
+        if self.plan.faults.asks_any_member {
+            self.ask_for_change(None);
+        } else if let Some(leader) = leader {
+            self.propose_members(leader);
+        }
+    }
+
+    /// An operator asks the leader for other members.
+    fn propose_members(&mut self, leader: usize) {
+        if self.members[leader].held.is_some() {
+            return;
+        }
+        let current = Configuration { old_voters: None, ..self.members[leader].in_force().clone() };
+        let target = self.draw_members(&current);
+        let force = self.nemesis.random.chance(CERTAIN_PPM / 4);
+        let it = &mut self.members[leader];
+        let now = it.clock.shows(self.now_us);
+        let Some(process) = &mut it.process else { return };
+        let result = process.replica.change_membership(now, &target, force);
+        let member = it.id;
+        let proposed = Observation::MembersProposed { member, target: &target, force, result: &result };
+        self.audience.observe(self.now_us, &proposed);
+        if result.is_ok() {
+            let changes = self.audience.history.configurations.len();
+            self.operators.proposed.extend(target.members().map(|id| (id, changes)));
+            self.start_newcomers(|id| target.is_member(id));
+        }
+        self.wake(leader);
+    }
+
+    /// The members that the operator wants instead of `current`. Lost members are never wanted.
+    fn draw_members(&mut self, current: &Configuration) -> Configuration {
+        let there = self.members.iter().filter(|member| !member.is_lost);
+        let available: Vec<NodeId> = there.map(|member| member.id).collect();
+        let mut draft = Draft {
+            voters: current.voters.iter().filter(|(id, _)| available.contains(id)).collect(),
+            learners: current.learners.clone().into_iter().filter(|(id, _)| available.contains(id)).collect(),
+        };
+        draft.change(&mut self.nemesis.random, &available);
+        let Draft { voters, mut learners } = draft;
+        learners.retain(|id, _| voters.iter().all(|(voter, _)| voter != id));
+        let voters = Voters::weighted(voters);
+        let quorums = self.draw_quorums(voters.total_votes());
+        Configuration { voters: voters.with_quorums(quorums), learners, ..Configuration::default() }
+    }
+
+    /// Mostly majorities; sometimes small commit quorums and large election quorums, or the reverse as long as two
+    /// elections still intersect.
+    fn draw_quorums(&mut self, all_votes: u64) -> Option<Quorums> {
+        let random = &mut self.nemesis.random;
+        if random.below(4) > 0 {
+            return None;
+        }
+        if random.below(4) == 0 {
+            // Valid or not: invalid ones have to be refused.
+            let any = |random: &mut Random| random.between(1, all_votes);
+            return Some(Quorums { election_votes: any(random), commit_votes: any(random) });
+        }
+        let election_votes = random.between(all_votes / 2 + 1, all_votes);
+        let commit_votes = random.between(all_votes - election_votes + 1, all_votes);
+        Some(Quorums { election_votes, commit_votes })
+    }
+}

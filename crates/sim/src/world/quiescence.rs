@@ -1,0 +1,171 @@
+//! The checks of a healed cluster: which probes were answered, whether all members are equal, and whether anything is still
+//! pending.
+
+use tenure_kv::KvReplica;
+use tenure_raft::{Learner, NodeId, Status};
+use tenure_replica::{MemberChange, MemberInfo, ReplicaStatus};
+
+use crate::observation::{Goal, Observation};
+use crate::workload::{Purpose, Waiting};
+use crate::world::member::{Member, peer_urls};
+use crate::world::{World, views};
+
+/// The number of a member's final address.
+const LAST_ADDRESS: u64 = 9;
+
+impl World {
+    /// The machines of the committed members, except for those that are lost for good.
+    pub(crate) fn committed_members(&self) -> Vec<usize> {
+        let configuration = self.audience.history.configuration();
+        let is_member = |member: &usize| {
+            let it = &self.members[*member];
+            !it.is_lost && configuration.is_member(it.id)
+        };
+        (0..self.members.len()).filter(is_member).collect()
+    }
+
+    /// Whether all members use one configuration, which is committed and not joint.
+    pub(crate) fn is_settled(&self) -> bool {
+        let configuration = self.audience.history.configuration();
+        let is_lost = |id: NodeId| self.members.iter().any(|member| member.is_lost && member.id == id);
+        // If a member is lost, there may be too few to promote a learner.
+        let awaits_nobody = configuration.members().any(is_lost)
+            || configuration.learners.values().all(|learner| *learner == Learner::Waits);
+        !configuration.is_joint()
+            && awaits_nobody
+            && self.committed_members().iter().all(|&member| self.members[member].in_force() == configuration)
+    }
+
+    /// The total progress of these machines: grows as long as anything is replicated.
+    pub(crate) fn reached(&self, machines: &[usize]) -> u64 {
+        let running = machines.iter().filter_map(|&member| self.members[member].process.as_ref());
+        let logs: u64 = running.map(|process| process.replica.node().log().last_index().0).sum();
+        self.audience.history.committed.last_index().0 + logs + self.pieces_kept
+    }
+
+    /// How long the largest checkpoint of all takes to be encoded and written.
+    pub(crate) fn checkpoint_us(&self) -> u64 {
+        let running = self.members.iter().filter_map(|member| member.process.as_ref());
+        let sizes = running.map(|process| process.replica.store().checkpoint_bytes());
+        self.plan.disks.checkpoint_us(sizes.max().unwrap_or(0))
+    }
+
+    /// How long a message with as many entries as allowed occupies a link.
+    pub(crate) fn long_message_us(&self) -> u64 {
+        self.plan.replica.raft.max_append_bytes as u64 * 1_000_000 / self.plan.network.bandwidth_bytes_per_s
+    }
+
+    /// Whether one of these probes has written and read.
+    pub(crate) fn has_answered_any(&self, probes: &[usize]) -> bool {
+        probes.iter().any(|&probe| self.clients.each[probe].purpose == Purpose::Answered)
+    }
+
+    /// Whether all of these probes have written and read. An earlier request may still have removed a member.
+    pub(crate) fn has_answered_all(&self, probes: &[usize]) -> bool {
+        let members = self.committed_members();
+        probes
+            .iter()
+            .map(|&probe| &self.clients.each[probe])
+            .all(|probe| probe.purpose == Purpose::Answered || !members.contains(&probe.member))
+    }
+
+    /// Whether no message between members is in flight.
+    pub(crate) fn is_network_idle(&self) -> bool {
+        self.network.is_idle(self.now_us)
+    }
+
+    /// Whether all members have applied all committed entries, and no client waits for anything.
+    pub(crate) fn is_at_rest(&self) -> bool {
+        let last = self.audience.history.committed.last_index().0;
+        let quota_bytes = self.plan.replica.quota_bytes;
+        self.clients.are_idle(&self.committed_members())
+            && self.is_settled()
+            && self.committed_members().iter().all(|&member| {
+                self.members[member].process.as_ref().is_some_and(|process| {
+                    let status = process.replica.status();
+                    process.replica.store().applied_index() == last
+                        && status.raft.last.index.0 == last
+                        && process.is_known()
+                        && status.pending_writes == 0
+                        && status.pending_reads == 0
+                        && !process.workers.are_busy()
+                        // Its disk may have free space again that it has not noticed yet.
+                        && !process.replica.is_low_on_space()
+                        // The same holds for a state that has become small enough.
+                        && !(status.refuses_puts && quota_bytes.is_some_and(|quota| status.state_bytes <= quota))
+                })
+            })
+    }
+
+    /// The machine of the leader, if all members agree on it.
+    pub(crate) fn agreed_leader(&self) -> Option<usize> {
+        let leader = self.leader()?;
+        let follows = |&member: &usize| {
+            let process = self.members[member].process.as_ref();
+            process.is_some_and(|it| it.replica.node().leader_id() == Some(self.members[leader].id))
+        };
+        self.committed_members().iter().all(follows).then_some(leader)
+    }
+
+    /// Leadership is transferred, and at that moment a follower is asked to change its own address. Returns the follower,
+    /// if there is one.
+    pub(crate) fn move_follower(&mut self) -> Option<NodeId> {
+        let leader = self.agreed_leader()?;
+        let may_move = |&member: &usize| {
+            let process = self.members[member].process.as_ref();
+            member != leader && process.is_some_and(|process| !process.replica.is_removed())
+        };
+        let follower = self.committed_members().into_iter().find(may_move)?;
+        let id = self.members[follower].id;
+        self.hand_over(leader, None);
+        let change = MemberChange::Update { id, peer_urls: peer_urls(id, LAST_ADDRESS) };
+        self.ask(follower, &change, false);
+        Some(id)
+    }
+
+    /// Whether the change that [`World::move_follower`] asked for is committed.
+    pub(crate) fn has_moved(&self, id: NodeId) -> bool {
+        MemberInfo::of(self.audience.history.configuration(), id).peer_urls == peer_urls(id, LAST_ADDRESS)
+    }
+
+    /// The number of changes that were reported to operators as done.
+    pub(crate) fn changes_made(&self) -> u64 {
+        self.operators.changes_made
+    }
+
+    /// The goal was not reached.
+    pub(crate) fn show_stuck(&mut self, goal: Goal, idle_us: u64) {
+        let state = self.describe();
+        self.audience.observe(self.now_us, &Observation::Stuck { goal, idle_us, state: &state });
+    }
+
+    /// The run is complete.
+    pub(crate) fn show_at_rest(&mut self) {
+        let committed = self.committed_members();
+        let members = views(&self.members, self.now_us, &committed);
+        self.audience.observe(self.now_us, &Observation::AtRest { members: &members });
+    }
+
+    /// The state of all members, to find out why there is no progress.
+    fn describe(&self) -> String {
+        let mut parts = vec![format!("{} is committed", self.audience.history.committed.last_index())];
+        parts.extend(self.members.iter().map(describe_member));
+        let waiting = self.clients.each.iter().filter(|client| client.waiting != Waiting::Idle).count();
+        parts.push(format!("{waiting} clients wait"));
+        parts.join("; ")
+    }
+}
+
+fn describe_member(member: &Member) -> String {
+    let id = member.id;
+    let Some(process) = &member.process else { return format!("{id} is down") };
+    if member.held.is_some() {
+        return format!("{id} is paused");
+    }
+    let ReplicaStatus { raft, pending_writes, pending_reads, .. } = process.replica.status();
+    let Status { role, hard_state, last, commit_index, last_applied, .. } = raft;
+    format!(
+        "{id} is {role} in {hard_state}, last {last}, commit {commit_index}, applied {last_applied}, \
+         {pending_writes} writes and {pending_reads} reads wait"
+    )
+}

@@ -1,0 +1,110 @@
+//! The records of a part of a checkpoint, put into the table together.
+//!
+//! A record has to be compared with the key's previous one. Records come in the order of their revisions: so each search in the
+//! tree of the keys would be at another place of the memory. Instead they are gathered, and brought into the order of their keys.
+//! If there are many, nothing is searched for: they are merged with those of the tree, and a new tree is built from its leaves.
+
+use std::hint;
+
+use crate::Revision;
+use crate::checkpoint::error::{CheckpointError, require};
+use crate::checkpoint::part::MAX_COUNT;
+use crate::tables::keys::checkpoint::validate::check_change;
+use crate::tables::keys::read::sorting::by_key;
+use crate::tables::keys::record::{Change, Record};
+use crate::tables::keys::state::Keys;
+
+/// Fewer records than this part of the keys are put into the tree one after another.
+const FEW: usize = 8;
+/// So many records fit into the processor's first cache.
+const AHEAD: usize = 64;
+
+/// The record of an item, until [`add`] gives it its place.
+pub(crate) fn record(revision: Revision, key: &[u8], change: Change<'_>) -> Result<Record, CheckpointError> {
+    if let Change::Put { version, .. } = change {
+        require((1..=MAX_COUNT).contains(&version), "a pair has impossible revisions")?;
+    }
+    Ok(Record::unlinked(revision, key, change))
+}
+
+/// Adds records to the table, which are in the order of their revisions. Unless the table is empty, all are above the compact
+/// revision.
+pub(crate) fn add(keys: &mut Keys, mut records: Vec<Record>) -> Result<(), CheckpointError> {
+    if records.len() < keys.key_count() / FEW {
+        insert(keys, &mut records)?;
+    } else {
+        merge(keys, &mut records)?;
+    }
+    for record in records {
+        keys.remember(record);
+    }
+    Ok(())
+}
+
+/// Puts few records into the tree. At least each search is beside the one before it.
+fn insert(keys: &mut Keys, records: &mut [Record]) -> Result<(), CheckpointError> {
+    for place in by_key(records) {
+        let record = &mut records[place];
+        check(keys, record, keys.latest(record.key()))?;
+        if let Some(before) = keys.newest(record.key()) {
+            record.follow(before);
+        }
+        keys.place(record);
+    }
+    Ok(())
+}
+
+/// Builds new trees of the records that were there and of these.
+fn merge(keys: &mut Keys, records: &mut [Record]) -> Result<(), CheckpointError> {
+    let old = keys.take_newest();
+    let (mut old, mut newest) = (old.iter().peekable(), Newest::default());
+    let mut last: Option<Record> = None;
+    let places: Vec<usize> = by_key(records).collect();
+    for (at, &place) in places.iter().enumerate() {
+        if at.is_multiple_of(AHEAD) {
+            read_ahead(records, &places[at..places.len().min(at + AHEAD)]);
+        }
+        let record = &mut records[place];
+        let mut before = last.take_if(|last| last.key() == record.key());
+        if before.is_none() {
+            newest.extend(last.take());
+            while let Some(other) = old.next_if(|other| other.key() < record.key()) {
+                newest.extend([other.clone()]);
+            }
+            before = old.next_if(|other| other.key() == record.key()).cloned();
+        }
+        check(keys, record, before.as_ref().filter(|before| !before.is_tombstone()))?;
+        if let Some(before) = &before {
+            record.follow(before);
+        }
+        keys.count(record, before.as_ref());
+        last = Some(record.clone());
+    }
+    newest.extend(last.into_iter().chain(old.cloned()));
+    keys.set_newest(newest.live, newest.dead);
+    Ok(())
+}
+
+/// Has the processor fetch these records from memory all at once. Otherwise it would wait for one after another.
+fn read_ahead(records: &[Record], places: &[usize]) {
+    hint::black_box(places.iter().fold(0, |sum, &place| sum ^ records[place].key()[0]));
+}
+
+fn check(keys: &Keys, record: &Record, present: Option<&Record>) -> Result<(), CheckpointError> {
+    check_change(keys.compact_revision(), 0, record.revision(), record.change(), present)
+}
+
+/// The newest record of each key, in the order of the keys.
+#[derive(Default)]
+struct Newest {
+    live: Vec<Record>,
+    dead: Vec<Record>,
+}
+
+impl Extend<Record> for Newest {
+    fn extend<I: IntoIterator<Item = Record>>(&mut self, records: I) {
+        for record in records {
+            if record.is_tombstone() { &mut self.dead } else { &mut self.live }.push(record);
+        }
+    }
+}

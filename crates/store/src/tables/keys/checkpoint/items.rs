@@ -1,0 +1,174 @@
+//! The items of the keys in a part of a checkpoint: which records they are, their bytes, and their approximate size.
+//!
+//! First the records that the compaction has left from before its revision, then the history, all in the order of their
+//! revisions.
+
+use std::iter;
+use std::vec;
+
+use bytes::Bytes;
+
+use crate::table::Items;
+use crate::tables::keys::history::Run;
+use crate::tables::keys::record::{Change, RECORD_OVERHEAD_BYTES, Record};
+use crate::tables::keys::state::Keys;
+use crate::wire::{DecodeError, Reader, put_bytes, put_signed, put_varint};
+use crate::{Event, EventKind, KeyValue, Revision};
+
+/// The approximate size of a record in a part besides its key and value.
+const RECORD_BYTES: u64 = 17;
+
+/// The records of a part after `since` that are below the compact revision, in order: puts that are still visible, and
+/// invisible deletes of keys that an earlier part may contain.
+fn below_compaction(keys: &Keys, since: i64) -> Vec<Record> {
+    let deletes = deletes_below_compaction(keys, since)
+        .map(|(&place, key)| Record::new(place, key, Change::Delete, None));
+    let mut records: Vec<_> = keys.records_below_compaction(since).cloned().chain(deletes).collect();
+    records.sort_unstable_by_key(Record::revision);
+    records
+}
+
+/// The complete state, at `since` 0, needs no deletes, because there are no earlier parts.
+fn deletes_below_compaction(keys: &Keys, since: i64) -> impl Iterator<Item = (&Revision, &Bytes)> {
+    (since > 0).then(|| keys.compacted_tombstones().after(since)).into_iter().flatten()
+}
+
+/// Where the history of a part after `since` begins.
+fn history_start(keys: &Keys, since: i64) -> Revision {
+    Revision { main: keys.compact_revision().max(since + 1), sub: 0 }
+}
+
+/// The approximate size of the records of a part after `since`, in bytes.
+pub(crate) fn part_bytes(keys: &Keys, since: i64) -> u64 {
+    let history = keys.changes_from(history_start(keys, since).main);
+    let records = keys.records_below_compaction(since).chain(history);
+    let records = records.map(|record| encoded_bytes(record.key(), record.value()));
+    let deletes = deletes_below_compaction(keys, since).map(|(_, key)| encoded_bytes(key, b""));
+    records.chain(deletes).sum()
+}
+
+/// The approximate size of a checkpoint of one part, in bytes; an overestimate rather than an underestimate.
+pub(crate) fn checkpoint_bytes(keys: &Keys) -> u64 {
+    let needless_bytes = RECORD_OVERHEAD_BYTES - RECORD_BYTES;
+    keys.size_bytes() - needless_bytes * keys.key_count() as u64
+}
+
+fn encoded_bytes(key: &[u8], value: &[u8]) -> u64 {
+    (key.len() + value.len()) as u64 + RECORD_BYTES
+}
+
+/// The items that are still to be written. It has pointers to the records below the compact revision, and a clone of
+/// the table for the rest.
+pub(crate) struct KeyItems {
+    keys: Keys,
+    since: i64,
+    stage: Stage,
+}
+
+enum Stage {
+    /// The records below the compact revision, sorted; they are collected once, by reference.
+    BelowCompaction(vec::IntoIter<Record>),
+    /// The history, some records at a time.
+    History(Run),
+    Done,
+}
+
+impl KeyItems {
+    pub(crate) fn new(keys: Keys, since: i64) -> Self {
+        let stage = Stage::BelowCompaction(below_compaction(&keys, since).into_iter());
+        Self { keys, since, stage }
+    }
+
+    fn next_record(&mut self) -> Option<Record> {
+        loop {
+            let start = match &mut self.stage {
+                Stage::BelowCompaction(records) => match records.next() {
+                    Some(record) => return Some(record),
+                    None => history_start(&self.keys, self.since),
+                },
+                Stage::History(run) => match run.next() {
+                    Some(record) => return Some(record),
+                    None => run.end(),
+                },
+                Stage::Done => return None,
+            };
+            self.stage = self.keys.run_from(start).map_or(Stage::Done, Stage::History);
+        }
+    }
+}
+
+/// All records, in the order of their revisions: the present, and what clients can read of the past.
+pub(crate) fn records(keys: Keys) -> impl Iterator<Item = Record> {
+    let mut items = KeyItems::new(keys, 0);
+    iter::from_fn(move || items.next_record())
+}
+
+impl Items for KeyItems {
+    fn put_next(&mut self, out: &mut Vec<u8>) -> bool {
+        let record = self.next_record();
+        if let Some(record) = &record {
+            encode_record(record, out);
+        }
+        record.is_some()
+    }
+}
+
+const PUT: u8 = 1;
+const DELETE: u8 = 2;
+
+fn encode_record(record: &Record, out: &mut Vec<u8>) {
+    put_item(record.revision(), record.key(), record.change(), out);
+}
+
+fn put_item(revision: Revision, key: &[u8], change: Change<'_>, out: &mut Vec<u8>) {
+    out.push(if change == Change::Delete { DELETE } else { PUT });
+    put_signed(revision.main, out);
+    put_varint(u64::from(revision.sub), out);
+    put_bytes(key, out);
+    match change {
+        Change::Put { create_revision, version, lease, value } => {
+            put_signed(create_revision, out);
+            put_signed(version, out);
+            put_signed(lease, out);
+            put_bytes(value, out);
+        }
+        Change::Delete => {}
+    }
+}
+
+/// The item of a change.
+pub(crate) fn put_record(revision: Revision, event: &Event, out: &mut Vec<u8>) {
+    let KeyValue { ref key, create_revision, version, lease, ref value, .. } = event.kv;
+    let change = match event.kind {
+        EventKind::Put => Change::Put { create_revision, version, lease, value },
+        EventKind::Delete => Change::Delete,
+    };
+    put_item(revision, key, change, out);
+}
+
+/// A record as stored in a checkpoint.
+pub(crate) struct Item<'a> {
+    pub(crate) revision: Revision,
+    pub(crate) key: &'a [u8],
+    pub(crate) change: Change<'a>,
+}
+
+pub(crate) fn take_item<'a>(reader: &mut Reader<'a>) -> Result<Item<'a>, DecodeError> {
+    let kind = reader.byte("item of the keys")?;
+    if kind != PUT && kind != DELETE {
+        return Err(DecodeError::UnknownTag("item of the keys", kind));
+    }
+    let (revision, key) = (take_revision(reader)?, reader.slice()?);
+    if kind == DELETE {
+        return Ok(Item { revision, key, change: Change::Delete });
+    }
+    let (create_revision, version, lease) = (reader.signed()?, reader.signed()?, reader.signed()?);
+    let value = reader.slice()?;
+    Ok(Item { revision, key, change: Change::Put { create_revision, version, lease, value } })
+}
+
+fn take_revision(reader: &mut Reader<'_>) -> Result<Revision, DecodeError> {
+    let main = reader.signed()?;
+    let sub = u32::try_from(reader.varint()?).map_err(|_| DecodeError::NumberTooLarge)?;
+    Ok(Revision { main, sub })
+}

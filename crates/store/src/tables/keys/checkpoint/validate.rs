@@ -1,0 +1,51 @@
+//! Which records a part of a checkpoint may have, at which place.
+
+use crate::Revision;
+use crate::checkpoint::error::{CheckpointError, require};
+use crate::checkpoint::part::{MAX_COUNT, Progress};
+use crate::tables::keys::record::{Change, Record};
+use crate::tables::keys::state::Keys;
+
+/// Checks that a record of this key is possible at this position.
+pub(crate) fn check_place(
+    keys: &Keys,
+    progress: &Progress,
+    revision: Revision,
+    key: &[u8],
+) -> Result<(), CheckpointError> {
+    require(progress.last_revision < revision, "records are out of order")?;
+    require(revision.sub < u32::MAX, "a revision has more changes than can be counted")?;
+    require(revision.main <= keys.revision(), "a record lies above the latest revision")?;
+    require(!key.is_empty(), "a key is empty")
+}
+
+/// Checks that the change can follow the key's previous one. Up to the compact revision the previous one is dropped: it
+/// may be in an earlier part, but not in the same one.
+pub(crate) fn check_change(
+    compact_revision: i64,
+    since: i64,
+    revision: Revision,
+    change: Change<'_>,
+    old: Option<&Record>,
+) -> Result<(), CheckpointError> {
+    if let Some(old) = old
+        && revision.main <= compact_revision
+    {
+        // Only in the compact revision itself may a key have two records.
+        let is_possible = old.revision().main == compact_revision || old.revision().main <= since;
+        require(is_possible, "a superseded record was compacted")?;
+    }
+    match change {
+        Change::Delete if revision.main < compact_revision => require(since > 0, "a tombstone was compacted"),
+        Change::Delete if revision.main == compact_revision => Ok(()),
+        Change::Put { create_revision, version, .. } if revision.main <= compact_revision => {
+            let is_possible =
+                (2..=revision.main).contains(&create_revision) && (1..=MAX_COUNT).contains(&version);
+            require(is_possible, "a pair has impossible revisions")
+        }
+        Change::Delete | Change::Put { .. } => {
+            let follows = change.follows(revision, old);
+            require(follows, "a record does not follow from the one before it")
+        }
+    }
+}

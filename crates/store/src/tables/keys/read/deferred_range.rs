@@ -1,0 +1,68 @@
+//! A read in a transaction that is done only when its answer is needed.
+//!
+//! The answer may be larger than the state: a request of five kilobytes can list all keys 127 times. So large reads are
+//! deferred, and done where they do not delay other work.
+//!
+//! A transaction sees its own writes, so each of its reads belongs to the state at its position. All of them share the
+//! state at its end, and look back in the history from there. A clone for each position would make each write between
+//! two reads copy a path of the tree.
+
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+
+use crate::tables::keys::read::range::{self, Extent};
+use crate::tables::keys::state::Keys;
+use crate::{Budget, RangeRequest, Revision, Selection};
+
+/// The keys at the end of a transaction, and the revision that its next change would have had.
+pub(crate) type End = Arc<OnceLock<(Keys, Revision)>>;
+
+/// A deferred read.
+#[derive(Clone)]
+pub struct Later {
+    end: End,
+    /// The read sees the changes before this one.
+    position: Revision,
+    request: RangeRequest,
+}
+
+impl Later {
+    /// The revisions of the request must have been checked.
+    pub(crate) fn new(end: End, position: Revision, request: RangeRequest) -> Self {
+        Self { end, position, request }
+    }
+
+    /// The latest revision as seen by the transaction.
+    fn revision(&self) -> i64 {
+        self.position.main - i64::from(self.position.sub == 0)
+    }
+
+    /// Does the read.
+    pub fn select(&self) -> Selection {
+        let (keys, end) = self.end.get().expect("a transaction ends before its answer is read");
+        let (request, revision) = (&self.request, self.revision());
+        let is_of_latest = request.revision <= 0 || request.revision == revision;
+        if is_of_latest && self.position < *end {
+            return range::select_before(keys, self.position, revision, request);
+        }
+        let selection = range::select(keys, revision, request, Extent::Whole, Budget::UNLIMITED);
+        let selection = selection.expect("revisions were checked before any write");
+        selection.expect("without a limit nothing is given up")
+    }
+}
+
+impl fmt::Debug for Later {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut shown = f.debug_struct("Later");
+        shown.field("position", &self.position).field("request", &self.request).finish_non_exhaustive()
+    }
+}
+
+/// Equal if they have the same answer.
+impl PartialEq for Later {
+    fn eq(&self, other: &Self) -> bool {
+        self.select().into_response() == other.select().into_response()
+    }
+}
+
+impl Eq for Later {}

@@ -1,0 +1,6 @@
+//! Range reads.
+
+pub(crate) mod deferred_range;
+pub(crate) mod range;
+pub(crate) mod selection;
+pub(crate) mod sorting;

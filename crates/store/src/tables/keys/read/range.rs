@@ -1,0 +1,313 @@
+//! Reading a range: at a revision, filtered, sorted, limited.
+
+use crate::tables::keys::interval::Interval;
+use crate::tables::keys::read::selection::Pairs;
+use crate::tables::keys::record::{Change, Record};
+use crate::tables::keys::state::Keys;
+use crate::tables::keys::tree::{Order, Walk};
+use crate::{Budget, RangeRequest, RangeResponse, Rejection, Revision, Selection, SortOrder, SortTarget};
+
+/// How far a range of an old revision is read. (The keys of the latest one need not be looked at to be counted.)
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Extent {
+    /// To its end, because all its keys are counted.
+    Whole,
+    /// Up to the limit. The count in the answer is then meaningless.
+    Limit,
+}
+
+/// So many keys are not listed if they can be read where they are.
+const MANY_KEYS: usize = 1024;
+
+/// Reads `request` from the table. `revision` is the latest one: the table's own or, within a transaction
+/// that has written, the one being written.
+pub(crate) fn range(
+    keys: &Keys,
+    revision: i64,
+    request: &RangeRequest,
+    extent: Extent,
+) -> Result<RangeResponse, Rejection> {
+    let selection = select(keys, revision, request, extent, Budget::UNLIMITED)?;
+    Ok(selection.expect("without a limit nothing is given up").into_response())
+}
+
+/// The same, without creating the pairs; none if it takes more than `budget`.
+pub(crate) fn select(
+    keys: &Keys,
+    revision: i64,
+    request: &RangeRequest,
+    extent: Extent,
+    budget: Budget,
+) -> Result<Option<Selection>, Rejection> {
+    if request.revision > revision {
+        return Err(Rejection::FutureRevision);
+    }
+    let interval = Interval::parse(&request.key, &request.range_end);
+    let mut reading = Reading { request, revision, budget, cap: fetch_cap(request), count: None };
+    if request.revision <= 0 || request.revision == revision {
+        let present = keys.iter_latest(&interval);
+        reading.count = Some(present.len());
+        if budget == Budget::UNLIMITED && present.len() > MANY_KEYS && is_in_place(request) {
+            return Ok(Some(reading.select_in_place(keys.walk_latest(&interval))));
+        }
+        let Some(order) = creation_order(request) else { return Ok(reading.select(present)) };
+        reading.cap = limit(request).saturating_add(1);
+        let max = if request.max_create_revision == 0 { i64::MAX } else { request.max_create_revision };
+        let created = request.min_create_revision..=max;
+        return Ok(reading.select(keys.iter_by_creation(&interval, order, created)));
+    }
+    if request.revision < keys.compact_revision() {
+        return Err(Rejection::Compacted);
+    }
+    // At an old revision there may be any number of keys that are deleted by now, and each needs a search.
+    if budget != Budget::UNLIMITED && !matches!(interval, Interval::Point(_)) {
+        return Ok(None);
+    }
+    reading.count = (extent == Extent::Limit).then_some(0);
+    Ok(reading.select(keys.iter_at(&interval, request.revision)))
+}
+
+/// Reads the keys as they were before a change in the middle of a transaction, when `revision` was the latest.
+pub(crate) fn select_before(
+    keys: &Keys,
+    change: Revision,
+    revision: i64,
+    request: &RangeRequest,
+) -> Selection {
+    let interval = Interval::parse(&request.key, &request.range_end);
+    let reading =
+        Reading { request, revision, budget: Budget::UNLIMITED, cap: fetch_cap(request), count: None };
+    reading.select(keys.iter_before(&interval, change)).expect("without a limit nothing is given up")
+}
+
+/// Whether the answer consists of the first keys of the range, in their order.
+fn is_in_place(request: &RangeRequest) -> bool {
+    !request.count_only && !has_filters(request) && is_in_order(request)
+}
+
+/// The order of creation, if only the first keys in that order are asked for. Clients that wait for a lock or for an election
+/// do that.
+fn creation_order(request: &RangeRequest) -> Option<Order> {
+    match (request.sort_target, request.sort_order) {
+        _ if request.limit <= 0 || request.count_only => None,
+        (SortTarget::Create, SortOrder::Ascend) => Some(Order::FirstCreated),
+        (SortTarget::Create, SortOrder::Descend) => Some(Order::LastCreated),
+        _ => None,
+    }
+}
+
+/// etcd's checks of a read in a transaction, made before anything is executed. Unlike outside of a
+/// transaction, a negative revision does not mean the latest one, but counts as compacted once there was a
+/// compaction.
+pub(crate) fn check_revision(keys: &Keys, request: &RangeRequest) -> Result<(), Rejection> {
+    match request.revision {
+        0 => Ok(()),
+        revision if revision > keys.revision() => Err(Rejection::FutureRevision),
+        revision if revision < keys.compact_revision() => Err(Rejection::Compacted),
+        _ => Ok(()),
+    }
+}
+
+/// How a request is answered from the records of its range.
+struct Reading<'a> {
+    request: &'a RangeRequest,
+    /// The latest revision.
+    revision: i64,
+    budget: Budget,
+    /// So many records are enough.
+    cap: usize,
+    /// How many keys the range has, if that is known. Otherwise the range is read to its end.
+    count: Option<usize>,
+}
+
+impl Reading<'_> {
+    fn select_in_place(&self, mut present: Walk) -> Selection {
+        let (count, request) = (present.len(), self.request);
+        if request.limit > 0 {
+            present.truncate(limit(request));
+        }
+        let more = present.len() < count;
+        Selection::new(self.revision, count as i64, more, Pairs::in_place(present, request.keys_only))
+    }
+
+    /// None if it takes more than the budget.
+    fn select<'a>(&self, present: impl Iterator<Item = &'a Record>) -> Option<Selection> {
+        let Self { request, revision, budget, cap, .. } = *self;
+        if request.count_only {
+            let count = || present.take(budget.keys.saturating_add(1)).count();
+            let count = self.count.or_else(|| Some(count()).filter(|count| *count <= budget.keys))?;
+            return Some(Selection::new(revision, count as i64, false, Pairs::default()));
+        }
+        let (mut keys, mut bytes) = (0, 0);
+        let mut records: Vec<Record> = Vec::new();
+        for record in present {
+            keys += 1;
+            if records.len() < cap && passes_filters(record, request) {
+                bytes += record.pair_bytes(request.keys_only);
+                records.push(record.clone());
+            }
+            if keys > budget.keys || bytes > budget.bytes {
+                return None;
+            }
+            if self.count.is_some() && records.len() == cap {
+                break;
+            }
+        }
+        sort(&mut records, request);
+        let more = request.limit > 0 && records.len() > limit(request);
+        if more {
+            records.truncate(limit(request));
+        }
+        let count = self.count.unwrap_or(keys);
+        Some(Selection::new(revision, count as i64, more, Pairs::new(records, request.keys_only)))
+    }
+}
+
+fn limit(request: &RangeRequest) -> usize {
+    usize::try_from(request.limit).unwrap_or(usize::MAX)
+}
+
+/// How many pairs are needed to fill the answer and to know whether there are more.
+///
+/// Without a sort order, etcd stops here even if there is a sort target, and then sorts only the first pairs
+/// by key (unless a filter makes it look at all of them). To get the first pairs by target, a client must
+/// also give a sort order; otherwise the result is the same as etcd's.
+fn fetch_cap(request: &RangeRequest) -> usize {
+    let stops_early = match (request.sort_order, request.sort_target) {
+        (SortOrder::None | SortOrder::Ascend, SortTarget::Key) => true,
+        (SortOrder::None, _) => !has_filters(request),
+        (SortOrder::Ascend | SortOrder::Descend | SortOrder::Unknown, _) => false,
+    };
+    if request.limit > 0 && stops_early { limit(request).saturating_add(1) } else { usize::MAX }
+}
+
+fn has_filters(request: &RangeRequest) -> bool {
+    let RangeRequest { min_mod_revision, max_mod_revision, min_create_revision, max_create_revision, .. } =
+        request;
+    [min_mod_revision, max_mod_revision, min_create_revision, max_create_revision]
+        .iter()
+        .any(|&&filter| filter != 0)
+}
+
+/// The sort and filter fields of a record that is a put.
+struct Put<'a> {
+    create_revision: i64,
+    version: i64,
+    value: &'a [u8],
+}
+
+impl<'a> Put<'a> {
+    fn of(record: &'a Record) -> Put<'a> {
+        let Change::Put { create_revision, version, value, .. } = record.change() else {
+            unreachable!("a pair that is present was put");
+        };
+        Put { create_revision, version, value }
+    }
+}
+
+fn passes_filters(record: &Record, request: &RangeRequest) -> bool {
+    let put = Put::of(record);
+    let within = |revision, min, max| (min == 0 || revision >= min) && (max == 0 || revision <= max);
+    within(record.revision().main, request.min_mod_revision, request.max_mod_revision)
+        && within(put.create_revision, request.min_create_revision, request.max_create_revision)
+}
+
+/// Pairs with equal targets stay in the order of their keys (etcd does not define an order).
+fn sort(records: &mut [Record], request: &RangeRequest) {
+    let by_target = |a: &Record, b: &Record| match request.sort_target {
+        SortTarget::Key | SortTarget::Unknown => a.key().cmp(b.key()),
+        SortTarget::Version => Put::of(a).version.cmp(&Put::of(b).version),
+        SortTarget::Create => Put::of(a).create_revision.cmp(&Put::of(b).create_revision),
+        SortTarget::Mod => a.revision().main.cmp(&b.revision().main),
+        SortTarget::Value => Put::of(a).value.cmp(Put::of(b).value),
+    };
+    match request.sort_order {
+        _ if is_in_order(request) => {}
+        SortOrder::Descend => records.sort_by(|a, b| by_target(b, a)),
+        SortOrder::None | SortOrder::Ascend | SortOrder::Unknown => records.sort_by(by_target),
+    }
+}
+
+/// Whether the answer has the order of the keys, in which they are read.
+fn is_in_order(request: &RangeRequest) -> bool {
+    request.sort_order != SortOrder::Descend
+        && matches!(request.sort_target, SortTarget::Key | SortTarget::Unknown)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Command, PutRequest, Store};
+
+    /// Like the contenders for a lock: their names say nothing of the order in which they came.
+    fn contenders(count: i64) -> Store {
+        let mut store = Store::new();
+        for number in 0..count {
+            let key = format!("{:04}", number * 7919 % count).into();
+            let put = Command::put(PutRequest { key, ..PutRequest::default() });
+            assert!(store.apply(number as u64 + 1, &put).result.is_ok());
+        }
+        store
+    }
+
+    fn looked_at(store: &Store, request: &RangeRequest) -> usize {
+        let enough = |keys: &usize| {
+            let selected = store.snapshot().select_within(request, Budget { keys: *keys, bytes: usize::MAX });
+            selected.expect("the revision is there").is_some()
+        };
+        (0..=1000).find(enough).expect("no more than the keys")
+    }
+
+    #[test]
+    fn no_more_keys_are_looked_at_than_needed() {
+        let store = contenders(1000);
+        let all = RangeRequest { key: "0".into(), range_end: "\0".into(), ..RangeRequest::default() };
+        let page = RangeRequest { limit: 10, ..all.clone() };
+        assert_eq!(looked_at(&store, &page), 11, "one more says that there are more");
+        assert_eq!(looked_at(&store, &RangeRequest { count_only: true, ..all.clone() }), 0);
+        let (sort_target, limit) = (SortTarget::Create, 1);
+        for sort_order in [SortOrder::Ascend, SortOrder::Descend] {
+            let first = RangeRequest { limit, sort_order, sort_target, ..all.clone() };
+            assert_eq!(looked_at(&store, &first), 2);
+            // The contender before the one that was created at 500, as a lock's clients ask for it.
+            let before = RangeRequest { max_create_revision: 499, ..first };
+            assert_eq!(looked_at(&store, &before), 2);
+            let found = store.snapshot().range(&before).expect("the latest revision");
+            let expected = if sort_order == SortOrder::Ascend { 2 } else { 499 };
+            assert_eq!((found.kvs[0].create_revision, found.more, found.count), (expected, true, 1000));
+        }
+        assert_eq!(looked_at(&store, &all), 1000);
+    }
+
+    #[test]
+    fn a_read_is_given_up_where_its_budget_ends_and_not_before() {
+        let mut store = Store::new();
+        for number in 1..=100 {
+            let key = format!("{number:03}").into();
+            let put = Command::put(PutRequest { key, value: vec![7; 7].into(), ..PutRequest::default() });
+            assert!(store.apply(number, &put).result.is_ok());
+        }
+        let all = RangeRequest { key: "0".into(), range_end: "2".into(), ..RangeRequest::default() };
+        let snapshot = store.snapshot();
+        let found = |request: &RangeRequest, keys, bytes| {
+            let selected =
+                snapshot.select_within(request, Budget { keys, bytes }).expect("the revision is there");
+            selected.map(|selection| (selection.pairs.len(), selection.count))
+        };
+        assert_eq!(found(&all, 100, 1_000), Some((100, 100)));
+        assert_eq!(found(&all, 99, 1_000), None);
+        assert_eq!(found(&all, 100, 999), None);
+        let keys_only = RangeRequest { keys_only: true, ..all.clone() };
+        assert_eq!(found(&keys_only, 100, 300), Some((100, 100)));
+        let count_only = RangeRequest { count_only: true, ..all.clone() };
+        assert_eq!(found(&count_only, 100, 0), Some((0, 100)));
+        assert_eq!(found(&count_only, 0, 0), Some((0, 100)), "they need not be looked at");
+        let limited = RangeRequest { limit: 2, ..all.clone() };
+        assert_eq!(found(&limited, 100, 30), Some((2, 100)), "one more than the limit is fetched");
+        assert_eq!(found(&limited, 2, 30), None);
+        let past = RangeRequest { revision: 50, ..all };
+        assert_eq!(found(&past, 100, 1_000), None, "nobody knows how many have been there");
+        let point = RangeRequest { key: "001".into(), range_end: "".into(), ..past };
+        assert_eq!(found(&point, 1, 10), Some((1, 1)));
+    }
+}

@@ -1,0 +1,205 @@
+//! The result of a read, by reference.
+//!
+//! A pair as clients see it takes a hundred bytes besides its key and value. So a large answer is created while it is being sent,
+//! and each piece is dropped after sending. Until then a selection has eight bytes for each pair, the address of its record; or
+//! only a place in the tree, if many pairs are asked for in the order of their keys.
+
+use std::vec;
+
+use crate::tables::keys::record::{Change, Record};
+use crate::tables::keys::tree::Walk;
+use crate::{KeyValue, RangeResponse};
+
+/// The limits of a read that must not take long. A read that exceeds them is aborted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Budget {
+    /// The maximum number of keys to look at.
+    pub keys: usize,
+    /// The maximum size of the selected keys and values.
+    pub bytes: usize,
+}
+
+impl Budget {
+    /// No limits.
+    pub const UNLIMITED: Budget = Budget { keys: usize::MAX, bytes: usize::MAX };
+}
+
+/// The answer to a read, whose pairs are not created yet.
+#[derive(Debug, Clone)]
+pub struct Selection {
+    /// The store's latest revision, even if an older one was read.
+    pub revision: i64,
+    /// Whether there are more pairs than the request's limit.
+    pub more: bool,
+    /// How many keys the range has.
+    pub count: i64,
+    /// The pairs.
+    pub pairs: Pairs,
+}
+
+impl Selection {
+    pub(crate) fn new(revision: i64, count: i64, more: bool, pairs: Pairs) -> Self {
+        Self { revision, more, count, pairs }
+    }
+
+    /// The answer with all its pairs.
+    pub fn into_response(self) -> RangeResponse {
+        let Self { revision, more, count, pairs } = self;
+        RangeResponse { revision, kvs: pairs.collect(), more, count }
+    }
+}
+
+/// Pairs, created when they are needed.
+#[derive(Debug, Clone)]
+pub struct Pairs {
+    source: Source,
+    keys_only: bool,
+}
+
+#[derive(Debug, Clone)]
+enum Source {
+    /// Records in any order.
+    Listed(vec::IntoIter<Record>),
+    /// Records in the order of their keys, where they are.
+    InPlace(Walk),
+    /// Pairs that were created before.
+    Created(vec::IntoIter<KeyValue>),
+}
+
+impl Pairs {
+    /// `records` must contain no tombstones.
+    pub(crate) fn new(records: Vec<Record>, keys_only: bool) -> Self {
+        Self { source: Source::Listed(records.into_iter()), keys_only }
+    }
+
+    /// The same for many records in the order of their keys.
+    pub(crate) fn in_place(records: Walk, keys_only: bool) -> Self {
+        Self { source: Source::InPlace(records), keys_only }
+    }
+
+    /// Looks at the remaining pairs without removing them.
+    pub fn visit(&self, mut look: impl FnMut(KeyValueRef<'_>)) {
+        match &self.source {
+            Source::Listed(records) => {
+                records.as_slice().iter().for_each(|record| look(KeyValueRef::of(record, self.keys_only)));
+            }
+            Source::InPlace(records) => {
+                let mut records = records.clone();
+                while let Some(record) = records.peek() {
+                    look(KeyValueRef::of(record, self.keys_only));
+                    records.pass();
+                }
+            }
+            Source::Created(pairs) => pairs.as_slice().iter().for_each(|pair| look(pair.into())),
+        }
+    }
+
+    /// The next pair, without creating it.
+    pub fn peek(&mut self) -> Option<KeyValueRef<'_>> {
+        match &mut self.source {
+            Source::Listed(records) => {
+                records.as_slice().first().map(|record| KeyValueRef::of(record, self.keys_only))
+            }
+            Source::InPlace(records) => records.peek().map(|record| KeyValueRef::of(record, self.keys_only)),
+            Source::Created(pairs) => pairs.as_slice().first().map(KeyValueRef::from),
+        }
+    }
+
+    /// Passes the next pair, which [`Self::peek`] has shown.
+    pub fn pass(&mut self) {
+        match &mut self.source {
+            Source::Listed(records) => drop(records.next()),
+            Source::InPlace(records) => records.pass(),
+            Source::Created(pairs) => drop(pairs.next()),
+        }
+    }
+}
+
+impl Default for Pairs {
+    fn default() -> Self {
+        Self::new(Vec::new(), false)
+    }
+}
+
+impl From<Vec<KeyValue>> for Pairs {
+    fn from(pairs: Vec<KeyValue>) -> Self {
+        Self { source: Source::Created(pairs.into_iter()), keys_only: false }
+    }
+}
+
+impl Iterator for Pairs {
+    type Item = KeyValue;
+
+    fn next(&mut self) -> Option<KeyValue> {
+        match &mut self.source {
+            Source::Listed(records) => records.next().map(|record| pair(&record, self.keys_only)),
+            Source::InPlace(records) => {
+                let pair = pair(records.peek()?, self.keys_only);
+                records.pass();
+                Some(pair)
+            }
+            Source::Created(pairs) => pairs.next(),
+        }
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        let left = match &self.source {
+            Source::Listed(records) => records.len(),
+            Source::InPlace(records) => records.len(),
+            Source::Created(pairs) => pairs.len(),
+        };
+        (left, Some(left))
+    }
+}
+
+impl ExactSizeIterator for Pairs {}
+
+fn pair(record: &Record, keys_only: bool) -> KeyValue {
+    let mut pair = record.key_value().expect("only puts are selected");
+    if keys_only {
+        pair.value.clear();
+    }
+    pair
+}
+
+/// A [`KeyValue`] where it is in memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the fields are those of KeyValue")]
+pub struct KeyValueRef<'a> {
+    pub key: &'a [u8],
+    pub create_revision: i64,
+    pub mod_revision: i64,
+    pub version: i64,
+    pub value: &'a [u8],
+    pub lease: i64,
+}
+
+impl<'a> KeyValueRef<'a> {
+    fn of(record: &'a Record, keys_only: bool) -> Self {
+        let pair = Self::from(record);
+        if keys_only { Self { value: &[], ..pair } } else { pair }
+    }
+}
+
+impl<'a> From<&'a Record> for KeyValueRef<'a> {
+    /// Of a tombstone, only the key and the revision.
+    fn from(record: &'a Record) -> Self {
+        let (key, mod_revision) = (record.key(), record.revision().main);
+        match record.change() {
+            Change::Put { create_revision, version, lease, value } => {
+                Self { key, create_revision, mod_revision, version, value, lease }
+            }
+            Change::Delete => {
+                Self { key, create_revision: 0, mod_revision, version: 0, value: &[], lease: 0 }
+            }
+        }
+    }
+}
+
+impl<'a> From<&'a KeyValue> for KeyValueRef<'a> {
+    fn from(pair: &'a KeyValue) -> Self {
+        let KeyValue { key, create_revision, mod_revision, version, value, lease } = pair;
+        let (create_revision, mod_revision, version) = (*create_revision, *mod_revision, *version);
+        Self { key, create_revision, mod_revision, version, value, lease: *lease }
+    }
+}

@@ -1,0 +1,76 @@
+//! The order of many records by their keys.
+//!
+//! A key is somewhere else in memory. So each pass reads every key once, and then sorts by eight bytes of it: those after the
+//! beginning that all keys have in common. Only keys that are alike so far need another pass.
+
+use crate::tables::keys::record::Record;
+use crate::tables::keys::tree::{common_bytes, head};
+
+/// So few keys are compared with each other.
+const FEW: usize = 16;
+/// Keys that are alike after so many passes are compared, too.
+const MAX_PASSES: u32 = 16;
+
+/// Eight bytes of a key, and the place of its record. Records of one key stay in the order of their places.
+type Entry = (u64, u32);
+
+/// The places of the records in the order of their keys, and those of one key in the order of their places.
+pub(crate) fn by_key(records: &[Record]) -> impl Iterator<Item = usize> + use<> {
+    let count = u32::try_from(records.len()).expect("so many records fit into no memory");
+    let mut entries: Vec<Entry> = (0..count).map(|place| (0, place)).collect();
+    sort(records, &mut entries, MAX_PASSES);
+    entries.into_iter().map(|(_, place)| place as usize)
+}
+
+fn sort(records: &[Record], entries: &mut [Entry], passes: u32) {
+    let key = |place: u32| records[place as usize].key();
+    let Some(&(_, first)) = entries.first() else { return };
+    if entries.len() <= FEW || passes == 0 {
+        entries.sort_unstable_by(|&(_, one), &(_, other)| key(one).cmp(key(other)).then(one.cmp(&other)));
+        return;
+    }
+    let first = key(first);
+    let shared =
+        entries.iter().fold(first.len(), |shared, &(_, place)| common_bytes(&first[..shared], key(place)));
+    if shared == first.len() && entries.iter().all(|&(_, place)| key(place).len() == shared) {
+        // They are all of one key, and in the order of their places.
+        return;
+    }
+    for (eight, place) in &mut *entries {
+        *eight = head(&key(*place)[shared..]);
+    }
+    entries.sort_unstable();
+    for alike in entries.chunk_by_mut(|(one, _), (other, _)| one == other) {
+        if alike.len() > 1 {
+            sort(records, alike, passes - 1);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::Revision;
+    use crate::tables::keys::record::Change;
+
+    fn keys() -> impl Strategy<Value = Vec<Vec<u8>>> {
+        let short = proptest::collection::vec(0..3_u8, 1..30);
+        let alike =
+            (0..40_usize, any::<u8>()).prop_map(|(zeros, last)| [&vec![0; zeros][..], &[last]].concat());
+        proptest::collection::vec(prop_oneof![short, alike], 0..300)
+    }
+
+    proptest! {
+        #[test]
+        fn records_are_in_the_order_of_their_keys_and_then_of_their_places(keys in keys()) {
+            let change = Change::Put { create_revision: 2, version: 1, lease: 0, value: b"" };
+            let record = |key: &Vec<u8>| Record::new(Revision { main: 2, sub: 0 }, key, change, None);
+            let records: Vec<Record> = keys.iter().map(record).collect();
+            let mut expected: Vec<usize> = (0..keys.len()).collect();
+            expected.sort_by_key(|&place| &keys[place]);
+            prop_assert_eq!(by_key(&records).collect::<Vec<_>>(), expected);
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! The answers to transactions.
+
+use crate::tables::keys::read::deferred_range::Later;
+use crate::tables::keys::response::{DeleteRangeResponse, PutResponse, RangeResponse};
+
+/// The answer to a transaction.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct TxnResponse {
+    /// The store's revision after it; goes into the header. In a nested transaction it is 0, as in etcd.
+    pub revision: i64,
+    /// Whether the comparisons held.
+    pub succeeded: bool,
+    /// The answers to the operations of the executed branch.
+    pub responses: Vec<ResponseOp>,
+}
+
+/// The answer to one operation of a transaction.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ResponseOp {
+    /// To a read.
+    Range(RangeResponse),
+    /// To a deferred read: see [`crate::Store::apply_lazily`].
+    Later(Later),
+    /// To a put.
+    Put(PutResponse),
+    /// To a delete.
+    DeleteRange(DeleteRangeResponse),
+    /// To a nested transaction.
+    Txn(TxnResponse),
+}
+
+impl TxnResponse {
+    /// The answer with all deferred reads done.
+    #[must_use]
+    pub fn settled(mut self) -> TxnResponse {
+        self.responses = self.responses.into_iter().map(ResponseOp::settled).collect();
+        self
+    }
+
+    /// Its approximate size in memory; the maximum, if there are deferred reads.
+    pub fn size_bytes(&self) -> usize {
+        self.responses.iter().map(ResponseOp::size_bytes).fold(0, usize::saturating_add)
+    }
+}
+
+impl ResponseOp {
+    fn settled(self) -> ResponseOp {
+        match self {
+            ResponseOp::Later(later) => ResponseOp::Range(later.select().into_response()),
+            ResponseOp::Txn(response) => ResponseOp::Txn(response.settled()),
+            ResponseOp::Range(_) | ResponseOp::Put(_) | ResponseOp::DeleteRange(_) => self,
+        }
+    }
+
+    fn size_bytes(&self) -> usize {
+        match self {
+            ResponseOp::Range(response) => response.size_bytes(),
+            ResponseOp::Later(_) => usize::MAX,
+            ResponseOp::Put(response) => response.size_bytes(),
+            ResponseOp::DeleteRange(response) => response.size_bytes(),
+            ResponseOp::Txn(response) => response.size_bytes(),
+        }
+    }
+}
