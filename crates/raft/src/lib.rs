@@ -45,7 +45,7 @@
 //! assert_eq!(applied.len(), 2, "the blank entry of the term, and the command");
 //! ```
 //!
-//! `examples/counter.rs` is a whole cluster in under a hundred lines: a replicated counter of three servers
+//! `examples/three_nodes.rs` is a whole cluster in under a hundred lines: a replicated counter of three servers
 //! in one process, which loses its leader and elects it again. To replicate a state machine without writing a log and a
 //! transport, use the crate `tenure-runtime`.
 #![forbid(unsafe_code)]

@@ -29,7 +29,7 @@ pub(crate) struct Subject<M: StateMachine, V> {
 pub enum Violation {
     /// Two machines have different states or outputs after the same entries.
     #[error(
-        "replicas disagree after entry {index}, so `apply` is not deterministic (the order of a HashMap? a clock? randomness?) or \
+        "replicas disagree after entry {index}, so `apply` is not deterministic (the order of a hash table? a clock? randomness?) or \
          a snapshot has lost something\n  member {member}: {found}\n  reference: {expected}"
     )]
     Diverged {

@@ -22,7 +22,7 @@ fn f1_a_hundred_short_seeds_break_no_rule() {
     // A situation that never occurred was not tested. Some are rare in so short a time: a write that is torn in
     // a particular way, a disk that stalls for longer than a leader waits, one that returns corrupted data, a
     // watcher that misses revisions which are then compacted, a log that uses up its reserve, and a member that is
-    // lost for good (both tested below).
+    // lost for good (both tested below), and an election in a joint configuration (`members.rs`).
     let missing = coverage.missing();
     let rare = [
         Mark::TornTail,
@@ -32,6 +32,7 @@ fn f1_a_hundred_short_seeds_break_no_rule() {
         Mark::WatchForgotten,
         Mark::LogWaited,
         Mark::DiskLost,
+        Mark::ElectedWhileJoint,
     ];
     let cast = missing.iter().all(|mark| rare.contains(mark));
     assert!(cast, "{missing:?} never happened, in\n{coverage}");

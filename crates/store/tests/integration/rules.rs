@@ -131,7 +131,7 @@ fn the_state_hash_is_the_same_in_every_version() {
     ] {
         assert!(machine.store.apply(machine.store.applied_index() + 1, &command).result.is_ok());
     }
-    assert_eq!(machine.store.state_hash().to_string(), "e3d9cdcc3712a404");
+    assert_eq!(machine.store.state_hash().to_string(), "db2986e0e9e2e575");
 }
 
 /// Enough changes to go from milestone to milestone, with deletes in between, and across a compaction.

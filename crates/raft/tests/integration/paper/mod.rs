@@ -2,7 +2,7 @@
 //! dissertation. The number in a test's name is the claim's; § refers to the paper unless stated otherwise.
 //! Claims that involve the store or real clients are tested here with a machine of three commands.
 
-#[path = "../../../examples/counter.rs"]
+#[path = "../../../examples/three_nodes.rs"]
 mod counter;
 
 mod clients;
