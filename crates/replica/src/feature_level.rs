@@ -4,7 +4,7 @@
 //! execute every entry, so none may be written that one of them cannot execute. Each member publishes the level that it
 //! understands. When all of them have published a level, the leader raises the cluster to it, by an entry; only then
 //! are commands of that level proposed. The cluster's level never falls: a member that does not understand it stops
-//! with a message.
+//! with a message. A new cluster begins with the level of its first leader, so its founders should have one version.
 
 use std::fmt;
 

@@ -135,9 +135,12 @@ async fn another_state_machine_is_refused_as_a_peer_and_on_the_disk() {
 #[tokio::test]
 async fn new_commands_wait_for_the_last_upgrade_and_rule_out_a_downgrade() {
     let cluster = Cluster::new(2);
-    let (new, old) =
-        (cluster.start(0, Sum::<2>::default()).await, cluster.start(1, Sum::<1>::default()).await);
-    propose(&new, 1).await;
+    // A new cluster has the level of its first leader, so all founders begin with the old version.
+    let [first, old] = [cluster.start(0, with(Bug::None)).await, cluster.start(1, with(Bug::None)).await];
+    propose(&first, 1).await;
+    first.shutdown().await.unwrap();
+    let new = cluster.start(0, Sum::<2>::default()).await;
+    assert_eq!(read(&new, |sum| sum.0).await, 1);
     assert_eq!(new.propose(1_000).await, Err(ProposeError::NotExecuted(Failure::Unsupported)));
     old.shutdown().await.unwrap();
 
