@@ -41,7 +41,7 @@ pub(crate) fn feature_level(command: &Command) -> u8 {
         Command::Leases(_) => 2,
         Command::Sessions(SessionCommand { command, .. }) => feature_level(command).max(3),
         Command::Users(_) => 4,
-        Command::By(CallerCommand { command, .. }) => feature_level(command).max(4),
+        Command::AsUser(CallerCommand { command, .. }) => feature_level(command).max(4),
         Command::Cluster(ClusterCommand::Downgrade(_)) => 5,
         Command::Cluster(ClusterCommand::Raise(_) | ClusterCommand::Disarm(_) | ClusterCommand::NoSpace) => 6,
         Command::Cluster(ClusterCommand::SetQuota(_)) => 7,

@@ -80,7 +80,7 @@ impl Kv {
             return Written { result, revision };
         }
         // Only the member that took the request makes the response, which may be many times as large as the state.
-        let applied = self.store.apply_unheard(index, command);
+        let applied = self.store.apply_without_response(index, command);
         Written { result: applied.result.map(|()| Response::Cluster), revision: applied.revision }
     }
 
@@ -148,7 +148,7 @@ impl StateMachine for Kv {
             ClusterEvent::Disagreement => Alarm { kind: AlarmKind::Corrupt, member: 0 },
         };
         let command = Box::new(Command::Cluster(ClusterCommand::Raise(alarm)));
-        self.execute(index, &Command::By(CallerCommand { caller: Caller::Member, command }), false);
+        self.execute(index, &Command::AsUser(CallerCommand { caller: Caller::Member, command }), false);
     }
 
     fn save(&self, out: &mut dyn Write) -> io::Result<()> {

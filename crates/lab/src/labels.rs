@@ -123,7 +123,7 @@ impl Names {
             Command::Users(_) => "users",
             Command::Cluster(_) => "version",
             Command::Sessions(inner) => return self.of_command(&inner.command),
-            Command::By(inner) => return self.of_command(&inner.command),
+            Command::AsUser(inner) => return self.of_command(&inner.command),
         };
         text.to_owned()
     }

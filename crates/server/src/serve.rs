@@ -14,10 +14,10 @@ use tenure_store::{Command, Limits};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
-use crate::admission::blocking_pool::Heavy;
-use crate::admission::fd_budget::{Descriptors, TooFewDescriptors};
+use crate::admission::blocking_pool::BlockingPool;
+use crate::admission::fd_budget::{FdBudget, TooFewDescriptors};
 use crate::admission::write_admission::Writes;
-use crate::auth::{AcceptedTokens, Jwt, Passwords, UsersKnown, draw_secret, learn_users};
+use crate::auth::{AcceptedTokens, AuthReadiness, Jwt, Passwords, generate_secret, learn_users};
 use crate::backup::restore::RestoreError;
 use crate::config::{Config, ConfigError};
 use crate::http::debugging::OnLogLevel;
@@ -25,7 +25,7 @@ use crate::markers;
 use crate::member::compaction_hashes::CompactionHashes;
 use crate::member::handle::{Handle, Shared};
 use crate::member::lease_ids::LeaseIds;
-use crate::member::published_state::ShownState;
+use crate::member::published_state::PublishedState;
 use crate::member::publisher::Publisher;
 use crate::member::renewals;
 use crate::metrics::{Metrics, WatchGauges};
@@ -59,7 +59,7 @@ pub enum ServeError {
     Restore(#[from] RestoreError),
     /// The limit of open files is too low.
     #[error(transparent)]
-    Descriptors(#[from] TooFewDescriptors),
+    FdBudget(#[from] TooFewDescriptors),
     /// The data directory belongs to etcd.
     #[error(
         "{path} holds the data of an etcd, which Tenure cannot read, and leaves alone: --data-dir takes another \
@@ -110,7 +110,7 @@ async fn run(
     config.check()?;
     let mut options = config.member_options();
     options.check().map_err(ConfigError::from)?;
-    let descriptors = Descriptors::raise()?;
+    let descriptors = FdBudget::raise()?;
     (options.max_unknown_peers, options.max_handshakes) = (descriptors.peers / 4, descriptors.strangers);
     // Files that nothing uses need not exist, as in etcd.
     let http_urls = config.listen_client_http_urls.iter().chain(&config.listen_metrics_urls);
@@ -183,16 +183,16 @@ impl Running {
             gauges.clone(),
         )
         .map_err(thread_error)?;
-        let heavy = Heavy::start().map_err(thread_error)?;
-        let compaction_hashes = Arc::new(CompactionHashes::new(heavy.clone()));
+        let pool = BlockingPool::start().map_err(thread_error)?;
+        let compaction_hashes = Arc::new(CompactionHashes::new(pool.clone()));
         let (publish_users, users) = watch::channel(store.users().clone());
-        let (publish_users_known, users_known) = watch::channel(UsersKnown::NotYet);
+        let (publish_users_known, auth_readiness) = watch::channel(AuthReadiness::NotYet);
         let changes_users = |Proposal(command)| matches!(command.without_caller(), Command::Users(_));
         let has_all_users = !recovered.replica().applied_configuration().is_empty()
             && !recovered.unapplied_commands().any(changes_users);
-        let state = ShownState::default();
+        let state = PublishedState::default();
         let publisher =
-            Publisher::new(state.clone(), slot, publish_users, compaction_hashes.clone(), heavy.clone());
+            Publisher::new(state.clone(), slot, publish_users, compaction_hashes.clone(), pool.clone());
         let member: Member<Kv> = recovered.start(publisher)?;
         let metrics = Metrics::new(member.metrics(), gauges, config);
         let mut tasks = JoinSet::new();
@@ -205,12 +205,12 @@ impl Running {
             renewals: renewals::start(member.clone(), metrics.renewals.clone(), &mut tasks),
             member,
             metrics,
-            passwords: Passwords::new(heavy.clone(), config.bcrypt_cost),
+            passwords: Passwords::new(pool.clone(), config.bcrypt_cost),
             tokens: AcceptedTokens::new(config.auth_token_ttl),
             jwt,
             users,
-            users_known,
-            heavy,
+            auth_readiness,
+            pool,
             writes: Writes::default(),
             no_space: crate::member::no_space_alarm::NoSpaceAlarm::default(),
             clients: Arc::default(),
@@ -224,14 +224,14 @@ impl Running {
         let handle = Handle::new(Arc::new(shared));
         let alone_after = Duration::from_millis(2 * config.election_timeout_ms);
         tasks.spawn(learn_users(handle.clone(), publish_users_known, has_all_users, alone_after));
-        tasks.spawn(scrub::look_for_it(handle.clone(), report_fault, config.corrupt_check_interval));
+        tasks.spawn(scrub::run(handle.clone(), report_fault, config.corrupt_check_interval));
         Ok(Running { handle, faults, tasks, clients: JoinSet::new(), stop_clients })
     }
 
     async fn serve_clients(
         &mut self,
         config: &Config,
-        descriptors: Descriptors,
+        descriptors: FdBudget,
         listeners: Vec<(Scope, Listener)>,
         on_log_level: OnLogLevel,
     ) {
@@ -258,7 +258,7 @@ impl Running {
         );
         let urls = texts(&config.advertise_client_urls);
         self.tasks.spawn(readiness::announce(self.handle.clone(), urls, on_phase));
-        self.tasks.spawn(draw_secret(self.handle.clone()));
+        self.tasks.spawn(generate_secret(self.handle.clone()));
         self.tasks.spawn(auto_compaction::run(self.handle.clone(), config.auto_compaction));
     }
 }

@@ -46,7 +46,7 @@ impl Applied {
         self.index += 1;
         // As an entry arrives: its bytes were decoded, and the key and the value share their memory.
         let command = put(self.index, self.keys);
-        let _ = black_box(self.store.apply_unheard(self.index, &command));
+        let _ = black_box(self.store.apply_without_response(self.index, &command));
     }
 }
 

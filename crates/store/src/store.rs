@@ -74,7 +74,7 @@ impl Store {
 
     /// The same, but without creating an answer. Almost all entries are applied this way: by the members that did not
     /// take the request, and at a restart. The resulting state is the same.
-    pub fn apply_unheard(&mut self, index: u64, command: &Command) -> Unheard {
+    pub fn apply_without_response(&mut self, index: u64, command: &Command) -> Unheard {
         let Applied { result, revision, changes } = self.run(index, command, Answers::None);
         Unheard { result: result.map(drop), revision, changes }
     }

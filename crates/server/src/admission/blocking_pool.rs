@@ -21,8 +21,8 @@ use rustix::time::{ClockId, clock_gettime};
 use tenure_api::ApiError;
 use tokio::sync::oneshot;
 
-pub(crate) use crate::admission::fair_queue::Turn;
-use crate::admission::fair_queue::Turns;
+use crate::admission::fair_queue::FairQueue;
+pub(crate) use crate::admission::fair_queue::Permit;
 
 /// How many large answers may be sent at the same time; each keeps the data that it has still to send.
 const MAX_ANSWERS: usize = 64;
@@ -37,72 +37,72 @@ const NICENESS: i32 = 10;
 type Work = Box<dyn FnOnce() + Send>;
 
 /// The threads, and the permits to use them.
-pub(crate) struct Heavy {
+pub(crate) struct BlockingPool {
     work: mpsc::Sender<Work>,
     password_work: mpsc::Sender<Work>,
-    reads: Turns,
-    hashes: Turns,
-    passwords: Turns,
-    answers: Turns,
+    reads: FairQueue,
+    hashes: FairQueue,
+    passwords: FairQueue,
+    answers: FairQueue,
     /// What the state no longer needs, since the start.
     dropped_bytes: AtomicU64,
 }
 
-impl Heavy {
+impl BlockingPool {
     /// Starts the threads: one less than there are cores for reads, as many for passwords, and one for hashes. They end when
     /// this is dropped.
-    pub(crate) fn start() -> io::Result<Arc<Heavy>> {
+    pub(crate) fn start() -> io::Result<Arc<BlockingPool>> {
         let cores = thread::available_parallelism().map_or(1, NonZero::get);
         let readers = (cores - 1).max(1);
-        Ok(Arc::new(Heavy {
+        Ok(Arc::new(BlockingPool {
             work: start_pool("heavy", readers + 1, NICENESS)?,
             password_work: start_pool("password", readers, 0)?,
-            reads: Turns::new(readers, MAX_WAITING),
-            hashes: Turns::new(1, MAX_WAITING_HASHES),
-            passwords: Turns::new(readers, MAX_WAITING),
-            answers: Turns::shared_out(MAX_ANSWERS, MAX_WAITING),
+            reads: FairQueue::new(readers, MAX_WAITING),
+            hashes: FairQueue::new(1, MAX_WAITING_HASHES),
+            passwords: FairQueue::new(readers, MAX_WAITING),
+            answers: FairQueue::shared_out(MAX_ANSWERS, MAX_WAITING),
             dropped_bytes: AtomicU64::new(0),
         }))
     }
 
     /// Waits for a permit for a large read.
-    pub(crate) async fn turn_to_read(&self) -> Result<Turn, ApiError> {
+    pub(crate) async fn read_permit(&self) -> Result<Permit, ApiError> {
         self.reads.take().await
     }
 
     /// The same, if a permit is free.
-    pub(crate) fn free_turn_to_read(&self) -> Option<Turn> {
+    pub(crate) fn try_read_permit(&self) -> Option<Permit> {
         self.reads.take_if_free()
     }
 
     /// Waits for a permit to hash everything.
-    pub(crate) async fn turn_to_hash(&self) -> Result<Turn, ApiError> {
+    pub(crate) async fn hash_permit(&self) -> Result<Permit, ApiError> {
         self.hashes.take().await
     }
 
     /// Waits for a permit to hash or check a password.
-    pub(crate) async fn turn_for_a_password(&self) -> Result<Turn, ApiError> {
+    pub(crate) async fn password_permit(&self) -> Result<Permit, ApiError> {
         self.passwords.take().await
     }
 
     /// Waits for a permit to send a large answer.
-    pub(crate) async fn turn_to_answer(&self) -> Result<Turn, ApiError> {
+    pub(crate) async fn response_permit(&self) -> Result<Permit, ApiError> {
         self.answers.take().await
     }
 
     /// The same, if a permit is free.
-    pub(crate) fn free_turn_to_answer(&self) -> Option<Turn> {
+    pub(crate) fn try_response_permit(&self) -> Option<Permit> {
         self.answers.take_if_free()
     }
 
     #[cfg(test)]
-    pub(crate) fn free_turns_to_answer(&self) -> usize {
+    pub(crate) fn free_response_permits(&self) -> usize {
         self.answers.free()
     }
 
     /// Waits for the permits to read and send the answer of a request that was already executed, and so cannot be
     /// refused any more.
-    pub(crate) async fn turns_for_a_write(&self) -> Result<(Turn, Turn), ApiError> {
+    pub(crate) async fn permits_for_executed(&self) -> Result<(Permit, Permit), ApiError> {
         let answer = self.answers.take_whatever_comes().await?;
         Ok((self.reads.take_whatever_comes().await?, answer))
     }
@@ -217,12 +217,12 @@ mod tests {
 
     #[tokio::test]
     async fn work_in_steps_is_told_when_nobody_waits_for_it_any_more_or_it_takes_too_long() {
-        let heavy = Heavy::start().expect("threads");
+        let pool = BlockingPool::start().expect("threads");
         let until_told = |is_over: &dyn Fn() -> bool| while !is_over() {};
-        run_on(&heavy.work, Duration::from_millis(20), until_told).await.expect("it ends");
+        run_on(&pool.work, Duration::from_millis(20), until_told).await.expect("it ends");
         let (begins, begun) = oneshot::channel();
         let (ends, ended) = oneshot::channel();
-        let result = run_on(&heavy.work, Duration::from_hours(1), move |is_over| {
+        let result = run_on(&pool.work, Duration::from_hours(1), move |is_over| {
             let _ = begins.send(());
             until_told(is_over);
             let _ = ends.send(());
@@ -235,27 +235,27 @@ mod tests {
     #[cfg(target_os = "linux")]
     #[tokio::test]
     async fn passwords_are_checked_with_the_normal_priority() {
-        let (heavy, niceness) = (Heavy::start().expect("threads"), || rustix::process::nice(0).ok());
-        assert_eq!(heavy.run_for_password(niceness).await, Ok(niceness()));
+        let (pool, niceness) = (BlockingPool::start().expect("threads"), || rustix::process::nice(0).ok());
+        assert_eq!(pool.run_for_password(niceness).await, Ok(niceness()));
     }
 
     #[tokio::test]
     async fn a_panic_ends_no_thread() {
-        let heavy = Heavy::start().expect("threads");
+        let pool = BlockingPool::start().expect("threads");
         for _ in 0..100 {
-            heavy.run(|| panic!("as the test wants it")).await.expect_err("no result");
+            pool.run(|| panic!("as the test wants it")).await.expect_err("no result");
         }
-        assert_eq!(heavy.run(|| 1).await, Ok(1));
+        assert_eq!(pool.run(|| 1).await, Ok(1));
     }
 
     /// Both wait for each other: with one thread there would be a deadlock.
     #[tokio::test]
     async fn a_read_does_not_wait_for_a_hash() {
-        let heavy = Heavy::start().expect("threads");
-        let (read, hash) = (heavy.turn_to_read().await, heavy.turn_to_hash().await);
+        let pool = BlockingPool::start().expect("threads");
+        let (read, hash) = (pool.read_permit().await, pool.hash_permit().await);
         assert!(read.is_ok() && hash.is_ok());
         let barrier = Arc::new(Barrier::new(2));
-        let both = [barrier.clone(), barrier].map(|barrier| heavy.run(move || barrier.wait().is_leader()));
+        let both = [barrier.clone(), barrier].map(|barrier| pool.run(move || barrier.wait().is_leader()));
         let [read, hash] = both;
         assert!(read.await.expect("done") != hash.await.expect("done"));
     }

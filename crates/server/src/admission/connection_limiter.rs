@@ -17,14 +17,14 @@ const SILENT_WEIGHT: usize = 8;
 
 /// The connections.
 #[derive(Default)]
-pub(crate) struct Crowd {
+pub(crate) struct ConnectionLimiter {
     /// Connections never become established: the one whose last request is the oldest may always have to go.
     is_for_probes: bool,
-    places: Mutex<Places>,
+    slots: Mutex<Slots>,
 }
 
 #[derive(Default)]
-struct Places {
+struct Slots {
     last_number: u64,
     hosts: BTreeMap<Option<IpAddr>, Host>,
 }
@@ -38,42 +38,45 @@ struct Host {
 }
 
 /// The place of a connection, until it is dropped.
-pub(crate) struct Place {
-    crowd: Arc<Crowd>,
+pub(crate) struct ConnectionSlot {
+    limiter: Arc<ConnectionLimiter>,
     host: Option<IpAddr>,
     number: AtomicU64,
     is_established: AtomicBool,
 }
 
-impl Crowd {
-    pub(crate) fn of_probes() -> Crowd {
-        Crowd { is_for_probes: true, ..Crowd::default() }
+impl ConnectionLimiter {
+    pub(crate) fn for_probes() -> ConnectionLimiter {
+        ConnectionLimiter { is_for_probes: true, ..ConnectionLimiter::default() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Places> {
-        self.places.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, Slots> {
+        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A place for a new connection; and a future that ends when the connection has to be closed.
     pub(crate) fn join(
         self: &Arc<Self>,
         host: Option<IpAddr>,
-    ) -> (Arc<Place>, impl Future<Output = ()> + use<>) {
+    ) -> (Arc<ConnectionSlot>, impl Future<Output = ()> + use<>) {
         let (tells, told) = oneshot::channel();
         let number = self.lock().add(host, tells).into();
-        let sent_away = async {
+        let evicted = async {
             // It has left by itself.
             if told.await.is_err() {
                 std::future::pending::<()>().await;
             }
         };
-        (Arc::new(Place { crowd: self.clone(), host, number, is_established: false.into() }), sent_away)
+        (
+            Arc::new(ConnectionSlot { limiter: self.clone(), host, number, is_established: false.into() }),
+            evicted,
+        )
     }
 
     /// Closes a connection for a new one from this host. Returns whether there is one that has to go.
-    pub(crate) fn make_room(&self, newcomer: Option<IpAddr>) -> bool {
-        let mut places = self.lock();
-        let own = places.hosts.get(&newcomer).map_or(0, Host::weight) + SILENT_WEIGHT;
+    pub(crate) fn evict_for(&self, newcomer: Option<IpAddr>) -> bool {
+        let mut slots = self.lock();
+        let own = slots.hosts.get(&newcomer).map_or(0, Host::weight) + SILENT_WEIGHT;
         let rank = |host: &Option<IpAddr>, it: &Host| {
             let weight = if *host == newcomer { own } else { it.weight() };
             let oldest = it.silent.first_key_value().map(|(&number, _)| Reverse(number));
@@ -84,7 +87,7 @@ impl Crowd {
                 oldest,
             ))
         };
-        let hosts = places.hosts.iter_mut().filter_map(|(host, it)| Some((rank(host, it)?, it)));
+        let hosts = slots.hosts.iter_mut().filter_map(|(host, it)| Some((rank(host, it)?, it)));
         let Some((_, host)) = hosts.max_by_key(|(rank, _)| *rank) else { return false };
         let told = host.silent.pop_first().or_else(|| host.established.pop_last());
         // If nobody listens, it has just ended by itself.
@@ -92,7 +95,7 @@ impl Crowd {
     }
 }
 
-impl Places {
+impl Slots {
     fn add(&mut self, host: Option<IpAddr>, tells: oneshot::Sender<()>) -> u64 {
         self.last_number += 1;
         self.hosts.entry(host).or_default().silent.insert(self.last_number, tells);
@@ -106,7 +109,7 @@ impl Host {
     }
 }
 
-impl Place {
+impl ConnectionSlot {
     /// The client has asked for something.
     pub(crate) fn on_request(&self) {
         if !self.is_established.load(Ordering::Relaxed) {
@@ -115,13 +118,13 @@ impl Place {
     }
 
     fn establish(&self) {
-        let mut places = self.crowd.lock();
+        let mut slots = self.limiter.lock();
         let number = self.number.load(Ordering::Relaxed);
-        let Some(host) = places.hosts.get_mut(&self.host) else { return };
+        let Some(host) = slots.hosts.get_mut(&self.host) else { return };
         // If it is not there, it has to go.
         let Some(tells) = host.silent.remove(&number) else { return };
-        if self.crowd.is_for_probes {
-            self.number.store(places.add(self.host, tells), Ordering::Relaxed);
+        if self.limiter.is_for_probes {
+            self.number.store(slots.add(self.host, tells), Ordering::Relaxed);
         } else {
             host.established.insert(number, tells);
             self.is_established.store(true, Ordering::Relaxed);
@@ -134,15 +137,15 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        let mut places = self.crowd.lock();
-        let Some(host) = places.hosts.get_mut(&self.host) else { return };
+        let mut slots = self.limiter.lock();
+        let Some(host) = slots.hosts.get_mut(&self.host) else { return };
         let number = self.number.load(Ordering::Relaxed);
         host.silent.remove(&number);
         host.established.remove(&number);
         if host.weight() == 0 {
-            places.hosts.remove(&self.host);
+            slots.hosts.remove(&self.host);
         }
     }
 }
@@ -155,8 +158,8 @@ mod tests {
     use super::*;
 
     struct Connection {
-        place: Arc<Place>,
-        sent_away: Pin<Box<dyn Future<Output = ()>>>,
+        slot: Arc<ConnectionSlot>,
+        evicted: Pin<Box<dyn Future<Output = ()>>>,
     }
 
     fn host(number: u8) -> IpAddr {
@@ -164,13 +167,18 @@ mod tests {
     }
 
     /// So many connections from the host 10.0.0.`from`, which have asked for something or not.
-    fn connect(crowd: &Arc<Crowd>, from: u8, count: usize, is_established: bool) -> Vec<Connection> {
+    fn connect(
+        limiter: &Arc<ConnectionLimiter>,
+        from: u8,
+        count: usize,
+        is_established: bool,
+    ) -> Vec<Connection> {
         let connect = || {
-            let (place, sent_away) = crowd.join(Some(host(from)));
+            let (slot, evicted) = limiter.join(Some(host(from)));
             if is_established {
-                place.on_request();
+                slot.on_request();
             }
-            Connection { place, sent_away: Box::pin(sent_away) }
+            Connection { slot, evicted: Box::pin(evicted) }
         };
         std::iter::repeat_with(connect).take(count).collect()
     }
@@ -178,46 +186,46 @@ mod tests {
     /// Which of these connections have to go.
     fn gone(connections: &mut [Connection]) -> Vec<usize> {
         let mut cx = Context::from_waker(Waker::noop());
-        let told = connections.iter_mut().map(|it| it.sent_away.as_mut().poll(&mut cx).is_ready());
+        let told = connections.iter_mut().map(|it| it.evicted.as_mut().poll(&mut cx).is_ready());
         told.enumerate().filter_map(|(number, is_told)| is_told.then_some(number)).collect()
     }
 
     #[test]
     fn who_has_asked_for_nothing_goes_first_and_only_for_others_who_is_served() {
-        let crowd = Arc::new(Crowd::default());
-        let mut greedy = connect(&crowd, 1, 20, true);
-        greedy.extend(connect(&crowd, 1, 2, false));
-        let mut honest = connect(&crowd, 2, 3, true);
+        let limiter = Arc::new(ConnectionLimiter::default());
+        let mut greedy = connect(&limiter, 1, 20, true);
+        greedy.extend(connect(&limiter, 1, 2, false));
+        let mut honest = connect(&limiter, 2, 3, true);
         for (newcomer, goes) in [(1, Some(20)), (3, Some(20)), (1, None), (3, Some(19)), (2, Some(18))] {
-            assert_eq!(crowd.make_room(Some(host(newcomer))), goes.is_some(), "{newcomer}");
+            assert_eq!(limiter.evict_for(Some(host(newcomer))), goes.is_some(), "{newcomer}");
             assert_eq!(gone(&mut greedy), Vec::from_iter(goes), "{newcomer}");
             goes.map(|at| greedy.remove(at));
         }
         assert!(gone(&mut honest).is_empty());
         drop((greedy, honest));
-        assert!(crowd.lock().hosts.is_empty());
+        assert!(limiter.lock().hosts.is_empty());
     }
 
     #[test]
     fn hosts_with_as_many_connections_keep_those_in_use() {
-        let crowd = Arc::new(Crowd::default());
-        let mut connections: Vec<_> = (1..=10).flat_map(|from| connect(&crowd, from, 8, true)).collect();
-        assert!(!crowd.make_room(Some(host(11))));
-        connections.extend(connect(&crowd, 11, 1, false));
-        assert!(crowd.make_room(Some(host(12))), "one that says nothing is no more than a new one");
+        let limiter = Arc::new(ConnectionLimiter::default());
+        let mut connections: Vec<_> = (1..=10).flat_map(|from| connect(&limiter, from, 8, true)).collect();
+        assert!(!limiter.evict_for(Some(host(11))));
+        connections.extend(connect(&limiter, 11, 1, false));
+        assert!(limiter.evict_for(Some(host(12))), "one that says nothing is no more than a new one");
         assert_eq!(gone(&mut connections), [80]);
     }
 
     #[test]
     fn the_probe_that_was_silent_for_the_longest_time_has_to_go() {
-        let crowd = Arc::new(Crowd::of_probes());
-        let mut probes: Vec<_> = (1..=3).flat_map(|from| connect(&crowd, from, 1, true)).collect();
-        probes[0].place.on_request();
-        assert!(crowd.make_room(Some(host(4))));
+        let limiter = Arc::new(ConnectionLimiter::for_probes());
+        let mut probes: Vec<_> = (1..=3).flat_map(|from| connect(&limiter, from, 1, true)).collect();
+        probes[0].slot.on_request();
+        assert!(limiter.evict_for(Some(host(4))));
         assert_eq!(gone(&mut probes), [1]);
         probes.remove(1);
-        probes[1].place.on_request();
-        assert!(crowd.make_room(Some(host(4))));
+        probes[1].slot.on_request();
+        assert!(limiter.evict_for(Some(host(4))));
         assert_eq!(gone(&mut probes), [0]);
     }
 }

@@ -6,11 +6,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tenure_api::ApiError;
 use tokio::sync::oneshot;
 
-use crate::admission::memory_budget::Origin;
+use crate::admission::memory_budget::ClientId;
 
 /// A number of permits.
 #[derive(Clone)]
-pub(crate) struct Turns(Arc<Desk>);
+pub(crate) struct FairQueue(Arc<Desk>);
 
 struct Desk {
     at_once: usize,
@@ -23,7 +23,7 @@ struct Desk {
 #[derive(Default)]
 struct State {
     /// The clients that have a permit.
-    served: Vec<Origin>,
+    current: Vec<ClientId>,
     waiting: Vec<Waiting>,
     /// Increases with each event.
     now: u64,
@@ -31,70 +31,70 @@ struct State {
 
 /// A request that waits.
 struct Waiting {
-    origin: Origin,
+    origin: ClientId,
     number: u64,
     /// When its host, and its connection, last had a turn or began to wait. The earliest is next.
     since: (u64, u64),
-    turn: oneshot::Sender<Turn>,
+    permit: oneshot::Sender<Permit>,
 }
 
 /// A permit, until it is dropped.
-pub(crate) struct Turn {
+pub(crate) struct Permit {
     desk: Arc<Desk>,
-    origin: Origin,
+    origin: ClientId,
 }
 
-impl Turns {
+impl FairQueue {
     /// `at_once` permits, for which up to `max_waiting` requests may wait.
-    pub(crate) fn new(at_once: usize, max_waiting: usize) -> Turns {
-        Turns::of(at_once, max_waiting, false)
+    pub(crate) fn new(at_once: usize, max_waiting: usize) -> FairQueue {
+        FairQueue::of(at_once, max_waiting, false)
     }
 
     /// The same for what lasts as long as the client likes: nobody has more permits than it leaves to others.
-    pub(crate) fn shared_out(at_once: usize, max_waiting: usize) -> Turns {
-        Turns::of(at_once, max_waiting, true)
+    pub(crate) fn shared_out(at_once: usize, max_waiting: usize) -> FairQueue {
+        FairQueue::of(at_once, max_waiting, true)
     }
 
-    fn of(at_once: usize, max_waiting: usize, is_shared_out: bool) -> Turns {
-        Turns(Arc::new(Desk { at_once, max_waiting, is_shared_out, state: Mutex::default() }))
+    fn of(at_once: usize, max_waiting: usize, is_shared_out: bool) -> FairQueue {
+        FairQueue(Arc::new(Desk { at_once, max_waiting, is_shared_out, state: Mutex::default() }))
     }
 
     /// A permit, if one is free.
-    pub(crate) fn take_if_free(&self) -> Option<Turn> {
-        let origin = Origin::served();
+    pub(crate) fn take_if_free(&self) -> Option<Permit> {
+        let origin = ClientId::current();
         let mut state = self.0.lock();
         self.0.may_take(&state, origin).then(|| self.0.give(&mut state, origin))
     }
 
     /// Waits for a permit, unless too many wait already.
-    pub(crate) async fn take(&self) -> Result<Turn, ApiError> {
+    pub(crate) async fn take(&self) -> Result<Permit, ApiError> {
         self.wait(self.0.max_waiting).await
     }
 
     /// Waits for a permit, however many already wait.
-    pub(crate) async fn take_whatever_comes(&self) -> Result<Turn, ApiError> {
+    pub(crate) async fn take_whatever_comes(&self) -> Result<Permit, ApiError> {
         self.wait(usize::MAX).await
     }
 
-    async fn wait(&self, max_waiting: usize) -> Result<Turn, ApiError> {
-        if let Some(turn) = self.take_if_free() {
-            return Ok(turn);
+    async fn wait(&self, max_waiting: usize) -> Result<Permit, ApiError> {
+        if let Some(permit) = self.take_if_free() {
+            return Ok(permit);
         }
-        let mut place = self.0.join(Origin::served(), max_waiting).ok_or(ApiError::TooManyRequests)?;
-        (&mut place.turn).await.map_err(|_| ApiError::Stopped)
+        let mut place = self.0.join(ClientId::current(), max_waiting).ok_or(ApiError::TooManyRequests)?;
+        (&mut place.permit).await.map_err(|_| ApiError::Stopped)
     }
 
     #[cfg(test)]
     pub(crate) fn free(&self) -> usize {
-        self.0.at_once - self.0.lock().served.len()
+        self.0.at_once - self.0.lock().current.len()
     }
 }
 
 /// Whether somebody may have one more of these places, without having more than it leaves to others. The connection itself counts
 /// twice, so that it does not take all that its host may have.
-fn is_fair(taken: impl Iterator<Item = Origin>, origin: Origin, places: usize) -> bool {
+fn is_fair(reserved: impl Iterator<Item = ClientId>, origin: ClientId, places: usize) -> bool {
     let (mut all, mut of_host, mut own) = (0, 0, 0);
-    for other in taken {
+    for other in reserved {
         all += 1;
         of_host += usize::from(other.host == origin.host);
         own += usize::from(other == origin);
@@ -107,19 +107,19 @@ impl Desk {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn may_take(&self, state: &State, origin: Origin) -> bool {
-        let served = &state.served;
-        served.len() < self.at_once
-            && (!self.is_shared_out || is_fair(served.iter().copied(), origin, self.at_once))
+    fn may_take(&self, state: &State, origin: ClientId) -> bool {
+        let current = &state.current;
+        current.len() < self.at_once
+            && (!self.is_shared_out || is_fair(current.iter().copied(), origin, self.at_once))
     }
 
-    fn give(self: &Arc<Self>, state: &mut State, origin: Origin) -> Turn {
-        state.served.push(origin);
-        Turn { desk: self.clone(), origin }
+    fn give(self: &Arc<Self>, state: &mut State, origin: ClientId) -> Permit {
+        state.current.push(origin);
+        Permit { desk: self.clone(), origin }
     }
 
     /// A place among those that wait, unless the client has too many of them.
-    fn join(self: &Arc<Self>, origin: Origin, max_waiting: usize) -> Option<Place> {
+    fn join(self: &Arc<Self>, origin: ClientId, max_waiting: usize) -> Option<Place> {
         let mut state = self.lock();
         if !is_fair(state.waiting.iter().map(|other| other.origin), origin, max_waiting) {
             return None;
@@ -132,10 +132,10 @@ impl Desk {
             of_host.map_or(number, |other| other.since.0),
             of_connection.map_or(number, |other| other.since.1),
         );
-        let (sender, turn) = oneshot::channel();
-        state.waiting.push(Waiting { origin, number, since, turn: sender });
+        let (sender, permit) = oneshot::channel();
+        state.waiting.push(Waiting { origin, number, since, permit: sender });
         drop(state);
-        Some(Place { desk: self.clone(), number, turn })
+        Some(Place { desk: self.clone(), number, permit })
     }
 
     /// Gives the free permits to those whose turn it is.
@@ -144,7 +144,7 @@ impl Desk {
             let able = state.waiting.iter().enumerate().filter(|(_, next)| self.may_take(state, next.origin));
             let next = able.min_by_key(|(_, next)| (next.since, next.number)).map(|(at, _)| at);
             let Some(next) = next else { return };
-            let Waiting { origin, turn, .. } = state.waiting.swap_remove(next);
+            let Waiting { origin, permit, .. } = state.waiting.swap_remove(next);
             state.now += 1;
             let now = state.now;
             for other in state.waiting.iter_mut().filter(|other| other.origin.host == origin.host) {
@@ -153,17 +153,17 @@ impl Desk {
                     other.since.1 = now;
                 }
             }
-            let given = turn.send(self.give(state, origin));
+            let given = permit.send(self.give(state, origin));
             assert!(given.is_ok(), "who gives up leaves first");
         }
     }
 }
 
-impl Drop for Turn {
+impl Drop for Permit {
     fn drop(&mut self) {
         let mut state = self.desk.lock();
-        let at = state.served.iter().position(|origin| *origin == self.origin);
-        state.served.swap_remove(at.expect("it is there until now"));
+        let at = state.current.iter().position(|origin| *origin == self.origin);
+        state.current.swap_remove(at.expect("it is there until now"));
         self.desk.hand_out(&mut state);
     }
 }
@@ -172,7 +172,7 @@ impl Drop for Turn {
 struct Place {
     desk: Arc<Desk>,
     number: u64,
-    turn: oneshot::Receiver<Turn>,
+    permit: oneshot::Receiver<Permit>,
 }
 
 impl Drop for Place {
@@ -186,44 +186,44 @@ impl Drop for Place {
 mod tests {
     use super::*;
 
-    const FLOOD: Origin = Origin { host: None, connection: 1 };
+    const FLOOD: ClientId = ClientId { host: None, connection: 1 };
     /// Another client on the same host.
-    const NEIGHBOUR: Origin = Origin { host: None, connection: 2 };
+    const NEIGHBOUR: ClientId = ClientId { host: None, connection: 2 };
 
-    fn elsewhere(connection: u64) -> Origin {
-        Origin { host: Some([10, 0, 0, 1].into()), connection }
+    fn elsewhere(connection: u64) -> ClientId {
+        ClientId { host: Some([10, 0, 0, 1].into()), connection }
     }
 
-    fn join(turns: &Turns, origin: Origin) -> Option<Place> {
+    fn join(turns: &FairQueue, origin: ClientId) -> Option<Place> {
         turns.0.join(origin, turns.0.max_waiting)
     }
 
     #[tokio::test]
     async fn hosts_and_their_connections_have_their_turns_one_after_another() {
-        let turns = Turns::new(1, 1000);
-        let mut turn = turns.take_if_free().expect("it is free");
+        let turns = FairQueue::new(1, 1000);
+        let mut permit = turns.take_if_free().expect("it is free");
         let mut flood: Vec<Place> = (0..100).map(|_| join(&turns, FLOOD).expect("a place")).collect();
         let mut others: Vec<Place> = [NEIGHBOUR, NEIGHBOUR, elsewhere(3), elsewhere(3), elsewhere(4)]
             .map(|origin| join(&turns, origin).expect("a place"))
             .into();
         let mut order = Vec::new();
         while order.len() < 9 {
-            drop(turn);
-            let next = flood.iter_mut().chain(&mut others).find_map(|place| place.turn.try_recv().ok());
-            turn = next.expect("somebody has its turn");
-            order.push(turn.origin.connection);
+            drop(permit);
+            let next = flood.iter_mut().chain(&mut others).find_map(|place| place.permit.try_recv().ok());
+            permit = next.expect("somebody has its turn");
+            order.push(permit.origin.connection);
         }
         assert_eq!(order, [1, 3, 2, 4, 1, 3, 2, 1, 1]);
     }
 
     #[test]
     fn nobody_takes_all_places_to_wait_or_all_that_lasts() {
-        let turns = Turns::shared_out(64, 1024);
-        let fill = |origin: Origin| -> usize {
+        let turns = FairQueue::shared_out(64, 1024);
+        let fill = |origin: ClientId| -> usize {
             std::iter::from_fn(|| join(&turns, origin).map(std::mem::forget)).count()
         };
         assert_eq!((fill(FLOOD), fill(NEIGHBOUR), fill(elsewhere(3))), (342, 114, 190));
-        let take = |origin: Origin| -> usize {
+        let take = |origin: ClientId| -> usize {
             let mut state = turns.0.lock();
             let mut count = 0;
             while turns.0.may_take(&state, origin) {
@@ -237,7 +237,7 @@ mod tests {
 
     #[tokio::test]
     async fn who_comes_when_too_many_wait_is_told_so() {
-        let turns = Turns::new(1, 1);
+        let turns = FairQueue::new(1, 1);
         let first = turns.take().await.expect("it is free");
         let mut second = Box::pin(turns.take());
         assert!(tokio::time::timeout(std::time::Duration::ZERO, &mut second).await.is_err());
@@ -248,7 +248,7 @@ mod tests {
 
     #[test]
     fn who_gives_up_leaves_or_gives_its_turn_back() {
-        let turns = Turns::new(1, 10);
+        let turns = FairQueue::new(1, 10);
         for has_come in [false, true] {
             let first = turns.take_if_free().expect("it is free");
             let place = join(&turns, NEIGHBOUR).expect("a place");

@@ -32,7 +32,7 @@ pub struct TooFewDescriptors {
 
 /// The shares of the limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Descriptors {
+pub(crate) struct FdBudget {
     /// Connections of clients.
     pub(crate) clients: usize,
     /// Connections that members have opened.
@@ -41,9 +41,9 @@ pub(crate) struct Descriptors {
     pub(crate) strangers: usize,
 }
 
-impl Descriptors {
+impl FdBudget {
     /// Raises the limit as far as this process may, and divides it.
-    pub(crate) fn raise() -> Result<Descriptors, TooFewDescriptors> {
+    pub(crate) fn raise() -> Result<FdBudget, TooFewDescriptors> {
         let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
         let wanted = maximum.unwrap_or(ENOUGH);
         // If it cannot be raised, it stays as it was.
@@ -55,7 +55,7 @@ impl Descriptors {
         Ok(shares)
     }
 
-    fn share(limit: u64) -> Result<Descriptors, TooFewDescriptors> {
+    fn share(limit: u64) -> Result<FdBudget, TooFewDescriptors> {
         if limit < LEAST {
             return Err(TooFewDescriptors { limit });
         }
@@ -66,7 +66,7 @@ impl Descriptors {
         let clients = limit - OWN - segments - peers - strangers - outgoing;
         // The largest number that a semaphore can count.
         let clients = clients.min(ENOUGH);
-        Ok(Descriptors { clients: clients as usize, peers: peers as usize, strangers: strangers as usize })
+        Ok(FdBudget { clients: clients as usize, peers: peers as usize, strangers: strangers as usize })
     }
 }
 
@@ -77,22 +77,22 @@ mod tests {
     #[test]
     fn every_limit_leaves_room_for_all_uses_or_is_refused() {
         for limit in LEAST..5000 {
-            let Descriptors { clients, peers, strangers } = Descriptors::share(limit).expect("enough");
+            let FdBudget { clients, peers, strangers } = FdBudget::share(limit).expect("enough");
             assert!(
                 clients >= 48 && peers >= 24 && strangers >= 12,
                 "{limit}: {clients} {peers} {strangers}"
             );
             assert!((clients + peers + strangers) as u64 + OWN + limit / 8 < limit);
         }
-        let few = Descriptors::share(LEAST - 1).expect_err("too few");
+        let few = FdBudget::share(LEAST - 1).expect_err("too few");
         assert!(few.to_string().starts_with("this process may open 191 files and sockets"), "{few}");
-        let many = Descriptors::share(u64::MAX).expect("enough");
+        let many = FdBudget::share(u64::MAX).expect("enough");
         assert_eq!((many.clients, many.peers, many.strangers), (1 << 20, 256, 128));
     }
 
     #[test]
     fn the_limit_is_as_high_as_it_may_be() {
-        Descriptors::raise().expect("the tests run with enough");
+        FdBudget::raise().expect("the tests run with enough");
         let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
         assert!(current == maximum || maximum.is_none(), "{current:?} of {maximum:?}");
     }

@@ -48,52 +48,52 @@ const HEADER_BYTES: usize = 128;
 
 /// Where something comes from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Origin {
+pub(crate) struct ClientId {
     /// The client's machine; none if it is this one, through a socket that is a file.
     pub(crate) host: Option<IpAddr>,
     /// The number of the connection.
     pub(crate) connection: u64,
 }
 
-impl Origin {
+impl ClientId {
     /// The client for whom this is called, or else the member itself.
-    pub(crate) fn served() -> Origin {
-        SERVED.try_with(|client| client.origin).unwrap_or(Origin { host: None, connection: 0 })
+    pub(crate) fn current() -> ClientId {
+        CURRENT_CLIENT.try_with(|client| client.origin).unwrap_or(ClientId { host: None, connection: 0 })
     }
 }
 
 tokio::task_local! {
     /// The client that is served. That is known where a request arrives, and needed only deep below.
-    static SERVED: Arc<Client>;
+    static CURRENT_CLIENT: Arc<Client>;
 }
 
 /// Starts a task in the name of the client that is served, if this is called for one. The task may outlast the request.
 pub(crate) fn spawn(task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
-    match SERVED.try_with(Arc::clone) {
-        Ok(client) => tokio::spawn(SERVED.scope(client, task)),
+    match CURRENT_CLIENT.try_with(Arc::clone) {
+        Ok(client) => tokio::spawn(CURRENT_CLIENT.scope(client, task)),
         Err(_) => tokio::spawn(task),
     }
 }
 
 /// Counts what the client that is served may send of a request while nobody reads it, which the library keeps. Needed wherever a
 /// stream of requests is held up.
-pub(crate) fn unread() -> Result<Option<Taken>, ApiError> {
-    let taken = Taken::nothing_for_served();
-    taken.as_ref().map_or(Ok(()), |taken| taken.take(STREAM_WINDOW_BYTES as usize))?;
-    Ok(taken)
+pub(crate) fn unread() -> Result<Option<Reservation>, ApiError> {
+    let reserved = Reservation::for_current_client();
+    reserved.as_ref().map_or(Ok(()), |reserved| reserved.take(STREAM_WINDOW_BYTES as usize))?;
+    Ok(reserved)
 }
 
 /// How much is taken of something that has a limit.
-pub(crate) struct Use {
+pub(crate) struct Usage {
     pub(crate) bytes: usize,
     pub(crate) max_bytes: usize,
 }
 
 /// All clients.
 #[derive(Default)]
-pub(crate) struct Clients {
+pub(crate) struct MemoryBudget {
     /// What connections have taken beyond their [`FREE_BYTES`].
-    taken_bytes: AtomicUsize,
+    reserved_bytes: AtomicUsize,
     connected: Mutex<Connected>,
 }
 
@@ -109,26 +109,26 @@ struct Connected {
 
 /// A connection.
 pub(crate) struct Client {
-    all: Arc<Clients>,
-    origin: Origin,
+    all: Arc<MemoryBudget>,
+    origin: ClientId,
     free_bytes: usize,
-    taken_bytes: AtomicUsize,
-    has_to_go: Notify,
+    reserved_bytes: AtomicUsize,
+    evicted: Notify,
 }
 
-impl Clients {
+impl MemoryBudget {
     fn lock(&self) -> MutexGuard<'_, Connected> {
         self.connected.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The memory that all of them take.
-    pub(crate) fn used(&self) -> Use {
-        Use { bytes: self.taken_bytes.load(Ordering::Relaxed), max_bytes: MAX_BYTES }
+    pub(crate) fn used(&self) -> Usage {
+        Usage { bytes: self.reserved_bytes.load(Ordering::Relaxed), max_bytes: MAX_BYTES }
     }
 
     /// Serves a client until its connection ends, or has to be closed because it takes too much memory. Returns
     /// whether it was evicted for that.
-    pub(crate) async fn attend<F>(
+    pub(crate) async fn serve_connection<F>(
         self: &Arc<Self>,
         remote: RemoteAddr,
         serve: impl FnOnce(Arc<Client>) -> F,
@@ -140,7 +140,7 @@ impl Clients {
         let client = connection.0.clone();
         tokio::select! {
             () = serve(client.clone()) => false,
-            () = client.has_to_go.notified() => true,
+            () = client.evicted.notified() => true,
         }
     }
 
@@ -150,21 +150,21 @@ impl Clients {
         let number = connected.last_number;
         let client = Arc::new(Client {
             all: self.clone(),
-            origin: Origin { host, connection: number },
+            origin: ClientId { host, connection: number },
             free_bytes: if connected.clients.len() < MAX_FREE { FREE_BYTES } else { 0 },
-            taken_bytes: 0.into(),
-            has_to_go: Notify::new(),
+            reserved_bytes: 0.into(),
+            evicted: Notify::new(),
         });
         connected.clients.insert(number, client.clone());
         drop(connected);
         if client.count(CONNECTION_BYTES).1 > MAX_BYTES && client.free_bytes == 0 {
-            self.make_room();
+            self.evict();
         }
         Connection(client)
     }
 
     /// Has connections closed, unless some are being closed already.
-    fn make_room(&self) {
+    fn evict(&self) {
         let mut connected = self.lock();
         let is_recent = connected.last_told.is_some_and(|told| told.elapsed() < FREED_AFTER);
         if is_recent && connected.leaving.iter().any(|client| client.strong_count() > 0) {
@@ -173,22 +173,22 @@ impl Clients {
         connected.last_told = Some(Instant::now());
         let mut hosts = HashMap::<_, usize>::new();
         for client in connected.clients.values() {
-            *hosts.entry(client.origin.host).or_default() += client.beyond_free(0, client.taken());
+            *hosts.entry(client.origin.host).or_default() += client.beyond_free(0, client.reserved());
         }
         let Some((greediest, _)) = hosts.into_iter().max_by_key(|&(_, bytes)| bytes) else { return };
         let of_greediest = connected.clients.values().filter(|client| client.origin.host == greediest);
         let mut clients: Vec<_> =
-            of_greediest.map(|client| (client.beyond_free(0, client.taken()), client.clone())).collect();
+            of_greediest.map(|client| (client.beyond_free(0, client.reserved()), client.clone())).collect();
         // Of those that take the same, the newest go: who was there before is not to blame.
         clients.sort_unstable_by_key(|(bytes, client)| Reverse((*bytes, client.origin.connection)));
         let mut bytes = 0;
         connected.leaving.clear();
-        for (taken, client) in clients {
+        for (reserved, client) in clients {
             if bytes >= FREED_BYTES {
                 break;
             }
-            bytes += taken;
-            client.has_to_go.notify_one();
+            bytes += reserved;
+            client.evicted.notify_one();
             connected.leaving.push(Arc::downgrade(&client));
         }
         let connections = connected.leaving.len();
@@ -206,18 +206,18 @@ impl Drop for Connection {
     fn drop(&mut self) {
         let Client { all, origin, .. } = &*self.0;
         all.lock().clients.remove(&origin.connection);
-        self.0.give_back(CONNECTION_BYTES);
+        self.0.release(CONNECTION_BYTES);
     }
 }
 
 impl Client {
     /// Calls a function in the name of the client.
     pub(crate) fn serve<T>(self: &Arc<Self>, work: impl FnOnce() -> T) -> T {
-        SERVED.sync_scope(self.clone(), work)
+        CURRENT_CLIENT.sync_scope(self.clone(), work)
     }
 
-    pub(crate) fn taken(&self) -> usize {
-        self.taken_bytes.load(Ordering::Relaxed)
+    pub(crate) fn reserved(&self) -> usize {
+        self.reserved_bytes.load(Ordering::Relaxed)
     }
 
     /// Takes this many more bytes, if there are enough, or will be in a moment.
@@ -228,24 +228,24 @@ impl Client {
             return Ok(());
         }
         if own <= RESERVED_BYTES && all <= MAX_BYTES + RESERVED_BYTES {
-            self.all.make_room();
+            self.all.evict();
             return Ok(());
         }
-        self.give_back(bytes);
+        self.release(bytes);
         Err(ApiError::TooManyRequests)
     }
 
     /// Adds this many bytes, and returns the sums for this client and for all.
     fn count(&self, bytes: usize) -> (usize, usize) {
-        let before = self.taken_bytes.fetch_add(bytes, Ordering::Relaxed);
+        let before = self.reserved_bytes.fetch_add(bytes, Ordering::Relaxed);
         let own = before + bytes;
         let counted = self.beyond_free(before, own);
-        (own, self.all.taken_bytes.fetch_add(counted, Ordering::Relaxed) + counted)
+        (own, self.all.reserved_bytes.fetch_add(counted, Ordering::Relaxed) + counted)
     }
 
-    fn give_back(&self, bytes: usize) {
-        let before = self.taken_bytes.fetch_sub(bytes, Ordering::Relaxed);
-        self.all.taken_bytes.fetch_sub(self.beyond_free(before - bytes, before), Ordering::Relaxed);
+    fn release(&self, bytes: usize) {
+        let before = self.reserved_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        self.all.reserved_bytes.fetch_sub(self.beyond_free(before - bytes, before), Ordering::Relaxed);
     }
 
     /// How many of the bytes between these two counts are beyond the free ones.
@@ -255,28 +255,28 @@ impl Client {
 }
 
 /// What was taken for one purpose; given back when it is dropped.
-pub(crate) struct Taken {
+pub(crate) struct Reservation {
     client: Arc<Client>,
     bytes: AtomicUsize,
 }
 
-impl Taken {
-    /// Nothing yet.
-    pub(crate) fn nothing(client: Arc<Client>) -> Taken {
-        Taken { client, bytes: AtomicUsize::new(0) }
+impl Reservation {
+    /// An empty reservation.
+    pub(crate) fn new(client: Arc<Client>) -> Reservation {
+        Reservation { client, bytes: AtomicUsize::new(0) }
     }
 
     /// The same for the client that is served, if this is called for one.
-    pub(crate) fn nothing_for_served() -> Option<Taken> {
-        SERVED.try_with(|client| Taken::nothing(client.clone())).ok()
+    pub(crate) fn for_current_client() -> Option<Reservation> {
+        CURRENT_CLIENT.try_with(|client| Reservation::new(client.clone())).ok()
     }
 
     /// A request with these headers begins.
-    pub(crate) fn begin(client: &Arc<Client>, headers: &HeaderMap) -> Result<Arc<Taken>, ApiError> {
+    pub(crate) fn begin(client: &Arc<Client>, headers: &HeaderMap) -> Result<Arc<Reservation>, ApiError> {
         let bytes = headers.iter().map(|(name, value)| HEADER_BYTES + name.as_str().len() + value.len());
-        let taken = Taken::nothing(client.clone());
-        taken.take(REQUEST_BYTES + bytes.sum::<usize>())?;
-        Ok(Arc::new(taken))
+        let reserved = Reservation::new(client.clone());
+        reserved.take(REQUEST_BYTES + bytes.sum::<usize>())?;
+        Ok(Arc::new(reserved))
     }
 
     /// For whom it was taken.
@@ -292,9 +292,9 @@ impl Taken {
     }
 
     /// Returns this many of the taken ones.
-    pub(crate) fn give_back(&self, bytes: usize) {
+    pub(crate) fn release(&self, bytes: usize) {
         self.bytes.fetch_sub(bytes, Ordering::Relaxed);
-        self.client.give_back(bytes);
+        self.client.release(bytes);
     }
 
     /// Takes or returns as many as are missing to this number.
@@ -303,7 +303,7 @@ impl Taken {
         if bytes > before {
             return self.take(bytes - before);
         }
-        self.give_back(before - bytes);
+        self.release(before - bytes);
         Ok(())
     }
 
@@ -315,20 +315,20 @@ impl Taken {
         if bytes > 0 {
             self.take(bytes)?;
         }
-        Ok(Bytes::from_owner(Held { data, taken: self.clone(), bytes }))
+        Ok(Bytes::from_owner(Held { data, reserved: self.clone(), bytes }))
     }
 }
 
-impl Drop for Taken {
+impl Drop for Reservation {
     fn drop(&mut self) {
-        self.client.give_back(*self.bytes.get_mut());
+        self.client.release(*self.bytes.get_mut());
     }
 }
 
-/// See [`Taken::hold`].
+/// See [`Reservation::hold`].
 struct Held<T> {
     data: T,
-    taken: Arc<Taken>,
+    reserved: Arc<Reservation>,
     bytes: usize,
 }
 
@@ -341,7 +341,7 @@ impl<T: AsRef<[u8]>> AsRef<[u8]> for Held<T> {
 impl<T> Drop for Held<T> {
     fn drop(&mut self) {
         if self.bytes > 0 {
-            self.taken.give_back(self.bytes);
+            self.reserved.release(self.bytes);
         }
     }
 }
@@ -356,28 +356,28 @@ pub(crate) mod tests {
     const MIB: usize = 1 << 20;
 
     /// A connection from the host 10.0.0.`host`, which is never closed.
-    pub(crate) fn client(all: &Arc<Clients>, host: u8) -> Arc<Client> {
+    pub(crate) fn client(all: &Arc<MemoryBudget>, host: u8) -> Arc<Client> {
         all.connect(Some([10, 0, 0, host].into())).0.clone()
     }
 
-    fn taken_bytes(all: &Clients) -> usize {
-        all.taken_bytes.load(Ordering::Relaxed)
+    fn reserved_bytes(all: &MemoryBudget) -> usize {
+        all.reserved_bytes.load(Ordering::Relaxed)
     }
 
     /// Takes so many mebibytes, one at a time.
-    fn hold(client: &Arc<Client>, count: usize) -> Vec<Taken> {
-        let taken = std::iter::repeat_with(|| Taken::nothing(client.clone())).take(count);
-        taken.take_while(|taken| taken.take(MIB).is_ok()).collect()
+    fn hold(client: &Arc<Client>, count: usize) -> Vec<Reservation> {
+        let reserved = std::iter::repeat_with(|| Reservation::new(client.clone())).take(count);
+        reserved.take_while(|reserved| reserved.take(MIB).is_ok()).collect()
     }
 
-    fn has_to_go(client: &Client) -> bool {
-        let told = std::pin::pin!(client.has_to_go.notified());
+    fn evicted(client: &Client) -> bool {
+        let told = std::pin::pin!(client.evicted.notified());
         told.poll(&mut Context::from_waker(Waker::noop())).is_ready()
     }
 
     #[test]
     fn when_all_is_taken_the_greediest_connections_of_the_greediest_host_have_to_go() {
-        let all = Arc::new(Clients::default());
+        let all = Arc::new(MemoryBudget::default());
         let connect = |host: u8| all.connect(Some([10, 0, 0, host].into()));
         // The largest connection is not one of the greediest host.
         let (honest, other) = (connect(1), connect(2));
@@ -385,60 +385,60 @@ pub(crate) mod tests {
         let of_honest = hold(&honest.0, 60);
         let mut held: Vec<_> = greedy.iter().map(|greedy| hold(&greedy.0, 49)).collect();
         held[4].extend(hold(&greedy[4].0, 5));
-        assert!(taken_bytes(&all) < MAX_BYTES);
+        assert!(reserved_bytes(&all) < MAX_BYTES);
         let of_other = hold(&other.0, 20);
         assert_eq!(of_other.len(), 20, "there will be room in a moment");
-        let told: Vec<bool> = greedy.iter().map(|greedy| has_to_go(&greedy.0)).collect();
+        let told: Vec<bool> = greedy.iter().map(|greedy| evicted(&greedy.0)).collect();
         assert_eq!(told.iter().position(|told| *told), Some(4));
         assert_eq!(told.iter().filter(|told| **told).count(), 1, "one is enough");
-        assert!(!has_to_go(&honest.0) && !has_to_go(&other.0));
+        assert!(!evicted(&honest.0) && !evicted(&other.0));
         drop((held, greedy, of_honest, of_other, honest, other));
-        assert_eq!((taken_bytes(&all), all.lock().clients.len()), (0, 0));
+        assert_eq!((reserved_bytes(&all), all.lock().clients.len()), (0, 0));
     }
 
     #[test]
     fn any_number_of_clients_may_have_a_small_request() {
-        let all = Arc::new(Clients::default());
+        let all = Arc::new(MemoryBudget::default());
         let clients: Vec<_> = (0..MAX_FREE).map(|_| all.connect(None)).collect();
-        let requests = clients.iter().map(|client| Taken::begin(&client.0, &HeaderMap::new()));
+        let requests = clients.iter().map(|client| Reservation::begin(&client.0, &HeaderMap::new()));
         let requests: Vec<_> = requests.map(|request| request.expect("room")).collect();
-        assert!(clients.iter().all(|client| !has_to_go(&client.0)));
+        assert!(clients.iter().all(|client| !evicted(&client.0)));
         requests[0].take(MAX_BYTES / 4).expect("nothing is taken yet");
         drop((requests, clients));
-        assert_eq!(taken_bytes(&all), 0);
+        assert_eq!(reserved_bytes(&all), 0);
     }
 
     #[test]
     fn a_host_with_many_small_clients_is_not_the_greediest() {
-        let all = Arc::new(Clients::default());
+        let all = Arc::new(MemoryBudget::default());
         let honest: Vec<_> = (0..10_000).map(|_| all.connect(Some([10, 0, 0, 1].into()))).collect();
-        let requests = honest.iter().map(|client| Taken::begin(&client.0, &HeaderMap::new()));
+        let requests = honest.iter().map(|client| Reservation::begin(&client.0, &HeaderMap::new()));
         let _requests: Vec<_> = requests.map(|request| request.expect("room")).collect();
         let greedy: Vec<_> = (0..9).map(|_| all.connect(Some([10, 0, 0, 2].into()))).collect();
         let _held: Vec<_> = greedy.iter().map(|greedy| hold(&greedy.0, 60)).collect();
-        assert!(greedy.iter().any(|greedy| has_to_go(&greedy.0)));
-        assert!(honest.iter().all(|honest| !has_to_go(&honest.0)));
+        assert!(greedy.iter().any(|greedy| evicted(&greedy.0)));
+        assert!(honest.iter().all(|honest| !evicted(&honest.0)));
     }
 
     #[test]
     fn idle_connections_without_end_do_not_fill_the_memory() {
-        let all = Arc::new(Clients::default());
+        let all = Arc::new(MemoryBudget::default());
         let mut connections: Vec<_> = (0..MAX_FREE).map(|_| all.connect(None)).collect();
-        while !connections.iter().any(|connection| has_to_go(&connection.0)) {
+        while !connections.iter().any(|connection| evicted(&connection.0)) {
             connections.extend((0..1000).map(|_| all.connect(None)));
             assert!(connections.len() * CONNECTION_BYTES < 3 * MAX_BYTES);
         }
-        assert!(connections[..MAX_FREE].iter().all(|first| !has_to_go(&first.0)));
+        assert!(connections[..MAX_FREE].iter().all(|first| !evicted(&first.0)));
     }
 
     #[test]
     fn nobody_has_much_more_than_it_leaves_to_others_and_all_have_a_little() {
-        let all = Arc::new(Clients::default());
+        let all = Arc::new(MemoryBudget::default());
         let greedy: Vec<_> = (0..8).map(|host| client(&all, host)).collect();
         let held: Vec<_> = greedy.iter().map(|client| hold(client, 1000)).collect();
         let counts: Vec<usize> = held.iter().map(Vec::len).collect();
         assert_eq!(counts[..3], [256, 128, 64]);
-        assert!(taken_bytes(&all) <= MAX_BYTES + RESERVED_BYTES);
+        assert!(reserved_bytes(&all) <= MAX_BYTES + RESERVED_BYTES);
     }
 
     #[test]

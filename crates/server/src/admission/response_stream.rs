@@ -11,8 +11,8 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
-use crate::admission::blocking_pool::{Heavy, Turn};
-use crate::admission::memory_budget::Taken;
+use crate::admission::blocking_pool::{BlockingPool, Permit};
+use crate::admission::memory_budget::Reservation;
 
 /// A client that reads nothing for this long is given up.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -31,50 +31,50 @@ pub(crate) trait Source: Send + 'static {
 }
 
 /// The pieces as they come. They end with an error if the client is given up.
-pub(crate) type Paced<P> = mpsc::Receiver<Result<P, Status>>;
+pub(crate) type ResponseStream<P> = mpsc::Receiver<Result<P, Status>>;
 
 /// Makes the pieces for the client that is served. With a permit to send a large answer they are made by the threads for heavy
 /// reads.
 pub(crate) fn send<S: Source>(
     source: S,
-    heavy: &Arc<Heavy>,
-    turn: Option<Turn>,
+    pool: &Arc<BlockingPool>,
+    permit: Option<Permit>,
     stall_timeout: Duration,
-) -> Paced<S::Piece> {
+) -> ResponseStream<S::Piece> {
     // One piece, and the reason for an early end.
     let (sender, pieces) = mpsc::channel(2);
-    let taken = Taken::nothing_for_served();
-    let kept = Kept { taken, bytes: 0, dropped_before: heavy.dropped_bytes() };
-    let rest = Rest { source, turn, kept };
-    tokio::spawn(deliver(rest, heavy.clone(), sender, stall_timeout));
+    let reserved = Reservation::for_current_client();
+    let kept = Kept { reserved, bytes: 0, dropped_before: pool.dropped_bytes() };
+    let rest = Rest { source, permit, kept };
+    tokio::spawn(deliver(rest, pool.clone(), sender, stall_timeout));
     pieces
 }
 
 /// What is still to be sent.
 struct Rest<S> {
     source: S,
-    turn: Option<Turn>,
+    permit: Option<Permit>,
     kept: Kept,
 }
 
 /// The memory that is needed for this answer alone.
 struct Kept {
     /// None if the member itself asks.
-    taken: Option<Taken>,
+    reserved: Option<Reservation>,
     bytes: usize,
     /// How much the state had dropped when the answer began.
     dropped_before: u64,
 }
 
 impl Kept {
-    fn measure(&mut self, heavy: &Heavy, left_bytes: usize) -> Result<(), ApiError> {
-        let Some(taken) = &self.taken else { return Ok(()) };
-        let dropped = usize::try_from(heavy.dropped_bytes() - self.dropped_before).unwrap_or(usize::MAX);
+    fn measure(&mut self, pool: &BlockingPool, left_bytes: usize) -> Result<(), ApiError> {
+        let Some(reserved) = &self.reserved else { return Ok(()) };
+        let dropped = usize::try_from(pool.dropped_bytes() - self.dropped_before).unwrap_or(usize::MAX);
         let bytes = left_bytes.min(dropped);
         if bytes > self.bytes {
-            taken.take(bytes - self.bytes)?;
+            reserved.take(bytes - self.bytes)?;
         } else {
-            taken.give_back(self.bytes - bytes);
+            reserved.release(self.bytes - bytes);
         }
         self.bytes = bytes;
         Ok(())
@@ -83,28 +83,28 @@ impl Kept {
 
 async fn deliver<S: Source>(
     mut rest: Rest<S>,
-    heavy: Arc<Heavy>,
+    pool: Arc<BlockingPool>,
     sender: mpsc::Sender<Result<S::Piece, Status>>,
     stall_timeout: Duration,
 ) {
-    let Ok(last_word) = sender.clone().reserve_owned().await else { return heavy.discard(rest) };
+    let Ok(final_status) = sender.clone().reserve_owned().await else { return pool.discard(rest) };
     loop {
-        let room = match room(&sender, &mut rest, &heavy, stall_timeout).await {
+        let room = match room(&sender, &mut rest, &pool, stall_timeout).await {
             Ok(Some(room)) => room,
-            Ok(None) => return heavy.discard(rest),
+            Ok(None) => return pool.discard(rest),
             Err(status) => {
                 tracing::info!(
                     bytes = rest.source.left_bytes(),
                     why = status.message(),
                     "an answer is given up"
                 );
-                last_word.send(Err(status));
-                return heavy.discard(rest);
+                final_status.send(Err(status));
+                return pool.discard(rest);
             }
         };
         let piece;
-        if rest.turn.is_some() {
-            let made = heavy.run(move || {
+        if rest.permit.is_some() {
+            let made = pool.run(move || {
                 let piece = rest.source.next_piece();
                 (rest, piece)
             });
@@ -115,7 +115,7 @@ async fn deliver<S: Source>(
             piece = rest.source.next_piece();
         }
         // What it kept of an old state may take a while to be freed.
-        let Some(piece) = piece else { return heavy.discard(rest) };
+        let Some(piece) = piece else { return pool.discard(rest) };
         room.send(Ok(piece));
     }
 }
@@ -124,12 +124,12 @@ async fn deliver<S: Source>(
 async fn room<'a, S: Source>(
     sender: &'a mpsc::Sender<Result<S::Piece, Status>>,
     rest: &mut Rest<S>,
-    heavy: &Heavy,
+    pool: &BlockingPool,
     stall_timeout: Duration,
 ) -> Result<Option<mpsc::Permit<'a, Result<S::Piece, Status>>>, Status> {
     let deadline = Instant::now() + stall_timeout;
     loop {
-        rest.kept.measure(heavy, rest.source.left_bytes())?;
+        rest.kept.measure(pool, rest.source.left_bytes())?;
         let next = deadline.min(Instant::now() + MEASURE_INTERVAL);
         match timeout_at(next, sender.reserve()).await {
             Ok(room) => return Ok(room.ok()),
@@ -148,7 +148,7 @@ mod tests {
 
     use super::*;
     use crate::admission::memory_budget::tests::client;
-    use crate::admission::memory_budget::{Client, Clients};
+    use crate::admission::memory_budget::{Client, MemoryBudget};
 
     const MIB: usize = 1 << 20;
 
@@ -169,22 +169,22 @@ mod tests {
     }
 
     async fn until_taken(client: &Client, bytes: usize) {
-        while client.taken() != bytes {
+        while client.reserved() != bytes {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn what_the_state_has_dropped_counts_for_the_client_that_still_has_to_read_it() {
-        let (heavy, clients) = (Heavy::start().expect("threads"), Arc::new(Clients::default()));
+        let (pool, clients) = (BlockingPool::start().expect("threads"), Arc::new(MemoryBudget::default()));
         let client = client(&clients, 1);
-        let before = client.taken();
-        let mut pieces = client.serve(|| send(Mebibytes(10), &heavy, None, STALL_TIMEOUT));
+        let before = client.reserved();
+        let mut pieces = client.serve(|| send(Mebibytes(10), &pool, None, STALL_TIMEOUT));
         assert_eq!(pieces.recv().await.expect("a piece").expect("no error"), 9);
-        assert_eq!(client.taken(), before, "the state has it, too");
-        heavy.on_dropped(5 * MIB as u64);
+        assert_eq!(client.reserved(), before, "the state has it, too");
+        pool.on_dropped(5 * MIB as u64);
         until_taken(&client, before + 5 * MIB).await;
-        heavy.on_dropped(5 * MIB as u64);
+        pool.on_dropped(5 * MIB as u64);
         until_taken(&client, before + 8 * MIB).await;
         for number in (3..=8).rev() {
             assert_eq!(pieces.recv().await.expect("a piece").expect("no error"), number);
@@ -196,11 +196,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn who_would_keep_too_much_of_an_old_state_is_given_up() {
-        let (heavy, clients) = (Heavy::start().expect("threads"), Arc::new(Clients::default()));
+        let (pool, clients) = (BlockingPool::start().expect("threads"), Arc::new(MemoryBudget::default()));
         let client = client(&clients, 1);
-        let mut pieces = client.serve(|| send(Mebibytes(1000), &heavy, None, STALL_TIMEOUT));
+        let mut pieces = client.serve(|| send(Mebibytes(1000), &pool, None, STALL_TIMEOUT));
         assert!(pieces.recv().await.is_some_and(|piece| piece.is_ok()));
-        heavy.on_dropped(900 * MIB as u64);
+        pool.on_dropped(900 * MIB as u64);
         let status = loop {
             if let Err(status) = pieces.recv().await.expect("a last word") {
                 break status;

@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
 use crate::admission::load_shedding::Backlog;
-use crate::admission::memory_budget::{Origin, Use};
+use crate::admission::memory_budget::{ClientId, Usage};
 
 /// How much may be under way; one write may be larger. Eight members together stay below the leader's limit for uncommitted
 /// entries.
@@ -82,7 +82,7 @@ struct State {
 struct Host {
     /// By connection.
     shares: Shares<u64>,
-    waiting: BTreeMap<Position, oneshot::Sender<UnderWay>>,
+    waiting: BTreeMap<Position, oneshot::Sender<WritePermit>>,
     backlog: Backlog,
 }
 
@@ -141,7 +141,7 @@ impl<K: Ord> Shares<K> {
 }
 
 /// A write that may be made, until it is answered or was refused.
-pub(crate) struct UnderWay {
+pub(crate) struct WritePermit {
     writes: Writes,
     bytes: usize,
 }
@@ -152,8 +152,8 @@ impl Writes {
     }
 
     /// How much is under way.
-    pub(crate) fn used(&self) -> Use {
-        Use { bytes: self.0.under_way_bytes.load(SeqCst), max_bytes: MAX_BYTES }
+    pub(crate) fn used(&self) -> Usage {
+        Usage { bytes: self.0.under_way_bytes.load(SeqCst), max_bytes: MAX_BYTES }
     }
 
     /// Refuses a large request that is still arriving, if as a write it would be refused now. Receiving all of them whole would
@@ -165,7 +165,7 @@ impl Writes {
         if size_bytes < LARGE_BYTES || self.0.waiting.load(SeqCst) == 0 {
             return Ok(());
         }
-        let Origin { host, connection } = Origin::served();
+        let ClientId { host, connection } = ClientId::current();
         let refuses = |Host { backlog, .. }: &Host| {
             (is_first_piece || backlog.has(connection)) && backlog.refuses(connection, size_bytes)
         };
@@ -177,35 +177,35 @@ impl Writes {
     }
 
     /// Waits until a write that costs this much may be made.
-    pub(crate) async fn begin(&self, bytes: usize) -> Result<UnderWay, ApiError> {
-        if let Some(under_way) = self.begin_at_once(bytes) {
-            return Ok(under_way);
+    pub(crate) async fn begin(&self, bytes: usize) -> Result<WritePermit, ApiError> {
+        if let Some(in_flight) = self.begin_at_once(bytes) {
+            return Ok(in_flight);
         }
         // Boxed: hardly any write needs space for this.
         Box::pin(self.wait(bytes)).await
     }
 
-    fn begin_at_once(&self, bytes: usize) -> Option<UnderWay> {
+    fn begin_at_once(&self, bytes: usize) -> Option<WritePermit> {
         if self.0.waiting.load(SeqCst) == 0 { self.take(bytes) } else { None }
     }
 
     /// Takes so many bytes, if there is room for them.
-    fn take(&self, bytes: usize) -> Option<UnderWay> {
+    fn take(&self, bytes: usize) -> Option<WritePermit> {
         let more = |before| (before == 0 || before + bytes <= MAX_BYTES).then_some(before + bytes);
-        let taken = self.0.under_way_bytes.fetch_update(SeqCst, SeqCst, more);
-        taken.is_ok().then(|| UnderWay { writes: self.clone(), bytes })
+        let reserved = self.0.under_way_bytes.fetch_update(SeqCst, SeqCst, more);
+        reserved.is_ok().then(|| WritePermit { writes: self.clone(), bytes })
     }
 
-    async fn wait(&self, bytes: usize) -> Result<UnderWay, ApiError> {
-        let mut place = self.join(Origin::served(), bytes).ok_or(ApiError::TooManyRequests)?;
-        match timeout(MAX_WAIT, &mut place.turn).await {
-            Ok(turn) => turn.map_err(|_| ApiError::Stopped),
+    async fn wait(&self, bytes: usize) -> Result<WritePermit, ApiError> {
+        let mut place = self.join(ClientId::current(), bytes).ok_or(ApiError::TooManyRequests)?;
+        match timeout(MAX_WAIT, &mut place.permit).await {
+            Ok(permit) => permit.map_err(|_| ApiError::Stopped),
             Err(_) => Err(ApiError::TooManyRequests),
         }
     }
 
     /// A place among those that wait, unless the wait would be too long.
-    fn join(&self, origin: Origin, bytes: usize) -> Option<Place> {
+    fn join(&self, origin: ClientId, bytes: usize) -> Option<Place> {
         let mut state = self.lock();
         state.last_number += 1;
         let (number, connection) = (state.last_number, origin.connection);
@@ -217,25 +217,25 @@ impl Writes {
         self.0.waiting.fetch_add(1, SeqCst);
         let position = Position { begin: host.shares.begin(&connection), bytes, number, connection };
         host.shares.give(connection, bytes);
-        let (sender, turn) = oneshot::channel();
+        let (sender, permit) = oneshot::channel();
         host.waiting.insert(position, sender);
         self.hand_out(&mut state);
-        Some(Place { writes: self.clone(), host: origin.host, position, turn })
+        Some(Place { writes: self.clone(), host: origin.host, position, permit })
     }
 
     /// Lets those begin whose turn it is.
     fn hand_out(&self, state: &mut State) {
         while let Some((begin, bytes, host)) = state.next()
-            && let Some(under_way) = self.take(bytes)
+            && let Some(in_flight) = self.take(bytes)
         {
-            let turn = state.hosts.get_mut(&host).and_then(Host::pop).expect("its write is the next");
+            let permit = state.hosts.get_mut(&host).and_then(Host::pop).expect("its write is the next");
             self.0.waiting.fetch_sub(1, SeqCst);
             state.shares.give(host, bytes);
             if state.shares.go_on(begin) {
                 let State { hosts, shares, .. } = state;
                 hosts.retain(|host, it| !it.waiting.is_empty() || shares.ends.contains_key(host));
             }
-            let given = turn.send(under_way);
+            let given = permit.send(in_flight);
             assert!(given.is_ok(), "who gives up leaves first");
         }
         if self.0.waiting.load(SeqCst) == 0 {
@@ -256,15 +256,15 @@ impl State {
 }
 
 impl Host {
-    fn pop(&mut self) -> Option<oneshot::Sender<UnderWay>> {
-        let (Position { begin, bytes, connection, .. }, turn) = self.waiting.pop_first()?;
+    fn pop(&mut self) -> Option<oneshot::Sender<WritePermit>> {
+        let (Position { begin, bytes, connection, .. }, permit) = self.waiting.pop_first()?;
         self.shares.go_on(begin);
         self.backlog.begin(Instant::now(), connection, bytes);
-        Some(turn)
+        Some(permit)
     }
 }
 
-impl Drop for UnderWay {
+impl Drop for WritePermit {
     fn drop(&mut self) {
         let Desk { under_way_bytes, waiting, .. } = &*self.writes.0;
         under_way_bytes.fetch_sub(self.bytes, SeqCst);
@@ -279,7 +279,7 @@ struct Place {
     writes: Writes,
     host: Option<IpAddr>,
     position: Position,
-    turn: oneshot::Receiver<UnderWay>,
+    permit: oneshot::Receiver<WritePermit>,
 }
 
 impl Drop for Place {
@@ -307,36 +307,36 @@ mod tests {
 
     const LARGE: usize = 1_500_000;
 
-    fn from(host: u8, connection: u64) -> Origin {
-        Origin { host: Some([10, 0, 0, host].into()), connection }
+    fn from(host: u8, connection: u64) -> ClientId {
+        ClientId { host: Some([10, 0, 0, host].into()), connection }
     }
 
-    fn join(writes: &Writes, origin: Origin, bytes: usize) -> Place {
+    fn join(writes: &Writes, origin: ClientId, bytes: usize) -> Place {
         writes.join(origin, bytes).expect("it may wait")
     }
 
     /// Lets writes end, the first first, until the one of this place begins. Returns how many bytes have begun until then.
-    fn bytes_before(place: &mut Place, under_way: &mut Vec<UnderWay>, others: &mut [Place]) -> usize {
+    fn bytes_before(place: &mut Place, in_flight: &mut Vec<WritePermit>, others: &mut [Place]) -> usize {
         let mut bytes = 0;
         loop {
-            if place.turn.try_recv().is_ok() {
+            if place.permit.try_recv().is_ok() {
                 return bytes;
             }
-            drop(under_way.remove(0));
+            drop(in_flight.remove(0));
             for other in others.iter_mut() {
-                if let Ok(begun) = other.turn.try_recv() {
+                if let Ok(begun) = other.permit.try_recv() {
                     bytes += begun.bytes;
-                    under_way.push(begun);
+                    in_flight.push(begun);
                 }
             }
         }
     }
 
     /// A greedy host has filled everything: so many connections with so many writes each wait.
-    fn flood(writes: &Writes, connections: u64, each: usize) -> (Vec<UnderWay>, Vec<Place>) {
-        let under_way = std::iter::from_fn(|| writes.begin_at_once(LARGE)).collect();
+    fn flood(writes: &Writes, connections: u64, each: usize) -> (Vec<WritePermit>, Vec<Place>) {
+        let in_flight = std::iter::from_fn(|| writes.begin_at_once(LARGE)).collect();
         let requests = (0..connections).flat_map(|connection| std::iter::repeat_n(connection, each));
-        (under_way, requests.map(|connection| join(writes, from(1, connection), LARGE)).collect())
+        (in_flight, requests.map(|connection| join(writes, from(1, connection), LARGE)).collect())
     }
 
     #[test]
@@ -344,10 +344,10 @@ mod tests {
         for (connections, each) in [(1, 300), (300, 1)] {
             for host in [1, 2] {
                 let writes = Writes::default();
-                let (mut under_way, mut others) = flood(&writes, connections, each);
+                let (mut in_flight, mut others) = flood(&writes, connections, each);
                 for _ in 0..100 {
                     let mut small = join(&writes, from(host, 1000), 2000);
-                    let bytes = bytes_before(&mut small, &mut under_way, &mut others);
+                    let bytes = bytes_before(&mut small, &mut in_flight, &mut others);
                     assert!(bytes <= LARGE, "{connections} connections, host {host}: {bytes}");
                 }
             }
@@ -375,47 +375,47 @@ mod tests {
     #[test]
     fn writes_that_were_given_up_do_not_count_against_their_connection() {
         let writes = Writes::default();
-        let (mut under_way, mut others) = flood(&writes, 3, 100);
+        let (mut in_flight, mut others) = flood(&writes, 3, 100);
         (0..50).for_each(|_| drop(join(&writes, from(1, 1000), LARGE)));
         let mut small = join(&writes, from(1, 1000), 2000);
-        assert_eq!(bytes_before(&mut small, &mut under_way, &mut others), 0);
+        assert_eq!(bytes_before(&mut small, &mut in_flight, &mut others), 0);
     }
 
     #[test]
     fn hosts_write_as_much_as_each_other() {
         let writes = Writes::default();
-        let (mut under_way, mut others) = flood(&writes, 300, 1);
+        let (mut in_flight, mut others) = flood(&writes, 300, 1);
         let mut honest: Vec<Place> = (0..20).map(|_| join(&writes, from(2, 1000), LARGE)).collect();
         let mut last = honest.pop().expect("there are several");
         others.append(&mut honest);
-        let bytes = bytes_before(&mut last, &mut under_way, &mut others);
+        let bytes = bytes_before(&mut last, &mut in_flight, &mut others);
         assert!((37..=41).contains(&(bytes / LARGE)), "{bytes}");
     }
 
     #[test]
     fn a_large_write_does_not_wait_forever_for_small_ones() {
         let writes = Writes::default();
-        let (mut under_way, _) = flood(&writes, 0, 0);
+        let (mut in_flight, _) = flood(&writes, 0, 0);
         let (mut first, mut next) = (join(&writes, from(1, 1), LARGE), join(&writes, from(1, 1), LARGE));
-        drop(under_way.remove(0));
-        under_way.push(first.turn.try_recv().expect("there is room"));
+        drop(in_flight.remove(0));
+        in_flight.push(first.permit.try_recv().expect("there is room"));
         let mut small: Vec<Place> = (2..12).map(|number| join(&writes, from(1, number), 2000)).collect();
         let mut bytes = 0;
-        while let Some(place) = small.iter_mut().find(|place| !place.turn.is_empty()) {
-            bytes += place.turn.try_recv().expect("it is there").bytes;
+        while let Some(place) = small.iter_mut().find(|place| !place.permit.is_empty()) {
+            bytes += place.permit.try_recv().expect("it is there").bytes;
             *place = join(&writes, from(1, 2 + bytes as u64 % 10), 2000);
             assert!(bytes < 100 * LARGE);
         }
         assert!(bytes > LARGE, "they do not wait for it either");
-        drop(under_way.remove(0));
-        assert!(next.turn.try_recv().is_ok());
+        drop(in_flight.remove(0));
+        assert!(next.permit.try_recv().is_ok());
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_connection_that_is_far_behind_is_refused_at_once_and_no_other() {
         let writes = Writes::default();
         let _full = writes.begin(MAX_BYTES).await.expect("there is room");
-        for (behind, waits) in [(Origin::served(), Duration::ZERO), (from(1, 7), MAX_WAIT)] {
+        for (behind, waits) in [(ClientId::current(), Duration::ZERO), (from(1, 7), MAX_WAIT)] {
             let _place = join(&writes, behind, MAX_BYTES);
             tokio::time::advance(crate::admission::load_shedding::PERIOD).await;
             let asked = Instant::now();
@@ -426,8 +426,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_upload_that_has_begun_is_refused_only_behind_others_of_its_connection() {
-        let own = Origin::served();
-        for (behind, goes_on) in [(own, false), (Origin { connection: own.connection + 1, ..own }, true)] {
+        let own = ClientId::current();
+        for (behind, goes_on) in [(own, false), (ClientId { connection: own.connection + 1, ..own }, true)] {
             let writes = Writes::default();
             let _full = writes.begin(MAX_BYTES).await.expect("there is room");
             let _place = join(&writes, behind, 2 * MAX_BYTES);
@@ -441,12 +441,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn who_waits_too_long_or_gives_up_leaves_nothing_behind() {
         let writes = Writes::default();
-        let under_way = writes.begin(2 * MAX_BYTES).await.expect("the first may be larger");
+        let in_flight = writes.begin(2 * MAX_BYTES).await.expect("the first may be larger");
         assert_eq!(writes.begin(1).await.err(), Some(ApiError::TooManyRequests));
         let mut place = join(&writes, from(1, 1), LARGE);
         drop(join(&writes, from(1, 2), 1));
-        drop(under_way);
-        let begun = place.turn.try_recv().expect("its turn");
+        drop(in_flight);
+        let begun = place.permit.try_recv().expect("its turn");
         drop((place, join(&writes, from(1, 3), 1), begun));
         let Desk { under_way_bytes, waiting, .. } = &*writes.0;
         assert_eq!((under_way_bytes.load(SeqCst), waiting.load(SeqCst)), (0, 0));

@@ -14,7 +14,7 @@ use tenure_store::{Caller, Proof, Rejection, Users};
 use tonic::{Request, Status};
 
 use crate::auth::jwt::Jwt;
-use crate::auth::ready::{self, UsersKnown};
+use crate::auth::ready::{self, AuthReadiness};
 use crate::auth::rules::{Rule, rule};
 use crate::auth::tokens::{Issued, Token, is_signed};
 use crate::convert::rejected;
@@ -65,7 +65,7 @@ fn token(headers: &HeaderMap) -> Option<&HeaderValue> {
 
 /// Whether there is nobody to identify: users are known to be disabled, and no token says that they may be enabled by now.
 pub(crate) fn is_anybody(handle: &Handle, headers: &HeaderMap) -> bool {
-    *handle.shared.users_known.borrow() == UsersKnown::Yes
+    *handle.shared.auth_readiness.borrow() == AuthReadiness::Yes
         && !handle.shared.users.borrow().is_enabled()
         && token(headers).is_none()
 }

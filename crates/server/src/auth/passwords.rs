@@ -7,24 +7,24 @@ use bytes::Bytes;
 use tenure_api::ApiError;
 use tonic::Status;
 
-use crate::admission::blocking_pool::Heavy;
+use crate::admission::blocking_pool::BlockingPool;
 
 /// bcrypt ignores what is longer, so that is refused, as in etcd.
 const MAX_PASSWORD_BYTES: usize = 72;
 
 /// Hashes and checks passwords.
 pub(crate) struct Passwords {
-    heavy: Arc<Heavy>,
+    pool: Arc<BlockingPool>,
     cost: u32,
     /// The hash of a password that nobody has: a user who does not exist takes as long to check as any other.
-    of_nobody: Bytes,
+    dummy_hash: Bytes,
 }
 
 impl Passwords {
-    pub(crate) fn new(heavy: Arc<Heavy>, cost: u32) -> Passwords {
+    pub(crate) fn new(pool: Arc<BlockingPool>, cost: u32) -> Passwords {
         // Any salt and any hash, in bcrypt's digits: to compute one would delay each start.
-        let of_nobody = format!("$2b${cost:02}${:.<53}", "").into();
-        Passwords { heavy, cost, of_nobody }
+        let dummy_hash = format!("$2b${cost:02}${:.<53}", "").into();
+        Passwords { pool, cost, dummy_hash }
     }
 
     /// The hash that is kept of a password.
@@ -41,7 +41,7 @@ impl Passwords {
     pub(super) async fn matches(&self, password: String, hash: Option<Bytes>) -> Result<bool, Status> {
         let hash = hash.filter(|hash| !hash.is_empty());
         let is_somebody = hash.is_some();
-        let hash = hash.unwrap_or_else(|| self.of_nobody.clone());
+        let hash = hash.unwrap_or_else(|| self.dummy_hash.clone());
         let is_equal = self.run(move || {
             let hash = std::str::from_utf8(&hash).unwrap_or_default();
             bcrypt::verify(password, hash).unwrap_or(false)
@@ -50,9 +50,9 @@ impl Passwords {
     }
 
     async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
-        let turn = self.heavy.turn_for_a_password().await?;
-        let result = self.heavy.run_for_password(move || {
-            let _turn = turn;
+        let permit = self.pool.password_permit().await?;
+        let result = self.pool.run_for_password(move || {
+            let _permit = permit;
             work()
         });
         Ok(result.await.map_err(|_| ApiError::Stopped)?)
@@ -65,9 +65,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_user_who_does_not_exist_has_no_password_and_it_is_checked_all_the_same() {
-        let passwords = Passwords::new(Heavy::start().expect("threads"), 4);
-        let of_nobody = std::str::from_utf8(&passwords.of_nobody).expect("text");
-        assert_eq!(bcrypt::verify("", of_nobody).ok(), Some(false), "bcrypt can read it");
+        let passwords = Passwords::new(BlockingPool::start().expect("threads"), 4);
+        let dummy_hash = std::str::from_utf8(&passwords.dummy_hash).expect("text");
+        assert_eq!(bcrypt::verify("", dummy_hash).ok(), Some(false), "bcrypt can read it");
         for password in ["", "root"] {
             assert!(!passwords.matches(password.to_owned(), None).await.expect("a check"));
             let hash = passwords.hash(password.to_owned()).await.expect("a hash");

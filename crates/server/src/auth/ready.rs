@@ -15,7 +15,7 @@ use crate::member::handle::Handle;
 /// How long to wait before a read that failed is tried again.
 const RETRY: Duration = Duration::from_millis(100);
 /// How long a call waits, as etcd's calls do at the most.
-const PATIENCE: Duration = Duration::from_secs(7);
+const MAX_WAIT: Duration = Duration::from_secs(7);
 /// The methods that an operator may try on a member without a quorum.
 const LOCAL_READS: [&str; 7] = ["Range", "RangeStream", "Watch", "Snapshot", "Hash", "HashKV", "Status"];
 
@@ -24,7 +24,7 @@ const STATUS_READS: [&str; 2] = ["Status", "MemberList"];
 
 /// Whether a member can judge its callers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum UsersKnown {
+pub(crate) enum AuthReadiness {
     /// It has just started, and calls wait.
     NotYet,
     /// It has no leader, and calls are refused.
@@ -38,7 +38,7 @@ pub(crate) enum UsersKnown {
 /// in the log, `alone_after` how long a member must be without a leader to count as alone.
 pub(crate) async fn learn(
     handle: Handle,
-    known: watch::Sender<UsersKnown>,
+    known: watch::Sender<AuthReadiness>,
     has_all: bool,
     alone_after: Duration,
 ) {
@@ -53,12 +53,12 @@ pub(crate) async fn learn(
             let has_leader = timeout(alone_after, leadership.wait_for(|now| now.leader_id.is_some())).await;
             if let Ok(seen) = has_leader.map(|seen| seen.map(drop)) {
                 seen?;
-                known.send_replace(UsersKnown::NotYet);
+                known.send_replace(AuthReadiness::NotYet);
                 leadership.wait_for(|now| now.leader_id.is_none()).await?;
             } else if has_all {
-                known.send_replace(UsersKnown::OfOwnLog);
+                known.send_replace(AuthReadiness::OfOwnLog);
             } else {
-                known.send_replace(UsersKnown::NotWhileAlone);
+                known.send_replace(AuthReadiness::NotWhileAlone);
             }
         }
     };
@@ -68,24 +68,24 @@ pub(crate) async fn learn(
     };
     // Otherwise the member has ended.
     if is_known.is_ok() {
-        known.send_replace(UsersKnown::Yes);
+        known.send_replace(AuthReadiness::Yes);
     }
 }
 
 /// Waits until this member can judge the caller of a method.
 pub(super) async fn wait(handle: &Handle, method: &str) -> Result<(), ApiError> {
-    if *handle.shared.users_known.borrow() == UsersKnown::Yes {
+    if *handle.shared.auth_readiness.borrow() == AuthReadiness::Yes {
         return Ok(());
     }
-    let mut known = handle.shared.users_known.clone();
-    let is_decided = |known: &UsersKnown| match known {
-        UsersKnown::NotYet => false,
-        UsersKnown::OfOwnLog => STATUS_READS.contains(&method) || LOCAL_READS.contains(&method),
-        UsersKnown::NotWhileAlone | UsersKnown::Yes => true,
+    let mut known = handle.shared.auth_readiness.clone();
+    let is_decided = |known: &AuthReadiness| match known {
+        AuthReadiness::NotYet => false,
+        AuthReadiness::OfOwnLog => STATUS_READS.contains(&method) || LOCAL_READS.contains(&method),
+        AuthReadiness::NotWhileAlone | AuthReadiness::Yes => true,
     };
-    match timeout(PATIENCE, known.wait_for(is_decided)).await.map(|known| known.map(|known| *known)) {
-        Ok(Ok(UsersKnown::Yes)) => Ok(()),
-        Ok(Ok(UsersKnown::OfOwnLog)) if STATUS_READS.contains(&method) => Ok(()),
+    match timeout(MAX_WAIT, known.wait_for(is_decided)).await.map(|known| known.map(|known| *known)) {
+        Ok(Ok(AuthReadiness::Yes)) => Ok(()),
+        Ok(Ok(AuthReadiness::OfOwnLog)) if STATUS_READS.contains(&method) => Ok(()),
         Ok(Err(_)) => Err(ApiError::Stopped),
         // Clients retry a write only after etcd's own error.
         Ok(Ok(_)) | Err(_) if !LOCAL_READS.contains(&method) => Err(ApiError::NoLeader),

@@ -23,7 +23,7 @@ pub(super) fn enable() -> Result<UserCommand, Status> {
 
 /// A backup that was restored has users, but no secret: otherwise everybody with an old backup could sign tokens. The leader draws
 /// one.
-pub(crate) async fn draw_secret(handle: Handle) {
+pub(crate) async fn generate_secret(handle: Handle) {
     let needs_one = |users: &Users| users.is_enabled() && users.secret().is_empty();
     let (mut users, mut leadership) = (handle.shared.users.clone(), handle.shared.leadership.clone());
     while users.wait_for(needs_one).await.is_ok() && leadership.wait_for(|it| it.is_leader).await.is_ok() {

@@ -20,7 +20,7 @@ use tonic::Status;
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 
 use crate::admission::blocking_pool::run_alone;
-use crate::admission::fair_queue::Turns;
+use crate::admission::fair_queue::FairQueue;
 use crate::auth::permission;
 use crate::convert::key_value;
 use crate::version::STORAGE_VERSION;
@@ -42,21 +42,21 @@ pub(crate) type SnapshotStream = ReceiverStream<Result<SnapshotResponse, Status>
 /// The snapshots that are being sent.
 #[derive(Clone)]
 pub(crate) struct Snapshots {
-    places: Turns,
+    places: FairQueue,
 }
 
 impl Default for Snapshots {
     fn default() -> Self {
-        Snapshots { places: Turns::shared_out(MAX_SNAPSHOTS, 0) }
+        Snapshots { places: FairQueue::shared_out(MAX_SNAPSHOTS, 0) }
     }
 }
 
 impl Snapshots {
     /// Begins to send a state.
     pub(crate) fn stream(&self, state: Snapshot, raft_term: u64) -> Result<SnapshotStream, ApiError> {
-        let turn = self.places.take_if_free().ok_or(ApiError::TooManyRequests)?;
+        let permit = self.places.take_if_free().ok_or(ApiError::TooManyRequests)?;
         let (pieces, stream) = mpsc::channel(5);
-        let last_word = pieces.clone().try_reserve_owned().map_err(|_| ApiError::Stopped)?;
+        let final_status = pieces.clone().try_reserve_owned().map_err(|_| ApiError::Stopped)?;
         let runtime = Handle::current();
         let started = run_alone("snapshot", move || {
             let (pace, mut read_bytes) = (Pace::begin(), 0);
@@ -73,9 +73,9 @@ impl Snapshots {
             };
             if write(&state, raft_term, send).is_err() {
                 // If the client is still there, it must not take what it has for everything.
-                last_word.send(Err(Status::deadline_exceeded("the snapshot was not read in time")));
+                final_status.send(Err(Status::deadline_exceeded("the snapshot was not read in time")));
             }
-            drop(turn);
+            drop(permit);
         });
         started.map_err(|_| ApiError::TooManyRequests)?;
         Ok(ReceiverStream::new(stream))
@@ -246,7 +246,7 @@ mod tests {
     use tenure_store::{Command, PutRequest, Store};
 
     use super::*;
-    use crate::admission::memory_budget::Clients;
+    use crate::admission::memory_budget::MemoryBudget;
     use crate::admission::memory_budget::tests::client;
 
     #[tokio::test]
@@ -254,7 +254,7 @@ mod tests {
         let mut store = Store::new();
         let put = PutRequest { key: "k".into(), value: vec![7; 1_000_000].into(), ..PutRequest::default() };
         assert!(store.apply(1, &Command::put(put)).result.is_ok());
-        let (snapshots, all) = (Snapshots::default(), Arc::new(Clients::default()));
+        let (snapshots, all) = (Snapshots::default(), Arc::new(MemoryBudget::default()));
         let begin = |host: u8| client(&all, host).serve(|| snapshots.stream(store.snapshot(), 1));
         let held: Vec<_> = std::iter::from_fn(|| begin(1).ok()).collect();
         assert!(held.len() > 1);

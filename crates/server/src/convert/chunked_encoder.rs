@@ -33,7 +33,7 @@ const OP_TXN: u32 = 4;
 
 /// Why there is no answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Unanswerable {
+pub(crate) enum EncodeError {
     /// It is longer than gRPC's clients take.
     #[error("trying to send message larger than max ({found} vs. {MAX_MESSAGE_BYTES})")]
     TooLong {
@@ -69,7 +69,7 @@ enum Segment {
 
 impl Pieces {
     /// The answer to a range.
-    pub(crate) fn range(responder: Responder, selection: store::Selection) -> Result<Pieces, Unanswerable> {
+    pub(crate) fn range(responder: Responder, selection: store::Selection) -> Result<Pieces, EncodeError> {
         Pieces::of_selection(responder.header(selection.revision), selection).bounded()
     }
 
@@ -77,7 +77,7 @@ impl Pieces {
     pub(crate) fn delete_range(
         responder: Responder,
         response: store::DeleteRangeResponse,
-    ) -> Result<Pieces, Unanswerable> {
+    ) -> Result<Pieces, EncodeError> {
         Pieces::of_delete(responder.header(response.revision), response).bounded()
     }
 
@@ -86,12 +86,12 @@ impl Pieces {
         responder: Responder,
         response: store::TxnResponse,
         is_over: &dyn Fn() -> bool,
-    ) -> Result<Pieces, Unanswerable> {
+    ) -> Result<Pieces, EncodeError> {
         Pieces::of_txn(responder.header(response.revision), response, is_over)
     }
 
     /// Any other message.
-    pub(crate) fn whole(message: &impl Message) -> Result<Pieces, Unanswerable> {
+    pub(crate) fn whole(message: &impl Message) -> Result<Pieces, EncodeError> {
         let mut pieces = Pieces::default();
         pieces.push(message);
         pieces.bounded()
@@ -215,7 +215,7 @@ impl Pieces {
         header: pb::ResponseHeader,
         response: store::TxnResponse,
         is_over: &dyn Fn() -> bool,
-    ) -> Result<Pieces, Unanswerable> {
+    ) -> Result<Pieces, EncodeError> {
         let store::TxnResponse { revision: _, succeeded, responses } = response;
         let mut pieces = Pieces::default();
         pieces.push(&pb::TxnResponse { header: Some(header), succeeded, responses: Vec::new() });
@@ -228,13 +228,13 @@ impl Pieces {
     }
 
     /// Inside a transaction a header contains only the revision.
-    fn of_op(response: store::ResponseOp, is_over: &dyn Fn() -> bool) -> Result<Pieces, Unanswerable> {
+    fn of_op(response: store::ResponseOp, is_over: &dyn Fn() -> bool) -> Result<Pieces, EncodeError> {
         let header = |revision| pb::ResponseHeader { revision, ..Default::default() };
         Ok(match response {
             store::ResponseOp::Range(response) => {
                 Pieces::of_range(header(response.revision), response).within(OP_RANGE)
             }
-            store::ResponseOp::Later(_) if is_over() => return Err(Unanswerable::TooMuchWork),
+            store::ResponseOp::Later(_) if is_over() => return Err(EncodeError::TooMuchWork),
             store::ResponseOp::Later(later) => Pieces::of_later_or_few(later).within(OP_RANGE),
             store::ResponseOp::Put(response) => {
                 Pieces::of_put(header(response.revision), response).within(OP_PUT)
@@ -276,8 +276,8 @@ impl Pieces {
         self
     }
 
-    fn bounded(self) -> Result<Pieces, Unanswerable> {
-        if self.len > MAX_MESSAGE_BYTES { Err(Unanswerable::TooLong { found: self.len }) } else { Ok(self) }
+    fn bounded(self) -> Result<Pieces, EncodeError> {
+        if self.len > MAX_MESSAGE_BYTES { Err(EncodeError::TooLong { found: self.len }) } else { Ok(self) }
     }
 }
 
@@ -393,7 +393,7 @@ mod tests {
         assert!(matches!(response.responses[1], store::ResponseOp::Later(_)));
         let whole = RESPONDER.txn(response.clone()).encode_to_vec();
         let over = Pieces::txn(RESPONDER, response.clone(), &|| true).map(drop);
-        assert_eq!(over, Err(Unanswerable::TooMuchWork));
+        assert_eq!(over, Err(EncodeError::TooMuchWork));
         let pieces = Pieces::txn(RESPONDER, response, &|| false).expect("it is short enough");
         assert!(put_together(pieces, 5_000) == whole);
     }
@@ -425,7 +425,7 @@ mod tests {
             panic!("of a transaction")
         };
         let refused = Pieces::txn(RESPONDER, response, &|| false).expect_err("2.5 GB");
-        let Unanswerable::TooLong { found } = refused else { panic!("{refused}") };
+        let EncodeError::TooLong { found } = refused else { panic!("{refused}") };
         assert!(found > MAX_MESSAGE_BYTES && found < MAX_MESSAGE_BYTES + (21 << 20));
     }
 }

@@ -10,7 +10,7 @@ pub(crate) mod key_value;
 pub(crate) mod request;
 pub(crate) mod response;
 
-pub(crate) use chunked_encoder::{Pieces, Unanswerable};
+pub(crate) use chunked_encoder::{EncodeError, Pieces};
 pub(crate) use errors::{failed, refused_change, rejected, user_error};
 pub(crate) use request::{IntoStore, check_range_stream};
 pub(crate) use response::{Responder, key_value};

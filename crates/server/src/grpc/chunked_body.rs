@@ -1,6 +1,6 @@
 //! Large answers: a message that is sent in pieces, as fast as its client reads them.
 //!
-//! tonic encodes a message as a whole. So a handler returns an empty message together with a [`Large`] (an extension of the
+//! tonic encodes a message as a whole. So a handler returns an empty message together with a [`LargeResponse`] (an extension of the
 //! response), and [`unfold`], which wraps all services, replaces it by the pieces: the same bytes, under HTTP/2's flow
 //! control. If a client does not read its answer, it finds its stream reset after a while.
 
@@ -15,8 +15,8 @@ use http_body::{Frame, SizeHint};
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::admission::blocking_pool::{Heavy, Turn};
-use crate::admission::response_stream::{self, Paced, STALL_TIMEOUT, Source};
+use crate::admission::blocking_pool::{BlockingPool, Permit};
+use crate::admission::response_stream::{self, ResponseStream, STALL_TIMEOUT, Source};
 use crate::convert::Pieces;
 use crate::grpc::unary::{ok_trailers, put_prefix};
 
@@ -25,13 +25,13 @@ const PIECE_BYTES: usize = 128 << 10;
 
 /// An answer in pieces, before it is sent.
 #[derive(Clone)]
-pub(crate) struct Large(Arc<Mutex<Option<LargeBody>>>);
+pub(crate) struct LargeResponse(Arc<Mutex<Option<LargeBody>>>);
 
-impl Large {
-    /// To be sent by `heavy`, with the permit of the request.
-    pub(crate) fn new(heavy: &Arc<Heavy>, pieces: Pieces, turn: Turn) -> Large {
-        let body = LargeBody::new(heavy, pieces, turn, STALL_TIMEOUT);
-        Large(Arc::new(Mutex::new(Some(body))))
+impl LargeResponse {
+    /// To be sent by `pool`, with the permit of the request.
+    pub(crate) fn new(pool: &Arc<BlockingPool>, pieces: Pieces, permit: Permit) -> LargeResponse {
+        let body = LargeBody::new(pool, pieces, permit, STALL_TIMEOUT);
+        LargeResponse(Arc::new(Mutex::new(Some(body))))
     }
 
     /// The answer of a handler, for [`unfold`].
@@ -44,7 +44,7 @@ impl Large {
 
 /// Replaces an empty answer by the large one that belongs to it.
 pub(crate) fn unfold(mut response: Response<Body>) -> Response<Body> {
-    if let Some(large) = response.extensions_mut().remove::<Large>()
+    if let Some(large) = response.extensions_mut().remove::<LargeResponse>()
         && let Some(body) = large.0.lock().unwrap_or_else(PoisonError::into_inner).take()
     {
         *response.body_mut() = Body::new(body);
@@ -74,16 +74,16 @@ enum Next {
 }
 
 struct LargeBody {
-    pieces: Paced<Bytes>,
+    pieces: ResponseStream<Bytes>,
     next: Next,
     /// The length of the message, without what was sent of it.
     left_bytes: usize,
 }
 
 impl LargeBody {
-    fn new(heavy: &Arc<Heavy>, pieces: Pieces, turn: Turn, stall_timeout: Duration) -> LargeBody {
+    fn new(pool: &Arc<BlockingPool>, pieces: Pieces, permit: Permit, stall_timeout: Duration) -> LargeBody {
         let left_bytes = pieces.len();
-        let pieces = response_stream::send(pieces, heavy, Some(turn), stall_timeout);
+        let pieces = response_stream::send(pieces, pool, Some(permit), stall_timeout);
         LargeBody { pieces, next: Next::Prefix, left_bytes }
     }
 
@@ -156,10 +156,10 @@ mod tests {
         store.snapshot().select(&all).expect("the latest revision")
     }
 
-    async fn body(heavy: &Arc<Heavy>, stall_timeout: Duration) -> LargeBody {
-        let turn = heavy.turn_to_answer().await.expect("it is free");
+    async fn body(pool: &Arc<BlockingPool>, stall_timeout: Duration) -> LargeBody {
+        let permit = pool.response_permit().await.expect("it is free");
         let pieces = Pieces::range(RESPONDER, selection()).expect("it is short enough");
-        LargeBody::new(heavy, pieces, turn, stall_timeout)
+        LargeBody::new(pool, pieces, permit, stall_timeout)
     }
 
     async fn frame(body: &mut LargeBody) -> Option<Result<Frame<Bytes>, Status>> {
@@ -168,8 +168,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_frames_are_a_message_of_grpc_and_its_end() {
-        let heavy = Heavy::start().expect("threads");
-        let mut body = body(&heavy, STALL_TIMEOUT).await;
+        let pool = BlockingPool::start().expect("threads");
+        let mut body = body(&pool, STALL_TIMEOUT).await;
         let (mut data, mut frames, mut trailers) = (Vec::new(), 0, None);
         while let Some(next) = frame(&mut body).await {
             match next.expect("no error").into_data() {
@@ -195,13 +195,13 @@ mod tests {
 
     #[tokio::test]
     async fn the_rest_of_an_answer_that_is_not_read_is_dropped_and_its_turn_given_back() {
-        let heavy = Heavy::start().expect("threads");
-        let free = heavy.free_turns_to_answer();
-        let mut body = body(&heavy, SOON).await;
+        let pool = BlockingPool::start().expect("threads");
+        let free = pool.free_response_permits();
+        let mut body = body(&pool, SOON).await;
         assert!(frame(&mut body).await.is_some_and(|prefix| prefix.is_ok()));
         assert!(frame(&mut body).await.is_some_and(|piece| piece.is_ok()));
-        assert_eq!(heavy.free_turns_to_answer(), free - 1);
-        while heavy.free_turns_to_answer() < free {
+        assert_eq!(pool.free_response_permits(), free - 1);
+        while pool.free_response_permits() < free {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         assert!(frame(&mut body).await.is_some_and(|made_before| made_before.is_ok()));
@@ -212,12 +212,12 @@ mod tests {
 
     #[tokio::test]
     async fn who_goes_away_gives_its_turn_back() {
-        let heavy = Heavy::start().expect("threads");
-        let free = heavy.free_turns_to_answer();
-        let mut body = body(&heavy, STALL_TIMEOUT).await;
+        let pool = BlockingPool::start().expect("threads");
+        let free = pool.free_response_permits();
+        let mut body = body(&pool, STALL_TIMEOUT).await;
         assert!(frame(&mut body).await.is_some_and(|prefix| prefix.is_ok()));
         drop(body);
-        while heavy.free_turns_to_answer() < free {
+        while pool.free_response_permits() < free {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }

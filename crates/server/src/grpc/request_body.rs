@@ -17,7 +17,7 @@ use tenure_api::ApiError;
 use tokio::time::{Sleep, sleep};
 use tonic::Status;
 
-use crate::admission::memory_budget::Taken;
+use crate::admission::memory_budget::Reservation;
 
 /// A message is given up if nothing more of it arrives for this long.
 pub(crate) const MAX_PAUSE: Duration = Duration::from_secs(30);
@@ -37,14 +37,14 @@ struct Message {
 /// The body of a request.
 pub(crate) struct Counted<B> {
     body: B,
-    taken: Arc<Taken>,
+    reserved: Arc<Reservation>,
     /// The longest message that is not refused.
     max_message_bytes: usize,
     message: Message,
     /// What the current message needs so far.
     message_bytes: usize,
     /// What was taken: enough for the largest message. It may still be there when the next one begins, or the buffer that it was in.
-    taken_bytes: usize,
+    reserved_bytes: usize,
     /// Whether the client may send any number of messages. Otherwise it has to end the request after the first.
     is_stream: bool,
     /// Whether a message has begun to arrive.
@@ -57,15 +57,15 @@ pub(crate) struct Counted<B> {
 
 impl<B> Counted<B> {
     /// The body of a request for which this was taken.
-    pub(crate) fn new(body: B, taken: Arc<Taken>, max_message_bytes: usize) -> Self {
+    pub(crate) fn new(body: B, reserved: Arc<Reservation>, max_message_bytes: usize) -> Self {
         let message = Message::default();
         Counted {
             body,
-            taken,
+            reserved,
             max_message_bytes,
             message,
             message_bytes: 0,
-            taken_bytes: 0,
+            reserved_bytes: 0,
             is_stream: false,
             has_begun: false,
             has_message: false,
@@ -85,7 +85,7 @@ impl<B> Counted<B> {
             self.alarm = None;
         }
         self.has_begun |= !data.is_empty();
-        let (message_bytes, mut largest_bytes) = (&mut self.message_bytes, self.taken_bytes);
+        let (message_bytes, mut largest_bytes) = (&mut self.message_bytes, self.reserved_bytes);
         let Message { prefix, prefix_bytes, missing_bytes } = &mut self.message;
         while !data.is_empty() {
             if *prefix_bytes == PREFIX_BYTES {
@@ -117,9 +117,9 @@ impl<B> Counted<B> {
             }
             largest_bytes = largest_bytes.max(*message_bytes);
         }
-        if largest_bytes > self.taken_bytes {
-            self.taken.take(largest_bytes - self.taken_bytes)?;
-            self.taken_bytes = largest_bytes;
+        if largest_bytes > self.reserved_bytes {
+            self.reserved.take(largest_bytes - self.reserved_bytes)?;
+            self.reserved_bytes = largest_bytes;
         }
         Ok(())
     }
@@ -175,12 +175,12 @@ mod tests {
 
     use super::*;
     use crate::admission::memory_budget::tests::client;
-    use crate::admission::memory_budget::{Client, Clients};
+    use crate::admission::memory_budget::{Client, MemoryBudget};
 
     const MAX_MESSAGE_BYTES: usize = 2 << 20;
 
-    fn clients() -> (Arc<Clients>, Arc<Client>) {
-        let all = Arc::new(Clients::default());
+    fn clients() -> (Arc<MemoryBudget>, Arc<Client>) {
+        let all = Arc::new(MemoryBudget::default());
         let client = client(&all, 1);
         (all, client)
     }
@@ -188,7 +188,7 @@ mod tests {
     fn counted<B>(client: &Arc<Client>, body: B) -> Counted<B> {
         Counted::new(
             body,
-            Taken::begin(client, &HeaderMap::new()).expect("room for a request"),
+            Reservation::begin(client, &HeaderMap::new()).expect("room for a request"),
             MAX_MESSAGE_BYTES,
         )
     }
@@ -215,7 +215,7 @@ mod tests {
         of_other.count(&prefix(false, 1_900_001)).expect("a prefix is nothing");
         of_other.count(&half_sent).expect("there is room");
         drop((bodies, of_other));
-        assert_eq!(greedy.taken(), 0, "all is given back");
+        assert_eq!(greedy.reserved(), 0, "all is given back");
     }
 
     #[test]
@@ -224,17 +224,17 @@ mod tests {
         let stream = [prefix(false, 3), vec![1; 3], prefix(false, 0), prefix(false, 9), vec![2; 9]].concat();
         for piece_bytes in 1..=stream.len() {
             let mut body = counted(&client, Body::empty());
-            let of_request = client.taken();
+            let of_request = client.reserved();
             for piece in stream.chunks(piece_bytes) {
                 body.count(piece).expect("there is room");
             }
             assert!(!body.is_amid_a_message());
-            assert_eq!(client.taken(), of_request + 9, "only the largest counts");
+            assert_eq!(client.reserved(), of_request + 9, "only the largest counts");
             body.count(&[0]).expect("there is room");
             assert!(body.is_amid_a_message());
-            assert_eq!(client.taken(), of_request + 9, "also when another one follows");
+            assert_eq!(client.reserved(), of_request + 9, "also when another one follows");
         }
-        assert_eq!(client.taken(), 0);
+        assert_eq!(client.reserved(), 0);
     }
 
     #[test]
@@ -242,9 +242,9 @@ mod tests {
         let (_, client) = clients();
         for (bytes, counts) in [(100, 100 * MAX_EXPANSION), (100_000, MAX_MESSAGE_BYTES)] {
             let mut body = counted(&client, Body::empty());
-            let of_request = client.taken();
+            let of_request = client.reserved();
             body.count(&prefix(true, bytes)).expect("there is room");
-            assert_eq!(client.taken(), of_request + counts);
+            assert_eq!(client.reserved(), of_request + counts);
         }
     }
 

@@ -14,7 +14,7 @@ use http_body::{Frame, SizeHint};
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::admission::memory_budget::Taken;
+use crate::admission::memory_budget::Reservation;
 
 /// The cost of a piece in addition to its bytes.
 const PIECE_BYTES: usize = 512;
@@ -25,30 +25,30 @@ const INCLUDED_BYTES: usize = 1 << 10;
 pub(crate) type Call = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
 
 /// A request under way, in the name of its client.
-pub(crate) struct Answering {
+pub(crate) struct PendingResponse {
     call: Call,
-    taken: Option<Arc<Taken>>,
+    reserved: Option<Arc<Reservation>>,
 }
 
-impl Answering {
+impl PendingResponse {
     /// The memory of the request is held until its answer has been sent. None if it was refused.
-    pub(crate) fn new(call: Call, taken: Option<Arc<Taken>>) -> Answering {
-        Answering { call, taken }
+    pub(crate) fn new(call: Call, reserved: Option<Arc<Reservation>>) -> PendingResponse {
+        PendingResponse { call, reserved }
     }
 }
 
-impl Future for Answering {
+impl Future for PendingResponse {
     type Output = Result<Response<Answer>, Infallible>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let Answering { call, taken } = &mut *self;
-        let response = match taken {
-            Some(taken) => taken.client().serve(|| call.as_mut().poll(cx)),
+        let PendingResponse { call, reserved } = &mut *self;
+        let response = match reserved {
+            Some(reserved) => reserved.client().serve(|| call.as_mut().poll(cx)),
             None => call.as_mut().poll(cx),
         };
         let Ok(response) = ready!(response);
-        let taken = taken.take();
-        Poll::Ready(Ok(response.map(|body| Answer::new(body, taken, cx))))
+        let reserved = reserved.take();
+        Poll::Ready(Ok(response.map(|body| Answer::new(body, reserved, cx))))
     }
 }
 
@@ -59,13 +59,13 @@ pub(crate) struct Answer {
     body: Body,
     /// The first piece. It is made at once, because what it is made of is not counted.
     first: Option<Next>,
-    taken: Option<Arc<Taken>>,
+    reserved: Option<Arc<Reservation>>,
     included_bytes: usize,
 }
 
 impl Answer {
-    fn new(body: Body, taken: Option<Arc<Taken>>, cx: &mut Context<'_>) -> Answer {
-        let mut answer = Answer { body, first: None, taken, included_bytes: INCLUDED_BYTES };
+    fn new(body: Body, reserved: Option<Arc<Reservation>>, cx: &mut Context<'_>) -> Answer {
+        let mut answer = Answer { body, first: None, reserved, included_bytes: INCLUDED_BYTES };
         if !answer.body.is_end_stream()
             && let Poll::Ready(first) = answer.poll_next(cx)
         {
@@ -75,9 +75,9 @@ impl Answer {
     }
 
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Next> {
-        let Answer { body, taken, .. } = self;
-        let frame = match taken {
-            Some(taken) => taken.client().serve(|| Pin::new(body).poll_frame(cx)),
+        let Answer { body, reserved, .. } = self;
+        let frame = match reserved {
+            Some(reserved) => reserved.client().serve(|| Pin::new(body).poll_frame(cx)),
             None => Pin::new(body).poll_frame(cx),
         };
         let frame = match ready!(frame) {
@@ -92,13 +92,13 @@ impl Answer {
 
     /// Counts a piece until it has been sent.
     fn count(&mut self, data: Bytes) -> Result<Bytes, Status> {
-        let Some(taken) = &self.taken else { return Ok(data) };
+        let Some(reserved) = &self.reserved else { return Ok(data) };
         // A buffer that has grown has up to twice the length of what is in it.
         let needed = PIECE_BYTES + 2 * data.len();
         let included = needed.min(self.included_bytes);
         self.included_bytes -= included;
         // The client finds its stream reset: it leaves too much unread.
-        Ok(taken.hold(data, needed - included)?)
+        Ok(reserved.hold(data, needed - included)?)
     }
 }
 
@@ -139,13 +139,13 @@ mod tests {
     use axum::http::HeaderMap;
 
     use super::*;
-    use crate::admission::memory_budget::Clients;
+    use crate::admission::memory_budget::MemoryBudget;
     use crate::admission::memory_budget::tests::client;
 
-    async fn answer(taken: &Arc<Taken>, bytes: usize) -> Answer {
+    async fn answer(reserved: &Arc<Reservation>, bytes: usize) -> Answer {
         let body = Body::new(axum::body::Body::from(vec![7; bytes]));
         let call = Box::pin(async { Ok(Response::new(body)) });
-        let Ok(response) = Answering::new(call, Some(taken.clone())).await;
+        let Ok(response) = PendingResponse::new(call, Some(reserved.clone())).await;
         response.into_body()
     }
 
@@ -156,38 +156,38 @@ mod tests {
 
     #[tokio::test]
     async fn an_answer_and_its_request_count_until_it_was_sent() {
-        let all = Arc::new(Clients::default());
+        let all = Arc::new(MemoryBudget::default());
         let client = client(&all, 1);
-        let before = client.taken();
+        let before = client.reserved();
         for bytes in [10, 200_000] {
-            let taken = Taken::begin(&client, &HeaderMap::new()).expect("room");
-            let of_request = client.taken() - before;
-            let mut answer = answer(&taken, bytes).await;
+            let reserved = Reservation::begin(&client, &HeaderMap::new()).expect("room");
+            let of_request = client.reserved() - before;
+            let mut answer = answer(&reserved, bytes).await;
             assert_eq!(answer.size_hint().exact(), Some(bytes as u64));
             let unsent = piece(&mut answer).await.expect("room");
-            drop((taken, answer));
+            drop((reserved, answer));
             assert_eq!(unsent.len(), bytes);
             let more = (PIECE_BYTES + 2 * bytes).saturating_sub(INCLUDED_BYTES);
-            assert_eq!(client.taken() - before, of_request + more, "the library still has it");
+            assert_eq!(client.reserved() - before, of_request + more, "the library still has it");
             drop(unsent);
-            assert_eq!(client.taken(), before);
+            assert_eq!(client.reserved(), before);
         }
     }
 
     #[tokio::test]
     async fn who_leaves_too_much_unread_gets_no_more() {
-        let all = Arc::new(Clients::default());
+        let all = Arc::new(MemoryBudget::default());
         let (greedy, honest) = (client(&all, 1), client(&all, 2));
         let mut unsent = Vec::new();
         let refusal = loop {
-            let taken = Taken::begin(&greedy, &HeaderMap::new()).expect("a request is small");
-            match piece(&mut answer(&taken, 2_000_000).await).await {
+            let reserved = Reservation::begin(&greedy, &HeaderMap::new()).expect("a request is small");
+            match piece(&mut answer(&reserved, 2_000_000).await).await {
                 Ok(data) => unsent.push(data),
                 Err(status) => break status,
             }
         };
         assert_eq!(refusal.code(), tonic::Code::ResourceExhausted);
-        let taken = Taken::begin(&honest, &HeaderMap::new()).expect("room");
-        assert!(piece(&mut answer(&taken, 2_000_000).await).await.is_ok());
+        let reserved = Reservation::begin(&honest, &HeaderMap::new()).expect("room");
+        assert!(piece(&mut answer(&reserved, 2_000_000).await).await.is_ok());
     }
 }

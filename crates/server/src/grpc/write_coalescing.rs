@@ -19,19 +19,19 @@ const MAX_HELD_BYTES: usize = 16 << 10;
 const MAX_COPIED_BYTES: usize = 4 << 10;
 
 /// A stream whose writes are gathered.
-pub(crate) struct Gathered<S> {
+pub(crate) struct Coalescing<S> {
     stream: S,
     /// Buffered data that has not been written yet.
     held: BytesMut,
 }
 
-impl<S> Gathered<S> {
-    pub(crate) fn new(stream: S) -> Gathered<S> {
-        Gathered { stream, held: BytesMut::new() }
+impl<S> Coalescing<S> {
+    pub(crate) fn new(stream: S) -> Coalescing<S> {
+        Coalescing { stream, held: BytesMut::new() }
     }
 }
 
-impl<S: AsyncWrite + Unpin> Gathered<S> {
+impl<S: AsyncWrite + Unpin> Coalescing<S> {
     /// Writes all buffered data.
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.held.is_empty() {
@@ -46,9 +46,9 @@ impl<S: AsyncWrite + Unpin> Gathered<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Gathered<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for Coalescing<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
-        let Gathered { stream, held } = &mut *self;
+        let Coalescing { stream, held } = &mut *self;
         loop {
             if data.len() <= MAX_COPIED_BYTES && held.len() + data.len() <= MAX_HELD_BYTES {
                 held.extend_from_slice(data);
@@ -81,7 +81,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Gathered<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Gathered<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for Coalescing<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -100,7 +100,7 @@ mod tests {
     #[tokio::test]
     async fn what_is_small_waits_for_the_flush_and_memory_is_given_back() {
         let (mut client, server) = duplex(1 << 20);
-        let mut server = Gathered::new(server);
+        let mut server = Coalescing::new(server);
         for _ in 0..100 {
             server.write_all(&[7; 100]).await.expect("it is held");
         }
@@ -123,7 +123,7 @@ mod tests {
         let sent: Vec<u8> = (0..sizes.iter().sum::<usize>()).map(|at| (at % 251) as u8).collect();
         for pipe_bytes in [1, 1000, MAX_HELD_BYTES, 1 << 20] {
             let (mut client, server) = duplex(pipe_bytes);
-            let mut server = Gathered::new(server);
+            let mut server = Coalescing::new(server);
             let write = async {
                 let mut rest = &sent[..];
                 for &size in &sizes {

@@ -1,7 +1,7 @@
 //! Requests over plain HTTP may come from the scripts of any web page that a person near the member has opened: `--cors` says
 //! which pages may read the answers, `--host-whitelist` by which names the member can be called.
 //!
-//! Browsers keep to the first, as they tell a server where a page is from (`Origin`) and obey its `Access-Control` headers. The
+//! Browsers keep to the first, as they tell a server where a page is from (`ClientId`) and obey its `Access-Control` headers. The
 //! second is against pages that have their own name resolved to the member's address (DNS rebinding): to the browser these are
 //! one site. A certificate protects from that, so encrypted connections are not checked.
 //!
@@ -18,7 +18,7 @@ use tonic::body::Body;
 use crate::http::endpoints::NOSNIFF;
 
 /// Which pages and which names are allowed; nothing means all.
-pub(crate) struct Browsers {
+pub(crate) struct Cors {
     origins: Vec<String>,
     hosts: Vec<String>,
 }
@@ -26,15 +26,15 @@ pub(crate) struct Browsers {
 /// What the browser is told of an answer: the pages that may read it, if any.
 pub(crate) struct Readers(Option<HeaderValue>);
 
-impl Browsers {
-    pub(crate) fn new(origins: &[Url], hosts: &[String]) -> Browsers {
+impl Cors {
+    pub(crate) fn new(origins: &[Url], hosts: &[String]) -> Cors {
         let mut texts: Vec<_> = origins.iter().map(Url::to_string).collect();
         // Browsers leave out the usual port, which `--cors` must have.
         for origin in origins {
             let port = if origin.is_encrypted() { ":443" } else { ":80" };
             texts.extend(origin.to_string().strip_suffix(port).map(str::to_owned));
         }
-        Browsers { origins: texts, hosts: hosts.to_vec() }
+        Cors { origins: texts, hosts: hosts.to_vec() }
     }
 
     /// Which pages may read the answer to a request; or the answer, if the request must not be served, or only asks for that.
@@ -127,10 +127,10 @@ mod tests {
     }
 
     /// The status of an answer and the pages that may read it; no status if the request is served.
-    fn ask(browsers: &Browsers, method: Method, host: &str, origin: &str) -> (Option<u16>, Option<String>) {
+    fn ask(cors: &Cors, method: Method, host: &str, origin: &str) -> (Option<u16>, Option<String>) {
         let request = Request::builder().method(method).uri("/health").header(header::HOST, host);
         let request = request.header(header::ORIGIN, origin).body(()).expect("a request");
-        let (status, response) = match browsers.admit(&request, false) {
+        let (status, response) = match cors.admit(&request, false) {
             Ok(readers) => (None, readers.mark(Response::default())),
             Err(response) => (Some(response.status().as_u16()), *response),
         };
@@ -142,26 +142,26 @@ mod tests {
     #[test]
     fn only_pages_of_the_list_may_read_answers() {
         let everybody = Some("*".to_owned());
-        assert_eq!(ask(&Browsers::new(&[], &[]), Method::GET, "x", "http://a.org"), (None, everybody));
+        assert_eq!(ask(&Cors::new(&[], &[]), Method::GET, "x", "http://a.org"), (None, everybody));
         for (listed, page) in [
             ("http://a.org:8080", "http://a.org:8080"),
             ("http://a.org:80", "http://a.org"),
             ("https://a.org:443", "https://a.org"),
         ] {
-            let browsers = Browsers::new(&pages(listed), &[]);
+            let cors = Cors::new(&pages(listed), &[]);
             let readers = Some(page.to_owned());
-            assert_eq!(ask(&browsers, Method::POST, "x", page), (None, readers.clone()));
-            assert_eq!(ask(&browsers, Method::OPTIONS, "x", page), (Some(200), readers));
+            assert_eq!(ask(&cors, Method::POST, "x", page), (None, readers.clone()));
+            assert_eq!(ask(&cors, Method::OPTIONS, "x", page), (Some(200), readers));
             for other in ["http://b.org", "http://a.org:81", ""] {
-                assert_eq!(ask(&browsers, Method::POST, "x", other), (None, None), "{listed}: {other}");
-                assert_eq!(ask(&browsers, Method::OPTIONS, "x", other), (Some(200), None));
+                assert_eq!(ask(&cors, Method::POST, "x", other), (None, None), "{listed}: {other}");
+                assert_eq!(ask(&cors, Method::OPTIONS, "x", other), (Some(200), None));
             }
         }
     }
 
     #[test]
     fn only_names_of_the_list_reach_a_member_without_a_certificate() {
-        let browsers = Browsers::new(&[], &["a.org", "::1", "127.0.0.1"].map(str::to_owned));
+        let cors = Cors::new(&[], &["a.org", "::1", "127.0.0.1"].map(str::to_owned));
         for (host, status) in [
             ("a.org", None),
             ("a.org:2379", None),
@@ -172,9 +172,9 @@ mod tests {
             ("a.org:1:2", Some(421)),
             ("", Some(421)),
         ] {
-            assert_eq!(ask(&browsers, Method::POST, host, "").0, status, "{host}");
+            assert_eq!(ask(&cors, Method::POST, host, "").0, status, "{host}");
         }
         let request = Request::builder().header(header::HOST, "b.org").body(()).expect("a request");
-        assert!(browsers.admit(&request, true).is_ok(), "a certificate says who the member is");
+        assert!(cors.admit(&request, true).is_ok(), "a certificate says who the member is");
     }
 }

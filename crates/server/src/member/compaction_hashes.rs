@@ -11,22 +11,22 @@ use std::sync::{Arc, Mutex};
 use tenure_store::{HashKv, Snapshot};
 use tokio::sync::watch;
 
-use crate::admission::blocking_pool::Heavy;
+use crate::admission::blocking_pool::BlockingPool;
 
 /// How many etcd remembers.
 const KEPT: usize = 10;
 
 /// The hashes, finished or being computed, by compact revision.
 pub(crate) struct CompactionHashes {
-    heavy: Arc<Heavy>,
+    pool: Arc<BlockingPool>,
     known: Mutex<BTreeMap<i64, watch::Receiver<Option<HashKv>>>>,
     /// One is computed at a time: however many compactions there are, only one thread is busy with them.
     turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl CompactionHashes {
-    pub(crate) fn new(heavy: Arc<Heavy>) -> CompactionHashes {
-        CompactionHashes { heavy, known: Mutex::default(), turn: Arc::default() }
+    pub(crate) fn new(pool: Arc<BlockingPool>) -> CompactionHashes {
+        CompactionHashes { pool, known: Mutex::default(), turn: Arc::default() }
     }
 
     /// The history was compacted up to `revision`; `before` is the state before the compaction.
@@ -43,9 +43,9 @@ impl CompactionHashes {
                 known.pop_first();
             }
         }
-        let (turn, heavy) = (self.turn.clone(), self.heavy.clone());
+        let (turn, pool) = (self.turn.clone(), self.pool.clone());
         tokio::spawn(async move {
-            let _turn = turn.lock().await;
+            let _permit = turn.lock().await;
             let make = move || {
                 // It was dropped before its turn: nobody can ask for it any more.
                 if !sender.is_closed() {
@@ -53,7 +53,7 @@ impl CompactionHashes {
                 }
             };
             // The threads stop only with the member.
-            let _ = heavy.run(make).await;
+            let _ = pool.run(make).await;
         });
     }
 
@@ -72,7 +72,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_last_ten_are_remembered_each_with_the_compaction_before_it() {
-        let hashes = CompactionHashes::new(Heavy::start().expect("threads"));
+        let hashes = CompactionHashes::new(BlockingPool::start().expect("threads"));
         let mut store = Store::new();
         for revision in 2..=13 {
             let put = PutRequest { key: "k".into(), value: "v".into(), ..PutRequest::default() };

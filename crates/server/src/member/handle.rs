@@ -13,16 +13,16 @@ use tenure_store::{Access, Caller, CallerCommand, Command, Limits, Operation, Re
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tonic::{Request, Status};
 
-use crate::admission::blocking_pool::Heavy;
-use crate::admission::memory_budget::Clients;
+use crate::admission::blocking_pool::BlockingPool;
+use crate::admission::memory_budget::MemoryBudget;
 use crate::admission::write_admission::{self, Writes};
-use crate::auth::{AcceptedTokens, Credentials, Jwt, Passwords, UsersKnown};
+use crate::auth::{AcceptedTokens, AuthReadiness, Credentials, Jwt, Passwords};
 use crate::convert::{Responder, failed, refused_change, rejected};
 use crate::grpc::session::Serial;
 use crate::member::compaction_hashes::CompactionHashes;
 use crate::member::lease_ids::LeaseIds;
 use crate::member::no_space_alarm::NoSpaceAlarm;
-use crate::member::published_state::ShownState;
+use crate::member::published_state::PublishedState;
 use crate::member::renewals::Renewal;
 use crate::metrics::Metrics;
 use crate::watch::Hub;
@@ -42,19 +42,19 @@ pub(crate) struct Shared {
     pub(crate) limits: Limits,
     pub(crate) max_request_bytes: usize,
     pub(crate) leadership: watch::Receiver<Leadership>,
-    pub(crate) state: ShownState,
+    pub(crate) state: PublishedState,
     pub(crate) renewals: mpsc::Sender<Renewal>,
     pub(crate) metrics: Arc<Metrics>,
-    pub(crate) heavy: Arc<Heavy>,
+    pub(crate) pool: Arc<BlockingPool>,
     pub(crate) writes: Writes,
     pub(crate) no_space: NoSpaceAlarm,
-    pub(crate) clients: Arc<Clients>,
+    pub(crate) clients: Arc<MemoryBudget>,
     pub(crate) compaction_hashes: Arc<CompactionHashes>,
     pub(crate) watches: Hub,
     /// The users as of the last entry that this member has applied.
     pub(crate) users: watch::Receiver<Users>,
     /// Whether these are recent enough to judge callers.
-    pub(crate) users_known: watch::Receiver<UsersKnown>,
+    pub(crate) auth_readiness: watch::Receiver<AuthReadiness>,
     pub(crate) tokens: AcceptedTokens,
     /// Signs and checks tokens instead of the secret in the state, if there are keys for it.
     pub(crate) jwt: Option<Jwt>,
@@ -154,10 +154,10 @@ impl Handle {
         }
         if let Some(caller) = &self.caller {
             let caller = Caller::clone(caller);
-            command = Command::By(CallerCommand { caller, command: Box::new(command) });
+            command = Command::AsUser(CallerCommand { caller, command: Box::new(command) });
         }
-        let under_way = self.shared.writes.begin(cost).await?;
-        let written = self.shared.member.propose_guarded(Proposal(command), Some(Box::new(under_way))).await;
+        let in_flight = self.shared.writes.begin(cost).await?;
+        let written = self.shared.member.propose_guarded(Proposal(command), Some(Box::new(in_flight))).await;
         if matches!(written, Err(Failure::NoSpace) | Ok(Written { result: Err(Rejection::NoSpace), .. })) {
             // Boxed, to keep the future of every other write small.
             self.shared.no_space.raise(&Box::pin(self.status()).await?);
@@ -177,12 +177,12 @@ impl Handle {
     pub(crate) async fn ask_to_keep_alive(
         &self,
         lease: i64,
-        under_way: Option<OwnedSemaphorePermit>,
+        in_flight: Option<OwnedSemaphorePermit>,
     ) -> Result<oneshot::Receiver<Result<KeptAlive, Failure>>, ApiError> {
         let (reply, answer) = oneshot::channel();
         self.shared
             .renewals
-            .send(Renewal { lease, reply, _permit: under_way })
+            .send(Renewal { lease, reply, _permit: in_flight })
             .await
             .map_err(|_| ApiError::Stopped)?;
         Ok(answer)

@@ -10,9 +10,9 @@ use tenure_store::Snapshot;
 
 /// The member's current state and term, or nothing. A clone is the same place.
 #[derive(Clone, Default)]
-pub(crate) struct ShownState(Arc<RwLock<Option<(Snapshot, u64)>>>);
+pub(crate) struct PublishedState(Arc<RwLock<Option<(Snapshot, u64)>>>);
 
-impl ShownState {
+impl PublishedState {
     pub(crate) fn get(&self) -> Option<(Snapshot, u64)> {
         self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
     }

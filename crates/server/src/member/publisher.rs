@@ -7,18 +7,18 @@ use tenure_runtime::{Dropper, Notice, Observer};
 use tenure_store::{Store, Users};
 use tokio::sync::watch;
 
-use crate::admission::blocking_pool::Heavy;
+use crate::admission::blocking_pool::BlockingPool;
 use crate::member::compaction_hashes::CompactionHashes;
-use crate::member::published_state::ShownState;
+use crate::member::published_state::PublishedState;
 use crate::watch::ChangesSlot;
 
 /// The server's part of the event loop.
 pub(crate) struct Publisher {
-    state: ShownState,
+    state: PublishedState,
     changes: ChangesSlot,
     users: watch::Sender<Users>,
     compaction_hashes: Arc<CompactionHashes>,
-    heavy: Arc<Heavy>,
+    pool: Arc<BlockingPool>,
     /// What was last logged about the quota.
     last_quota: QuotaUse,
     /// The revision and the compact revision that the watches were last given.
@@ -70,18 +70,18 @@ impl Drop for Publisher {
 
 impl Publisher {
     pub(crate) fn new(
-        state: ShownState,
+        state: PublishedState,
         changes: ChangesSlot,
         users: watch::Sender<Users>,
         compaction_hashes: Arc<CompactionHashes>,
-        heavy: Arc<Heavy>,
+        pool: Arc<BlockingPool>,
     ) -> Publisher {
         Publisher {
             state,
             changes,
             users,
             compaction_hashes,
-            heavy,
+            pool,
             last_quota: QuotaUse::Low,
             last_changes: (0, 0),
             last_bytes: 0,
@@ -95,7 +95,7 @@ impl Publisher {
             return;
         }
         let before_bytes = std::mem::replace(&mut self.last_bytes, store.size_bytes());
-        self.heavy.on_dropped(before_bytes.saturating_sub(self.last_bytes));
+        self.pool.on_dropped(before_bytes.saturating_sub(self.last_bytes));
         let before = self.changes.publish(store.changes());
         // Freeing the data dropped by a compaction, or the history of a replaced state, takes a while.
         if before.compact_revision() != latest.1 {

@@ -8,7 +8,7 @@ use tenure_raft::NodeId;
 use tenure_store::OperationCounts;
 use tenure_store::watch::Watches;
 
-use crate::admission::memory_budget::Use;
+use crate::admission::memory_budget::Usage;
 use crate::version::{API_VERSION, CLUSTER_VERSION, VERSION};
 
 /// What the gauges are made of.
@@ -16,9 +16,9 @@ pub(crate) struct Moment {
     pub(crate) status: tenure_kv::Status,
     pub(crate) auth_revision: u64,
     /// The writes that are under way.
-    pub(crate) writes: Use,
+    pub(crate) writes: Usage,
     /// What is kept for clients.
-    pub(crate) clients: Use,
+    pub(crate) clients: Usage,
 }
 
 /// What the thread of the watches has said last.
@@ -156,8 +156,8 @@ impl Gauges {
         self.one("etcd_debugging_mvcc_watch_stream_total", streams.get(), "Streams of watches");
         self.one("etcd_debugging_mvcc_slow_watcher_total", cursors.get(), "Watches that read the history");
         let queues = [("writes", writes), ("clients", clients)];
-        let taken = queues.map(|(name, queue)| (name, queue.bytes as u64));
-        self.by("tenure_queue_bytes", "queue", taken, "Writes under way, and what is kept for clients");
+        let reserved = queues.map(|(name, queue)| (name, queue.bytes as u64));
+        self.by("tenure_queue_bytes", "queue", reserved, "Writes under way, and what is kept for clients");
         let limits = queues.map(|(name, queue)| (name, queue.max_bytes as u64));
         self.by("tenure_queue_limit_bytes", "queue", limits, "The limits of these");
         let parts = [

@@ -23,11 +23,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Sleep, sleep, timeout};
 use tokio_util::either::Either;
 
-use crate::admission::connection_limiter::{Crowd, Place};
-use crate::admission::memory_budget::{Client, Clients, STREAM_WINDOW_BYTES};
+use crate::admission::connection_limiter::{ConnectionLimiter, ConnectionSlot};
+use crate::admission::memory_budget::{Client, MemoryBudget, STREAM_WINDOW_BYTES};
 use crate::config::Config;
 use crate::grpc::authority::MaskedAuthority;
-use crate::grpc::write_coalescing::Gathered;
+use crate::grpc::write_coalescing::Coalescing;
 use crate::member::handle::Shared;
 use crate::metrics::Metrics;
 use crate::port::router::{ConnectionServices, Scope, Services};
@@ -54,7 +54,7 @@ const CONNECTION_WINDOW_BYTES: u32 = 4 * STREAM_WINDOW_BYTES;
 /// How long the headers of an HTTP/1.1 request may be. Nobody counts them before they are complete.
 const MAX_HEADERS_BYTES: usize = 32 << 10;
 /// How long to wait for the place of a connection that was told to make room, before another one is told.
-const ROOM_RETRY: Duration = Duration::from_millis(100);
+const EVICTION_RETRY: Duration = Duration::from_millis(100);
 /// How many connections may wait for a place. Further ones are closed, so that their clients try another member, and so that nobody
 /// holds up those that find a place.
 const MAX_WAITING: usize = 8;
@@ -73,9 +73,9 @@ pub(crate) struct ClientPort {
     scope: Scope,
     accepts_plain_text: bool,
     /// The connections that make room when all permits are taken.
-    crowd: Arc<Crowd>,
-    crowded: Arc<Mutex<LogThrottle>>,
-    clients: Arc<Clients>,
+    limiter: Arc<ConnectionLimiter>,
+    evictions: Arc<Mutex<LogThrottle>>,
+    clients: Arc<MemoryBudget>,
     failed_handshakes: Arc<Mutex<LogThrottle>>,
 }
 
@@ -95,8 +95,8 @@ impl ClientPort {
             metrics: shared.metrics.clone(),
             scope: Scope::All,
             accepts_plain_text: false,
-            crowd: Arc::default(),
-            crowded: Arc::default(),
+            limiter: Arc::default(),
+            evictions: Arc::default(),
             clients: shared.clients.clone(),
             failed_handshakes: Arc::default(),
         }
@@ -110,7 +110,7 @@ impl ClientPort {
                 descriptors,
                 limit: PROBES,
                 scope,
-                crowd: Arc::new(Crowd::of_probes()),
+                limiter: Arc::new(ConnectionLimiter::for_probes()),
                 ..self.clone()
             };
         }
@@ -180,12 +180,12 @@ impl ClientPort {
         graceful: Watcher,
     ) {
         let connected = (self.scope != Scope::Probes).then(|| self.metrics.connected());
-        let (place, sent_away) = self.crowd.join(remote.host());
+        let (slot, evicted) = self.limiter.join(remote.host());
         let port = self.clone();
         tokio::spawn(async move {
             tokio::select! {
-                () = port.serve_connection(stream, remote, tls, place.clone(), graceful) => {}
-                () = sent_away => port.on_sent_away(remote, &place),
+                () = port.serve_connection(stream, remote, tls, slot.clone(), graceful) => {}
+                () = evicted => port.on_evicted(remote, &slot),
             }
             drop((permit, connected));
         });
@@ -196,20 +196,20 @@ impl ClientPort {
         if let Ok(permit) = self.descriptors.clone().try_acquire_owned() {
             return Some(permit);
         }
-        while self.crowd.make_room(remote.host()) {
-            if let Ok(permit) = timeout(ROOM_RETRY, self.descriptors.clone().acquire_owned()).await {
+        while self.limiter.evict_for(remote.host()) {
+            if let Ok(permit) = timeout(EVICTION_RETRY, self.descriptors.clone().acquire_owned()).await {
                 return permit.ok();
             }
         }
         None
     }
 
-    fn on_sent_away(&self, remote: RemoteAddr, place: &Place) {
-        if !place.is_established() {
+    fn on_evicted(&self, remote: RemoteAddr, slot: &ConnectionSlot) {
+        if !slot.is_established() {
             tracing::debug!(address = %remote, "a silent connection made room for a new one");
             return;
         }
-        let times = self.crowded.lock().unwrap_or_else(PoisonError::into_inner).again();
+        let times = self.evictions.lock().unwrap_or_else(PoisonError::into_inner).again();
         if let Some(times) = times {
             tracing::warn!(
                 address = %remote,
@@ -225,26 +225,32 @@ impl ClientPort {
         stream: Socket,
         remote: RemoteAddr,
         tls: Option<Arc<Tls>>,
-        place: Arc<Place>,
+        slot: Arc<ConnectionSlot>,
         graceful: Watcher,
     ) {
         let stream = match tls {
             None => Some(Stream::Plain(stream)),
             Some(_) if self.accepts_plain_text && is_plain_text(&stream).await => Some(Stream::Plain(stream)),
-            Some(tls) => self.shake_hands(&tls, stream, remote).await,
+            Some(tls) => self.handshake(&tls, stream, remote).await,
         };
         if let Some(stream) = stream {
-            let serve = |client| self.speak_http(stream, client, place, graceful);
-            if self.clients.attend(remote, serve).await {
+            let serve = |client| self.serve_http(stream, client, slot, graceful);
+            if self.clients.serve_connection(remote, serve).await {
                 self.metrics.memory_evictions.inc();
             }
         }
     }
 
-    async fn speak_http(&self, stream: Stream, client: Arc<Client>, place: Arc<Place>, graceful: Watcher) {
-        let service = ConnectionServices::new(&self.services, &stream, self.scope, place, client);
+    async fn serve_http(
+        &self,
+        stream: Stream,
+        client: Arc<Client>,
+        slot: Arc<ConnectionSlot>,
+        graceful: Watcher,
+    ) {
+        let service = ConnectionServices::new(&self.services, &stream, self.scope, slot, client);
         let upgrade = service.upgrade();
-        let stream = TokioIo::new(Gathered::new(MaskedAuthority::new(Speaking::new(stream))));
+        let stream = TokioIo::new(Coalescing::new(MaskedAuthority::new(FirstBytesTimeout::new(stream))));
         let connection = self.http.serve_connection_with_upgrades(stream, service).into_owned();
         if let Err(error) = graceful.watch(connection).await {
             tracing::debug!(%error, "a client's connection broke");
@@ -254,7 +260,7 @@ impl ClientPort {
     }
 
     /// The TLS handshake with a client; `None` if it failed.
-    async fn shake_hands(&self, tls: &Tls, stream: Socket, remote: RemoteAddr) -> Option<Stream> {
+    async fn handshake(&self, tls: &Tls, stream: Socket, remote: RemoteAddr) -> Option<Stream> {
         let error = match timeout(FIRST_BYTES_TIMEOUT, tls.accept(stream)).await {
             Ok(Ok(stream)) => return Some(stream),
             Ok(Err(error)) => error,
@@ -316,21 +322,21 @@ fn prepare(socket: &Socket) -> io::Result<()> {
 }
 
 /// A connection whose client has to send its first bytes in time.
-struct Speaking<S> {
+struct FirstBytesTimeout<S> {
     stream: S,
     /// How many of the bytes that identify the protocol are still missing.
     missing_bytes: usize,
     alarm: Option<Pin<Box<Sleep>>>,
 }
 
-impl<S> Speaking<S> {
-    fn new(stream: S) -> Speaking<S> {
+impl<S> FirstBytesTimeout<S> {
+    fn new(stream: S) -> FirstBytesTimeout<S> {
         let alarm = Some(Box::pin(sleep(FIRST_BYTES_TIMEOUT)));
-        Speaking { stream, missing_bytes: FIRST_BYTES, alarm }
+        FirstBytesTimeout { stream, missing_bytes: FIRST_BYTES, alarm }
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Speaking<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for FirstBytesTimeout<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -352,7 +358,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Speaking<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Speaking<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for FirstBytesTimeout<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, data)
     }
@@ -388,13 +394,13 @@ mod tests {
     async fn who_says_nothing_at_first_is_given_up_and_who_has_spoken_may_be_silent() {
         for said_bytes in [0, FIRST_BYTES - 1] {
             let (mut client, server) = duplex(64);
-            let mut server = Speaking::new(server);
+            let mut server = FirstBytesTimeout::new(server);
             client.write_all(&vec![7; said_bytes]).await.expect("there is room");
             let error = server.read_to_end(&mut Vec::new()).await.expect_err("too late");
             assert_eq!(error.kind(), io::ErrorKind::TimedOut, "{said_bytes}");
         }
         let (mut client, server) = duplex(64);
-        let mut server = Speaking::new(server);
+        let mut server = FirstBytesTimeout::new(server);
         client.write_all(&[7; FIRST_BYTES]).await.expect("there is room");
         let mut all = Vec::new();
         assert!(timeout(FIRST_BYTES_TIMEOUT * 1000, server.read_to_end(&mut all)).await.is_err());

@@ -21,8 +21,8 @@ use tonic::server::NamedService;
 use tonic_health::pb::health_server::HealthServer;
 use tonic_health::server::{HealthReporter, HealthService};
 
-use crate::admission::connection_limiter::Place;
-use crate::admission::memory_budget::{Client, Taken};
+use crate::admission::connection_limiter::ConnectionSlot;
+use crate::admission::memory_budget::{Client, Reservation};
 use crate::auth::{AuthService, CommonName, Credentials, identify, is_anybody};
 use crate::backup::save::Snapshots;
 use crate::config::Config;
@@ -31,9 +31,9 @@ use crate::grpc::chunked_body;
 use crate::grpc::compat;
 use crate::grpc::oversize;
 use crate::grpc::request_body::Counted;
-use crate::grpc::response_body::{Answer, Answering, Call};
+use crate::grpc::response_body::{Answer, Call, PendingResponse};
 use crate::grpc::unary;
-use crate::http::cors::Browsers;
+use crate::http::cors::Cors;
 use crate::http::debugging::{self, OnLogLevel};
 use crate::http::endpoints;
 use crate::http::gateway::websocket::{self, Post, Upgrade};
@@ -61,7 +61,7 @@ pub(crate) struct Services {
     health: HealthServer<HealthService>,
     endpoints: Router,
     max_message_bytes: usize,
-    browsers: Arc<Browsers>,
+    cors: Arc<Cors>,
     leader_loss: LeaderLoss,
     /// Whether a client that shows no token is the user with its certificate's common name.
     is_certificate_a_user: bool,
@@ -105,7 +105,7 @@ impl Services {
             health: health.accept_compressed(encoding).send_compressed(encoding),
             endpoints: endpoints.fallback(endpoints::not_found).with_state(()),
             max_message_bytes: max_bytes,
-            browsers: Arc::new(Browsers::new(&config.cors, &config.host_whitelist)),
+            cors: Arc::new(Cors::new(&config.cors, &config.host_whitelist)),
             leader_loss: LeaderLoss {
                 leadership: handle.shared.leadership.clone(),
                 grace_period: Duration::from_millis(3 * config.election_timeout_ms),
@@ -116,15 +116,19 @@ impl Services {
     }
 
     /// Answers a request of the JSON gateway. As in etcd, the client's certificate names no user there.
-    async fn answer_json(self: &Arc<Self>, taken: Arc<Taken>, request: Request<Body>) -> Response<Body> {
+    async fn answer_json(
+        self: &Arc<Self>,
+        reserved: Arc<Reservation>,
+        request: Request<Body>,
+    ) -> Response<Body> {
         let call = async |request: Request<Input>| match self.find(request.uri().path()) {
             Some(service) => {
-                let Ok(response) = self.answer(service, taken.clone(), None, request).await;
+                let Ok(response) = self.answer(service, reserved.clone(), None, request).await;
                 response
             }
             None => compat::unknown_service(request.uri().path()).into_http(),
         };
-        gateway::serve(&self.handle.shared.heavy, &taken, self.max_message_bytes, request, call).await
+        gateway::serve(&self.handle.shared.pool, &reserved, self.max_message_bytes, request, call).await
     }
 
     /// The steps around each gRPC call, from the outermost on.
@@ -134,7 +138,7 @@ impl Services {
     fn answer(
         self: &Arc<Self>,
         service: Service,
-        taken: Arc<Taken>,
+        reserved: Arc<Reservation>,
         common_name: Option<Arc<str>>,
         request: Request<Input>,
     ) -> Call {
@@ -142,7 +146,7 @@ impl Services {
         let cancellation = Cancellation::of(request.headers(), &self.leader_loss);
         let is_stream = matches!(service, Service::Watch(_)) || request.uri().path() == KEEP_ALIVE;
         let mut request = request.map(|body| {
-            let body = Counted::new(body, taken, self.max_message_bytes);
+            let body = Counted::new(body, reserved, self.max_message_bytes);
             Metered::request(if is_stream { body.streaming() } else { body }, counted.as_ref())
         });
         if let Some(name) = &common_name {
@@ -190,7 +194,7 @@ impl Services {
         let (handlers, max_bytes) = (self.handlers.clone(), self.max_message_bytes);
         let identified_at = request.extensions().get::<Arc<Caller>>().map(|_| Instant::now());
         let fits = move |length| oversize::check(length, max_bytes);
-        let has_room = || {
+        let is_admitted = || {
             let (writes, mut is_first_piece) = (self.handle.shared.writes.clone(), true);
             move |length| {
                 fits(length)?;
@@ -207,11 +211,11 @@ impl Services {
                 let it = still_identified(&handlers.handle, it, identified_at).await?;
                 handlers.kv.range(it).await
             }),
-            Some("Put") => unary::call(request, has_room(), move |it| async move {
+            Some("Put") => unary::call(request, is_admitted(), move |it| async move {
                 let it = still_identified(&handlers.handle, it, identified_at).await?;
                 handlers.kv.put(it).await
             }),
-            Some("Txn") => unary::call(request, has_room(), move |it| async move {
+            Some("Txn") => unary::call(request, is_admitted(), move |it| async move {
                 let it = still_identified(&handlers.handle, it, identified_at).await?;
                 handlers.kv.txn(it).await
             }),
@@ -288,7 +292,7 @@ pub(crate) struct ConnectionServices {
     upgrade: Upgrade,
     scope: Scope,
     /// Its place among all connections.
-    place: Arc<Place>,
+    slot: Arc<ConnectionSlot>,
     client: Arc<Client>,
 }
 
@@ -298,7 +302,7 @@ impl ConnectionServices {
         services: &Arc<Services>,
         stream: &Stream,
         scope: Scope,
-        place: Arc<Place>,
+        slot: Arc<ConnectionSlot>,
         client: Arc<Client>,
     ) -> ConnectionServices {
         let certificate = services.is_certificate_a_user.then(|| stream.certificate()).flatten();
@@ -311,7 +315,7 @@ impl ConnectionServices {
             has_certificate: stream.certificate().is_some(),
             upgrade: Upgrade::default(),
             scope,
-            place,
+            slot,
             client,
         }
     }
@@ -321,32 +325,32 @@ impl ConnectionServices {
         self.upgrade.clone()
     }
 
-    fn open_websocket(&self, taken: Arc<Taken>, request: Request<Incoming>) -> Response<Body> {
+    fn open_websocket(&self, reserved: Arc<Reservation>, request: Request<Incoming>) -> Response<Body> {
         let has_ambient_credentials = self.has_certificate || websocket::cookie(request.headers()).is_some();
-        if !self.services.browsers.admits_websocket(&request, has_ambient_credentials) {
+        if !self.services.cors.admits_websocket(&request, has_ambient_credentials) {
             return websocket::forbidden();
         }
-        let (services, of_call) = (self.services.clone(), taken.clone());
+        let (services, of_call) = (self.services.clone(), reserved.clone());
         let post: Post =
             Box::new(|request| Box::pin(async move { services.answer_json(of_call, request).await }));
-        self.upgrade.accept(request, taken, self.services.max_message_bytes, post)
+        self.upgrade.accept(request, reserved, self.services.max_message_bytes, post)
     }
 
     /// Answers a request of HTTP, for the JSON gateway or an endpoint.
-    fn answer_page(&self, taken: Arc<Taken>, request: Request<Incoming>) -> Call {
+    fn answer_page(&self, reserved: Arc<Reservation>, request: Request<Incoming>) -> Call {
         let services = self.services.clone();
         if services.is_json_served && gateway::is_for(request.uri().path()) {
             if websocket::is_requested(&request) {
-                let response = self.open_websocket(taken, request);
+                let response = self.open_websocket(reserved, request);
                 return Box::pin(async { Ok(response) });
             }
-            return Box::pin(async move { Ok(services.answer_json(taken, request.map(Body::new)).await) });
+            return Box::pin(async move { Ok(services.answer_json(reserved, request.map(Body::new)).await) });
         }
         let answer = services.endpoints.clone().call(request);
         Box::pin(async { Ok(answer.await?.map(Body::new)) })
     }
 
-    fn answer(&self, taken: Arc<Taken>, request: Request<Incoming>) -> Call {
+    fn answer(&self, reserved: Arc<Reservation>, request: Request<Incoming>) -> Call {
         let path = request.uri().path();
         let is_call = compat::is_call(request.version(), request.headers());
         let service = if is_call { self.services.find(path) } else { None };
@@ -360,14 +364,19 @@ impl ConnectionServices {
             return Box::pin(async { Ok(endpoints::no_page().map(Body::new)) });
         }
         if let Some(service) = service {
-            return self.services.answer(service, taken, self.common_name.clone(), request.map(Input::Grpc));
+            return self.services.answer(
+                service,
+                reserved,
+                self.common_name.clone(),
+                request.map(Input::Grpc),
+            );
         }
         if self.scope == Scope::Probes {
-            return self.answer_page(taken, request);
+            return self.answer_page(reserved, request);
         }
-        match self.services.browsers.admit(&request, self.is_encrypted) {
+        match self.services.cors.admit(&request, self.is_encrypted) {
             Ok(readers) => {
-                let answer = self.answer_page(taken, request);
+                let answer = self.answer_page(reserved, request);
                 Box::pin(async { Ok(readers.mark(answer.await?)) })
             }
             Err(answer) => Box::pin(async { Ok(*answer) }),
@@ -378,17 +387,17 @@ impl ConnectionServices {
 impl hyper::service::Service<Request<Incoming>> for ConnectionServices {
     type Response = Response<Answer>;
     type Error = Infallible;
-    type Future = Answering;
+    type Future = PendingResponse;
 
-    fn call(&self, request: Request<Incoming>) -> Answering {
-        self.place.on_request();
-        match Taken::begin(&self.client, request.headers()) {
-            Ok(taken) => Answering::new(self.answer(taken.clone(), request), Some(taken)),
+    fn call(&self, request: Request<Incoming>) -> PendingResponse {
+        self.slot.on_request();
+        match Reservation::begin(&self.client, request.headers()) {
+            Ok(reserved) => PendingResponse::new(self.answer(reserved.clone(), request), Some(reserved)),
             Err(error) => {
                 let is_call = compat::is_call(request.version(), request.headers());
                 let refusal = Status::from(error);
                 let answer = if is_call { refusal.into_http() } else { gateway::failed(&refusal) };
-                Answering::new(Box::pin(async { Ok(answer) }), None)
+                PendingResponse::new(Box::pin(async { Ok(answer) }), None)
             }
         }
     }

@@ -24,7 +24,7 @@ use tokio::sync::oneshot;
 use tokio::time::sleep;
 use tonic::{Code, Status};
 
-use crate::admission::memory_budget::{self, Taken};
+use crate::admission::memory_budget::{self, Reservation};
 use crate::convert::{Responder, rejected};
 use crate::member::handle::{Executed, Handle};
 use crate::services::kv::AT_ONCE;
@@ -41,7 +41,7 @@ const SESSION_EXPIRED: &str = "mutex: session is expired";
 const CLAIM_BYTES: usize = 8 << 10;
 
 /// What is claimed, and for which client.
-struct Claimant {
+struct LockWaiter {
     handle: Handle,
     name: Bytes,
     lease: i64,
@@ -72,24 +72,24 @@ pub(crate) struct Claim {
 pub(crate) async fn hold(handle: &Handle, name: Bytes, lease: i64, value: Bytes) -> Result<Claim, Status> {
     let has_own_lease = lease == 0;
     let (answer, outcome) = oneshot::channel();
-    let taken = Taken::nothing_for_served();
-    if let Some(taken) = &taken {
-        taken.take(CLAIM_BYTES + name.len() + value.len())?;
+    let reserved = Reservation::for_current_client();
+    if let Some(reserved) = &reserved {
+        reserved.take(CLAIM_BYTES + name.len() + value.len())?;
     }
-    let mut claimant = Claimant { handle: handle.clone(), name, lease, has_own_lease, value };
+    let mut waiter = LockWaiter { handle: handle.clone(), name, lease, has_own_lease, value };
     // In a task: if the caller gives up while the claim is being written, the claim must still be removed.
     memory_budget::spawn(async move {
-        let _taken = taken;
+        let _taken = reserved;
         let mut answer = answer;
-        let outcome = claimant.hold(&mut answer).await;
+        let outcome = waiter.hold(&mut answer).await;
         if let Err(Ok(unheard)) = answer.send(outcome) {
-            claimant.withdraw(&unheard).await;
+            waiter.withdraw(&unheard).await;
         }
     });
     outcome.await.map_err(|_| ApiError::Stopped)?
 }
 
-impl Claimant {
+impl LockWaiter {
     async fn hold(&mut self, answer: &mut oneshot::Sender<Result<Claim, Status>>) -> Result<Claim, Status> {
         if self.has_own_lease {
             (self.lease, _) = grant(&self.handle, 0, OWN_LEASE_TTL_S, None).await.map_err(as_etcd)?.answer;
@@ -392,10 +392,10 @@ async fn first(handle: &Handle, state: &Snapshot, request: RangeRequest) -> Resu
     if let Some(mut selection) = state.select_within(&request, AT_ONCE).map_err(rejected)? {
         return Ok(selection.pairs.next());
     }
-    let heavy = &handle.shared.heavy;
-    let (turn, state) = (heavy.turn_to_read().await?, state.clone());
-    let selection = heavy.run(move || {
-        let (_turn, state) = (turn, state);
+    let pool = &handle.shared.pool;
+    let (turn, state) = (pool.read_permit().await?, state.clone());
+    let selection = pool.run(move || {
+        let (_permit, state) = (turn, state);
         state.select(&request)
     });
     Ok(selection.await.map_err(|_| ApiError::Stopped)?.map_err(rejected)?.pairs.next())

@@ -8,9 +8,9 @@ use tenure_kv::ReadPoint;
 use tenure_store::{Access, Budget, RangeRequest, Rejection, Snapshot, TxnRequest};
 use tonic::{Request, Response, Status};
 
-use crate::admission::blocking_pool::Turn;
-use crate::convert::{IntoStore, Pieces, Responder, Unanswerable, check_range_stream, rejected};
-use crate::grpc::chunked_body::Large;
+use crate::admission::blocking_pool::Permit;
+use crate::convert::{EncodeError, IntoStore, Pieces, Responder, check_range_stream, rejected};
+use crate::grpc::chunked_body::LargeResponse;
 use crate::grpc::session::Serial;
 use crate::member::handle::{Executed, Handle};
 use crate::services::range_chunks::{ChunkStream, RangeChunks};
@@ -85,23 +85,23 @@ impl Kv for KvService {
         let request = request.into_store();
         check_range_stream(&request)?;
         let max_chunk_bytes = self.handle.shared.max_request_bytes;
-        let heavy = &self.handle.shared.heavy;
+        let pool = &self.handle.shared.pool;
         let (state, responder) = service.state(is_serializable, access(&request)).await?;
         self.handle.shared.metrics.local_ranges.inc();
         // An invalid request fails at once, as an error of the call.
         if let Some(selection) = state.select_within(&request, AT_ONCE).map_err(rejected)? {
             let chunks = RangeChunks::new(selection, responder, max_chunk_bytes);
-            return Ok(Response::new(chunks.send(heavy, None)));
+            return Ok(Response::new(chunks.send(pool, None)));
         }
-        let Turns { read, answer, state, responder } =
-            service.turns(is_serializable, access(&request), state, responder).await?;
-        let selection = heavy.run(move || {
+        let Admitted { read, answer, state, responder } =
+            service.admit_large_read(is_serializable, access(&request), state, responder).await?;
+        let selection = pool.run(move || {
             let (_read, state) = (read, state);
             state.select(&request).map_err(rejected)
         });
         let selection = selection.await.map_err(|_| ApiError::Stopped)??;
         let chunks = RangeChunks::new(selection, responder, max_chunk_bytes);
-        Ok(Response::new(chunks.send(heavy, Some(answer))))
+        Ok(Response::new(chunks.send(pool, Some(answer))))
     }
 
     async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
@@ -184,15 +184,15 @@ impl KvService {
         state: Snapshot,
         responder: Responder,
     ) -> Result<Response<pb::RangeResponse>, Status> {
-        let heavy = &self.handle.shared.heavy;
-        let Turns { read, answer, state, responder } =
-            self.turns(is_serializable, access(&request), state, responder).await?;
-        let pieces = heavy.run(move || {
+        let pool = &self.handle.shared.pool;
+        let Admitted { read, answer, state, responder } =
+            self.admit_large_read(is_serializable, access(&request), state, responder).await?;
+        let pieces = pool.run(move || {
             let (_read, selection) = (read, state.select(&request).map_err(rejected)?);
-            Pieces::range(responder, selection).map_err(unanswerable)
+            Pieces::range(responder, selection).map_err(encode_error)
         });
         let pieces = pieces.await.map_err(|_| ApiError::Stopped)??;
-        Ok(Large::new(heavy, pieces, answer).respond())
+        Ok(LargeResponse::new(pool, pieces, answer).respond())
     }
 
     /// A read-only transaction with large comparisons or results.
@@ -202,54 +202,54 @@ impl KvService {
         state: Snapshot,
         responder: Responder,
     ) -> Result<Response<pb::TxnResponse>, Status> {
-        let heavy = &self.handle.shared.heavy;
+        let pool = &self.handle.shared.pool;
         let is_serializable = request.is_serializable();
-        let Turns { read, answer, state, responder } =
-            self.turns(is_serializable, Access::Txn(&request), state, responder).await?;
-        let pieces = heavy.run_in_steps(move |is_over| {
+        let Admitted { read, answer, state, responder } =
+            self.admit_large_read(is_serializable, Access::Txn(&request), state, responder).await?;
+        let pieces = pool.run_in_steps(move |is_over| {
             let (_read, response) =
                 (read, state.read_txn_lazily(&request, MAX_COMPARED_KEYS).map_err(rejected)?);
             let response = response.ok_or_else(|| rejected(Rejection::TooManyOps))?;
-            Pieces::txn(responder, response, is_over).map_err(unanswerable)
+            Pieces::txn(responder, response, is_over).map_err(encode_error)
         });
         let pieces = pieces.await.map_err(|_| ApiError::Stopped)??;
-        Ok(Large::new(heavy, pieces, answer).respond())
+        Ok(LargeResponse::new(pool, pieces, answer).respond())
     }
 
     /// Waits for the permits to read much and to send a large answer. A queued request holds no state: it takes a new
     /// one afterwards.
-    async fn turns(
+    async fn admit_large_read(
         &self,
         is_serializable: bool,
         access: Access<'_>,
         state: Snapshot,
         responder: Responder,
-    ) -> Result<Turns, Status> {
-        let heavy = &self.handle.shared.heavy;
-        if let Some(answer) = heavy.free_turn_to_answer()
-            && let Some(read) = heavy.free_turn_to_read()
+    ) -> Result<Admitted, Status> {
+        let pool = &self.handle.shared.pool;
+        if let Some(answer) = pool.try_response_permit()
+            && let Some(read) = pool.try_read_permit()
         {
-            return Ok(Turns { read, answer, state, responder });
+            return Ok(Admitted { read, answer, state, responder });
         }
-        heavy.discard(state);
-        let (answer, read) = (heavy.turn_to_answer().await?, heavy.turn_to_read().await?);
+        pool.discard(state);
+        let (answer, read) = (pool.response_permit().await?, pool.read_permit().await?);
         let (state, responder) = self.state(is_serializable, access).await?;
-        Ok(Turns { read, answer, state, responder })
+        Ok(Admitted { read, answer, state, responder })
     }
 
     /// Sends the large answer to a request that was executed.
     async fn answer_at_length<T: Default>(
         &self,
-        pieces: impl FnOnce(&dyn Fn() -> bool) -> Result<Pieces, Unanswerable> + Send + 'static,
+        pieces: impl FnOnce(&dyn Fn() -> bool) -> Result<Pieces, EncodeError> + Send + 'static,
     ) -> Result<Response<T>, Status> {
-        let heavy = &self.handle.shared.heavy;
-        let (read, answer) = heavy.turns_for_a_write().await?;
-        let pieces = heavy.run_in_steps(move |is_over| {
+        let pool = &self.handle.shared.pool;
+        let (read, answer) = pool.permits_for_executed().await?;
+        let pieces = pool.run_in_steps(move |is_over| {
             let (_read, pieces) = (read, pieces(is_over));
             pieces
         });
-        let pieces = pieces.await.map_err(|_| ApiError::Stopped)?.map_err(unanswerable)?;
-        Ok(Large::new(heavy, pieces, answer).respond())
+        let pieces = pieces.await.map_err(|_| ApiError::Stopped)?.map_err(encode_error)?;
+        Ok(LargeResponse::new(pool, pieces, answer).respond())
     }
 }
 
@@ -259,14 +259,14 @@ fn access(request: &RangeRequest) -> Access<'_> {
 }
 
 /// What a heavy read needs: its permits, and the state to read.
-struct Turns {
-    read: Turn,
-    answer: Turn,
+struct Admitted {
+    read: Permit,
+    answer: Permit,
     state: Snapshot,
     responder: Responder,
 }
 
 /// gRPC's own error, as in etcd, which does not send longer messages either.
-pub(crate) fn unanswerable(error: Unanswerable) -> Status {
+pub(crate) fn encode_error(error: EncodeError) -> Status {
     Status::resource_exhausted(format!("grpc: {error}"))
 }

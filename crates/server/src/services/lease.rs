@@ -103,7 +103,7 @@ impl Lease for LeaseService {
             handle: self.handle.clone(),
             credentials: Credentials::of(&request),
             places: self.places.clone(),
-            under_way: VecDeque::new(),
+            in_flight: VecDeque::new(),
         };
         memory_budget::spawn(renewing.run(request.into_inner(), answers));
         Ok(Response::new(ReceiverStream::new(stream)))
@@ -155,7 +155,7 @@ struct Renewing {
     handle: Handle,
     credentials: Credentials,
     places: Arc<Semaphore>,
-    under_way: VecDeque<(i64, oneshot::Receiver<Result<KeptAlive, Failure>>)>,
+    in_flight: VecDeque<(i64, oneshot::Receiver<Result<KeptAlive, Failure>>)>,
 }
 
 type Answers = mpsc::Sender<Result<pb::LeaseKeepAliveResponse, Status>>;
@@ -180,20 +180,20 @@ impl Renewing {
         answers: &Answers,
     ) -> Result<(), Status> {
         let mut asks_for_more = true;
-        while asks_for_more || !self.under_way.is_empty() {
-            let _unread = if self.under_way.len() < MAX_RENEWALS { None } else { memory_budget::unread()? };
+        while asks_for_more || !self.in_flight.is_empty() {
+            let _unread = if self.in_flight.len() < MAX_RENEWALS { None } else { memory_budget::unread()? };
             tokio::select! {
-                request = requests.message(), if asks_for_more && self.under_way.len() < MAX_RENEWALS => {
+                request = requests.message(), if asks_for_more && self.in_flight.len() < MAX_RENEWALS => {
                     match request? {
                         Some(pb::LeaseKeepAliveRequest { id }) => {
                             self.permit(id).await?;
                             let place = self.find_place().await?;
-                            self.under_way.push_back((id, self.handle.ask_to_keep_alive(id, place).await?));
+                            self.in_flight.push_back((id, self.handle.ask_to_keep_alive(id, place).await?));
                         }
                         None => asks_for_more = false,
                     }
                 }
-                Some((id, outcome)) = next(&mut self.under_way) => {
+                Some((id, outcome)) = next(&mut self.in_flight) => {
                     let KeptAlive { ttl_s, revision } = outcome.map_err(failed)?;
                     let header = Some(self.handle.responder_now().header(revision));
                     let answer = pb::LeaseKeepAliveResponse { header, id, ttl: ttl_s };
@@ -214,7 +214,7 @@ impl Renewing {
 
     /// Waits until one more renewal may be under way.
     async fn find_place(&self) -> Result<Option<OwnedSemaphorePermit>, ApiError> {
-        if self.under_way.is_empty() {
+        if self.in_flight.is_empty() {
             return Ok(None);
         }
         if let Ok(place) = self.places.clone().try_acquire_owned() {
@@ -237,11 +237,11 @@ async fn send(answers: &Answers, answer: pb::LeaseKeepAliveResponse) -> Result<(
 
 /// Waits for the first of the renewals, and removes it from the queue.
 async fn next(
-    under_way: &mut VecDeque<(i64, oneshot::Receiver<Result<KeptAlive, Failure>>)>,
+    in_flight: &mut VecDeque<(i64, oneshot::Receiver<Result<KeptAlive, Failure>>)>,
 ) -> Option<(i64, Result<KeptAlive, Failure>)> {
-    let (id, answer) = under_way.front_mut()?;
+    let (id, answer) = in_flight.front_mut()?;
     // A member that stops does not answer: it is unknown whether the lease was renewed.
     let outcome = (*id, answer.await.unwrap_or(Err(Failure::TimedOut)));
-    under_way.pop_front();
+    in_flight.pop_front();
     Some(outcome)
 }

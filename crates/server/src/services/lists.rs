@@ -10,9 +10,9 @@ use tenure_store::{Access, Snapshot};
 use tonic::{Response, Status};
 
 use crate::convert::Pieces;
-use crate::grpc::chunked_body::Large;
+use crate::grpc::chunked_body::LargeResponse;
 use crate::member::handle::Handle;
-use crate::services::kv::{AT_ONCE, unanswerable};
+use crate::services::kv::{AT_ONCE, encode_error};
 
 /// The cost of an item in addition to its name.
 const ITEM_BYTES: usize = 32;
@@ -39,16 +39,16 @@ pub(crate) async fn answer<T: Message + Default>(
         return Ok(Response::new(list(latest)));
     }
     // What waits holds no state.
-    let heavy = &handle.shared.heavy;
-    heavy.discard(latest);
-    let (turn, read) = (heavy.turn_to_answer().await?, heavy.turn_to_read().await?);
+    let pool = &handle.shared.pool;
+    pool.discard(latest);
+    let (permit, read) = (pool.response_permit().await?, pool.read_permit().await?);
     let (latest, caller) = (handle.read().await?, handle.clone());
-    let pieces = heavy.run(move || {
+    let pieces = pool.run(move || {
         let _read = read;
         // This may take as long as the list.
         caller.permit(&latest.state, access)?;
-        Pieces::whole(&list(latest)).map_err(unanswerable)
+        Pieces::whole(&list(latest)).map_err(encode_error)
     });
     let pieces = pieces.await.map_err(|_| ApiError::Stopped)??;
-    Ok(Large::new(heavy, pieces, turn).respond())
+    Ok(LargeResponse::new(pool, pieces, permit).respond())
 }

@@ -73,15 +73,15 @@ impl Maintenance for MaintenanceService {
         self.handle.admit(&request)?;
         let revision = request.get_ref().revision;
         // A queued request holds no state.
-        let heavy = &self.handle.shared.heavy;
-        let turn = heavy.turn_to_hash().await?;
+        let pool = &self.handle.shared.pool;
+        let permit = pool.hash_permit().await?;
         let (state, responder) = self.handle.of(&request).state_for_root().await?;
         let store_revision = state.revision();
         if let Some(hash) = self.handle.shared.compaction_hashes.at(revision).await {
             return Ok(Response::new(responder.hash_kv(store_revision, hash)));
         }
-        let hash = heavy.run(move || {
-            let (_turn, state) = (turn, state);
+        let hash = pool.run(move || {
+            let (_permit, state) = (permit, state);
             state.hash_kv(revision)
         });
         let hash = hash.await.map_err(|_| ApiError::Stopped)?.map_err(rejected)?;

@@ -11,8 +11,8 @@ use tenure_store::{KeyValue, RangeResponse, Selection};
 use tonic::Status;
 use tonic::codegen::tokio_stream::Stream;
 
-use crate::admission::blocking_pool::{Heavy, Turn};
-use crate::admission::response_stream::{self, Paced, STALL_TIMEOUT, Source};
+use crate::admission::blocking_pool::{BlockingPool, Permit};
+use crate::admission::response_stream::{self, ResponseStream, STALL_TIMEOUT, Source};
 use crate::convert::Responder;
 
 /// As etcd: ten keys first, then as many as make a chunk of about the largest request.
@@ -73,8 +73,8 @@ impl RangeChunks {
     }
 
     /// Sends them, with the permit of the request.
-    pub(crate) fn send(self, heavy: &Arc<Heavy>, turn: Option<Turn>) -> ChunkStream {
-        ChunkStream { chunks: response_stream::send(self, heavy, turn, STALL_TIMEOUT) }
+    pub(crate) fn send(self, pool: &Arc<BlockingPool>, permit: Option<Permit>) -> ChunkStream {
+        ChunkStream { chunks: response_stream::send(self, pool, permit, STALL_TIMEOUT) }
     }
 }
 
@@ -93,7 +93,7 @@ impl Source for RangeChunks {
 
 /// The chunks, as they are built.
 pub(crate) struct ChunkStream {
-    chunks: Paced<pb::RangeStreamResponse>,
+    chunks: ResponseStream<pb::RangeStreamResponse>,
 }
 
 impl Stream for ChunkStream {

@@ -11,13 +11,13 @@ use tokio::time::sleep;
 use crate::member::handle::Handle;
 
 /// Checks all records every `interval` as long as the member runs; never if it is zero. If one is damaged, the member stops.
-pub(crate) async fn look_for_it(handle: Handle, faults: mpsc::UnboundedSender<String>, interval: Duration) {
+pub(crate) async fn run(handle: Handle, faults: mpsc::UnboundedSender<String>, interval: Duration) {
     while !interval.is_zero() {
         sleep(interval).await;
-        let Ok(turn) = handle.shared.heavy.turn_to_hash().await else { continue };
+        let Ok(permit) = handle.shared.pool.hash_permit().await else { continue };
         let Ok((state, _)) = handle.state().await else { continue };
-        let damaged = handle.shared.heavy.run(move || {
-            let (_turn, state) = (turn, state);
+        let damaged = handle.shared.pool.run(move || {
+            let (_permit, state) = (permit, state);
             state.damaged_record()
         });
         let Ok(Some(revision)) = damaged.await else { continue };

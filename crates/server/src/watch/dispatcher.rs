@@ -19,15 +19,15 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 use tonic::Status;
 
-use crate::admission::memory_budget::Taken;
+use crate::admission::memory_budget::Reservation;
 use crate::metrics::WatchGauges;
-use crate::watch::hub::{Fate, Hub, Order, Outgoing};
+use crate::watch::hub::{Hub, Outgoing, StreamStatus, WatchCommand};
 use crate::watch::slot::{ChangesSlot, PublishedChanges};
 
 /// No more requests are read from a client with this many waiting answers.
 const MAX_WAITING_ANSWERS: usize = 256;
 /// How many requests are handled before the thread checks for changes again.
-const MAX_ORDERS: usize = 256;
+const MAX_COMMANDS: usize = 256;
 /// How many streams are served before the same. A stream may cost a pass over a part of the history.
 const MAX_SERVED: usize = 64;
 /// The most that one response counts for, so that a client can receive a full outbox of revisions of any size.
@@ -50,13 +50,13 @@ impl HubSides {
         faults: mpsc::UnboundedSender<String>,
         counted: WatchGauges,
     ) -> io::Result<HubSides> {
-        let (hub, orders) = Hub::new();
+        let (hub, commands) = Hub::new();
         let watches = Watches::new(WatchBounds::default(), first.clone());
         let (slot, changes) = ChangesSlot::new(first);
-        let keeper = Keeper {
+        let dispatcher = Dispatcher {
             watches,
             streams: BTreeMap::new(),
-            orders,
+            commands,
             changes,
             stopping,
             notify_interval,
@@ -66,7 +66,7 @@ impl HubSides {
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
         std::thread::Builder::new().name("watches".into()).spawn(move || {
-            if catch_unwind(AssertUnwindSafe(|| runtime.block_on(keeper.run()))).is_err() {
+            if catch_unwind(AssertUnwindSafe(|| runtime.block_on(dispatcher.run()))).is_err() {
                 let _ = faults.send("a bug in this program: the watches thread panicked".to_owned());
             }
         })?;
@@ -75,19 +75,19 @@ impl HubSides {
 }
 
 /// A stream, as the hub knows it.
-struct Outlet {
+struct Subscriber {
     outbox: mpsc::Sender<Outgoing>,
-    fate: Arc<Fate>,
+    status: Arc<StreamStatus>,
     /// The memory of the watches.
-    taken: Option<Taken>,
+    reserved: Option<Reservation>,
     /// Permits of requests whose answers wait: no more requests are read from the client before some are delivered.
     held: Vec<OwnedSemaphorePermit>,
 }
 
-struct Keeper {
+struct Dispatcher {
     watches: Watches,
-    streams: BTreeMap<StreamId, Outlet>,
-    orders: mpsc::UnboundedReceiver<Order>,
+    streams: BTreeMap<StreamId, Subscriber>,
+    commands: mpsc::UnboundedReceiver<WatchCommand>,
     changes: PublishedChanges,
     stopping: watch::Receiver<bool>,
     notify_interval: Duration,
@@ -98,12 +98,12 @@ struct Keeper {
     count_at: Option<Instant>,
 }
 
-impl Keeper {
+impl Dispatcher {
     async fn run(mut self) {
-        let mut orders = Vec::new();
+        let mut commands = Vec::new();
         let mut has_more = false;
         loop {
-            if !has_more && !self.await_something(&mut orders).await {
+            if !has_more && !self.await_input(&mut commands).await {
                 // The streams see that their outboxes are closed.
                 return;
             }
@@ -112,28 +112,28 @@ impl Keeper {
             if self.changes.has_more() {
                 self.match_changes();
             }
-            for order in orders.drain(..) {
-                self.obey(order);
+            for command in commands.drain(..) {
+                self.on_command(command);
             }
-            self.look_at_the_clock();
+            self.notify_progress_if_due();
             has_more = self.fill_outboxes();
             self.update_gauges();
             if has_more {
                 // So that other streams are served too.
-                while orders.len() < MAX_ORDERS
-                    && let Ok(order) = self.orders.try_recv()
+                while commands.len() < MAX_COMMANDS
+                    && let Ok(command) = self.commands.try_recv()
                 {
-                    orders.push(order);
+                    commands.push(command);
                 }
             }
         }
     }
 
     /// Waits; false when all senders are gone.
-    async fn await_something(&mut self, orders: &mut Vec<Order>) -> bool {
+    async fn await_input(&mut self, commands: &mut Vec<WatchCommand>) -> bool {
         let alarm = self.count_at.into_iter().fold(self.notify_at, Instant::min);
         tokio::select! {
-            taken = self.orders.recv_many(orders, MAX_ORDERS) => taken > 0,
+            reserved = self.commands.recv_many(commands, MAX_COMMANDS) => reserved > 0,
             is_open = self.changes.wait() => is_open,
             stopped = self.stopping.wait_for(|stops| *stops) => {
                 drop(stopped);
@@ -155,38 +155,38 @@ impl Keeper {
         }
     }
 
-    fn obey(&mut self, order: Order) {
-        match order {
-            Order::Open { stream, outbox, fate, taken } => {
+    fn on_command(&mut self, command: WatchCommand) {
+        match command {
+            WatchCommand::Open { stream, outbox, status, reserved } => {
                 if self.streams.is_empty() {
                     self.changes.set_watched(true);
                     // Changes that were put there while the thread was not woken.
                     self.match_changes();
                 }
                 self.watches.open(stream);
-                self.streams.insert(stream, Outlet { outbox, fate, taken, held: Vec::new() });
+                self.streams.insert(stream, Subscriber { outbox, status, reserved, held: Vec::new() });
             }
-            Order::Create { stream, request, permit } => {
+            WatchCommand::Create { stream, request, permit } => {
                 self.watches.create(stream, &request);
                 self.hold(stream, permit);
                 self.count(stream);
             }
-            Order::Refuse { stream, why, permit } => {
+            WatchCommand::Refuse { stream, why, permit } => {
                 self.watches.refuse(stream, why);
                 self.hold(stream, permit);
             }
-            Order::Cancel { stream, watch_id, permit } => {
+            WatchCommand::Cancel { stream, watch_id, permit } => {
                 self.watches.cancel(stream, watch_id);
                 self.hold(stream, permit);
                 self.count(stream);
             }
-            Order::Progress { stream, permit } => {
+            WatchCommand::Progress { stream, permit } => {
                 self.watches.request_progress(stream);
                 self.hold(stream, permit);
             }
-            Order::Room { stream } => self.fill(stream),
-            Order::End { stream, why } => self.end(stream, why.into()),
-            Order::Close { stream } => self.close(stream),
+            WatchCommand::Writable { stream } => self.fill(stream),
+            WatchCommand::End { stream, why } => self.end(stream, why.into()),
+            WatchCommand::Close { stream } => self.close(stream),
         }
     }
 
@@ -200,16 +200,16 @@ impl Keeper {
 
     fn hold(&mut self, stream: StreamId, permit: OwnedSemaphorePermit) {
         let is_too_much = self.watches.waiting_answers(stream) > MAX_WAITING_ANSWERS;
-        if is_too_much && let Some(outlet) = self.streams.get_mut(&stream) {
-            outlet.held.push(permit);
+        if is_too_much && let Some(subscriber) = self.streams.get_mut(&stream) {
+            subscriber.held.push(permit);
         }
     }
 
     /// Counts the watches of a stream as memory of its client. If there is none left for them, the stream ends.
     fn count(&mut self, stream: StreamId) {
         let bytes = self.watches.watch_bytes(stream);
-        let taken = self.streams.get_mut(&stream).and_then(|outlet| outlet.taken.as_mut());
-        if taken.is_some_and(|taken| taken.set(bytes).is_err()) {
+        let reserved = self.streams.get_mut(&stream).and_then(|subscriber| subscriber.reserved.as_mut());
+        if reserved.is_some_and(|reserved| reserved.set(bytes).is_err()) {
             self.end(stream, ApiError::TooManyRequests.into());
         }
     }
@@ -223,7 +223,7 @@ impl Keeper {
         }
     }
 
-    fn look_at_the_clock(&mut self) {
+    fn notify_progress_if_due(&mut self) {
         let now = Instant::now();
         if self.notify_at <= now {
             self.notify_at = now + self.notify_interval;
@@ -232,8 +232,8 @@ impl Keeper {
     }
 
     fn end(&mut self, stream: StreamId, status: Status) {
-        if let Some(outlet) = self.streams.get(&stream) {
-            outlet.fate.seal(status);
+        if let Some(subscriber) = self.streams.get(&stream) {
+            subscriber.status.set_error(status);
         }
         self.close(stream);
     }
@@ -249,14 +249,14 @@ impl Keeper {
 
     /// Delivers to a stream as much as it has room for. If it is full, the stream reports when there is room again.
     fn fill(&mut self, stream: StreamId) {
-        let Some(outlet) = self.streams.get_mut(&stream) else { return };
+        let Some(subscriber) = self.streams.get_mut(&stream) else { return };
         loop {
-            let permit = match outlet.outbox.try_reserve() {
+            let permit = match subscriber.outbox.try_reserve() {
                 Ok(permit) => permit,
                 Err(TrySendError::Full(())) => {
-                    outlet.fate.wants_room.store(true, Ordering::SeqCst);
+                    subscriber.status.is_full.store(true, Ordering::SeqCst);
                     // It may have been emptied before it could see the flag.
-                    match outlet.outbox.try_reserve() {
+                    match subscriber.outbox.try_reserve() {
                         Ok(permit) => permit,
                         Err(_) => return,
                     }
@@ -265,8 +265,8 @@ impl Keeper {
                 Err(TrySendError::Closed(())) => return,
             };
             let Some(response) = self.watches.next_response(stream) else { break };
-            match charge(&response, outlet.taken.as_ref()) {
-                Ok(taken) => permit.send(Outgoing { response, taken }),
+            match charge(&response, subscriber.reserved.as_ref()) {
+                Ok(reserved) => permit.send(Outgoing { response, reserved }),
                 Err(error) => {
                     drop(permit);
                     return self.end(stream, error.into());
@@ -274,19 +274,19 @@ impl Keeper {
             }
         }
         if self.watches.waiting_answers(stream) <= MAX_WAITING_ANSWERS / 2 {
-            outlet.held.clear();
+            subscriber.held.clear();
         }
     }
 }
 
 /// Counts a response of a large revision as memory of its client: while the client does not read it, no compaction frees
 /// that revision.
-fn charge(response: &WatchResponse, stream: Option<&Taken>) -> Result<Option<Taken>, ApiError> {
+fn charge(response: &WatchResponse, stream: Option<&Reservation>) -> Result<Option<Reservation>, ApiError> {
     let WatchBody::Events { events, .. } = &response.body else { return Ok(None) };
     let (Some(bytes), Some(stream)) = (events.share_of_large_revision(), stream) else { return Ok(None) };
-    let taken = Taken::nothing(stream.client().clone());
-    taken.take(bytes.min(MAX_CHARGE_BYTES))?;
-    Ok(Some(taken))
+    let reserved = Reservation::new(stream.client().clone());
+    reserved.take(bytes.min(MAX_CHARGE_BYTES))?;
+    Ok(Some(reserved))
 }
 
 #[cfg(test)]

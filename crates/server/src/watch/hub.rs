@@ -11,7 +11,7 @@ use tenure_store::watch::{StreamId, WatchRequest, WatchResponse};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tonic::Status;
 
-use crate::admission::memory_budget::Taken;
+use crate::admission::memory_budget::Reservation;
 
 /// How many responses a stream may have ready, in addition to those that wait with its watches.
 const OUTBOX_RESPONSES: usize = 16;
@@ -20,17 +20,17 @@ const OUTBOX_RESPONSES: usize = 16;
 pub(super) struct Outgoing {
     pub(super) response: WatchResponse,
     /// The client's share of the memory of a large revision.
-    pub(super) taken: Option<Taken>,
+    pub(super) reserved: Option<Reservation>,
 }
 
 /// What clients' streams ask of the hub.
-pub(super) enum Order {
+pub(super) enum WatchCommand {
     Open {
         stream: StreamId,
         outbox: mpsc::Sender<Outgoing>,
-        fate: Arc<Fate>,
+        status: Arc<StreamStatus>,
         /// For the watches of a client.
-        taken: Option<Taken>,
+        reserved: Option<Reservation>,
     },
     Create {
         stream: StreamId,
@@ -58,7 +58,7 @@ pub(super) enum Order {
         why: ApiError,
     },
     /// There is room in the outbox again.
-    Room {
+    Writable {
         stream: StreamId,
     },
     Close {
@@ -69,25 +69,25 @@ pub(super) enum Order {
 /// Opens watch streams.
 #[derive(Clone)]
 pub(crate) struct Hub {
-    orders: mpsc::UnboundedSender<Order>,
+    commands: mpsc::UnboundedSender<WatchCommand>,
     next_stream: Arc<AtomicU64>,
 }
 
 impl Hub {
     /// The thread has the other end.
-    pub(super) fn new() -> (Hub, mpsc::UnboundedReceiver<Order>) {
-        let (orders, queue) = mpsc::unbounded_channel();
-        (Hub { orders, next_stream: Arc::new(AtomicU64::new(1)) }, queue)
+    pub(super) fn new() -> (Hub, mpsc::UnboundedReceiver<WatchCommand>) {
+        let (commands, queue) = mpsc::unbounded_channel();
+        (Hub { commands, next_stream: Arc::new(AtomicU64::new(1)) }, queue)
     }
 
     /// Opens a stream, which has no watches yet.
     pub(super) fn open(&self) -> Responses {
         let stream = StreamId(self.next_stream.fetch_add(1, Ordering::Relaxed));
         let (outbox, queue) = mpsc::channel(OUTBOX_RESPONSES);
-        let fate = Arc::new(Fate::default());
-        let taken = Taken::nothing_for_served();
-        self.order(Order::Open { stream, outbox, fate: fate.clone(), taken });
-        Responses { stream, queue, fate, hub: self.clone() }
+        let status = Arc::new(StreamStatus::default());
+        let reserved = Reservation::for_current_client();
+        self.send(WatchCommand::Open { stream, outbox, status: status.clone(), reserved });
+        Responses { stream, queue, status, hub: self.clone() }
     }
 
     /// Watches for the member's own use, in a separate stream.
@@ -96,29 +96,29 @@ impl Hub {
         let permits = Arc::new(Semaphore::new(requests.len()));
         for request in requests {
             let permit = permits.clone().try_acquire_owned().expect("there is one for each");
-            self.order(Order::Create { stream: responses.stream, request, permit });
+            self.send(WatchCommand::Create { stream: responses.stream, request, permit });
         }
         responses
     }
 
     /// Permits limit the requests of clients. If the thread has ended, all streams have ended too.
-    pub(super) fn order(&self, order: Order) {
-        let _ = self.orders.send(order);
+    pub(super) fn send(&self, command: WatchCommand) {
+        let _ = self.commands.send(command);
     }
 }
 
 /// What the thread and a stream share in addition to the responses.
 #[derive(Default)]
-pub(super) struct Fate {
+pub(super) struct StreamStatus {
     /// The thread has found the outbox full.
-    pub(super) wants_room: AtomicBool,
+    pub(super) is_full: AtomicBool,
     /// Why the stream has ended, if not because the member stops.
     why: OnceLock<Status>,
 }
 
-impl Fate {
+impl StreamStatus {
     /// The stream ends when this is dropped.
-    pub(super) fn seal(&self, status: Status) {
+    pub(super) fn set_error(&self, status: Status) {
         let _ = self.why.set(status);
     }
 }
@@ -127,7 +127,7 @@ impl Fate {
 pub(crate) struct Responses {
     pub(super) stream: StreamId,
     queue: mpsc::Receiver<Outgoing>,
-    fate: Arc<Fate>,
+    status: Arc<StreamStatus>,
     hub: Hub,
 }
 
@@ -135,11 +135,11 @@ impl Responses {
     /// The next response, or why there will be none.
     pub(super) fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Result<Outgoing, Status>> {
         let response = ready!(self.queue.poll_recv(context));
-        if self.fate.wants_room.swap(false, Ordering::SeqCst) {
-            self.hub.order(Order::Room { stream: self.stream });
+        if self.status.is_full.swap(false, Ordering::SeqCst) {
+            self.hub.send(WatchCommand::Writable { stream: self.stream });
         }
         Poll::Ready(response.ok_or_else(|| {
-            let why = self.fate.why.get().cloned();
+            let why = self.status.why.get().cloned();
             why.unwrap_or_else(|| ApiError::Stopped.into())
         }))
     }
@@ -152,6 +152,6 @@ impl Responses {
 
 impl Drop for Responses {
     fn drop(&mut self) {
-        self.hub.order(Order::Close { stream: self.stream });
+        self.hub.send(WatchCommand::Close { stream: self.stream });
     }
 }

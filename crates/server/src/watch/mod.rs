@@ -1,6 +1,6 @@
 //! The watches of this member's clients.
 //!
-//! `keeper` is the thread that holds them, `slot` where it receives the changes, `hub` the interface to it, `stream` one client's
+//! `dispatcher` is the thread that holds them, `slot` where it receives the changes, `hub` the interface to it, `stream` one client's
 //! stream, `service` the gRPC calls, `codec` the bytes of the responses.
 
 mod codec;

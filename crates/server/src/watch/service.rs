@@ -19,7 +19,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Status, Streaming};
 use tonic_prost::ProstCodec;
 
-use super::hub::Order;
+use super::hub::WatchCommand;
 use super::stream::WatchStream;
 use crate::admission::memory_budget;
 use crate::auth::Credentials;
@@ -27,7 +27,7 @@ use crate::grpc::compat;
 use crate::member::handle::Handle;
 
 /// How many requests of a stream may be on their way to the hub.
-const MAX_ORDERS_UNDER_WAY: usize = 64;
+const MAX_COMMANDS_IN_FLIGHT: usize = 64;
 
 /// The Watch service. It encodes its responses itself, since the library would encode each as a whole.
 #[derive(Clone)]
@@ -86,13 +86,13 @@ async fn read(
     credentials: Credentials,
 ) {
     let hub = &handle.shared.watches;
-    let permits = Arc::new(Semaphore::new(MAX_ORDERS_UNDER_WAY));
+    let permits = Arc::new(Semaphore::new(MAX_COMMANDS_IN_FLIGHT));
     loop {
         // Before the next request is read: the client is held back by its flow-control window.
         let unread = if permits.available_permits() > 0 { Ok(None) } else { memory_budget::unread() };
         let unread = match unread {
             Ok(unread) => unread,
-            Err(why) => return hub.order(Order::End { stream, why }),
+            Err(why) => return hub.send(WatchCommand::End { stream, why }),
         };
         let Ok(permit) = permits.clone().acquire_owned().await else { return };
         drop(unread);
@@ -100,17 +100,17 @@ async fn read(
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => {
                 let request = parse(&create);
-                hub.order(match denial(&handle, &credentials, &request).await {
-                    Ok(None) => Order::Create { stream, request, permit },
-                    Ok(Some(why)) => Order::Refuse { stream, why, permit },
-                    Err(why) => Order::End { stream, why },
+                hub.send(match denial(&handle, &credentials, &request).await {
+                    Ok(None) => WatchCommand::Create { stream, request, permit },
+                    Ok(Some(why)) => WatchCommand::Refuse { stream, why, permit },
+                    Err(why) => WatchCommand::End { stream, why },
                 });
             }
             Some(RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id })) => {
-                hub.order(Order::Cancel { stream, watch_id, permit });
+                hub.send(WatchCommand::Cancel { stream, watch_id, permit });
             }
             Some(RequestUnion::ProgressRequest(pb::WatchProgressRequest {})) => {
-                hub.order(Order::Progress { stream, permit });
+                hub.send(WatchCommand::Progress { stream, permit });
             }
             // As etcd.
             None => {}

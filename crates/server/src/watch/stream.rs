@@ -15,7 +15,7 @@ use tonic::Status;
 
 use super::codec::{self, PIECE_BYTES};
 use super::hub::{Outgoing, Responses};
-use crate::admission::memory_budget::Taken;
+use crate::admission::memory_budget::Reservation;
 use crate::grpc::request_body::PREFIX_BYTES;
 use crate::grpc::unary::put_prefix;
 use crate::member::handle::Handle;
@@ -34,7 +34,7 @@ pub(super) struct WatchStream {
 enum Next {
     Response,
     /// The rest of a large response, which counts as memory of the client until then.
-    Piece(Events, Option<Taken>),
+    Piece(Events, Option<Reservation>),
     Trailers(Status),
     Nothing,
 }
@@ -49,11 +49,11 @@ impl WatchStream {
         WatchStream { responses, handle, reader, is_compressed, next: Next::Response }
     }
 
-    fn begin(&self, Outgoing { response, taken }: Outgoing, out: &mut Vec<u8>) -> Next {
+    fn begin(&self, Outgoing { response, reserved }: Outgoing, out: &mut Vec<u8>) -> Next {
         let start = out.len();
         if let Some(rest) = codec::begin(self.handle.responder_now(), response, out) {
             // A compressed message would have to be complete before its length is known. The flag is per message.
-            return Next::Piece(rest, taken);
+            return Next::Piece(rest, reserved);
         }
         if self.is_compressed {
             let mut gzip = GzEncoder::new(Vec::new(), Compression::default());
@@ -85,8 +85,8 @@ impl http_body::Body for WatchStream {
                     Poll::Pending if out.is_empty() => return Poll::Pending,
                     Poll::Pending => break,
                 },
-                Next::Piece(events, taken) => codec::next_piece(events, &mut out)
-                    .map_or(Next::Response, |rest| Next::Piece(rest, taken)),
+                Next::Piece(events, reserved) => codec::next_piece(events, &mut out)
+                    .map_or(Next::Response, |rest| Next::Piece(rest, reserved)),
                 Next::Trailers(status) if out.is_empty() => {
                     self.next = Next::Nothing;
                     let mut trailers = HeaderMap::new();

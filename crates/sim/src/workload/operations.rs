@@ -128,7 +128,7 @@ impl Operations {
             return (None, operation);
         }
         match Command::decode(&bytes) {
-            Ok(Command::By(CallerCommand { caller, command })) => {
+            Ok(Command::AsUser(CallerCommand { caller, command })) => {
                 let mut bytes = Vec::with_capacity(64);
                 command.encode(&mut bytes);
                 (Some(caller), self.operation_of(&bytes).unwrap_or(Content::Command(command)))

@@ -207,5 +207,5 @@ fn finds_no_space(store: &mut Store, time: ClusterTime, payload: &Payload) -> bo
         return false;
     };
     store.set_time(time.0);
-    store.apply_unheard(index, &command).result == Err(Rejection::NoSpace)
+    store.apply_without_response(index, &command).result == Err(Rejection::NoSpace)
 }

@@ -141,7 +141,7 @@ impl Judge<'_> {
             Command::Keys(KeyCommand::Compact { .. })
             | Command::Users(_)
             | Command::Cluster(_)
-            | Command::By(_) => Err(UserRejection::PermissionDenied),
+            | Command::AsUser(_) => Err(UserRejection::PermissionDenied),
         }
     }
 

@@ -118,9 +118,9 @@ impl Command {
                 let command = Box::new(Command::Cluster(ClusterCommand::NoSpace));
                 Some(Command::Sessions(SessionCommand { session: *session, serial: *serial, command }))
             }
-            Command::By(CallerCommand { caller, command }) => {
+            Command::AsUser(CallerCommand { caller, command }) => {
                 let command = Box::new(command.without_room()?);
-                Some(Command::By(CallerCommand { caller: caller.clone(), command }))
+                Some(Command::AsUser(CallerCommand { caller: caller.clone(), command }))
             }
             _ => None,
         }
@@ -138,7 +138,7 @@ impl Command {
             | Command::Cluster(_)
             | Command::Users(_) => false,
             Command::Sessions(SessionCommand { command, .. })
-            | Command::By(CallerCommand { command, .. }) => command.needs_room(),
+            | Command::AsUser(CallerCommand { command, .. }) => command.needs_room(),
         }
     }
 
@@ -152,7 +152,7 @@ impl Command {
             | Command::Cluster(_)
             | Command::Users(_) => false,
             Command::Sessions(SessionCommand { command, .. })
-            | Command::By(CallerCommand { command, .. }) => command.is_write(),
+            | Command::AsUser(CallerCommand { command, .. }) => command.is_write(),
         }
     }
 }

@@ -109,7 +109,7 @@ impl Tables {
         applying: &mut Applying,
     ) -> Result<Response, Rejection> {
         let (caller, command) = match command {
-            Command::By(CallerCommand { caller, command }) => (Some(caller), &**command),
+            Command::AsUser(CallerCommand { caller, command }) => (Some(caller), &**command),
             command => (None, command),
         };
         self.permit_command(caller, command)?;
@@ -140,7 +140,7 @@ impl Tables {
             Command::Users(command) => {
                 self.users.apply(command).map(|()| Response::Users).map_err(Rejection::User)
             }
-            Command::By(_) => unreachable!("a command has one caller, who was checked"),
+            Command::AsUser(_) => unreachable!("a command has one caller, who was checked"),
         }
     }
 
@@ -230,7 +230,7 @@ impl Tables {
             | Command::Cluster(_)
             | Command::Users(_) => false,
             Command::Sessions(SessionCommand { command, .. })
-            | Command::By(CallerCommand { command, .. }) => self.is_heavy(command, keys),
+            | Command::AsUser(CallerCommand { command, .. }) => self.is_heavy(command, keys),
         }
     }
 }
@@ -249,7 +249,7 @@ pub enum Command {
     /// On users and roles.
     Users(UserCommand),
     /// Another command, in the name of a user. The response is that command's.
-    By(CallerCommand),
+    AsUser(CallerCommand),
 }
 
 /// The answer to a command.
@@ -287,10 +287,10 @@ pub fn check(command: &Command, limits: &Limits) -> Result<(), Rejection> {
             check(&command.command, limits)
         }
         Command::Users(command) => command.check().map_err(Rejection::User),
-        Command::By(CallerCommand { command, .. }) if matches!(**command, Command::By(_)) => {
+        Command::AsUser(CallerCommand { command, .. }) if matches!(**command, Command::AsUser(_)) => {
             Err(Rejection::User(UserRejection::PermissionDenied))
         }
-        Command::By(command) => {
+        Command::AsUser(command) => {
             command.check().map_err(Rejection::User)?;
             check(&command.command, limits)
         }
@@ -342,7 +342,7 @@ impl Command {
                 out.push(USERS);
                 command.encode(out);
             }
-            Command::By(CallerCommand { caller, command }) => {
+            Command::AsUser(CallerCommand { caller, command }) => {
                 out.push(CALLER);
                 caller.encode(out);
                 command.encode_unversioned(out);
@@ -361,7 +361,7 @@ impl Command {
             CALLER => {
                 let (caller, table) = (Caller::decode(&mut reader)?, reader.byte("table")?);
                 let command = Box::new(Self::decode_of_session(table, &mut reader)?);
-                Command::By(CallerCommand { caller, command })
+                Command::AsUser(CallerCommand { caller, command })
             }
             table => Self::decode_of_session(table, &mut reader)?,
         };
@@ -394,7 +394,7 @@ impl Command {
     /// The command without its caller.
     pub fn without_caller(&self) -> &Command {
         match self {
-            Command::By(CallerCommand { command, .. }) => command,
+            Command::AsUser(CallerCommand { command, .. }) => command,
             command => command,
         }
     }

@@ -66,7 +66,7 @@ proptest! {
             let heard = all.apply(index, command);
             let later = lazy.apply_lazily(index, command);
             prop_assert_eq!(later.result.map(Response::settled), heard.result.clone());
-            let Unheard { result, revision, changes } = unheard.apply_unheard(index, command);
+            let Unheard { result, revision, changes } = unheard.apply_without_response(index, command);
             prop_assert_eq!((result, revision, changes), (heard.result.map(drop), heard.revision, heard.changes));
             prop_assert_eq!(lazy.state_hash(), all.state_hash());
             prop_assert_eq!(unheard.state_hash(), all.state_hash());

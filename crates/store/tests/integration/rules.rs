@@ -224,7 +224,7 @@ fn a_transaction_of_many_lists_is_applied_without_making_them() {
     let mut store = with_keys(10_000);
     let success = vec![RequestOp::Range(all()); 100_000];
     let command = Command::txn(TxnRequest { success, ..TxnRequest::default() });
-    assert!(store.apply_unheard(10_001, &command).result.is_ok());
+    assert!(store.apply_without_response(10_001, &command).result.is_ok());
     let Ok(Response::Keys(KeyResponse::Txn(response))) = store.apply_lazily(10_002, &command).result else {
         panic!("an answer")
     };

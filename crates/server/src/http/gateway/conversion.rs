@@ -7,8 +7,8 @@ use axum::body::Bytes;
 use tenure_api::ApiError;
 use tonic::Status;
 
-use crate::admission::blocking_pool::Heavy;
-use crate::admission::memory_budget::Taken;
+use crate::admission::blocking_pool::BlockingPool;
+use crate::admission::memory_budget::Reservation;
 
 /// Up to this length a conversion is done at once.
 const MAX_SHORT_BYTES: usize = 64 << 10;
@@ -18,19 +18,19 @@ pub(super) type Conversion = Pin<Box<dyn Future<Output = Result<Bytes, Status>> 
 
 /// Converts the messages of one request, or of one answer.
 pub(super) struct Converter {
-    heavy: Arc<Heavy>,
+    pool: Arc<BlockingPool>,
     /// For what has arrived and was not converted yet, and for the results.
-    taken: Arc<Taken>,
+    reserved: Arc<Reservation>,
 }
 
 impl Converter {
-    pub(super) fn new(heavy: &Arc<Heavy>, taken: &Arc<Taken>) -> Converter {
-        Converter { heavy: heavy.clone(), taken: taken.clone() }
+    pub(super) fn new(pool: &Arc<BlockingPool>, reserved: &Arc<Reservation>) -> Converter {
+        Converter { pool: pool.clone(), reserved: reserved.clone() }
     }
 
     /// Counts bytes that have arrived.
     pub(super) fn count(&self, bytes: usize) -> Result<(), ApiError> {
-        self.taken.take(bytes)
+        self.reserved.take(bytes)
     }
 
     /// Converts something of which `bytes` have arrived. The result is counted until it is dropped.
@@ -39,22 +39,22 @@ impl Converter {
         bytes: usize,
         work: impl FnOnce() -> Result<Vec<u8>, Status> + Send + 'static,
     ) -> Conversion {
-        let (heavy, taken) = (self.heavy.clone(), self.taken.clone());
+        let (pool, reserved) = (self.pool.clone(), self.reserved.clone());
         Box::pin(async move {
             let result = if bytes <= MAX_SHORT_BYTES {
                 work()
             } else {
-                let turn = heavy.turn_to_read().await?;
-                let result = heavy.run(move || {
-                    let _turn = turn;
+                let permit = pool.read_permit().await?;
+                let result = pool.run(move || {
+                    let _permit = permit;
                     work()
                 });
                 result.await.map_err(|_| ApiError::Stopped)?
             };
-            taken.give_back(bytes);
+            reserved.release(bytes);
             let result = result?;
             let length = result.len();
-            Ok(taken.hold(result, length)?)
+            Ok(reserved.hold(result, length)?)
         })
     }
 }
@@ -65,14 +65,14 @@ mod tests {
     use tonic::Code;
 
     use super::*;
-    use crate::admission::memory_budget::Clients;
+    use crate::admission::memory_budget::MemoryBudget;
     use crate::admission::memory_budget::tests::client;
 
     #[tokio::test]
     async fn results_that_nobody_reads_are_counted_until_they_are_dropped() {
-        let client = client(&Arc::new(Clients::default()), 1);
-        let taken = Taken::begin(&client, &HeaderMap::new()).expect("room for a request");
-        let converter = Converter::new(&Heavy::start().expect("threads"), &taken);
+        let client = client(&Arc::new(MemoryBudget::default()), 1);
+        let reserved = Reservation::begin(&client, &HeaderMap::new()).expect("room for a request");
+        let converter = Converter::new(&BlockingPool::start().expect("threads"), &reserved);
         let convert = async |arrived: usize| {
             converter.count(arrived).expect("room for what arrives");
             converter.convert(arrived, || Ok(vec![0; 100 << 20])).await

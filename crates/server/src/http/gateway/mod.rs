@@ -22,8 +22,8 @@ use tonic::{Code, Status};
 
 use self::conversion::Converter;
 pub(crate) use self::input::Input;
-use crate::admission::blocking_pool::Heavy;
-use crate::admission::memory_budget::Taken;
+use crate::admission::blocking_pool::BlockingPool;
+use crate::admission::memory_budget::Reservation;
 use crate::grpc::compat::DESCRIPTORS;
 
 /// Whether a request is for the gateway.
@@ -40,8 +40,8 @@ fn find(path: &str) -> Option<MethodDescriptor> {
 
 /// Answers a request; `make_call` makes a gRPC call.
 pub(crate) async fn serve<F>(
-    heavy: &Arc<Heavy>,
-    taken: &Arc<Taken>,
+    pool: &Arc<BlockingPool>,
+    reserved: &Arc<Reservation>,
     max_message_bytes: usize,
     request: Request<Body>,
     make_call: impl FnOnce(Request<Input>) -> F,
@@ -55,7 +55,7 @@ where
     if request.method() != Method::POST {
         return refused(StatusCode::NOT_IMPLEMENTED, Code::Unimplemented, "Method Not Allowed");
     }
-    let converter = || Converter::new(heavy, taken);
+    let converter = || Converter::new(pool, reserved);
     let (parts, body) = request.into_parts();
     let is_shared = parts.version == Version::HTTP_2;
     let mut call = Request::new(Input::of_json(body, is_shared, &method, converter(), max_message_bytes));

@@ -33,7 +33,7 @@ use tonic::{Code, Status};
 
 use super::input::MAX_EXPANSION;
 use super::refused;
-use crate::admission::memory_budget::Taken;
+use crate::admission::memory_budget::Reservation;
 
 /// The constant of the handshake (RFC 6455 §1.3).
 const KEY_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
@@ -77,7 +77,7 @@ impl Upgrade {
     pub(crate) fn accept(
         &self,
         mut request: Request<Incoming>,
-        taken: Arc<Taken>,
+        reserved: Arc<Reservation>,
         max_message_bytes: usize,
         post: Post,
     ) -> Response<Body> {
@@ -108,7 +108,7 @@ impl Upgrade {
         // As with HTTP/2, the connection outlives the body of the request.
         (parts.method, parts.version) = (Method::POST, Version::HTTP_2);
         let call = move |body| post(Request::from_parts(parts, body));
-        let session = serve(switched, taken, max_message_bytes.saturating_mul(MAX_EXPANSION), call);
+        let session = serve(switched, reserved, max_message_bytes.saturating_mul(MAX_EXPANSION), call);
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Box::pin(session));
         response.body(Body::empty()).expect("the headers are valid")
     }
@@ -122,8 +122,12 @@ impl Upgrade {
     }
 }
 
-async fn serve<F>(upgraded: OnUpgrade, taken: Arc<Taken>, max_bytes: usize, respond: impl FnOnce(Body) -> F)
-where
+async fn serve<F>(
+    upgraded: OnUpgrade,
+    reserved: Arc<Reservation>,
+    max_bytes: usize,
+    respond: impl FnOnce(Body) -> F,
+) where
     F: Future<Output = Response<Body>>,
 {
     let Ok(upgraded) = upgraded.await else { return };
@@ -131,7 +135,7 @@ where
     let pending_bytes = Arc::new(AtomicUsize::new(0));
     let reader = Charged {
         reader,
-        taken: Taken::nothing(taken.client().clone()),
+        reserved: Reservation::new(reserved.client().clone()),
         pending_bytes: pending_bytes.clone(),
         peak_bytes: 0,
     };
@@ -149,7 +153,7 @@ where
     let mut response = Box::pin(async { send(respond(Body::new(body)).await.into_body(), &mut sink).await });
     tokio::select! {
         () = receive(&mut stream, requests, &pending_bytes) => {}
-        _ = poll_fn(|cx| taken.client().serve(|| response.as_mut().poll(cx))) => {}
+        _ = poll_fn(|cx| reserved.client().serve(|| response.as_mut().poll(cx))) => {}
     }
     drop(response);
     let _ = tokio::time::timeout(CLOSE_TIMEOUT, sink.close()).await;
@@ -194,7 +198,7 @@ async fn send(mut body: Body, sink: &mut (impl Sink<Message, Error = Error> + Un
 /// Counts the library's read buffer, which grows to the size of the largest message, as memory of the client.
 struct Charged<R> {
     reader: R,
-    taken: Taken,
+    reserved: Reservation,
     /// What was read since the last complete message.
     pending_bytes: Arc<AtomicUsize>,
     peak_bytes: usize,
@@ -211,6 +215,6 @@ impl<R: AsyncRead + Unpin> AsyncRead for Charged<R> {
         let read = buffer.filled().len() - before;
         let peak_bytes = self.peak_bytes.max(self.pending_bytes.fetch_add(read, Ordering::Relaxed) + read);
         self.peak_bytes = peak_bytes;
-        Poll::Ready(self.taken.set(peak_bytes).map_err(io::Error::other))
+        Poll::Ready(self.reserved.set(peak_bytes).map_err(io::Error::other))
     }
 }

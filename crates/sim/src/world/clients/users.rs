@@ -48,7 +48,7 @@ impl Process {
 /// A command, as the server proposes it for this caller.
 pub(crate) fn in_name_of(caller: Option<Caller>, command: Command) -> Proposal {
     Proposal(match caller {
-        Some(caller) => Command::By(CallerCommand { caller, command: Box::new(command) }),
+        Some(caller) => Command::AsUser(CallerCommand { caller, command: Box::new(command) }),
         None => command,
     })
 }

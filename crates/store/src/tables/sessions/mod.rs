@@ -54,7 +54,7 @@ impl SessionCommand {
                 matches!(command, LeaseCommand::Grant { .. } | LeaseCommand::Revoke { .. })
             }
             Command::Cluster(ClusterCommand::NoSpace) => true,
-            Command::Cluster(_) | Command::Sessions(_) | Command::Users(_) | Command::By(_) => false,
+            Command::Cluster(_) | Command::Sessions(_) | Command::Users(_) | Command::AsUser(_) => false,
         };
         if self.serial > 0 && is_write { Ok(()) } else { Err(Rejection::InvalidSerial) }
     }

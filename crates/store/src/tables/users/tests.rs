@@ -46,7 +46,7 @@ impl Cluster {
     }
 
     fn run(&mut self, caller: Caller, command: Command) -> Result<(), UserRejection> {
-        match self.apply(&Command::By(CallerCommand { caller, command: Box::new(command) })) {
+        match self.apply(&Command::AsUser(CallerCommand { caller, command: Box::new(command) })) {
             Err(Rejection::User(why)) => Err(why),
             Ok(_) | Err(_) => Ok(()),
         }
@@ -272,7 +272,7 @@ fn commands_on_users_are_read_as_they_were_written() {
     for (command, caller) in commands.iter().zip(callers.iter().cycle()) {
         for command in [
             Command::Users(command.clone()),
-            Command::By(CallerCommand {
+            Command::AsUser(CallerCommand {
                 caller: caller.clone(),
                 command: Box::new(Command::Users(command.clone())),
             }),

@@ -198,7 +198,7 @@ pub(crate) fn command() -> impl Strategy<Value = Command> {
     let anybodys = prop_oneof![6 => usual_command(), 1 => user_command().prop_map(Command::Users)];
     (option::weighted(0.3, caller()), anybodys).prop_map(|(caller, command)| match caller {
         None => command,
-        Some(caller) => Command::By(CallerCommand { caller, command: Box::new(command) }),
+        Some(caller) => Command::AsUser(CallerCommand { caller, command: Box::new(command) }),
     })
 }
 
@@ -226,6 +226,6 @@ pub(crate) fn spoiled_command() -> impl Strategy<Value = Command> {
         | Command::Cluster(_)
         | Command::Leases(_)
         | Command::Users(_)
-        | Command::By(_) => command,
+        | Command::AsUser(_) => command,
     })
 }

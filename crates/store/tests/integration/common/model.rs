@@ -93,7 +93,9 @@ impl Model {
             }
             Command::Cluster(_) => Response::Cluster,
             Command::Leases(command) => next.apply_to_leases(command).map(Response::Leases)?,
-            Command::Sessions(_) | Command::Users(_) | Command::By(_) => unreachable!("handled elsewhere"),
+            Command::Sessions(_) | Command::Users(_) | Command::AsUser(_) => {
+                unreachable!("handled elsewhere")
+            }
         };
         next.revision = next.latest();
         next.answered_revision = next.revision;
