@@ -9,6 +9,7 @@ pub mod bootstrap;
 mod checkpoint;
 pub mod data_dir;
 mod disk_space;
+mod failure_detector;
 mod feature_level;
 mod force_new_cluster;
 mod job;

@@ -14,6 +14,9 @@ pub struct Options {
     pub bootstrap_timeout_us: u64,
     /// How long it waits in any case, so that members that were added later have time to connect to it.
     pub bootstrap_listen_us: u64,
+    /// Whether a follower suspects a punctual leader that has fallen silent before the election timeout. It then acts as after
+    /// [`Replica::on_unreachable`](crate::Replica::on_unreachable).
+    pub suspects_silent_leader: bool,
     /// A request is answered after this time at the latest, if only with "not known".
     pub request_timeout_us: u64,
     /// A read index request is repeated if the leader has not answered it after this time.
@@ -100,6 +103,7 @@ impl Default for Options {
             feature_level: FeatureLevel::MAX,
             bootstrap_timeout_us: 0,
             bootstrap_listen_us: 250_000,
+            suspects_silent_leader: false,
             request_timeout_us: 7_000_000,
             read_retry_us: 500_000,
             forward_repeat_us: 500_000,

@@ -41,6 +41,7 @@ use crate::bootstrap::Bootstrap;
 use crate::checkpoint::job::CheckpointJob;
 use crate::checkpoint::schedule::CheckpointSchedule;
 use crate::disk_space::DiskSpace;
+use crate::failure_detector::FailureDetector;
 use crate::job::Job;
 use crate::log::job::{LogDone, LogJob};
 use crate::log::queue::LogQueue;
@@ -69,6 +70,8 @@ pub struct Replica<M: StateMachine> {
     forwards: ForwardDedup,
     change_requests: ChangeRequests,
     timers: Timers,
+    failure_detector: Option<FailureDetector>,
+    suspicions: u64,
     /// The index of the last entry with which this leader raised the feature level.
     raised_at: Index,
     /// The last term in which it proposed the [`StateMachine::leader_command`].
@@ -143,6 +146,8 @@ impl<M: StateMachine> Replica<M> {
         let node = Node::new(identity.member_id, options.raft.clone(), seed, restored, now);
         let mut replica = Replica {
             writes: PendingProposals::new(identity.member_id, identity.boot),
+            failure_detector: options.suspects_silent_leader.then(|| FailureDetector::new(&options.raft)),
+            suspicions: 0,
             identity,
             options,
             node,
@@ -233,6 +238,9 @@ impl<M: StateMachine> Replica<M> {
         if !self.listens_to(now, from, &message) {
             return;
         }
+        if let Some(detector) = &mut self.failure_detector {
+            detector.hear(self.now, from);
+        }
         match message {
             PeerMessage::Raft(envelope) => {
                 if envelope.from == from {
@@ -306,6 +314,11 @@ impl<M: StateMachine> Replica<M> {
     pub fn on_time(&mut self, now: Time) {
         self.observe(now);
         self.end_bootstrap_if_due();
+        self.follow_leader();
+        if let Some(leader) = self.failure_detector.as_mut().and_then(|detector| detector.suspect(self.now)) {
+            self.suspicions += 1;
+            self.on_unreachable(now, leader);
+        }
         if self.start.bootstrap.is_none() && self.node.next_deadline() <= self.now {
             self.node.on_time(self.now);
         }
@@ -349,6 +362,7 @@ impl<M: StateMachine> Replica<M> {
             self.next_telling(),
             self.next_timer_deadline(),
             self.next_apply_deadline(),
+            self.failure_detector.as_ref().map_or(Time::NEVER, FailureDetector::deadline),
         ];
         deadlines.into_iter().min().unwrap_or(Time::NEVER)
     }
@@ -426,6 +440,11 @@ impl<M: StateMachine> Replica<M> {
         EntryId { term: status.hard_state.current_term, index: status.persisted_index }
     }
 
+    /// How often it has [suspected](Options::suspects_silent_leader) its leader.
+    pub fn suspicions(&self) -> u64 {
+        self.suspicions
+    }
+
     /// Whether its disk is short of room.
     pub fn is_low_on_space(&self) -> bool {
         self.room.is_short()
@@ -488,6 +507,13 @@ impl<M: StateMachine> Replica<M> {
         self.tell_acknowledged();
         self.let_go_of_log();
         self.give_log_work();
+        self.follow_leader();
+    }
+
+    fn follow_leader(&mut self) {
+        if let Some(detector) = &mut self.failure_detector {
+            detector.follow(self.now, self.node.leader_id().filter(|&leader| leader != self.node.id()));
+        }
     }
 
     fn on_effect(&mut self, effect: Effect) {

@@ -184,6 +184,7 @@ impl Options {
             self.campaigns_at_start.then_some(options.raft.heartbeat_interval_us);
         options.raft.disk_stall_timeout_us = election_us * 2;
         options.raft.max_command_bytes = self.max_command_bytes;
+        options.suspects_silent_leader = self.suspects_silent_leader;
         options.bootstrap_timeout_us = 5_000_000;
         options.request_timeout_us = self.request_timeout.as_micros() as u64 + 2 * election_us;
         options.feature_level = self.max_feature_level;

@@ -16,7 +16,6 @@ use tokio::task::{JoinError, JoinHandle, JoinSet};
 use crate::bootstrap::markers;
 use crate::bootstrap::open::{Opened, open};
 use crate::error::{StartError, StopError};
-use crate::event_loop::failure_detector::FailureDetector;
 use crate::event_loop::requests::Callers;
 use crate::event_loop::workers::{Ended, LOG_THREAD, Workers, panicked};
 use crate::event_loop::{self, Context};
@@ -92,7 +91,7 @@ impl<M: StateMachine> Recovered<M> {
             self;
         let Started { mut replica, log, checkpoints, .. } = started;
         let identity = *replica.identity();
-        let Options { name, client_urls, heartbeat_interval, election_timeout, .. } = options;
+        let Options { name, client_urls, election_timeout, .. } = options;
         replica.publish(MemberInfo {
             name,
             client_urls,
@@ -117,8 +116,6 @@ impl<M: StateMachine> Recovered<M> {
         let (requests, callers) = Callers::start(&mut tasks);
         let (publish_leadership, leadership) = watch::channel(Leadership::default());
         let (publish_members, members) = watch::channel(ClusterMember::all(replica.applied_configuration()));
-        let detector =
-            FailureDetector::new(heartbeat_interval.as_millis() as u64, election_timeout.as_millis() as u64);
         let context = Context {
             workers: Workers::start(log, checkpoints, pins, &inputs, ends, metrics.clone())?,
             peers: Peers::new(verifier.clone(), inputs.clone(), tls, metrics.peers.clone()),
@@ -131,7 +128,6 @@ impl<M: StateMachine> Recovered<M> {
             members: publish_members,
             metrics: metrics.clone(),
             observer,
-            failure_detector: options.suspects_silent_leader.then_some(detector),
         };
         let event_loop = executor.spawn(event_loop::run(replica, context));
         let (report, end) = watch::channel(None);

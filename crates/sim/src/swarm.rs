@@ -265,6 +265,7 @@ fn draw_apart(plan: &mut Plan) {
     (plan.watchers, plan.lessees, plan.sessions) = waiting_clients(plan.seed);
     let raft = &mut plan.replica.raft;
     raft.first_election_timeout_us = campaigns_at_start(plan.seed).then_some(raft.heartbeat_interval_us);
+    plan.replica.suspects_silent_leader = Random::new(plan.seed.rotate_left(12)).split().pick(&[false, true]);
     plan.replica.quota_bytes = quota(plan.seed);
     if plan.replica.quota_bytes.is_some() {
         // The answers that sessions keep count, too, and no delete removes them.
@@ -448,6 +449,8 @@ fn replica_options(
         // Only members whose disks were wiped wait: see `world/faults/wipes.rs`.
         bootstrap_timeout_us: 0,
         bootstrap_listen_us: 0,
+        // See `draw_apart`.
+        suspects_silent_leader: false,
         request_timeout_us,
         read_retry_us: election_timeout_us / 2,
         forward_repeat_us: election_timeout_us / 2,

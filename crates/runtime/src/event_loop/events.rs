@@ -1,27 +1,66 @@
-//! Raft events as log lines.
+//! Raft events as log lines: a short message, and fields.
 
 use tenure_raft::{Event, NodeId};
+use tracing::{debug, info, trace, warn};
+
+/// A member id, as `member list` prints it.
+pub(crate) fn hex(member: NodeId) -> String {
+    format!("{:x}", member.as_u64())
+}
+
+fn list(members: impl Iterator<Item = NodeId>) -> String {
+    members.map(hex).collect::<Vec<_>>().join(",")
+}
 
 /// Logs the events that matter to an operator at their levels; the rest is for debugging.
 pub(crate) fn log(member: NodeId, event: &Event) {
     let member = format_args!("{:x}", member.as_u64());
     match event {
-        Event::BecameLeader { .. }
-        | Event::BecameFollower { .. }
-        | Event::BecameCandidate { .. }
-        | Event::ConfigurationChanged { .. }
-        | Event::SnapshotInstalled { .. }
-        | Event::TransferStarted { .. } => tracing::info!(member, "{event}"),
-        Event::SteppedDown { .. }
-        | Event::TransferAborted { .. }
-        | Event::Truncated { .. }
-        | Event::SnapshotDamaged { .. } => {
-            tracing::warn!(member, "{event}");
+        Event::BecameLeader { term, last } => {
+            info!(member, term = term.0, last_index = last.index.0, "became leader");
         }
-        Event::BecamePreCandidate { .. }
-        | Event::VoteGranted { .. }
-        | Event::VoteRefused { .. }
-        | Event::AppendRejected { .. } => tracing::debug!(member, "{event}"),
-        Event::CommitAdvanced { .. } => tracing::trace!(member, "{event}"),
+        Event::BecameFollower { term, leader_id } => {
+            info!(member, term = term.0, leader = leader_id.map(hex), "became follower");
+        }
+        Event::BecameCandidate { term } => info!(member, term = term.0, "became candidate"),
+        Event::BecamePreCandidate { proposed_term } => {
+            debug!(member, term = proposed_term.0, "became pre-candidate");
+        }
+        Event::SteppedDown { term, reason } => {
+            warn!(member, term = term.0, ?reason, "stepped down as leader")
+        }
+        Event::ConfigurationChanged { configuration } => info!(
+            member,
+            voters = list(configuration.members().filter(|&id| configuration.is_voter(id))),
+            learners = list(configuration.learners.keys().copied()),
+            joint = configuration.old_voters.is_some(),
+            "membership changed"
+        ),
+        Event::SnapshotInstalled { last_included: last } => {
+            info!(member, index = last.index.0, term = last.term.0, "installed snapshot");
+        }
+        Event::SnapshotDamaged { last_included: last, leader } => {
+            warn!(member, index = last.index.0, leader = hex(*leader), "received a corrupt snapshot");
+        }
+        Event::TransferStarted { target } => info!(member, to = hex(*target), "transferring leadership"),
+        Event::TransferAborted { target } => warn!(member, to = hex(*target), "aborted leadership transfer"),
+        Event::Truncated { first, last } => {
+            warn!(member, first_index = first.0, last_index = last.index.0, "truncated conflicting entries");
+        }
+        Event::VoteGranted { term, candidate } => {
+            debug!(member, term = term.0, candidate = hex(*candidate), "granted vote");
+        }
+        Event::VoteRefused { candidate, why } => {
+            debug!(member, candidate = hex(*candidate), reason = ?why, "rejected vote request");
+        }
+        Event::AppendRejected { prev } => {
+            debug!(
+                member,
+                prev_log_index = prev.index.0,
+                prev_log_term = prev.term.0,
+                "rejected AppendEntries"
+            );
+        }
+        Event::CommitAdvanced { commit } => trace!(member, index = commit.index.0, "advanced commit index"),
     }
 }

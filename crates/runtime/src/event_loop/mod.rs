@@ -10,7 +10,6 @@
 
 mod clock;
 mod events;
-pub(crate) mod failure_detector;
 pub(crate) mod requests;
 pub(crate) mod workers;
 
@@ -27,7 +26,6 @@ use tenure_replica::{
 use tokio::sync::{mpsc, oneshot, watch};
 
 use self::clock::{Alarm, Clock};
-use self::failure_detector::FailureDetector;
 use self::requests::{Callers, ChangeRequest, Proposer, Query, Request, Response};
 use self::workers::{Returned, Workers};
 use crate::input::{Input, Stop};
@@ -60,8 +58,6 @@ pub(crate) struct Context<M: StateMachine> {
     pub(crate) members: watch::Sender<Vec<ClusterMember>>,
     pub(crate) metrics: Metrics,
     pub(crate) observer: Box<dyn Observer<M>>,
-    /// None if only the election timeout is to end the wait for a leader.
-    pub(crate) failure_detector: Option<FailureDetector>,
 }
 
 struct EventLoop<M: StateMachine> {
@@ -115,8 +111,7 @@ pub(crate) async fn run<M: StateMachine>(replica: Replica<M>, context: Context<M
     loop {
         this.finish_batch()?;
         let deadline = this.replica.next_deadline();
-        let suspicion = this.context.failure_detector.as_ref().map_or(Time::NEVER, FailureDetector::deadline);
-        this.await_batch(deadline.min(suspicion), &mut batch).await;
+        this.await_batch(deadline, &mut batch).await;
         this.context.observer.before_batch();
         let now = this.clock.now();
         batch.inputs.iter_mut().for_each(|input| this.take_answers(now, input));
@@ -131,9 +126,8 @@ pub(crate) async fn run<M: StateMachine>(replica: Replica<M>, context: Context<M
             }
         }
         batch.returned.drain(..).for_each(|returned| this.on_returned(now, returned));
-        this.judge_silence(now);
         if deadline <= now {
-            this.replica.on_time(now);
+            this.on_time(now);
         }
         batch.requests.drain(..).for_each(|request| this.on_request(now, request));
     }
@@ -304,17 +298,12 @@ impl<M: StateMachine> EventLoop<M> {
         }
     }
 
-    /// Treats a leader that has fallen silent like one whose connection broke.
-    fn judge_silence(&mut self, now: Time) {
-        let Some(silence) = &mut self.context.failure_detector else { return };
-        let node = self.replica.node();
-        silence.follow(now, node.leader_id().filter(|&leader| leader != node.id()));
-        if now.since_us(silence.deadline()) > LATE_US {
-            silence.excuse(now);
-        } else if let Some(leader) = silence.suspect(now) {
-            tracing::info!(%leader, "the leader has fallen silent");
+    fn on_time(&mut self, now: Time) {
+        let (suspicions, leader) = (self.replica.suspicions(), self.replica.node().leader_id());
+        self.replica.on_time(now);
+        if self.replica.suspicions() > suspicions {
+            tracing::info!(leader = leader.map(events::hex), "leader missed its heartbeats; suspecting it");
             self.elections.on_leader_silent(now);
-            self.replica.on_unreachable(now, leader);
         }
     }
 
@@ -322,9 +311,6 @@ impl<M: StateMachine> EventLoop<M> {
     fn take_answers(&mut self, now: Time, input: &mut Input) {
         let Input::Peer { from, messages, bytes, .. } = input else { return };
         let from = *from;
-        if let Some(silence) = &mut self.context.failure_detector {
-            silence.hear(now, from);
-        }
         self.context.peers.count_received(now, from, messages, *bytes);
         for message in messages.iter_mut() {
             self.context.verifier.drop_unmet(message);

@@ -27,7 +27,9 @@ impl World {
                 if process.next_deadline() > now {
                     return self.set_timer(member);
                 }
+                let suspicions = process.replica.suspicions();
                 process.replica.on_time(now);
+                process.heard_leader.take_if(|_| process.replica.suspicions() > suspicions);
             }
             Input::Batch => {
                 process.is_batching = false;

@@ -4,14 +4,18 @@
 //! much. The result is the same hint as a broken connection: it may be wrong, and it leads to an election only if a quorum
 //! has come to the same conclusion, each member by itself.
 
-use tenure_raft::{NodeId, Time};
+use tenure_raft::{NodeId, Options, Time};
 
 /// A silence is suspicious if it is this many times as long as the longest recent one.
 const MARGIN: u64 = 3;
 /// How long a silence counts as recent.
 const MEMORY_US: u64 = 600_000_000;
 
+/// A member that is woken this much too late was paused itself, and suspects nobody.
+const LATE_US: u64 = 50_000;
+
 /// The silences of this member's leaders.
+#[derive(Clone, Debug)]
 pub(crate) struct FailureDetector {
     /// No shorter silence is suspicious.
     least_us: u64,
@@ -19,17 +23,17 @@ pub(crate) struct FailureDetector {
     timeout_us: u64,
     /// The leader, and when it was last heard.
     leader: Option<(NodeId, Time)>,
-    /// The same of one that was suspected. If it is heard again soon, that was a mistake to learn from.
+    /// The same of one that was suspected. If it is heard again soon, the suspicion was false.
     suspect: Option<(NodeId, Time)>,
     /// The longest recent silence, and when it ended.
     longest: (u64, Time),
 }
 
 impl FailureDetector {
-    pub(crate) fn new(heartbeat_interval_ms: u64, election_timeout_ms: u64) -> FailureDetector {
-        let timeout_us = election_timeout_ms * 1000;
-        // Three heartbeats must be missing. An operator who has raised the timeout wants more patience here too.
-        let least_us = (heartbeat_interval_ms * 3500).max(timeout_us / 3);
+    pub(crate) fn new(options: &Options) -> FailureDetector {
+        let timeout_us = options.election_timeout_us + options.election_spread_us;
+        // Three heartbeats must be missing. An operator who has raised the timeout wants more tolerance here too.
+        let least_us = (options.heartbeat_interval_us * 7 / 2).max(timeout_us / 3);
         FailureDetector { least_us, timeout_us, leader: None, suspect: None, longest: (0, Time(0)) }
     }
 
@@ -54,13 +58,6 @@ impl FailureDetector {
         }
     }
 
-    /// This member itself did not run for a while. What has stopped it may have stopped the leader, too.
-    pub(crate) fn excuse(&mut self, now: Time) {
-        if let Some((leader, _)) = self.leader {
-            self.hear(now, leader);
-        }
-    }
-
     /// When the leader is suspected, unless it is heard before.
     pub(crate) fn deadline(&self) -> Time {
         let patience_us = self.least_us.max(MARGIN * self.longest.0);
@@ -70,6 +67,11 @@ impl FailureDetector {
     /// The leader, if it is suspected from now on.
     pub(crate) fn suspect(&mut self, now: Time) -> Option<NodeId> {
         if now < self.deadline() {
+            return None;
+        }
+        if now.since_us(self.deadline()) > LATE_US {
+            // What has stopped this member may have stopped the leader, too.
+            self.hear(now, self.leader?.0);
             return None;
         }
         self.suspect = self.leader.take();
@@ -91,19 +93,24 @@ mod tests {
 
     /// Member 1 leads, and was heard at these times.
     fn after(heard_ms: impl IntoIterator<Item = u64>) -> FailureDetector {
-        let mut silence = FailureDetector::new(100, 1000);
-        silence.follow(ms(0), Some(member(1)));
-        heard_ms.into_iter().for_each(|time| silence.hear(ms(time), member(1)));
-        silence
+        let mut detector = FailureDetector::new(&Options {
+            heartbeat_interval_us: 100_000,
+            election_timeout_us: 750_000,
+            election_spread_us: 250_000,
+            ..Options::default()
+        });
+        detector.follow(ms(0), Some(member(1)));
+        heard_ms.into_iter().for_each(|time| detector.hear(ms(time), member(1)));
+        detector
     }
 
     #[test]
     fn a_punctual_leader_is_suspected_once_after_three_heartbeats() {
-        let mut silence = after([100, 200]);
-        silence.hear(ms(500), member(2));
-        assert_eq!([549, 550].map(|time| silence.suspect(ms(time))), [None, Some(member(1))]);
-        silence.follow(ms(551), Some(member(1)));
-        assert_eq!(silence.deadline(), Time::NEVER);
+        let mut detector = after([100, 200]);
+        detector.hear(ms(500), member(2));
+        assert_eq!([549, 550].map(|time| detector.suspect(ms(time))), [None, Some(member(1))]);
+        detector.follow(ms(551), Some(member(1)));
+        assert_eq!(detector.deadline(), Time::NEVER);
     }
 
     #[test]
@@ -113,14 +120,21 @@ mod tests {
     }
 
     #[test]
+    fn a_member_that_was_paused_itself_suspects_nobody() {
+        let mut detector = after([100]);
+        assert_eq!(detector.suspect(ms(600)), None);
+        assert_eq!(detector.deadline(), ms(600 + 1500));
+    }
+
+    #[test]
     fn a_needless_election_teaches_patience_and_a_needed_one_does_not() {
         for (back_ms, deadline_ms) in [(600, 470 + 1500), (5000, 470 + 350)] {
-            let mut silence = after([]);
-            silence.excuse(ms(100));
-            assert_eq!(silence.suspect(ms(450)), Some(member(1)));
-            silence.follow(ms(470), Some(member(2)));
-            silence.hear(ms(back_ms), member(1));
-            assert_eq!(silence.deadline(), ms(deadline_ms));
+            let mut detector = after([]);
+            detector.hear(ms(100), member(1));
+            assert_eq!(detector.suspect(ms(450)), Some(member(1)));
+            detector.follow(ms(470), Some(member(2)));
+            detector.hear(ms(back_ms), member(1));
+            assert_eq!(detector.deadline(), ms(deadline_ms));
         }
     }
 }
