@@ -5,6 +5,7 @@
 #![warn(missing_docs)]
 
 mod command;
+pub mod lock;
 mod machine;
 mod renewals;
 mod view;

@@ -1,13 +1,4 @@
-//! Claims to a name: what locks and elections have in common (etcd's recipes, `client/v3/concurrency`).
-//!
-//! A claim is a key under the name, attached to the lease of its owner: `NAME/LEASE`, the lease in hexadecimal. The owner
-//! of the oldest claim holds the lock or leads the election. Each of the others watches only the claim before its own, so
-//! that the end of one wakes only one (behaviour Z3). The create revision of a claim grows from holder to holder: it is the
-//! fencing token (behaviour Z4).
-//!
-//! A client may repeat its request, at this member or another one: it keeps its claim and its place. The call that has
-//! written the claim last is the only one that may withdraw it. So a call that finds that it is the holder, and that another
-//! call has written the claim since, writes it again before it answers: nobody can take away what a client was given.
+//! Waits for locks and elections: executes the steps of [`tenure_kv::lock`] for a client.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -15,17 +6,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tenure_api::ApiError;
+use tenure_kv::lock::{self, Claim, Step};
 use tenure_store::watch::{WatchBody, WatchFilter, WatchRequest};
 use tenure_store::{
-    Access, Compare, DeleteRangeRequest, KeyValue, LeaseCommand, Operand, PutRequest, RangeRequest, Relation,
-    RequestOp, ResponseOp, Snapshot, SortOrder, SortTarget, TxnRequest, TxnResponse,
+    Access, KeyValue, LeaseCommand, RangeRequest, RequestOp, Snapshot, TxnRequest, TxnResponse,
 };
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 use tonic::{Code, Status};
 
 use crate::admission::memory_budget::{self, Reservation};
-use crate::convert::{Responder, rejected};
+use crate::convert::rejected;
 use crate::member::handle::{Executed, Handle};
 use crate::services::kv::AT_ONCE;
 use crate::services::lease::grant;
@@ -51,25 +42,16 @@ struct LockWaiter {
     value: Bytes,
 }
 
-/// A claim.
-pub(crate) struct Claim {
-    pub(crate) key: Bytes,
-    pub(crate) lease: i64,
-    /// Its create revision.
-    pub(crate) fencing_token: i64,
-    /// The revision at which it became the holder; until then, the one at which it was created.
+/// A claim that holds its lock.
+pub(crate) struct Held {
+    pub(crate) claim: Claim,
+    /// The revision at which it became the holder.
     pub(crate) revision: i64,
-    pub(crate) responder: Responder,
-    /// Its mod revision, until another call with the same lease writes it.
-    written_at: i64,
-    /// Nobody can have been told that it is the holder, as long as no other call writes it: it did not exist before, or it
-    /// had to wait.
-    is_unheld: bool,
 }
 
 /// Creates a claim and waits until it is the holder. The claim is withdrawn if the caller gives up before. Without a lease
 /// (0) the claim gets one of its own.
-pub(crate) async fn hold(handle: &Handle, name: Bytes, lease: i64, value: Bytes) -> Result<Claim, Status> {
+pub(crate) async fn hold(handle: &Handle, name: Bytes, lease: i64, value: Bytes) -> Result<Held, Status> {
     let has_own_lease = lease == 0;
     let (answer, outcome) = oneshot::channel();
     let reserved = Reservation::for_current_client();
@@ -83,14 +65,14 @@ pub(crate) async fn hold(handle: &Handle, name: Bytes, lease: i64, value: Bytes)
         let mut answer = answer;
         let outcome = waiter.hold(&mut answer).await;
         if let Err(Ok(unheard)) = answer.send(outcome) {
-            waiter.withdraw(&unheard).await;
+            waiter.withdraw(&unheard.claim).await;
         }
     });
     outcome.await.map_err(|_| ApiError::Stopped)?
 }
 
 impl LockWaiter {
-    async fn hold(&mut self, answer: &mut oneshot::Sender<Result<Claim, Status>>) -> Result<Claim, Status> {
+    async fn hold(&mut self, answer: &mut oneshot::Sender<Result<Held, Status>>) -> Result<Held, Status> {
         if self.has_own_lease {
             (self.lease, _) = grant(&self.handle, 0, OWN_LEASE_TTL_S, None).await.map_err(as_etcd)?.answer;
         }
@@ -109,11 +91,11 @@ impl LockWaiter {
                 never = self.renew() => match never {},
             };
             match turn {
-                Ok(Some(revision)) => return Ok(Claim { revision, ..claim }),
+                Ok(true) => return Ok(claim),
                 // Its lease has ended; or an earlier call for it was given up, and has withdrawn it.
-                Ok(None) => claim = self.claim().await.map_err(|status| as_etcd(as_expired(status)))?,
+                Ok(false) => claim = self.claim().await.map_err(|status| as_etcd(as_expired(status)))?,
                 Err(status) => {
-                    self.withdraw(&claim).await;
+                    self.withdraw(&claim.claim).await;
                     return Err(status);
                 }
             }
@@ -122,7 +104,7 @@ impl LockWaiter {
 
     /// Writes the claim. If it is unknown whether that was done, it is written again: the client must not leave behind a claim
     /// of which it knows nothing.
-    async fn claim_surely(&self) -> Result<Claim, Status> {
+    async fn claim_surely(&self) -> Result<Held, Status> {
         match self.claim().await {
             Err(status) if is_unknown(&status) => self.patiently(|| self.claim()).await,
             outcome => outcome,
@@ -130,78 +112,44 @@ impl LockWaiter {
     }
 
     /// Writes the claim. If it exists, it keeps its place.
-    async fn claim(&self) -> Result<Claim, Status> {
-        let key = [&self.name[..], format!("/{:x}", self.lease).as_bytes()].concat();
-        let key = Bytes::from(key);
-        let put = PutRequest {
-            key: key.clone(),
-            value: self.value.clone(),
-            lease: self.lease,
-            ..PutRequest::default()
-        };
-        let look = RequestOp::Range(RangeRequest { key: key.clone(), ..RangeRequest::default() });
-        let claim = TxnRequest { success: vec![RequestOp::Put(put), look], ..TxnRequest::default() };
-        let Executed { answer, revision, responder } = execute(&self.handle, claim).await?;
-        let mut answer = answer.settled();
-        let Some(ResponseOp::Range(found)) = answer.responses.pop() else {
-            panic!("the last operation is a range, and is answered as such");
-        };
-        let fencing_token = found.kvs[0].create_revision;
-        let is_unheld = fencing_token == revision;
-        let lease = self.lease;
-        Ok(Claim { key, lease, fencing_token, revision, responder, written_at: revision, is_unheld })
+    async fn claim(&self) -> Result<Held, Status> {
+        let written =
+            execute(&self.handle, lock::enqueue(&self.name, self.lease, self.value.clone())).await?;
+        let revision = written.revision;
+        Ok(Held { claim: Claim::of(written.answer, revision), revision })
     }
 
-    /// Waits until no older claim is left, and makes sure that no other call can withdraw this one. Returns the revision at
-    /// which the last older one was deleted, or `None` if this claim itself is gone.
-    async fn turn(&self, claim: &mut Claim) -> Result<Option<i64>, Status> {
+    /// Waits until no older claim is left, and makes sure that no other call can withdraw this one. Returns false if the claim
+    /// itself is gone.
+    async fn turn(&self, Held { claim, revision }: &mut Held) -> Result<bool, Status> {
         // This member has applied the claim: if there was no older one then, it has been the holder from the beginning.
         let (mut state, _) = self.handle.state().await?;
-        let mut revision = claim.revision;
         loop {
-            let Some(own) = self.find(claim, &state).await? else { return Ok(None) };
-            let Some(older) = self.next_older(claim, &state).await? else {
-                let is_there = own.mod_revision == claim.written_at || self.take_over(claim).await?;
-                return Ok(is_there.then_some(revision));
-            };
-            claim.is_unheld = true;
+            let own = RangeRequest { key: claim.key.clone(), ..RangeRequest::default() };
+            let own = first(&self.handle, &state, own).await?;
+            let predecessor = self.predecessor(claim, &state).await?;
             let after = state.revision();
             // No old state is kept in memory while it waits.
             drop(state);
-            revision = self.deletion([&claim.key, &older.key], after).await?.unwrap_or(after);
+            match claim.next_step(own, predecessor) {
+                Step::Enqueue => return Ok(false),
+                Step::Grant => return Ok(true),
+                Step::Rewrite(request) => {
+                    let written = self.patiently(|| execute(&self.handle, request.clone())).await?;
+                    claim.on_rewritten(written.revision);
+                    return Ok(written.answer.succeeded);
+                }
+                Step::WaitFor(key) => {
+                    *revision = self.deletion([&claim.key, &key], after).await?.unwrap_or(after);
+                }
+            }
             // Whatever this member has seen, the claim may have ended since.
             state = self.patiently(|| self.read()).await?;
         }
     }
 
-    /// Writes the claim again after another call did. Returns whether it was still there.
-    async fn take_over(&self, claim: &mut Claim) -> Result<bool, Status> {
-        // The other call may have answered its client.
-        claim.is_unheld = false;
-        let (key, token) = (&claim.key, claim.fencing_token);
-        let put =
-            PutRequest { key: key.clone(), ignore_value: true, ignore_lease: true, ..PutRequest::default() };
-        let write = || if_held(&self.handle, key.clone(), token, RequestOp::Put(put.clone()));
-        let written = self.patiently(write).await?;
-        claim.written_at = written.revision;
-        Ok(written.answer)
-    }
-
-    /// The claim's pair, if it is still there.
-    async fn find(&self, claim: &Claim, state: &Snapshot) -> Result<Option<KeyValue>, Status> {
-        let key = claim.key.clone();
-        let own = first(&self.handle, state, RangeRequest { key, ..RangeRequest::default() }).await?;
-        Ok(own.filter(|own| own.create_revision == claim.fencing_token))
-    }
-
-    /// The youngest of the claims that are older.
-    async fn next_older(&self, claim: &Claim, state: &Snapshot) -> Result<Option<KeyValue>, Status> {
-        let older = RangeRequest {
-            sort_order: SortOrder::Descend,
-            max_create_revision: claim.fencing_token - 1,
-            ..claims(&self.name)
-        };
-        first(&self.handle, state, older).await
+    async fn predecessor(&self, claim: &Claim, state: &Snapshot) -> Result<Option<KeyValue>, Status> {
+        first(&self.handle, state, lock::predecessor(&self.name, claim.fencing_token)).await
     }
 
     /// Waits until one of the keys is deleted after a revision. Returns the revision of the delete, if it is known.
@@ -273,18 +221,15 @@ impl LockWaiter {
         // If it fails, the claim ends with its lease.
         if self.has_own_lease {
             self.end_own_lease().await;
-        } else if claim.is_unheld || self.waits(claim).await {
-            let delete = DeleteRangeRequest { key: claim.key.clone(), ..DeleteRangeRequest::default() };
-            let is_unchanged = Operand::ModRevision(claim.written_at);
-            let _ =
-                if_equal(&self.handle, claim.key.clone(), is_unchanged, RequestOp::DeleteRange(delete)).await;
+        } else if claim.is_unheld() || self.waits(claim).await {
+            let _ = execute(&self.handle, claim.withdrawal()).await;
         }
     }
 
     /// Whether an older claim is left, so that nobody can have been told that this one is the holder.
     async fn waits(&self, claim: &Claim) -> bool {
         let Ok(state) = self.read().await else { return false };
-        matches!(self.next_older(claim, &state).await, Ok(Some(_)))
+        matches!(self.predecessor(claim, &state).await, Ok(Some(_)))
     }
 
     async fn end_own_lease(&self) {
@@ -313,41 +258,8 @@ fn as_expired(status: Status) -> Status {
     if is_gone { Status::unknown(SESSION_EXPIRED) } else { status }
 }
 
-/// Deletes a claim, if it is still the one with this fencing token. Returns whether it was.
-pub(crate) async fn release(
-    handle: &Handle,
-    key: Bytes,
-    fencing_token: i64,
-) -> Result<Executed<bool>, Status> {
-    let delete = DeleteRangeRequest { key: key.clone(), ..DeleteRangeRequest::default() };
-    if_held(handle, key, fencing_token, RequestOp::DeleteRange(delete)).await
-}
-
-/// Runs an operation if a claim still has this fencing token. Returns whether it had.
-pub(crate) async fn if_held(
-    handle: &Handle,
-    key: Bytes,
-    fencing_token: i64,
-    operation: RequestOp,
-) -> Result<Executed<bool>, Status> {
-    if_equal(handle, key, Operand::CreateRevision(fencing_token), operation).await
-}
-
-/// Runs an operation if this is so of a key. Returns whether it was.
-async fn if_equal(
-    handle: &Handle,
-    key: Bytes,
-    operand: Operand,
-    operation: RequestOp,
-) -> Result<Executed<bool>, Status> {
-    let compare = vec![Compare { key, range_end: Bytes::new(), relation: Relation::Equal, operand }];
-    let request = TxnRequest { compare, success: vec![operation], failure: Vec::new() };
-    let Executed { answer, revision, responder } = execute(handle, request).await?;
-    Ok(Executed { answer: answer.succeeded, revision, responder })
-}
-
 /// Has the cluster execute a transaction, unless it is larger than a request may be.
-async fn execute(handle: &Handle, request: TxnRequest) -> Result<Executed<TxnResponse>, Status> {
+pub(crate) async fn execute(handle: &Handle, request: TxnRequest) -> Result<Executed<TxnResponse>, Status> {
     let size_bytes = size_bytes(&request);
     handle.execute(request, size_bytes).await
 }
@@ -370,19 +282,7 @@ pub(crate) async fn holder(
     state: &Snapshot,
     name: &Bytes,
 ) -> Result<Option<KeyValue>, Status> {
-    first(handle, state, RangeRequest { sort_order: SortOrder::Ascend, ..claims(name) }).await
-}
-
-/// The first and the last key that a claim to a name may have.
-pub(crate) fn interval(name: &Bytes) -> (Bytes, Bytes) {
-    // The byte after the slash.
-    ([name, &b"/"[..]].concat().into(), [name, &b"0"[..]].concat().into())
-}
-
-/// One of the claims to a name, by age.
-fn claims(name: &Bytes) -> RangeRequest {
-    let (key, range_end) = interval(name);
-    RangeRequest { key, range_end, sort_target: SortTarget::Create, limit: 1, ..RangeRequest::default() }
+    first(handle, state, lock::holder(name)).await
 }
 
 /// The first pair of a range. Where there is much to look at, that is done on a thread for it.

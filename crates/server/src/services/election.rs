@@ -4,7 +4,7 @@ use bytes::Bytes;
 use tenure_api::ApiError;
 use tenure_api::pb::v3electionpb as pb;
 use tenure_api::pb::v3electionpb::election_server::Election;
-use tenure_kv::ReadPoint;
+use tenure_kv::{ReadPoint, lock};
 use tenure_store::watch::{WatchBody, WatchRequest};
 use tenure_store::{KeyValue, PutRequest, RequestOp, Snapshot};
 use tokio::sync::mpsc;
@@ -13,7 +13,7 @@ use tonic::{Request, Response, Status};
 
 use crate::convert::key_value;
 use crate::member::handle::Handle;
-use crate::services::concurrency::{as_etcd, hold, holder, if_held, interval, release};
+use crate::services::concurrency::{Held, as_etcd, execute, hold, holder};
 
 /// How many leaders may be queued for an observer.
 const MAX_ANSWERS: usize = 16;
@@ -33,8 +33,8 @@ impl Election for ElectionService {
         self.handle.admit(&request)?;
         let handle = self.handle.of(&request);
         let pb::CampaignRequest { name, lease, value } = request.into_inner();
-        let claim = hold(&handle, name.clone(), lease, value).await?;
-        let header = Some(claim.responder.header(claim.revision));
+        let Held { claim, revision } = hold(&handle, name.clone(), lease, value).await?;
+        let header = Some(handle.responder_now().header(revision));
         let leader = pb::LeaderKey { name, key: claim.key, rev: claim.fencing_token, lease: claim.lease };
         Ok(Response::new(pb::CampaignResponse { header, leader: Some(leader) }))
     }
@@ -48,8 +48,9 @@ impl Election for ElectionService {
         let pb::ProclaimRequest { leader, value } = request.into_inner();
         let pb::LeaderKey { key, rev, .. } = leader.ok_or_else(no_leader_field)?;
         let put = PutRequest { key: key.clone(), value, ignore_lease: true, ..PutRequest::default() };
-        let proclaimed = if_held(&handle, key, rev, RequestOp::Put(put)).await.map_err(as_etcd)?;
-        if !proclaimed.answer {
+        let proclaimed =
+            execute(&handle, lock::if_held(key, rev, RequestOp::Put(put))).await.map_err(as_etcd)?;
+        if !proclaimed.answer.succeeded {
             return Err(Status::unknown("election: not leader"));
         }
         Ok(Response::new(pb::ProclaimResponse { header: Some(proclaimed.header()) }))
@@ -91,7 +92,7 @@ impl Election for ElectionService {
         self.handle.admit(&request)?;
         let handle = self.handle.of(&request);
         let pb::LeaderKey { key, rev, .. } = request.into_inner().leader.ok_or_else(no_leader_field)?;
-        let resigned = release(&handle, key, rev).await.map_err(as_etcd)?;
+        let resigned = execute(&handle, lock::release(key, rev)).await.map_err(as_etcd)?;
         Ok(Response::new(pb::ResignResponse { header: Some(resigned.header()) }))
     }
 }
@@ -159,7 +160,7 @@ impl Observer {
 
     /// Waits until there is a claim or a new value under the name.
     async fn await_claim(&self, after: i64) -> Result<(), Status> {
-        let (key, range_end) = interval(&self.name);
+        let (key, range_end) = lock::interval(&self.name);
         let request = WatchRequest { key, range_end, start_revision: after + 1, ..WatchRequest::default() };
         let mut responses = self.handle.shared.watches.watch(vec![request]);
         while !matches!(responses.next().await?.body, WatchBody::Events { .. } | WatchBody::Compacted { .. })

@@ -21,9 +21,9 @@ impl Lock for LockService {
         self.handle.admit(&request)?;
         let handle = self.handle.of(&request);
         let pb::LockRequest { name, lease } = request.into_inner();
-        let claim = hold(&handle, name, lease, Bytes::new()).await?;
-        let header = Some(claim.responder.header(claim.revision));
-        Ok(Response::new(pb::LockResponse { header, key: claim.key }))
+        let held = hold(&handle, name, lease, Bytes::new()).await?;
+        let header = Some(handle.responder_now().header(held.revision));
+        Ok(Response::new(pb::LockResponse { header, key: held.claim.key }))
     }
 
     /// Deletes the key, whatever it is, as etcd does.

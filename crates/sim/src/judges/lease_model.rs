@@ -54,9 +54,9 @@ impl LeaseModel {
         let claim = self.claims.get(&lease).copied();
         let is_done = match step {
             LockStep::Claim => {
-                let is_possible = claim.is_none() && self.leases.contains_key(&lease);
+                let is_possible = self.leases.contains_key(&lease);
                 if is_possible {
-                    self.claims.insert(lease, revision + 1);
+                    self.claims.entry(lease).or_insert(revision + 1);
                 }
                 is_possible
             }
@@ -132,7 +132,7 @@ mod tests {
         assert_eq!(run(grant(2), 500_000, 1), Ok(1));
         assert_eq!(run(lock(1, LockStep::Claim), 0, 1), Ok(2));
         assert_eq!(run(lock(2, LockStep::Claim), 0, 2), Ok(3));
-        assert_eq!(run(lock(2, LockStep::Claim), 0, 3), Ok(3), "it has one");
+        assert_eq!(run(lock(2, LockStep::Claim), 0, 3), Ok(4), "it keeps its token");
         assert_eq!(run(lock(1, LockStep::Write { token: 2 }), 0, 3), Ok(4));
         let too_early = Misplaced::NotHolder { token: 3, holder: 2 };
         assert_eq!(run(lock(2, LockStep::Write { token: 3 }), 0, 4), Err(too_early));

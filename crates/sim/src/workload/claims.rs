@@ -1,25 +1,21 @@
-//! The lock for which clients with leases contend, by etcd's recipe (behaviours Z3 and Z4).
-//!
-//! A claim is a key that is attached to its client's lease. The oldest claim holds the lock. Its create revision is the
-//! fencing token: what the lock protects is written only if the claim with this create revision still exists.
+//! The lock for which clients with leases contend, with the transactions and reads of the server's Lock service (behaviours Z3
+//! and Z4). What the lock protects is written only with a valid fencing token.
 
 use bytes::Bytes;
-use tenure_store::{
-    Command, Compare, DeleteRangeRequest, KeyCommand, Operand, PutRequest, RangeRequest, Relation, RequestOp,
-    Snapshot, TxnRequest,
-};
+use tenure_kv::lock;
+use tenure_store::{Command, KeyCommand, Operand, PutRequest, RangeRequest, RequestOp, Snapshot};
 
-/// All claims lie from here…
+/// The name of the lock.
+const NAME: &[u8] = b"lock";
+/// The prefix of its claims.
 const CLAIMS: &str = "lock/";
-/// …to here.
-const CLAIMS_END: &str = "lock0";
 /// What the lock protects.
 const PROTECTED: &str = "protected";
 
 /// A step of the recipe.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LockStep {
-    /// Make a claim, if the lease has none.
+    /// Write the claim. One that exists keeps its position.
     Claim,
     /// Read the claims.
     Look,
@@ -47,61 +43,54 @@ pub(crate) struct Place {
 impl LockStep {
     /// The command of a client with this lease; `None` if the step only reads.
     pub(crate) fn to_command(self, lease: i64) -> Option<Command> {
-        let key = key_of(lease);
-        let (token, step) = match self {
+        let claim = lock::key(NAME, lease);
+        Some(Command::txn(match self {
             LockStep::Look => return None,
-            LockStep::Claim => {
-                (0, RequestOp::Put(PutRequest { key: key.clone(), lease, ..PutRequest::default() }))
-            }
+            LockStep::Claim => lock::enqueue(NAME, lease, Bytes::new()),
             LockStep::Write { token } => {
                 let (key, value) = (Bytes::from_static(PROTECTED.as_bytes()), token.to_string().into());
-                (token, RequestOp::Put(PutRequest { key, value, ..PutRequest::default() }))
+                lock::if_held(
+                    claim,
+                    token,
+                    RequestOp::Put(PutRequest { key, value, ..PutRequest::default() }),
+                )
             }
-            LockStep::Release { token } => {
-                let key = key.clone();
-                (token, RequestOp::DeleteRange(DeleteRangeRequest { key, ..DeleteRangeRequest::default() }))
-            }
-        };
-        let (relation, operand) = (Relation::Equal, Operand::CreateRevision(token));
-        let compare = vec![Compare { key, range_end: Bytes::new(), relation, operand }];
-        Some(Command::txn(TxnRequest { compare, success: vec![step], failure: Vec::new() }))
+            LockStep::Release { token } => lock::release(claim, token),
+        }))
     }
 
     /// The step that a command carries out, and its lease; `None` if it is none.
     pub(crate) fn of(command: &Command) -> Option<(i64, LockStep)> {
         let Command::Keys(KeyCommand::Txn(txn)) = command else { return None };
-        let ([compare], [step]) = (&txn.compare[..], &txn.success[..]) else { return None };
-        let Operand::CreateRevision(token) = compare.operand else { return None };
-        let lease = std::str::from_utf8(&compare.key).ok()?.strip_prefix(CLAIMS)?.parse().ok()?;
-        let step = match step {
-            RequestOp::Put(put) if put.lease == lease => LockStep::Claim,
-            RequestOp::Put(_) => LockStep::Write { token },
-            RequestOp::DeleteRange(_) => LockStep::Release { token },
-            RequestOp::Range(_) | RequestOp::Txn(_) | RequestOp::Unset => return None,
+        let (key, step) = match (&txn.compare[..], &txn.success[..]) {
+            ([], [RequestOp::Put(put), RequestOp::Range(_)]) => (&put.key, LockStep::Claim),
+            ([compare], [operation]) => match (&compare.operand, operation) {
+                (&Operand::CreateRevision(token), RequestOp::Put(_)) => {
+                    (&compare.key, LockStep::Write { token })
+                }
+                (&Operand::CreateRevision(token), RequestOp::DeleteRange(_)) => {
+                    (&compare.key, LockStep::Release { token })
+                }
+                _ => return None,
+            },
+            _ => return None,
         };
-        Some((lease, step))
+        let lease = std::str::from_utf8(key).ok()?.strip_prefix(CLAIMS)?;
+        Some((i64::from_str_radix(lease, 16).ok()?, step))
     }
 }
 
 /// The claim of a lease in a state, if there is one.
 pub(crate) fn place_of(lease: i64, state: &Snapshot) -> Option<Place> {
-    let all = RangeRequest {
-        key: Bytes::from_static(CLAIMS.as_bytes()),
-        range_end: Bytes::from_static(CLAIMS_END.as_bytes()),
-        ..RangeRequest::default()
-    };
-    let claims = state.range(&all).ok()?.kvs;
-    let own = claims.iter().find(|claim| claim.key == key_of(lease))?.create_revision;
-    Some(Place { token: own, is_first: claims.iter().all(|claim| claim.create_revision >= own) })
+    let first = |request| state.range(&request).ok()?.kvs.pop();
+    let token =
+        first(RangeRequest { key: lock::key(NAME, lease), ..RangeRequest::default() })?.create_revision;
+    Some(Place { token, is_first: first(lock::predecessor(NAME, token)).is_none() })
 }
 
 /// Whether a key is a claim, or what the lock protects.
 pub(crate) fn is_of_lock(key: &[u8]) -> bool {
     key.starts_with(CLAIMS.as_bytes()) || key == PROTECTED.as_bytes()
-}
-
-fn key_of(lease: i64) -> Bytes {
-    format!("{CLAIMS}{lease}").into()
 }
 
 #[cfg(test)]

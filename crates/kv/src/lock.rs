@@ -1,0 +1,244 @@
+//! The queue behind locks and elections, as transactions and reads (etcd's recipe, `client/v3/concurrency`). The caller executes
+//! them, and does the waiting.
+//!
+//! A claim is the key `NAME/LEASE`, attached to that lease. The oldest claim holds the lock or leads the election. Each of the
+//! others watches only its predecessor, so that a release wakes one client (behaviour Z3). The create revision grows from holder to
+//! holder: it is the fencing token (behaviour Z4).
+//!
+//! A client may retry its call, on any member, and keeps its claim. Only the call that wrote the claim last may withdraw it. So a
+//! call that reaches the front and finds that another call has written the claim writes it again before it responds: a cancelled
+//! call cannot take away a lock that a client was granted.
+
+use bytes::Bytes;
+use tenure_store::{
+    Compare, DeleteRangeRequest, KeyValue, Operand, PutRequest, RangeRequest, Relation, RequestOp,
+    ResponseOp, SortOrder, SortTarget, TxnRequest, TxnResponse,
+};
+
+/// The key of a lease's claim.
+pub fn key(name: &[u8], lease: i64) -> Bytes {
+    [name, format!("/{lease:x}").as_bytes()].concat().into()
+}
+
+/// The range of all claims to a name.
+pub fn interval(name: &[u8]) -> (Bytes, Bytes) {
+    // The byte after the slash.
+    ([name, b"/"].concat().into(), [name, b"0"].concat().into())
+}
+
+/// Writes a claim, for [`Claim::of`]. One that exists keeps its position.
+pub fn enqueue(name: &[u8], lease: i64, value: Bytes) -> TxnRequest {
+    let key = key(name, lease);
+    let put = PutRequest { key: key.clone(), value, lease, ..PutRequest::default() };
+    let get = RangeRequest { key, ..RangeRequest::default() };
+    TxnRequest { success: vec![RequestOp::Put(put), RequestOp::Range(get)], ..TxnRequest::default() }
+}
+
+/// Reads the claim of the holder.
+pub fn holder(name: &[u8]) -> RangeRequest {
+    let (key, range_end) = interval(name);
+    let (sort_target, sort_order) = (SortTarget::Create, SortOrder::Ascend);
+    RangeRequest { key, range_end, sort_target, sort_order, limit: 1, ..RangeRequest::default() }
+}
+
+/// Reads the newest claim that is older than the one with this fencing token.
+pub fn predecessor(name: &[u8], fencing_token: i64) -> RangeRequest {
+    RangeRequest { sort_order: SortOrder::Descend, max_create_revision: fencing_token - 1, ..holder(name) }
+}
+
+/// Runs an operation if the claim still has this fencing token.
+pub fn if_held(key: Bytes, fencing_token: i64, operation: RequestOp) -> TxnRequest {
+    if_equal(key, Operand::CreateRevision(fencing_token), operation)
+}
+
+/// Deletes a claim if it still has this fencing token.
+pub fn release(key: Bytes, fencing_token: i64) -> TxnRequest {
+    if_held(key.clone(), fencing_token, delete(key))
+}
+
+fn delete(key: Bytes) -> RequestOp {
+    RequestOp::DeleteRange(DeleteRangeRequest { key, ..DeleteRangeRequest::default() })
+}
+
+fn if_equal(key: Bytes, operand: Operand, operation: RequestOp) -> TxnRequest {
+    let compare = vec![Compare { key, range_end: Bytes::new(), relation: Relation::Equal, operand }];
+    TxnRequest { compare, success: vec![operation], failure: Vec::new() }
+}
+
+/// A claim, as one call knows it.
+#[derive(Clone, Debug)]
+pub struct Claim {
+    /// Its key.
+    pub key: Bytes,
+    /// Its lease.
+    pub lease: i64,
+    /// Its create revision.
+    pub fencing_token: i64,
+    /// Its mod revision, until another call with the same lease writes it.
+    written_at: i64,
+    /// No client can have been granted it, unless another call writes it: it did not exist before, or it had to wait.
+    is_unheld: bool,
+}
+
+/// What a call does next.
+#[derive(Clone, Debug)]
+pub enum Step {
+    /// Enqueue again: the lease has expired, or an earlier call has withdrawn the claim.
+    Enqueue,
+    /// Wait until this key or the claim itself is deleted, and then read again.
+    WaitFor(Bytes),
+    /// Execute this, and pass its revision to [`Claim::on_rewritten`]. If it succeeds, grant the lock; otherwise enqueue again.
+    Rewrite(TxnRequest),
+    /// Grant the lock.
+    Grant,
+}
+
+impl Claim {
+    /// The claim that [`enqueue`] has written at this revision.
+    pub fn of(response: TxnResponse, revision: i64) -> Claim {
+        let Some(ResponseOp::Range(mut found)) = response.settled().responses.pop() else {
+            panic!("the last operation is a range");
+        };
+        let KeyValue { key, lease, create_revision, .. } = found.kvs.pop().expect("it was just written");
+        let is_unheld = create_revision == revision;
+        Claim { key, lease, fencing_token: create_revision, written_at: revision, is_unheld }
+    }
+
+    /// Decides by the claim's key and its [`predecessor`], both read from one state that is no older than this call's last write.
+    pub fn next_step(&mut self, own: Option<KeyValue>, predecessor: Option<KeyValue>) -> Step {
+        let Some(own) = own.filter(|own| own.create_revision == self.fencing_token) else {
+            return Step::Enqueue;
+        };
+        if let Some(predecessor) = predecessor {
+            self.is_unheld = true;
+            return Step::WaitFor(predecessor.key);
+        }
+        if own.mod_revision == self.written_at {
+            return Step::Grant;
+        }
+        // The other call may have granted the lock.
+        self.is_unheld = false;
+        let put =
+            PutRequest { key: own.key, ignore_value: true, ignore_lease: true, ..PutRequest::default() };
+        Step::Rewrite(if_held(self.key.clone(), self.fencing_token, RequestOp::Put(put)))
+    }
+
+    /// A [`Step::Rewrite`] has succeeded.
+    pub fn on_rewritten(&mut self, revision: i64) {
+        self.written_at = revision;
+    }
+
+    /// Whether a cancelled call may withdraw the claim. If not, it still may if a linearizable read finds a [`predecessor`].
+    pub fn is_unheld(&self) -> bool {
+        self.is_unheld
+    }
+
+    /// Deletes the claim, unless another call has written it since.
+    pub fn withdrawal(&self) -> TxnRequest {
+        if_equal(self.key.clone(), Operand::ModRevision(self.written_at), delete(self.key.clone()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_store::{Command, LeaseCommand, Operation, Store};
+
+    use super::*;
+
+    const NAME: &[u8] = b"lock";
+
+    /// One of two calls with the same lease.
+    #[derive(Clone)]
+    enum Call {
+        New,
+        Reads(Claim),
+        Rewrites(Claim, TxnRequest),
+        Withdraws(Claim),
+        Granted(i64),
+        Ended,
+    }
+
+    fn execute(store: &mut Store, request: TxnRequest) -> (TxnResponse, i64) {
+        let applied = store.apply(store.applied_index() + 1, &request.into());
+        (TxnRequest::answer(applied.result.expect("it is valid")).expect("a transaction"), store.revision())
+    }
+
+    fn first(store: &Store, request: &RangeRequest) -> Option<KeyValue> {
+        store.snapshot().range(request).expect("the latest revision").kvs.pop()
+    }
+
+    fn own(store: &Store) -> Option<KeyValue> {
+        first(store, &RangeRequest { key: key(NAME, 2), ..RangeRequest::default() })
+    }
+
+    fn step(store: &mut Store, call: Call, is_cancelled: bool, rewrites: bool) -> Option<Call> {
+        let ahead = |claim: &Claim| first(store, &predecessor(NAME, claim.fencing_token));
+        Some(match (call, is_cancelled) {
+            (Call::New, false) => {
+                let (response, revision) = execute(store, enqueue(NAME, 2, Bytes::new()));
+                Call::Reads(Claim::of(response, revision))
+            }
+            (Call::Reads(claim) | Call::Rewrites(claim, _), true) => {
+                if claim.is_unheld() || ahead(&claim).is_some() {
+                    Call::Withdraws(claim)
+                } else {
+                    Call::Ended
+                }
+            }
+            (Call::Reads(mut claim), false) => match claim.next_step(own(store), ahead(&claim)) {
+                Step::Enqueue => Call::New,
+                Step::WaitFor(_) => Call::Reads(claim),
+                Step::Rewrite(request) if rewrites => Call::Rewrites(claim, request),
+                Step::Rewrite(_) | Step::Grant => Call::Granted(claim.fencing_token),
+            },
+            (Call::Rewrites(claim, request), false) => {
+                if execute(store, request).0.succeeded {
+                    Call::Granted(claim.fencing_token)
+                } else {
+                    Call::New
+                }
+            }
+            (Call::Withdraws(claim), false) => {
+                execute(store, claim.withdrawal());
+                Call::Ended
+            }
+            _ => return None,
+        })
+    }
+
+    /// Whether, in every order of `depth` steps, a call that was granted the lock is the holder.
+    fn is_safe(store: &Store, calls: &[Call; 2], depth: usize, rewrites: bool) -> bool {
+        let holder = first(store, &holder(NAME)).expect("a claim").create_revision;
+        if calls.iter().any(|call| matches!(call, Call::Granted(token) if *token != holder)) {
+            return false;
+        }
+        let by_call = |(at, is_cancelled): (usize, bool)| {
+            let (mut store, mut calls) = (store.clone(), calls.clone());
+            let Some(next) = step(&mut store, calls[at].clone(), is_cancelled, rewrites) else { return true };
+            calls[at] = next;
+            // A third client waits behind them.
+            if own(&store).is_some() {
+                execute(&mut store, enqueue(NAME, 3, Bytes::new()));
+            }
+            is_safe(&store, &calls, depth - 1, rewrites)
+        };
+        let by_release = || {
+            let mut store = store.clone();
+            own(&store).is_none()
+                || !execute(&mut store, release(key(NAME, 1), 2)).0.succeeded
+                || is_safe(&store, calls, depth - 1, rewrites)
+        };
+        depth == 0 || [(0, false), (0, true), (1, false), (1, true)].into_iter().all(by_call) && by_release()
+    }
+
+    #[test]
+    fn a_cancelled_call_never_takes_away_a_lock_that_its_retry_was_granted() {
+        let mut store = Store::new();
+        for id in 1..=3 {
+            let _ = store.apply(id as u64, &Command::Leases(LeaseCommand::Grant { id, ttl_s: 5 }));
+        }
+        execute(&mut store, enqueue(NAME, 1, Bytes::new()));
+        assert!(is_safe(&store, &[Call::New, Call::New], 8, true));
+        assert!(!is_safe(&store, &[Call::New, Call::New], 8, false), "the rewrite is needed");
+    }
+}
