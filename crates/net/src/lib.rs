@@ -4,12 +4,14 @@
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
+mod connection_limiter;
 mod listener;
 mod log_throttle;
 pub mod socket;
 pub mod tls;
 mod url;
 
+pub use connection_limiter::{ConnectionLimiter, ConnectionSlot};
 pub use listener::Listener;
 pub use log_throttle::LogThrottle;
 pub use url::{Url, UrlError};

@@ -2,13 +2,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_net::socket::{RemoteAddr, Socket};
 use tenure_net::tls::{Stream, Tls};
-use tenure_net::{Listener, LogThrottle};
+use tenure_net::{ConnectionLimiter, Listener, LogThrottle};
 use tenure_peer::{Frame, FrameDecoder, decode_frame};
 use tenure_raft::NodeId;
 use tokio::io::AsyncReadExt;
@@ -17,7 +16,6 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use super::connection::{invalid, prepare};
 use super::handshake::{HANDSHAKE_TIMEOUT, RemotePeer, shake_hands};
-use super::slots::Slots;
 use crate::input::Input;
 use crate::transport::verifier::{PeerVerifier, REMOVAL_GRACE_PERIOD};
 
@@ -29,64 +27,76 @@ const MAX_STRANGER_FRAME_BYTES: usize = 2 << 20;
 /// The wait before a listener that failed is tried again.
 const ACCEPT_RETRY: Duration = Duration::from_millis(10);
 
-/// Accepts the peers' connections. Strangers cannot keep members out: when too many connections are in the handshake,
-/// the oldest of them is closed, and after the handshake members have their own slots.
+/// How many connections a member may have per lane: the end of the previous one may not have been noticed yet.
+const MAX_MEMBER_CONNECTIONS: usize = 2;
+
+/// Accepts the peers' connections. Unknown peers cannot keep members out: connections in the handshake evict each other, those of
+/// unknown peers do the same, and members have slots of their own.
 pub(crate) async fn accept(
     Listener { socket, tls, .. }: Listener,
     (max_handshakes, max_unknown_peers): (usize, usize),
     verifier: Arc<PeerVerifier>,
     inputs: mpsc::Sender<Input>,
 ) {
-    let (mut greetings, mut connections) = (JoinSet::new(), JoinSet::new());
-    let mut strangers: VecDeque<(Option<IpAddr>, AbortHandle)> = VecDeque::new();
-    let mut slots = Slots::new(max_unknown_peers);
-    let (mut crowded, mut failed) = (LogThrottle::default(), LogThrottle::default());
+    let (mut handshakes, mut connections) = (JoinSet::new(), JoinSet::new());
+    let [in_handshake, unknown_peers] = std::array::from_fn(|_| Arc::new(ConnectionLimiter::default()));
+    let mut members = BTreeMap::<_, VecDeque<AbortHandle>>::new();
+    let (mut evictions, mut failed) = (LogThrottle::default(), LogThrottle::default());
     loop {
         tokio::select! {
             accepted = socket.accept() => match accepted {
                 Ok((stream, remote)) => {
-                    strangers.retain(|(_, stranger)| !stranger.is_finished());
-                    if strangers.len() >= max_handshakes && let Some(longest) = remove_from_most(&mut strangers) {
-                        if let Some(times) = crowded.again() {
-                            tracing::warn!(times, "too many strangers at the peer port: the oldest is sent away");
-                        }
-                        longest.abort();
+                    let (slot, evicted, has_evicted) = in_handshake.admit(remote.host(), max_handshakes);
+                    if has_evicted && let Some(times) = evictions.again() {
+                        tracing::warn!(times, "too many handshakes on the peer port; closed the oldest");
                     }
-                    let greeted = greet(stream, remote, tls.clone(), verifier.clone(), inputs.clone());
-                    strangers.push_back((remote.host(), greetings.spawn(greeted)));
+                    let shaking = handshake(stream, remote, tls.clone(), verifier.clone(), inputs.clone());
+                    handshakes.spawn(async move {
+                        let _slot = slot;
+                        tokio::select! {
+                            connection = shaking => connection,
+                            () = evicted => None,
+                        }
+                    });
                 }
                 // Probably out of file descriptors: some will be free again.
                 Err(error) => {
                     if let Some(times) = failed.again() {
-                        tracing::warn!(%error, times, "cannot accept a peer's connection");
+                        tracing::warn!(%error, times, "cannot accept a peer connection");
                     }
                     tokio::time::sleep(ACCEPT_RETRY).await;
                 }
             },
             // The others were rejected or closed.
-            Some(greeted) = greetings.join_next() => if let Ok(Some(connection)) = greeted {
-                let RemotePeer { from, lane, .. } = connection.guest;
-                let open = connections.spawn(connection.receive(verifier.clone(), inputs.clone()));
-                slots.take(from, lane, open, |id| verifier.is_member(id));
+            Some(done) = handshakes.join_next() => if let Ok(Some(connection)) = done {
+                let (RemotePeer { from, lane, .. }, host) = (&connection.peer, connection.remote.host());
+                let (from, lane, verifier) = (*from, *lane, verifier.clone());
+                let receive = connection.receive(verifier.clone(), inputs.clone());
+                if verifier.is_member(from) {
+                    members.retain(|_, open| open.iter().any(|connection| !connection.is_finished()));
+                    let open = members.entry((from, lane)).or_default();
+                    open.retain(|connection| !connection.is_finished());
+                    open.push_back(connections.spawn(receive));
+                    open.drain(..open.len().saturating_sub(MAX_MEMBER_CONNECTIONS)).for_each(|old| old.abort());
+                } else {
+                    // If it has become a member by the time it is evicted, it reconnects as one.
+                    let (slot, evicted, _) = unknown_peers.admit(host, max_unknown_peers);
+                    connections.spawn(async move {
+                        let _slot = slot;
+                        tokio::select! {
+                            () = receive => {}
+                            () = evicted => {}
+                        }
+                    });
+                }
             },
             Some(_) = connections.join_next() => {}
         }
     }
 }
 
-/// Removes the oldest of the host with the most: so a host that connects again and again does not push out a member.
-fn remove_from_most<T>(strangers: &mut VecDeque<(Option<IpAddr>, T)>) -> Option<T> {
-    let mut counts = BTreeMap::<_, usize>::new();
-    for (host, _) in &*strangers {
-        *counts.entry(*host).or_default() += 1;
-    }
-    let (most, _) = counts.into_iter().max_by_key(|&(_, count)| count)?;
-    let oldest = strangers.iter().position(|(host, _)| *host == most)?;
-    strangers.remove(oldest).map(|(_, stranger)| stranger)
-}
-
 /// Runs the handshake with a new connection; `None` if it was not accepted.
-async fn greet(
+async fn handshake(
     stream: Socket,
     remote: RemoteAddr,
     tls: Option<Arc<Tls>>,
@@ -104,11 +114,11 @@ async fn greet(
                 stream
             }
         };
-        let guest = shake_hands(&mut stream, &mut decoder, &verifier, &inputs).await?;
-        Ok(guest.map(|guest| (stream, guest)))
+        let peer = shake_hands(&mut stream, &mut decoder, &verifier, &inputs).await?;
+        Ok(peer.map(|peer| (stream, peer)))
     };
     let error = match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await {
-        Ok(Ok(Some((stream, guest)))) => return Some(Connection { stream, decoder, remote, guest }),
+        Ok(Ok(Some((stream, peer)))) => return Some(Connection { stream, decoder, remote, peer }),
         Ok(Ok(None)) => return None,
         Ok(Err(error)) => error,
         Err(_) => io::Error::new(io::ErrorKind::TimedOut, "no handshake in time"),
@@ -133,14 +143,14 @@ struct Connection {
     stream: Stream,
     decoder: FrameDecoder,
     remote: RemoteAddr,
-    guest: RemotePeer,
+    peer: RemotePeer,
 }
 
 impl Connection {
     /// Reads the peer's messages until the connection ends.
     async fn receive(mut self, verifier: Arc<PeerVerifier>, inputs: mpsc::Sender<Input>) {
-        let RemotePeer { from, .. } = self.guest;
-        let messages = read_messages(&mut self.stream, &mut self.decoder, &self.guest, &verifier, &inputs);
+        let RemotePeer { from, .. } = self.peer;
+        let messages = read_messages(&mut self.stream, &mut self.decoder, &self.peer, &verifier, &inputs);
         tokio::select! {
             result = messages => if let Err(error) = result {
                 tracing::warn!(address = %self.remote, %error, "a connection at the peer port was closed");
@@ -162,7 +172,7 @@ async fn removed(verifier: &PeerVerifier, member: NodeId) {
 async fn read_messages(
     stream: &mut Stream,
     decoder: &mut FrameDecoder,
-    guest: &RemotePeer,
+    peer: &RemotePeer,
     verifier: &PeerVerifier,
     inputs: &mpsc::Sender<Input>,
 ) -> io::Result<()> {
@@ -170,7 +180,7 @@ async fn read_messages(
     decoder.accept_up_to(MAX_STRANGER_FRAME_BYTES);
     loop {
         // This member may have been behind, and learns of the other one only now.
-        if !is_member && verifier.is_member(guest.from) {
+        if !is_member && verifier.is_member(peer.from) {
             is_member = true;
             decoder.accept_messages();
         }
@@ -185,7 +195,7 @@ async fn read_messages(
             }
         }
         if !messages.is_empty() {
-            let (from, urls, bytes) = (guest.from, guest.urls.clone(), read_bytes - decoder.buffer().len());
+            let (from, urls, bytes) = (peer.from, peer.urls.clone(), read_bytes - decoder.buffer().len());
             if inputs.send(Input::Peer { from, urls, messages, bytes }).await.is_err() {
                 return Ok(());
             }
@@ -194,19 +204,5 @@ async fn read_messages(
         if stream.read_buf(decoder.buffer()).await? == 0 {
             return Ok(());
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn who_connects_again_and_again_pushes_out_itself() {
-        let host = |number: u8| Some(IpAddr::from([10, 0, 0, number]));
-        let mut strangers = VecDeque::from([(host(1), 0), (host(2), 1), (host(2), 2), (host(3), 3)]);
-        assert_eq!(remove_from_most(&mut strangers), Some(1));
-        strangers.push_back((host(2), 4));
-        assert_eq!(remove_from_most(&mut strangers), Some(2));
     }
 }

@@ -15,5 +15,4 @@ pub(crate) mod member_list;
 pub(crate) mod peers;
 mod queue;
 mod sender;
-mod slots;
 pub(crate) mod verifier;

@@ -1,7 +1,6 @@
 //! Admission control and backpressure: limits on connections, memory, writes in flight and long reads.
 
 pub(crate) mod blocking_pool;
-pub(crate) mod connection_limiter;
 pub(crate) mod fair_queue;
 pub(crate) mod fd_budget;
 pub(crate) mod load_shedding;

@@ -1,6 +1,6 @@
 //! The port for clients: HTTP/1.1 and HTTP/2 on one port.
 //!
-//! There are so many descriptors for clients. After that a new connection takes the place of another one ([`crate::admission::connection_limiter`]), or has to
+//! There are so many descriptors for clients. After that a new connection takes the place of another one ([`ConnectionLimiter`]), or has to
 //! wait. A connection is closed if the client's machine is gone, if it sends nothing at first, or if it stops in the middle of a
 //! request's headers: otherwise it would hold a descriptor indefinitely.
 
@@ -23,7 +23,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Sleep, sleep, timeout};
 use tokio_util::either::Either;
 
-use crate::admission::connection_limiter::{ConnectionLimiter, ConnectionSlot};
 use crate::admission::memory_budget::{Client, MemoryBudget, STREAM_WINDOW_BYTES};
 use crate::config::Config;
 use crate::grpc::authority::MaskedAuthority;
@@ -31,6 +30,7 @@ use crate::grpc::write_coalescing::Coalescing;
 use crate::member::handle::Shared;
 use crate::metrics::Metrics;
 use crate::port::router::{ConnectionServices, Scope, Services};
+use tenure_net::{ConnectionLimiter, ConnectionSlot};
 
 /// A new connection must send its first bytes within this time.
 const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10);

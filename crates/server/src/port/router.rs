@@ -21,7 +21,6 @@ use tonic::server::NamedService;
 use tonic_health::pb::health_server::HealthServer;
 use tonic_health::server::{HealthReporter, HealthService};
 
-use crate::admission::connection_limiter::ConnectionSlot;
 use crate::admission::memory_budget::{Client, Reservation};
 use crate::auth::{AuthService, CommonName, Credentials, identify, is_anybody};
 use crate::backup::save::Snapshots;
@@ -49,6 +48,7 @@ use crate::services::lease::LeaseService;
 use crate::services::lock::LockService;
 use crate::services::maintenance::MaintenanceService;
 use crate::watch::WatchServer;
+use tenure_net::ConnectionSlot;
 
 type CallRequest = Request<Metered<Counted<Input>>>;
 

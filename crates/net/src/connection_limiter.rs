@@ -1,8 +1,8 @@
-//! The connections at a port, and which of them is closed when there is no descriptor for a new one.
+//! Chooses the connection that is evicted when a port has no file descriptor for a new one.
 //!
-//! Anybody can open connections, and say nothing, or ask once and stay. So a new connection takes the place of one of a host that has
-//! more of them, if possible of one that has not asked for anything yet. Only such ones are closed for others of the same host: a
-//! client that is served there stays, however many come later.
+//! Anybody can open connections and leave them idle. So a new connection evicts one of a host that has more of them, if possible
+//! one that has not sent a request yet. Only such idle ones are evicted for others of the same host: an established client stays,
+//! however many connect later.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -13,11 +13,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 
 /// A connection that has not asked for anything counts as much as so many that have: hardly any client has more of them.
-const SILENT_WEIGHT: usize = 8;
+const IDLE_WEIGHT: usize = 8;
 
-/// The connections.
+/// The connections at one port. The port enforces its limit with [`ConnectionLimiter::evict_for`].
 #[derive(Default)]
-pub(crate) struct ConnectionLimiter {
+pub struct ConnectionLimiter {
     /// Connections never become established: the one whose last request is the oldest may always have to go.
     is_for_probes: bool,
     slots: Mutex<Slots>,
@@ -32,13 +32,13 @@ struct Slots {
 /// The connections of a host by age, each with a way to tell it to go.
 #[derive(Default)]
 struct Host {
-    silent: BTreeMap<u64, oneshot::Sender<()>>,
+    idle: BTreeMap<u64, oneshot::Sender<()>>,
     /// Those that have asked for something.
     established: BTreeMap<u64, oneshot::Sender<()>>,
 }
 
-/// The place of a connection, until it is dropped.
-pub(crate) struct ConnectionSlot {
+/// The slot of a connection, until it is dropped.
+pub struct ConnectionSlot {
     limiter: Arc<ConnectionLimiter>,
     host: Option<IpAddr>,
     number: AtomicU64,
@@ -46,7 +46,8 @@ pub(crate) struct ConnectionSlot {
 }
 
 impl ConnectionLimiter {
-    pub(crate) fn for_probes() -> ConnectionLimiter {
+    /// A limiter that evicts the least recently used connection, for ports with short-lived requests.
+    pub fn for_probes() -> ConnectionLimiter {
         ConnectionLimiter { is_for_probes: true, ..ConnectionLimiter::default() }
     }
 
@@ -54,8 +55,8 @@ impl ConnectionLimiter {
         self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A place for a new connection; and a future that ends when the connection has to be closed.
-    pub(crate) fn join(
+    /// A slot for a new connection; and a future that ends when the connection has to be closed.
+    pub fn join(
         self: &Arc<Self>,
         host: Option<IpAddr>,
     ) -> (Arc<ConnectionSlot>, impl Future<Output = ()> + use<>) {
@@ -73,13 +74,26 @@ impl ConnectionLimiter {
         )
     }
 
+    /// Like [`ConnectionLimiter::join`], but first evicts an idle connection if there are `limit` of them. Also returns whether it
+    /// did. This is for ports whose connections give up their slot when they are established.
+    pub fn admit(
+        self: &Arc<Self>,
+        host: Option<IpAddr>,
+        limit: usize,
+    ) -> (Arc<ConnectionSlot>, impl Future<Output = ()> + use<>, bool) {
+        let idle: usize = self.lock().hosts.values().map(|host| host.idle.len()).sum();
+        let has_evicted = idle >= limit && self.evict_for(host);
+        let (slot, evicted) = self.join(host);
+        (slot, evicted, has_evicted)
+    }
+
     /// Closes a connection for a new one from this host. Returns whether there is one that has to go.
-    pub(crate) fn evict_for(&self, newcomer: Option<IpAddr>) -> bool {
+    pub fn evict_for(&self, newcomer: Option<IpAddr>) -> bool {
         let mut slots = self.lock();
-        let own = slots.hosts.get(&newcomer).map_or(0, Host::weight) + SILENT_WEIGHT;
+        let own = slots.hosts.get(&newcomer).map_or(0, Host::weight) + IDLE_WEIGHT;
         let rank = |host: &Option<IpAddr>, it: &Host| {
             let weight = if *host == newcomer { own } else { it.weight() };
-            let oldest = it.silent.first_key_value().map(|(&number, _)| Reverse(number));
+            let oldest = it.idle.first_key_value().map(|(&number, _)| Reverse(number));
             (weight > own || weight == own && oldest.is_some()).then_some((
                 weight > own,
                 oldest.is_some(),
@@ -89,7 +103,7 @@ impl ConnectionLimiter {
         };
         let hosts = slots.hosts.iter_mut().filter_map(|(host, it)| Some((rank(host, it)?, it)));
         let Some((_, host)) = hosts.max_by_key(|(rank, _)| *rank) else { return false };
-        let told = host.silent.pop_first().or_else(|| host.established.pop_last());
+        let told = host.idle.pop_first().or_else(|| host.established.pop_last());
         // If nobody listens, it has just ended by itself.
         told.map(|(_, tells)| tells.send(())).is_some()
     }
@@ -98,20 +112,20 @@ impl ConnectionLimiter {
 impl Slots {
     fn add(&mut self, host: Option<IpAddr>, tells: oneshot::Sender<()>) -> u64 {
         self.last_number += 1;
-        self.hosts.entry(host).or_default().silent.insert(self.last_number, tells);
+        self.hosts.entry(host).or_default().idle.insert(self.last_number, tells);
         self.last_number
     }
 }
 
 impl Host {
     fn weight(&self) -> usize {
-        self.established.len() + SILENT_WEIGHT * self.silent.len()
+        self.established.len() + IDLE_WEIGHT * self.idle.len()
     }
 }
 
 impl ConnectionSlot {
     /// The client has asked for something.
-    pub(crate) fn on_request(&self) {
+    pub fn on_request(&self) {
         if !self.is_established.load(Ordering::Relaxed) {
             self.establish();
         }
@@ -122,7 +136,7 @@ impl ConnectionSlot {
         let number = self.number.load(Ordering::Relaxed);
         let Some(host) = slots.hosts.get_mut(&self.host) else { return };
         // If it is not there, it has to go.
-        let Some(tells) = host.silent.remove(&number) else { return };
+        let Some(tells) = host.idle.remove(&number) else { return };
         if self.limiter.is_for_probes {
             self.number.store(slots.add(self.host, tells), Ordering::Relaxed);
         } else {
@@ -132,7 +146,7 @@ impl ConnectionSlot {
     }
 
     /// Whether the client has asked for something.
-    pub(crate) fn is_established(&self) -> bool {
+    pub fn is_established(&self) -> bool {
         self.is_established.load(Ordering::Relaxed)
     }
 }
@@ -142,7 +156,7 @@ impl Drop for ConnectionSlot {
         let mut slots = self.limiter.lock();
         let Some(host) = slots.hosts.get_mut(&self.host) else { return };
         let number = self.number.load(Ordering::Relaxed);
-        host.silent.remove(&number);
+        host.idle.remove(&number);
         host.established.remove(&number);
         if host.weight() == 0 {
             slots.hosts.remove(&self.host);
@@ -204,6 +218,18 @@ mod tests {
         assert!(gone(&mut honest).is_empty());
         drop((greedy, honest));
         assert!(limiter.lock().hosts.is_empty());
+    }
+
+    #[test]
+    fn a_host_that_connects_again_and_again_evicts_only_its_own_connections() {
+        let limiter = Arc::new(ConnectionLimiter::default());
+        let mut member = connect(&limiter, 1, 1, false);
+        let admit = |_| {
+            let (slot, evicted, _) = limiter.admit(Some(host(2)), 4);
+            Connection { slot, evicted: Box::pin(evicted) }
+        };
+        let mut flood: Vec<_> = (0..100).map(admit).collect();
+        assert_eq!((gone(&mut member), gone(&mut flood)), (vec![], (0..97).collect()));
     }
 
     #[test]
