@@ -7,6 +7,7 @@
 mod bootstrap;
 mod error;
 mod event_loop;
+mod in_memory;
 mod initial_cluster;
 mod input;
 mod member;

@@ -1,6 +1,6 @@
 //! Starts the threads and tasks of a member, and supervises them until all have ended.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use tenure_net::Listener;
 use tenure_net::tls::Tls;
+use tenure_raft::NodeId;
 use tenure_replica::{MemberInfo, Replica, Started, StateMachine};
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 
@@ -26,6 +27,7 @@ use crate::observer::Observer;
 use crate::options::Options;
 use crate::transport::acceptor::accept;
 use crate::transport::peers::Peers;
+use crate::transport::verifier::PeerVerifier;
 use crate::view::{ClusterMember, Leadership};
 
 /// How long shutdown waits for a disk. Acknowledged data is already safe on it.
@@ -89,7 +91,43 @@ impl<M: StateMachine> Recovered<M> {
     fn spawn(self, observer: Box<dyn Observer<M>>) -> io::Result<Member<M>> {
         let Recovered { options, opened: Opened { started, verifier, pins, contacts }, listeners, tls } =
             self;
-        let Started { mut replica, log, checkpoints, .. } = started;
+        let Started { replica, log, checkpoints, .. } = started;
+        // A thread of its own, whatever the number of cores: the application must never delay a heartbeat.
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(1)
+            .thread_name(EVENT_LOOP_THREAD)
+            .enable_all()
+            .build()?;
+        let runtime = OwnRuntime(Some(runtime));
+        let parts = Parts { options, replica, verifier, contacts, listeners, tls, observer, runtime };
+        parts.launch(|inputs, ends, metrics| Workers::start(log, checkpoints, pins, inputs, ends, metrics))
+    }
+}
+
+/// What a member is made of, except for its disks.
+pub(crate) struct Parts<M: StateMachine> {
+    pub(crate) options: Options,
+    pub(crate) replica: Replica<M>,
+    pub(crate) verifier: Arc<PeerVerifier>,
+    pub(crate) contacts: BTreeMap<NodeId, MemberInfo>,
+    pub(crate) listeners: Vec<Listener>,
+    pub(crate) tls: Option<Arc<Tls>>,
+    pub(crate) observer: Box<dyn Observer<M>>,
+    /// Runs the event loop. Without one, the caller's runtime does.
+    pub(crate) runtime: OwnRuntime,
+}
+
+impl<M: StateMachine> Parts<M> {
+    /// Starts the event loop, with the workers that `start_workers` makes.
+    pub(crate) fn launch(
+        self,
+        start_workers: impl FnOnce(
+            &mpsc::Sender<Input>,
+            mpsc::UnboundedSender<Ended>,
+            Metrics,
+        ) -> io::Result<Workers<M>>,
+    ) -> io::Result<Member<M>> {
+        let Parts { options, mut replica, verifier, contacts, listeners, tls, observer, runtime } = self;
         let identity = *replica.identity();
         let Options { name, client_urls, election_timeout, .. } = options;
         replica.publish(MemberInfo {
@@ -101,13 +139,7 @@ impl<M: StateMachine> Recovered<M> {
         let metrics = Metrics::new(identity.member_id);
         let (inputs, queue) = mpsc::channel(MAX_WAITING);
         let (ends, ended) = mpsc::unbounded_channel();
-        // A thread of its own, whatever the number of cores: the application must never delay a heartbeat.
-        let runtime = Builder::new_multi_thread()
-            .worker_threads(1)
-            .thread_name(EVENT_LOOP_THREAD)
-            .enable_all()
-            .build()?;
-        let (executor, runtime) = (runtime.handle().clone(), OwnRuntime(Some(runtime)));
+        let executor = runtime.0.as_ref().map_or_else(Handle::current, |own| own.handle().clone());
         let mut tasks = JoinSet::new();
         for listener in listeners {
             let limits = (options.max_handshakes, options.max_unknown_peers);
@@ -117,7 +149,7 @@ impl<M: StateMachine> Recovered<M> {
         let (publish_leadership, leadership) = watch::channel(Leadership::default());
         let (publish_members, members) = watch::channel(ClusterMember::all(replica.applied_configuration()));
         let context = Context {
-            workers: Workers::start(log, checkpoints, pins, &inputs, ends, metrics.clone())?,
+            workers: start_workers(&inputs, ends, metrics.clone())?,
             peers: Peers::new(verifier.clone(), inputs.clone(), tls, metrics.peers.clone()),
             inputs: queue,
             own_inputs: inputs.clone(),
@@ -140,7 +172,8 @@ impl<M: StateMachine> Recovered<M> {
 }
 
 /// A runtime that may be dropped by a task of another one.
-struct OwnRuntime(Option<Runtime>);
+#[derive(Default)]
+pub(crate) struct OwnRuntime(Option<Runtime>);
 
 impl Drop for OwnRuntime {
     fn drop(&mut self) {

@@ -1,10 +1,10 @@
 //! The one clock of a member: microseconds since it started, never backwards. And the alarm of its core.
 
 use std::pin::Pin;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tenure_raft::Time;
-use tokio::time::Sleep;
+use tokio::time::{Instant, Sleep};
 
 /// Reads the time for all lower layers, which never read a clock.
 #[derive(Clone, Copy, Debug)]
@@ -22,9 +22,9 @@ impl Clock {
     }
 
     /// The instant of a point on this clock; `None` for [`Time::NEVER`].
-    pub(crate) fn instant(&self, time: Time) -> Option<tokio::time::Instant> {
+    pub(crate) fn instant(&self, time: Time) -> Option<Instant> {
         let instant = self.started.checked_add(Duration::from_micros(time.0));
-        instant.filter(|_| time != Time::NEVER).map(tokio::time::Instant::from_std)
+        instant.filter(|_| time != Time::NEVER)
     }
 }
 
@@ -44,7 +44,7 @@ impl Alarm {
     }
 
     /// Resolves at `instant` at the latest, if there is one.
-    pub(crate) async fn ring(&mut self, instant: Option<tokio::time::Instant>) {
+    pub(crate) async fn ring(&mut self, instant: Option<Instant>) {
         let Some(instant) = instant else { return std::future::pending().await };
         if self.sleep.is_elapsed() || instant < self.sleep.deadline() {
             self.sleep.as_mut().reset(instant);
@@ -61,7 +61,7 @@ mod tests {
     fn the_alarm_rings_at_the_deadline_or_before() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
         runtime.expect("a runtime").block_on(async {
-            let start = tokio::time::Instant::now();
+            let start = Instant::now();
             let after = |ms| start + Duration::from_millis(ms);
             let mut alarm = Alarm::new();
             assert!(tokio::time::timeout(Duration::ZERO, alarm.ring(Some(after(60_000)))).await.is_err());
@@ -71,11 +71,11 @@ mod tests {
                 tokio::time::timeout(Duration::ZERO, alarm.ring(Some(after(60_000)))).await.is_err(),
                 "once"
             );
-            let soon = tokio::time::Instant::now() + Duration::from_secs(1);
+            let soon = Instant::now() + Duration::from_secs(1);
             assert!(tokio::time::timeout(Duration::ZERO, alarm.ring(Some(soon))).await.is_err(), "not yet");
             // After it was postponed, it still fires at the old time.
             alarm.ring(Some(after(60_000))).await;
-            assert!(tokio::time::Instant::now() >= soon && start.elapsed() < Duration::from_secs(50));
+            assert!(Instant::now() >= soon && start.elapsed() < Duration::from_secs(50));
         });
     }
 }

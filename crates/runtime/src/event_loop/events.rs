@@ -27,7 +27,7 @@ pub(crate) fn log(member: NodeId, event: &Event) {
             debug!(member, term = proposed_term.0, "became pre-candidate");
         }
         Event::SteppedDown { term, reason } => {
-            warn!(member, term = term.0, ?reason, "stepped down as leader")
+            warn!(member, term = term.0, ?reason, "stepped down as leader");
         }
         Event::ConfigurationChanged { configuration } => info!(
             member,

@@ -8,7 +8,7 @@ use std::any::Any;
 use std::collections::VecDeque;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError, channel};
 use std::time::{Duration, Instant};
 
 use tenure_disk::RealDisk;
@@ -27,21 +27,24 @@ use crate::transport::identities::IdentityWriter;
 /// The thread on which all durability depends.
 pub(crate) const LOG_THREAD: &str = "log";
 /// How much of the next segment is prepared at a time while there is no other work.
-const PREPARE_BYTES: u64 = 1 << 20;
+pub(crate) const PREPARE_BYTES: u64 = 1 << 20;
 
 /// How often a log without space checks for space: nothing notifies it.
 const ROOM_RETRY: Duration = Duration::from_secs(1);
 
 /// The queue to a worker's thread. When it is dropped, the thread finishes its jobs and ends.
-pub(crate) struct Worker<J> {
-    jobs: Sender<J>,
-}
+pub(crate) struct Worker<J>(Box<dyn Fn(J) + Send>);
 
-impl<J> Worker<J> {
+impl<J: Send + 'static> Worker<J> {
+    /// `send` puts a job into the queue. It may drop the job if the worker has ended, which has then reported why this member must
+    /// stop.
+    pub(crate) fn new(send: impl Fn(J) + Send + 'static) -> Worker<J> {
+        Worker(Box::new(send))
+    }
+
     /// Gives the thread a job. The replica emits a bounded number of jobs, so the queue is bounded.
     pub(crate) fn give(&self, job: J) {
-        // A thread that ended early has reported why this member must stop.
-        let _ = self.jobs.send(job);
+        self.0(job);
     }
 }
 
@@ -102,7 +105,7 @@ fn start_log(
     let thread =
         LogThread { worker, queue, given, inputs, metrics, lacks_room: false, tried_at: Instant::now() };
     spawn(LOG_THREAD, ends, move || thread.run().map_err(|error| format!("the log failed: {error}")))?;
-    Ok(Worker { jobs })
+    Ok(Worker::new(move |job| drop(jobs.send(job))))
 }
 
 /// The state of the log's thread.
@@ -210,7 +213,7 @@ fn start_checkpoints<M: StateMachine>(
         Ok(())
     };
     spawn("checkpoints", ends, run)?;
-    Ok(Worker { jobs })
+    Ok(Worker::new(move |job| drop(jobs.send(job))))
 }
 
 /// Failures that do not stop the member are reported to the operator.
@@ -251,7 +254,7 @@ fn start_apply<M: StateMachine>(
         Ok(())
     };
     spawn("apply", ends, run)?;
-    Ok(Worker { jobs })
+    Ok(Worker::new(move |job| drop(jobs.send(job))))
 }
 
 /// Starts the thread that frees large data.

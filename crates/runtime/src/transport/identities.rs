@@ -91,6 +91,11 @@ fn lock(known: &Mutex<PeerIdentities>) -> MutexGuard<'_, PeerIdentities> {
 }
 
 impl Identities {
+    /// For a member without a peer port, which pins nobody.
+    pub(crate) fn none() -> Identities {
+        Identities { known: Arc::default(), jobs: channel().0 }
+    }
+
     /// Whether a peer may connect with this directory and this start.
     pub(crate) fn check(
         &self,
