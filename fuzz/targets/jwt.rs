@@ -11,7 +11,7 @@ use jwt::{Jwt, JwtSettings, SignMethod};
 use libfuzzer_sys::fuzz_target;
 use ring::hmac;
 
-#[path = "../../crates/server/src/auth/jwt/mod.rs"]
+#[path = "../../crates/service/src/auth/jwt/mod.rs"]
 mod jwt;
 /// No token is remembered, so that an input always takes the same way.
 mod cache {
@@ -32,7 +32,7 @@ mod cache {
     }
 }
 
-const SECRET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/server/tests/jwt/secret.pem");
+const SECRET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/service/tests/jwt/secret.pem");
 
 static KEYS: LazyLock<(Jwt, hmac::Key)> = LazyLock::new(|| {
     let method = SignMethod::named("HS256").expect("a method");

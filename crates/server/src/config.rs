@@ -5,12 +5,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use tenure_etcd::OnLogLevel;
 use tenure_net::Url;
 use tenure_net::tls::{TlsProtocol, TlsSettings};
 use tenure_runtime::{FeatureLevel, Options, OptionsError};
-
-use crate::auth::JwtSettings;
-use crate::tasks::auto_compaction::AutoCompaction;
+use tenure_service::{AutoCompaction, Jwt, JwtSettings};
 
 /// How much longer a command may be than the request that it comes from.
 const COMMAND_SLACK_BYTES: usize = 16 << 20;
@@ -269,6 +268,44 @@ impl Config {
             ..self.member_options()
         };
         options.founder_id().expect("its URLs are known").as_u64()
+    }
+
+    /// The settings of the service.
+    pub(crate) fn service_options(&self, jwt: Option<Jwt>) -> tenure_service::Options {
+        tenure_service::Options {
+            max_request_bytes: self.max_request_bytes,
+            max_txn_ops: self.max_txn_ops,
+            auto_compaction: self.auto_compaction,
+            corrupt_check_interval: self.corrupt_check_interval,
+            bcrypt_cost: self.bcrypt_cost,
+            auth_token_ttl: self.auth_token_ttl,
+            watch_progress_notify_interval: self.watch_progress_notify_interval,
+            election_timeout: Duration::from_millis(self.election_timeout_ms),
+            jwt,
+        }
+    }
+
+    /// The settings of the etcd front end.
+    pub(crate) fn front_end_options(
+        &self,
+        max_connections: usize,
+        on_log_level: OnLogLevel,
+    ) -> tenure_etcd::Options {
+        tenure_etcd::Options {
+            max_connections,
+            on_log_level,
+            quota_bytes: self.quota_bytes,
+            is_certificate_a_user: self.is_certificate_a_user,
+            cors: self.cors.clone(),
+            host_whitelist: self.host_whitelist.clone(),
+            is_json_served: self.is_json_served,
+            max_concurrent_streams: self.max_concurrent_streams,
+            grpc_keepalive_interval: self.grpc_keepalive_interval,
+            grpc_keepalive_timeout: self.grpc_keepalive_timeout,
+            are_calls_timed: self.are_calls_timed,
+            slow_request: self.slow_request,
+            election_timeout_ms: self.election_timeout_ms,
+        }
     }
 
     /// The settings of the runtime.

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use tenure_replica::data_dir::names::{CHECKPOINT_DIR, IDENTITY_FILE, LOG_DIR, MEMBER_DIR};
 use tenure_runtime::StartError;
 
-use crate::serve::ServeError;
+use crate::error::ServeError;
 
 /// etcd takes a directory without a `*.wal` file for an empty one: it replaces the log, and serves an empty store under
 /// the same cluster id. With such a file that it cannot read, it exits.

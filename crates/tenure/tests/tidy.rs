@@ -32,7 +32,19 @@ const BANNED: [&str; 14] = [
     "libc",
 ];
 /// The crates that read a clock.
-const WITH_CLOCK: [&str; 8] = ["bench", "client", "ctl", "discovery", "net", "runtime", "server", "tenure"];
+const WITH_CLOCK: [&str; 11] = [
+    "bench",
+    "client",
+    "console",
+    "ctl",
+    "discovery",
+    "etcd",
+    "net",
+    "runtime",
+    "server",
+    "service",
+    "tenure",
+];
 /// The one file of those crates that is a real disk.
 const REAL_DISK: &str = "crates/disk/src/real_disk.rs";
 /// The model checker needs the speed of hash tables. It never iterates over them, and their hasher has no seed.

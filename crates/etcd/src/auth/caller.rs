@@ -1,0 +1,105 @@
+//! Which user a request comes from: the token in its metadata, or else the client's certificate.
+//!
+//! A client decides how long its request takes to arrive, and how long a stream stays open. So the check of the
+//! headers only rejects unauthenticated clients cheaply. It is repeated when the request has arrived, and for each
+//! request of a stream.
+
+use std::sync::Arc;
+
+use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
+use tenure_api::pb::etcdserverpb::watch_server::SERVICE_NAME as WATCH;
+use tenure_kv::ReadPoint;
+use tenure_service::{AuthReadiness, Error, Service};
+use tenure_store::{Caller, Proof, Rejection, Users};
+use tonic::{Request, Status};
+
+use crate::auth::ready;
+use crate::auth::rules::{Rule, rule};
+use crate::convert::{as_etcd, rejected, to_status};
+use crate::grpc::compat;
+
+/// The common name in the client's certificate, as an extension of its requests.
+#[derive(Clone)]
+pub(crate) struct CommonName(pub(crate) Arc<str>);
+
+/// What a client has presented with a call.
+pub(crate) struct Credentials {
+    token: Option<HeaderValue>,
+    common_name: Option<Arc<str>>,
+}
+
+impl Credentials {
+    pub(crate) fn new(headers: &HeaderMap, common_name: Option<Arc<str>>) -> Credentials {
+        Credentials { token: token(headers).cloned(), common_name }
+    }
+
+    /// Those of a request that a handler has received.
+    pub(crate) fn of<T>(request: &Request<T>) -> Credentials {
+        let common_name = request.extensions().get::<CommonName>().map(|name| name.0.clone());
+        Credentials::new(request.metadata().as_ref(), common_name)
+    }
+
+    /// The caller that they identify now. Fails if the token is invalid or has expired.
+    pub(crate) async fn caller(&self, service: &Service) -> Result<Option<Caller>, Error> {
+        let Some(text) = &self.token else {
+            let name = self.common_name.as_deref().filter(|_| service.is_auth_enabled());
+            return Ok(name.map(|name| Caller::User { name: name.to_owned(), proof: Proof::Certificate }));
+        };
+        let text = text.to_str().map_err(|_| Error::INVALID_TOKEN)?;
+        let text = text.strip_prefix("Bearer ").unwrap_or(text);
+        service.caller_of_token(text).await
+    }
+
+    /// The service in the name of that caller.
+    pub(crate) async fn apply_to(&self, service: &Service) -> Result<Service, Error> {
+        Ok(service.with_caller(self.caller(service).await?.map(Arc::new)))
+    }
+}
+
+fn token(headers: &HeaderMap) -> Option<&HeaderValue> {
+    const TOKEN: HeaderName = HeaderName::from_static("token");
+    headers.get(TOKEN).or_else(|| headers.get(header::AUTHORIZATION))
+}
+
+/// Whether there is nobody to identify: users are known to be disabled, and no token says that they may be enabled by now.
+pub(crate) fn is_anybody(service: &Service, headers: &HeaderMap) -> bool {
+    *service.auth_readiness().borrow() == AuthReadiness::Yes
+        && !service.is_auth_enabled()
+        && token(headers).is_none()
+}
+
+/// The caller of a gRPC call, if it has shown a token. Refuses a call that its caller may not make, whatever the request says.
+pub(crate) async fn identify(
+    service: &Service,
+    path: &str,
+    credentials: &Credentials,
+) -> Result<Option<Caller>, Status> {
+    let Some((name, method)) = compat::service_and_method(path) else { return Ok(None) };
+    let rule = rule(name, method);
+    // etcd's Go client sends its expired token with the Authenticate call that is to replace it.
+    if rule == Rule::Nobody {
+        return Ok(None);
+    }
+    let identified = async {
+        ready::wait(service, method).await?;
+        let caller = credentials.caller(service).await.map_err(to_status)?;
+        // An anonymous call is refused before its request is read. (A watch is created first, and then cancelled.)
+        let is_left_to_handler = rule == Rule::Request && (caller.is_some() || name == WATCH);
+        if is_left_to_handler || !service.is_auth_enabled() {
+            return Ok(caller);
+        }
+        let judge = |users: &Users| users.permit(caller.as_ref(), rule == Rule::Root);
+        let mut permitted = judge(&service.users().borrow());
+        // This member may not know the latest changes of users.
+        if permitted.is_err()
+            && let Ok(ReadPoint { state, .. }) = service.read().await
+        {
+            permitted = judge(state.users());
+        }
+        permitted.map_err(|why| rejected(Rejection::User(why)))?;
+        Ok(caller)
+    };
+    // The services that etcd runs as clients of itself lose the code of an error.
+    let is_of_claims = name.starts_with("v3lockpb.") || name.starts_with("v3electionpb.");
+    identified.await.map_err(|status| if is_of_claims { as_etcd(status) } else { status })
+}

@@ -1,0 +1,165 @@
+//! Reads a snapshot: a file of etcd's database, from etcd or from Tenure.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use prost::Message;
+use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
+use tenure_api::pb::authpb::{self, permission::Type};
+use tenure_api::pb::mvccpb::KeyValue;
+use tenure_bolt::{BoltError, read};
+use tenure_store::checkpoint::{CheckpointError, Imported, import};
+use tenure_store::{Event, EventKind, Permission, Revision, Store};
+
+use crate::backup::save::{Lease, Role, User};
+
+/// How to restore.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct RestoreOptions {
+    /// Accept a file without a checksum: one that was copied from a data directory.
+    pub skips_hash_check: bool,
+    /// By how much the revision is raised, so that clients see no revision again that they have seen.
+    pub bump_revision: u64,
+    /// Whether everything up to the new revision counts as compacted, so that watches begin again.
+    pub marks_compacted: bool,
+}
+
+/// Why a snapshot cannot be restored.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    /// The checksum at the end is not that of the file.
+    #[error("the file is damaged: its checksum is wrong")]
+    Checksum,
+    /// There is no checksum.
+    #[error("snapshot missing hash but --skip-hash-check=false: was the file copied from a data directory?")]
+    NoChecksum,
+    /// The file is no database.
+    #[error(transparent)]
+    File(#[from] BoltError),
+    /// A record cannot be read.
+    #[error("a record in the bucket {bucket} is invalid")]
+    Record {
+        /// The bucket.
+        bucket: &'static str,
+    },
+    /// The keys could not have come about so.
+    #[error("the keys do not fit together: {0}")]
+    Keys(CheckpointError),
+}
+
+/// The store in a snapshot file.
+pub fn read_snapshot(file: Vec<u8>, options: RestoreOptions) -> Result<Store, RestoreError> {
+    let file = checked(Bytes::from(file), options)?;
+    let mut compact_revision = -1;
+    read(&file, "meta", |key, value| {
+        if [&b"finishedCompactRev"[..], b"scheduledCompactRev"].contains(&&*key) {
+            compact_revision =
+                compact_revision.max(revision(&value).map_or(-1, |(revision, _)| revision.main));
+        }
+    })?;
+    let mut records = Vec::new();
+    let mut is_valid = true;
+    read(&file, "key", |key, value| match record(&key, value) {
+        Some(record) => records.push(record),
+        None => is_valid = false,
+    })?;
+    if !is_valid {
+        return Err(RestoreError::Record { bucket: "key" });
+    }
+    let last = records.last().map_or(1, |(revision, _)| revision.main);
+    let now = last.max(compact_revision).saturating_add_unsigned(options.bump_revision);
+    if options.marks_compacted {
+        compact_revision = now;
+    }
+    let records = compacted(records, compact_revision);
+    import(now, compact_revision, records, leases_and_users(&file)?).map_err(RestoreError::Keys)
+}
+
+/// The database without the checksum that follows it.
+fn checked(file: Bytes, options: RestoreOptions) -> Result<Bytes, RestoreError> {
+    // Databases consist of pages, so their length alone tells whether something follows.
+    const SECTOR_BYTES: usize = 512;
+    if file.len() % SECTOR_BYTES != SHA256_OUTPUT_LEN {
+        return if options.skips_hash_check { Ok(file) } else { Err(RestoreError::NoChecksum) };
+    }
+    let database = file.slice(..file.len() - SHA256_OUTPUT_LEN);
+    let is_right = digest(&SHA256, &database).as_ref() == &file[database.len()..];
+    if is_right || options.skips_hash_check { Ok(database) } else { Err(RestoreError::Checksum) }
+}
+
+/// A revision as etcd's keys have it, and whether it is that of a deletion.
+fn revision(key: &[u8]) -> Option<(Revision, bool)> {
+    let (main, rest) = key.split_first_chunk()?;
+    let (sub, mark) = rest.strip_prefix(b"_")?.split_first_chunk()?;
+    let revision = Revision {
+        main: i64::try_from(u64::from_be_bytes(*main)).ok()?,
+        sub: u32::try_from(u64::from_be_bytes(*sub)).ok()?,
+    };
+    Some((revision, mark == b"t"))
+}
+
+fn record(key: &[u8], value: Bytes) -> Option<(Revision, Event)> {
+    let (revision, is_deletion) = revision(key)?;
+    let KeyValue { key, create_revision, version, value, lease, .. } = KeyValue::decode(value).ok()?;
+    let kind = if is_deletion { EventKind::Delete } else { EventKind::Put };
+    let mod_revision = revision.main;
+    let kv = tenure_store::KeyValue { key, create_revision, mod_revision, version, value, lease };
+    Some((revision, Event { kind, kv }))
+}
+
+/// What a compaction leaves. etcd may not have finished the last one when the snapshot was made.
+fn compacted(records: Vec<(Revision, Event)>, compact_revision: i64) -> Vec<(Revision, Event)> {
+    let mut newest = BTreeMap::new();
+    for (revision, event) in records.iter().take_while(|(revision, _)| revision.main <= compact_revision) {
+        newest.insert(event.kv.key.clone(), *revision);
+    }
+    let is_left = |(revision, event): &(Revision, Event)| {
+        let is_newest = || newest.get(&event.kv.key) == Some(revision);
+        let is_seen = event.kind == EventKind::Put || revision.main == compact_revision;
+        revision.main > compact_revision || is_newest() && is_seen
+    };
+    records.into_iter().filter(is_left).collect()
+}
+
+/// The leases, roles and users.
+fn leases_and_users(file: &Bytes) -> Result<Imported, RestoreError> {
+    let mut imported = Imported::default();
+    for Lease { id, ttl_s, remaining_s } in all(file, "lease")? {
+        let remaining_s = if remaining_s > 0 { remaining_s } else { ttl_s };
+        imported.leases.push(tenure_store::Lease::restored(id, ttl_s, remaining_s));
+    }
+    // Two names that are not UTF-8 could otherwise become one.
+    let text =
+        |name: Bytes, bucket| String::from_utf8(name.into()).map_err(|_| RestoreError::Record { bucket });
+    for Role { name, permissions } in all(file, "authRoles")? {
+        imported.roles.insert(text(name, "authRoles")?, permissions.into_iter().map(permission).collect());
+    }
+    for User { name, password, roles, options } in all(file, "authUsers")? {
+        let password = Some(password).filter(|_| !options.is_some_and(|options| options.no_password));
+        imported.users.insert(text(name, "authUsers")?, (password, roles));
+    }
+    let mut revision = Some(0);
+    read(file, "auth", |key, value| match &key[..] {
+        b"authEnabled" => imported.is_auth_enabled = value.first() == Some(&1),
+        b"authRevision" => revision = value[..].try_into().ok().map(u64::from_be_bytes),
+        _ => {}
+    })?;
+    imported.auth_revision = revision.ok_or(RestoreError::Record { bucket: "auth" })?;
+    Ok(imported)
+}
+
+/// As in etcd, an unknown type allows nothing.
+fn permission(authpb::Permission { perm_type, key, range_end }: authpb::Permission) -> Permission {
+    let is = |kind| [kind, Type::Readwrite].map(i32::from).contains(&perm_type);
+    Permission { reads: is(Type::Read), writes: is(Type::Write), key, range_end }
+}
+
+/// The messages in a bucket.
+fn all<M: Message + Default>(file: &Bytes, bucket: &'static str) -> Result<Vec<M>, RestoreError> {
+    let mut messages = Vec::new();
+    read(file, bucket, |_, value| messages.push(M::decode(value)))?;
+    messages.into_iter().collect::<Result<_, _>>().map_err(|_| RestoreError::Record { bucket })
+}
+
+#[cfg(test)]
+mod tests;

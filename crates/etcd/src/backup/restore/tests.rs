@@ -1,0 +1,90 @@
+//! A restored state is the one that was saved, also where today's requests could not produce it.
+
+use tenure_store::{
+    Access, Caller, Command, LeaseCommand, Proof, PutRequest, Rejection, SessionCommand, UserCommand,
+};
+
+use super::*;
+use crate::backup::save::write;
+
+fn saved_and_restored(store: &Store) -> Store {
+    let mut file = Vec::new();
+    let append = |piece: tenure_api::pb::etcdserverpb::SnapshotResponse| {
+        file.extend_from_slice(&piece.blob);
+        Ok(())
+    };
+    write(&store.snapshot(), 1, append).expect("it is written");
+    read_snapshot(file, RestoreOptions::default()).expect("it is restored")
+}
+
+fn apply(store: &mut Store, command: &Command) -> Result<(), Rejection> {
+    store.apply(store.applied_index() + 1, command).result.map(drop)
+}
+
+fn with(rest: Imported) -> Store {
+    import(1, -1, [], rest).expect("a store")
+}
+
+#[test]
+fn the_auth_revision_does_not_fall() {
+    let mut store = Store::new();
+    let add = UserCommand::AddUser { name: "ann".into(), password: Some(Bytes::new()) };
+    apply(&mut store, &Command::Users(add)).expect("a user");
+    for _ in 0..10 {
+        let change = UserCommand::ChangePassword { name: "ann".into(), password: Bytes::new() };
+        apply(&mut store, &Command::Users(change)).expect("a change");
+    }
+    let restored = saved_and_restored(&store);
+    assert_eq!(restored.users().revision(), 12);
+    assert!(
+        restored.users().user("ann").expect("she exists").password.is_some(),
+        "she can still get a password"
+    );
+    apply(&mut store, &Command::Users(UserCommand::DeleteUser { name: "ann".into() })).expect("she goes");
+    assert_eq!(saved_and_restored(&store).users().revision(), 13, "also without any user");
+}
+
+#[test]
+fn a_lease_keeps_its_remaining_time_and_is_no_session_any_more() {
+    let mut store = Store::new();
+    apply(&mut store, &Command::Leases(LeaseCommand::Grant { id: 7, ttl_s: 900 })).expect("a lease");
+    store.set_time(300_000_000);
+    let mut restored = saved_and_restored(&store);
+    let lease = restored.snapshot().leases().next().copied().expect("a lease");
+    assert_eq!((lease.ttl_s, lease.end_us), (900, 600_000_000));
+    let command = Box::new(Command::put(PutRequest { key: "k".into(), ..PutRequest::default() }));
+    let write = Command::Sessions(SessionCommand { session: 7, serial: 1, command });
+    assert_eq!(apply(&mut restored, &write), Err(Rejection::SerialTooOld));
+    // Nothing else is kept for it, so no limit of the sessions applies to the number of leases.
+    assert_eq!(restored.size_bytes(), store.size_bytes());
+}
+
+#[test]
+fn permissions_that_would_be_refused_today_are_loaded_and_allow_no_more_than_they_did() {
+    let reads = |key: &'static str, range_end: &'static str| Permission {
+        reads: true,
+        writes: false,
+        key: key.into(),
+        range_end: range_end.into(),
+    };
+    let writes = Permission { reads: false, writes: true, ..reads("k", "l") };
+    let permissions = vec![reads("k", "l"), reads("c", "c"), reads("e", "d"), reads("", ""), writes];
+    let store = saved_and_restored(&with(Imported {
+        roles: [("old".into(), permissions), (String::new(), Vec::new())].into(),
+        users: [("ann".into(), (None, vec!["old".into(), "gone".into()]))].into(),
+        is_auth_enabled: true,
+        ..Imported::default()
+    }));
+    store.check_invariants();
+    let ann = Caller::User { name: "ann".into(), proof: Proof::Certificate };
+    let may_read = |key| store.snapshot().permit(Some(&ann), Access::Range { key, range_end: b"" }).is_ok();
+    assert_eq!([b"c", b"d", b"e", b"k"].map(|key| may_read(key)), [false, false, false, true]);
+    let role = store.users().role("old").expect("a role");
+    assert_eq!((role.len(), &role[3]), (4, &Permission { writes: true, ..reads("k", "l") }));
+}
+
+#[test]
+fn a_permission_of_an_unknown_type_allows_nothing() {
+    let unknown = permission(authpb::Permission { perm_type: 9, key: "k".into(), range_end: Bytes::new() });
+    assert!(!unknown.reads && !unknown.writes);
+}

@@ -1,0 +1,226 @@
+//! Snapshots that operators save: the state as a file of etcd's database, which `etcdutl` reads and etcd starts from.
+//!
+//! The file is written while it is sent, from a state that nothing changes, so it takes little memory, however slowly the client
+//! reads.
+
+use bytes::{Bytes, BytesMut};
+use prost::Message;
+use ring::digest::{Context, SHA256};
+use tenure_api::pb::authpb::Permission;
+use tenure_api::pb::etcdserverpb::SnapshotResponse;
+use tenure_bolt::{Bucket, File, Pairs};
+use tenure_service::admission::blocking_pool::{BlockingPool, run_alone};
+use tenure_service::admission::memory_budget::Reservation;
+use tenure_service::admission::stall_timeout::{MAX_STALL, StallTimeout};
+use tenure_service::{Error, Limit};
+use tenure_store::{Event, EventKind, Revision, Snapshot};
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout_at};
+use tonic::Status;
+use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
+
+use crate::convert::{key_value, permission, to_status};
+use crate::version::STORAGE_VERSION;
+
+/// The length of a piece of the file, as in etcd.
+const PIECE_BYTES: usize = 32 << 10;
+
+/// The pieces of a file.
+pub(crate) type SnapshotStream = ReceiverStream<Result<SnapshotResponse, Status>>;
+
+/// Begins to send a state. Until it is sent it keeps everything that was overwritten or deleted since, so the client must keep up a
+/// minimum rate.
+pub(crate) fn stream(pool: &BlockingPool, state: Snapshot, raft_term: u64) -> Result<SnapshotStream, Error> {
+    let permit = pool.backup_permit()?;
+    let (pieces, stream) = mpsc::channel(5);
+    let final_status = pieces.clone().try_reserve_owned().map_err(|_| Error::STOPPED)?;
+    let (runtime, client) = (Handle::current(), Reservation::for_current_client());
+    let started = run_alone("snapshot", move || {
+        let mut timeout = StallTimeout::new(Instant::now(), MAX_STALL).with_min_rate();
+        let send = |piece: SnapshotResponse| {
+            let (bytes, deadline) = (piece.blob.len(), timeout.deadline());
+            // A timer can only be made within the runtime.
+            let sent = runtime.block_on(async { timeout_at(deadline, pieces.send(Ok(piece))).await });
+            let Ok(sent) = sent else {
+                client.iter().for_each(Reservation::on_stall);
+                tracing::warn!("aborted a snapshot: the client reads too slowly");
+                return Err(());
+            };
+            timeout.on_progress(Instant::now(), bytes);
+            sent.map_err(drop)
+        };
+        if write(&state, raft_term, send).is_err() {
+            // If the client is still there, it must not take what it has for everything.
+            final_status.send(Err(to_status(Error::Stalled)));
+        }
+        drop(permit);
+    });
+    started.map_err(|_| Error::Overloaded(Limit::Backups))?;
+    Ok(ReceiverStream::new(stream))
+}
+
+/// Sends the file in pieces, and then its checksum.
+pub(crate) fn write(
+    state: &Snapshot,
+    raft_term: u64,
+    mut send: impl FnMut(SnapshotResponse) -> Result<(), ()>,
+) -> Result<(), ()> {
+    let file = File::new(buckets(state, raft_term));
+    let mut remaining_bytes = file.len_bytes();
+    let (mut digest, mut piece) = (Context::new(&SHA256), BytesMut::new());
+    let mut send = |blob: Bytes, remaining_bytes| {
+        let version = STORAGE_VERSION.to_owned();
+        send(SnapshotResponse { header: None, remaining_bytes, blob, version })
+    };
+    file.write(|pages| {
+        digest.update(pages);
+        piece.extend_from_slice(pages);
+        while piece.len() >= PIECE_BYTES {
+            remaining_bytes -= PIECE_BYTES as u64;
+            send(piece.split_to(PIECE_BYTES).freeze(), remaining_bytes)?;
+        }
+        Ok(())
+    })?;
+    if !piece.is_empty() {
+        send(piece.freeze(), 0)?;
+    }
+    send(Bytes::copy_from_slice(digest.finish().as_ref()), 0)
+}
+
+/// `leasepb.Lease`.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Lease {
+    #[prost(int64, tag = "1")]
+    pub(crate) id: i64,
+    #[prost(int64, tag = "2")]
+    pub(crate) ttl_s: i64,
+    /// 0 if the lease has all of its time left.
+    #[prost(int64, tag = "3")]
+    pub(crate) remaining_s: i64,
+}
+
+/// `authpb.User`.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct User {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(crate) name: Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub(crate) password: Bytes,
+    #[prost(string, repeated, tag = "3")]
+    pub(crate) roles: Vec<String>,
+    #[prost(message, optional, tag = "4")]
+    pub(crate) options: Option<tenure_api::pb::authpb::UserAddOptions>,
+}
+
+/// `authpb.Role`.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Role {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(crate) name: Bytes,
+    #[prost(message, repeated, tag = "2")]
+    pub(crate) permissions: Vec<Permission>,
+}
+
+/// A revision as etcd's keys have it: the main revision, `_`, the position of the change within it.
+fn revision_key(revision: Revision) -> Vec<u8> {
+    [&revision.main.to_be_bytes()[..], b"_", &u64::from(revision.sub).to_be_bytes()].concat()
+}
+
+/// The key and the value of a change. A deleted key is marked with a `t`, for tombstone.
+fn change((revision, event): (Revision, Event)) -> (Bytes, Bytes) {
+    let mut key = revision_key(revision);
+    let pair = match event.kind {
+        EventKind::Put => key_value(event.kv),
+        EventKind::Delete => {
+            key.push(b't');
+            tenure_api::pb::mvccpb::KeyValue { key: event.kv.key, ..Default::default() }
+        }
+    };
+    (key.into(), pair.encode_to_vec().into())
+}
+
+/// A few pairs, in the order of their keys.
+fn few(mut pairs: Vec<(Bytes, Bytes)>) -> Box<dyn Fn() -> Pairs + Send> {
+    pairs.sort_unstable();
+    Box::new(move || Box::new(pairs.clone().into_iter()))
+}
+
+fn big_endian(number: u64) -> Bytes {
+    Bytes::copy_from_slice(&number.to_be_bytes())
+}
+
+/// All buckets that etcd expects. Those of the members are empty: a restored cluster has new ones.
+fn buckets(state: &Snapshot, raft_term: u64) -> Vec<Bucket> {
+    let mut meta: Vec<(Bytes, Bytes)> = vec![
+        ("consistent_index".into(), big_endian(state.applied_index())),
+        ("term".into(), big_endian(raft_term)),
+        ("confState".into(), "{\"auto_leave\":false}".into()),
+        ("storageVersion".into(), STORAGE_VERSION.into()),
+    ];
+    if state.compact_revision() > 0 {
+        let compacted = Bytes::from(revision_key(Revision { main: state.compact_revision(), sub: 0 }));
+        meta.extend(["scheduledCompactRev", "finishedCompactRev"].map(|key| (key.into(), compacted.clone())));
+    }
+    let lease = |lease: &tenure_store::Lease| {
+        let remaining_s = lease.end_us.saturating_sub(state.time_us()).div_ceil(1_000_000).max(1) as i64;
+        let remaining_s = if remaining_s < lease.ttl_s { remaining_s } else { 0 };
+        let value = Lease { id: lease.id, ttl_s: lease.ttl_s, remaining_s }.encode_to_vec();
+        (big_endian(lease.id as u64), value.into())
+    };
+    let leases = state.leases().map(lease).collect();
+    let users = state.users();
+    let auth = vec![
+        ("authEnabled".into(), Bytes::copy_from_slice(&[u8::from(users.is_enabled())])),
+        ("authRevision".into(), big_endian(users.revision())),
+    ];
+    let user = |(name, user): (&String, &tenure_store::User)| {
+        let name = Bytes::from(name.clone());
+        let password = user.password.clone().unwrap_or_default();
+        let options = Some(tenure_api::pb::authpb::UserAddOptions { no_password: user.password.is_none() });
+        let value = User { name: name.clone(), password, roles: user.roles.clone(), options };
+        (name, value.encode_to_vec().into())
+    };
+    let role = |(name, permissions): (&String, &[tenure_store::Permission])| {
+        let name = Bytes::from(name.clone());
+        let permissions = permissions.iter().map(permission).collect();
+        (name.clone(), Role { name, permissions }.encode_to_vec().into())
+    };
+    let (users, roles) = (users.users().map(user).collect(), users.roles().map(role).collect());
+    let state = state.clone();
+    vec![
+        Bucket { name: "key", pairs: Box::new(move || Box::new(state.records().map(change))) },
+        Bucket { name: "meta", pairs: few(meta) },
+        Bucket { name: "lease", pairs: few(leases) },
+        Bucket { name: "auth", pairs: few(auth) },
+        Bucket { name: "authUsers", pairs: few(users) },
+        Bucket { name: "authRoles", pairs: few(roles) },
+        Bucket { name: "cluster", pairs: few(vec![("clusterVersion".into(), STORAGE_VERSION.into())]) },
+        Bucket { name: "alarm", pairs: few(Vec::new()) },
+        Bucket { name: "members", pairs: few(Vec::new()) },
+        Bucket { name: "members_removed", pairs: few(Vec::new()) },
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use tenure_service::admission::memory_budget::MemoryBudget;
+    use tenure_store::{Command, PutRequest, Store};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn who_reads_no_snapshot_leaves_some_to_others() {
+        let mut store = Store::new();
+        let put = PutRequest { key: "k".into(), value: vec![7; 1_000_000].into(), ..PutRequest::default() };
+        assert!(store.apply(1, &Command::put(put)).result.is_ok());
+        let (pool, all) = (BlockingPool::start().expect("threads"), Arc::new(MemoryBudget::default()));
+        let begin =
+            |host: u8| all.client(Some([10, 0, 0, host].into())).serve(|| stream(&pool, store.snapshot(), 1));
+        let held: Vec<_> = std::iter::from_fn(|| begin(1).ok()).collect();
+        assert!(held.len() > 1);
+        assert!(begin(2).is_ok());
+    }
+}

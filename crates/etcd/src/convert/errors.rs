@@ -1,0 +1,241 @@
+//! Maps the refusals and failures of the lower layers to etcd's errors.
+
+use tenure_api::ApiError;
+use tenure_api::error::REASON;
+use tenure_api::session::{REVISION, SessionError};
+use tenure_replica::{ChangeRefusal, Failure};
+use tenure_service::{AuthError, Error};
+use tenure_store::{Rejection, UserRejection};
+use tonic::metadata::MetadataValue;
+use tonic::{Code, Status};
+
+/// etcd's text for a login of a user without a password, and for a hash that is not base64.
+pub(crate) const NO_PASSWORD_USER: &str =
+    "auth: authentication failed, password was given for no password user";
+
+/// The status with which etcd reports an error of the service.
+pub(crate) fn to_status(error: Error) -> Status {
+    match error {
+        Error::Rejected(rejection) => rejected(rejection),
+        Error::Failed(failure) => failed(failure).into(),
+        Error::ChangeRefused(refusal) => refused_change(&refusal),
+        Error::Auth(AuthError::NotEnabled) => ApiError::AuthNotEnabled.into(),
+        Error::Auth(AuthError::WrongPassword) => ApiError::AuthFailed.into(),
+        Error::Auth(AuthError::NoPassword) => Status::unknown(NO_PASSWORD_USER),
+        Error::Auth(AuthError::PasswordTooLong) => {
+            Status::unknown("bcrypt: password length exceeds 72 bytes")
+        }
+        Error::Auth(AuthError::VerifyOnlyKey) => {
+            Status::unknown("auth: token signing attempted with verify-only key")
+        }
+        Error::Overloaded(limit) => {
+            // Clients match the text, so the reason is in the metadata.
+            let mut status = Status::from(ApiError::TooManyRequests);
+            status.metadata_mut().insert(REASON, MetadataValue::from_static(limit.name()));
+            status
+        }
+        Error::Stalled => Status::deadline_exceeded(error.to_string()),
+        Error::Canceled => ApiError::Canceled.into(),
+        Error::LockExpired => Status::unknown("mutex: session is expired"),
+        Error::Internal(text) => Status::internal(text),
+    }
+}
+
+/// etcd's Lock and Election services are clients of their own member, and errors of that member lose their code on the way.
+/// Errors after which the client should retry keep it here.
+pub(crate) fn as_etcd(status: Status) -> Status {
+    match status.code() {
+        Code::Unavailable | Code::ResourceExhausted => status,
+        _ => Status::unknown(status.message()),
+    }
+}
+
+/// The status of an error in those two services.
+pub(crate) fn lock_status(error: Error) -> Status {
+    as_etcd(to_status(error))
+}
+
+/// The error of a request that the store refuses.
+pub(crate) fn rejected(rejection: Rejection) -> Status {
+    let error = match rejection {
+        Rejection::EmptyKey => ApiError::EmptyKey,
+        Rejection::KeyNotFound => ApiError::KeyNotFound,
+        Rejection::ValueProvided => ApiError::ValueProvided,
+        Rejection::LeaseProvided => ApiError::LeaseProvided,
+        Rejection::LeaseNotFound => ApiError::LeaseNotFound,
+        Rejection::LeaseExists => ApiError::LeaseExist,
+        Rejection::TtlTooLarge => ApiError::LeaseTtlTooLarge,
+        Rejection::TooManyOps => ApiError::TooManyOps,
+        Rejection::DuplicateKey => ApiError::DuplicateKey,
+        Rejection::Compacted => ApiError::Compacted,
+        Rejection::FutureRevision => ApiError::FutureRevision,
+        Rejection::InvalidSortOption => ApiError::InvalidSortOption,
+        Rejection::SessionNotFound => return SessionError::NotFound.into(),
+        Rejection::InvalidSerial => return SessionError::Invalid.into(),
+        Rejection::SerialTooOld => return SessionError::TooOld.into(),
+        Rejection::User(why) => user_error(why),
+        Rejection::NoSpace => ApiError::NoSpace,
+        Rejection::Corrupt => ApiError::Corrupt,
+        Rejection::TooManyAnswers => return SessionError::TooManyAnswers.into(),
+        Rejection::AnswerNotKept { revision } => {
+            let mut status = Status::from(SessionError::AnswerNotKept);
+            status.metadata_mut().insert(REVISION, revision.into());
+            return status;
+        }
+    };
+    error.into()
+}
+
+/// The error of a request that is refused because of its user, or of users.
+pub(crate) fn user_error(why: UserRejection) -> ApiError {
+    match why {
+        UserRejection::NoUser => ApiError::UserEmpty,
+        UserRejection::InvalidToken => ApiError::InvalidAuthToken,
+        UserRejection::OldRevision => ApiError::AuthOldRevision,
+        UserRejection::PermissionDenied => ApiError::PermissionDenied,
+        UserRejection::NoRootUser => ApiError::RootUserNotExist,
+        UserRejection::NoRootRole => ApiError::RootRoleNotExist,
+        UserRejection::UserExists => ApiError::UserAlreadyExist,
+        UserRejection::UserNotFound => ApiError::UserNotFound,
+        UserRejection::NoRole => ApiError::RoleEmpty,
+        UserRejection::RoleExists => ApiError::RoleAlreadyExist,
+        UserRejection::RoleNotFound => ApiError::RoleNotFound,
+        UserRejection::RoleNotGranted => ApiError::RoleNotGranted,
+        UserRejection::PermissionNotGranted => ApiError::PermissionNotGranted,
+        UserRejection::InvalidManagement => ApiError::InvalidAuthMgmt,
+    }
+}
+
+fn refused(refusal: &ChangeRefusal) -> ApiError {
+    match refusal {
+        ChangeRefusal::MemberNotFound => ApiError::MemberNotFound,
+        ChangeRefusal::PeerUrlExists => ApiError::PeerUrlExist,
+        ChangeRefusal::NotALearner => ApiError::MemberNotLearner,
+        ChangeRefusal::NotCaughtUp => ApiError::LearnerNotReady,
+        ChangeRefusal::TooManyLearners => ApiError::TooManyLearners,
+        ChangeRefusal::NoVoters => ApiError::MemberNotEnoughStarted,
+        ChangeRefusal::PermissionDenied => ApiError::PermissionDenied,
+        ChangeRefusal::WouldLoseQuorum { .. } | ChangeRefusal::Unsafe { .. } => ApiError::Unhealthy,
+    }
+}
+
+/// The status of a refused membership change: etcd's, with the reason in the metadata.
+fn refused_change(refusal: &ChangeRefusal) -> Status {
+    let mut status = Status::from(refused(refusal));
+    match refusal {
+        ChangeRefusal::WouldLoseQuorum { .. } | ChangeRefusal::Unsafe { .. } => {
+            // The reason is plain ASCII text.
+            if let Ok(reason) = refusal.to_string().parse() {
+                status.metadata_mut().insert(REASON, reason);
+            }
+        }
+        ChangeRefusal::MemberNotFound
+        | ChangeRefusal::PeerUrlExists
+        | ChangeRefusal::NotALearner
+        | ChangeRefusal::NotCaughtUp
+        | ChangeRefusal::TooManyLearners
+        | ChangeRefusal::NoVoters
+        | ChangeRefusal::PermissionDenied => {}
+    }
+    status
+}
+
+/// The error of a request that failed, or whose outcome is unknown.
+fn failed(failure: Failure) -> ApiError {
+    match failure {
+        Failure::NoLeader => ApiError::NoLeader,
+        Failure::LeaderChanged => ApiError::LeaderChanged,
+        Failure::TooManyRequests => ApiError::TooManyRequests,
+        Failure::TooLarge => ApiError::RequestTooLarge,
+        Failure::NoSpace => ApiError::NoSpace,
+        // As in etcd: not every member has a version that supports it.
+        Failure::Unsupported | Failure::Undecodable => ApiError::NotCapable,
+        Failure::NotCaughtUp => ApiError::NotCaughtUp,
+        Failure::Stopped | Failure::Interrupted => ApiError::Stopped,
+        Failure::TimedOut => ApiError::Timeout,
+        Failure::TimedOutLeaderFailed => ApiError::TimeoutDueToLeaderFail,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_that_is_refused_for_its_quorum_has_etcds_text_and_the_numbers_beside_it() {
+        let refusal = ChangeRefusal::WouldLoseQuorum { needed: 3, of: 4, reachable: 2 };
+        let status = refused_change(&refusal);
+        assert_eq!(ApiError::from_message(status.message()), Some(ApiError::Unhealthy));
+        let reason = status.metadata().get(REASON).and_then(|reason| reason.to_str().ok());
+        assert_eq!(reason, Some("would need 3 of 4 votes, 2 are reachable"));
+        let status = refused_change(&ChangeRefusal::NoVoters);
+        assert_eq!(ApiError::from_message(status.message()), Some(ApiError::MemberNotEnoughStarted));
+        assert!(status.metadata().get(REASON).is_none());
+    }
+
+    #[test]
+    fn what_was_certainly_not_done_and_what_is_unknown_have_errors_of_their_own() {
+        for (failure, error) in [
+            (Failure::NoLeader, ApiError::NoLeader),
+            (Failure::LeaderChanged, ApiError::LeaderChanged),
+            (Failure::TooManyRequests, ApiError::TooManyRequests),
+            (Failure::TooLarge, ApiError::RequestTooLarge),
+            (Failure::NoSpace, ApiError::NoSpace),
+            (Failure::Unsupported, ApiError::NotCapable),
+            (Failure::TimedOut, ApiError::Timeout),
+            (Failure::TimedOutLeaderFailed, ApiError::TimeoutDueToLeaderFail),
+        ] {
+            assert_eq!(failed(failure), error);
+            // Clients retry a write on the texts of the one kind, and give up on those of the
+            // other.
+            let says_unknown = error.message().contains("timed out");
+            assert_eq!(says_unknown, !failure.is_certainly_not_done(), "{failure:?}");
+        }
+    }
+
+    /// Everything that the lower layers can refuse or fail with becomes a row of etcd's table, with
+    /// no text appended.
+    #[test]
+    fn whatever_is_refused_leaves_with_a_text_that_clients_find_in_their_table() {
+        let refusals = [
+            ChangeRefusal::MemberNotFound,
+            ChangeRefusal::PeerUrlExists,
+            ChangeRefusal::NotALearner,
+            ChangeRefusal::NotCaughtUp,
+            ChangeRefusal::TooManyLearners,
+            ChangeRefusal::NoVoters,
+            ChangeRefusal::WouldLoseQuorum { needed: 2, of: 3, reachable: 1 },
+            ChangeRefusal::Unsafe { why: "two quorums need not meet".into() },
+        ];
+        let rejections = [
+            Rejection::EmptyKey,
+            Rejection::KeyNotFound,
+            Rejection::ValueProvided,
+            Rejection::LeaseProvided,
+            Rejection::LeaseNotFound,
+            Rejection::TooManyOps,
+            Rejection::DuplicateKey,
+            Rejection::Compacted,
+            Rejection::FutureRevision,
+            Rejection::InvalidSortOption,
+            Rejection::NoSpace,
+            Rejection::Corrupt,
+        ];
+        let failures = [
+            Failure::NoLeader,
+            Failure::LeaderChanged,
+            Failure::TooManyRequests,
+            Failure::TooLarge,
+            Failure::TimedOut,
+            Failure::TimedOutLeaderFailed,
+        ];
+        let statuses = (refusals.iter().map(refused_change))
+            .chain(rejections.map(rejected))
+            .chain(failures.map(|failure| failed(failure).into()));
+        for status in statuses {
+            let status: Status = status;
+            let error = ApiError::from_message(status.message()).expect("a text of etcd's");
+            assert_eq!(status.code(), error.code(), "{}", status.message());
+        }
+    }
+}

@@ -1,0 +1,225 @@
+//! Large answers: a message that is sent in pieces, as fast as its client reads them.
+//!
+//! tonic encodes a message as a whole. So a handler returns an empty message together with a [`LargeResponse`] (an extension of the
+//! response), and [`unfold`], which wraps all services, replaces it by the pieces: the same bytes, under HTTP/2's flow
+//! control. If a client does not read its answer, it finds its stream reset after a while.
+
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use axum::http::Response;
+use bytes::Bytes;
+use http_body::{Frame, SizeHint};
+use tenure_service::Error;
+use tenure_service::admission::blocking_pool::BlockingPool;
+use tenure_service::admission::fair_queue::Permit;
+use tenure_service::admission::response_stream::{self, ResponseStream, Source};
+use tenure_service::admission::stall_timeout::MAX_STALL;
+use tonic::Status;
+use tonic::body::Body;
+
+use crate::convert::{Pieces, to_status};
+use crate::grpc::unary::{ok_trailers, put_prefix};
+
+/// The size of a piece: much more than a packet, but little memory.
+const PIECE_BYTES: usize = 128 << 10;
+
+/// An answer in pieces, before it is sent.
+#[derive(Clone)]
+pub(crate) struct LargeResponse(Arc<Mutex<Option<LargeBody>>>);
+
+impl LargeResponse {
+    /// To be sent by `pool`, with the permit of the request.
+    pub(crate) fn new(pool: &Arc<BlockingPool>, pieces: Pieces, permit: Permit) -> LargeResponse {
+        let body = LargeBody::new(pool, pieces, permit, MAX_STALL);
+        LargeResponse(Arc::new(Mutex::new(Some(body))))
+    }
+
+    /// The answer of a handler, for [`unfold`].
+    pub(crate) fn respond<T: Default>(self) -> tonic::Response<T> {
+        let mut response = tonic::Response::new(T::default());
+        response.extensions_mut().insert(self);
+        response
+    }
+}
+
+/// Replaces an empty answer by the large one that belongs to it.
+pub(crate) fn unfold(mut response: Response<Body>) -> Response<Body> {
+    if let Some(large) = response.extensions_mut().remove::<LargeResponse>()
+        && let Some(body) = large.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+    {
+        *response.body_mut() = Body::new(body);
+    }
+    response
+}
+
+impl Source for Pieces {
+    type Piece = Bytes;
+
+    fn next_piece(&mut self) -> Option<Bytes> {
+        Pieces::next_piece(self, PIECE_BYTES)
+    }
+
+    fn left_bytes(&self) -> usize {
+        self.len()
+    }
+}
+
+/// What comes next.
+enum Next {
+    /// gRPC's prefix, which contains the length of the message.
+    Prefix,
+    /// A piece, or the trailers after the last one.
+    Piece,
+    Nothing,
+}
+
+struct LargeBody {
+    pieces: ResponseStream<Bytes>,
+    next: Next,
+    /// The length of the message, without what was sent of it.
+    left_bytes: usize,
+}
+
+impl LargeBody {
+    fn new(pool: &Arc<BlockingPool>, pieces: Pieces, permit: Permit, stall_timeout: Duration) -> LargeBody {
+        let left_bytes = pieces.len();
+        let pieces = response_stream::send(pieces, pool, Some(permit), stall_timeout);
+        LargeBody { pieces, next: Next::Prefix, left_bytes }
+    }
+
+    fn poll_piece(&mut self, context: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
+        let piece = ready!(self.pieces.poll_recv(context));
+        // The threads that make the pieces have ended.
+        let piece = piece.unwrap_or(Err(Error::STOPPED)).map_err(to_status)?;
+        self.left_bytes -= piece.len();
+        Poll::Ready(Ok(piece))
+    }
+}
+
+impl http_body::Body for LargeBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let (frame, next) = match self.next {
+            Next::Prefix => {
+                let mut prefix = Vec::new();
+                put_prefix(self.left_bytes, &mut prefix);
+                (Ok(Frame::data(prefix.into())), Next::Piece)
+            }
+            Next::Piece if self.left_bytes > 0 => match ready!(self.poll_piece(context)) {
+                Ok(piece) => (Ok(Frame::data(piece)), Next::Piece),
+                Err(status) => (Err(status), Next::Nothing),
+            },
+            Next::Piece => (Ok(Frame::trailers(ok_trailers())), Next::Nothing),
+            Next::Nothing => return Poll::Ready(None),
+        };
+        self.next = next;
+        Poll::Ready(Some(frame))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        matches!(self.next, Next::Nothing)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        SizeHint::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+
+    use http_body::Body as _;
+    use prost::Message;
+    use tenure_store::{Command, PutRequest, RangeRequest, Selection, Store};
+
+    use super::*;
+    use crate::convert::Responder;
+
+    const RESPONDER: Responder = Responder { cluster_id: 1, member_id: 2, raft_term: 3 };
+    const SOON: Duration = Duration::from_millis(50);
+
+    /// A megabyte.
+    fn selection() -> Selection {
+        let mut store = Store::new();
+        for number in 1..=1_000 {
+            let key = format!("{number:08}").into();
+            let put = PutRequest { key, value: vec![7; 1_000].into(), ..PutRequest::default() };
+            assert!(store.apply(number, &Command::put(put)).result.is_ok());
+        }
+        let all = RangeRequest { key: "0".into(), range_end: "1".into(), ..RangeRequest::default() };
+        store.snapshot().select(&all).expect("the latest revision")
+    }
+
+    async fn body(pool: &Arc<BlockingPool>, stall_timeout: Duration) -> LargeBody {
+        let permit = pool.response_permit().await.expect("it is free");
+        let pieces = Pieces::range(RESPONDER, selection()).expect("it is short enough");
+        LargeBody::new(pool, pieces, permit, stall_timeout)
+    }
+
+    async fn frame(body: &mut LargeBody) -> Option<Result<Frame<Bytes>, Status>> {
+        poll_fn(|context| Pin::new(&mut *body).poll_frame(context)).await
+    }
+
+    #[tokio::test]
+    async fn the_frames_are_a_message_of_grpc_and_its_end() {
+        let pool = BlockingPool::start().expect("threads");
+        let mut body = body(&pool, MAX_STALL).await;
+        let (mut data, mut frames, mut trailers) = (Vec::new(), 0, None);
+        while let Some(next) = frame(&mut body).await {
+            match next.expect("no error").into_data() {
+                Ok(piece) => {
+                    assert!(piece.len() < 2 * PIECE_BYTES);
+                    data.extend_from_slice(&piece);
+                    frames += 1;
+                }
+                Err(last) => trailers = last.into_trailers().ok(),
+            }
+        }
+        let message = RESPONDER.range(selection().into_response()).encode_to_vec();
+        let length = u32::try_from(message.len()).expect("a megabyte").to_be_bytes();
+        assert_eq!(data[..5], [&[0], &length[..]].concat());
+        assert!(data[5..] == message, "the same bytes as in one piece");
+        assert!(frames > 5);
+        assert_eq!(
+            trailers.expect("an end").get("grpc-status").map(axum::http::HeaderValue::as_bytes),
+            Some(&b"0"[..])
+        );
+        assert!(body.is_end_stream());
+    }
+
+    #[tokio::test]
+    async fn the_rest_of_an_answer_that_is_not_read_is_dropped_and_its_turn_given_back() {
+        let pool = BlockingPool::start().expect("threads");
+        let mut body = body(&pool, SOON).await;
+        assert!(frame(&mut body).await.is_some_and(|prefix| prefix.is_ok()));
+        assert!(frame(&mut body).await.is_some_and(|piece| piece.is_ok()));
+        assert_eq!(pool.responses_in_flight(), 1);
+        while pool.responses_in_flight() > 0 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        assert!(frame(&mut body).await.is_some_and(|made_before| made_before.is_ok()));
+        let late = frame(&mut body).await.expect("an end").map(drop).map_err(|status| status.code());
+        assert_eq!(late, Err(tonic::Code::DeadlineExceeded));
+        assert!(frame(&mut body).await.is_none());
+    }
+
+    #[tokio::test]
+    async fn who_goes_away_gives_its_turn_back() {
+        let pool = BlockingPool::start().expect("threads");
+        let mut body = body(&pool, MAX_STALL).await;
+        assert!(frame(&mut body).await.is_some_and(|prefix| prefix.is_ok()));
+        drop(body);
+        while pool.responses_in_flight() > 0 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    }
+}

@@ -1,0 +1,192 @@
+//! Answers on their way to a client, which count as memory of that client until they have been sent.
+//!
+//! The library keeps an answer until the client's flow-control window has room for it, and a client may leave that closed for
+//! any time.
+
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use axum::body::{Bytes, HttpBody};
+use axum::http::Response;
+use http_body::{Frame, SizeHint};
+use tenure_service::admission::memory_budget::Reservation;
+use tonic::Status;
+use tonic::body::Body;
+
+use crate::convert::to_status;
+
+/// The cost of a piece in addition to its bytes.
+const PIECE_BYTES: usize = 512;
+/// What the cost of a request includes of its answer: nearly all answers to writes are shorter.
+const INCLUDED_BYTES: usize = 1 << 10;
+
+/// A request under way.
+pub(crate) type Call = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
+
+/// A request under way, in the name of its client.
+pub(crate) struct PendingResponse {
+    call: Call,
+    reserved: Option<Arc<Reservation>>,
+}
+
+impl PendingResponse {
+    /// The memory of the request is held until its answer has been sent. None if it was refused.
+    pub(crate) fn new(call: Call, reserved: Option<Arc<Reservation>>) -> PendingResponse {
+        PendingResponse { call, reserved }
+    }
+}
+
+impl Future for PendingResponse {
+    type Output = Result<Response<Answer>, Infallible>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let PendingResponse { call, reserved } = &mut *self;
+        let response = match reserved {
+            Some(reserved) => reserved.client().serve(|| call.as_mut().poll(cx)),
+            None => call.as_mut().poll(cx),
+        };
+        let Ok(response) = ready!(response);
+        let reserved = reserved.take();
+        Poll::Ready(Ok(response.map(|body| Answer::new(body, reserved, cx))))
+    }
+}
+
+type Next = Option<Result<Frame<Bytes>, Status>>;
+
+/// The body of an answer.
+pub(crate) struct Answer {
+    body: Body,
+    /// The first piece. It is made at once, because what it is made of is not counted.
+    first: Option<Next>,
+    reserved: Option<Arc<Reservation>>,
+    included_bytes: usize,
+}
+
+impl Answer {
+    fn new(body: Body, reserved: Option<Arc<Reservation>>, cx: &mut Context<'_>) -> Answer {
+        let mut answer = Answer { body, first: None, reserved, included_bytes: INCLUDED_BYTES };
+        if !answer.body.is_end_stream()
+            && let Poll::Ready(first) = answer.poll_next(cx)
+        {
+            answer.first = Some(first);
+        }
+        answer
+    }
+
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Next> {
+        let Answer { body, reserved, .. } = self;
+        let frame = match reserved {
+            Some(reserved) => reserved.client().serve(|| Pin::new(body).poll_frame(cx)),
+            None => Pin::new(body).poll_frame(cx),
+        };
+        let frame = match ready!(frame) {
+            Some(Ok(frame)) => frame,
+            end => return Poll::Ready(end),
+        };
+        Poll::Ready(Some(match frame.into_data() {
+            Ok(data) => self.count(data).map(Frame::data),
+            Err(trailers) => Ok(trailers),
+        }))
+    }
+
+    /// Counts a piece until it has been sent.
+    fn count(&mut self, data: Bytes) -> Result<Bytes, Status> {
+        let Some(reserved) = &self.reserved else { return Ok(data) };
+        // A buffer that has grown has up to twice the length of what is in it.
+        let needed = PIECE_BYTES + 2 * data.len();
+        let included = needed.min(self.included_bytes);
+        self.included_bytes -= included;
+        // The client finds its stream reset: it leaves too much unread.
+        reserved.hold(data, needed - included).map_err(to_status)
+    }
+}
+
+impl HttpBody for Answer {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Next> {
+        match self.first.take() {
+            Some(first) => Poll::Ready(first),
+            None => self.poll_next(cx),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.first.is_none() && self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        let mut hint = self.body.size_hint();
+        if let Some(Some(Ok(first))) = &self.first
+            && let Some(data) = first.data_ref()
+        {
+            let bytes = data.len() as u64;
+            if let Some(upper) = hint.upper() {
+                hint.set_upper(upper + bytes);
+            }
+            hint.set_lower(hint.lower() + bytes);
+        }
+        hint
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+
+    use tenure_service::admission::memory_budget::MemoryBudget;
+
+    use super::*;
+
+    async fn answer(reserved: &Arc<Reservation>, bytes: usize) -> Answer {
+        let body = Body::new(axum::body::Body::from(vec![7; bytes]));
+        let call = Box::pin(async { Ok(Response::new(body)) });
+        let Ok(response) = PendingResponse::new(call, Some(reserved.clone())).await;
+        response.into_body()
+    }
+
+    async fn piece(answer: &mut Answer) -> Result<Bytes, Status> {
+        let frame = poll_fn(|cx| Pin::new(&mut *answer).poll_frame(cx)).await.expect("a piece");
+        Ok(frame?.into_data().expect("data"))
+    }
+
+    #[tokio::test]
+    async fn an_answer_and_its_request_count_until_it_was_sent() {
+        let all = Arc::new(MemoryBudget::default());
+        let client = all.client(None);
+        let before = client.reserved();
+        for bytes in [10, 200_000] {
+            let reserved = Reservation::begin(&client, []).expect("room");
+            let of_request = client.reserved() - before;
+            let mut answer = answer(&reserved, bytes).await;
+            assert_eq!(answer.size_hint().exact(), Some(bytes as u64));
+            let unsent = piece(&mut answer).await.expect("room");
+            drop((reserved, answer));
+            assert_eq!(unsent.len(), bytes);
+            let more = (PIECE_BYTES + 2 * bytes).saturating_sub(INCLUDED_BYTES);
+            assert_eq!(client.reserved() - before, of_request + more, "the library still has it");
+            drop(unsent);
+            assert_eq!(client.reserved(), before);
+        }
+    }
+
+    #[tokio::test]
+    async fn who_leaves_too_much_unread_gets_no_more() {
+        let all = Arc::new(MemoryBudget::default());
+        let (greedy, honest) = (all.client(None), all.client(Some([10, 0, 0, 2].into())));
+        let mut unsent = Vec::new();
+        let refusal = loop {
+            let reserved = Reservation::begin(&greedy, []).expect("a request is small");
+            match piece(&mut answer(&reserved, 2_000_000).await).await {
+                Ok(data) => unsent.push(data),
+                Err(status) => break status,
+            }
+        };
+        assert_eq!(refusal.code(), tonic::Code::ResourceExhausted);
+        let reserved = Reservation::begin(&honest, []).expect("room");
+        assert!(piece(&mut answer(&reserved, 2_000_000).await).await.is_ok());
+    }
+}

@@ -1,0 +1,127 @@
+//! The service in gRPC's terms: its errors as statuses, and its responses with etcd's header.
+
+use std::sync::Arc;
+
+use tenure_api::ApiError;
+use tenure_api::pb::etcdserverpb as pb;
+use tenure_kv::ReadPoint;
+use tenure_replica::Identity;
+use tenure_service::{Serial, Service};
+use tenure_store::{Access, Caller, Operation, Snapshot};
+use tonic::{Request, Status};
+
+use crate::convert::{Responder, to_status};
+use crate::metrics::Metrics;
+
+/// What every handler needs. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Handle {
+    pub(crate) service: Service,
+    pub(crate) metrics: Arc<Metrics>,
+}
+
+/// The result of a request that was executed.
+pub(crate) struct Executed<T> {
+    pub(crate) answer: T,
+    /// The store's revision after it.
+    pub(crate) revision: i64,
+    pub(crate) responder: Responder,
+}
+
+impl<T> Executed<T> {
+    /// The header of the response.
+    pub(crate) fn header(&self) -> pb::ResponseHeader {
+        self.responder.header(self.revision)
+    }
+}
+
+impl Handle {
+    /// The same, in the name of the caller of a request.
+    pub(crate) fn of<T>(&self, request: &Request<T>) -> Handle {
+        let caller = request.extensions().get::<Arc<Caller>>().cloned();
+        Handle { service: self.service.with_caller(caller), metrics: self.metrics.clone() }
+    }
+
+    pub(crate) fn permit(&self, state: &Snapshot, access: Access<'_>) -> Result<(), Status> {
+        self.service.permit(state, access).map_err(to_status)
+    }
+
+    /// This member's current state, if by that state the caller has the role `root`.
+    pub(crate) async fn state_for_root(&self) -> Result<(Snapshot, Responder), Status> {
+        let (state, responder) = self.state().await?;
+        self.permit(&state, Access::Root)?;
+        Ok((state, responder))
+    }
+
+    pub(crate) async fn execute<R: Operation>(
+        &self,
+        request: R,
+        size_bytes: usize,
+    ) -> Result<Executed<R::Answer>, Status> {
+        self.execute_once(request, size_bytes, None).await
+    }
+
+    pub(crate) async fn execute_once<R: Operation>(
+        &self,
+        request: R,
+        size_bytes: usize,
+        serial: Option<Serial>,
+    ) -> Result<Executed<R::Answer>, Status> {
+        let executed = self.service.execute_once(request, size_bytes, serial).await.map_err(to_status)?;
+        Ok(Executed { answer: executed.answer, revision: executed.revision, responder: self.responder_now() })
+    }
+
+    pub(crate) async fn read(&self) -> Result<ReadPoint, Status> {
+        self.service.read().await.map_err(to_status)
+    }
+
+    pub(crate) async fn state(&self) -> Result<(Snapshot, Responder), Status> {
+        let (state, raft_term) = self.service.state().await.map_err(to_status)?;
+        Ok((state, self.responder(raft_term)))
+    }
+
+    pub(crate) async fn status(&self) -> Result<tenure_kv::Status, Status> {
+        self.service.status().await.map_err(to_status)
+    }
+
+    /// Makes response headers for a term.
+    pub(crate) fn responder(&self, raft_term: u64) -> Responder {
+        let Identity { cluster_id, member_id, .. } = self.service.identity();
+        Responder { cluster_id, member_id: member_id.as_u64(), raft_term }
+    }
+
+    /// The same for the current term.
+    pub(crate) fn responder_now(&self) -> Responder {
+        let raft_term = self.service.leadership().borrow().raft_term;
+        self.responder(raft_term)
+    }
+
+    /// The header of a response at a revision.
+    pub(crate) fn header(&self, revision: i64) -> pb::ResponseHeader {
+        self.responder_now().header(revision)
+    }
+
+    /// The checks that etcd makes before every call: that this member is not a learner, that the client's
+    /// metadata is valid, and that there is a leader if the client requires one.
+    pub(crate) fn admit<T>(&self, request: &Request<T>) -> Result<(), Status> {
+        if self.service.leadership().borrow().is_learner {
+            return Err(ApiError::NotSupportedForLearner.into());
+        }
+        self.admit_at_learner(request)
+    }
+
+    /// The same for the few calls that a learner answers, too.
+    pub(crate) fn admit_at_learner<T>(&self, request: &Request<T>) -> Result<(), Status> {
+        let metadata = request.metadata();
+        if let Some(version) = metadata.get("client-api-version")
+            && std::str::from_utf8(version.as_bytes()).is_err()
+        {
+            return Err(ApiError::InvalidClientApiVersion.into());
+        }
+        let wants_leader = metadata.get("hasleader").is_some_and(|value| value.as_bytes() == b"true");
+        if wants_leader && self.service.leadership().borrow().leader_id.is_none() {
+            return Err(ApiError::NoLeader.into());
+        }
+        Ok(())
+    }
+}

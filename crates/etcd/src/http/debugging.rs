@@ -1,0 +1,93 @@
+//! Endpoints for an operator who looks for a fault: `/debug/vars`, and the level of the log.
+
+use axum::Router;
+use axum::body::to_bytes;
+use axum::extract::{Request, State};
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, put};
+use rustix::process::{Resource, getrlimit};
+use serde_json::{Map, Value, json};
+use tenure_raft::NodeId;
+use tenure_replica::{Lag, ReplicaStatus};
+use tracing::Level;
+
+use crate::auth::{Credentials, identify};
+use crate::handle::Handle;
+use crate::http::endpoints::{NOSNIFF, not_allowed};
+use crate::http::gateway;
+use crate::options::OnLogLevel;
+
+/// Where etcd had it until 3.4.
+const LOG_LEVEL: &str = "/config/local/log";
+const MAX_BODY_BYTES: usize = 256;
+
+/// The endpoints.
+pub(crate) fn router(handle: Handle, on_log_level: OnLogLevel) -> Router {
+    Router::new()
+        .route("/debug/vars", get(variables).head(not_allowed).fallback(not_allowed))
+        .route(LOG_LEVEL, put(move |State(handle), request| set_level(handle, request, on_log_level)))
+        .with_state(handle)
+}
+
+/// etcd's variables, without those of Go's runtime.
+async fn variables(State(handle): State<Handle>) -> Response {
+    let words = without_passwords(std::env::args_os().map(|word| word.to_string_lossy().into_owned()));
+    let body = json!({
+        "cmdline": words,
+        "file_descriptor_limit": getrlimit(Resource::Nofile).current,
+        "raft.status": handle.status().await.ok().map(|status| raft_status(&status.replica)),
+    });
+    ([(header::CONTENT_TYPE, "application/json; charset=utf-8")], format!("{body}\n")).into_response()
+}
+
+/// Anybody may read the variables.
+fn without_passwords(words: impl Iterator<Item = String>) -> Vec<String> {
+    let mut is_next_secret = false;
+    let hide = |word: String| {
+        let is_secret = std::mem::replace(&mut is_next_secret, word.ends_with("-password"));
+        if is_secret || word.contains("-password=") { "(hidden)".to_owned() } else { word }
+    };
+    words.map(hide).collect()
+}
+
+fn raft_status(ReplicaStatus { raft, lags, .. }: &ReplicaStatus) -> Value {
+    let hex = |member: Option<NodeId>| format!("{:x}", member.map_or(0, NodeId::as_u64));
+    let progress = |lag: &Lag| (hex(Some(lag.follower)), json!({ "match": raft.last.index.0 - lag.entries }));
+    json!({
+        "id": hex(Some(raft.id)),
+        "term": raft.hard_state.current_term.0,
+        "vote": hex(raft.hard_state.voted_for),
+        "commit": raft.commit_index.0,
+        "lead": hex(raft.leader_id),
+        "raftState": format!("State{:?}", raft.role),
+        "applied": raft.last_applied.0,
+        "progress": lags.iter().map(progress).collect::<Map<_, _>>(),
+    })
+}
+
+async fn set_level(handle: Handle, request: Request, on_log_level: OnLogLevel) -> Response {
+    let (head, body) = request.into_parts();
+    let body = tokio::time::timeout(
+        tenure_service::admission::stall_timeout::MAX_STALL,
+        to_bytes(body, MAX_BODY_BYTES),
+    )
+    .await;
+    // The table of rules does not have this path, so it needs `root`.
+    if let Err(status) = identify(&handle.service, LOG_LEVEL, &Credentials::new(&head.headers, None)).await {
+        return gateway::failed(&status).into_response();
+    }
+    let Some(level) = body.ok().and_then(Result::ok).and_then(|body| level_in(&body)) else {
+        let text = "expected {\"Level\": LEVEL}, with trace, debug, info, warn or error\n";
+        return (StatusCode::BAD_REQUEST, [NOSNIFF], text).into_response();
+    };
+    tracing::warn!(to = %level, "the level of the log is changed");
+    on_log_level(level);
+    StatusCode::NO_CONTENT.into_response()
+}
+
+fn level_in(body: &[u8]) -> Option<Level> {
+    let body: Value = serde_json::from_slice(body).ok()?;
+    let name = body["Level"].as_str()?;
+    if name.eq_ignore_ascii_case("warning") { Some(Level::WARN) } else { name.parse().ok() }
+}

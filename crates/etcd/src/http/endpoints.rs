@@ -1,0 +1,115 @@
+//! The HTTP endpoints beside gRPC: `/version`, `/health`, `/metrics`.
+
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::{Query, State};
+use axum::http::{HeaderMap, HeaderName, StatusCode, Uri, Version, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{any, get};
+use serde_json::json;
+use tenure_api::ApiError;
+
+use crate::grpc::compat;
+use crate::handle::Handle;
+use crate::metrics::{self, Moment};
+use crate::services::alarms;
+use crate::version::{API_VERSION, VERSION, storage_version};
+
+/// The header that Go's server sends with every error, and etcd with every answer of a probe.
+pub(crate) const NOSNIFF: (HeaderName, &str) = (HeaderName::from_static("x-content-type-options"), "nosniff");
+/// A member that cannot confirm a read within this time is unhealthy.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The endpoints.
+pub(crate) fn router(handle: Handle) -> Router {
+    Router::new()
+        .route("/version", get(version).head(not_allowed).fallback(not_allowed))
+        .route("/health", get(health).head(not_allowed).fallback(not_allowed))
+        .route("/metrics", any(metrics))
+        .with_state(handle)
+}
+
+/// etcd accepts only GET here, not even HEAD.
+pub(crate) async fn not_allowed() -> Response {
+    let headers = [(header::ALLOW, "GET"), NOSNIFF];
+    (StatusCode::METHOD_NOT_ALLOWED, headers, "Method Not Allowed\n").into_response()
+}
+
+/// For an unknown path: gRPC's answer to a gRPC client, HTTP's to all others.
+pub(crate) async fn not_found(version: Version, uri: Uri, headers: HeaderMap) -> Response {
+    if compat::is_call(version, &headers) {
+        compat::unknown_service(uri.path()).into_http()
+    } else {
+        no_page()
+    }
+}
+
+pub(crate) fn no_page() -> Response {
+    (StatusCode::NOT_FOUND, [NOSNIFF], "404 page not found\n").into_response()
+}
+
+/// Whether a path is one of those that `--listen-metrics-urls` serves.
+pub(crate) fn is_for_probes(path: &str) -> bool {
+    ["/metrics", "/health"].contains(&path)
+        || ["/livez", "/readyz"].iter().any(|probe| {
+            path.strip_prefix(probe).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        })
+}
+
+async fn version(State(handle): State<Handle>) -> Response {
+    let has_leader = handle.service.leadership().borrow().leader_id.is_some();
+    let downgrade = handle.status().await.ok().and_then(|status| status.downgrade);
+    let storage = storage_version(downgrade);
+    let cluster = if has_leader { &storage } else { "not_decided" };
+    let body = json!({
+        "etcdserver": API_VERSION, "etcdcluster": cluster, "storage": storage, "tenure": VERSION
+    });
+    ([(header::CONTENT_TYPE, "application/json")], body.to_string()).into_response()
+}
+
+/// etcd's health: there is a leader, and a read can be served. `serializable=true` checks this
+/// member alone.
+async fn health(State(handle): State<Handle>, Query(query): Query<Vec<(String, String)>>) -> Response {
+    let is_serializable = query.iter().any(|(name, value)| name == "serializable" && value == "true");
+    let excludes = |alarm| query.iter().any(|(name, value)| name == "exclude" && value == alarm);
+    let status = handle.status().await.ok();
+    let reason = if !excludes("NOSPACE") && status.as_ref().is_some_and(|status| status.refuses_puts) {
+        Some("ALARM NOSPACE".to_owned())
+    } else if !excludes("CORRUPT") && status.as_ref().is_some_and(alarms::is_corrupt) {
+        Some("ALARM CORRUPT".to_owned())
+    } else if handle.service.leadership().borrow().leader_id.is_none() && !is_serializable {
+        Some("RAFT NO LEADER".to_owned())
+    } else {
+        let read = async {
+            if is_serializable { handle.status().await.map(drop) } else { handle.read().await.map(drop) }
+        };
+        match tokio::time::timeout(HEALTH_TIMEOUT, read).await {
+            Ok(Ok(())) => None,
+            Ok(Err(error)) => Some(format!("RANGE ERROR:{}", error.message())),
+            Err(_) => Some(format!("RANGE ERROR:{}", ApiError::Timeout)),
+        }
+    };
+    match reason {
+        // JSON with the content type of plain text, as in etcd.
+        None => json!({ "health": "true", "reason": "" }).to_string().into_response(),
+        Some(reason) => {
+            let body = format!("{}\n", json!({ "health": "false", "reason": reason }));
+            (StatusCode::SERVICE_UNAVAILABLE, [NOSNIFF], body).into_response()
+        }
+    }
+}
+
+async fn metrics(State(handle): State<Handle>) -> Response {
+    match handle.status().await {
+        Ok(status) => {
+            let service = &handle.service;
+            let auth_revision = service.users().borrow().revision();
+            let (writes, clients, refusals) =
+                (service.writes().usage(), service.memory().usage(), service.refusals());
+            let text = handle.metrics.text(&Moment { status, auth_revision, writes, clients, refusals });
+            ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], text).into_response()
+        }
+        Err(error) => (StatusCode::SERVICE_UNAVAILABLE, error.message().to_owned()).into_response(),
+    }
+}

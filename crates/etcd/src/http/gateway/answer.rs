@@ -1,0 +1,138 @@
+//! The answer of a gRPC call as JSON.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use axum::body::{Bytes, HttpBody};
+use axum::http::{HeaderName, HeaderValue, Response, header};
+use bytes::BytesMut;
+use http_body::Frame;
+use prost_reflect::MethodDescriptor;
+use serde_json::json;
+use tonic::body::Body;
+use tonic::{Code, Status};
+
+use super::conversion::{Conversion, Converter};
+use super::failed;
+use super::splitter::Splitter;
+
+/// etcd's gateway shows the metadata of the call.
+const METADATA_CONTENT_TYPE: HeaderName = HeaderName::from_static("grpc-metadata-content-type");
+
+/// Converts an answer: an object, or for a stream one line with an object for each message.
+pub(super) async fn convert(
+    response: Response<Body>,
+    method: &MethodDescriptor,
+    converter: Converter,
+) -> Response<Body> {
+    let refusal = Status::from_header_map(response.headers());
+    if let Some(status) = refusal.filter(|status| status.code() != Code::Ok) {
+        return failed(&status);
+    }
+    let mut messages = Messages {
+        body: response.into_body(),
+        splitter: Splitter::new(method.output(), method.is_server_streaming()),
+        is_stream: method.is_server_streaming(),
+        converter,
+        conversion: None,
+        data: BytesMut::new(),
+        is_over: false,
+    };
+    let body = if messages.is_stream {
+        Body::new(Chunked { first: None, messages })
+    } else {
+        match poll_fn(|cx| messages.poll_next(cx)).await {
+            Some(Ok(first)) if messages.splitter.is_within_message() => {
+                Body::new(Chunked { first: Some(first), messages })
+            }
+            Some(Ok(object)) => Body::new(axum::body::Body::from(object)),
+            Some(Err(status)) => return failed(&status),
+            None => return failed(&Status::internal("the call has no answer")),
+        }
+    };
+    let mut response = Response::new(body);
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    headers.insert(METADATA_CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    response
+}
+
+/// The messages of an answer, as JSON.
+struct Messages {
+    body: Body,
+    splitter: Splitter,
+    is_stream: bool,
+    converter: Converter,
+    conversion: Option<Conversion>,
+    data: BytesMut,
+    is_over: bool,
+}
+
+impl Messages {
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
+        loop {
+            if let Some(conversion) = &mut self.conversion {
+                let object = ready!(conversion.as_mut().poll(cx));
+                self.conversion = None;
+                return Poll::Ready(Some(object));
+            }
+            if self.is_over {
+                return Poll::Ready(None);
+            }
+            if let Some(part) = self.splitter.next(&mut self.data) {
+                self.conversion = Some(self.converter.convert(part.source_bytes, move || part.render()));
+                continue;
+            }
+            let error = match ready!(Pin::new(&mut self.body).poll_frame(cx)) {
+                None => None,
+                Some(Err(error)) => Some(error),
+                Some(Ok(frame)) => match frame.into_data() {
+                    Ok(data) => match self.converter.count(data.len()) {
+                        Ok(()) => {
+                            self.data.extend_from_slice(&data);
+                            continue;
+                        }
+                        Err(error) => Some(error),
+                    },
+                    Err(frame) => {
+                        let status = frame.trailers_ref().and_then(Status::from_header_map);
+                        status.filter(|status| status.code() != Code::Ok)
+                    }
+                },
+            };
+            self.is_over = true;
+            return Poll::Ready(error.map(Err));
+        }
+    }
+}
+
+/// A body that is sent as it is converted: the lines of a stream, or a large object.
+struct Chunked {
+    first: Option<Bytes>,
+    messages: Messages,
+}
+
+impl HttpBody for Chunked {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let Chunked { first, messages } = self.get_mut();
+        if let Some(first) = first.take() {
+            return Poll::Ready(Some(Ok(Frame::data(first))));
+        }
+        let text = ready!(messages.poll_next(cx)).map(|text| {
+            text.or_else(|status| {
+                messages.is_over = true;
+                // Within an object, only an aborted response shows that it is incomplete.
+                if messages.splitter.is_within_message() || !messages.is_stream {
+                    return Err(status);
+                }
+                let error = json!({ "code": status.code() as i32, "message": status.message() });
+                Ok(format!("{}\n", json!({ "error": error })).into())
+            })
+        });
+        Poll::Ready(text.map(|text| text.map(Frame::data)))
+    }
+}

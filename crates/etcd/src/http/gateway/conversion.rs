@@ -1,0 +1,86 @@
+//! What a conversion needs: counted memory, and for a long one a thread for heavy work.
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use axum::body::Bytes;
+use tenure_api::ApiError;
+use tenure_service::admission::blocking_pool::BlockingPool;
+use tenure_service::admission::memory_budget::Reservation;
+use tonic::Status;
+
+use crate::convert::to_status;
+
+/// Up to this length a conversion is done at once.
+const MAX_SHORT_BYTES: usize = 64 << 10;
+
+/// A conversion under way.
+pub(super) type Conversion = Pin<Box<dyn Future<Output = Result<Bytes, Status>> + Send>>;
+
+/// Converts the messages of one request, or of one answer.
+pub(super) struct Converter {
+    pool: Arc<BlockingPool>,
+    /// For what has arrived and was not converted yet, and for the results.
+    reserved: Arc<Reservation>,
+}
+
+impl Converter {
+    pub(super) fn new(pool: &Arc<BlockingPool>, reserved: &Arc<Reservation>) -> Converter {
+        Converter { pool: pool.clone(), reserved: reserved.clone() }
+    }
+
+    /// Counts bytes that have arrived.
+    pub(super) fn count(&self, bytes: usize) -> Result<(), Status> {
+        self.reserved.take(bytes).map_err(to_status)
+    }
+
+    /// Converts something of which `bytes` have arrived. The result is counted until it is dropped.
+    pub(super) fn convert(
+        &self,
+        bytes: usize,
+        work: impl FnOnce() -> Result<Vec<u8>, Status> + Send + 'static,
+    ) -> Conversion {
+        let (pool, reserved) = (self.pool.clone(), self.reserved.clone());
+        Box::pin(async move {
+            let result = if bytes <= MAX_SHORT_BYTES {
+                work()
+            } else {
+                let permit = pool.read_permit().await.map_err(to_status)?;
+                let result = pool.run(move || {
+                    let _permit = permit;
+                    work()
+                });
+                result.await.map_err(|_| ApiError::Stopped)?
+            };
+            reserved.release(bytes);
+            let result = result?;
+            let length = result.len();
+            reserved.hold(result, length).map_err(to_status)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_service::admission::memory_budget::MemoryBudget;
+    use tonic::Code;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn results_that_nobody_reads_are_counted_until_they_are_dropped() {
+        let client = Arc::new(MemoryBudget::default()).client(None);
+        let reserved = Reservation::begin(&client, []).expect("room for a request");
+        let converter = Converter::new(&BlockingPool::start().expect("threads"), &reserved);
+        let convert = async |arrived: usize| {
+            converter.count(arrived).expect("room for what arrives");
+            converter.convert(arrived, || Ok(vec![0; 100 << 20])).await
+        };
+        let held =
+            [convert(10).await.expect("there is room"), convert(1 << 20).await.expect("there is room")];
+        let refused = convert(10).await.expect_err("all is taken");
+        assert_eq!(refused.code(), Code::ResourceExhausted);
+        drop(held);
+        assert!(convert(10).await.is_ok());
+    }
+}

@@ -1,0 +1,23 @@
+//! The etcd v3 front end of [`tenure_service`]: gRPC, the JSON gateway, the health endpoints, etcd's metrics and its snapshot files.
+//!
+//! What this crate does not know: how a request is admitted, authenticated or executed; flags; the data directory.
+#![forbid(unsafe_code)]
+#![warn(missing_docs)]
+
+mod auth;
+mod backup;
+mod convert;
+mod grpc;
+mod handle;
+mod http;
+mod metrics;
+mod options;
+mod port;
+mod services;
+mod version;
+
+pub use backup::restore::{RestoreError, RestoreOptions, read_snapshot};
+pub use options::{OnLogLevel, Options};
+pub use port::connections::serve;
+pub use port::router::Scope;
+pub use version::{API_VERSION, VERSION};

@@ -1,0 +1,168 @@
+//! What a member is at the moment when a scraper asks.
+
+use prometheus_client::metrics::counter::{ConstCounter, Counter};
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
+use prometheus_client::registry::Registry;
+use tenure_raft::NodeId;
+use tenure_service::admission::memory_budget::Usage;
+use tenure_service::{Limit, WatchGauges};
+use tenure_store::OperationCounts;
+
+use crate::version::{API_VERSION, CLUSTER_VERSION, VERSION};
+
+/// What the gauges are made of.
+pub(crate) struct Moment {
+    pub(crate) status: tenure_kv::Status,
+    pub(crate) auth_revision: u64,
+    /// The writes that are under way.
+    pub(crate) writes: Usage,
+    /// What is kept for clients.
+    pub(crate) clients: Usage,
+    pub(crate) refusals: Vec<(Limit, u64)>,
+}
+
+/// The gauges of one scrape. Nothing stays of them, so a member that was removed leaves no sample behind.
+#[derive(Default)]
+struct Gauges(Registry);
+
+pub(super) fn of(moment: &Moment, watches: &WatchGauges, local_ranges: u64) -> Registry {
+    let mut gauges = Gauges::default();
+    gauges.identity(&moment.status);
+    gauges.consensus(&moment.status);
+    gauges.state(moment);
+    gauges.operations(moment.status.operations, local_ranges);
+    gauges.load(moment, watches);
+    gauges.refusals(&moment.refusals);
+    gauges.0
+}
+
+impl Gauges {
+    fn one(&mut self, name: &str, value: impl TryInto<i64>, help: &str) {
+        self.0.register(name, help, ConstGauge::new(value.try_into().unwrap_or(i64::MAX)));
+    }
+
+    /// One sample for each value of a label.
+    fn by<T: ToString>(
+        &mut self,
+        name: &str,
+        label: &'static str,
+        samples: impl IntoIterator<Item = (T, u64)>,
+        help: &str,
+    ) {
+        let family = Family::<[(&str, String); 1], Gauge>::default();
+        for (text, value) in samples {
+            family.get_or_create(&[(label, text.to_string())]).set(value as i64);
+        }
+        self.0.register(name, help, family);
+    }
+
+    fn identity(&mut self, status: &tenure_kv::Status) {
+        let cluster = status.downgrade.unwrap_or(CLUSTER_VERSION);
+        let cluster = format!("{}.{}", cluster.major, cluster.minor);
+        self.by("etcd_server_id", "server_id", [(hex(status.replica.raft.id), 1)], "This member");
+        self.by("etcd_server_version", "server_version", [(API_VERSION, 1)], "The version of the API");
+        self.by("etcd_cluster_version", "cluster_version", [(cluster, 1)], "The cluster's version of it");
+        self.by("tenure_version", "version", [(VERSION, 1)], "The version of Tenure");
+    }
+
+    fn consensus(&mut self, status: &tenure_kv::Status) {
+        let tenure_replica::ReplicaStatus { raft, lags, .. } = &status.replica;
+        let is_learner = status.replica.configuration.learners.contains_key(&raft.id);
+        self.one("etcd_server_has_leader", raft.leader_id.is_some(), "Whether a leader is known");
+        self.one("etcd_server_is_leader", raft.leader_id == Some(raft.id), "Whether this member leads");
+        self.one("etcd_server_is_learner", is_learner, "Whether this member is a learner");
+        self.one("etcd_server_proposals_committed_total", raft.commit_index.0, "The commit index");
+        self.one("etcd_server_proposals_applied_total", raft.last_applied.0, "The last applied index");
+        self.one("tenure_term", raft.hard_state.current_term.0, "The current term");
+        let stages = [
+            ("appended", raft.last.index.0),
+            ("persisted", raft.persisted_index.0),
+            ("committed", raft.commit_index.0),
+            ("applied", raft.last_applied.0),
+            ("checkpointed", status.replica.checkpoint_index.0),
+        ];
+        self.by("tenure_log_index", "stage", stages, "The last entry that has reached a stage");
+        let entries = lags.iter().map(|lag| (hex(lag.follower), lag.entries));
+        self.by("tenure_follower_lag_entries", "To", entries, "At the leader: entries that a follower lacks");
+        let bytes = lags.iter().map(|lag| (hex(lag.follower), lag.bytes));
+        self.by("tenure_follower_lag_bytes", "To", bytes, "At the leader: about the size of what it lacks");
+    }
+
+    fn state(&mut self, Moment { status, auth_revision, .. }: &Moment) {
+        let (bytes, quota) = (status.replica.state_bytes, status.replica.quota_bytes.unwrap_or(0));
+        self.one("etcd_mvcc_db_total_size_in_bytes", bytes, "What the store takes in memory, about");
+        self.one("etcd_mvcc_db_total_size_in_use_in_bytes", bytes, "All of it: nothing is fragmented");
+        self.one("etcd_server_quota_backend_bytes", quota, "How much the store may take; 0 for any amount");
+        self.one("etcd_debugging_mvcc_current_revision", status.revision, "The store's revision");
+        self.one("etcd_debugging_mvcc_compact_revision", status.compact_revision, "The last compaction");
+        self.one("etcd_debugging_mvcc_keys_total", status.keys, "Keys that are present");
+        self.one("etcd_debugging_auth_revision", *auth_revision, "The revision of users and roles");
+        self.one("tenure_leases", status.leases, "Leases that have not ended");
+        self.one("tenure_alarms", status.alarms.len(), "Alarms in the replicated state");
+        self.one("tenure_refuses_puts", status.refuses_puts, "Whether puts are refused for lack of room");
+        self.one(
+            "tenure_members_without_room",
+            status.replica.short.len(),
+            "Members with a full disk or quota",
+        );
+    }
+
+    fn operations(&mut self, applied: OperationCounts, local_ranges: u64) {
+        for (name, count, help) in [
+            ("etcd_mvcc_put", applied.puts, "Puts that this member has applied"),
+            ("etcd_mvcc_delete", applied.deletes, "Deletes that this member has applied"),
+            ("etcd_mvcc_range", applied.ranges + local_ranges, "Ranges that this member has read"),
+            ("etcd_mvcc_txn", applied.transactions, "Applied writes with more than one operation"),
+        ] {
+            self.0.register(name, help, ConstCounter::new(count));
+        }
+    }
+
+    fn refusals(&mut self, refusals: &[(Limit, u64)]) {
+        let family = Family::<[(&str, &str); 1], Counter>::default();
+        for (limit, count) in refusals {
+            family.get_or_create(&[("reason", limit.name())]).inc_by(*count);
+        }
+        self.0.register(
+            "tenure_admission_refusals",
+            "Requests that admission control has refused, by limit",
+            family,
+        );
+    }
+
+    fn load(&mut self, Moment { status, writes, clients, .. }: &Moment, gauges: &WatchGauges) {
+        let WatchGauges { watches, streams, cursors, queued_bytes } = gauges;
+        self.one(
+            "etcd_server_proposals_pending",
+            status.replica.pending_writes,
+            "Writes that wait to be committed",
+        );
+        self.one(
+            "tenure_reads_pending",
+            status.replica.pending_reads,
+            "Reads that wait for their read index",
+        );
+        self.one("etcd_debugging_mvcc_watcher_total", watches.get(), "Watches at this member");
+        self.one("etcd_debugging_mvcc_watch_stream_total", streams.get(), "Streams of watches");
+        self.one("etcd_debugging_mvcc_slow_watcher_total", cursors.get(), "Watches that read the history");
+        let queues = [("writes", writes), ("clients", clients)];
+        let reserved = queues.map(|(name, queue)| (name, queue.used as u64));
+        self.by("tenure_queue_bytes", "queue", reserved, "Writes under way, and what is kept for clients");
+        let limits = queues.map(|(name, queue)| (name, queue.limit as u64));
+        self.by("tenure_queue_limit_bytes", "queue", limits, "The limits of these");
+        let parts = [
+            ("present", status.live_bytes),
+            ("history", status.replica.state_bytes.saturating_sub(status.live_bytes)),
+            ("log", status.replica.recent_log_bytes as u64),
+            ("events", queued_bytes.get() as u64),
+            ("clients", clients.used as u64),
+        ];
+        self.by("tenure_memory_bytes", "part", parts, "What the memory is taken for, about");
+    }
+}
+
+/// A member, as etcd writes it.
+fn hex(member: NodeId) -> String {
+    format!("{:x}", member.as_u64())
+}

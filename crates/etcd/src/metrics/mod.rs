@@ -1,0 +1,150 @@
+//! The metrics: under etcd's names, so that its dashboards and alerts work, and under `tenure_` what etcd does not have.
+//!
+//! What happens is counted when it happens: here, in [`calls`] and in the runtime. What a member is at a moment is read
+//! when a scraper asks: [`gauges`], [`process`]. docs/metrics.md lists them all, and a test keeps it true.
+
+mod calls;
+mod exposition;
+mod gauges;
+mod process;
+
+use std::sync::Arc;
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+use tenure_runtime::metrics::Metrics as MemberMetrics;
+use tenure_service::Service;
+
+use self::calls::CallMetrics;
+pub(crate) use self::calls::Metered;
+pub(crate) use self::exposition::CONTENT_TYPE;
+pub(crate) use self::gauges::Moment;
+use self::process::ProcessMetrics;
+use crate::options::Options;
+
+/// All metrics.
+pub(crate) struct Metrics {
+    registry: Registry,
+    pub(crate) calls: CallMetrics,
+    service: tenure_service::Metrics,
+    pub(crate) max_clients: Gauge,
+    pub(crate) connections_over_limit: Counter,
+    pub(crate) memory_evictions: Counter,
+    clients: Gauge,
+}
+
+impl Metrics {
+    pub(crate) fn new(service: &Service, options: &Options) -> Arc<Metrics> {
+        let member = service.member().metrics();
+        let mut registry = Registry::default();
+        registry.register_collector(Box::new(ProcessMetrics::new()));
+        let mut all = Metrics {
+            calls: CallMetrics::register(&mut registry, options.are_calls_timed, options.slow_request),
+            registry,
+            service: service.metrics().clone(),
+            max_clients: Gauge::default(),
+            connections_over_limit: Counter::default(),
+            memory_evictions: Counter::default(),
+            clients: Gauge::default(),
+        };
+        all.register(member);
+        all.register_cluster(member.clone());
+        Arc::new(all)
+    }
+
+    fn register(&mut self, member: &MemberMetrics) {
+        for (name, help, gauge) in [
+            ("tenure_clients", "Connections of clients", &self.clients),
+            ("tenure_max_clients", "Most connections that clients may have; others wait", &self.max_clients),
+        ] {
+            self.registry.register(name, help, gauge.clone());
+        }
+        for (name, help, counter) in [
+            (
+                "etcd_server_proposals_failed",
+                "Writes that were refused or timed out",
+                &member.proposals_failed,
+            ),
+            ("etcd_server_read_indexes_failed", "Reads that were refused or timed out", &member.reads_failed),
+            (
+                "etcd_debugging_lease_renewed",
+                "Renewals that this member has answered",
+                &self.service.renewals,
+            ),
+            ("tenure_disk_stalls", "Writes of the log that took a second or more", &member.disk_stalls),
+            (
+                "tenure_client_connections_over_limit",
+                "Client connections that were queued or refused at the limit",
+                &self.connections_over_limit,
+            ),
+            (
+                "tenure_client_memory_evictions",
+                "Client connections that were closed at the client memory limit",
+                &self.memory_evictions,
+            ),
+            (
+                "tenure_snapshots_installed",
+                "Snapshots that were received from a leader and installed",
+                &member.snapshots_installed,
+            ),
+        ] {
+            self.registry.register(name, help, counter.clone());
+        }
+        let (fsync, checkpoint) = (&member.fsync_seconds, &member.snapshot_seconds);
+        for (name, help, histogram) in [
+            ("etcd_disk_wal_fsync_duration_seconds", "Writes of the log, with their sync", fsync),
+            (
+                "etcd_disk_backend_commit_duration_seconds",
+                "Writes of the log: nothing else is waited for",
+                fsync,
+            ),
+            ("etcd_debugging_snap_save_total_duration_seconds", "Checkpoints, in the background", checkpoint),
+        ] {
+            self.registry.register(name, help, histogram.clone());
+        }
+    }
+
+    /// Counts a client's connection until the result is dropped.
+    pub(crate) fn connected(&self) -> Connected {
+        self.clients.inc();
+        Connected(self.clients.clone())
+    }
+
+    fn register_cluster(&mut self, MemberMetrics { elections, peers, .. }: MemberMetrics) {
+        let registry = &mut self.registry;
+        registry.register(
+            "etcd_server_leader_changes_seen",
+            "Leaders that were seen",
+            elections.leader_changes,
+        );
+        registry.register("tenure_elections", "Elections that this member has begun", elections.campaigns);
+        registry.register(
+            "tenure_step_downs",
+            "How often this member has stopped leading",
+            elections.step_downs,
+        );
+        let network = registry.sub_registry_with_prefix("etcd_network");
+        network.register("peer_sent_bytes", "Bytes sent to a member", peers.sent_bytes);
+        network.register("peer_received_bytes", "Bytes received from a member", peers.received_bytes);
+        network.register("peer_sent_failures", "Messages that could not be sent to a member", peers.not_sent);
+        network.register("active_peers", "Whether there is a connection to a member", peers.is_connected);
+        let help = "At the leader: from a heartbeat that confirms reads to its reply";
+        network.register("peer_round_trip_time_seconds", help, peers.round_trips);
+    }
+
+    /// All metrics as text.
+    pub(crate) fn text(&self, moment: &Moment) -> String {
+        exposition::text(&gauges::of(moment, &self.service.watches, self.service.local_ranges.get()))
+            + &exposition::text(&self.registry)
+    }
+}
+
+/// A connection that is counted.
+pub(crate) struct Connected(Gauge);
+
+impl Drop for Connected {
+    fn drop(&mut self) {
+        self.0.dec();
+    }
+}

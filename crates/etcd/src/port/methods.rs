@@ -1,0 +1,279 @@
+//! The gRPC methods, and the handler of each.
+//!
+//! tonic's generated servers compile its codecs, streams and bodies again for the message types of every method. Here
+//! a message is bytes until its handler needs it, so that all of that is compiled once (ADR 34). The services still
+//! implement the generated traits, which keep their signatures true to the .proto files.
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use bytes::{Buf, Bytes};
+use prost::Message;
+use tenure_api::pb::etcdserverpb::auth_server::Auth;
+use tenure_api::pb::etcdserverpb::cluster_server::Cluster;
+use tenure_api::pb::etcdserverpb::kv_server::Kv;
+use tenure_api::pb::etcdserverpb::lease_server::Lease;
+use tenure_api::pb::etcdserverpb::maintenance_server::Maintenance;
+use tenure_api::pb::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
+use tenure_api::pb::v3electionpb::election_server::Election;
+use tenure_api::pb::v3lockpb::lock_server::Lock;
+use tonic::body::Body;
+use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::codegen::http;
+use tonic::codegen::tokio_stream::{self, Stream, StreamExt};
+use tonic::server::{Grpc, ServerStreamingService, StreamingService};
+use tonic::{Request, Response, Status, Streaming};
+use tonic_prost::ProstCodec;
+
+use crate::auth::{Credentials, identify};
+use crate::grpc::compat::ENCODING;
+use crate::handle::Handle;
+use crate::services::auth::AuthService;
+use crate::services::cluster::ClusterService;
+use crate::services::election::ElectionService;
+use crate::services::kv::KvService;
+use crate::services::lease::LeaseService;
+use crate::services::lock::LockService;
+use crate::services::maintenance::MaintenanceService;
+
+/// The one method of these services whose requests are a stream.
+pub(crate) const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
+
+/// The services, except Watch and Health.
+pub(crate) struct Handlers {
+    pub(crate) handle: Handle,
+    pub(crate) kv: KvService,
+    pub(crate) lease: LeaseService,
+    pub(crate) cluster: ClusterService,
+    pub(crate) maintenance: MaintenanceService,
+    pub(crate) auth: AuthService,
+    pub(crate) lock: LockService,
+    pub(crate) election: ElectionService,
+    /// The maximum size of a request message.
+    pub(crate) max_message_bytes: usize,
+}
+
+impl Handlers {
+    /// Whether a service, by its full name, is one of these.
+    pub(crate) fn has_service(name: &str) -> bool {
+        let of_etcd = |name| matches!(name, "KV" | "Lease" | "Cluster" | "Maintenance" | "Auth");
+        name.strip_prefix("etcdserverpb.").is_some_and(of_etcd)
+            || matches!(name, "v3lockpb.Lock" | "v3electionpb.Election")
+    }
+
+    /// Serves a call. An unknown method gets `Unimplemented` without a message, as from a generated server.
+    pub(crate) async fn call(&self, request: http::Request<Body>) -> http::Response<Body> {
+        if request.uri().path() == KEEP_ALIVE {
+            return self.grpc(ProstCodec::default()).streaming(KeepAlive(&self.lease), request).await;
+        }
+        match find(request.uri().path()) {
+            // To the library, a unary response is a stream of one message.
+            Some((path, method)) => {
+                self.grpc(ErasedCodec).server_streaming(Bound { handlers: self, path, method }, request).await
+            }
+            None => Status::unimplemented("").into_http(),
+        }
+    }
+
+    fn grpc<C: Codec>(&self, codec: C) -> Grpc<C> {
+        let grpc = Grpc::new(codec).accept_compressed(ENCODING).send_compressed(ENCODING);
+        grpc.max_decoding_message_size(self.max_message_bytes)
+    }
+}
+
+/// What a handler returns.
+type Reply<'a, T> = Pin<Box<dyn Future<Output = Result<Response<T>, Status>> + Send + 'a>>;
+/// The response messages of a call.
+type Messages = Pin<Box<dyn Stream<Item = Result<Box<dyn Encode>, Status>> + Send>>;
+/// A method that takes one message: decodes it, and calls the handler.
+type Method = for<'a> fn(&'a Handlers, Request<Bytes>) -> Reply<'a, Messages>;
+
+/// Defines `find`. A row has the path of a method, the shape of its response, and its handler.
+macro_rules! methods {
+    ($($path:literal => $shape:ident $service:ident.$handler:ident,)+) => {
+        fn find(path: &str) -> Option<(&'static str, Method)> {
+            match path {
+                $($path => Some(($path, |all, request| adapt(request, |it| all.$service.$handler(it), $shape))),)+
+                _ => None,
+            }
+        }
+    };
+}
+
+methods! {
+    "/etcdserverpb.KV/Range" => unary kv.range,
+    "/etcdserverpb.KV/RangeStream" => stream kv.range_stream,
+    "/etcdserverpb.KV/Put" => unary kv.put,
+    "/etcdserverpb.KV/DeleteRange" => unary kv.delete_range,
+    "/etcdserverpb.KV/Txn" => unary kv.txn,
+    "/etcdserverpb.KV/Compact" => unary kv.compact,
+    "/etcdserverpb.Lease/LeaseGrant" => unary lease.lease_grant,
+    "/etcdserverpb.Lease/LeaseRevoke" => unary lease.lease_revoke,
+    "/etcdserverpb.Lease/LeaseTimeToLive" => unary lease.lease_time_to_live,
+    "/etcdserverpb.Lease/LeaseLeases" => unary lease.lease_leases,
+    "/etcdserverpb.Cluster/MemberAdd" => unary cluster.member_add,
+    "/etcdserverpb.Cluster/MemberRemove" => unary cluster.member_remove,
+    "/etcdserverpb.Cluster/MemberUpdate" => unary cluster.member_update,
+    "/etcdserverpb.Cluster/MemberList" => unary cluster.member_list,
+    "/etcdserverpb.Cluster/MemberPromote" => unary cluster.member_promote,
+    "/etcdserverpb.Maintenance/Alarm" => unary maintenance.alarm,
+    "/etcdserverpb.Maintenance/Status" => unary maintenance.status,
+    "/etcdserverpb.Maintenance/Defragment" => unary maintenance.defragment,
+    "/etcdserverpb.Maintenance/Hash" => unary maintenance.hash,
+    "/etcdserverpb.Maintenance/HashKV" => unary maintenance.hash_kv,
+    "/etcdserverpb.Maintenance/Snapshot" => stream maintenance.snapshot,
+    "/etcdserverpb.Maintenance/MoveLeader" => unary maintenance.move_leader,
+    "/etcdserverpb.Maintenance/Downgrade" => unary maintenance.downgrade,
+    "/etcdserverpb.Auth/AuthEnable" => unary auth.auth_enable,
+    "/etcdserverpb.Auth/AuthDisable" => unary auth.auth_disable,
+    "/etcdserverpb.Auth/AuthStatus" => unary auth.auth_status,
+    "/etcdserverpb.Auth/Authenticate" => unary auth.authenticate,
+    "/etcdserverpb.Auth/UserAdd" => unary auth.user_add,
+    "/etcdserverpb.Auth/UserGet" => unary auth.user_get,
+    "/etcdserverpb.Auth/UserList" => unary auth.user_list,
+    "/etcdserverpb.Auth/UserDelete" => unary auth.user_delete,
+    "/etcdserverpb.Auth/UserChangePassword" => unary auth.user_change_password,
+    "/etcdserverpb.Auth/UserGrantRole" => unary auth.user_grant_role,
+    "/etcdserverpb.Auth/UserRevokeRole" => unary auth.user_revoke_role,
+    "/etcdserverpb.Auth/RoleAdd" => unary auth.role_add,
+    "/etcdserverpb.Auth/RoleGet" => unary auth.role_get,
+    "/etcdserverpb.Auth/RoleList" => unary auth.role_list,
+    "/etcdserverpb.Auth/RoleDelete" => unary auth.role_delete,
+    "/etcdserverpb.Auth/RoleGrantPermission" => unary auth.role_grant_permission,
+    "/etcdserverpb.Auth/RoleRevokePermission" => unary auth.role_revoke_permission,
+    "/v3lockpb.Lock/Lock" => unary lock.lock,
+    "/v3lockpb.Lock/Unlock" => unary lock.unlock,
+    "/v3electionpb.Election/Campaign" => unary election.campaign,
+    "/v3electionpb.Election/Proclaim" => unary election.proclaim,
+    "/v3electionpb.Election/Leader" => unary election.leader,
+    "/v3electionpb.Election/Observe" => stream election.observe,
+    "/v3electionpb.Election/Resign" => unary election.resign,
+}
+
+fn adapt<'a, In: Message + Default, Out: 'static>(
+    request: Request<Bytes>,
+    handler: impl FnOnce(Request<In>) -> Reply<'a, Out>,
+    shape: fn(Out) -> Messages,
+) -> Reply<'a, Messages> {
+    let (metadata, extensions, bytes) = request.into_parts();
+    match In::decode(bytes) {
+        Ok(message) => {
+            let reply = handler(Request::from_parts(metadata, extensions, message));
+            Box::pin(async move { Ok(reply.await?.map(shape)) })
+        }
+        Err(error) => Box::pin(std::future::ready(Err(Status::internal(error.to_string())))),
+    }
+}
+
+fn unary(message: impl Message + 'static) -> Messages {
+    Box::pin(tokio_stream::once(Ok(Box::new(message) as Box<dyn Encode>)))
+}
+
+fn stream<M: Message + 'static>(
+    messages: impl Stream<Item = Result<M, Status>> + Send + 'static,
+) -> Messages {
+    Box::pin(messages.map(|message| Ok(Box::new(message?) as Box<dyn Encode>)))
+}
+
+/// A method with the services that it is called on.
+struct Bound<'a> {
+    handlers: &'a Handlers,
+    path: &'static str,
+    method: Method,
+}
+
+impl<'a> ServerStreamingService<Bytes> for Bound<'a> {
+    type Response = Box<dyn Encode>;
+    type ResponseStream = Messages;
+    type Future = Reply<'a, Messages>;
+
+    /// The request has arrived, perhaps long after its headers: the caller may have lost its rights since.
+    fn call(&mut self, mut request: Request<Bytes>) -> Self::Future {
+        let Bound { handlers, path, method } = *self;
+        Box::pin(async move {
+            match identify(&handlers.handle.service, path, &Credentials::of(&request)).await? {
+                Some(caller) => request.extensions_mut().insert(Arc::new(caller)),
+                None => request.extensions_mut().remove(),
+            };
+            method(handlers, request).await
+        })
+    }
+}
+
+struct KeepAlive<'a>(&'a LeaseService);
+
+impl<'a> StreamingService<LeaseKeepAliveRequest> for KeepAlive<'a> {
+    type Response = LeaseKeepAliveResponse;
+    type ResponseStream = <LeaseService as Lease>::LeaseKeepAliveStream;
+    type Future = Reply<'a, Self::ResponseStream>;
+
+    fn call(&mut self, request: Request<Streaming<LeaseKeepAliveRequest>>) -> Self::Future {
+        self.0.lease_keep_alive(request)
+    }
+}
+
+/// A response message of any type.
+trait Encode: Send {
+    fn encode_to(&self, buffer: &mut EncodeBuf<'_>);
+}
+
+impl<M: Message> Encode for M {
+    fn encode_to(&self, buffer: &mut EncodeBuf<'_>) {
+        self.encode(buffer).expect("the buffer grows");
+    }
+}
+
+/// Leaves requests undecoded, and lets responses encode themselves.
+struct ErasedCodec;
+
+impl Codec for ErasedCodec {
+    type Encode = Box<dyn Encode>;
+    type Decode = Bytes;
+    type Encoder = Self;
+    type Decoder = Self;
+
+    fn encoder(&mut self) -> Self {
+        Self
+    }
+
+    fn decoder(&mut self) -> Self {
+        Self
+    }
+}
+
+impl Encoder for ErasedCodec {
+    type Item = Box<dyn Encode>;
+    type Error = Status;
+
+    fn encode(&mut self, message: Self::Item, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        message.encode_to(buffer);
+        Ok(())
+    }
+}
+
+impl Decoder for ErasedCodec {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
+        Ok(Some(buffer.copy_to_bytes(buffer.remaining())))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::grpc::compat::DESCRIPTORS;
+
+    #[test]
+    fn every_method_of_the_api_has_a_handler() {
+        for service in DESCRIPTORS.services().filter(|service| service.name() != "Watch") {
+            assert!(Handlers::has_service(service.full_name()), "{}", service.full_name());
+            for method in service.methods() {
+                let path = format!("/{}/{}", service.full_name(), method.name());
+                assert_eq!(method.is_client_streaming(), path == KEEP_ALIVE, "{path}");
+                assert_eq!(find(&path).is_some(), path != KEEP_ALIVE, "{path}");
+            }
+        }
+    }
+}

@@ -1,0 +1,404 @@
+//! Everything that the client port serves: the gRPC services, and the HTTP endpoints.
+//!
+//! Each step around a gRPC call, for any service, is one function here. As layers of a router, each step would cost
+//! every call a box and a copy of all inner layers: together a sixth of a small read.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::Router;
+use axum::http::{Request, Response};
+use hyper::body::Incoming;
+use tenure_api::pb::etcdserverpb::kv_server::Kv;
+use tenure_api::pb::etcdserverpb::watch_server::SERVICE_NAME as WATCH;
+use tenure_net::ConnectionSlot;
+use tenure_net::tls::Stream;
+use tenure_service::admission::memory_budget::{Client, Reservation};
+use tenure_store::Caller;
+use tonic::Status;
+use tonic::body::Body;
+use tonic::codegen::Service as _;
+use tonic::server::NamedService;
+use tonic_health::pb::health_server::HealthServer;
+use tonic_health::server::{HealthReporter, HealthService};
+
+use crate::auth::{CommonName, Credentials, identify, is_anybody};
+use crate::convert::to_status;
+use crate::grpc::cancellation::{Cancellation, LeaderLoss};
+use crate::grpc::chunked_body;
+use crate::grpc::compat;
+use crate::grpc::oversize;
+use crate::grpc::request_body::Counted;
+use crate::grpc::response_body::{Answer, Call, PendingResponse};
+use crate::grpc::unary;
+use crate::handle::Handle;
+use crate::http::cors::Cors;
+use crate::http::debugging;
+use crate::http::endpoints;
+use crate::http::gateway::websocket::{self, Post, Upgrade};
+use crate::http::gateway::{self, Input};
+use crate::http::health;
+use crate::metrics::Metered;
+use crate::options::Options;
+use crate::port::methods::{Handlers, KEEP_ALIVE};
+use crate::services::auth::AuthService;
+use crate::services::cluster::ClusterService;
+use crate::services::election::ElectionService;
+use crate::services::kv::KvService;
+use crate::services::lease::LeaseService;
+use crate::services::lock::LockService;
+use crate::services::maintenance::MaintenanceService;
+use crate::services::watch::WatchServer;
+
+type CallRequest = Request<Metered<Counted<Input>>>;
+
+/// The services and endpoints.
+#[derive(Clone)]
+pub(crate) struct Services {
+    handle: Handle,
+    handlers: Arc<Handlers>,
+    watch: WatchServer,
+    health: HealthServer<HealthService>,
+    endpoints: Router,
+    max_message_bytes: usize,
+    cors: Arc<Cors>,
+    leader_loss: LeaderLoss,
+    /// Whether a client that shows no token is the user with its certificate's common name.
+    is_certificate_a_user: bool,
+    /// Whether calls are also served as JSON over HTTP.
+    is_json_served: bool,
+}
+
+impl Services {
+    pub(crate) async fn new(handle: &Handle, options: &Options) -> Services {
+        let max_bytes = oversize::max_message_bytes(handle.service.max_request_bytes());
+        let transfer_timeout = Duration::from_millis(options.election_timeout_ms * 2);
+        let quota_bytes = options.quota_bytes.map_or(0, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX));
+        let maintenance = MaintenanceService { handle: handle.clone(), transfer_timeout, quota_bytes };
+        let handlers = Handlers {
+            handle: handle.clone(),
+            kv: KvService { handle: handle.clone() },
+            lease: LeaseService { handle: handle.clone() },
+            cluster: ClusterService { handle: handle.clone() },
+            maintenance,
+            auth: AuthService { handle: handle.clone() },
+            lock: LockService { handle: handle.clone() },
+            election: ElectionService { handle: handle.clone() },
+            max_message_bytes: max_bytes,
+        };
+        let reporter = HealthReporter::new();
+        reporter.set_service_status("", tonic_health::ServingStatus::Serving).await;
+        let health = HealthServer::new(HealthService::from_health_reporter(reporter));
+        let encoding = compat::ENCODING;
+        let endpoints = endpoints::router(handle.clone())
+            .merge(health::router(handle.clone()))
+            .merge(debugging::router(handle.clone(), options.on_log_level.clone()));
+        Services {
+            handle: handle.clone(),
+            handlers: Arc::new(handlers),
+            watch: WatchServer::new(handle.clone(), max_bytes),
+            health: health.accept_compressed(encoding).send_compressed(encoding),
+            endpoints: endpoints.fallback(endpoints::not_found).with_state(()),
+            max_message_bytes: max_bytes,
+            cors: Arc::new(Cors::new(&options.cors, &options.host_whitelist)),
+            leader_loss: LeaderLoss {
+                leadership: handle.service.leadership().clone(),
+                grace_period: Duration::from_millis(3 * options.election_timeout_ms),
+            },
+            is_certificate_a_user: options.is_certificate_a_user,
+            is_json_served: options.is_json_served,
+        }
+    }
+
+    /// Answers a request of the JSON gateway. As in etcd, the client's certificate names no user there.
+    async fn answer_json(
+        self: &Arc<Self>,
+        reserved: Arc<Reservation>,
+        request: Request<Body>,
+    ) -> Response<Body> {
+        let call = async |request: Request<Input>| match self.find(request.uri().path()) {
+            Some(service) => {
+                let Ok(response) = self.answer(service, reserved.clone(), None, request).await;
+                response
+            }
+            None => compat::unknown_service(request.uri().path()).into_http(),
+        };
+        gateway::serve(self.handle.service.pool(), &reserved, self.max_message_bytes, request, call).await
+    }
+
+    /// The steps around each gRPC call, from the outermost on.
+    ///
+    /// This is no `async fn`, and the steps do not wrap each other: each such layer would have room for the whole request once more,
+    /// and copying that room took a tenth of a small read.
+    fn answer(
+        self: &Arc<Self>,
+        service: Service,
+        reserved: Arc<Reservation>,
+        common_name: Option<Arc<str>>,
+        request: Request<Input>,
+    ) -> Call {
+        let counted = self.handle.metrics.calls.begin(request.uri().path());
+        let cancellation = Cancellation::of(request.headers(), &self.leader_loss);
+        let is_stream = matches!(service, Service::Watch(_)) || request.uri().path() == KEEP_ALIVE;
+        let mut request = request.map(|body| {
+            let body = Counted::new(body, reserved, self.max_message_bytes);
+            Metered::request(if is_stream { body.streaming() } else { body }, counted.as_ref())
+        });
+        if let Some(name) = &common_name {
+            request.extensions_mut().insert(CommonName(name.clone()));
+        }
+        let call = if is_anybody(&self.handle.service, request.headers()) {
+            self.call(service, request)
+        } else {
+            Box::pin(self.clone().call_as_user(service, common_name, request))
+        };
+        Box::pin(async move {
+            let answer = async {
+                let Ok(response) = call.await;
+                chunked_body::unfold(response)
+            };
+            let response = match cancellation {
+                Ok(None) => answer.await,
+                Ok(Some(cancellation)) => cancellation.apply(answer).await,
+                Err(status) => status.into_http(),
+            };
+            Ok(match counted {
+                Some(call) => call.answer(response),
+                None => response,
+            })
+        })
+    }
+
+    async fn call_as_user(
+        self: Arc<Self>,
+        service: Service,
+        common_name: Option<Arc<str>>,
+        mut request: CallRequest,
+    ) -> Result<Response<Body>, Infallible> {
+        let credentials = Credentials::new(request.headers(), common_name);
+        match identify(&self.handle.service, request.uri().path(), &credentials).await {
+            Ok(Some(caller)) => drop(request.extensions_mut().insert(Arc::new(caller))),
+            Ok(None) => {}
+            Err(status) => return Ok(status.into_http()),
+        }
+        self.call(service, request).await
+    }
+
+    /// Passes a request to its handler: the most frequent ones directly, the others through the library.
+    fn call(&self, service: Service, request: CallRequest) -> Call {
+        let (handlers, max_bytes) = (self.handlers.clone(), self.max_message_bytes);
+        let identified_at = request.extensions().get::<Arc<Caller>>().map(|_| Instant::now());
+        let fits = move |length| oversize::check(length, max_bytes);
+        let is_admitted = || {
+            let (writes, mut is_first_piece) = (self.handle.service.writes().clone(), true);
+            move |length| {
+                fits(length)?;
+                writes.check_arriving(length, std::mem::take(&mut is_first_piece)).map_err(to_status)
+            }
+        };
+        match request
+            .uri()
+            .path()
+            .strip_prefix("/etcdserverpb.KV/")
+            .filter(|_| compat::is_plain(request.headers()))
+        {
+            Some("Range") => unary::call(request, fits, move |it| async move {
+                let it = still_identified(&handlers.handle, it, identified_at).await?;
+                handlers.kv.range(it).await
+            }),
+            Some("Put") => unary::call(request, is_admitted(), move |it| async move {
+                let it = still_identified(&handlers.handle, it, identified_at).await?;
+                handlers.kv.put(it).await
+            }),
+            Some("Txn") => unary::call(request, is_admitted(), move |it| async move {
+                let it = still_identified(&handlers.handle, it, identified_at).await?;
+                handlers.kv.txn(it).await
+            }),
+            Some(_) | None => {
+                let call = async move |request: CallRequest| match service {
+                    Service::Handlers => handlers.call(request.map(Body::new)).await,
+                    Service::Watch(watch) => watch.call(request).await,
+                    Service::Health(mut health) => {
+                        let Ok(response) = health.call(request).await;
+                        response
+                    }
+                };
+                Box::pin(async { Ok(compat::as_grpc_go(request, call).await) })
+            }
+        }
+    }
+
+    /// The service in a path, if it exists.
+    fn find(&self, path: &str) -> Option<Service> {
+        let (service, _) = compat::service_and_method(path)?;
+        match service {
+            name if Handlers::has_service(name) => Some(Service::Handlers),
+            WATCH => Some(Service::Watch(self.watch.clone())),
+            HealthServer::<HealthService>::NAME => Some(Service::Health(self.health.clone())),
+            _ => None,
+        }
+    }
+}
+
+/// Checks the token again if the message has arrived long after the headers: the client decides when.
+async fn still_identified<T>(
+    handle: &Handle,
+    mut request: tonic::Request<T>,
+    identified_at: Option<Instant>,
+) -> Result<tonic::Request<T>, Status> {
+    const PROMPTLY: Duration = Duration::from_millis(10);
+    if identified_at.is_some_and(|at| at.elapsed() > PROMPTLY) {
+        // All methods of KV have one rule. Boxed, to keep the future of the usual request small.
+        match Box::pin(identify(&handle.service, "/etcdserverpb.KV/Range", &Credentials::of(&request)))
+            .await?
+        {
+            Some(caller) => request.extensions_mut().insert(Arc::new(caller)),
+            None => request.extensions_mut().remove(),
+        };
+    }
+    Ok(request)
+}
+
+/// A service of gRPC.
+enum Service {
+    /// One of those in [`Handlers`].
+    Handlers,
+    Watch(WatchServer),
+    Health(HealthServer<HealthService>),
+}
+
+/// What a port serves.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Scope {
+    /// gRPC and HTTP.
+    All,
+    /// gRPC alone.
+    Grpc,
+    /// All but gRPC.
+    Http,
+    /// What scrapers and probes need.
+    Probes,
+}
+
+/// What serves one connection.
+pub(crate) struct ConnectionServices {
+    services: Arc<Services>,
+    /// The common name in the client's certificate, if it is the name of a user.
+    common_name: Option<Arc<str>>,
+    is_encrypted: bool,
+    has_certificate: bool,
+    upgrade: Upgrade,
+    scope: Scope,
+    /// Its place among all connections.
+    slot: Arc<ConnectionSlot>,
+    client: Arc<Client>,
+}
+
+impl ConnectionServices {
+    /// For a new connection.
+    pub(crate) fn new(
+        services: &Arc<Services>,
+        stream: &Stream,
+        scope: Scope,
+        slot: Arc<ConnectionSlot>,
+        client: Arc<Client>,
+    ) -> ConnectionServices {
+        let certificate = services.is_certificate_a_user.then(|| stream.certificate()).flatten();
+        let common_name =
+            certificate.as_ref().and_then(|it| it.common_name()).filter(|name| !name.is_empty());
+        ConnectionServices {
+            services: services.clone(),
+            common_name: common_name.map(Into::into),
+            is_encrypted: stream.is_encrypted(),
+            has_certificate: stream.certificate().is_some(),
+            upgrade: Upgrade::default(),
+            scope,
+            slot,
+            client,
+        }
+    }
+
+    /// What follows when the HTTP connection has ended.
+    pub(crate) fn upgrade(&self) -> Upgrade {
+        self.upgrade.clone()
+    }
+
+    fn open_websocket(&self, reserved: Arc<Reservation>, request: Request<Incoming>) -> Response<Body> {
+        let has_ambient_credentials = self.has_certificate || websocket::cookie(request.headers()).is_some();
+        if !self.services.cors.admits_websocket(&request, has_ambient_credentials) {
+            return websocket::forbidden();
+        }
+        let (services, of_call) = (self.services.clone(), reserved.clone());
+        let post: Post =
+            Box::new(|request| Box::pin(async move { services.answer_json(of_call, request).await }));
+        self.upgrade.accept(request, reserved, self.services.max_message_bytes, post)
+    }
+
+    /// Answers a request of HTTP, for the JSON gateway or an endpoint.
+    fn answer_page(&self, reserved: Arc<Reservation>, request: Request<Incoming>) -> Call {
+        let services = self.services.clone();
+        if services.is_json_served && gateway::is_for(request.uri().path()) {
+            if websocket::is_requested(&request) {
+                let response = self.open_websocket(reserved, request);
+                return Box::pin(async { Ok(response) });
+            }
+            return Box::pin(async move { Ok(services.answer_json(reserved, request.map(Body::new)).await) });
+        }
+        let answer = services.endpoints.clone().call(request);
+        Box::pin(async { Ok(answer.await?.map(Body::new)) })
+    }
+
+    fn answer(&self, reserved: Arc<Reservation>, request: Request<Incoming>) -> Call {
+        let path = request.uri().path();
+        let is_call = compat::is_call(request.version(), request.headers());
+        let service = if is_call { self.services.find(path) } else { None };
+        let is_served = match self.scope {
+            Scope::All => true,
+            Scope::Grpc => service.is_some(),
+            Scope::Http => service.is_none(),
+            Scope::Probes => endpoints::is_for_probes(path),
+        };
+        if !is_served {
+            return Box::pin(async { Ok(endpoints::no_page().map(Body::new)) });
+        }
+        if let Some(service) = service {
+            return self.services.answer(
+                service,
+                reserved,
+                self.common_name.clone(),
+                request.map(Input::Grpc),
+            );
+        }
+        if self.scope == Scope::Probes {
+            return self.answer_page(reserved, request);
+        }
+        match self.services.cors.admit(&request, self.is_encrypted) {
+            Ok(readers) => {
+                let answer = self.answer_page(reserved, request);
+                Box::pin(async { Ok(readers.mark(answer.await?)) })
+            }
+            Err(answer) => Box::pin(async { Ok(*answer) }),
+        }
+    }
+}
+
+impl hyper::service::Service<Request<Incoming>> for ConnectionServices {
+    type Response = Response<Answer>;
+    type Error = Infallible;
+    type Future = PendingResponse;
+
+    fn call(&self, request: Request<Incoming>) -> PendingResponse {
+        self.slot.on_request();
+        let headers = request.headers().iter().map(|(name, value)| name.as_str().len() + value.len());
+        match Reservation::begin(&self.client, headers) {
+            Ok(reserved) => PendingResponse::new(self.answer(reserved.clone(), request), Some(reserved)),
+            Err(error) => {
+                let is_call = compat::is_call(request.version(), request.headers());
+                let refusal = to_status(error);
+                let answer = if is_call { refusal.into_http() } else { gateway::failed(&refusal) };
+                PendingResponse::new(Box::pin(async { Ok(answer) }), None)
+            }
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! The member list as clients see it, and the requests to change it.
+//!
+//! The configuration contains the members, their votes, and what is known of each.
+
+use tenure_api::ApiError;
+use tenure_api::pb::etcdserverpb as pb;
+use tenure_api::pb::etcdserverpb::cluster_server::Cluster;
+use tenure_net::Url;
+use tenure_raft::{Configuration, Learner, NodeId};
+use tenure_replica::{MemberChange, MemberInfo};
+use tonic::{Request, Response, Status};
+
+use crate::convert::{response, to_status};
+use crate::handle::Handle;
+
+/// All members of a configuration, by id.
+fn list(configuration: &Configuration) -> Vec<pb::Member> {
+    let member =
+        |id: NodeId| response::member(id, MemberInfo::of(configuration, id), !configuration.is_voter(id));
+    configuration.members().map(member).collect()
+}
+
+/// The Cluster service.
+#[derive(Clone)]
+pub(crate) struct ClusterService {
+    pub(crate) handle: Handle,
+}
+
+/// Options that etcd's requests have no field for, in the metadata of the request.
+const FORCE: &str = "tenure-force";
+const VOTES: &str = "tenure-votes";
+const REPLACES: &str = "tenure-replaces";
+
+/// The options in the metadata of a change.
+struct Extras {
+    force: bool,
+    votes: Option<u32>,
+    replaces: Option<NodeId>,
+}
+
+impl Extras {
+    fn of<T>(request: &Request<T>) -> Result<Extras, Status> {
+        let text = |name| request.metadata().get(name).map(|value| value.to_str().unwrap_or_default());
+        let invalid = |name, what| Status::invalid_argument(format!("{name} must be {what}"));
+        let votes = text(VOTES).map(|votes| votes.parse().ok().filter(|&votes| votes > 0));
+        let replaces = text(REPLACES).map(|id| u64::from_str_radix(id, 16).ok().and_then(NodeId::new));
+        Ok(Extras {
+            force: text(FORCE) == Some("true"),
+            votes: votes.map(|votes| votes.ok_or_else(|| invalid(VOTES, "a number of votes"))).transpose()?,
+            replaces: replaces
+                .map(|id| id.ok_or_else(|| invalid(REPLACES, "a member's id in hexadecimal digits")))
+                .transpose()?,
+        })
+    }
+}
+
+/// Checked and sorted, as etcd does.
+fn peer_urls(texts: &[String]) -> Result<Vec<String>, ApiError> {
+    let urls = texts.iter().map(|text| text.parse::<Url>()).collect::<Result<Vec<_>, _>>();
+    let urls = urls.ok().filter(|urls| !urls.is_empty()).ok_or(ApiError::MemberBadUrls)?;
+    let mut texts: Vec<String> = urls.iter().map(Url::to_string).collect();
+    texts.sort();
+    Ok(texts)
+}
+
+fn node_id(id: u64) -> Result<NodeId, ApiError> {
+    NodeId::new(id).ok_or(ApiError::MemberNotFound)
+}
+
+/// Makes a change in the name of the handle's caller. Returns the header of the response, and the members.
+async fn make(
+    handle: &Handle,
+    change: MemberChange,
+    force: bool,
+) -> Result<(pb::ResponseHeader, Vec<pb::Member>), Status> {
+    handle.service.change_members(change, force).await.map_err(to_status)?;
+    Ok((handle.responder_now().cluster_header(), list(&handle.status().await?.replica.configuration)))
+}
+
+#[tonic::async_trait]
+impl Cluster for ClusterService {
+    async fn member_list(
+        &self,
+        request: Request<pb::MemberListRequest>,
+    ) -> Result<Response<pb::MemberListResponse>, Status> {
+        self.handle.admit(&request)?;
+        if request.get_ref().linearizable {
+            self.handle.read().await?;
+        }
+        let status = self.handle.status().await?;
+        let responder = self.handle.responder(status.replica.raft.hard_state.current_term.0);
+        Ok(Response::new(responder.member_list(list(&status.replica.configuration))))
+    }
+
+    async fn member_add(
+        &self,
+        request: Request<pb::MemberAddRequest>,
+    ) -> Result<Response<pb::MemberAddResponse>, Status> {
+        self.handle.admit(&request)?;
+        let Extras { force, votes, .. } = Extras::of(&request)?;
+        let pb::MemberAddRequest { peer_urls: texts, is_learner } = request.get_ref().clone();
+        let peer_urls = peer_urls(&texts)?;
+        // Practically unique: etcd hashes the time for it.
+        let id = node_id(getrandom::u64().map_err(|error| Status::internal(error.to_string()))?)?;
+        let learner = if is_learner { Learner::Waits } else { Learner::Joins { votes: votes.unwrap_or(1) } };
+        let change = MemberChange::Add { id, peer_urls: peer_urls.clone(), learner };
+        let (header, members) = make(&self.handle.of(&request), change, force).await?;
+        let member = pb::Member { id: id.as_u64(), peer_urls, is_learner, ..pb::Member::default() };
+        Ok(Response::new(pb::MemberAddResponse { header: Some(header), member: Some(member), members }))
+    }
+
+    async fn member_remove(
+        &self,
+        request: Request<pb::MemberRemoveRequest>,
+    ) -> Result<Response<pb::MemberRemoveResponse>, Status> {
+        self.handle.admit(&request)?;
+        let Extras { force, .. } = Extras::of(&request)?;
+        let id = node_id(request.get_ref().id)?;
+        let (header, members) = make(&self.handle.of(&request), MemberChange::Remove { id }, force).await?;
+        Ok(Response::new(pb::MemberRemoveResponse { header: Some(header), members }))
+    }
+
+    async fn member_update(
+        &self,
+        request: Request<pb::MemberUpdateRequest>,
+    ) -> Result<Response<pb::MemberUpdateResponse>, Status> {
+        self.handle.admit(&request)?;
+        let pb::MemberUpdateRequest { id, peer_urls: texts } = request.get_ref().clone();
+        // etcd accepts any text here; but a member with an invalid address would be lost to the
+        // others.
+        let change = MemberChange::Update { id: node_id(id)?, peer_urls: peer_urls(&texts)? };
+        let (header, members) = make(&self.handle.of(&request), change, false).await?;
+        Ok(Response::new(pb::MemberUpdateResponse { header: Some(header), members }))
+    }
+
+    async fn member_promote(
+        &self,
+        request: Request<pb::MemberPromoteRequest>,
+    ) -> Result<Response<pb::MemberPromoteResponse>, Status> {
+        self.handle.admit(&request)?;
+        let Extras { force, votes, replaces } = Extras::of(&request)?;
+        let change = MemberChange::Promote { id: node_id(request.get_ref().id)?, votes, replaces };
+        let (header, members) = make(&self.handle.of(&request), change, force).await?;
+        Ok(Response::new(pb::MemberPromoteResponse { header: Some(header), members }))
+    }
+}

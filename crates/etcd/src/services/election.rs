@@ -1,0 +1,188 @@
+//! The Election service.
+
+use bytes::Bytes;
+use tenure_api::ApiError;
+use tenure_api::pb::v3electionpb as pb;
+use tenure_api::pb::v3electionpb::election_server::Election;
+use tenure_kv::{ReadPoint, lock};
+use tenure_service::Held;
+use tenure_store::watch::{WatchBody, WatchRequest};
+use tenure_store::{KeyValue, PutRequest, RequestOp, Snapshot};
+use tokio::sync::mpsc;
+use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status};
+
+use crate::convert::key_value;
+use crate::convert::{lock_status, to_status};
+use crate::handle::Handle;
+
+/// How many leaders may be queued for an observer.
+const MAX_ANSWERS: usize = 16;
+
+/// The Election service.
+#[derive(Clone)]
+pub(crate) struct ElectionService {
+    pub(crate) handle: Handle,
+}
+
+#[tonic::async_trait]
+impl Election for ElectionService {
+    async fn campaign(
+        &self,
+        request: Request<pb::CampaignRequest>,
+    ) -> Result<Response<pb::CampaignResponse>, Status> {
+        self.handle.admit(&request)?;
+        let handle = self.handle.of(&request);
+        let pb::CampaignRequest { name, lease, value } = request.into_inner();
+        let Held { claim, revision } =
+            handle.service.lock(name.clone(), lease, value).await.map_err(lock_status)?;
+        let header = Some(handle.responder_now().header(revision));
+        let leader = pb::LeaderKey { name, key: claim.key, rev: claim.fencing_token, lease: claim.lease };
+        Ok(Response::new(pb::CampaignResponse { header, leader: Some(leader) }))
+    }
+
+    async fn proclaim(
+        &self,
+        request: Request<pb::ProclaimRequest>,
+    ) -> Result<Response<pb::ProclaimResponse>, Status> {
+        self.handle.admit(&request)?;
+        let handle = self.handle.of(&request);
+        let pb::ProclaimRequest { leader, value } = request.into_inner();
+        let pb::LeaderKey { key, rev, .. } = leader.ok_or_else(no_leader_field)?;
+        let put = PutRequest { key: key.clone(), value, ignore_lease: true, ..PutRequest::default() };
+        let proclaimed = handle
+            .service
+            .execute_for_lock(lock::if_held(key, rev, RequestOp::Put(put)))
+            .await
+            .map_err(lock_status)?;
+        if !proclaimed.answer.succeeded {
+            return Err(Status::unknown("election: not leader"));
+        }
+        Ok(Response::new(pb::ProclaimResponse { header: Some(handle.header(proclaimed.revision)) }))
+    }
+
+    async fn leader(
+        &self,
+        request: Request<pb::LeaderRequest>,
+    ) -> Result<Response<pb::LeaderResponse>, Status> {
+        self.handle.admit(&request)?;
+        let ReadPoint { state, raft_term, .. } = self.handle.read().await?;
+        let leader = holder(&self.handle.of(&request), &state, &request.get_ref().name).await?;
+        let leader = leader.ok_or_else(|| Status::unknown("election: no leader"))?;
+        let header = Some(self.handle.responder(raft_term).header(state.revision()));
+        Ok(Response::new(pb::LeaderResponse { header, kv: Some(key_value(leader)) }))
+    }
+
+    type ObserveStream = ReceiverStream<Result<pb::LeaderResponse, Status>>;
+
+    async fn observe(
+        &self,
+        request: Request<pb::LeaderRequest>,
+    ) -> Result<Response<Self::ObserveStream>, Status> {
+        self.handle.admit(&request)?;
+        let handle = self.handle.of(&request);
+        let name = request.into_inner().name;
+        let (answers, stream) = mpsc::channel(MAX_ANSWERS);
+        let first = self.handle.read().await?.state;
+        let observer = Observer { handle, name, answers };
+        tokio::spawn(observer.run(first));
+        Ok(Response::new(ReceiverStream::new(stream)))
+    }
+
+    /// As in etcd, nothing is proclaimed if another client leads by now.
+    async fn resign(
+        &self,
+        request: Request<pb::ResignRequest>,
+    ) -> Result<Response<pb::ResignResponse>, Status> {
+        self.handle.admit(&request)?;
+        let handle = self.handle.of(&request);
+        let pb::LeaderKey { key, rev, .. } = request.into_inner().leader.ok_or_else(no_leader_field)?;
+        let resigned = handle.service.execute_for_lock(lock::release(key, rev)).await.map_err(lock_status)?;
+        Ok(Response::new(pb::ResignResponse { header: Some(handle.header(resigned.revision)) }))
+    }
+}
+
+/// The claim of the current leader.
+async fn holder(handle: &Handle, state: &Snapshot, name: &[u8]) -> Result<Option<KeyValue>, Status> {
+    handle.service.first(state, lock::holder(name)).await.map_err(lock_status)
+}
+
+fn no_leader_field() -> Status {
+    Status::unknown("\"leader\" field must be provided")
+}
+
+/// A client that observes an election.
+struct Observer {
+    handle: Handle,
+    name: Bytes,
+    answers: mpsc::Sender<Result<pb::LeaderResponse, Status>>,
+}
+
+impl Observer {
+    async fn run(self, first: Snapshot) {
+        let end = tokio::select! {
+            end = self.observe(first) => end,
+            () = self.answers.closed() => return,
+        };
+        if let Err(status) = end {
+            let _ = self.answers.send(Err(status)).await;
+        }
+    }
+
+    /// Reports each leader in turn, and the values that it proclaims, until the member stops.
+    async fn observe(&self, mut state: Snapshot) -> Result<(), Status> {
+        loop {
+            let after = state.revision();
+            let leader = holder(&self.handle, &state, &self.name).await?;
+            drop(state);
+            match leader {
+                Some(leader) => {
+                    let key = leader.key.clone();
+                    self.tell(after, leader).await?;
+                    self.follow(key, after).await?;
+                }
+                None => self.await_claim(after).await?,
+            }
+            // Reported leaders have been applied here.
+            (state, _) = self.handle.state().await?;
+        }
+    }
+
+    /// Reports the values that a leader proclaims until it no longer leads.
+    async fn follow(&self, key: Bytes, after: i64) -> Result<(), Status> {
+        let request = WatchRequest { key, start_revision: after + 1, ..WatchRequest::default() };
+        let mut responses = self.handle.service.watches().watch(vec![request]);
+        loop {
+            match responses.next().await.map_err(to_status)?.body {
+                WatchBody::Events { events, .. } => {
+                    for event in events.iter() {
+                        if event.is_delete {
+                            return Ok(());
+                        }
+                        self.tell(event.kv.mod_revision, event.kv).await?;
+                    }
+                }
+                WatchBody::Compacted { .. } => return Ok(()),
+                _ => {}
+            }
+        }
+    }
+
+    /// Waits until there is a claim or a new value under the name.
+    async fn await_claim(&self, after: i64) -> Result<(), Status> {
+        let (key, range_end) = lock::interval(&self.name);
+        let request = WatchRequest { key, range_end, start_revision: after + 1, ..WatchRequest::default() };
+        let mut responses = self.handle.service.watches().watch(vec![request]);
+        while !matches!(
+            responses.next().await.map_err(to_status)?.body,
+            WatchBody::Events { .. } | WatchBody::Compacted { .. }
+        ) {}
+        Ok(())
+    }
+
+    async fn tell(&self, revision: i64, leader: KeyValue) -> Result<(), Status> {
+        let header = Some(self.handle.responder_now().header(revision));
+        let answer = pb::LeaderResponse { header, kv: Some(key_value(leader)) };
+        self.answers.send(Ok(answer)).await.map_err(|_| ApiError::Canceled.into())
+    }
+}

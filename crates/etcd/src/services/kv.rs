@@ -1,0 +1,271 @@
+//! The KV service. Each call is four steps: check, ask, map the error, fill in the header.
+
+use prost::Message;
+use tenure_api::ApiError;
+use tenure_api::pb::etcdserverpb as pb;
+use tenure_api::pb::etcdserverpb::kv_server::Kv;
+use tenure_kv::ReadPoint;
+use tenure_service::AT_ONCE;
+use tenure_service::admission::fair_queue::Permit;
+use tenure_store::{Access, RangeRequest, Rejection, Snapshot, TxnRequest};
+use tonic::{Request, Response, Status};
+
+use crate::convert::{EncodeError, IntoStore, Pieces, Responder, check_range_stream, rejected, to_status};
+use crate::grpc::chunked_body::LargeResponse;
+use crate::grpc::session;
+use crate::handle::{Executed, Handle};
+use crate::services::range_chunks::{ChunkStream, RangeChunks};
+
+/// The KV service.
+#[derive(Clone)]
+pub(crate) struct KvService {
+    pub(crate) handle: Handle,
+}
+
+/// How many keys all comparisons of a transaction that only reads may look at: a few seconds of work.
+const MAX_COMPARED_KEYS: usize = 1 << 26;
+
+impl KvService {
+    /// The service in the name of the caller of a request.
+    fn of<T>(&self, request: &Request<T>) -> KvService {
+        KvService { handle: self.handle.of(request) }
+    }
+
+    /// The state that a read may be done on, if the caller may do it.
+    async fn state(
+        &self,
+        is_serializable: bool,
+        access: Access<'_>,
+    ) -> Result<(Snapshot, Responder), Status> {
+        let (state, responder) = if is_serializable {
+            self.handle.state().await?
+        } else {
+            let ReadPoint { state, raft_term, .. } = self.handle.read().await?;
+            (state, self.handle.responder(raft_term))
+        };
+        self.handle.permit(&state, access)?;
+        Ok((state, responder))
+    }
+}
+
+#[tonic::async_trait]
+impl Kv for KvService {
+    async fn range(&self, request: Request<pb::RangeRequest>) -> Result<Response<pb::RangeResponse>, Status> {
+        if request.get_ref().serializable {
+            self.handle.admit_at_learner(&request)?;
+        } else {
+            self.handle.admit(&request)?;
+        }
+        let service = self.of(&request);
+        let request = request.into_inner();
+        let is_serializable = request.serializable;
+        let request = request.into_store();
+        tenure_store::check_range(&request).map_err(rejected)?;
+        let (state, responder) = service.state(is_serializable, access(&request)).await?;
+        self.handle.service.metrics().local_ranges.inc();
+        if let Some(selection) = state.select_within(&request, AT_ONCE).map_err(rejected)? {
+            return Ok(Response::new(responder.selection(selection)));
+        }
+        // Boxed: there are many small ones at a time, which should not need space for this.
+        Box::pin(service.range_at_length(request, is_serializable, state, responder)).await
+    }
+
+    type RangeStreamStream = ChunkStream;
+
+    async fn range_stream(
+        &self,
+        request: Request<pb::RangeRequest>,
+    ) -> Result<Response<Self::RangeStreamStream>, Status> {
+        self.handle.admit(&request)?;
+        let service = self.of(&request);
+        let request = request.into_inner();
+        let is_serializable = request.serializable;
+        let request = request.into_store();
+        check_range_stream(&request)?;
+        let max_chunk_bytes = self.handle.service.max_request_bytes();
+        let pool = self.handle.service.pool();
+        let (state, responder) = service.state(is_serializable, access(&request)).await?;
+        self.handle.service.metrics().local_ranges.inc();
+        // An invalid request fails at once, as an error of the call.
+        if let Some(selection) = state.select_within(&request, AT_ONCE).map_err(rejected)? {
+            let chunks = RangeChunks::new(selection, responder, max_chunk_bytes);
+            return Ok(Response::new(chunks.send(pool, None)));
+        }
+        let Admitted { read, answer, state, responder } =
+            service.admit_large_read(is_serializable, access(&request), state, responder).await?;
+        let selection = pool.run(move || {
+            let (_read, state) = (read, state);
+            state.select(&request).map_err(rejected)
+        });
+        let selection = selection.await.map_err(|_| ApiError::Stopped)??;
+        let chunks = RangeChunks::new(selection, responder, max_chunk_bytes);
+        Ok(Response::new(chunks.send(pool, Some(answer))))
+    }
+
+    async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
+        self.handle.admit(&request)?;
+        let (serial, service) = (session::serial(&request)?, self.of(&request));
+        let request = request.into_inner();
+        let size_bytes = request.encoded_len();
+        let Executed { answer, responder, .. } =
+            service.handle.execute_once(request.into_store(), size_bytes, serial).await?;
+        Ok(Response::new(responder.put(answer)))
+    }
+
+    async fn delete_range(
+        &self,
+        request: Request<pb::DeleteRangeRequest>,
+    ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
+        self.handle.admit(&request)?;
+        let (serial, service) = (session::serial(&request)?, self.of(&request));
+        let request = request.into_inner();
+        let size_bytes = request.encoded_len();
+        let Executed { answer, responder, .. } =
+            service.handle.execute_once(request.into_store(), size_bytes, serial).await?;
+        if answer.size_bytes() <= AT_ONCE.bytes {
+            return Ok(Response::new(responder.delete_range(answer)));
+        }
+        Box::pin(self.answer_at_length(move |_| Pieces::delete_range(responder, answer))).await
+    }
+
+    async fn txn(&self, request: Request<pb::TxnRequest>) -> Result<Response<pb::TxnResponse>, Status> {
+        self.handle.admit(&request)?;
+        let (serial, service) = (session::serial(&request)?, self.of(&request));
+        let request = request.into_inner();
+        let size_bytes = request.encoded_len();
+        let request = request.into_store();
+        if request.is_read_only() && serial.is_none() {
+            return service.read_txn(request).await;
+        }
+        let Executed { answer, responder, .. } =
+            service.handle.execute_once(request, size_bytes, serial).await?;
+        if answer.size_bytes() <= AT_ONCE.bytes {
+            return Ok(Response::new(responder.txn(answer)));
+        }
+        Box::pin(self.answer_at_length(move |is_over| Pieces::txn(responder, answer, is_over))).await
+    }
+
+    async fn compact(
+        &self,
+        request: Request<pb::CompactionRequest>,
+    ) -> Result<Response<pb::CompactionResponse>, Status> {
+        self.handle.admit(&request)?;
+        let Executed { revision, responder, .. } =
+            self.handle.of(&request).execute(request.into_inner().into_store(), 0).await?;
+        Ok(Response::new(responder.compaction(revision)))
+    }
+}
+
+impl KvService {
+    /// A transaction that only reads does not go through the log.
+    async fn read_txn(&self, request: TxnRequest) -> Result<Response<pb::TxnResponse>, Status> {
+        tenure_store::check_txn(&request, self.handle.service.limits()).map_err(rejected)?;
+        let is_serializable = request.is_serializable();
+        let (state, responder) = self.state(is_serializable, Access::Txn(&request)).await?;
+        self.handle
+            .service
+            .metrics()
+            .local_ranges
+            .inc_by(request.success.len().max(request.failure.len()) as u64);
+        let response = state.read_txn_lazily(&request, AT_ONCE.keys).map_err(rejected)?;
+        if let Some(response) = response.filter(|response| response.size_bytes() <= AT_ONCE.bytes) {
+            return Ok(Response::new(responder.txn(response)));
+        }
+        Box::pin(self.read_txn_at_length(request, state, responder)).await
+    }
+
+    /// A large range.
+    async fn range_at_length(
+        &self,
+        request: RangeRequest,
+        is_serializable: bool,
+        state: Snapshot,
+        responder: Responder,
+    ) -> Result<Response<pb::RangeResponse>, Status> {
+        let pool = self.handle.service.pool();
+        let Admitted { read, answer, state, responder } =
+            self.admit_large_read(is_serializable, access(&request), state, responder).await?;
+        let pieces = pool.run(move || {
+            let (_read, selection) = (read, state.select(&request).map_err(rejected)?);
+            Pieces::range(responder, selection).map_err(encode_error)
+        });
+        let pieces = pieces.await.map_err(|_| ApiError::Stopped)??;
+        Ok(LargeResponse::new(pool, pieces, answer).respond())
+    }
+
+    /// A read-only transaction with large comparisons or results.
+    async fn read_txn_at_length(
+        &self,
+        request: TxnRequest,
+        state: Snapshot,
+        responder: Responder,
+    ) -> Result<Response<pb::TxnResponse>, Status> {
+        let pool = self.handle.service.pool();
+        let is_serializable = request.is_serializable();
+        let Admitted { read, answer, state, responder } =
+            self.admit_large_read(is_serializable, Access::Txn(&request), state, responder).await?;
+        let pieces = pool.run_in_steps(move |is_over| {
+            let (_read, response) =
+                (read, state.read_txn_lazily(&request, MAX_COMPARED_KEYS).map_err(rejected)?);
+            let response = response.ok_or_else(|| rejected(Rejection::TooManyOps))?;
+            Pieces::txn(responder, response, is_over).map_err(encode_error)
+        });
+        let pieces = pieces.await.map_err(|_| ApiError::Stopped)??;
+        Ok(LargeResponse::new(pool, pieces, answer).respond())
+    }
+
+    /// Waits for the permits to read much and to send a large answer. A queued request holds no state: it takes a new
+    /// one afterwards.
+    async fn admit_large_read(
+        &self,
+        is_serializable: bool,
+        access: Access<'_>,
+        state: Snapshot,
+        responder: Responder,
+    ) -> Result<Admitted, Status> {
+        let pool = self.handle.service.pool();
+        if let Some(answer) = pool.try_response_permit()
+            && let Some(read) = pool.try_read_permit()
+        {
+            return Ok(Admitted { read, answer, state, responder });
+        }
+        pool.discard(state);
+        let (answer, read) =
+            (pool.response_permit().await.map_err(to_status)?, pool.read_permit().await.map_err(to_status)?);
+        let (state, responder) = self.state(is_serializable, access).await?;
+        Ok(Admitted { read, answer, state, responder })
+    }
+
+    /// Sends the large answer to a request that was executed.
+    async fn answer_at_length<T: Default>(
+        &self,
+        pieces: impl FnOnce(&dyn Fn() -> bool) -> Result<Pieces, EncodeError> + Send + 'static,
+    ) -> Result<Response<T>, Status> {
+        let pool = self.handle.service.pool();
+        let (read, answer) = pool.permits_for_executed().await.map_err(to_status)?;
+        let pieces = pool.run_in_steps(move |is_over| {
+            let (_read, pieces) = (read, pieces(is_over));
+            pieces
+        });
+        let pieces = pieces.await.map_err(|_| ApiError::Stopped)?.map_err(encode_error)?;
+        Ok(LargeResponse::new(pool, pieces, answer).respond())
+    }
+}
+
+/// What a range reads.
+fn access(request: &RangeRequest) -> Access<'_> {
+    Access::Range { key: &request.key, range_end: &request.range_end }
+}
+
+/// What a heavy read needs: its permits, and the state to read.
+struct Admitted {
+    read: Permit,
+    answer: Permit,
+    state: Snapshot,
+    responder: Responder,
+}
+
+/// gRPC's own error, as in etcd, which does not send longer messages either.
+pub(crate) fn encode_error(error: EncodeError) -> Status {
+    Status::resource_exhausted(format!("grpc: {error}"))
+}

@@ -1,0 +1,208 @@
+//! The Lease service.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use tenure_api::ApiError;
+use tenure_api::pb::etcdserverpb as pb;
+use tenure_api::pb::etcdserverpb::lease_server::Lease;
+use tenure_kv::{KeptAlive, ReadPoint};
+use tenure_replica::Failure;
+use tenure_service::admission::memory_budget;
+use tenure_store::{Access, LeaseCommand, Snapshot};
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::{mpsc, oneshot};
+use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status, Streaming};
+
+use crate::auth::Credentials;
+use crate::convert::to_status;
+use crate::grpc::session;
+use crate::handle::Handle;
+use crate::services::lists;
+
+/// How many renewals of one stream may be under way. The renewals of a client with many leases
+/// share log entries.
+const MAX_RENEWALS: usize = 4096;
+/// How many answers of a stream may wait to be sent.
+const MAX_ANSWERS: usize = 64;
+const MICROS: u64 = 1_000_000;
+
+/// The Lease service.
+#[derive(Clone)]
+pub(crate) struct LeaseService {
+    pub(crate) handle: Handle,
+}
+
+#[tonic::async_trait]
+impl Lease for LeaseService {
+    async fn lease_grant(
+        &self,
+        request: Request<pb::LeaseGrantRequest>,
+    ) -> Result<Response<pb::LeaseGrantResponse>, Status> {
+        self.handle.admit(&request)?;
+        let serial = session::serial(&request)?;
+        let handle = self.handle.of(&request);
+        let pb::LeaseGrantRequest { ttl, id } = request.into_inner();
+        let granted = handle.service.grant(id, ttl, serial).await.map_err(to_status)?;
+        let (id, ttl) = granted.answer;
+        let header = Some(handle.header(granted.revision));
+        Ok(Response::new(pb::LeaseGrantResponse { header, id, ttl, error: String::new() }))
+    }
+
+    async fn lease_revoke(
+        &self,
+        request: Request<pb::LeaseRevokeRequest>,
+    ) -> Result<Response<pb::LeaseRevokeResponse>, Status> {
+        self.handle.admit(&request)?;
+        let serial = session::serial(&request)?;
+        let revoke = LeaseCommand::Revoke { id: request.get_ref().id };
+        let revoked = self.handle.of(&request).execute_once(revoke, 0, serial).await?;
+        Ok(Response::new(pb::LeaseRevokeResponse { header: Some(revoked.header()) }))
+    }
+
+    type LeaseKeepAliveStream = ReceiverStream<Result<pb::LeaseKeepAliveResponse, Status>>;
+
+    async fn lease_keep_alive(
+        &self,
+        request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
+    ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
+        self.handle.admit(&request)?;
+        let (answers, stream) = mpsc::channel(MAX_ANSWERS);
+        let renewing = Renewing {
+            handle: self.handle.clone(),
+            credentials: Credentials::of(&request),
+            in_flight: VecDeque::new(),
+        };
+        memory_budget::spawn(renewing.run(request.into_inner(), answers));
+        Ok(Response::new(ReceiverStream::new(stream)))
+    }
+
+    async fn lease_time_to_live(
+        &self,
+        request: Request<pb::LeaseTimeToLiveRequest>,
+    ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
+        self.handle.admit(&request)?;
+        let caller = self.handle.of(&request);
+        let handle = self.handle.clone();
+        let pb::LeaseTimeToLiveRequest { id, keys } = request.into_inner();
+        let access = if keys { Access::KeysOfLease(id) } else { Access::AnyUser };
+        let is_long = |state: &Snapshot| keys && lists::are_long(state.leased_keys(id).map(Bytes::len));
+        let list = move |ReadPoint { state, time, raft_term }| {
+            let header = Some(handle.responder(raft_term).header(state.revision()));
+            let unknown = pb::LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() };
+            let Some(lease) = state.lease(id) else { return unknown };
+            let attached = if keys { state.leased_keys(id).cloned().collect() } else { Vec::new() };
+            pb::LeaseTimeToLiveResponse {
+                ttl: (lease.end_us.saturating_sub(time.0) / MICROS) as i64,
+                granted_ttl: lease.ttl_s,
+                keys: attached,
+                ..unknown
+            }
+        };
+        lists::answer(&caller, access, is_long, list).await
+    }
+
+    async fn lease_leases(
+        &self,
+        request: Request<pb::LeaseLeasesRequest>,
+    ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
+        self.handle.admit(&request)?;
+        let handle = self.handle.clone();
+        let list = move |ReadPoint { state, raft_term, .. }| {
+            let header = Some(handle.responder(raft_term).header(state.revision()));
+            let leases = state.leases().map(|lease| pb::LeaseStatus { id: lease.id }).collect();
+            pb::LeaseLeasesResponse { header, leases }
+        };
+        let is_long = |state: &Snapshot| lists::are_long(state.leases().map(|_| 0));
+        lists::answer(&self.handle.of(&request), Access::KeysOfAllLeases, is_long, list).await
+    }
+}
+
+/// The renewals of one stream, answered in the order of the requests.
+struct Renewing {
+    handle: Handle,
+    credentials: Credentials,
+    in_flight: VecDeque<(i64, oneshot::Receiver<Result<KeptAlive, Failure>>)>,
+}
+
+type Answers = mpsc::Sender<Result<pb::LeaseKeepAliveResponse, Status>>;
+
+impl Renewing {
+    /// Until the client has sent its last request and has the answer, or until the first error.
+    async fn run(mut self, requests: Streaming<pb::LeaseKeepAliveRequest>, answers: Answers) {
+        let mut stopping = self.handle.service.stopping().clone();
+        let end = tokio::select! {
+            end = self.renew(requests, &answers) => end,
+            _ = stopping.wait_for(|stops| *stops) => Err(ApiError::Stopped.into()),
+            () = answers.closed() => return,
+        };
+        if let Err(status) = end {
+            let _ = answers.send(Err(status)).await;
+        }
+    }
+
+    async fn renew(
+        &mut self,
+        mut requests: Streaming<pb::LeaseKeepAliveRequest>,
+        answers: &Answers,
+    ) -> Result<(), Status> {
+        let mut asks_for_more = true;
+        while asks_for_more || !self.in_flight.is_empty() {
+            let _unread = if self.in_flight.len() < MAX_RENEWALS {
+                None
+            } else {
+                memory_budget::unread().map_err(to_status)?
+            };
+            tokio::select! {
+                request = requests.message(), if asks_for_more && self.in_flight.len() < MAX_RENEWALS => {
+                    match request? {
+                        Some(pb::LeaseKeepAliveRequest { id }) => {
+                            self.permit(id).await?;
+                            let renewal = self.handle.service.keep_alive(id, !self.in_flight.is_empty());
+                            self.in_flight.push_back((id, renewal.await.map_err(to_status)?));
+                        }
+                        None => asks_for_more = false,
+                    }
+                }
+                Some((id, outcome)) = next(&mut self.in_flight) => {
+                    let KeptAlive { ttl_s, revision } = outcome.map_err(|failure| to_status(failure.into()))?;
+                    let header = Some(self.handle.responder_now().header(revision));
+                    let answer = pb::LeaseKeepAliveResponse { header, id, ttl: ttl_s };
+                    send(answers, answer).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// As in etcd, each renewal is authorized on its own: the token may have expired since the stream was opened.
+    async fn permit(&self, lease: i64) -> Result<(), Status> {
+        if !self.handle.service.is_auth_enabled() {
+            return Ok(());
+        }
+        let service = self.credentials.apply_to(&self.handle.service).await.map_err(to_status)?;
+        service.permit_here(Access::Renewal(lease)).await.map_err(to_status)
+    }
+}
+
+/// Waits until there is room for an answer. Meanwhile nobody reads the client's requests.
+async fn send(answers: &Answers, answer: pb::LeaseKeepAliveResponse) -> Result<(), Status> {
+    if let Err(TrySendError::Full(answer)) = answers.try_send(Ok(answer)) {
+        let _unread = memory_budget::unread().map_err(to_status)?;
+        // If the client is gone, the stream ends.
+        let _ = answers.send(answer).await;
+    }
+    Ok(())
+}
+
+/// Waits for the first of the renewals, and removes it from the queue.
+async fn next(
+    in_flight: &mut VecDeque<(i64, oneshot::Receiver<Result<KeptAlive, Failure>>)>,
+) -> Option<(i64, Result<KeptAlive, Failure>)> {
+    let (id, answer) = in_flight.front_mut()?;
+    // A member that stops does not answer: it is unknown whether the lease was renewed.
+    let outcome = (*id, answer.await.unwrap_or(Err(Failure::TimedOut)));
+    in_flight.pop_front();
+    Some(outcome)
+}

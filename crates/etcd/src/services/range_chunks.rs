@@ -1,0 +1,173 @@
+//! A range in chunks, for a stream: all chunks are of one revision, and are cut as in etcd.
+//!
+//! The selected pairs are divided into chunks, and each is built when the previous one is being sent.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use tenure_api::pb::etcdserverpb as pb;
+use tenure_service::admission::blocking_pool::BlockingPool;
+use tenure_service::admission::fair_queue::Permit;
+use tenure_service::admission::response_stream::{self, ResponseStream, Source};
+use tenure_service::admission::stall_timeout::MAX_STALL;
+use tenure_store::{KeyValue, RangeResponse, Selection};
+use tonic::Status;
+use tonic::codegen::tokio_stream::Stream;
+
+use crate::convert::{Responder, to_status};
+
+/// As etcd: ten keys first, then as many as make a chunk of about the largest request.
+const FIRST_CHUNK_KEYS: usize = 10;
+/// An upper limit, however large requests may be.
+const MAX_CHUNK_BYTES: usize = 2 << 20;
+
+/// The rest of a range.
+pub(crate) struct RangeChunks {
+    left: Selection,
+    responder: Responder,
+    chunk_keys: usize,
+    max_chunk_bytes: usize,
+    /// The mean size of a pair in the last chunk.
+    pair_bytes: usize,
+    is_over: bool,
+}
+
+impl RangeChunks {
+    /// The selected pairs, in chunks.
+    pub(crate) fn new(selection: Selection, responder: Responder, max_chunk_bytes: usize) -> RangeChunks {
+        RangeChunks {
+            left: selection,
+            responder,
+            chunk_keys: FIRST_CHUNK_KEYS,
+            max_chunk_bytes: max_chunk_bytes.min(MAX_CHUNK_BYTES),
+            pair_bytes: 0,
+            is_over: false,
+        }
+    }
+
+    /// The next chunk. The last one has the header, the count and `more`.
+    pub(crate) fn next_chunk(&mut self) -> Option<pb::RangeStreamResponse> {
+        if self.is_over {
+            return None;
+        }
+        let kvs: Vec<KeyValue> = self.left.pairs.by_ref().take(self.chunk_keys).collect();
+        self.adapt(&kvs);
+        self.is_over = self.left.pairs.len() == 0;
+        let more = self.is_over && self.left.more;
+        let count = if self.is_over { self.left.count } else { 0 };
+        let revision = self.left.revision;
+        let mut response = self.responder.range(RangeResponse { revision, kvs, more, count });
+        if !self.is_over {
+            response.header = None;
+        }
+        Some(pb::RangeStreamResponse { range_response: Some(response) })
+    }
+
+    fn adapt(&mut self, kvs: &[KeyValue]) {
+        let bytes: usize = kvs.iter().map(|pair| pair.key.len() + pair.value.len()).sum();
+        self.pair_bytes = bytes / kvs.len().max(1);
+        if bytes < self.max_chunk_bytes / 2 {
+            self.chunk_keys = self.chunk_keys.saturating_mul(2);
+        } else if bytes > self.max_chunk_bytes {
+            self.chunk_keys = (self.chunk_keys / 2).max(1);
+        }
+    }
+
+    /// Sends them, with the permit of the request.
+    pub(crate) fn send(self, pool: &Arc<BlockingPool>, permit: Option<Permit>) -> ChunkStream {
+        ChunkStream { chunks: response_stream::send(self, pool, permit, MAX_STALL) }
+    }
+}
+
+impl Source for RangeChunks {
+    type Piece = pb::RangeStreamResponse;
+
+    fn next_piece(&mut self) -> Option<pb::RangeStreamResponse> {
+        self.next_chunk()
+    }
+
+    /// The rest is taken to be like the last chunk.
+    fn left_bytes(&self) -> usize {
+        self.left.pairs.len().saturating_mul(self.pair_bytes)
+    }
+}
+
+/// The chunks, as they are built.
+pub(crate) struct ChunkStream {
+    chunks: ResponseStream<pb::RangeStreamResponse>,
+}
+
+impl Stream for ChunkStream {
+    type Item = Result<pb::RangeStreamResponse, Status>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.chunks.poll_recv(context).map_err(to_status)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_store::{Command, PutRequest, RangeRequest, Snapshot, Store};
+
+    use super::*;
+
+    const RESPONDER: Responder = Responder { cluster_id: 1, member_id: 2, raft_term: 3 };
+
+    /// `keys` keys with values of 100 bytes.
+    fn state(keys: u64) -> Snapshot {
+        let mut store = Store::new();
+        for number in 1..=keys {
+            let key = format!("{number:08}").into();
+            let put = PutRequest { key, value: vec![7; 100].into(), ..PutRequest::default() };
+            assert!(store.apply(number, &Command::put(put)).result.is_ok());
+        }
+        store.snapshot()
+    }
+
+    fn all() -> RangeRequest {
+        RangeRequest { key: vec![0].into(), range_end: vec![0].into(), ..RangeRequest::default() }
+    }
+
+    fn chunks_of(state: &Snapshot, request: &RangeRequest) -> RangeChunks {
+        RangeChunks::new(state.select(request).expect("the revision is there"), RESPONDER, 10_000)
+    }
+
+    fn chunks(state: &Snapshot, request: &RangeRequest) -> Vec<pb::RangeResponse> {
+        let mut chunks = chunks_of(state, request);
+        std::iter::from_fn(|| chunks.next_chunk()).filter_map(|chunk| chunk.range_response).collect()
+    }
+
+    #[test]
+    fn the_chunks_put_together_are_the_range() {
+        let state = state(1_000);
+        for limit in [0, 1, 9, 10, 11, 500, 999, 1_000, 1_001] {
+            let request = RangeRequest { limit, ..all() };
+            let whole = RESPONDER.range(state.range(&request).expect("a range"));
+            let given = chunks(&state, &request);
+            let last = given.last().expect("a chunk at least");
+            assert_eq!((last.more, last.count), (whole.more, whole.count), "limit {limit}");
+            assert_eq!(last.header, whole.header);
+            assert!(given[..given.len() - 1].iter().all(|chunk| chunk.header.is_none() && !chunk.more));
+            let kvs: Vec<_> = given.into_iter().flat_map(|chunk| chunk.kvs).collect();
+            assert_eq!(kvs, whole.kvs, "limit {limit}");
+        }
+    }
+
+    #[test]
+    fn chunks_begin_small_and_stay_about_as_large_as_a_request() {
+        let given = chunks(&state(1_000), &all());
+        assert_eq!(given[0].kvs.len(), FIRST_CHUNK_KEYS);
+        assert!(given.iter().all(|chunk| chunk.kvs.len() <= 160), "twice what fits at the most");
+        assert!(given.len() < 20);
+    }
+
+    #[test]
+    fn a_count_and_a_range_of_nothing_are_one_chunk() {
+        let given = chunks(&state(30), &RangeRequest { count_only: true, ..all() });
+        assert_eq!((given.len(), given[0].count, given[0].kvs.len()), (1, 30, 0));
+        let given = chunks(&state(30), &RangeRequest { key: "x".into(), ..RangeRequest::default() });
+        assert_eq!((given.len(), given[0].count, given[0].more), (1, 0, false));
+        assert!(given[0].header.is_some());
+    }
+}

@@ -1,0 +1,116 @@
+//! One client's watch stream: the body of its response.
+
+use std::io::Write;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use axum::http::HeaderMap;
+use bytes::Bytes;
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use http_body::Frame;
+use tenure_service::admission::memory_budget::Reservation;
+use tenure_service::watch::{Outgoing, Responses};
+use tenure_store::watch::Events;
+use tokio::task::AbortHandle;
+use tonic::Status;
+
+use super::codec::{self, PIECE_BYTES};
+use crate::convert::to_status;
+use crate::grpc::request_body::PREFIX_BYTES;
+use crate::grpc::unary::put_prefix;
+use crate::handle::Handle;
+
+/// The responses of a client's stream, as they are sent.
+pub(super) struct WatchStream {
+    responses: Responses,
+    handle: Handle,
+    /// The task that reads the client's requests.
+    reader: AbortHandle,
+    is_compressed: bool,
+    next: Next,
+}
+
+/// What is sent next.
+enum Next {
+    Response,
+    /// The rest of a large response, which counts as memory of the client until then.
+    Piece(Events, Option<Reservation>),
+    Trailers(Status),
+    Nothing,
+}
+
+impl WatchStream {
+    pub(super) fn new(
+        responses: Responses,
+        handle: Handle,
+        reader: AbortHandle,
+        is_compressed: bool,
+    ) -> Self {
+        WatchStream { responses, handle, reader, is_compressed, next: Next::Response }
+    }
+
+    fn begin(&self, Outgoing { response, reserved }: Outgoing, out: &mut Vec<u8>) -> Next {
+        let start = out.len();
+        if let Some(rest) = codec::begin(self.handle.responder_now(), response, out) {
+            // A compressed message would have to be complete before its length is known. The flag is per message.
+            return Next::Piece(rest, reserved);
+        }
+        if self.is_compressed {
+            let mut gzip = GzEncoder::new(Vec::new(), Compression::default());
+            gzip.write_all(&out[start + PREFIX_BYTES..]).expect("a vector takes everything");
+            let message = gzip.finish().expect("a vector takes everything");
+            out.truncate(start);
+            put_prefix(message.len(), out);
+            out[start] = 1;
+            out.extend(message);
+        }
+        Next::Response
+    }
+}
+
+impl http_body::Body for WatchStream {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let mut out = Vec::new();
+        while out.len() < PIECE_BYTES / 2 {
+            self.next = match std::mem::replace(&mut self.next, Next::Response) {
+                Next::Response => match self.responses.poll_next(context) {
+                    Poll::Ready(Ok(outgoing)) => self.begin(outgoing, &mut out),
+                    Poll::Ready(Err(error)) => Next::Trailers(to_status(error)),
+                    Poll::Pending if out.is_empty() => return Poll::Pending,
+                    Poll::Pending => break,
+                },
+                Next::Piece(events, reserved) => codec::next_piece(events, &mut out)
+                    .map_or(Next::Response, |rest| Next::Piece(rest, reserved)),
+                Next::Trailers(status) if out.is_empty() => {
+                    self.next = Next::Nothing;
+                    let mut trailers = HeaderMap::new();
+                    return Poll::Ready(Some(
+                        status.add_header(&mut trailers).map(|()| Frame::trailers(trailers)),
+                    ));
+                }
+                last @ (Next::Trailers(_) | Next::Nothing) => {
+                    self.next = last;
+                    break;
+                }
+            };
+        }
+        Poll::Ready((!out.is_empty()).then(|| Ok(Frame::data(out.into()))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        matches!(self.next, Next::Nothing)
+    }
+}
+
+impl Drop for WatchStream {
+    fn drop(&mut self) {
+        self.reader.abort();
+    }
+}

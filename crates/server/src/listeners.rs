@@ -1,0 +1,77 @@
+//! Opens the addresses at which a member listens.
+
+use std::io;
+use std::sync::Arc;
+
+use tenure_etcd::Scope;
+use tenure_net::tls::Tls;
+use tenure_net::{Listener, Url};
+
+use crate::config::Config;
+
+/// An address cannot be bound.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "cannot listen for {whom} at {url}: {source}. Is another process running there? --{flag} takes another address"
+)]
+pub struct ListenError {
+    whom: &'static str,
+    flag: &'static str,
+    url: String,
+    r#source: io::Error,
+}
+
+/// The listeners for clients, and for scrapers and probes.
+pub(crate) async fn for_clients(
+    config: &Config,
+    tls: Option<&Arc<Tls>>,
+) -> Result<Vec<(Scope, Listener)>, ListenError> {
+    let Config { listen_client_urls, listen_client_http_urls, listen_metrics_urls, .. } = config;
+    let main_scope = if listen_client_http_urls.is_empty() { Scope::All } else { Scope::Grpc };
+    let mut listeners = Vec::new();
+    for (scope, urls, whom, flag) in [
+        (main_scope, listen_client_urls, "clients", "listen-client-urls"),
+        (Scope::Http, listen_client_http_urls, "clients", "listen-client-http-urls"),
+        (Scope::Probes, listen_metrics_urls, "scrapers", "listen-metrics-urls"),
+    ] {
+        for url in urls {
+            // As in etcd, an address that is listed with and without TLS serves both.
+            let has_both = urls.iter().any(|other| {
+                other.is_encrypted() != url.is_encrypted()
+                    && (other.socket(), other.address()) == (url.socket(), url.address())
+            });
+            if url.is_encrypted() || !has_both {
+                let mut listener = open(config, url, tls, whom, flag).await?;
+                listener.accepts_plain_text |= has_both;
+                listeners.push((scope, listener));
+            }
+        }
+    }
+    Ok(listeners)
+}
+
+async fn open(
+    config: &Config,
+    url: &Url,
+    tls: Option<&Arc<Tls>>,
+    whom: &'static str,
+    flag: &'static str,
+) -> Result<Listener, ListenError> {
+    let error = |source| ListenError { whom, flag, url: url.to_string(), source };
+    Listener::bind(url, tls, config.reuses_port).await.map_err(error)
+}
+
+/// Says once that others can read what members and clients say, if they can.
+pub(crate) fn warn_of_plain_text<'a>(listeners: impl Iterator<Item = &'a Listener>) {
+    let plain = listeners.filter(|listener| listener.accepts_plain_text);
+    let addresses = plain.filter_map(|listener| listener.socket.address());
+    let open: Vec<String> =
+        addresses.filter(|address| !address.ip().is_loopback()).map(|address| address.to_string()).collect();
+    if !open.is_empty() {
+        tracing::warn!(
+            addresses = open.join(","),
+            "NOT ENCRYPTED: other machines can connect to this member, and everybody between them and it can read \
+             and change all data, passwords included (--cert-file and --peer-cert-file encrypt)"
+        );
+    }
+}

@@ -1,6 +1,0 @@
-//! The client port: its listeners, its connections, and the routing of requests to their handlers.
-
-pub(crate) mod connections;
-pub(crate) mod listeners;
-pub(crate) mod methods;
-pub(crate) mod router;

@@ -1,0 +1,99 @@
+//! How many files and sockets this process may open, and how they are shared out.
+//!
+//! A member that cannot open a segment of its log has to stop, so clients and strangers must not be able to take the
+//! last descriptor: each use has its share of the limit, and connections above it wait in the backlog.
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+/// For checkpoints, the directory, listeners, the runtime, standard streams, name lookups, clients that wait for a place.
+const OWN: u64 = 64;
+/// For the segments of the log, each of which is open as long as it is needed: 256 GiB of log.
+const MOST_SEGMENTS: u64 = 4096;
+/// With fewer than this nothing is left for clients.
+const LEAST: u64 = 192;
+/// Twice as many as members ever need: two lanes from every member to every other.
+const MOST_PEERS: u64 = 256;
+/// How many connections may be open at the peer port that have not completed the handshake.
+const MOST_STRANGERS: u64 = 128;
+/// How many connections to the others there may be.
+const MOST_OUTGOING: u64 = 128;
+/// The number used if there is no limit.
+const ENOUGH: u64 = 1 << 20;
+
+/// The limit is too low.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error(
+    "this process may open {limit} files and sockets, and a member needs {LEAST} at least: raise the limit \
+     (`ulimit -n`, LimitNOFILE= in a unit of systemd)"
+)]
+pub struct TooFewDescriptors {
+    limit: u64,
+}
+
+/// The shares of the limit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct FdBudget {
+    /// Connections of clients.
+    pub clients: usize,
+    /// Connections that members have opened.
+    pub peers: usize,
+    /// Connections at the peer port that have not completed the handshake.
+    pub strangers: usize,
+}
+
+impl FdBudget {
+    /// Raises the limit as far as this process may, and divides it.
+    pub fn raise() -> Result<FdBudget, TooFewDescriptors> {
+        let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+        let wanted = maximum.unwrap_or(ENOUGH);
+        // If it cannot be raised, it stays as it was.
+        if current.is_some_and(|current| current < wanted) {
+            let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum });
+        }
+        let shares = Self::share(getrlimit(Resource::Nofile).current.unwrap_or(ENOUGH))?;
+        tracing::debug!(?shares, "descriptors");
+        Ok(shares)
+    }
+
+    fn share(limit: u64) -> Result<FdBudget, TooFewDescriptors> {
+        if limit < LEAST {
+            return Err(TooFewDescriptors { limit });
+        }
+        let peers = (limit / 8).min(MOST_PEERS);
+        let strangers = (limit / 16).min(MOST_STRANGERS);
+        let outgoing = (limit / 16).min(MOST_OUTGOING);
+        let segments = (limit / 8).min(MOST_SEGMENTS);
+        let clients = limit - OWN - segments - peers - strangers - outgoing;
+        // The largest number that a semaphore can count.
+        let clients = clients.min(ENOUGH);
+        Ok(FdBudget { clients: clients as usize, peers: peers as usize, strangers: strangers as usize })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_limit_leaves_room_for_all_uses_or_is_refused() {
+        for limit in LEAST..5000 {
+            let FdBudget { clients, peers, strangers } = FdBudget::share(limit).expect("enough");
+            assert!(
+                clients >= 48 && peers >= 24 && strangers >= 12,
+                "{limit}: {clients} {peers} {strangers}"
+            );
+            assert!((clients + peers + strangers) as u64 + OWN + limit / 8 < limit);
+        }
+        let few = FdBudget::share(LEAST - 1).expect_err("too few");
+        assert!(few.to_string().starts_with("this process may open 191 files and sockets"), "{few}");
+        let many = FdBudget::share(u64::MAX).expect("enough");
+        assert_eq!((many.clients, many.peers, many.strangers), (1 << 20, 256, 128));
+    }
+
+    #[test]
+    fn the_limit_is_as_high_as_it_may_be() {
+        FdBudget::raise().expect("the tests run with enough");
+        let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+        assert!(current == maximum || maximum.is_none(), "{current:?} of {maximum:?}");
+    }
+}

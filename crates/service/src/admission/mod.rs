@@ -1,0 +1,18 @@
+//! Admission control and backpressure, in four mechanisms:
+//!
+//! - [`ConnectionLimiter`](tenure_net::ConnectionLimiter) chooses the connection to evict when the [`fd_budget`] is used up;
+//! - [`memory_budget`] counts what is held for each client;
+//! - [`fair_queue`] orders who waits for [`write_admission`], the [`blocking_pool`] or a lease renewal;
+//! - [`stall_timeout`] ends requests and responses that make no progress.
+//!
+//! Each refusal names its [`Limit`](crate::Limit).
+
+pub mod blocking_pool;
+pub mod fair_queue;
+pub mod fd_budget;
+mod load_shedding;
+pub mod memory_budget;
+pub mod response_stream;
+mod scheduler;
+pub mod stall_timeout;
+pub mod write_admission;

@@ -1,0 +1,212 @@
+//! What is sent in pieces, as fast as its client reads them: each is made while the one before it is being sent.
+//!
+//! Until a client has read its answer, the rest of it keeps a part of the state as it was. That costs nothing while the state has
+//! it, too. What the state has dropped since counts as memory of the client. A client that reads nothing for a while is given up.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout_at};
+
+use crate::admission::blocking_pool::BlockingPool;
+use crate::admission::fair_queue::Permit;
+use crate::admission::memory_budget::Reservation;
+use crate::admission::stall_timeout::StallTimeout;
+use crate::error::Error;
+
+/// How often an answer that is not read is measured.
+const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Something that is made in pieces.
+pub trait Source: Send + 'static {
+    /// One piece.
+    type Piece: Send + 'static;
+
+    /// The next piece; none at the end.
+    fn next_piece(&mut self) -> Option<Self::Piece>;
+
+    /// The approximate size of the rest.
+    fn left_bytes(&self) -> usize;
+}
+
+/// The pieces as they come. They end with an error if the client is given up.
+pub type ResponseStream<P> = mpsc::Receiver<Result<P, Error>>;
+
+/// Makes the pieces for the client that is served. With a permit to send a large answer they are made by the threads for heavy
+/// reads.
+pub fn send<S: Source>(
+    source: S,
+    pool: &Arc<BlockingPool>,
+    permit: Option<Permit>,
+    stall_timeout: Duration,
+) -> ResponseStream<S::Piece> {
+    // One piece, and the reason for an early end.
+    let (sender, pieces) = mpsc::channel(2);
+    let reserved = Reservation::for_current_client();
+    let kept = Kept { reserved, bytes: 0, dropped_before: pool.dropped_bytes() };
+    let rest = Rest { source, permit, kept };
+    tokio::spawn(deliver(rest, pool.clone(), sender, stall_timeout));
+    pieces
+}
+
+/// What is still to be sent.
+struct Rest<S> {
+    source: S,
+    permit: Option<Permit>,
+    kept: Kept,
+}
+
+/// The memory that is needed for this answer alone.
+struct Kept {
+    /// None if the member itself asks.
+    reserved: Option<Reservation>,
+    bytes: usize,
+    /// How much the state had dropped when the answer began.
+    dropped_before: u64,
+}
+
+impl Kept {
+    fn measure(&mut self, pool: &BlockingPool, left_bytes: usize) -> Result<(), Error> {
+        let Some(reserved) = &self.reserved else { return Ok(()) };
+        let dropped = usize::try_from(pool.dropped_bytes() - self.dropped_before).unwrap_or(usize::MAX);
+        let bytes = left_bytes.min(dropped);
+        if bytes > self.bytes {
+            reserved.take(bytes - self.bytes)?;
+        } else {
+            reserved.release(self.bytes - bytes);
+        }
+        self.bytes = bytes;
+        Ok(())
+    }
+}
+
+async fn deliver<S: Source>(
+    mut rest: Rest<S>,
+    pool: Arc<BlockingPool>,
+    sender: mpsc::Sender<Result<S::Piece, Error>>,
+    stall_timeout: Duration,
+) {
+    let Ok(final_error) = sender.clone().reserve_owned().await else { return pool.discard(rest) };
+    loop {
+        let slot = match slot(&sender, &mut rest, &pool, stall_timeout).await {
+            Ok(Some(slot)) => slot,
+            Ok(None) => return pool.discard(rest),
+            Err(error) => {
+                tracing::info!(
+                    bytes = rest.source.left_bytes(),
+                    %error,
+                    "aborted a large response"
+                );
+                final_error.send(Err(error));
+                return pool.discard(rest);
+            }
+        };
+        let piece;
+        if rest.permit.is_some() {
+            let made = pool.run(move || {
+                let piece = rest.source.next_piece();
+                (rest, piece)
+            });
+            // The threads have ended, or one of them has panicked.
+            let Ok(made) = made.await else { return };
+            (rest, piece) = made;
+        } else {
+            piece = rest.source.next_piece();
+        }
+        // What it kept of an old state may take a while to be freed.
+        let Some(piece) = piece else { return pool.discard(rest) };
+        slot.send(Ok(piece));
+    }
+}
+
+/// Waits until the client has taken the pieces before; none if it is gone.
+async fn slot<'a, S: Source>(
+    sender: &'a mpsc::Sender<Result<S::Piece, Error>>,
+    rest: &mut Rest<S>,
+    pool: &BlockingPool,
+    stall_timeout: Duration,
+) -> Result<Option<mpsc::Permit<'a, Result<S::Piece, Error>>>, Error> {
+    let deadline = StallTimeout::new(Instant::now(), stall_timeout).deadline();
+    loop {
+        rest.kept.measure(pool, rest.source.left_bytes())?;
+        let next = deadline.min(Instant::now() + MEASURE_INTERVAL);
+        match timeout_at(next, sender.reserve()).await {
+            Ok(slot) => return Ok(slot.ok()),
+            Err(_) if next == deadline => {
+                rest.kept.reserved.iter().for_each(Reservation::on_stall);
+                return Err(Error::Stalled);
+            }
+            Err(_) => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::admission::memory_budget::tests::client;
+    use crate::admission::memory_budget::{Client, MemoryBudget};
+    use crate::admission::stall_timeout::MAX_STALL;
+    use crate::error::Limit;
+
+    const MIB: usize = 1 << 20;
+
+    /// So many pieces of a mebibyte each.
+    struct Mebibytes(usize);
+
+    impl Source for Mebibytes {
+        type Piece = usize;
+
+        fn next_piece(&mut self) -> Option<usize> {
+            self.0 = self.0.checked_sub(1)?;
+            Some(self.0)
+        }
+
+        fn left_bytes(&self) -> usize {
+            self.0 * MIB
+        }
+    }
+
+    async fn until_taken(client: &Client, bytes: usize) {
+        while client.reserved() != bytes {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn what_the_state_has_dropped_counts_for_the_client_that_still_has_to_read_it() {
+        let (pool, clients) = (BlockingPool::start().expect("threads"), Arc::new(MemoryBudget::default()));
+        let client = client(&clients, 1);
+        let before = client.reserved();
+        let mut pieces = client.serve(|| send(Mebibytes(10), &pool, None, MAX_STALL));
+        assert_eq!(pieces.recv().await.expect("a piece").expect("no error"), 9);
+        assert_eq!(client.reserved(), before, "the state has it, too");
+        pool.on_dropped(5 * MIB as u64);
+        until_taken(&client, before + 5 * MIB).await;
+        pool.on_dropped(5 * MIB as u64);
+        until_taken(&client, before + 8 * MIB).await;
+        for number in (3..=8).rev() {
+            assert_eq!(pieces.recv().await.expect("a piece").expect("no error"), number);
+        }
+        until_taken(&client, before + 2 * MIB).await;
+        drop(pieces);
+        until_taken(&client, before).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn who_would_keep_too_much_of_an_old_state_is_given_up() {
+        let (pool, clients) = (BlockingPool::start().expect("threads"), Arc::new(MemoryBudget::default()));
+        let client = client(&clients, 1);
+        let mut pieces = client.serve(|| send(Mebibytes(1000), &pool, None, MAX_STALL));
+        assert!(pieces.recv().await.is_some_and(|piece| piece.is_ok()));
+        pool.on_dropped(900 * MIB as u64);
+        let error = loop {
+            if let Err(error) = pieces.recv().await.expect("a last word") {
+                break error;
+            }
+        };
+        assert_eq!(error, Error::Overloaded(Limit::ClientMemory));
+        assert!(pieces.recv().await.is_none());
+    }
+}

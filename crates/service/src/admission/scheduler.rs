@@ -1,0 +1,192 @@
+//! The order in which waiting requests are admitted: start-time fair queueing (Goyal et al., 1996) among hosts, and among the
+//! connections of each host. A client that has cost little is next, however much others have queued.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use tokio::time::Instant;
+
+use super::load_shedding::Backlog;
+use super::memory_budget::ClientId;
+
+/// How many flows are remembered before those are dropped that no longer matter.
+const FEW_FLOWS: usize = 1024;
+
+/// The waiting requests, each with a `T`.
+pub(super) struct Scheduler<T> {
+    /// How far a flow may be ahead of the others, so that a client with cheap requests is not delayed by its own.
+    credit: u64,
+    last_number: u64,
+    len: usize,
+    clock: VirtualClock<Option<IpAddr>>,
+    hosts: BTreeMap<Option<IpAddr>, Host<T>>,
+}
+
+/// A host whose requests wait, or did a moment ago.
+struct Host<T> {
+    /// By connection.
+    clock: VirtualClock<u64>,
+    waiting: BTreeMap<Position, T>,
+    backlog: Backlog,
+}
+
+/// The order within a host: of requests with the same start time, the cheapest is first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Position {
+    start: u64,
+    cost: usize,
+    number: u64,
+    connection: u64,
+}
+
+/// Names a waiting request.
+#[derive(Clone, Copy)]
+pub(super) struct Ticket {
+    host: Option<IpAddr>,
+    position: Position,
+}
+
+impl Ticket {
+    pub(super) fn client(self) -> ClientId {
+        ClientId { host: self.host, connection: self.position.connection }
+    }
+
+    pub(super) fn cost(self) -> usize {
+        self.position.cost
+    }
+}
+
+/// How much of something is in use: by all clients, by a client's host, and by the client itself.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Shares {
+    pub(super) all: usize,
+    pub(super) of_host: usize,
+    pub(super) own: usize,
+}
+
+impl Shares {
+    /// Whether the client may have one more, without having more than it leaves to others. The connection counts twice, so that it
+    /// does not take all that its host may have.
+    pub(super) fn allow_more(self, limit: usize) -> bool {
+        self.of_host + self.own < limit.saturating_sub(self.all)
+    }
+}
+
+impl<T> Scheduler<T> {
+    pub(super) fn new(credit: u64) -> Scheduler<T> {
+        Scheduler { credit, last_number: 0, len: 0, clock: VirtualClock::new(), hosts: BTreeMap::new() }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// The waiting requests, if each costs 1.
+    pub(super) fn shares(&self, client: ClientId) -> Shares {
+        let count = |host: &Host<T>| (host.waiting.len(), host.backlog.cost_of(client.connection));
+        let (of_host, own) = self.hosts.get(&client.host).map_or((0, 0), count);
+        Shares { all: self.len, of_host, own }
+    }
+
+    pub(super) fn backlog(&self, host: Option<IpAddr>) -> Option<&Backlog> {
+        self.hosts.get(&host).map(|host| &host.backlog)
+    }
+
+    /// Queues a request, unless it is shed.
+    pub(super) fn push(&mut self, now: Instant, client: ClientId, cost: usize, item: T) -> Option<Ticket> {
+        let new =
+            || Host { clock: VirtualClock::new(), waiting: BTreeMap::new(), backlog: Backlog::default() };
+        let (host, connection) = (self.hosts.entry(client.host).or_insert_with(new), client.connection);
+        if !host.backlog.admit(now, connection, cost) {
+            return None;
+        }
+        (self.last_number, self.len) = (self.last_number + 1, self.len + 1);
+        let start = host.clock.start_of(&connection, self.credit);
+        let position = Position { start, cost, number: self.last_number, connection };
+        host.clock.charge(connection, cost);
+        host.waiting.insert(position, item);
+        Some(Ticket { host: client.host, position })
+    }
+
+    /// The next request of an eligible client.
+    pub(super) fn peek(&self, is_eligible: impl Fn(ClientId) -> bool) -> Option<Ticket> {
+        let firsts = self.hosts.iter().filter_map(|(&host, it)| {
+            it.waiting.keys().map(|&position| Ticket { host, position }).find(|it| is_eligible(it.client()))
+        });
+        firsts.min_by_key(|it| (self.clock.start_of(&it.host, self.credit), it.cost(), it.position.number))
+    }
+
+    /// Admits the request that [`Scheduler::peek`] has returned.
+    pub(super) fn pop(&mut self, now: Instant, Ticket { host: address, position }: Ticket) -> T {
+        let host = self.hosts.get_mut(&address).expect("it is the next");
+        let item = host.waiting.remove(&position).expect("it is the next");
+        host.clock.advance(position.start);
+        host.backlog.begin(now, position.connection, position.cost);
+        let start = self.clock.start_of(&address, self.credit);
+        self.clock.charge(address, position.cost);
+        if self.clock.advance(start) {
+            self.hosts.retain(|host, it| !it.waiting.is_empty() || self.clock.finishes.contains_key(host));
+        }
+        self.on_left();
+        item
+    }
+
+    /// Removes a request that was cancelled, if it still waits. It does not count against its connection.
+    pub(super) fn remove(&mut self, Ticket { host, position }: Ticket) {
+        if let Some(host) = self.hosts.get_mut(&host)
+            && host.waiting.remove(&position).is_some()
+        {
+            host.backlog.remove(position.connection, position.cost);
+            host.clock.refund(&position.connection, position.cost);
+            self.on_left();
+        }
+    }
+
+    fn on_left(&mut self) {
+        self.len -= 1;
+        if self.len == 0 {
+            (self.hosts, self.clock) = (BTreeMap::new(), VirtualClock::new());
+        }
+    }
+}
+
+/// The virtual finish time of each flow, in units of cost.
+struct VirtualClock<K> {
+    /// The start time of the last request that was admitted.
+    now: u64,
+    finishes: BTreeMap<K, u64>,
+    max_flows: usize,
+}
+
+impl<K: Ord> VirtualClock<K> {
+    fn new() -> Self {
+        VirtualClock { now: 0, finishes: BTreeMap::new(), max_flows: FEW_FLOWS }
+    }
+
+    /// The start time of the flow's next request.
+    fn start_of(&self, flow: &K, credit: u64) -> u64 {
+        self.finishes.get(flow).map_or(self.now, |finish| finish.saturating_sub(credit).max(self.now))
+    }
+
+    fn charge(&mut self, flow: K, cost: usize) {
+        let finish = self.finishes.entry(flow).or_default();
+        *finish = self.now.max(*finish) + cost as u64;
+    }
+
+    fn refund(&mut self, flow: &K, cost: usize) {
+        if let Some(finish) = self.finishes.get_mut(flow) {
+            *finish = finish.saturating_sub(cost as u64);
+        }
+    }
+
+    /// Returns whether flows were forgotten that no longer matter.
+    fn advance(&mut self, start: u64) -> bool {
+        self.now = self.now.max(start);
+        let are_many = self.finishes.len() > self.max_flows;
+        if are_many {
+            self.finishes.retain(|_, finish| *finish > self.now);
+            self.max_flows = FEW_FLOWS.max(2 * self.finishes.len());
+        }
+        are_many
+    }
+}

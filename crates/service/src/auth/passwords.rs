@@ -1,0 +1,76 @@
+//! Passwords: bcrypt, on threads of its own. With the usual cost each takes about 60 ms of a processor; so the clients
+//! have their turns, and one that tries a thousand passwords does not keep others from signing in.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::admission::blocking_pool::BlockingPool;
+use crate::error::{AuthError, Error};
+
+/// bcrypt ignores what is longer, so that is refused, as in etcd.
+const MAX_PASSWORD_BYTES: usize = 72;
+
+/// Hashes and checks passwords.
+pub(crate) struct Passwords {
+    pool: Arc<BlockingPool>,
+    cost: u32,
+    /// The hash of a password that nobody has: a user who does not exist takes as long to check as any other.
+    dummy_hash: Bytes,
+}
+
+impl Passwords {
+    pub(crate) fn new(pool: Arc<BlockingPool>, cost: u32) -> Passwords {
+        // Any salt and any hash, in bcrypt's digits: to compute one would delay each start.
+        let dummy_hash = format!("$2b${cost:02}${:.<53}", "").into();
+        Passwords { pool, cost, dummy_hash }
+    }
+
+    /// The hash that is kept of a password.
+    pub(crate) async fn hash(&self, password: String) -> Result<Bytes, Error> {
+        if password.len() > MAX_PASSWORD_BYTES {
+            return Err(AuthError::PasswordTooLong.into());
+        }
+        let cost = self.cost;
+        let hash = self.run(move || bcrypt::hash(password, cost)).await?;
+        hash.map(Bytes::from).map_err(|error| Error::Internal(error.to_string()))
+    }
+
+    /// Whether this is the password with that hash. Without a hash it is not, after the same time.
+    pub(crate) async fn matches(&self, password: String, hash: Option<Bytes>) -> Result<bool, Error> {
+        let hash = hash.filter(|hash| !hash.is_empty());
+        let is_somebody = hash.is_some();
+        let hash = hash.unwrap_or_else(|| self.dummy_hash.clone());
+        let is_equal = self.run(move || {
+            let hash = std::str::from_utf8(&hash).unwrap_or_default();
+            bcrypt::verify(password, hash).unwrap_or(false)
+        });
+        Ok(is_equal.await? && is_somebody)
+    }
+
+    async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
+        let permit = self.pool.password_permit().await?;
+        let result = self.pool.run_for_password(move || {
+            let _permit = permit;
+            work()
+        });
+        Ok(result.await?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_user_who_does_not_exist_has_no_password_and_it_is_checked_all_the_same() {
+        let passwords = Passwords::new(BlockingPool::start().expect("threads"), 4);
+        let dummy_hash = std::str::from_utf8(&passwords.dummy_hash).expect("text");
+        assert_eq!(bcrypt::verify("", dummy_hash).ok(), Some(false), "bcrypt can read it");
+        for password in ["", "root"] {
+            assert!(!passwords.matches(password.to_owned(), None).await.expect("a check"));
+            let hash = passwords.hash(password.to_owned()).await.expect("a hash");
+            assert!(passwords.matches(password.to_owned(), Some(hash)).await.expect("a check"));
+        }
+    }
+}

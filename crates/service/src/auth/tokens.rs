@@ -1,0 +1,204 @@
+//! The tokens that clients get for their passwords, unless the members are given keys ([`super::jwt`]).
+//!
+//! A token names its user, and is signed with a secret that all members have in their state. So every member accepts it, and no
+//! member has to remember it: neither a restart nor a change of leader makes clients sign in again. As in etcd, a token ends when
+//! it has not been used for some time. Each member judges that by the use that it has seen itself; a token that it has not seen
+//! before must be as young as that.
+//!
+//! ```text
+//! token    = base64(contents) "." base64(HMAC-SHA256(secret, contents))
+//! contents = CHANGES "." CREDENTIAL "." TERM "." CLUSTER_US "." UNIX_US "." NAME         the numbers in hexadecimal digits
+//! ```
+
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use ring::hmac;
+use tenure_kv::ReadPoint;
+use tenure_store::{Caller, Proof};
+use tokio::time::Instant;
+
+use super::cache::TokenCache;
+
+/// What a token says.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Token {
+    /// How often users and roles had changed when it was given out: a member that has seen fewer changes is behind.
+    pub(crate) changes: u64,
+    /// The user's credential: it changes with the password.
+    pub(crate) credential: u64,
+    /// When it was given out.
+    pub(crate) issued: Issued,
+    /// The user.
+    pub(crate) name: String,
+}
+
+/// A point in time, by two clocks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Issued {
+    term: u64,
+    /// By the cluster's clock, in microseconds.
+    cluster_us: u64,
+    /// By the member's wall clock, in microseconds since 1970.
+    unix_us: u64,
+}
+
+impl Issued {
+    /// The time of a read that has just returned.
+    pub(crate) fn at(read: &ReadPoint) -> Issued {
+        let unix_us = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64;
+        Issued { term: read.raft_term, cluster_us: read.time.0, unix_us }
+    }
+
+    /// The time from then until `now`. The cluster's clock needs no synchronization between machines, but it stops
+    /// without a leader, and a restart of all members sets it back to the last entry. So across terms the wall clock
+    /// counts too. A member whose wall clock is wrong then rejects old tokens early, but never a new one.
+    pub(crate) fn age(self, now: Issued) -> Duration {
+        let by_cluster_us = now.cluster_us.saturating_sub(self.cluster_us);
+        let by_wall_us = if now.term == self.term { 0 } else { now.unix_us.abs_diff(self.unix_us) };
+        Duration::from_micros(by_cluster_us.max(by_wall_us))
+    }
+}
+
+impl Token {
+    fn contents(&self) -> String {
+        let Token { changes, credential, issued: Issued { term, cluster_us, unix_us }, name } = self;
+        format!("{changes:x}.{credential:x}.{term:x}.{cluster_us:x}.{unix_us:x}.{name}")
+    }
+
+    /// The token as clients get it.
+    pub(crate) fn sign(&self, secret: &[u8]) -> String {
+        let contents = self.contents();
+        let signature = hmac::sign(&key(secret), contents.as_bytes());
+        format!("{}.{}", URL_SAFE_NO_PAD.encode(contents), URL_SAFE_NO_PAD.encode(signature))
+    }
+
+    /// Reads a token. Nothing that it says can be believed before [`is_signed`] has confirmed it.
+    pub(crate) fn parse(text: &str) -> Option<Token> {
+        let contents = URL_SAFE_NO_PAD.decode(text.split_once('.')?.0).ok()?;
+        let contents = String::from_utf8(contents).ok()?;
+        let mut parts = contents.splitn(6, '.');
+        let mut number = || u64::from_str_radix(parts.next()?, 16).ok();
+        let (changes, credential) = (number()?, number()?);
+        let issued = Issued { term: number()?, cluster_us: number()?, unix_us: number()? };
+        Some(Token { changes, credential, issued, name: parts.next()?.to_owned() })
+    }
+
+    /// In whose name its requests are made.
+    pub(crate) fn caller(self) -> Caller {
+        Caller::User { name: self.name, proof: Proof::Credential(self.credential) }
+    }
+}
+
+/// Whether a token was signed with this secret.
+pub(crate) fn is_signed(text: &str, secret: &[u8]) -> bool {
+    let decode = |part: &str| URL_SAFE_NO_PAD.decode(part).ok();
+    let parts =
+        text.split_once('.').and_then(|(contents, signature)| Some((decode(contents)?, decode(signature)?)));
+    !secret.is_empty()
+        && parts
+            .is_some_and(|(contents, signature)| hmac::verify(&key(secret), &contents, &signature).is_ok())
+}
+
+fn key(secret: &[u8]) -> hmac::Key {
+    hmac::Key::new(hmac::HMAC_SHA256, secret)
+}
+
+/// The tokens that this member has accepted, and when each was used last.
+pub(crate) struct AcceptedTokens {
+    /// A token ends when it has not been used for this long.
+    idle_time: Duration,
+    by_text: Mutex<TokenCache<Accepted>>,
+}
+
+struct Accepted {
+    caller: Caller,
+    /// What it was signed with. There is another secret after users were disabled.
+    secret: Bytes,
+    used_at: Instant,
+}
+
+impl AcceptedTokens {
+    pub(crate) fn new(idle_time: Duration) -> AcceptedTokens {
+        AcceptedTokens { idle_time, by_text: Mutex::default() }
+    }
+
+    pub(crate) fn idle_time(&self) -> Duration {
+        self.idle_time
+    }
+
+    /// The caller of a token that was accepted before, and has been used since.
+    pub(crate) fn recall(&self, text: &str, secret: &Bytes) -> Option<Caller> {
+        let mut by_text = self.by_text.lock().unwrap_or_else(PoisonError::into_inner);
+        let accepted = by_text.get(text)?;
+        if accepted.secret != secret || accepted.used_at.elapsed() > self.idle_time {
+            return None;
+        }
+        accepted.used_at = Instant::now();
+        Some(accepted.caller.clone())
+    }
+
+    pub(crate) fn accept(&self, text: &str, secret: &Bytes, caller: &Caller) {
+        let accepted = Accepted { caller: caller.clone(), secret: secret.clone(), used_at: Instant::now() };
+        self.by_text.lock().unwrap_or_else(PoisonError::into_inner).insert(text, accepted);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn token() -> Token {
+        Token { changes: 7, credential: 5, issued: issued(2, 100, 5_000), name: "ann.of.green".into() }
+    }
+
+    fn issued(term: u64, cluster_s: u64, unix_s: u64) -> Issued {
+        Issued { term, cluster_us: cluster_s * 1_000_000, unix_us: unix_s * 1_000_000 }
+    }
+
+    #[test]
+    fn a_token_ages_while_the_clusters_clock_stops_or_goes_back() {
+        let age_s = |now| issued(2, 100, 5_000).age(now).as_secs();
+        assert_eq!(age_s(issued(2, 103, 9_000)), 3, "within a term, wall clocks may differ");
+        assert_eq!(age_s(issued(3, 20, 5_060)), 60, "all members were restarted");
+        assert_eq!(age_s(issued(3, 20, 1_000)), 4_000, "and the wall clock was set back");
+        assert_eq!(age_s(issued(3, 170, 5_010)), 70);
+    }
+
+    #[test]
+    fn a_token_says_who_signed_in_and_is_worth_nothing_if_it_was_altered() {
+        let text = token().sign(b"secret");
+        assert_eq!(Token::parse(&text), Some(token()));
+        assert!(is_signed(&text, b"secret") && !is_signed(&text, b"another"));
+        assert!(!is_signed(&token().sign(b""), b""), "there is no secret before users are enabled");
+        let forged = Token { name: "root".into(), ..token() }.sign(b"guess");
+        let (contents, _) = forged.split_once('.').expect("two parts");
+        let (_, signature) = text.split_once('.').expect("two parts");
+        assert!(!is_signed(&format!("{contents}.{signature}"), b"secret"));
+        for odd in ["", ".", "a.b", "a.b.c", &text[..text.len() - 1], &text[1..]] {
+            assert!(!is_signed(odd, b"secret"), "{odd:?}");
+        }
+        for odd in ["", ".", "YQ.YQ", "no token"] {
+            assert_eq!(Token::parse(odd), None);
+        }
+    }
+
+    #[test]
+    fn a_token_is_recalled_while_it_is_used_and_its_secret_lasts() {
+        let (secret, other): (Bytes, Bytes) = ("secret".into(), "other".into());
+        let caller = token().caller();
+        let tokens = AcceptedTokens::new(Duration::from_mins(1));
+        assert_eq!(tokens.recall("text", &secret), None);
+        tokens.accept("text", &secret, &caller);
+        assert_eq!(tokens.recall("text", &secret), Some(caller.clone()));
+        assert_eq!(tokens.recall("text", &other), None);
+        let impatient = AcceptedTokens::new(Duration::ZERO);
+        impatient.accept("text", &secret, &caller);
+        let accepted = Instant::now();
+        while accepted.elapsed() == Duration::ZERO {}
+        assert_eq!(impatient.recall("text", &secret), None);
+    }
+}

@@ -1,0 +1,30 @@
+//! The key-value service, for any client protocol. It runs [`tenure_kv::Kv`] on [`tenure_runtime`], as any embedder would, and adds
+//! admission control, authentication, watches, lease renewals and locks.
+//!
+//! [`Running`] starts it. A front end makes requests through [`Service`], and translates [`Error`] into its own errors.
+//!
+//! What this crate does not know: gRPC, protobuf, HTTP, etcd's error texts; how entries are replicated; what a file contains.
+#![forbid(unsafe_code)]
+#![warn(missing_docs)]
+
+pub mod admission;
+mod auth;
+mod error;
+mod member;
+mod metrics;
+mod requests;
+mod running;
+mod service;
+mod tasks;
+pub mod watch;
+
+pub use auth::jwt::{Jwt, JwtSettings, SignMethod};
+pub use error::{AuthError, Error, Limit};
+pub use member::no_space_alarm::NoSpaceAlarm;
+pub use metrics::{Metrics, WatchGauges};
+pub use requests::concurrency::Held;
+pub use requests::reads::AT_ONCE;
+pub use running::{Options, Running};
+pub use service::{AuthReadiness, Executed, Serial, Service};
+pub use tasks::auto_compaction::AutoCompaction;
+pub use tasks::readiness::{OnPhase, Phase};

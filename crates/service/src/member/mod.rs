@@ -1,0 +1,8 @@
+//! What the service keeps beside the replicated state, and what the event loop publishes to it.
+
+pub(crate) mod compaction_hashes;
+pub(crate) mod lease_ids;
+pub(crate) mod no_space_alarm;
+pub(crate) mod published_state;
+pub(crate) mod publisher;
+pub(crate) mod renewals;

@@ -1,0 +1,119 @@
+//! Authentication: passwords become tokens, and tokens become callers.
+
+use bytes::Bytes;
+use tenure_replica::Failure;
+use tenure_store::{Caller, Proof, UserCommand};
+
+use crate::auth::jwt::Jwt;
+use crate::auth::tokens::{Issued, Token, is_signed};
+use crate::error::{AuthError, Error};
+use crate::service::{Executed, Service};
+
+/// The length of the secret that signs tokens.
+const SECRET_BYTES: usize = 32;
+
+impl Service {
+    /// Enables authentication, with a new secret.
+    pub async fn enable_auth(&self) -> Result<i64, Error> {
+        let mut secret = [0; SECRET_BYTES];
+        getrandom::fill(&mut secret).map_err(|error| Error::Internal(error.to_string()))?;
+        Ok(self.execute(UserCommand::Enable { secret: Bytes::copy_from_slice(&secret) }, 0).await?.revision)
+    }
+
+    /// The hash to be stored for a password. It takes tens of milliseconds of CPU time: authorize the caller first.
+    pub async fn hash_password(&self, password: String) -> Result<Bytes, Error> {
+        self.shared.passwords.hash(password).await
+    }
+
+    /// Checks a password, and returns a token.
+    pub async fn authenticate(&self, name: String, password: String) -> Result<Executed<String>, Error> {
+        let state = self.read().await?.state;
+        if !state.users().is_enabled() {
+            return Err(AuthError::NotEnabled.into());
+        }
+        let user = state.users().user(&name).map(|user| (user.password.clone(), user.credential));
+        let revision = state.users().revision();
+        // No old state is kept in memory while the password is checked.
+        drop(state);
+        if let Some((None, _)) = user {
+            return Err(AuthError::NoPassword.into());
+        }
+        let (hash, credential) = user.unwrap_or_default();
+        if !self.shared.passwords.matches(password, hash).await? {
+            return Err(AuthError::WrongPassword.into());
+        }
+        // If the password was changed meanwhile, the token is of no use.
+        let now = self.read().await?;
+        let users = now.state.users();
+        let token = if let Some(jwt) = &self.shared.jwt {
+            jwt.sign(&name, revision).ok_or(AuthError::VerifyOnlyKey)?
+        } else if users.secret().is_empty() {
+            // A backup was restored, and the leader will generate one at once.
+            return Err(Failure::LeaderChanged.into());
+        } else {
+            Token { changes: users.changes(), credential, issued: Issued::at(&now), name }
+                .sign(users.secret())
+        };
+        Ok(Executed { answer: token, revision: now.state.revision() })
+    }
+
+    /// The caller that a token identifies now; none if authentication is disabled.
+    pub async fn caller_of_token(&self, token: &str) -> Result<Option<Caller>, Error> {
+        match &self.shared.jwt {
+            Some(jwt) => by_jwt(self, jwt, token).await,
+            None => by_own_token(self, token).await,
+        }
+    }
+}
+
+/// The caller of a token that was signed with a key of the members.
+async fn by_jwt(service: &Service, jwt: &Jwt, text: &str) -> Result<Option<Caller>, Error> {
+    let claims = jwt.check(text);
+    let (is_enabled, revision) = {
+        let users = service.shared.users.borrow();
+        (users.is_enabled(), users.revision())
+    };
+    if !is_enabled {
+        // This member may not know yet that users were enabled.
+        let is_behind = claims.as_ref().is_some_and(|claims| claims.revision >= revision);
+        if !is_behind || !service.read().await?.state.users().is_enabled() {
+            return Ok(None);
+        }
+    }
+    let Some(claims) = claims else {
+        // This member may not know yet that users were disabled.
+        let is_enabled = service.read().await?.state.users().is_enabled();
+        return if is_enabled { Err(Error::INVALID_TOKEN) } else { Ok(None) };
+    };
+    Ok(Some(Caller::User { name: claims.name, proof: Proof::AuthRevision(claims.revision) }))
+}
+
+/// The caller of a token that was signed with the secret in the state.
+async fn by_own_token(service: &Service, text: &str) -> Result<Option<Caller>, Error> {
+    let token = Token::parse(text);
+    let (is_enabled, changes, secret) = {
+        let users = service.shared.users.borrow();
+        (users.is_enabled(), users.changes(), users.secret().clone())
+    };
+    // This member may not know yet that users were enabled.
+    let is_behind = token.as_ref().is_some_and(|token| token.changes > changes);
+    if !is_enabled && !is_behind {
+        return Ok(None);
+    }
+    if let Some(caller) = service.shared.tokens.recall(text, &secret) {
+        return Ok(Some(caller));
+    }
+    let token = token.ok_or(Error::INVALID_TOKEN)?;
+    let now = service.read().await?;
+    let users = now.state.users();
+    if !users.is_enabled() {
+        return Ok(None);
+    }
+    let is_expired = token.issued.age(Issued::at(&now)) > service.shared.tokens.idle_time();
+    let caller = token.caller();
+    if !is_signed(text, users.secret()) || is_expired || users.permit(Some(&caller), false).is_err() {
+        return Err(Error::INVALID_TOKEN);
+    }
+    service.shared.tokens.accept(text, users.secret(), &caller);
+    Ok(Some(caller))
+}

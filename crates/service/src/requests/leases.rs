@@ -1,0 +1,53 @@
+//! Granting and renewing leases.
+
+use tenure_kv::KeptAlive;
+use tenure_replica::Failure;
+use tenure_store::{LeaseCommand, LeaseResponse, Rejection};
+use tokio::sync::oneshot;
+
+use crate::admission::memory_budget;
+use crate::error::Error;
+use crate::member::renewals::Renewal;
+use crate::service::{Executed, Serial, Service};
+
+impl Service {
+    /// Grants a lease; with the id 0, one with a free id. Returns the id, and the TTL in seconds.
+    pub async fn grant(
+        &self,
+        id: i64,
+        ttl_s: i64,
+        serial: Option<Serial>,
+    ) -> Result<Executed<(i64, i64)>, Error> {
+        let ttl_s = ttl_s.max(self.shared.min_lease_ttl_s);
+        let id = if id == 0 { self.shared.lease_ids.next() } else { id };
+        let Executed { answer, revision } =
+            self.execute_once(LeaseCommand::Grant { id, ttl_s }, 0, serial).await?;
+        // A retry gets the id of the first attempt.
+        let LeaseResponse::Granted { id, ttl_s } = answer else {
+            return Err(Rejection::InvalidSerial.into());
+        };
+        Ok(Executed { answer: (id, ttl_s), revision })
+    }
+
+    /// Queues the renewal of a lease; the result arrives later. The caller authorizes it. If the client's stream has other renewals
+    /// in flight (`is_pipelined`), it waits for a permit: a client with many leases cannot delay one with a single lease.
+    pub async fn keep_alive(
+        &self,
+        lease: i64,
+        is_pipelined: bool,
+    ) -> Result<oneshot::Receiver<Result<KeptAlive, Failure>>, Error> {
+        let permits = &self.shared.renewal_permits;
+        let mut permit = is_pipelined.then(|| permits.try_acquire(1)).flatten();
+        if is_pipelined && permit.is_none() {
+            let _unread = memory_budget::unread()?;
+            permit = Some(permits.acquire(1).await?);
+        }
+        let (reply, result) = oneshot::channel();
+        self.shared
+            .renewals
+            .send(Renewal { lease, reply, _permit: permit })
+            .await
+            .map_err(|_| Error::STOPPED)?;
+        Ok(result)
+    }
+}

@@ -1,0 +1,183 @@
+//! Starts the service on a member, and stops it.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tenure_kv::{Kv, KvReplica, Proposal};
+use tenure_runtime::{Member, Recovered, StartError};
+use tenure_store::{Command, Limits, Store};
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+
+use crate::admission::blocking_pool::BlockingPool;
+use crate::admission::fair_queue::{FairQueue, Policy};
+use crate::admission::write_admission::WriteAdmission;
+use crate::auth::jwt::Jwt;
+use crate::auth::passwords::Passwords;
+use crate::auth::tokens::AcceptedTokens;
+use crate::error::Limit;
+use crate::member::compaction_hashes::CompactionHashes;
+use crate::member::lease_ids::LeaseIds;
+use crate::member::no_space_alarm::NoSpaceAlarm;
+use crate::member::published_state::PublishedState;
+use crate::member::publisher::Publisher;
+use crate::member::renewals;
+use crate::metrics::Metrics;
+use crate::service::{AuthReadiness, Service, Shared};
+use crate::tasks::auto_compaction::{self, AutoCompaction};
+use crate::tasks::readiness::{self, OnPhase};
+use crate::tasks::{auth_ready, scrub, secret};
+use crate::watch::dispatcher::Dispatcher;
+
+/// How many renewals may be in flight, besides the first of each stream.
+const MAX_PIPELINED_RENEWALS: usize = 16 << 10;
+
+/// The settings of the service. The defaults are etcd's.
+pub struct Options {
+    /// The largest request, in bytes.
+    pub max_request_bytes: usize,
+    /// The most operations of a transaction.
+    pub max_txn_ops: usize,
+    /// The member's election timeout. The shortest lease follows from it.
+    pub election_timeout: Duration,
+    /// How much history the leader keeps when it compacts by itself.
+    pub auto_compaction: AutoCompaction,
+    /// How often the whole state is checked for damaged memory; never if it is zero.
+    pub corrupt_check_interval: Duration,
+    /// The cost of hashing a password; each step doubles the time.
+    pub bcrypt_cost: u32,
+    /// How long an unused token lasts.
+    pub auth_token_ttl: Duration,
+    /// Signs tokens, instead of the cluster's secret.
+    pub jwt: Option<Jwt>,
+    /// How often idle watches that asked for it get progress notifications.
+    pub watch_progress_notify_interval: Duration,
+}
+
+impl Default for Options {
+    fn default() -> Options {
+        Options {
+            max_request_bytes: 3 << 19,
+            max_txn_ops: 128,
+            election_timeout: Duration::from_secs(1),
+            auto_compaction: AutoCompaction::Off,
+            corrupt_check_interval: Duration::ZERO,
+            bcrypt_cost: 10,
+            auth_token_ttl: Duration::from_mins(5),
+            jwt: None,
+            watch_progress_notify_interval: Duration::from_mins(10),
+        }
+    }
+}
+
+/// The running service. Its background tasks end when this is dropped.
+pub struct Running {
+    service: Service,
+    faults: mpsc::UnboundedReceiver<String>,
+    tasks: JoinSet<()>,
+    stopping: watch::Sender<bool>,
+}
+
+impl Running {
+    /// Starts a member that has recovered from its data directory.
+    pub fn start(options: Options, recovered: Recovered<Kv>) -> Result<Running, StartError> {
+        let changes_users = |Proposal(command)| matches!(command.without_caller(), Command::Users(_));
+        let has_all_users = !recovered.replica().applied_configuration().is_empty()
+            && !recovered.unapplied_commands().any(changes_users);
+        let store = recovered.replica().store().clone();
+        Running::assemble(options, &store, has_all_users, |publisher, dispatcher, faults| {
+            dispatcher.spawn(faults).map_err(thread_error)?;
+            recovered.start(publisher)
+        })
+    }
+
+    /// Starts the only member of a cluster for a test: see [`Member::in_memory`]. Only the blocking pool has threads.
+    pub fn in_memory(options: Options) -> Result<Running, StartError> {
+        Running::assemble(options, &Store::new(), false, |publisher, dispatcher, _| {
+            tokio::spawn(dispatcher.run());
+            Member::in_memory(Kv::default(), publisher)
+        })
+    }
+
+    fn assemble(
+        options: Options,
+        store: &Store,
+        has_all_users: bool,
+        start: impl FnOnce(Publisher, Dispatcher, mpsc::UnboundedSender<String>) -> Result<Member<Kv>, StartError>,
+    ) -> Result<Running, StartError> {
+        let (report_fault, faults) = mpsc::unbounded_channel();
+        let (stopping, metrics, mut tasks) = (watch::Sender::new(false), Metrics::default(), JoinSet::new());
+        let (interval, gauges) = (options.watch_progress_notify_interval, metrics.watches.clone());
+        let (dispatcher, watches, slot) =
+            Dispatcher::new(store.changes(), interval, stopping.subscribe(), gauges);
+        let pool = BlockingPool::start().map_err(thread_error)?;
+        let compaction_hashes = Arc::new(CompactionHashes::new(pool.clone()));
+        let (publish_users, users) = watch::channel(store.users().clone());
+        let (publish_readiness, auth_readiness) = watch::channel(AuthReadiness::NotYet);
+        let state = PublishedState::default();
+        let publisher =
+            Publisher::new(state.clone(), slot, publish_users, compaction_hashes.clone(), pool.clone());
+        let member = start(publisher, dispatcher, report_fault.clone())?;
+        let service = Service::new(Shared {
+            limits: Limits { max_txn_ops: options.max_txn_ops },
+            max_request_bytes: options.max_request_bytes,
+            leadership: member.leadership(),
+            state,
+            renewals: renewals::start(member.clone(), metrics.renewals.clone(), &mut tasks),
+            renewal_permits: FairQueue::new(Policy::permits(
+                Limit::Renewals,
+                MAX_PIPELINED_RENEWALS,
+                usize::MAX,
+            )),
+            member,
+            metrics,
+            passwords: Passwords::new(pool.clone(), options.bcrypt_cost),
+            tokens: AcceptedTokens::new(options.auth_token_ttl),
+            jwt: options.jwt,
+            users,
+            auth_readiness,
+            pool,
+            writes: WriteAdmission::new(),
+            refused_proposals: 0.into(),
+            no_space: NoSpaceAlarm::default(),
+            memory: Arc::default(),
+            compaction_hashes,
+            watches,
+            lease_ids: LeaseIds::start().map_err(|error| thread_error(error.into()))?,
+            // As in etcd: one and a half election timeouts, in whole seconds.
+            min_lease_ttl_s: (3 * options.election_timeout.as_millis()).div_ceil(2000) as i64,
+            stopping: stopping.subscribe(),
+        });
+        let alone_after = 2 * options.election_timeout;
+        tasks.spawn(auth_ready::run(service.clone(), publish_readiness, has_all_users, alone_after));
+        tasks.spawn(scrub::run(service.clone(), report_fault, options.corrupt_check_interval));
+        tasks.spawn(secret::run(service.clone()));
+        tasks.spawn(auto_compaction::run(service.clone(), options.auto_compaction));
+        Ok(Running { service, faults, tasks, stopping })
+    }
+
+    /// The service, for an anonymous caller.
+    pub fn service(&self) -> &Service {
+        &self.service
+    }
+
+    /// Reports the member's progress until it is ready. `client_urls` is for the log.
+    pub fn announce(&mut self, client_urls: String, on_phase: OnPhase) {
+        self.tasks.spawn(readiness::announce(self.service.clone(), client_urls, on_phase));
+    }
+
+    /// Resolves if a background task finds that the member must stop, with the reason.
+    pub async fn fault(&mut self) -> Option<String> {
+        self.faults.recv().await
+    }
+
+    /// Ends the watches, and tells the front ends to stop: see [`Service::stopping`].
+    pub fn stop_clients(&self) {
+        self.stopping.send_replace(true);
+    }
+}
+
+fn thread_error(source: io::Error) -> StartError {
+    StartError::Io { what: "cannot start a thread", source }
+}

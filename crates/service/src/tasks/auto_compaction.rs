@@ -1,0 +1,113 @@
+//! The leader compacts the history from time to time, in etcd's rhythm.
+//!
+//! Every member remembers when the store had which revision, so that a new leader can go on where the former one stopped.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use tenure_store::KeyCommand;
+use tokio::time::{Instant, sleep};
+
+use crate::service::Service;
+
+/// How much history is kept.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum AutoCompaction {
+    /// All of it.
+    #[default]
+    Off,
+    /// That of this time.
+    Periodic(Duration),
+    /// This many revisions.
+    Revisions(u64),
+}
+
+/// How often revisions beyond those to be kept are compacted.
+const REVISIONS_INTERVAL: Duration = Duration::from_mins(5);
+/// The longest time between two compactions that keep the history of some time.
+const MAX_INTERVAL: Duration = Duration::from_hours(1);
+/// How often the revision is looked at between two compactions.
+const SAMPLES: u32 = 10;
+
+/// Compacts as long as the member runs.
+pub(crate) async fn run(service: Service, settings: AutoCompaction) {
+    match settings {
+        AutoCompaction::Off => {}
+        AutoCompaction::Periodic(retention) => {
+            let interval = retention.min(MAX_INTERVAL);
+            let mut periods = Periods { retention, interval, samples: VecDeque::new(), next: None };
+            loop {
+                sleep(interval / SAMPLES).await;
+                let Ok((state, _)) = service.state().await else { continue };
+                if let Some(revision) = periods.sample(Instant::now(), state.revision()) {
+                    compact(&service, revision).await;
+                }
+            }
+        }
+        AutoCompaction::Revisions(kept) => loop {
+            sleep(REVISIONS_INTERVAL).await;
+            let Ok((state, _)) = service.state().await else { continue };
+            compact(&service, state.revision().saturating_sub_unsigned(kept)).await;
+        },
+    }
+}
+
+/// The revisions of the last time.
+struct Periods {
+    retention: Duration,
+    interval: Duration,
+    /// When the store had which revision.
+    samples: VecDeque<(Instant, i64)>,
+    /// When to compact next.
+    next: Option<Instant>,
+}
+
+impl Periods {
+    /// The store has this revision now. Returns up to where to compact, if it is time.
+    fn sample(&mut self, now: Instant, revision: i64) -> Option<i64> {
+        self.samples.push_back((now, revision));
+        let is_old = |sample: Option<&(Instant, i64)>| {
+            sample.is_some_and(|(at, _)| now.duration_since(*at) >= self.retention)
+        };
+        while is_old(self.samples.get(1)) {
+            self.samples.pop_front();
+        }
+        let is_due = is_old(self.samples.front()) && self.next.is_none_or(|next| next <= now);
+        let (_, revision) = self.samples.front().filter(|_| is_due)?;
+        self.next = Some(now + self.interval);
+        Some(*revision)
+    }
+}
+
+async fn compact(service: &Service, revision: i64) {
+    if revision <= 0 || !service.shared.leadership.borrow().is_leader {
+        return;
+    }
+    let command = KeyCommand::Compact { revision, physical: false };
+    match service.as_member().execute(command, 0).await {
+        Ok(_) => tracing::info!(revision, "compacted the history, as --auto-compaction-retention says"),
+        // Somebody else has compacted more, or there is no leader now: there will be a next time.
+        Err(error) => tracing::debug!(revision, %error, "no automatic compaction"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_history_of_the_retention_is_kept_and_no_more_than_an_interval_above_it() {
+        let minutes = |minutes| Duration::from_mins(minutes);
+        let mut periods =
+            Periods { retention: minutes(120), interval: minutes(60), samples: VecDeque::new(), next: None };
+        let start = Instant::now();
+        let compactions: Vec<_> = (0..=60)
+            .filter_map(|sample: u64| {
+                let minute = 6 * sample;
+                Some((minute, periods.sample(start + minutes(minute), minute as i64)?))
+            })
+            .collect();
+        assert_eq!(compactions, [(120, 0), (180, 60), (240, 120), (300, 180), (360, 240)]);
+        assert!(periods.samples.len() <= 21);
+    }
+}

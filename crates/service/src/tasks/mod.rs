@@ -1,0 +1,7 @@
+//! Background tasks.
+
+pub(crate) mod auth_ready;
+pub(crate) mod auto_compaction;
+pub(crate) mod readiness;
+pub(crate) mod scrub;
+pub(crate) mod secret;

@@ -1,0 +1,31 @@
+//! Looks for damaged memory from time to time: each record of the state must still be what was once written.
+//!
+//! Members also compare their states all the time (docs/adr/0024-members-that-differ.md). But that compares sums, which do not change
+//! when a bit of an old value flips.
+
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+use tokio::time::sleep;
+
+use crate::service::Service;
+
+/// Checks all records every `interval` as long as the member runs; never if it is zero. If one is damaged, the member stops.
+pub(crate) async fn run(service: Service, faults: mpsc::UnboundedSender<String>, interval: Duration) {
+    while !interval.is_zero() {
+        sleep(interval).await;
+        let Ok(permit) = service.shared.pool.hash_permit().await else { continue };
+        let Ok((state, _)) = service.state().await else { continue };
+        let damaged = service.shared.pool.run(move || {
+            let (_permit, state) = (permit, state);
+            state.damaged_record()
+        });
+        let Ok(Some(revision)) = damaged.await else { continue };
+        let why = format!(
+            "the memory of this machine is damaged: a record of revision {revision} has changed. What is on the disk is checked \
+             when the member starts again"
+        );
+        let _ = faults.send(why);
+        return;
+    }
+}

@@ -1,0 +1,164 @@
+//! The service in one process, on a disk in memory and a paused clock: hours pass in milliseconds.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tenure_kv::lock;
+use tenure_replica::Failure;
+use tenure_service::{AuthError, AutoCompaction, Error, Held, Limit, Options, Running, Serial, Service};
+use tenure_store::watch::{WatchBody, WatchRequest};
+use tenure_store::{LeaseCommand, PutRequest, ROOT, RangeRequest, Rejection, UserCommand, UserRejection};
+use tokio::task::{JoinHandle, LocalSet};
+use tokio::time::{Instant, sleep};
+
+const SECOND: Duration = Duration::from_secs(1);
+const LOCK: Bytes = Bytes::from_static(b"lock");
+
+fn run(options: Options, test: impl AsyncFnOnce(&Service)) {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+    LocalSet::new().block_on(&runtime.unwrap(), async {
+        let running = Running::in_memory(Options { bcrypt_cost: 4, ..options }).unwrap();
+        running.service().read().await.unwrap();
+        test(running.service()).await;
+    });
+}
+
+fn put(key: &'static str, lease: i64) -> PutRequest {
+    PutRequest { key: key.into(), lease, ..PutRequest::default() }
+}
+
+async fn count(service: &Service, prefix: &'static str) -> usize {
+    let range_end = format!("{prefix}~").into();
+    let request = RangeRequest { key: prefix.into(), range_end, ..RangeRequest::default() };
+    service.read().await.unwrap().state.range(&request).unwrap().kvs.len()
+}
+
+async fn grant(service: &Service, ttl_s: i64) -> i64 {
+    service.grant(0, ttl_s, None).await.unwrap().answer.0
+}
+
+/// A call of `lock` that has been enqueued.
+async fn contend(service: &Service, lease: i64) -> JoinHandle<Result<Held, Error>> {
+    let service = service.clone();
+    let call = tokio::spawn(async move { service.lock(LOCK, lease, Bytes::new()).await });
+    sleep(SECOND / 10).await;
+    call
+}
+
+#[test]
+fn a_lease_lasts_exactly_its_ttl_after_the_last_renewal() {
+    run(Options::default(), async |service| {
+        let lease = grant(service, 60).await;
+        service.execute(put("k", lease), 0).await.unwrap();
+        for _ in 0..3 {
+            sleep(59 * SECOND).await;
+            let renewed = service.keep_alive(lease, false).await.unwrap().await.unwrap();
+            assert_eq!(renewed.unwrap().ttl_s, 60);
+        }
+        sleep(Duration::from_millis(59_990)).await;
+        assert_eq!(count(service, "k").await, 1);
+        sleep(SECOND / 50).await;
+        assert_eq!(count(service, "k").await, 0);
+    });
+}
+
+#[test]
+fn a_lock_passes_on_in_order_and_skips_cancelled_and_expired_waiters() {
+    run(Options::default(), async |service| {
+        let first = contend(service, grant(service, 600).await).await.await.unwrap().unwrap();
+        let cancelled = contend(service, grant(service, 600).await).await;
+        let expires = contend(service, grant(service, 5).await).await;
+        // Its own lease of a minute is renewed while it waits.
+        let last = contend(service, 0).await;
+        assert_eq!(count(service, "lock/").await, 4);
+        cancelled.abort();
+        sleep(300 * SECOND).await;
+        assert_eq!(expires.await.unwrap().err(), Some(Error::LockExpired));
+        assert_eq!((count(service, "lock/").await, last.is_finished()), (2, false));
+
+        let released =
+            service.execute_for_lock(lock::release(first.claim.key, first.claim.fencing_token)).await;
+        let last = last.await.unwrap().unwrap();
+        assert_eq!(last.revision, released.unwrap().revision);
+        assert_eq!(last.claim.fencing_token, first.claim.fencing_token + 3);
+    });
+}
+
+#[test]
+fn a_token_expires_only_when_it_is_idle() {
+    run(Options::default(), async |service| {
+        let login = async |password: &str| service.authenticate(ROOT.into(), password.into()).await;
+        assert_eq!(login("secret").await.err(), Some(AuthError::NotEnabled.into()));
+        let password = Some(service.hash_password("secret".into()).await.unwrap());
+        service.execute(UserCommand::AddUser { name: ROOT.into(), password }, 0).await.unwrap();
+        service.execute(UserCommand::GrantRole { user: ROOT.into(), role: ROOT.into() }, 0).await.unwrap();
+        service.enable_auth().await.unwrap();
+        assert_eq!(login("guess").await.err(), Some(AuthError::WrongPassword.into()));
+        let anonymous = service.execute(put("k", 0), 0).await;
+        assert_eq!(anonymous.err(), Some(Rejection::User(UserRejection::NoUser).into()));
+
+        let token = login("secret").await.unwrap().answer;
+        for _ in 0..3 {
+            let root = service.with_caller(service.caller_of_token(&token).await.unwrap().map(Arc::new));
+            root.execute(put("k", 0), 0).await.unwrap();
+            sleep(299 * SECOND).await;
+        }
+        sleep(2 * SECOND).await;
+        assert_eq!(service.caller_of_token(&token).await, Err(Error::INVALID_TOKEN));
+    });
+}
+
+#[test]
+fn an_idle_watch_gets_progress_notifications_and_then_its_event() {
+    run(Options::default(), async |service| {
+        let ((mut requests, mut responses), started) = (service.watches().open(), Instant::now());
+        requests.ready().await.unwrap();
+        requests.create(WatchRequest { key: "k".into(), progress_notify: true, ..WatchRequest::default() });
+        assert_eq!(responses.next().await.unwrap().body, WatchBody::Created);
+        assert_eq!(responses.next().await.unwrap().body, WatchBody::Progress);
+        assert!((590..=600).contains(&started.elapsed().as_secs()), "{:?}", started.elapsed());
+        let revision = service.execute(put("k", 0), 0).await.unwrap().revision;
+        let WatchBody::Events { events, .. } = responses.next().await.unwrap().body else {
+            panic!("no events")
+        };
+        assert_eq!(events.iter().map(|event| event.kv.mod_revision).collect::<Vec<_>>(), [revision]);
+    });
+}
+
+#[test]
+fn auto_compaction_keeps_the_configured_revisions() {
+    run(Options { auto_compaction: AutoCompaction::Revisions(3), ..Options::default() }, async |service| {
+        for _ in 0..9 {
+            service.execute(put("k", 0), 0).await.unwrap();
+        }
+        for (wait_s, compact_revision) in [(290, -1), (20, 7)] {
+            sleep(wait_s * SECOND).await;
+            assert_eq!(service.state().await.unwrap().0.compact_revision(), compact_revision);
+        }
+    });
+}
+
+#[test]
+fn a_write_of_a_session_is_executed_once_until_its_lease_ends() {
+    run(Options::default(), async |service| {
+        let session = grant(service, 60).await;
+        let write = async || service.execute_once(put("k", 0), 0, Some(Serial { session, serial: 1 })).await;
+        assert_eq!(write().await.unwrap().answer, write().await.unwrap().answer);
+        assert_eq!(service.status().await.unwrap().revision, 2);
+        service.execute(LeaseCommand::Revoke { id: session }, 0).await.unwrap();
+        assert_eq!(write().await.err(), Some(Rejection::SessionNotFound.into()));
+    });
+}
+
+#[test]
+fn a_refusal_names_its_limit_and_is_counted_under_it() {
+    run(Options::default(), async |service| {
+        let too_large = service.execute(put("k", 0), service.max_request_bytes() + 1).await;
+        assert_eq!(too_large.err(), Some(Failure::TooLarge.into()));
+        let permits: Vec<_> = std::iter::from_fn(|| service.pool().backup_permit().ok()).collect();
+        assert_eq!(service.pool().backup_permit().err(), Some(Error::Overloaded(Limit::Backups)));
+        let refused: Vec<_> = service.refusals().into_iter().filter(|&(_, count)| count > 0).collect();
+        assert_eq!((permits.len(), refused), (3, vec![(Limit::Backups, 2)]));
+    });
+}
