@@ -19,6 +19,7 @@ pub(crate) mod duration;
 mod operations;
 pub mod options;
 mod output;
+mod prompt;
 mod quote;
 mod reading;
 pub mod registry;
@@ -32,8 +33,8 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 pub use commands::restore::RestoreArguments;
+pub use options::Format;
 use options::Options;
-pub use output::Format;
 use tenure_api::pb::etcdserverpb::downgrade_request::DowngradeAction;
 
 /// Executes `snapshot restore`; an error is a message for the user.

@@ -7,9 +7,8 @@ use std::time::Duration;
 use clap::builder::BoolishValueParser;
 use clap::{Args, Command, FromArgMatches};
 
-use crate::commands::users;
 use crate::discovery::DiscoveryOptions;
-use crate::output::Format;
+use crate::prompt;
 use crate::tls::TlsOptions;
 use crate::{Failure, duration};
 
@@ -111,7 +110,7 @@ impl Options {
         let asked = || {
             (
                 user.as_str(),
-                asked_password.get_or_init(|| users::ask("Password: ").unwrap_or_default()).as_str(),
+                asked_password.get_or_init(|| prompt::ask("Password: ").unwrap_or_default()).as_str(),
             )
         };
         Some(user.split_once(':').unwrap_or_else(asked))
@@ -149,6 +148,17 @@ fn with_variables(mut definition: Command, is_set: &dyn Fn(&str) -> bool) -> Com
         }
     }
     definition.mut_subcommands(|command| with_variables(command, is_set))
+}
+
+/// `--write-out`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+#[expect(missing_docs, reason = "clap would print them in the help of every command")]
+pub enum Format {
+    Simple,
+    Json,
+    Fields,
+    Table,
+    Protobuf,
 }
 
 #[cfg(test)]

@@ -4,15 +4,15 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use tenure_disk::Crash;
-use tenure_protocols::{Act, Flight as Sent, Id, Part, Plan, Protocol, Seen as SeenServer, Times, Trace};
-use tenure_sim::{Action, Intervention};
+use tenure_protocols::{Act, Flight as Sent, Part, Plan, Protocol, Seen as SeenServer, Times, Trace};
+use tenure_sim::Intervention;
 
+use crate::acts::act_of;
 use crate::order::Order;
 use crate::recording::{Flight, Moment, Recording, Request, Verdict};
 use crate::scene::Scene;
 use crate::scenes::scenes;
-use crate::script::{ScriptError, Step};
+use crate::script::Step;
 use crate::state::{Health, Role, Seen, State};
 use crate::story;
 
@@ -28,35 +28,6 @@ pub(crate) fn same_faults(scene: &Scene) -> Vec<(&'static str, &'static str)> {
     let is_same =
         |other: &&Scene| !scene.script.is_empty() && other.script == scene.script && other.name != scene.name;
     scenes().iter().filter(is_same).map(|other| (other.name, other.title)).collect()
-}
-
-/// Refuses what only Raft's members know.
-pub(crate) fn check(steps: &[Step]) -> Result<(), ScriptError> {
-    match steps.iter().find(|step| act_of(&step.intervention).is_none() || step.named.is_some()) {
-        Some(Step { text, .. }) => {
-            let why = "only members of Raft know that".to_owned();
-            Err(ScriptError::Step { step: text.clone(), why })
-        }
-        None => Ok(()),
-    }
-}
-
-fn act_of(intervention: &Intervention) -> Option<Act> {
-    let ids = |links: &[(usize, usize)]| links.iter().map(|&(from, to)| (Id(from), Id(to))).collect();
-    let key = |key: u8| char::from(b'a' + key % 26);
-    Some(match *intervention {
-        Intervention::Crash { machine, crash: Crash::Power } => Act::Power(Id(machine)),
-        Intervention::Crash { machine, .. } => Act::Crash(Id(machine)),
-        Intervention::Start { machine } => Act::Start(Id(machine)),
-        Intervention::Pause { machine } => Act::Pause(Id(machine)),
-        Intervention::Resume { machine } => Act::Resume(Id(machine)),
-        Intervention::EndTimer { machine } => Act::EndTimer(Id(machine)),
-        Intervention::Cut { ref links } => Act::Cut(ids(links)),
-        Intervention::Heal { ref links } => Act::Heal(ids(links)),
-        Intervention::Request { machine, action: Action::Put { key: at } } => Act::Put(Id(machine), key(at)),
-        Intervention::Request { machine, action: Action::Get { key: at } } => Act::Get(Id(machine), key(at)),
-        _ => return None,
-    })
 }
 
 /// Plays an order with another protocol than Raft.
@@ -206,6 +177,7 @@ fn record_links(recording: &mut Recording, order: &Order) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::acts::check;
     use crate::script;
 
     #[test]

@@ -18,6 +18,7 @@
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
+mod acts;
 mod beside;
 mod decide;
 mod order;
@@ -35,16 +36,14 @@ mod recording;
 mod state;
 mod story;
 
-mod console;
 mod page;
 
-pub use console::console_file;
 pub use decide::{Branches, decide};
 pub use order::{Order, OrderError, Source};
 pub use page::{PageFile, Question, catalogue, exported, page_file, page_with, shown};
 pub use play::play;
-pub use recording::{Flight, Moment, Recording, Request, Verdict};
-pub use scene::{Fact, Scene};
+pub use recording::{Fact, Flight, Moment, Recording, Request, Verdict};
+pub use scene::Scene;
 pub use scenes::scenes;
 pub use script::{ScriptError, Step};
 pub use settings::{Setting, Settings};

@@ -2,7 +2,7 @@
 
 use tenure_sim::Plan;
 
-use crate::beside;
+use crate::acts;
 use crate::scene::Scene;
 use crate::scenes::scenes;
 use crate::script::{self, ScriptError, Step};
@@ -105,7 +105,7 @@ impl Order {
         let script = script::parse(scene.script, machines, length_us)?;
         let added = script::parse(added, machines, length_us)?;
         if settings.protocol.is_some() {
-            beside::check(&added)?;
+            acts::check(&added)?;
         }
         Ok(Order { source: Source::Scene(scene), settings, script, added })
     }

@@ -33,7 +33,6 @@ macro_rules! files {
         [$(PageFile { name: $name, content_type: $content_type, content: include_str!(concat!("../page/", $name)) },)*]
     };
 }
-pub(crate) use files;
 
 const INDEX: &str = include_str!("../page/index.html");
 /// Where the page names its style and its first module.

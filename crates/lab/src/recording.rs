@@ -2,7 +2,6 @@
 
 use serde::{Serialize, Serializer};
 
-use crate::scene::Fact;
 use crate::state::{Health, Role, Seen, State, write_changes};
 
 /// A recorded run.
@@ -158,5 +157,21 @@ impl Recording {
     pub fn entry(&self, index: u64, term: u64) -> &str {
         let entry = self.entries.iter().find(|(at, of, _)| (*at, *of) == (index, term));
         entry.map_or("", |(_, _, text)| text)
+    }
+}
+
+/// Something that the run of a scene shows, and whether it does. Interventions may change that.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+pub struct Fact {
+    /// What.
+    pub text: &'static str,
+    /// Whether it is so.
+    pub holds: bool,
+}
+
+impl Fact {
+    /// A fact.
+    pub fn new(text: &'static str, holds: bool) -> Fact {
+        Fact { text, holds }
     }
 }

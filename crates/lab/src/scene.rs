@@ -1,25 +1,7 @@
 //! A scene: a claim about Raft, and a run that shows it.
 
-use serde::Serialize;
-
-use crate::recording::Recording;
+use crate::recording::{Fact, Recording};
 use crate::settings::Settings;
-
-/// Something that the run of a scene shows, and whether it does. Interventions may change that.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
-pub struct Fact {
-    /// What.
-    pub text: &'static str,
-    /// Whether it is so.
-    pub holds: bool,
-}
-
-impl Fact {
-    /// A fact.
-    pub fn new(text: &'static str, holds: bool) -> Fact {
-        Fact { text, holds }
-    }
-}
 
 /// A scene. Each has a file in `scenes`.
 #[derive(Clone, Copy)]

@@ -1,6 +1,8 @@
 //! Decodes frames into messages. Everything is checked: a decoded message may be untrue, but its form cannot
 //! break an invariant of the core.
 
+mod members;
+
 use bytes::Bytes;
 use prost::Message as _;
 use tenure_raft::{
@@ -13,7 +15,7 @@ use tenure_replica::{
     Acknowledged, Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, PeerMessage,
 };
 
-use crate::members::{parse_change_members, parse_members, parse_members_changed};
+use self::members::{parse_change_members, parse_members, parse_members_changed};
 use crate::{Frame, Handshake, HandshakeRefusal, HandshakeReply, Lane, MAX_ITEMS, pb};
 
 /// The maximum position in a log and in a snapshot: beyond it, arithmetic could overflow.

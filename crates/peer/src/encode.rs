@@ -1,5 +1,7 @@
 //! Encodes messages into frames. Entries, commands and chunks are copied once, into the frame.
 
+mod members;
+
 use bytes::{BufMut, BytesMut};
 use prost::Message as _;
 use tenure_raft::{
@@ -11,8 +13,8 @@ use tenure_replica::{
     Acknowledged, Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, PeerMessage, record,
 };
 
+use self::members::{change_members, members, members_changed};
 use crate::frame::LENGTH_BYTES;
-use crate::members::{change_members, members, members_changed};
 use crate::{
     FrameTooLarge, Handshake, HandshakeRefusal, HandshakeReply, Lane, MAX_FRAME_BYTES, MAX_HANDSHAKE_BYTES,
     MAX_ITEMS, Members, pb,

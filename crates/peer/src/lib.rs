@@ -7,7 +7,6 @@
 mod decode;
 mod encode;
 mod frame;
-mod members;
 mod pb;
 
 pub use decode::{DecodeError, decode_frame};

@@ -27,11 +27,10 @@ use tenure_raft::{
 };
 
 use self::acknowledged::Acknowledgements;
-pub use self::acknowledged::Loss;
 use self::applying::ApplyQueue;
 use self::checkpoints::Loads;
 use self::consistency_check::ConsistencyCheck;
-pub use self::halt::Halt;
+pub use self::halt::{Halt, Loss};
 use self::members::Publication;
 use self::start::StartState;
 pub use self::status::{Lag, ReplicaStatus};

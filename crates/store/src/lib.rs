@@ -44,7 +44,7 @@ pub use hash::StateHash;
 pub use operation::Operation;
 pub use rejection::Rejection;
 pub use revision::Revision;
-pub use snapshot::{Event, EventKind, Snapshot};
+pub use snapshot::Snapshot;
 pub use store::Store;
 pub use tables::access::Access;
 pub use tables::alarms::{Alarm, AlarmKind, MAX_ALARMS};
@@ -58,7 +58,9 @@ pub use tables::keys::request::{
     Compare, DeleteRangeRequest, Operand, PutRequest, RangeRequest, Relation, RequestOp, SortOrder,
     SortTarget, TxnRequest,
 };
-pub use tables::keys::response::{DeleteRangeResponse, KeyValue, PutResponse, RangeResponse};
+pub use tables::keys::response::{
+    DeleteRangeResponse, Event, EventKind, KeyValue, PutResponse, RangeResponse,
+};
 pub use tables::keys::txn::execute::MAX_COMPARED_KEYS;
 pub use tables::keys::txn::response::{ResponseOp, TxnResponse};
 pub use tables::leases::{Lease, LeaseCommand, LeaseResponse, MAX_LEASES_IN_ENTRY, MAX_TTL_S};

@@ -15,8 +15,8 @@ use crate::tables::keys::txn::execute::Plan;
 use crate::tables::keys::write::Writer;
 use crate::watch::Changes;
 use crate::{
-    Access, Alarm, ApiVersion, Budget, Caller, HashKv, KeyValue, Lease, RangeRequest, RangeResponse,
-    Rejection, Revision, Selection, StateHash, TxnRequest, TxnResponse, Users,
+    Access, Alarm, ApiVersion, Budget, Caller, Event, EventKind, HashKv, KeyValue, Lease, RangeRequest,
+    RangeResponse, Rejection, Revision, Selection, StateHash, TxnRequest, TxnResponse, Users,
 };
 
 /// The state at one moment. Cheap to take and to clone, and may be sent to another thread; later changes of the store
@@ -25,24 +25,6 @@ use crate::{
 pub struct Snapshot {
     state: Arc<State>,
     time_us: u64,
-}
-
-/// One change of one key, as reported by a watch.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Event {
-    /// Whether the key was put or deleted.
-    pub kind: EventKind,
-    /// The pair after a put; for a delete only the key and the revision.
-    pub kv: KeyValue,
-}
-
-/// The two kinds of [`Event`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum EventKind {
-    /// The key was created or changed.
-    Put,
-    /// The key was deleted.
-    Delete,
 }
 
 impl Snapshot {

@@ -12,15 +12,12 @@ use std::process::ExitCode;
 use clap::error::ErrorKind;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
-use tenure_bench::BenchCommand;
+use tenure_console::ConsoleArguments;
 use tenure_ctl::{ClientCommand, exit};
 
-use crate::console::ConsoleArguments;
 use crate::dev::DevArguments;
-use crate::lab::LabArguments;
 use crate::serve::arguments::Rewritten;
 use crate::serve::{self, BAD_COMMAND_LINE, ServeArguments};
-use crate::sim::SimArguments;
 use crate::stdout;
 
 /// A replicated, strictly serializable key-value store that speaks the etcd v3 API.
@@ -46,11 +43,14 @@ pub(crate) enum Command {
     Console(Box<ConsoleArguments>),
     /// Measure servers of the etcd v3 API
     #[command(subcommand)]
-    Bench(BenchCommand),
+    #[cfg(feature = "bench")]
+    Bench(tenure_bench::BenchCommand),
     /// Run the simulator: the server's code under crashes, partitions and power loss, from a seed
-    Sim(SimArguments),
+    #[cfg(feature = "lab")]
+    Sim(crate::sim::SimArguments),
     /// Open the laboratory: see each rule of Raft happen on the server's code, and break things
-    Lab(LabArguments),
+    #[cfg(feature = "lab")]
+    Lab(crate::lab::LabArguments),
     /// Print the completion script of a shell: `source <(tenure completions bash)`
     Completions {
         /// The shell

@@ -7,13 +7,13 @@
 #![warn(missing_docs)]
 
 mod cli;
-mod console;
 mod dev;
+#[cfg(feature = "lab")]
 mod lab;
-mod local_page;
 mod manual;
 mod restore;
 mod serve;
+#[cfg(feature = "lab")]
 mod sim;
 
 use std::process::ExitCode;
@@ -35,10 +35,13 @@ fn main() -> ExitCode {
         Command::Serve(arguments) => serve::main(&arguments),
         Command::Dev(arguments) => dev::main(&arguments),
         Command::Client(command) => tenure_ctl::main(command, |it| Box::pin(restore::restore(it))),
+        #[cfg(feature = "bench")]
         Command::Bench(command) => tenure_bench::main(command),
+        #[cfg(feature = "lab")]
         Command::Sim(arguments) => sim::main(&arguments),
+        #[cfg(feature = "lab")]
         Command::Lab(arguments) => lab::main(&arguments),
-        Command::Console(arguments) => console::main(*arguments),
+        Command::Console(arguments) => tenure_console::main(*arguments),
         Command::Completions { shell } => manual::print_completions(shell),
         Command::Man { folder } => manual::write_pages(&folder),
     }

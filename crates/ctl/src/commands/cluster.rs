@@ -1,6 +1,6 @@
 //! `status`, `members`, `hash`: requests to each endpoint, or to the cluster as a whole.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb::cluster_client::ClusterClient;
@@ -15,6 +15,7 @@ use tokio::task::LocalSet;
 use crate::connection::{self, Kind};
 use crate::operations::Consistency;
 use crate::options::Options;
+use crate::output::reports::{Answer, Health};
 use crate::output::{EndpointPrinter, MembersPrinter};
 use crate::{Failure, exit, print};
 
@@ -51,23 +52,6 @@ pub struct HealthArguments {
     /// Ask all members of the cluster instead of the endpoints
     #[arg(long)]
     cluster: bool,
-}
-
-/// The health of one endpoint.
-#[derive(Debug)]
-pub(crate) struct Health {
-    pub(crate) endpoint: String,
-    /// How long the check took.
-    pub(crate) took: Duration,
-    /// The reason if it is unhealthy.
-    pub(crate) error: Option<String>,
-}
-
-/// The answer of one endpoint.
-#[derive(Debug)]
-pub(crate) struct Answer<T> {
-    pub(crate) endpoint: String,
-    pub(crate) response: T,
 }
 
 /// `tenure endpoint health`: checks all endpoints at once, since a dead one only fails after a

@@ -11,8 +11,8 @@ use tonic::Status;
 use tonic::codegen::tokio_stream;
 
 use crate::connection::{self, Connection, Kind};
-use crate::options::Options;
-use crate::output::{Format, LeasePrinter};
+use crate::options::{Format, Options};
+use crate::output::LeasePrinter;
 use crate::{Failure, exit, print};
 
 /// Arguments of `lease grant`.

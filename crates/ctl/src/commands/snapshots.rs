@@ -17,6 +17,7 @@ use tonic::{Status, Streaming};
 use crate::connection::{self, Kind};
 use crate::options::Options;
 use crate::output::SnapshotPrinter;
+use crate::output::reports::SnapshotStatus;
 use crate::{Failure, exit, print};
 
 /// Arguments of `snapshot save`.
@@ -34,20 +35,6 @@ pub struct StatusArguments {
     /// The snapshot, of etcd or of Tenure
     #[arg(value_name = "FILE")]
     file: Vec<PathBuf>,
-}
-
-/// What is in a snapshot.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct SnapshotStatus {
-    /// CRC-32C of the names of all buckets and their pairs.
-    pub(crate) hash: u32,
-    pub(crate) revision: i64,
-    /// The keys that exist at that revision.
-    pub(crate) keys: usize,
-    /// Without the checksum at the end.
-    pub(crate) size_bytes: u64,
-    /// The version of the format of the records; empty before etcd 3.6.
-    pub(crate) version: String,
 }
 
 /// `tenure snapshot save`.

@@ -10,9 +10,9 @@ use tenure_api::pb::etcdserverpb::{
 };
 use tenure_api::pb::mvccpb::KeyValue;
 
-use crate::commands::cluster::{Answer, Health};
-use crate::commands::snapshots::SnapshotStatus;
 use crate::duration;
+use crate::output::reports::SnapshotStatus;
+use crate::output::reports::{Answer, Health};
 use crate::quote::quote;
 
 /// Collects the output. A missing message is shown as zeros, as in protobuf.

@@ -15,9 +15,9 @@ use tenure_api::pb::etcdserverpb::{
 };
 use tenure_api::pb::mvccpb::{Event, KeyValue};
 
-use crate::commands::cluster::{Answer, Health};
-use crate::commands::snapshots::SnapshotStatus;
 use crate::duration;
+use crate::output::reports::SnapshotStatus;
+use crate::output::reports::{Answer, Health};
 
 /// A JSON value, as text.
 struct Json(String);

@@ -5,38 +5,27 @@
 mod fields;
 mod json;
 mod leases;
+pub(crate) mod reports;
 mod simple;
 mod snapshots;
 mod table;
 mod users;
 mod watch;
 
-use clap::ValueEnum;
 use prost::Message;
 use tenure_api::pb::etcdserverpb::{
     DeleteRangeResponse, DowngradeResponse, HashKvResponse, Member, MemberAddResponse, MemberListResponse,
     MemberRemoveResponse, PutResponse, RangeResponse, ResponseHeader, StatusResponse, TxnResponse,
 };
 
-use crate::commands::cluster::{Answer, Health};
-use crate::options::Options;
+use crate::options::{Format, Options};
+use crate::output::reports::{Answer, Health};
 use crate::{Failure, exit};
 
 pub(crate) use leases::LeasePrinter;
 pub(crate) use snapshots::SnapshotPrinter;
 pub(crate) use users::{UserPrinter, range};
 pub(crate) use watch::WatchPrinter;
-
-/// `--write-out`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-#[expect(missing_docs, reason = "clap would print them in the help of every command")]
-pub enum Format {
-    Simple,
-    Json,
-    Fields,
-    Table,
-    Protobuf,
-}
 
 /// The formats for answers about keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,8 +8,8 @@ use tenure_api::pb::etcdserverpb::{
 };
 use tenure_api::pb::mvccpb::{Event, KeyValue};
 
-use crate::commands::cluster::Health;
 use crate::duration::text;
+use crate::output::reports::Health;
 
 /// Collects the output. It consists of bytes, because keys and values do.
 pub(super) struct Writer {

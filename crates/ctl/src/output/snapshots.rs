@@ -2,8 +2,8 @@
 
 use super::{EndpointFormat, EndpointPrinter, fields, json, simple, table};
 use crate::Failure;
-use crate::commands::snapshots::SnapshotStatus;
 use crate::options::Options;
+use crate::output::reports::SnapshotStatus;
 
 /// Formats what is in a snapshot, in the formats that answers of endpoints have.
 #[derive(Clone, Copy, Debug)]

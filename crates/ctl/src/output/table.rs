@@ -2,8 +2,8 @@
 
 use tenure_api::pb::etcdserverpb::{HashKvResponse, MemberListResponse, StatusResponse};
 
-use crate::commands::cluster::{Answer, Health};
 use crate::duration;
+use crate::output::reports::{Answer, Health};
 
 pub(super) const STATUS_HEADER: [&str; 16] = [
     "ENDPOINT",

@@ -1,7 +1,8 @@
 //! The leader dies, and another one takes over with everything that was committed.
 
+use crate::recording::Fact;
 use crate::recording::Recording;
-use crate::scene::{Fact, Scene};
+use crate::scene::Scene;
 use crate::settings::Settings;
 
 /// A write, and then the death of the first leader.

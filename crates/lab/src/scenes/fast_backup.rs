@@ -1,7 +1,8 @@
 //! A leader finds where a log agrees with its own by terms, and not entry by entry.
 
+use crate::recording::Fact;
 use crate::recording::Recording;
-use crate::scene::{Fact, Scene};
+use crate::scene::Scene;
 use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {

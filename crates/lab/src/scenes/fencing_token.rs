@@ -1,7 +1,8 @@
 //! A client sleeps while it holds a lock, and wakes up when another one has it.
 
+use crate::recording::Fact;
 use crate::recording::Recording;
-use crate::scene::{Fact, Scene};
+use crate::scene::Scene;
 use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {

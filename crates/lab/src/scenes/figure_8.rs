@@ -1,7 +1,8 @@
 //! The paper's figure 8, (a) to (d): an entry on a majority is replaced.
 
+use crate::recording::Fact;
 use crate::recording::Recording;
-use crate::scene::{Fact, Scene};
+use crate::scene::Scene;
 use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {

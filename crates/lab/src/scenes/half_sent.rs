@@ -1,7 +1,8 @@
 //! A leader dies when its entry has reached one other member, which does not win.
 
+use crate::recording::Fact;
 use crate::recording::Recording;
-use crate::scene::{Fact, Scene};
+use crate::scene::Scene;
 use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {

@@ -1,7 +1,8 @@
 //! A leader hands over without an outage.
 
+use crate::recording::Fact;
 use crate::recording::Recording;
-use crate::scene::{Fact, Scene};
+use crate::scene::Scene;
 use crate::settings::Settings;
 use crate::state::Role;
 

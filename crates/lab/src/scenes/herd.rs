@@ -1,7 +1,8 @@
 //! Four clients take a lock in turn: first all trying at each release, and then in a queue.
 
+use crate::recording::Fact;
 use crate::recording::Recording;
-use crate::scene::{Fact, Scene};
+use crate::scene::Scene;
 use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {

@@ -1,7 +1,8 @@
 //! A member that campaigns without need disturbs nobody.
 
+use crate::recording::Fact;
 use crate::recording::Recording;
-use crate::scene::{Fact, Scene};
+use crate::scene::Scene;
 use crate::settings::Settings;
 use crate::state::Role;
 

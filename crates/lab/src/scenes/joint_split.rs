@@ -1,7 +1,8 @@
 //! The network breaks in the middle of a membership change.
 
+use crate::recording::Fact;
 use crate::recording::Recording;
-use crate::scene::{Fact, Scene};
+use crate::scene::Scene;
 use crate::settings::Settings;
 use crate::state::Role;
 

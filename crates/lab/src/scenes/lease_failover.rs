@@ -1,7 +1,8 @@
 //! A lease lasts over a change of leader, between members whose clocks disagree.
 
+use crate::recording::Fact;
 use crate::recording::Recording;
-use crate::scene::{Fact, Scene};
+use crate::scene::Scene;
 use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {

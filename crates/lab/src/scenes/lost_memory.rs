@@ -2,8 +2,9 @@
 
 use tenure_protocols::Protocol;
 
+use crate::recording::Fact;
 use crate::recording::Recording;
-use crate::scene::{Fact, Scene};
+use crate::scene::Scene;
 use crate::settings::Settings;
 
 /// One after the other, n3 misses a write, n2 crashes, and n1 is cut off.

@@ -1,8 +1,9 @@
 //! Raft under the fault that stops a system with an arbiter.
 
 use super::arbiter::SCRIPT;
+use crate::recording::Fact;
 use crate::recording::Recording;
-use crate::scene::{Fact, Scene};
+use crate::scene::Scene;
 use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {

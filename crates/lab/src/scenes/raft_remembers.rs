@@ -1,8 +1,9 @@
 //! Raft under the faults that make a group without disks forget.
 
 use super::lost_memory::SCRIPT;
+use crate::recording::Fact;
 use crate::recording::Recording;
-use crate::scene::{Fact, Scene};
+use crate::scene::Scene;
 use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {

@@ -1,8 +1,9 @@
 //! Raft under the cut that gives a bully election two leaders.
 
 use super::bully_split::SCRIPT;
+use crate::recording::Fact;
 use crate::recording::Recording;
-use crate::scene::{Fact, Scene};
+use crate::scene::Scene;
 use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {

@@ -1,8 +1,9 @@
 //! Raft under what makes two proposers of Paxos fight.
 
 use super::paxos_duel::SCRIPT;
+use crate::recording::Fact;
 use crate::recording::Recording;
-use crate::scene::{Fact, Scene};
+use crate::scene::Scene;
 use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {

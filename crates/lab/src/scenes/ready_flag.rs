@@ -1,7 +1,8 @@
 //! Several settings that belong together: a flag says when they are complete, or a transaction changes them at once.
 
+use crate::recording::Fact;
 use crate::recording::Recording;
-use crate::scene::{Fact, Scene};
+use crate::scene::Scene;
 use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {

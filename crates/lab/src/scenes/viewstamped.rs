@@ -3,8 +3,9 @@
 use tenure_protocols::Protocol;
 
 use super::failover::SCRIPT;
+use crate::recording::Fact;
 use crate::recording::Recording;
-use crate::scene::{Fact, Scene};
+use crate::scene::Scene;
 use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use tenure_lab::{Order, catalogue, console_file, page_file, page_with, play, scenes, shown};
+use tenure_lab::{Order, catalogue, page_file, page_with, play, scenes, shown};
 
 fn order(fields: &[(&str, &str)]) -> Order {
     Order::parse(fields.iter().copied()).expect("it can be played")
@@ -83,12 +83,12 @@ fn the_page_has_all_its_files_and_can_be_one() {
     let index = page_file("").expect("the page").content;
     assert!(index.contains("src=\"main.js\"") && page_file("main.js").is_some());
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("page");
-    for folder in ["", "console/"] {
-        for file in std::fs::read_dir(page.join(folder)).expect("the page") {
-            let name = folder.to_owned() + file.expect("a file").file_name().to_str().expect("text");
-            let is_page = name.ends_with("index.html") || name == "console";
-            assert!(is_page || console_file(&name).is_some(), "{name} is served");
-        }
+    for file in std::fs::read_dir(page).expect("the page") {
+        let name = file.expect("a file").file_name().into_string().expect("text");
+        assert!(
+            ["index.html", "console"].contains(&name.as_str()) || page_file(&name).is_some(),
+            "{name} is served"
+        );
     }
     let page = page_with(&order(&[("scene", "first-election")]));
     assert!(!page.contains("src=") && !page.contains("lab.css"), "nothing is fetched");

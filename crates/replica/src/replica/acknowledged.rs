@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use tenure_raft::{EntryId, Index, NodeId, RoleKind, Time};
 
-use super::{Halt, Replica};
+use super::{Halt, Loss, Replica};
 use crate::job::Job;
 use crate::machine::StateMachine;
 use crate::message::{Acknowledged, PeerMessage};
@@ -20,19 +20,6 @@ pub(super) struct Acknowledgements {
     said: Option<Acknowledged>,
     /// When it was last checked whether there is something to send.
     looked_at: Option<Time>,
-}
-
-/// A member has less than it acknowledged: it must stop.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error(
-    "this member acknowledged index {} in term {} and has the log up to index {}: its data directory was put back to an \
-     older copy while it ran. Remove it from the cluster and add it again", had.index.0, had.term.0, has.0
-)]
-pub struct Loss {
-    /// The last index that it acknowledged, and the term of that leader.
-    pub had: EntryId,
-    /// The last index that it has.
-    pub has: Index,
 }
 
 impl Acknowledgements {

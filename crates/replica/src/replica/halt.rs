@@ -1,8 +1,9 @@
 //! Why a member must stop although no operation failed.
 
 use tenure_raft::NodeId;
+use tenure_raft::{EntryId, Index};
 
-use super::{Loss, Replica};
+use super::Replica;
 use crate::FeatureLevel;
 use crate::apply::NotUnderstood;
 use crate::machine::StateMachine;
@@ -70,4 +71,17 @@ impl<M: StateMachine> Replica<M> {
         self.check_level();
         self.check_consistency();
     }
+}
+
+/// A member has less than it acknowledged: it must stop.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error(
+    "this member acknowledged index {} in term {} and has the log up to index {}: its data directory was put back to an \
+     older copy while it ran. Remove it from the cluster and add it again", had.index.0, had.term.0, has.0
+)]
+pub struct Loss {
+    /// The last index that it acknowledged, and the term of that leader.
+    pub had: EntryId,
+    /// The last index that it has.
+    pub has: Index,
 }

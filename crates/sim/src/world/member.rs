@@ -14,8 +14,11 @@ use crate::plan::Plan;
 use crate::world::clock::Clock;
 use crate::world::disks::Disks;
 use crate::world::event::Event;
-use crate::world::faults::wipes::{BOOTSTRAP_LISTEN_US, BOOTSTRAP_TIMEOUT_US};
 use crate::world::process::Process;
+
+/// The server's settings for a new member.
+pub(crate) const BOOTSTRAP_TIMEOUT_US: u64 = 5_000_000;
+const BOOTSTRAP_LISTEN_US: u64 = 250_000;
 
 const CLUSTER_ID: u64 = 0x51_4d;
 

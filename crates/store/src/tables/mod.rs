@@ -12,6 +12,7 @@
 //! and need no change. If a table needs another one, as leases and keys do, [`Tables::apply`] passes it.
 
 pub(crate) mod access;
+mod admission;
 pub(crate) mod alarms;
 pub(crate) mod cluster;
 pub(crate) mod keys;

@@ -10,6 +10,7 @@
 //! sent, except the one that says that some were compacted.
 //! This module does not know sockets, protobuf, when a stream has room, or which client may watch which keys.
 
+mod bounds;
 mod changes;
 mod event;
 mod events;
@@ -26,10 +27,11 @@ use bytes::Bytes;
 use crate::UserRejection;
 use crate::tables::keys::record::Record;
 
+pub use bounds::WatchBounds;
 pub use changes::Changes;
 pub use event::{EventRef, WatchEvent};
 pub use events::Events;
-pub use watches::{WatchBounds, Watches};
+pub use watches::Watches;
 
 /// Identifies a stream of watches. The caller assigns the numbers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

@@ -16,14 +16,13 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::{MissedTickBehavior, interval};
-
-use crate::console::Console;
 use members::Members;
 use plan::Plan;
 use status::{Display, Watcher};
+use tenure_console::Console;
 use tenure_ctl::options::Options;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{MissedTickBehavior, interval};
 
 /// How often the status is updated, and a dead member is restarted.
 const TICK: Duration = Duration::from_secs(1);

@@ -1,6 +1,6 @@
 //! The page and its data, over HTTP, for browsers on this machine.
 //!
-//! Pages of other origins can neither read nor start anything ([`local_page`](crate::local_page)). Only the page itself may be
+//! Pages of other origins can neither read nor start anything ([`local_page`](tenure_console::local_page)). Only the page itself may be
 //! opened from anywhere, because links to it are made to be sent.
 
 use std::sync::{Arc, OnceLock};
@@ -10,11 +10,10 @@ use axum::extract::{Path, Query, State};
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::Response;
 use axum::routing::get;
+use tenure_console::local_page::{OwnNames, TEXT, answer, refused};
 use tenure_lab::{Question, catalogue, page_file};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
-
-use crate::local_page::{OwnNames, TEXT, answer, refused};
 
 /// How many runs are played at the same time.
 const MAX_RUNS: usize = 2;

@@ -13,15 +13,12 @@ use tenure_testkit::CERTAIN_PPM;
 
 use crate::observation::{Fault, Observation};
 use crate::world::event::Event;
-use crate::world::member::number_of;
+use crate::world::member::{BOOTSTRAP_TIMEOUT_US, number_of};
 use crate::world::network::Cut;
 use crate::world::{World, views};
 
 /// How often a member dials its peers, as the server does while they are down.
 const DIAL_US: u64 = 100_000;
-/// The server's settings for a new member.
-pub(crate) const BOOTSTRAP_TIMEOUT_US: u64 = 5_000_000;
-pub(crate) const BOOTSTRAP_LISTEN_US: u64 = 250_000;
 
 /// The connections between members, once disks were wiped.
 #[derive(Clone, Debug, Default)]

@@ -77,3 +77,21 @@ impl RangeResponse {
         pairs_bytes(&self.kvs)
     }
 }
+
+/// The two kinds of [`Event`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum EventKind {
+    /// The key was created or changed.
+    Put,
+    /// The key was deleted.
+    Delete,
+}
+
+/// One change of one key, as reported by a watch.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Event {
+    /// Whether the key was put or deleted.
+    pub kind: EventKind,
+    /// The pair after a put; for a delete only the key and the revision.
+    pub kv: KeyValue,
+}

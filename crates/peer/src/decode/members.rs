@@ -1,4 +1,4 @@
-//! Members, and changes of them, as encoded in frames.
+//! Decodes members, and changes of them.
 
 use tenure_raft::Learner;
 use tenure_replica::{
@@ -8,19 +8,6 @@ use tenure_replica::{
 use crate::decode::{index, node_id, term};
 use crate::{DecodeError, MemberAddress, Members, pb};
 
-pub(crate) fn members(members: &Members) -> pb::Members {
-    let address = |member: &MemberAddress| pb::MemberAddress {
-        id: member.id.as_u64(),
-        name: member.name.clone(),
-        peer_urls: member.peer_urls.clone(),
-    };
-    pb::Members {
-        cluster_id: members.cluster_id,
-        initial_state: members.initial_state,
-        members: members.members.iter().map(address).collect(),
-    }
-}
-
 pub(crate) fn parse_members(members: pb::Members) -> Result<Members, DecodeError> {
     let pb::Members { cluster_id, members, initial_state } = members;
     let address = |member: pb::MemberAddress| {
@@ -28,34 +15,6 @@ pub(crate) fn parse_members(members: pb::Members) -> Result<Members, DecodeError
     };
     let members = members.into_iter().map(address).collect::<Result<_, DecodeError>>()?;
     Ok(Members { cluster_id, members, initial_state })
-}
-
-pub(crate) fn change_members(asked: &ChangeMembers) -> pb::ChangeMembers {
-    use pb::change_members::Change;
-    let change = match &asked.change {
-        MemberChange::Add { id, peer_urls, learner } => {
-            let votes = match *learner {
-                Learner::Waits => 0,
-                Learner::Joins { votes } => votes,
-            };
-            Change::Add(pb::AddMember { id: id.as_u64(), peer_urls: peer_urls.clone(), votes })
-        }
-        MemberChange::Remove { id } => Change::Remove(pb::RemoveMember { id: id.as_u64() }),
-        MemberChange::Update { id, peer_urls } => {
-            Change::Update(pb::UpdateMember { id: id.as_u64(), peer_urls: peer_urls.clone() })
-        }
-        MemberChange::Promote { id, votes, replaces } => Change::Promote(pb::PromoteMember {
-            id: id.as_u64(),
-            votes: *votes,
-            replaces: replaces.map(tenure_raft::NodeId::as_u64),
-        }),
-        MemberChange::Publish { id, info } => {
-            Change::Publish(pb::PublishMember { id: id.as_u64(), info: info.encode() })
-        }
-    };
-    let (boot, number, force) = (asked.boot, asked.number.0, asked.force);
-    let caller = asked.caller.clone().unwrap_or_default();
-    pb::ChangeMembers { term: asked.term.0, boot, number, force, caller, change: Some(change) }
 }
 
 pub(crate) fn parse_change_members(asked: pb::ChangeMembers) -> Result<ChangeMembers, DecodeError> {
@@ -90,38 +49,6 @@ pub(crate) fn parse_change_members(asked: pb::ChangeMembers) -> Result<ChangeMem
         change,
         force: asked.force,
     })
-}
-
-pub(crate) fn members_changed(changed: &MembersChanged) -> pb::MembersChanged {
-    use pb::members_changed::Answer;
-    let answer = match &changed.answer {
-        ChangeAnswer::Done(index) => Answer::Done(index.0),
-        ChangeAnswer::Refused(why) => Answer::Refused(refusal(why)),
-    };
-    pb::MembersChanged {
-        term: changed.term.0,
-        boot: changed.boot,
-        number: changed.number.0,
-        answer: Some(answer),
-    }
-}
-
-fn refusal(why: &ChangeRefusal) -> pb::ChangeRefused {
-    use pb::change_refused::Reason;
-    let only = |reason: Reason| pb::ChangeRefused { reason: reason.into(), ..pb::ChangeRefused::default() };
-    match why {
-        ChangeRefusal::MemberNotFound => only(Reason::MemberNotFound),
-        ChangeRefusal::PeerUrlExists => only(Reason::PeerUrlExists),
-        ChangeRefusal::NotALearner => only(Reason::NotALearner),
-        ChangeRefusal::NotCaughtUp => only(Reason::NotCaughtUp),
-        ChangeRefusal::TooManyLearners => only(Reason::TooManyLearners),
-        ChangeRefusal::NoVoters => only(Reason::NoVoters),
-        ChangeRefusal::PermissionDenied => only(Reason::PermissionDenied),
-        &ChangeRefusal::WouldLoseQuorum { needed, of, reachable } => {
-            pb::ChangeRefused { needed, of, reachable, ..only(Reason::WouldLoseQuorum) }
-        }
-        ChangeRefusal::Unsafe { why } => pb::ChangeRefused { why: why.clone(), ..only(Reason::Unsafe) },
-    }
 }
 
 pub(crate) fn parse_members_changed(changed: pb::MembersChanged) -> Result<MembersChanged, DecodeError> {

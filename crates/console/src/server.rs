@@ -10,7 +10,6 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use axum::response::Response;
 use axum::routing::{get, post};
 use ring::digest::{Digest, SHA256, digest};
-use tenure_lab::console_file;
 use tokio::net::TcpListener;
 
 use super::calls;
@@ -49,8 +48,8 @@ async fn file(State(server): State<Arc<Server>>, uri: Uri, headers: HeaderMap) -
     if !server.names.are_used_in(&headers) {
         return refused();
     }
-    match console_file(uri.path().trim_start_matches('/')) {
-        Some(file) => answer(StatusCode::OK, file.content_type, file.content),
+    match crate::files::find(uri.path().trim_start_matches('/')) {
+        Some((content_type, content)) => answer(StatusCode::OK, content_type, content),
         None => answer(StatusCode::NOT_FOUND, TEXT, "there is no such page"),
     }
 }

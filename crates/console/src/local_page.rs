@@ -8,26 +8,27 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 
 /// The content type of sentences.
-pub(crate) const TEXT: &str = "text/plain; charset=utf-8";
+pub const TEXT: &str = "text/plain; charset=utf-8";
 /// What a page may load: its own files, and nothing from elsewhere.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 /// The names of a server on this machine.
-pub(crate) struct OwnNames([String; 2]);
+pub struct OwnNames([String; 2]);
 
 impl OwnNames {
-    pub(crate) fn at(port: u16) -> OwnNames {
+    /// Those of a server on this port.
+    pub fn at(port: u16) -> OwnNames {
         OwnNames(["127.0.0.1", "localhost"].map(|host| format!("{host}:{port}")))
     }
 
     /// Whether a request calls the server by one of them.
-    pub(crate) fn are_used_in(&self, headers: &HeaderMap) -> bool {
+    pub fn are_used_in(&self, headers: &HeaderMap) -> bool {
         self.are(headers.get(header::HOST).map(HeaderValue::as_bytes))
     }
 
     /// Whether a request comes from this server's page, or from no page at all.
-    pub(crate) fn admit(&self, headers: &HeaderMap) -> bool {
+    pub fn admit(&self, headers: &HeaderMap) -> bool {
         let is_own = |origin: &HeaderValue| self.are(origin.as_bytes().strip_prefix(b"http://"));
         let site = headers.get("sec-fetch-site").map(HeaderValue::as_bytes);
         self.are_used_in(headers)
@@ -41,12 +42,12 @@ impl OwnNames {
 }
 
 /// The answer to a request that is not admitted.
-pub(crate) fn refused() -> Response {
+pub fn refused() -> Response {
     answer(StatusCode::FORBIDDEN, TEXT, "only this server's own page may ask for that")
 }
 
 /// An answer that no other page may embed, and no cache may keep.
-pub(crate) fn answer(status: StatusCode, content_type: &'static str, body: impl Into<Body>) -> Response {
+pub fn answer(status: StatusCode, content_type: &'static str, body: impl Into<Body>) -> Response {
     let headers = [
         (header::CONTENT_TYPE, content_type),
         (header::CONTENT_SECURITY_POLICY, POLICY),

@@ -3,6 +3,8 @@
 //! The lints (`cargo clippy`) enforce most of them with type information; this test runs without lints, and also
 //! checks what they cannot: that each behaviour of docs/behaviours.md has its test.
 
+mod structure;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -134,7 +136,7 @@ fn only_clients_the_server_and_the_binary_read_a_clock() {
 #[test]
 fn clients_need_nothing_but_the_api() {
     /// The libraries beside the API know nothing of the rest either.
-    const FOR_CLIENTS: [&str; 7] = ["api", "bench", "bolt", "client", "ctl", "discovery", "tls"];
+    const FOR_CLIENTS: [&str; 8] = ["api", "bench", "bolt", "client", "console", "ctl", "discovery", "tls"];
     for name in FOR_CLIENTS {
         let manifest = fs::read_to_string(root().join("crates").join(name).join("Cargo.toml"));
         for line in manifest.expect("a manifest").lines() {

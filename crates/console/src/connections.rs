@@ -7,9 +7,9 @@ use axum::body::Body;
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
+use tenure_ctl::dial::Dialer;
 
 use super::calls::Kind;
-use tenure_ctl::dial::Dialer;
 
 type Connection = SendRequest<Body>;
 

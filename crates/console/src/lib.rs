@@ -1,15 +1,19 @@
-//! `tenure console`: a living cluster, as a page on this machine.
+//! `tenure console`: a running cluster, as a page on this machine.
 //!
 //! The page (`crates/lab/page/console`) asks the members by itself, over their JSON gateway and `/metrics`, so it works with etcd
-//! too. This module serves it, and passes its calls on: it adds the user and the encryption, which a page cannot have, and lets
+//! too. This crate serves it, and passes its calls on: it adds the user and the encryption, which a page cannot have, and lets
 //! only those calls through that the page makes.
 //!
 //! Everybody that can use it can do what its user can, so being on this machine is not enough: each call must contain a secret. It
 //! is in the address that is printed, behind the `#`, and so never in a request for the page, nor in a log. (ADR 29)
+#![forbid(unsafe_code)]
+#![warn(missing_docs)]
 
 mod calls;
 mod cluster;
 mod connections;
+mod files;
+pub mod local_page;
 mod server;
 
 use std::net::{Ipv4Addr, SocketAddr};
@@ -19,18 +23,18 @@ use anyhow::Context;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use ring::rand::{SecureRandom, SystemRandom};
+use tenure_ctl::options::Options;
+use tenure_ctl::stdout::tell;
 use tokio::net::TcpListener;
 
-use crate::stdout::tell;
-use cluster::Cluster;
-use tenure_ctl::options::Options;
+use self::cluster::Cluster;
 
 const USUAL_PORT: u16 = 22334;
 const SECRET_BYTES: usize = 16;
 
 /// Arguments of `tenure console`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct ConsoleArguments {
+pub struct ConsoleArguments {
     /// The port on this machine; 0 for any that is free
     #[arg(long, default_value_t = USUAL_PORT)]
     port: u16,
@@ -39,7 +43,7 @@ pub(crate) struct ConsoleArguments {
 }
 
 /// Runs the command.
-pub(crate) fn main(arguments: ConsoleArguments) -> ExitCode {
+pub fn main(arguments: ConsoleArguments) -> ExitCode {
     let ConsoleArguments { port, options } = arguments;
     // A missing password is asked for now, not when the page is opened.
     let _ = options.credentials();
@@ -68,7 +72,7 @@ pub(crate) fn main(arguments: ConsoleArguments) -> ExitCode {
 }
 
 /// The server of the page, which listens.
-pub(crate) struct Console {
+pub struct Console {
     listener: TcpListener,
     port: u16,
     secret: String,
@@ -77,7 +81,7 @@ pub(crate) struct Console {
 
 impl Console {
     /// Listens at a port; 0 for any.
-    pub(crate) async fn open(options: Options, endpoints: Vec<String>, port: u16) -> anyhow::Result<Console> {
+    pub async fn open(options: Options, endpoints: Vec<String>, port: u16) -> anyhow::Result<Console> {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let listener = TcpListener::bind(address).await;
         let listener = listener.with_context(|| format!("cannot listen on {address} (see --port)"))?;
@@ -89,12 +93,12 @@ impl Console {
     }
 
     /// The address to open, with the secret.
-    pub(crate) fn address(&self) -> String {
+    pub fn address(&self) -> String {
         format!("http://{}:{}/#key={}", Ipv4Addr::LOCALHOST, self.port, self.secret)
     }
 
     /// Serves until the process ends.
-    pub(crate) async fn serve(self) -> anyhow::Result<()> {
+    pub async fn serve(self) -> anyhow::Result<()> {
         let Console { listener, port, secret, cluster } = self;
         server::run(listener, port, &secret, cluster).await.context("the server failed")
     }

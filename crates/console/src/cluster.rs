@@ -7,11 +7,11 @@ use axum::body::{Body, Bytes, to_bytes};
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use serde_json::{Value, json};
 use tenure_api::ApiError;
+use tenure_ctl::dial::Dialer;
+use tenure_ctl::options::Options;
 
 use super::calls::{AUTHENTICATE, Call, Kind, MEMBER_LIST};
 use super::connections::Connections;
-use tenure_ctl::dial::Dialer;
-use tenure_ctl::options::Options;
 
 /// Answers that are read here, instead of being passed on as they come, are short.
 const MAX_READ_BYTES: usize = 4 << 20;

@@ -1,0 +1,165 @@
+//! Which commands are refused while an alarm is active.
+
+use super::alarms::Alarms;
+use crate::{
+    AlarmKind, CallerCommand, ClusterCommand, Command, KeyCommand, LeaseCommand, Rejection, RequestOp,
+    SessionCommand, TxnRequest,
+};
+
+impl Alarms {
+    /// Whether a command may be executed while these alarms are in force. Lack of space is reported first, as in etcd.
+    pub(super) fn admit(&self, command: &Command) -> Result<(), Rejection> {
+        let has = |kind| self.iter().any(|alarm| alarm.kind == kind);
+        if *command == Command::Cluster(ClusterCommand::NoSpace) {
+            Err(Rejection::NoSpace)
+        } else if self.iter().len() == 0 {
+            Ok(())
+        } else if has(AlarmKind::NoSpace) && command.needs_room() {
+            Err(Rejection::NoSpace)
+        } else if has(AlarmKind::Corrupt) && command.is_write() {
+            Err(Rejection::Corrupt)
+        } else {
+            Ok(())
+        }
+    }
+}
+
+impl Command {
+    /// What takes the place of a session's write that finds no room now. If the write was executed before, it gets the answer of
+    /// that time; else it is refused.
+    #[must_use]
+    pub fn without_room(&self) -> Option<Command> {
+        match self {
+            Command::Sessions(SessionCommand { session, serial, .. }) => {
+                let command = Box::new(Command::Cluster(ClusterCommand::NoSpace));
+                Some(Command::Sessions(SessionCommand { session: *session, serial: *serial, command }))
+            }
+            Command::AsUser(CallerCommand { caller, command }) => {
+                let command = Box::new(command.without_room()?);
+                Some(Command::AsUser(CallerCommand { caller: caller.clone(), command }))
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether it makes the state notably larger. Deletes and compactions are the way out of a full disk.
+    pub fn needs_room(&self) -> bool {
+        match self {
+            Command::Keys(KeyCommand::Put(_)) | Command::Leases(LeaseCommand::Grant { .. }) => true,
+            Command::Keys(KeyCommand::Txn(txn)) => has_puts(txn),
+            Command::Keys(KeyCommand::DeleteRange(_) | KeyCommand::Compact { .. })
+            | Command::Leases(
+                LeaseCommand::Revoke { .. } | LeaseCommand::Renew { .. } | LeaseCommand::Expire { .. },
+            )
+            | Command::Cluster(_)
+            | Command::Users(_) => false,
+            Command::Sessions(SessionCommand { command, .. })
+            | Command::AsUser(CallerCommand { command, .. }) => command.needs_room(),
+        }
+    }
+
+    /// Whether a client changes keys or leases with it.
+    fn is_write(&self) -> bool {
+        match self {
+            Command::Keys(_) | Command::Leases(LeaseCommand::Grant { .. } | LeaseCommand::Revoke { .. }) => {
+                true
+            }
+            Command::Leases(LeaseCommand::Renew { .. } | LeaseCommand::Expire { .. })
+            | Command::Cluster(_)
+            | Command::Users(_) => false,
+            Command::Sessions(SessionCommand { command, .. })
+            | Command::AsUser(CallerCommand { command, .. }) => command.is_write(),
+        }
+    }
+}
+
+fn has_puts(txn: &TxnRequest) -> bool {
+    txn.success.iter().chain(&txn.failure).any(|operation| match operation {
+        RequestOp::Put(_) => true,
+        RequestOp::Txn(txn) => has_puts(txn),
+        RequestOp::Range(_) | RequestOp::DeleteRange(_) | RequestOp::Unset => false,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::{Alarm, MAX_ALARMS};
+    use crate::{DeleteRangeRequest, PutRequest, Store};
+
+    fn put() -> Command {
+        Command::put(PutRequest { key: Bytes::from_static(b"a"), ..PutRequest::default() })
+    }
+
+    fn delete() -> Command {
+        Command::delete_range(DeleteRangeRequest {
+            key: Bytes::from_static(b"a"),
+            ..DeleteRangeRequest::default()
+        })
+    }
+
+    fn once(serial: u64, command: Command) -> Command {
+        Command::Sessions(SessionCommand { session: 7, serial, command: Box::new(command) })
+    }
+
+    /// Applies commands in turn, and returns the refusals.
+    fn refusals<const N: usize>(store: &mut Store, commands: [Command; N]) -> [Option<Rejection>; N] {
+        commands.map(|command| {
+            let mut bytes = Vec::new();
+            command.encode(&mut bytes);
+            assert_eq!(Command::decode(&Bytes::from(bytes)).as_ref(), Ok(&command));
+            store.apply(store.applied_index() + 1, &command).result.err()
+        })
+    }
+
+    fn raise(kind: AlarmKind) -> Command {
+        Command::Cluster(ClusterCommand::Raise(Alarm { kind, member: 3 }))
+    }
+
+    #[test]
+    fn without_space_only_what_adds_data_is_refused() {
+        let mut store = Store::new();
+        let lease = || Command::Leases(LeaseCommand::Grant { id: 7, ttl_s: 60 });
+        let refused = refusals(
+            &mut store,
+            [lease(), once(1, put()), raise(AlarmKind::NoSpace), put(), delete(), lease()],
+        );
+        let no_space = Some(Rejection::NoSpace);
+        assert_eq!(refused, [None, None, None, no_space, None, no_space]);
+        // A write that was executed before the alarm keeps its answer; a refused one can be repeated later.
+        assert_eq!(refusals(&mut store, [once(1, put()), once(2, put())]), [None, no_space]);
+        let replaced =
+            [once(1, put()), once(2, put())].map(|write| write.without_room().expect("a session's"));
+        assert_eq!(refusals(&mut store, replaced), [None, no_space]);
+        let disarm = Command::Cluster(ClusterCommand::Disarm(Alarm { kind: AlarmKind::NoSpace, member: 3 }));
+        assert_eq!(refusals(&mut store, [disarm, once(2, put())]), [None, None]);
+        assert_eq!(store.revision(), 4, "each put was executed once");
+    }
+
+    #[test]
+    fn while_the_data_cannot_be_trusted_nothing_is_written() {
+        let mut store = Store::new();
+        let revoke = Command::Leases(LeaseCommand::Revoke { id: 7 });
+        let corrupt = Some(Rejection::Corrupt);
+        let refused = refusals(&mut store, [raise(AlarmKind::Corrupt), put(), delete(), revoke]);
+        assert_eq!(refused, [None, corrupt, corrupt, corrupt]);
+    }
+
+    #[test]
+    fn the_alarms_of_a_removed_member_go_with_it() {
+        let mut store = Store::new();
+        assert_eq!(refusals(&mut store, [raise(AlarmKind::Diverged), put()]), [None, None]);
+        assert_eq!(store.alarms().collect::<Vec<_>>(), [Alarm { kind: AlarmKind::Diverged, member: 3 }]);
+        store.apply_removal(3, &[3]);
+        assert_eq!(store.alarms().len(), 0);
+    }
+
+    #[test]
+    fn the_number_of_alarms_is_bounded() {
+        let mut alarms = Alarms::default();
+        (0..1_000).for_each(|member| alarms.raise(Alarm { kind: AlarmKind::Corrupt, member }));
+        assert_eq!(alarms.iter().len(), MAX_ALARMS);
+    }
+}
