@@ -30,7 +30,7 @@ after(async () => {
 /** The address of each scene and its title. */
 async function scenesOf(page) {
   await page.locator('.cards a').first().waitFor();
-  const scenes = await page.locator('.cards a').evaluateAll((links) => links.map((link) => [link.getAttribute('href'), link.querySelector('h2').textContent]));
+  const scenes = await page.locator('.cards a').evaluateAll((links) => links.map((link) => [link.getAttribute('href'), link.querySelector('h3').textContent]));
   assert.ok(scenes.length > 10);
   return scenes;
 }
@@ -57,6 +57,18 @@ test('every scene opens, plays and shows what it claims', async (t) => {
     // Other protocols than Raft have mistakes, which a scene may make.
     if (!(await page.locator('.mistakes input:checked').count())) assert.equal(await page.locator('.verdict').count(), 0, scene);
   }
+});
+
+test('the search field finds a scene by its standard term', async (t) => {
+  const page = await open(t, address);
+  const all = await scenesOf(page);
+  for (const [words, title] of [['split vote', 'Split vote'], ['pre-vote', 'PreVote'], ['CheckQuorum', 'CheckQuorum'], ['read index', 'ReadIndex and stale reads'], ['joint consensus', 'Joint consensus']]) {
+    await page.getByLabel('Find a scene').fill(words);
+    assert.deepEqual(await page.locator('.cards h3:visible').allTextContents(), [title]);
+    assert.equal(await page.locator('.chapter:visible').count(), 1);
+  }
+  await page.getByLabel('Find a scene').fill('');
+  assert.equal(await page.locator('.cards a:visible').count(), all.length);
 });
 
 test('an intervention changes the future and not the past, and undo takes it back', async (t) => {

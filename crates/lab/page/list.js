@@ -1,4 +1,4 @@
-// The first screen: every scene with its claim, and in small who leads when.
+// The first screen: every scene by chapter, with a thumbnail of its leaders over time.
 
 import { html, svg } from './dom.js';
 import { beginning } from './guide.js';
@@ -9,13 +9,14 @@ import { TOURS } from './tours.js';
 /**
  * @typedef {object} Listed
  * @property {string} name
+ * @property {[string, string]} chapter Its title, and what it is about.
  * @property {string} title
+ * @property {string} claim
  * @property {string} source
  * @property {string[]} numbers
  * @property {[number, number, number, number][]} reigns Machine, term, from, to.
  * @property {number} machines
  * @property {number} length_us
- * @property {boolean} is_beside Whether it shows another protocol than Raft.
  */
 
 /** @param {Listed} scene */
@@ -28,10 +29,30 @@ function picture({ reigns, machines, length_us: length }) {
   return svg('svg', { viewBox: `0 0 ${WIDTH} ${LANE * machines}`, preserveAspectRatio: 'none', class: 'picture', 'aria-hidden': 'true', height: LANE * machines }, ...lanes, ...bars);
 }
 
+/** Without case, spaces and punctuation, so that “pre-vote” finds “PreVote”. @param {string} text */
+const searchable = (text) => text.toLowerCase().replace(/[^a-z0-9]/g, '');
+
 /** @param {Listed[]} scenes */
 export function list(scenes) {
-  const cards = (/** @type {boolean} */ beside) => scenes.filter((scene) => scene.is_beside === beside).map((scene) => html('li', {}, html('a', { href: `#scene=${scene.name}` },
-    html('h2', {}, scene.title), picture(scene), html('p', { class: 'source' }, scene.source))));
+  const cards = scenes.map((scene) => ({
+    scene,
+    text: searchable([scene.title, scene.claim, scene.chapter[0], scene.source, scene.name].join(' ')),
+    element: html('li', {}, html('a', { href: `#scene=${scene.name}` },
+      html('h3', {}, scene.title), html('p', { class: 'claim' }, scene.claim), picture(scene), html('p', { class: 'source' }, scene.source))),
+  }));
+  const chapters = [...new Map(scenes.map((scene) => scene.chapter))].map(([title, about]) => {
+    const own = cards.filter((card) => card.scene.chapter[0] === title).map((card) => card.element);
+    const heading = html('div', { class: 'intro more' }, html('h2', {}, title), html('p', {}, about));
+    return { own, element: html('section', { class: 'chapter' }, heading, html('ul', { class: 'cards' }, ...own)) };
+  });
+  const found = html('span', { class: 'quiet', role: 'status' });
+  const search = html('input', { id: 'search', type: 'search', placeholder: 'split vote, PreVote, ReadIndex, joint consensus…', autocomplete: 'off' });
+  search.addEventListener('input', () => {
+    const words = search.value.split(/\s+/).map(searchable);
+    for (const { text, element } of cards) element.hidden = !words.every((word) => text.includes(word));
+    for (const { own, element } of chapters) element.hidden = own.every((card) => card.hidden);
+    found.textContent = search.value ? `${cards.filter((card) => !card.element.hidden).length} of ${cards.length} scenes` : '';
+  });
   const seed = html('input', { id: 'seed', inputmode: 'numeric', pattern: '[0-9]{1,19}', required: true, placeholder: '4711', size: 8 });
   const open = (/** @type {Event} */ event) => {
     event.preventDefault();
@@ -46,10 +67,8 @@ export function list(scenes) {
     plays && html('section', { class: 'tours', 'aria-label': 'Tours' },
       html('p', {}, html('b', {}, 'Begin with a tour'), ' Each has something to do, and sees when it is done.'),
       html('ul', {}, ...TOURS.map((tour) => html('li', {}, html('a', { href: beginning(tour) }, html('span', {}, tour.title), html('span', { class: 'quiet' }, `${tour.steps.length} steps`)))))),
-    html('ul', { class: 'cards' }, ...cards(false)),
-    html('div', { class: 'intro more' }, html('h2', {}, 'Beside Raft'),
-      html('p', {}, `Other protocols under the same faults, as small models, with the mistakes that they are known for.${plays ? ' Switch one on or off, and see what it does.' : ''}`)),
-    html('ul', { class: 'cards' }, ...cards(true)),
+    html('div', { class: 'search', role: 'search' }, html('label', { for: 'search' }, 'Find a scene'), search, found),
+    ...chapters.map((chapter) => chapter.element),
     plays && html('form', { class: 'seed', onsubmit: open }, html('label', { for: 'seed' }, 'Or a run of the simulator, with random faults: seed '), seed, html('button', {}, 'Play')),
     html('p', { class: 'quiet keys' }, 'Keys: space plays and stops; ← → go from event to event; , . by a millisecond; + − change the speed; 1 to 9 choose a member. In a tour: n for the next step, b back, s to be shown.'));
 }

@@ -148,7 +148,7 @@ function open(run, wanted, before = null, other = before?.run ?? null) {
   document.title = `${title} · Tenure`;
   const top = scrollY;
   main.replaceChildren(html('div', { class: 'run' },
-    html('h1', {}, title, !recorded && copier()),
+    html('h1', {}, title, !recorded && copier(), !Guide.title && run.claim !== '' && html('small', { class: 'claim' }, run.claim)),
     html('div', { class: 'stage' }, ring, second, html('p', { class: 'quiet key' }, KEY)), html('div', { class: 'beside' }, words, verdict, story), logs, changes, html('div', { class: 'over-time' }, ...lanes.map((view) => view.element))), bar);
   bar.prepend(dock);
   scrollTo(0, before ? top : 0);

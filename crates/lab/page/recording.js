@@ -79,6 +79,7 @@ export class Recording {
     const ms = (/** @type {number} */ us) => us / 1000;
     const orNever = (/** @type {number} */ us) => (us ? us / 1000 : Infinity);
     this.title = /** @type {string} */ (shown.title);
+    this.claim = /** @type {string} */ (shown.claim);
     this.source = /** @type {string} */ (shown.source);
     this.numbers = /** @type {string[]} */ (shown.numbers);
     this.captions = shown.captions.map((/** @type {[number, string]} */ [t, text]) => ({ t, text }));

@@ -22,13 +22,13 @@ const LINGER = 25;
 const SHOWN_REQUESTS = 2;
 
 /** @type {Record<string, string>} */
-const ROLES = { follower: 'follows', precandidate: 'asks around', candidate: 'candidate', leader: 'leads' };
+const ROLES = { follower: 'follower', precandidate: 'pre-candidate', candidate: 'candidate', leader: 'leader' };
 
 /** What a member is doing, in a word or two. @param {import('./recording.js').State} state */
 export function roleOf(state) {
   if (state.health !== 'up') return state.health;
   if (state.does) return state.does;
-  return state.role === 'follower' && !state.leader ? 'waits' : ROLES[state.role];
+  return ROLES[state.role];
 }
 
 /** @param {Point} from @param {Point} to @param {number} part @param {number} [aside] */

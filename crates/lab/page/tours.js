@@ -25,7 +25,7 @@ export const TOURS = [
     steps: [
       {
         open: 'scene=bench&set=spares:0&at=100',
-        text: 'Three members, and nobody leads. The ring around each is its patience: a random time, and whoever runs out of it first asks for votes.',
+        text: 'Three members, and nobody leads. The ring around each is its election timeout: a random time, and the first whose timeout expires requests votes.',
       },
       {
         text: 'n3 will be the first. Make it harder for it: n1 is not to hear it.',
@@ -39,7 +39,7 @@ export const TOURS = [
         done: (now) => now.leader !== '',
       },
       {
-        text: 'n3 leads with the vote of n2 alone. But n1 hears nothing from its leader, and its patience is running out.',
+        text: 'n3 leads with the vote of n2 alone. But n1 hears nothing from its leader, and its election timeout is running out.',
         task: 'Play until n1 asks for votes, and see what n2 says.',
         done: (now) => now.told('n2 refuses n1'),
       },
@@ -129,7 +129,7 @@ export const TOURS = [
         set: 'spread:0',
       },
       {
-        text: 'All lose patience at the same moment.',
+        text: 'All time out at the same moment.',
         task: 'Play until each has refused the others.',
         done: (now) => ['n1', 'n2', 'n3'].every((name) => now.told(`${name} refuses`)),
       },
@@ -200,7 +200,7 @@ export const TOURS = [
         moves: ['remove n1 n3'],
       },
       {
-        text: 'n3 led until its own removal was committed, and then told another one to begin at once. Nobody had to lose patience.',
+        text: 'n3 led until its own removal was committed, and then told another one to begin at once. Nobody had to wait for a timeout.',
         task: 'Type “get a”, and play until it is answered.',
         done: (now) => now.answered('get a', 'a=red'),
         moves: ['get n1 a'],

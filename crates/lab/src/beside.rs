@@ -27,7 +27,7 @@ pub(crate) const UNKNOWN: [&str; 31] = [
 pub(crate) fn same_faults(scene: &Scene) -> Vec<(&'static str, &'static str)> {
     let is_same =
         |other: &&Scene| !scene.script.is_empty() && other.script == scene.script && other.name != scene.name;
-    scenes().iter().filter(is_same).map(|other| (other.name, other.title)).collect()
+    scenes().filter(is_same).map(|other| (other.name, other.title)).collect()
 }
 
 /// Plays an order with another protocol than Raft.

@@ -96,7 +96,7 @@ impl Names {
     /// What an entry contains.
     pub(crate) fn entry(&self, payload: &Payload) -> String {
         match payload {
-            Payload::Empty => "begins the term".to_owned(),
+            Payload::Empty => "no-op".to_owned(),
             Payload::Configuration(configuration) => format!("members {}", members(configuration)),
             Payload::Command(bytes) => {
                 let Some(bytes) = command_bytes(bytes) else { return "version".to_owned() };

@@ -1,6 +1,6 @@
 //! Messages in words. The kind of an answer is that of the question with `yes` or `no`.
 
-use tenure_raft::{AppendReply, Envelope, LogSlice, Message, SnapshotReply};
+use tenure_raft::{AppendReply, EntryId, Envelope, LogSlice, Message, SnapshotReply};
 use tenure_replica::PeerMessage;
 
 use crate::labels::Names;
@@ -35,77 +35,65 @@ pub(crate) fn of(message: &PeerMessage, names: &Names) -> Option<(&'static str, 
     Some((kind, 0, text))
 }
 
+/// The fields have the names of the paper's figures 2 and 13.
 fn of_raft(message: &Message, names: &Names) -> (&'static str, String) {
-    let verdict = |granted: &bool| if *granted { "yes" } else { "no" }.to_owned();
+    let last_log = |last: &EntryId| format!("lastLogIndex={} lastLogTerm={}", last.index, last.term);
     match message {
-        Message::PreVote { proposed_term, last } => (
-            "PreVote",
-            format!(
-                "would you vote for me in term {proposed_term}? My log ends with entry {} of term {}",
-                last.index, last.term
-            ),
-        ),
-        Message::PreVoteReply { granted, .. } => {
-            (if *granted { "PreVote yes" } else { "PreVote no" }, verdict(granted))
+        Message::PreVote { proposed_term, last } => {
+            ("PreVote", format!("term={proposed_term} {}", last_log(last)))
         }
-        Message::RequestVote { last, .. } => (
-            "RequestVote",
-            format!("vote for me: my log ends with entry {} of term {}", last.index, last.term),
-        ),
+        Message::PreVoteReply { granted, .. } => {
+            (if *granted { "PreVote yes" } else { "PreVote no" }, format!("voteGranted={granted}"))
+        }
+        Message::RequestVote { last, .. } => ("RequestVote", last_log(last)),
         Message::RequestVoteReply { granted } => {
-            (if *granted { "RequestVote yes" } else { "RequestVote no" }, verdict(granted))
+            (if *granted { "RequestVote yes" } else { "RequestVote no" }, format!("voteGranted={granted}"))
         }
         Message::AppendEntries { slice, leader_commit } => {
-            ("AppendEntries", format!("{}, committed up to {leader_commit}", of_slice(slice, names)))
+            ("AppendEntries", format!("{} leaderCommit={leader_commit}", of_slice(slice, names)))
         }
         Message::AppendEntriesReply(AppendReply::Accepted { match_index }) => {
-            ("AppendEntries yes", format!("my log is like yours up to {match_index}, on the disk"))
+            ("AppendEntries yes", format!("success=true matchIndex={match_index}"))
         }
         Message::AppendEntriesReply(AppendReply::Rejected { prev, hint }) => (
             "AppendEntries no",
             format!(
-                "I lack entry {} of term {}; try from entry {} of term {}",
-                prev.index, prev.term, hint.index, hint.term
+                "success=false prevLogIndex={} hintIndex={} hintTerm={}",
+                prev.index, hint.index, hint.term
             ),
         ),
-        Message::Heartbeat { commit_index, .. } => {
-            ("Heartbeat", format!("I lead; committed up to {commit_index}"))
-        }
-        Message::HeartbeatReply { .. } => ("Heartbeat yes", "I follow".to_owned()),
-        Message::CommitNotice { commit_index } => ("Commit", format!("committed up to {commit_index}")),
+        Message::Heartbeat { commit_index, .. } => ("Heartbeat", format!("leaderCommit={commit_index}")),
+        Message::HeartbeatReply { .. } => ("Heartbeat yes", "success=true".to_owned()),
+        Message::CommitNotice { commit_index } => ("Commit", format!("leaderCommit={commit_index}")),
         Message::InstallSnapshot { snapshot, .. } => {
-            ("InstallSnapshot", format!("the state after entry {}", snapshot.last_included.index))
+            let EntryId { term, index } = snapshot.last_included;
+            ("InstallSnapshot", format!("lastIncludedIndex={index} lastIncludedTerm={term}"))
         }
         Message::InstallSnapshotReply { reply, .. } => match reply {
-            SnapshotReply::Received { .. } => ("InstallSnapshot yes", "received".to_owned()),
-            SnapshotReply::Missing { .. } => ("InstallSnapshot no", "a part is missing".to_owned()),
+            SnapshotReply::Received { .. } => ("InstallSnapshot yes", "chunk received".to_owned()),
+            SnapshotReply::Missing { .. } => ("InstallSnapshot no", "a chunk is missing".to_owned()),
             SnapshotReply::Installed { match_index } => {
-                ("InstallSnapshot yes", format!("installed: like yours up to {match_index}"))
+                ("InstallSnapshot yes", format!("done=true matchIndex={match_index}"))
             }
         },
-        Message::NewerTerm => ("NewerTerm no", "your term is over".to_owned()),
-        Message::TimeoutNow => ("TimeoutNow", "campaign now, I hand over to you".to_owned()),
-        Message::ReadIndex { .. } => ("ReadIndex", "up to where must a read see?".to_owned()),
-        Message::ReadIndexReply { index: Some(index), .. } => {
-            ("ReadIndex yes", format!("up to entry {index}"))
-        }
-        Message::ReadIndexReply { index: None, .. } => ("ReadIndex no", "I do not lead".to_owned()),
+        Message::NewerTerm => ("NewerTerm no", "the request has a stale term".to_owned()),
+        Message::TimeoutNow => ("TimeoutNow", "start an election now".to_owned()),
+        Message::ReadIndex { .. } => ("ReadIndex", "requests the read index".to_owned()),
+        Message::ReadIndexReply { index: Some(index), .. } => ("ReadIndex yes", format!("readIndex={index}")),
+        Message::ReadIndexReply { index: None, .. } => ("ReadIndex no", "not the leader".to_owned()),
     }
 }
 
 fn of_slice(slice: &LogSlice, names: &Names) -> String {
     let (prev, entries) = (slice.prev(), slice.entries());
     let shown = match entries {
-        [] => "nothing".to_owned(),
-        [one] => format!("entry {} ({})", one.id.index, names.entry(&one.payload)),
         [first, .., last] if entries.len() > MAX_SHOWN_ENTRIES => {
-            format!("entries {} to {}", first.id.index, last.id.index)
+            format!("{}…{}", first.id.index, last.id.index)
         }
-        several => {
-            let each =
-                several.iter().map(|entry| format!("{} ({})", entry.id.index, names.entry(&entry.payload)));
-            format!("entries {}", each.collect::<Vec<_>>().join(", "))
+        few => {
+            let each = few.iter().map(|entry| format!("{}: {}", entry.id.index, names.entry(&entry.payload)));
+            each.collect::<Vec<_>>().join(", ")
         }
     };
-    format!("{shown} after entry {} of term {}", prev.index, prev.term)
+    format!("entries=[{shown}] prevLogIndex={} prevLogTerm={}", prev.index, prev.term)
 }

@@ -60,7 +60,7 @@ impl Order {
         for (name, value) in fields {
             match name {
                 "scene" => {
-                    let scene = scenes().iter().find(|scene| scene.name == value);
+                    let scene = scenes().find(|scene| scene.name == value);
                     let scene = scene.ok_or_else(|| OrderError::NoScene(shortened(value)))?;
                     source = Some(Source::Scene(scene));
                 }

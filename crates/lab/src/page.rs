@@ -13,7 +13,7 @@ use crate::order::{Order, OrderError, Source};
 use crate::play::play;
 use crate::recording::Recording;
 use crate::scene::Scene;
-use crate::scenes::scenes;
+use crate::scenes::{CHAPTERS, scenes};
 use crate::script::Step;
 use crate::settings::{Setting, settings_of};
 
@@ -60,31 +60,34 @@ pub fn page_file(name: &str) -> Option<PageFile> {
 #[derive(Serialize)]
 struct Listed {
     name: &'static str,
+    /// The title of its chapter, and what that is about.
+    chapter: [&'static str; 2],
     title: &'static str,
+    claim: &'static str,
     source: &'static str,
     numbers: &'static [&'static str],
     /// The leaders, and when they led: machine, term, from, to.
     reigns: Vec<(usize, u64, u64, u64)>,
     machines: usize,
     length_us: u64,
-    /// Whether it shows another protocol than Raft.
-    is_beside: bool,
 }
 
 /// The list of all scenes, as JSON. To draw each in small, it plays them all.
 pub fn catalogue() -> String {
-    let listed = scenes().iter().map(|scene| {
+    let scenes = CHAPTERS.iter().flat_map(|chapter| chapter.scenes.iter().map(move |scene| (chapter, scene)));
+    let listed = scenes.map(|(chapter, scene)| {
         let order = Order::parse([("scene", scene.name)]).expect("a test parses all scenes");
         let run = play(&order);
         Listed {
             name: scene.name,
+            chapter: [chapter.title, chapter.about],
             title: scene.title,
+            claim: scene.claim,
             source: scene.source,
             numbers: scene.numbers,
             reigns: run.reigns(),
             machines: run.machines,
             length_us: run.length_us,
-            is_beside: scene.settings.protocol.is_some(),
         }
     });
     serde_json::to_string(&listed.collect::<Vec<_>>()).expect("text and numbers are JSON")
@@ -109,7 +112,7 @@ pub fn exported(engine: Option<&[u8]>) -> Vec<(String, String)> {
     };
     let (kind, runs) = match engine {
         Some(engine) => ("engine", vec![data("engine", &format!("\"{}\"", BASE64_STANDARD.encode(engine)))]),
-        None => ("recordings", scenes().iter().map(scene).collect()),
+        None => ("recordings", scenes().map(scene).collect()),
     };
     let page = ("index.html".to_owned(), one_file(&format!("<meta name=\"exported\" content=\"{kind}\">")));
     [page, data("scenes", &catalogue())].into_iter().chain(runs).collect()
@@ -142,6 +145,7 @@ const TERM_NAME: &str = "term ";
 #[derive(Serialize)]
 struct Shown<'a> {
     title: String,
+    claim: &'a str,
     source: &'a str,
     numbers: &'a [&'a str],
     captions: &'a [(u64, &'a str)],
@@ -211,6 +215,7 @@ pub fn shown(order: &Order) -> String {
     let shown = match order.source {
         Source::Scene(scene) => Shown {
             title: scene.title.to_owned(),
+            claim: scene.claim,
             source: scene.source,
             numbers: scene.numbers,
             captions: scene.captions,
@@ -227,6 +232,7 @@ pub fn shown(order: &Order) -> String {
         },
         Source::Seed(seed) => Shown {
             title: format!("Seed {seed}"),
+            claim: "",
             source: "",
             numbers: &[],
             captions: &[],

@@ -8,8 +8,10 @@ use crate::settings::Settings;
 pub struct Scene {
     /// Its name in links.
     pub name: &'static str,
-    /// Its claim.
+    /// The standard term for what it shows.
     pub title: &'static str,
+    /// Its claim, as a subtitle.
+    pub claim: &'static str,
     /// The behaviours of docs/behaviours.md that it shows.
     pub numbers: &'static [&'static str],
     /// Where they come from.

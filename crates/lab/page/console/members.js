@@ -59,7 +59,7 @@ export class Members {
     const element = html('tr', {}, html('th', { scope: 'row' }, button), role, ...cells);
     const draw = (/** @type {Member} */ member) => {
       const does = roleOf(this.cluster, member);
-      set(element, { class: `${member.isUp ? termClass(member.term) : 't0 silent'}${does === 'leads' ? ' leads' : ''}${id === this.chosen ? ' chosen' : ''}` });
+      set(element, { class: `${member.isUp ? termClass(member.term) : 't0 silent'}${does === 'leader' ? ' leads' : ''}${id === this.chosen ? ' chosen' : ''}` });
       set(button, { text: member.name, 'aria-expanded': String(id === this.chosen) });
       set(role, { text: member.isUp && member.term ? `${does}, term ${member.term}` : does });
       COLUMNS.forEach(([, , value], at) => set(cells[at], { text: member.isUp && member.term ? value(this.cluster, member) : '–' }));

@@ -41,18 +41,18 @@ class Living {
 /** What a member does, in a word. @param {Cluster} cluster @param {Member} member */
 export function roleOf(cluster, member) {
   if (member.isUp === null) return '…';
-  if (!member.isUp) return member.places.length ? 'silent' : 'not started';
-  if (!member.term) return 'answers';
-  if (member === cluster.leader) return 'leads';
-  if (member.isLearner) return 'learns';
-  return member.leader === '0' ? 'waits' : 'follows';
+  if (!member.isUp) return member.places.length ? 'unreachable' : 'not started';
+  if (!member.term) return 'reachable';
+  if (member === cluster.leader) return 'leader';
+  if (member.isLearner) return 'learner';
+  return member.leader === '0' ? 'no leader' : 'follower';
 }
 
 /** @param {Cluster} cluster @param {Member} member */
 function stateOf(cluster, member) {
   const does = roleOf(cluster, member);
   const name = member.name.length > LETTERS ? `…${member.name.slice(1 - LETTERS)}` : member.name;
-  return { name, does, health: member.isUp ? 'up' : does, role: does === 'leads' ? 'leader' : 'follower', term: member.isUp ? member.term : 0, timer: [0, 0] };
+  return { name, does, health: member.isUp ? 'up' : does, role: does === 'leader' ? 'leader' : 'follower', term: member.isUp ? member.term : 0, timer: [0, 0] };
 }
 
 /** @param {number} up @param {number} all */

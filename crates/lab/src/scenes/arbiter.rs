@@ -12,7 +12,8 @@ pub(super) const SCRIPT: &str = "400 put n2 a, 500 crash n1, 1000 put n2 b";
 
 pub(super) const SCENE: Scene = Scene {
     name: "arbiter",
-    title: "One arbiter: it dies, and healthy servers stop",
+    title: "Single point of failure",
+    claim: "When the arbiter dies, healthy servers stop",
     numbers: &["F3"],
     source: "Raft lecture of MIT 6.824; GFS, whose one master gives leases",
     captions: &[

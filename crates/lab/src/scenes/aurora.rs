@@ -9,7 +9,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "aurora",
-    title: "Six copies survive a zone, and one more",
+    title: "Aurora: 4 of 6 quorum",
+    claim: "Six copies survive the loss of a zone, and one more",
     numbers: &["Q5"],
     source: "Verbitski and others: Amazon Aurora (2017) §2.1",
     captions: &[

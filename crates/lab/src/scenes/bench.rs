@@ -7,7 +7,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "bench",
-    title: "Here nothing goes wrong until you make it",
+    title: "Sandbox",
+    claim: "Nothing goes wrong until you make it",
     numbers: &[],
     source: "Yours",
     captions: &[(

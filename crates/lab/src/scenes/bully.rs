@@ -9,7 +9,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "bully",
-    title: "Bully: the highest number that is alive leads",
+    title: "Bully algorithm",
+    claim: "The highest id that is alive becomes leader",
     numbers: &["B1"],
     source: "Garcia-Molina, Elections in a Distributed Computing System (1982)",
     captions: &[

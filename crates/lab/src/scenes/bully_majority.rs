@@ -10,7 +10,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "bully-majority",
-    title: "Bully with a majority: one leads, at most",
+    title: "Bully with a quorum",
+    claim: "At most one leader",
     numbers: &["B3", "A3"],
     source: "The remedy that Raft, ZAB and Paxos share",
     captions: &[

@@ -12,7 +12,8 @@ pub(super) const SCRIPT: &str = "20 timeout n7, 300 split n5 n6 n7, 700 put n7 a
 
 pub(super) const SCENE: Scene = Scene {
     name: "bully-split",
-    title: "Bully: cut the network, and two lead",
+    title: "Bully: split brain",
+    claim: "A partition gives two leaders",
     numbers: &["B2"],
     source: "Garcia-Molina (1982), and what it assumes",
     captions: &[

@@ -9,7 +9,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "chain",
-    title: "A chain goes on without its middle, if a manager says so",
+    title: "Chain replication",
+    claim: "A configuration manager repairs a chain whose middle fails",
     numbers: &["Z7"],
     source: "van Renesse, Schneider: Chain Replication (2004)",
     captions: &[

@@ -9,7 +9,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "chain-split",
-    title: "Without a manager, a broken chain is two chains",
+    title: "Chain replication: partition",
+    claim: "Without a manager, a broken chain is two chains",
     numbers: &["Z7", "Q3"],
     source: "van Renesse, Schneider (2004) §4",
     captions: &[

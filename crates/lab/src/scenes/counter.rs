@@ -7,7 +7,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "counter",
-    title: "Three count at once, and none is lost",
+    title: "Compare-and-swap",
+    claim: "Three clients increment at once, and no update is lost",
     numbers: &["Z2", "M9"],
     source: "Hunt and others: ZooKeeper (2010) §2.3",
     captions: &[

@@ -9,7 +9,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "craq",
-    title: "CRAQ: every server of a chain answers reads",
+    title: "CRAQ",
+    claim: "Every server of a chain serves reads",
     numbers: &["Q5"],
     source: "Terrace, Freedman: Object Storage on CRAQ (2009)",
     captions: &[

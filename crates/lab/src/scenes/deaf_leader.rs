@@ -7,7 +7,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "deaf-leader",
-    title: "A leader that cannot hear must not lead",
+    title: "CheckQuorum",
+    claim: "A leader that hears no quorum steps down",
     numbers: &["E9"],
     source: "Raft dissertation §6.2",
     captions: &[
@@ -20,7 +21,7 @@ pub(super) const SCENE: Scene = Scene {
             434,
             "No majority has answered for an election timeout, so n1 gives up. Otherwise it would block the others forever.",
         ),
-        (575, "Now the others lose patience, and elect n2."),
+        (575, "Now the others time out, and elect n2."),
         (700, "Clients are served again. n1 asks around without end; nobody's answer reaches it."),
     ],
     settings: Settings { length: 900, ..Settings::USUAL },

@@ -7,7 +7,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "disk-first",
-    title: "A promise waits for the disks",
+    title: "Persistence before acknowledgement",
+    claim: "A write is acknowledged only when it is durable",
     numbers: &["P1", "P4"],
     source: "Raft paper §5.1, §5.2",
     captions: &[

@@ -10,7 +10,8 @@ pub(super) const SCRIPT: &str = "20 timeout n1, 200 put n2 a, 300 crash n1, 700 
 
 pub(super) const SCENE: Scene = Scene {
     name: "failover",
-    title: "What was promised outlives its leader",
+    title: "Leader completeness",
+    claim: "A committed entry outlives its leader",
     numbers: &["M2", "M5", "Q1", "F2", "R9", "P2"],
     source: "Raft paper §5.3, §5.4",
     captions: &[

@@ -7,7 +7,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "fast-backup",
-    title: "One refusal skips a whole term of wrong entries",
+    title: "Fast log backtracking",
+    claim: "One rejection skips a whole term of conflicting entries",
     numbers: &["R3", "R4"],
     source: "Raft paper §5.3",
     captions: &[

@@ -7,7 +7,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "fencing-token",
-    title: "A lock's holder may sleep; its token gives it away",
+    title: "Fencing token",
+    claim: "A paused lock holder cannot write after its lease has expired",
     numbers: &["A1", "A2", "A3", "A4", "Z1", "Z3", "Z4"],
     source: "Burrows, “The Chubby lock service”, §2.4",
     captions: &[

@@ -10,7 +10,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "figure-7",
-    title: "Figure 7: six ways to differ, one way to agree",
+    title: "Log matching (figure 7)",
+    claim: "Six ways for a log to differ, and one way to repair it",
     numbers: &["R7", "R2", "R3", "R4", "R1", "T1"],
     source: "Raft paper §5.3, figure 7",
     captions: &[

@@ -7,7 +7,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "figure-8",
-    title: "Figure 8: on a majority, and still not safe",
+    title: "Committing entries of earlier terms (figure 8)",
+    claim: "An entry on a majority may still be overwritten",
     numbers: &["R6"],
     source: "Raft paper §5.4.2, figure 8",
     captions: &[

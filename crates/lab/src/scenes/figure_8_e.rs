@@ -7,7 +7,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "figure-8-e",
-    title: "Figure 8 (e): one entry of its own makes the leader's past safe",
+    title: "Committing in the current term (figure 8e)",
+    claim: "One entry of its own term commits the leader's whole log",
     numbers: &["R6", "R9"],
     source: "Raft paper §5.4.2, figure 8",
     captions: &[

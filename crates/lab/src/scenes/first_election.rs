@@ -8,7 +8,8 @@ use crate::state::Role;
 
 pub(super) const SCENE: Scene = Scene {
     name: "first-election",
-    title: "The first to lose patience leads",
+    title: "Leader election",
+    claim: "The first election timeout wins",
     numbers: &["T1", "T3", "E1", "E2", "E4", "E10", "M7"],
     source: "Raft paper §5.2",
     captions: &[

@@ -9,7 +9,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "frangipani",
-    title: "Frangipani: a cache is safe behind a lock",
+    title: "Frangipani: cache coherence",
+    claim: "A cache is safe behind a lock",
     numbers: &["A4"],
     source: "Thekkath, Mann, Lee: Frangipani (1997)",
     captions: &[

@@ -9,7 +9,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "gfs-stale",
-    title: "GFS: a replica that was away is stale",
+    title: "GFS: stale replica",
+    claim: "A replica that was offline serves old data",
     numbers: &["F3"],
     source: "Ghemawat, Gobioff, Leung: The Google File System (2003) §3.1, §4.5",
     captions: &[

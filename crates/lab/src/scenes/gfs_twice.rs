@@ -9,7 +9,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "gfs-twice",
-    title: "GFS: a record is there at least once",
+    title: "GFS: record append",
+    claim: "A record is appended at least once",
     numbers: &["L2"],
     source: "Ghemawat, Gobioff, Leung: The Google File System (2003) §3.3",
     captions: &[

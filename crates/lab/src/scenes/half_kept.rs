@@ -7,12 +7,13 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "half-kept",
-    title: "Half sent, nobody promised: it may stay",
+    title: "Uncommitted entry, committed later",
+    claim: "An entry that was never acknowledged may survive",
     numbers: &["R10", "R3", "R4"],
     source: "Raft paper §5.3",
     captions: &[
         (190, "As in the scene before, the entry reaches n2 alone, and the leader dies."),
-        (300, "This time n2 loses patience first, and wins with its longer log."),
+        (300, "This time n2 times out first, and wins with its longer log."),
         (
             392,
             "It sends the first entry of its term. The others refuse: they lack the one before it, and say what they have. One answer is enough to find the place.",

@@ -7,7 +7,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "half-sent",
-    title: "Half sent, nobody promised: it may vanish",
+    title: "Uncommitted entry, overwritten",
+    claim: "An entry that no majority has may be lost",
     numbers: &["R10", "M3"],
     source: "Raft paper §5.3",
     captions: &[
@@ -18,7 +19,7 @@ pub(super) const SCENE: Scene = Scene {
         (225, "The client does not know whether its write is done. Neither does anybody else."),
         (
             300,
-            "n3 loses patience first. n2 refuses it, since its own log is longer; n4 and n5 agree. Three votes are enough.",
+            "n3 times out first. n2 refuses it, since its own log is longer; n4 and n5 agree. Three votes are enough.",
         ),
         (430, "n3 does not have the entry, so n2 drops it. It was never committed."),
         (

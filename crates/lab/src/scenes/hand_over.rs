@@ -8,7 +8,8 @@ use crate::state::Role;
 
 pub(super) const SCENE: Scene = Scene {
     name: "hand-over",
-    title: "A leader can step aside without a pause",
+    title: "Leadership transfer",
+    claim: "A leader can hand over without an election timeout",
     numbers: &["L4"],
     source: "Raft dissertation §3.10",
     captions: &[
@@ -17,7 +18,7 @@ pub(super) const SCENE: Scene = Scene {
             400,
             "An operator wants n3 to lead, because n1's machine has to restart. n1 makes sure that n3 has everything, and tells it to campaign at once (!).",
         ),
-        (411, "n3 needs no patience and no question beforehand. n1 votes for it as well."),
+        (411, "n3 needs no election timeout and no PreVote. n1 votes for it as well."),
         (437, "After 40 ms the leader is another one. After a crash it takes five times as long."),
     ],
     settings: Settings { length: 700, ..Settings::USUAL },

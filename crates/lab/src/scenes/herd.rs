@@ -7,7 +7,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "herd",
-    title: "A queue for a lock spares the herd its race",
+    title: "Lock queue",
+    claim: "A queue avoids the thundering herd",
     numbers: &["Z1", "Z3"],
     source: "Hunt et al., “ZooKeeper”, §2.4",
     captions: &[

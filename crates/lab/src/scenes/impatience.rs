@@ -8,7 +8,8 @@ use crate::state::Role;
 
 pub(super) const SCENE: Scene = Scene {
     name: "impatience",
-    title: "An impatient member does no harm",
+    title: "PreVote",
+    claim: "A member that times out too early does not disrupt the leader",
     numbers: &["E7", "E6"],
     source: "Raft dissertation §9.6",
     captions: &[

@@ -8,7 +8,8 @@ use crate::state::Role;
 
 pub(super) const SCENE: Scene = Scene {
     name: "joint-split",
-    title: "Between two groups, neither decides alone",
+    title: "Joint consensus",
+    claim: "Neither the old nor the new configuration decides alone",
     numbers: &["C1", "C3"],
     source: "Raft paper §6",
     captions: &[

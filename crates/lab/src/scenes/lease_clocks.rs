@@ -9,7 +9,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "lease-clocks",
-    title: "One lease, three clocks, and one holder",
+    title: "Leases and clock drift",
+    claim: "One lease, three clocks, one holder",
     numbers: &["A1", "A2", "A3"],
     source: "Gray, Cheriton: Leases (1989)",
     captions: &[

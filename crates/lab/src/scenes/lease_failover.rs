@@ -7,7 +7,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "lease-failover",
-    title: "A new leader neither cuts a lease short nor begins it again",
+    title: "Leases across failover",
+    claim: "A new leader neither shortens a lease nor restarts it",
     numbers: &["A1", "A2", "A3"],
     source: "Raft thesis §6.3",
     captions: &[

@@ -7,7 +7,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "log-behind",
-    title: "A member that has missed something cannot lead",
+    title: "Election restriction",
+    claim: "A member whose log is behind cannot become leader",
     numbers: &["E11", "R9", "R2"],
     source: "Raft paper §5.4.1",
     captions: &[

@@ -9,7 +9,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "lone-master",
-    title: "A master without a backup takes everything with it",
+    title: "Unreplicated master",
+    claim: "A master without a backup takes the job with it",
     numbers: &["F3"],
     source: "MapReduce (2004) §3.3: a job is given up when its master dies",
     captions: &[

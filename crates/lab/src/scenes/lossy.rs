@@ -7,7 +7,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "lossy",
-    title: "A bad network costs time, and nothing else",
+    title: "Message loss and reordering",
+    claim: "A bad network costs time, and nothing else",
     numbers: &["F1", "M1", "M9", "R8"],
     source: "Raft paper §2",
     captions: &[

@@ -13,7 +13,8 @@ pub(super) const SCRIPT: &str = "20 timeout n1, 90 cut n3, 100 put n1 a, 200 cra
 
 pub(super) const SCENE: Scene = Scene {
     name: "lost-memory",
-    title: "Without a memory, do not take part",
+    title: "Viewstamped Replication: recovery",
+    claim: "A replica that has lost its state must not take part",
     numbers: &["P1"],
     source: "Liskov, Cowling: Viewstamped Replication Revisited (2012) §4.3",
     captions: &[

@@ -7,7 +7,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "majority-gone",
-    title: "Two of five wait, and never guess",
+    title: "Quorum loss",
+    claim: "Two of five wait, and never guess",
     numbers: &["Q4", "F2"],
     source: "Raft paper §5.4",
     captions: &[

@@ -7,7 +7,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "new-members",
-    title: "The members can change, even the leader",
+    title: "Membership change",
+    claim: "Members can be added and removed, even the leader",
     numbers: &["C1", "C2", "C4", "C5"],
     source: "Raft paper §6",
     captions: &[

@@ -7,7 +7,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "old-leader",
-    title: "A leader without a majority is only a belief",
+    title: "Stale leader",
+    claim: "A leader without a majority cannot commit",
     numbers: &["Q2", "Q3", "E8", "T2", "M4", "R1"],
     source: "Raft paper §5.4, §8",
     captions: &[

@@ -9,7 +9,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "output-rule",
-    title: "A primary must not say more than its backup knows",
+    title: "Output rule",
+    claim: "A primary must not respond before its backup has the write",
     numbers: &["M1", "M2"],
     source: "Scales, Nelson, Venkitachalam: VMware FT (2010) §2.2",
     captions: &[

@@ -9,7 +9,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "paxos-accepted",
-    title: "Paxos: what may be chosen is taken over",
+    title: "Paxos: accepted values",
+    claim: "A value that may be chosen is adopted",
     numbers: &[],
     source: "Lamport: Paxos Made Simple (2001) §2.2",
     captions: &[

@@ -10,7 +10,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "paxos-commit",
-    title: "A group of coordinators keeps nobody waiting",
+    title: "Paxos Commit",
+    claim: "Replicated coordinators do not block",
     numbers: &["Q2"],
     source: "Gray, Lamport: Consensus on Transaction Commit (2006)",
     captions: &[

@@ -12,7 +12,8 @@ pub(super) const SCRIPT: &str = "400 put n1 a, 425 put n2 a";
 
 pub(super) const SCENE: Scene = Scene {
     name: "paxos-duel",
-    title: "Paxos: two who propose can stop each other",
+    title: "Paxos: dueling proposers",
+    claim: "Two proposers can block each other",
     numbers: &[],
     source: "Lamport: Paxos Made Simple (2001) §2.4",
     captions: &[

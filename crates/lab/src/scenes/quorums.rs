@@ -9,7 +9,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "quorums",
-    title: "A read that asks too few misses a write",
+    title: "Read and write quorums",
+    claim: "A read quorum that is too small misses a write",
     numbers: &["Q5"],
     source: "Gifford: Weighted Voting for Replicated Data (1979)",
     captions: &[

@@ -8,7 +8,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "raft-one-dies",
-    title: "Raft: any one of three may die",
+    title: "Leader failure",
+    claim: "Any one of three members may crash",
     numbers: &["F2", "F3"],
     source: "Raft paper §5.1",
     captions: &[

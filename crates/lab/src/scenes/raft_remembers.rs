@@ -8,7 +8,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "raft-remembers",
-    title: "Raft: a member that comes back remembers",
+    title: "Crash recovery",
+    claim: "A restarted member remembers its term, its vote and its log",
     numbers: &["P1", "P2", "E11"],
     source: "Raft paper §5.2, §5.4.1",
     captions: &[

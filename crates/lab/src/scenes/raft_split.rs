@@ -8,7 +8,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "raft-split",
-    title: "Raft: cut the network, and one side waits",
+    title: "Network partition",
+    claim: "The majority goes on, and the minority waits",
     numbers: &["Q2", "Q3", "T1"],
     source: "Raft paper §5.2",
     captions: &[

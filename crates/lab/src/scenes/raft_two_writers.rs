@@ -8,7 +8,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "raft-two-writers",
-    title: "Raft: one leader, so nobody has to fight",
+    title: "Strong leader",
+    claim: "One leader orders concurrent writes",
     numbers: &["E10", "M7"],
     source: "Raft paper §3, §5.3",
     captions: &[

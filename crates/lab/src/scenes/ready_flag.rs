@@ -7,7 +7,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "ready-flag",
-    title: "Settings that belong together change together",
+    title: "Atomic configuration update",
+    claim: "Settings that belong together change together",
     numbers: &["Z5"],
     source: "Hunt and others: ZooKeeper (2010) §2.3",
     captions: &[

@@ -7,7 +7,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "sent-again",
-    title: "Send it again: it is done once",
+    title: "Exactly-once semantics",
+    claim: "A session makes a retried write execute once",
     numbers: &["L2"],
     source: "Raft paper §8, dissertation §6.3",
     captions: &[

@@ -9,7 +9,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "shared-flag",
-    title: "A shared flag decides between two, as long as it is there",
+    title: "Test-and-set arbitration",
+    claim: "A shared flag picks the primary, as long as it is available",
     numbers: &["F3", "Z1"],
     source: "VMware FT (2010) §2.3; Raft lecture of MIT 6.824",
     captions: &[

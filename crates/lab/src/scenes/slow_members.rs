@@ -7,7 +7,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "slow-members",
-    title: "The slow do not slow the rest",
+    title: "Commit by majority",
+    claim: "Slow followers do not delay a write",
     numbers: &["R5", "M6", "E10"],
     source: "Raft paper §5.3",
     captions: &[

@@ -7,7 +7,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "small-quorum",
-    title: "Cheaper writes cost dearer elections",
+    title: "Flexible quorums",
+    claim: "A smaller commit quorum needs a larger election quorum",
     numbers: &["Q5", "Q2"],
     source: "Raft dissertation §11; Gifford, “Weighted voting”",
     captions: &[

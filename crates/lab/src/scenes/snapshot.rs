@@ -7,7 +7,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "snapshot",
-    title: "Too far behind for the log",
+    title: "InstallSnapshot",
+    claim: "A follower that is behind the compacted log gets a snapshot",
     numbers: &["P3", "P2"],
     source: "Raft paper §7",
     captions: &[

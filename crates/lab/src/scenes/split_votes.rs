@@ -1,4 +1,4 @@
-//! All lose patience at the same time: nobody gets a majority.
+//! All time out at the same time: nobody gets a majority.
 
 use crate::recording::Fact;
 use crate::recording::Recording;
@@ -7,14 +7,15 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "split-votes",
-    title: "Without luck, everybody votes for themselves",
+    title: "Split vote",
+    claim: "Without randomized timeouts, every member votes for itself",
     numbers: &["E3", "E5"],
     source: "Raft paper §5.2, §9.3",
     captions: &[
         (0, "Here all election timeouts are equal: 150 ms. In the first scene, chance kept them apart."),
         (
             150,
-            "All three lose patience at once, and each begins term 1 with a vote for itself. One vote a term: nobody can get a second one.",
+            "All three time out at once, and each begins term 1 with a vote for itself. One vote a term: nobody can get a second one.",
         ),
         (
             190,

@@ -7,7 +7,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "stale-read",
-    title: "Ask only one, and you may read the past",
+    title: "ReadIndex and stale reads",
+    claim: "A read that asks only one member may return old data",
     numbers: &["L1", "L3", "M8", "Z6"],
     source: "Raft paper §8, dissertation §6.4",
     captions: &[

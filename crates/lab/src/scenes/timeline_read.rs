@@ -7,7 +7,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "timeline-read",
-    title: "Near and quick: an old state, but never an older one",
+    title: "Timeline consistency",
+    claim: "A follower read may be stale, but never goes back in time",
     numbers: &["L1", "M6", "M1"],
     source: "Rao, Shekita, Tata: Spinnaker (2011) §3",
     captions: &[

@@ -9,7 +9,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "two-minds",
-    title: "Two replicas alone cannot tell dead from unreachable",
+    title: "Split brain",
+    claim: "Two replicas cannot tell a crash from a partition",
     numbers: &["F3", "Q3"],
     source: "Raft lecture of MIT 6.824",
     captions: &[

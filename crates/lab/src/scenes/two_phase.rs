@@ -13,7 +13,8 @@ pub(super) const SCRIPT: &str =
 
 pub(super) const SCENE: Scene = Scene {
     name: "two-phase",
-    title: "Two-phase commit waits for a dead coordinator",
+    title: "Two-phase commit",
+    claim: "Participants block on a dead coordinator",
     numbers: &[],
     source: "Gray: Notes on Data Base Operating Systems (1978)",
     captions: &[

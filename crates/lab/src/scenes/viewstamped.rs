@@ -10,7 +10,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "viewstamped",
-    title: "Viewstamped Replication: the next one leads",
+    title: "Viewstamped Replication: view change",
+    claim: "The next replica in line becomes primary",
     numbers: &[],
     source: "Liskov, Cowling: Viewstamped Replication Revisited (2012)",
     captions: &[

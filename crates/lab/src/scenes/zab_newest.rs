@@ -9,7 +9,8 @@ use crate::settings::Settings;
 
 pub(super) const SCENE: Scene = Scene {
     name: "zab-newest",
-    title: "ZAB: the newest log leads, not the highest number",
+    title: "ZAB",
+    claim: "The newest log wins, not the highest id",
     numbers: &["B4"],
     source: "Junqueira, Reed, Serafini: Zab (2011)",
     captions: &[

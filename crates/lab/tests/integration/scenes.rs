@@ -41,7 +41,7 @@ fn what_has_no_scene_yet_is_listed() {
         .filter_map(|line| line.strip_prefix("| ")?.split(' ').next())
         .filter(is_number)
         .collect();
-    let shown: BTreeSet<&str> = scenes().iter().flat_map(|scene| scene.numbers).copied().collect();
+    let shown: BTreeSet<&str> = scenes().flat_map(|scene| scene.numbers).copied().collect();
     assert!(shown.is_subset(&all), "no such behaviour: {:?}", shown.difference(&all));
     let laboratory = read("laboratory.md");
     let open = laboratory.lines().find_map(|line| line.strip_prefix("No scene yet: "));

@@ -64,7 +64,7 @@ pub(crate) struct LabArguments {
 pub(crate) fn main(arguments: &LabArguments) -> ExitCode {
     let result = if arguments.list {
         for scene in scenes() {
-            tell(&format!("{:<20} {}", scene.name, scene.title));
+            tell(&format!("{:<20} {}: {}", scene.name, scene.title, scene.claim));
         }
         Ok(())
     } else if let Some(run) = &arguments.tell {
