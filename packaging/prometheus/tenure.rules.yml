@@ -31,8 +31,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses puts: too few members have room"
           description: Delete keys and compact, enlarge the disks, or raise --quota-backend-bytes.
-      - alert: TenureMemberWithoutRoom
-        expr: tenure_members_without_room{job="tenure"} > 0
+      - alert: TenureMemberLowOnSpace
+        expr: tenure_members_low_on_space{job="tenure"} > 0
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -9,7 +9,7 @@ tests:
       - { series: 'etcd_server_has_leader{job="tenure", instance="n1"}', values: "1x30" }
       - { series: 'etcd_server_leader_changes_seen_total{job="tenure", instance="n1"}', values: "1x30" }
       - { series: 'tenure_refuses_puts{job="tenure", instance="n1"}', values: "0x30" }
-      - { series: 'tenure_members_without_room{job="tenure", instance="n1"}', values: "0x30" }
+      - { series: 'tenure_members_low_on_space{job="tenure", instance="n1"}', values: "0x30" }
       - { series: 'etcd_mvcc_db_total_size_in_bytes{job="tenure", instance="n1"}', values: "100x30" }
       # Without a quota it is 0.
       - { series: 'etcd_server_quota_backend_bytes{job="tenure", instance="n1"}', values: "0x30" }
@@ -26,7 +26,7 @@ tests:
       - { series: 'etcd_server_has_leader{job="tenure", instance="n1"}', values: "0x30" }
       - { series: 'etcd_server_leader_changes_seen_total{job="tenure", instance="n1"}', values: "0+1x30" }
       - { series: 'tenure_refuses_puts{job="tenure", instance="n1"}', values: "1x30" }
-      - { series: 'tenure_members_without_room{job="tenure", instance="n1"}', values: "2x30" }
+      - { series: 'tenure_members_low_on_space{job="tenure", instance="n1"}', values: "2x30" }
       - { series: 'etcd_mvcc_db_total_size_in_bytes{job="tenure", instance="n1"}', values: "90x30" }
       - { series: 'etcd_server_quota_backend_bytes{job="tenure", instance="n1"}', values: "100x30" }
       - { series: 'etcd_disk_wal_fsync_duration_seconds_bucket{job="tenure", instance="n1", le="0.512"}', values: "0x30" }
@@ -44,7 +44,7 @@ tests:
           - { labels: '{alertname="TenureNoLeader"}', value: 1 }
           - { labels: '{alertname="TenureManyLeaderChanges"}', value: 1 }
           - { labels: '{alertname="TenurePutsRefused"}', value: 1 }
-          - { labels: '{alertname="TenureMemberWithoutRoom"}', value: 1 }
+          - { labels: '{alertname="TenureMemberLowOnSpace"}', value: 1 }
           - { labels: '{alertname="TenureQuotaNearlyUsed"}', value: 1 }
           - { labels: '{alertname="TenureSlowDisk"}', value: 1 }
           - { labels: '{alertname="TenureCallsFail"}', value: 1 }

@@ -231,7 +231,7 @@ test('a curve shows which moment decided a failure', async (t) => {
   await page.getByRole('button', { name: 'Which moment decided it?' }).click();
   const found = page.getByRole('button', { name: /^Between \d+ and \d+ ms$/ });
   await found.waitFor({ timeout: 30_000 });
-  await page.locator('.judged').filter({ hasText: 'a message from n1 to n4 was lost' }).waitFor();
+  await page.locator('.checked').filter({ hasText: 'a message from n1 to n4 was lost' }).waitFor();
   await found.click();
   assert.ok((await moment(page)) > 120);
   assert.ok((await moment(page)) < 135);
@@ -291,7 +291,7 @@ test('without the rule of the own term, figure 8 ends badly', { skip: !process.e
   const planted = await start(['lab', '--port', '0'], /http:\S+/, process.env.PLANTED, { TENURE_PLANTED: 'commit-by-counting' });
   t.after(() => planted.server.kill());
   const page = await open(t, `${planted.printed.match(/http:\S+/)[0]}#scene=figure-8`);
-  await page.locator('.judged').filter({ hasText: 'A rule was broken' }).waitFor();
+  await page.locator('.checked').filter({ hasText: 'A rule was broken' }).waitFor();
 });
 
 test('a wrong link is explained', async (t) => {

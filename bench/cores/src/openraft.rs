@@ -246,7 +246,7 @@ impl Cluster for OpenRaft {
                 answers.push(self.leader.client_write_ff(command).await.expect("it leads"));
             }
             for answer in answers {
-                answer.await.expect("an answer").expect("it is committed");
+                answer.await.expect("a response").expect("it is committed");
             }
             while self.applied.iter().any(|applied| applied.load(Ordering::Relaxed) < goal) {
                 tokio::task::yield_now().await;

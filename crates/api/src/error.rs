@@ -3,7 +3,7 @@
 //! Clients distinguish errors by the text, not only by the code (clientv3 looks up the whole text in a map,
 //! others search for parts of it), so both are exactly etcd's. Clients retry a write that is refused with
 //! [`ApiError::LeaderChanged`] or [`ApiError::NoLeader`]: use these two only if the write was certainly not
-//! done, and a timeout or [`ApiError::Stopped`] if that is not known.
+//! executed, and a timeout or [`ApiError::Stopped`] if that is not known.
 //!
 //! Texts that begin with `tenure: ` are ours, for conditions in which etcd does not answer at all.
 //!
@@ -149,7 +149,7 @@ impl From<ApiError> for Status {
     }
 }
 
-/// A key in the metadata of an answer: the reason, if etcd's text is not specific enough. The text itself
+/// A key in the metadata of a response: the reason, if etcd's text is not specific enough. The text itself
 /// remains etcd's, since clients look up the whole of it.
 pub const REASON: &str = "tenure-reason";
 

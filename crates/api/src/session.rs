@@ -9,7 +9,7 @@ use tonic::{Code, Status};
 pub const SESSION: &str = "tenure-session";
 /// Which of the session's writes this is: a number from 1 on, the same for each repetition.
 pub const SERIAL: &str = "tenure-serial";
-/// Beside [`SessionError::AnswerNotKept`]: the revision after the write.
+/// Beside [`SessionError::ResponseNotKept`]: the revision after the write.
 pub const REVISION: &str = "tenure-revision";
 
 /// Why a session's write is refused. No client of etcd comes to see these, as none has a session.
@@ -24,18 +24,18 @@ pub enum SessionError {
     /// The session has made many writes since: the server does not remember this one.
     #[error("tenure: serial number is too old")]
     TooOld,
-    /// The write was executed, and its answer was too long to be kept. [`REVISION`] says when.
-    #[error("tenure: already done, the answer was not kept")]
-    AnswerNotKept,
-    /// The sessions of all clients together have too many answers kept.
-    #[error("tenure: too many answers are kept for sessions")]
-    TooManyAnswers,
+    /// The write was executed, and its response was too long to be kept. [`REVISION`] says when.
+    #[error("tenure: already done, the response was not kept")]
+    ResponseNotKept,
+    /// The sessions of all clients together have too many responses kept.
+    #[error("tenure: too many responses are kept for sessions")]
+    TooManyResponses,
 }
 
 impl SessionError {
     /// Every error there is.
     pub const ALL: [SessionError; 5] =
-        [Self::NotFound, Self::Invalid, Self::TooOld, Self::AnswerNotKept, Self::TooManyAnswers];
+        [Self::NotFound, Self::Invalid, Self::TooOld, Self::ResponseNotKept, Self::TooManyResponses];
 
     /// The gRPC status code.
     pub const fn code(self) -> Code {
@@ -43,8 +43,8 @@ impl SessionError {
             Self::NotFound => Code::NotFound,
             Self::Invalid => Code::InvalidArgument,
             Self::TooOld => Code::OutOfRange,
-            Self::AnswerNotKept => Code::AlreadyExists,
-            Self::TooManyAnswers => Code::ResourceExhausted,
+            Self::ResponseNotKept => Code::AlreadyExists,
+            Self::TooManyResponses => Code::ResourceExhausted,
         }
     }
 

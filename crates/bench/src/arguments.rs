@@ -106,7 +106,7 @@ pub struct LockArguments {
 #[derive(Debug, Args)]
 pub(crate) struct RateArguments {
     /// An open loop: the requests of all clients in a second. The latency counts from the moment when a request was due
-    /// [default: a closed loop, in which each client waits for its answer]
+    /// [default: a closed loop, in which each client waits for its response]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub(crate) rate: Option<u32>,
 }
@@ -155,7 +155,7 @@ pub(crate) struct CommonArguments {
     /// The servers, separated by commas; clients are spread over all of them
     #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', default_value = "127.0.0.1:2379")]
     endpoints: Vec<String>,
-    /// How many clients, each with one request under way
+    /// How many clients, each with one request in flight
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) clients: u32,
     /// How many connections they share, or use in turn if there are fewer clients [default: one for each

@@ -1,5 +1,5 @@
 //! One HTTP/2 connection that many clients share, and a unary gRPC call on it: a request with a body of five bytes
-//! and a message, and an answer with the status in its trailers. And calls whose requests and answers are streams.
+//! and a message, and a response with the status in its trailers. And calls whose requests and answers are streams.
 //!
 //! Source: the gRPC document "gRPC over HTTP2".
 
@@ -17,7 +17,7 @@ use tokio::task::AbortHandle;
 
 /// The compression flag, and the length.
 const PREFIX_BYTES: usize = 5;
-/// So large that no answer waits for the flow-control window.
+/// So large that no response waits for the flow-control window.
 const WINDOW_BYTES: u32 = 1 << 30;
 /// Requests that are ready together are written together, up to this size, as grpc-go does it. h2 alone makes a system call for each
 /// message of 256 bytes or more.
@@ -66,7 +66,7 @@ impl Rpc {
     }
 }
 
-/// Why a call has no answer.
+/// Why a call has no response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum CallError {
     /// The server returned an error.
@@ -141,7 +141,7 @@ impl Connection {
         Ok(Answers { requests: Requests(requests), source: Source::Awaited(response), buffer: Bytes::new() })
     }
 
-    /// Sends a frame made by [`frame`] and returns the message of the answer.
+    /// Sends a frame made by [`frame`] and returns the message of the response.
     pub(crate) async fn call(&self, rpc: Rpc, frame: Bytes) -> Result<Bytes, CallError> {
         let mut message = Bytes::new();
         self.exchange(rpc, frame, |chunk| message = join(mem::take(&mut message), chunk)).await?;
@@ -149,7 +149,7 @@ impl Connection {
         Ok(message)
     }
 
-    /// Sends a frame made by [`frame`] and looks at the answer without keeping it, so that large ones cost little.
+    /// Sends a frame made by [`frame`] and looks at the response without keeping it, so that large ones cost little.
     pub(crate) async fn skim(&self, rpc: Rpc, frame: Bytes) -> Result<Skimmed, CallError> {
         let mut skimmed = Skimmed { start: Bytes::new(), bytes: 0 };
         self.exchange(rpc, frame, |chunk| {
@@ -187,7 +187,7 @@ impl Connection {
     }
 }
 
-/// What is known of an answer that was not kept.
+/// What is known of a response that was not kept.
 #[derive(Clone, Debug)]
 pub(crate) struct Skimmed {
     /// The first piece of the message: all of it, unless it is large.
@@ -205,7 +205,7 @@ impl Requests {
     }
 }
 
-/// The answers of a stream, and its requests. The call ends when it is dropped.
+/// The responses of a stream, and its requests. The call ends when it is dropped.
 pub(crate) struct Answers {
     pub(crate) requests: Requests,
     source: Source,
@@ -214,7 +214,7 @@ pub(crate) struct Answers {
 }
 
 enum Source {
-    /// Some servers send the headers of their answer with the first message.
+    /// Some servers send the headers of their response with the first message.
     Awaited(ResponseFuture),
     Body(RecvStream),
 }
@@ -279,11 +279,11 @@ pub(crate) fn frame(message: &impl Message) -> Bytes {
     let mut frame = BytesMut::with_capacity(PREFIX_BYTES + length);
     frame.put_u8(0);
     frame.put_u32(length as u32);
-    message.encode(&mut frame).expect("the buffer has room for the message");
+    message.encode(&mut frame).expect("the buffer has space for the message");
     frame.freeze()
 }
 
-/// Nearly always an answer arrives in one piece, which is not copied.
+/// Nearly always a response arrives in one piece, which is not copied.
 fn join(head: Bytes, tail: Bytes) -> Bytes {
     if head.is_empty() {
         return tail;
@@ -317,7 +317,7 @@ fn check_status(headers: &HeaderMap) -> Result<(), CallError> {
     let text = |name: &str| headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()));
     match text("grpc-status").as_deref() {
         Some("0") => Ok(()),
-        None => Err(CallError::Refused("an answer without grpc-status: not a gRPC server?".to_owned())),
+        None => Err(CallError::Refused("a response without grpc-status: not a gRPC server?".to_owned())),
         Some(code) => {
             let message = percent_decoded(&text("grpc-message").unwrap_or_default());
             Err(CallError::Refused(format!("{message} (gRPC status {code})")))
@@ -333,7 +333,7 @@ mod tests {
 
     #[test]
     fn each_method_stands_at_its_number() {
-        let heads = heads("localhost:2379").expect("an authority");
+        let heads = heads("localhost:2379").expect("a CA");
         for rpc in Rpc::ALL {
             assert_eq!(heads[rpc as usize].uri().path(), rpc.path());
         }

@@ -12,7 +12,7 @@ use super::tally::{Measurement, Tally};
 use super::target::Target;
 use super::workload::{Distribution, Keys, Operation, Requests, Sizes, Values, scattered};
 
-/// How many requests are under way while the key space is filled.
+/// How many requests are in flight while the key space is filled.
 const FILL_CLIENTS: usize = 256;
 
 /// The parameters of a load.
@@ -53,7 +53,7 @@ pub(crate) async fn run(load: &Load) -> Result<Reported, String> {
     Ok(Reported { what: load.operation.name(), parameters, target: load.target.clone(), measurement })
 }
 
-/// One client: sends a request when it is its turn, and waits for the answer.
+/// One client: sends a request when it is its turn, and waits for the response.
 async fn client(connections: Vec<Rc<Connection>>, mut requests: Requests, pace: Rc<Pace>, tally: Rc<Tally>) {
     for connection in connections.iter().cycle() {
         let Some(due) = pace.turn().await else { return };

@@ -2,7 +2,7 @@
 //! the next one is due.
 //!
 //! In an open loop requests fall due at a fixed rate, whatever the servers do. The next free client takes the first one
-//! that is due. If all clients are waiting for answers it is sent later, but its latency counts from the moment when it
+//! that is due. If all clients are waiting for responses it is sent later, but its latency counts from the moment when it
 //! was due: when the servers pause for a second, all requests of that second are late, not only one a client. (Leaving the others
 //! out is known as coordinated omission.)
 

@@ -1,7 +1,7 @@
 //! What the clients of a load record, and what it amounts to.
 //!
-//! A latency counts if its request was due in the measured time, even if the answer came later: what is slow must not
-//! drop out. The throughput is the number of answers that came in that time.
+//! A latency counts if its request was due in the measured time, even if the response came later: what is slow must not
+//! drop out. The throughput is the number of responses that came in that time.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use super::usage::Usage;
 #[derive(Clone, Debug)]
 pub(crate) struct Measurement {
     pub(crate) window: Duration,
-    /// How many answers came in the window.
+    /// How many responses came in the window.
     pub(crate) done: u64,
     /// The latencies of the requests that were due in the window.
     pub(crate) latency_us: Histogram<u64>,
@@ -89,7 +89,7 @@ impl Tally {
         self.on_done_at(due, Instant::now());
     }
 
-    /// The same, for many answers that came together.
+    /// The same, for many responses that came together.
     pub(crate) fn on_done_at(&self, due: Instant, now: Instant) {
         if self.is_measured(now) {
             self.done.set(self.done.get() + 1);
@@ -125,7 +125,7 @@ impl Tally {
         self.done.get()
     }
 
-    /// The results, once the window is closed and its last answers have come.
+    /// The results, once the window is closed and its last responses have come.
     pub(crate) fn measurement(
         &self,
         late_us: Option<Histogram<u64>>,

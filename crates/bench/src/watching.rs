@@ -19,9 +19,9 @@ use super::tally::Tally;
 use super::target::Target;
 use super::workload::{Random, key};
 
-/// Clients without a rate wait while more events than this are under way, so that the latency is not that of a queue that
+/// Clients without a rate wait while more events than this are in flight, so that the latency is not that of a queue that
 /// only grows.
-const MAX_UNDER_WAY: i64 = 50_000;
+const MAX_IN_FLIGHT: i64 = 50_000;
 /// How long the events of the last puts may take.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -46,7 +46,7 @@ struct Shared {
     puts: Tally,
     pace: Pace,
     /// The events of answered and unanswered puts that have not arrived.
-    under_way: Cell<i64>,
+    in_flight: Cell<i64>,
     progress: Notify,
 }
 
@@ -64,7 +64,7 @@ pub(crate) async fn run(load: &Watching) -> Result<[Reported; 2], String> {
         events: Tally::new(),
         puts: Tally::new(),
         pace: Pace::start(load.rate)?,
-        under_way: Cell::new(0),
+        in_flight: Cell::new(0),
         progress: Notify::new(),
     });
     let mut watchers = JoinSet::new();
@@ -78,12 +78,12 @@ pub(crate) async fn run(load: &Watching) -> Result<[Reported; 2], String> {
     }
     let [events, puts] = load.target.measure(&shared.pace, [&shared.events, &shared.puts], clients).await?;
     let delivered = async {
-        while shared.under_way.get() > 0 {
+        while shared.in_flight.get() > 0 {
             shared.progress.notified().await;
         }
     };
     if tokio::time::timeout(DRAIN_TIMEOUT, delivered).await.is_err() {
-        return Err(format!("{} events have not arrived", shared.under_way.get()));
+        return Err(format!("{} events have not arrived", shared.in_flight.get()));
     }
     let mut common =
         vec![("keys", load.key_space.to_string()), ("value_bytes", load.value_bytes.to_string())];
@@ -143,7 +143,7 @@ async fn receive(mut stream: Answers, shared: Rc<Shared>) {
                 None => shared.events.on_error("an event that no put of this load caused".to_owned()),
             }
         }
-        shared.under_way.set(shared.under_way.get() - response.events.len() as i64);
+        shared.in_flight.set(shared.in_flight.get() - response.events.len() as i64);
         shared.progress.notify_waiters();
     }
 }
@@ -152,7 +152,7 @@ async fn receive(mut stream: Answers, shared: Rc<Shared>) {
 async fn put(load: Watching, number: usize, connection: Rc<Connection>, shared: Rc<Shared>) {
     let mut random = Random::new(number as u64);
     loop {
-        while load.rate.is_none() && shared.under_way.get() > MAX_UNDER_WAY {
+        while load.rate.is_none() && shared.in_flight.get() > MAX_IN_FLIGHT {
             shared.progress.notified().await;
         }
         let Some(due) = shared.pace.turn().await else { return };
@@ -161,7 +161,7 @@ async fn put(load: Watching, number: usize, connection: Rc<Connection>, shared: 
         let mut value = BytesMut::from(&after_us.to_be_bytes()[..]);
         value.resize(load.value_bytes.max(value.len()), b'x');
         let request = pb::PutRequest { key: key(chosen), value: value.freeze(), ..pb::PutRequest::default() };
-        shared.under_way.set(shared.under_way.get() + watches_of(chosen, &load));
+        shared.in_flight.set(shared.in_flight.get() + watches_of(chosen, &load));
         match connection.call(Rpc::Put, frame(&request)).await {
             Ok(_) => shared.puts.on_done(due),
             // Its events may come or not.

@@ -133,7 +133,7 @@ impl Attempt {
         value: Bytes,
     ) -> Result<Attempt, ClientError> {
         let put = PutRequest { key: key.clone(), value, lease: session.lease(), ..PutRequest::default() };
-        // Without the value, which may be too long for an answer that is kept.
+        // Without the value, which may be too long for a response that is kept.
         let look = RangeRequest { key: key.clone(), keys_only: true, ..RangeRequest::default() };
         let claim = vec![Operation::RequestPut(put), Operation::RequestRange(look)];
         let mut written = session.txn(Vec::new(), claim, Vec::new()).await?;

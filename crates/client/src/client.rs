@@ -188,14 +188,14 @@ impl Client {
             let status = match answer {
                 Ok(Ok(response)) => return Ok(response.into_inner()),
                 Ok(Err(status)) => status,
-                Err(_) => Status::deadline_exceeded("no answer in time"),
+                Err(_) => Status::deadline_exceeded("no response in time"),
             };
             let is_signed_out = self.signed_in.has_ended(&status);
             if !is_signed_out && !may_pass(&status) {
                 return Err(ClientError::Refused(status));
             }
             if began.elapsed() > PATIENCE {
-                return Err(ClientError::NoAnswer(status));
+                return Err(ClientError::NoResponse(status));
             }
             if !is_signed_out {
                 self.go_on(at);

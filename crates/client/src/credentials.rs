@@ -15,13 +15,13 @@ use tonic::{Request, Status};
 /// How a client identifies itself, and which members it trusts. All fields may be empty.
 #[derive(Clone, Default)]
 pub struct Credentials {
-    /// The authorities of the members' certificates (PEM). With them, connections are encrypted.
+    /// The CAs of the members' certificates (PEM). With them, connections are encrypted.
     pub authorities: Vec<u8>,
     /// The client's certificate (PEM).
     pub certificate: Vec<u8>,
     /// Its key (PEM).
     pub key: Vec<u8>,
-    /// The user to sign in as.
+    /// The user to log in as.
     pub user: String,
     /// The user's password.
     pub password: String,
@@ -35,7 +35,7 @@ impl fmt::Debug for Credentials {
 }
 
 impl Credentials {
-    /// The settings of encrypted connections; none without authorities.
+    /// The settings of encrypted connections; none without CAs.
     pub(crate) fn tls(&self) -> Option<ClientTlsConfig> {
         if self.authorities.is_empty() {
             return None;
@@ -58,7 +58,7 @@ pub(crate) struct SignedIn {
 
 #[derive(Clone, Debug)]
 enum State {
-    /// It has to sign in.
+    /// It has to log in.
     Out,
     /// The cluster has no users, or the client names none.
     NotNeeded,
@@ -79,7 +79,7 @@ impl SignedIn {
         *self.state.write().unwrap_or_else(PoisonError::into_inner) = state;
     }
 
-    /// Signs in, if that is needed and was not done.
+    /// Logs in, if that is needed and was not done.
     pub(crate) async fn sign_in(&self, connection: &Connection) -> Result<(), Status> {
         if !matches!(self.state(), State::Out) {
             return Ok(());

@@ -10,19 +10,19 @@ pub enum ClientError {
     Endpoint(String),
     /// No member has answered for too long. A write in a session may have been executed, or still be executed; the session is over.
     #[error("no member answers: {0}")]
-    NoAnswer(Status),
+    NoResponse(Status),
     /// The cluster refuses the request.
     #[error("refused: {0}")]
     Refused(Status),
-    /// The session has ended, and its locks and leaderships with it. A write that was under way may have been executed.
+    /// The session has ended, and its locks and leaderships with it. A write that was in flight may have been executed.
     #[error("the session has ended")]
     SessionEnded,
     /// The lock is held, or the election won, by another process now: nothing was written.
     #[error("another process holds this now")]
     Fenced,
-    /// The write was executed (of a transaction, one of its branches), but its answer was too long for the cluster to keep, and was lost on its way.
-    #[error("done at revision {revision}, the answer is lost")]
-    AnswerLost {
+    /// The write was executed (of a transaction, one of its branches), but its response was too long for the cluster to keep, and was lost on its way.
+    #[error("done at revision {revision}, the response is lost")]
+    ResponseLost {
         /// The revision after the write.
         revision: i64,
     },

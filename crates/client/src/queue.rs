@@ -31,7 +31,7 @@ impl Queue {
 
     /// Takes the oldest value, and waits for one if there is none. Nobody else gets it.
     ///
-    /// If this is cancelled, or fails with [`ClientError::NoAnswer`], a value may have been taken and lost.
+    /// If this is cancelled, or fails with [`ClientError::NoResponse`], a value may have been taken and lost.
     pub async fn pop(&self, session: &Session) -> Result<Bytes, ClientError> {
         tokio::select! {
             value = self.take(session) => value,

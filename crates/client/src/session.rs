@@ -61,7 +61,7 @@ impl Session {
     pub async fn begin(client: &Client, ttl: Duration) -> Result<Session, ClientError> {
         let (asked, ttl_s) = (Instant::now(), ttl.as_secs().max(1));
         // The server chooses the id. With one of our own, a copy of the request that arrives very late could begin the session
-        // again after it has ended, without memory of its writes. If an answer is lost, a lease is left that nobody renews.
+        // again after it has ended, without memory of its writes. If a response is lost, a lease is left that nobody renews.
         let request = LeaseGrantRequest { ttl: ttl_s as i64, id: 0 };
         let granted =
             client.call(|channel| async move { LeaseClient::new(channel).lease_grant(request).await });
@@ -147,7 +147,7 @@ impl Session {
         let session = self.clone();
         // In a task: a write whose caller gives up must be over before the next one begins. It could be executed after it.
         let answer = tokio::spawn(async move { session.execute(txn).await }).await;
-        answer.unwrap_or_else(|_| Err(ClientError::NoAnswer(Status::cancelled("the runtime has ended"))))
+        answer.unwrap_or_else(|_| Err(ClientError::NoResponse(Status::cancelled("the runtime has ended"))))
     }
 
     async fn execute(&self, txn: TxnRequest) -> Result<TxnResponse, ClientError> {
@@ -174,15 +174,15 @@ impl Session {
         };
         let error = match answer {
             Ok(answer) => return Ok(answer),
-            // An earlier attempt, whose answer was lost, may have been executed.
+            // An earlier attempt, whose response was lost, may have been executed.
             Err(ClientError::Refused(status))
                 if attempts.load(Ordering::Relaxed) > 1 && !covers_all_attempts(&status) =>
             {
-                ClientError::NoAnswer(status)
+                ClientError::NoResponse(status)
             }
             Err(error) => as_session_error(error),
         };
-        if let ClientError::NoAnswer(_) = error {
+        if let ClientError::NoResponse(_) = error {
             // The write may still be on its way, and must not be executed after a later one.
             self.inner.renewal.abort();
         }
@@ -195,10 +195,10 @@ fn as_session_error(error: ClientError) -> ClientError {
     let ClientError::Refused(status) = &error else { return error };
     match SessionError::of(status) {
         Some(SessionError::NotFound) => ClientError::SessionEnded,
-        Some(SessionError::AnswerNotKept) => {
+        Some(SessionError::ResponseNotKept) => {
             let revision =
                 status.metadata().get(REVISION).and_then(|value| value.to_str().ok()?.parse().ok());
-            ClientError::AnswerLost { revision: revision.unwrap_or(0) }
+            ClientError::ResponseLost { revision: revision.unwrap_or(0) }
         }
         _ => error,
     }
@@ -209,7 +209,7 @@ fn is(status: &Status, error: ApiError) -> bool {
 }
 
 /// Whether a refusal also answers the earlier attempts of a write: it is the result that the session has kept, or it
-/// says what has become of the session. Any other one, such as a lack of space or of rights, is about one attempt alone.
+/// says what has become of the session. Any other one, such as a lack of space or of permissions, is about one attempt alone.
 fn covers_all_attempts(status: &Status) -> bool {
     const KEPT: [ApiError; 11] = [
         ApiError::EmptyKey,
@@ -225,10 +225,10 @@ fn covers_all_attempts(status: &Status) -> bool {
         ApiError::InvalidSortOption,
     ];
     KEPT.into_iter().any(|error| is(status, error))
-        || matches!(SessionError::of(status), Some(SessionError::NotFound | SessionError::AnswerNotKept))
+        || matches!(SessionError::of(status), Some(SessionError::NotFound | SessionError::ResponseNotKept))
 }
 
-/// The revision of an answer.
+/// The revision of a response.
 pub(crate) fn revision(response: &TxnResponse) -> i64 {
     response.header.map_or(0, |header| header.revision)
 }
@@ -291,7 +291,7 @@ mod tests {
         for error in [ApiError::NoSpace, ApiError::NotSupportedForLearner, ApiError::PermissionDenied] {
             assert!(!covers_all_attempts(&error.into()), "{error}");
         }
-        assert!(!covers_all_attempts(&SessionError::TooManyAnswers.into()));
+        assert!(!covers_all_attempts(&SessionError::TooManyResponses.into()));
         assert!(covers_all_attempts(&ApiError::KeyNotFound.into()));
     }
 }

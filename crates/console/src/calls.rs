@@ -20,7 +20,7 @@ pub(super) struct Call {
 
 /// Signs a user in. Only the console's server makes it.
 pub(super) const AUTHENTICATE: Call = Call { path: "/v3/auth/authenticate", kind: Kind::Probe };
-/// Its answer says where the members are.
+/// Its response says where the members are.
 pub(super) const MEMBER_LIST: &str = "/v3/cluster/member/list";
 
 const CALLS: [(&str, Kind); 18] = [

@@ -18,28 +18,28 @@ const MAX_READ_BYTES: usize = 4 << 20;
 /// The one option of etcd's calls that the page needs: which voter a promoted learner replaces. etcd ignores it.
 const OPTION: &str = "grpc-metadata-tenure-replaces";
 
-/// An answer to the page.
+/// A response to the page.
 pub(super) struct Answer {
     pub(super) status: StatusCode,
     pub(super) body: Body,
 }
 
-/// Why a call has no answer of its own.
+/// Why a call has no response of its own.
 enum Refusal {
-    /// The member does not know the token, or wants one. Its answer says so.
+    /// The member does not know the token, or wants one. Its response says so.
     SignedOut(Answer, Option<HeaderValue>),
     WrongUser(String),
     /// A reason for people.
-    NoAnswer(String),
+    NoResponse(String),
 }
 
 impl From<String> for Refusal {
     fn from(why: String) -> Refusal {
-        Refusal::NoAnswer(why)
+        Refusal::NoResponse(why)
     }
 }
 
-/// How a user is signed in.
+/// How a user is logged in.
 enum SignedIn {
     NotYet,
     /// The token; none where users are not enabled.
@@ -55,7 +55,7 @@ pub(super) struct Cluster {
     is_encrypted: bool,
     /// The addresses in the list of members.
     learned: Mutex<BTreeSet<String>>,
-    /// All calls wait while one signs in: to hash a password takes the members a while.
+    /// All calls wait while one logs in: to hash a password takes the members a while.
     signed_in: tokio::sync::Mutex<SignedIn>,
     connections: Connections,
 }
@@ -95,7 +95,7 @@ impl Cluster {
         answer.unwrap_or_else(|refusal| match refusal {
             Refusal::SignedOut(answer, _) => answer,
             Refusal::WrongUser(why) => failure(StatusCode::UNAUTHORIZED, &why),
-            Refusal::NoAnswer(why) => failure(StatusCode::BAD_GATEWAY, &why),
+            Refusal::NoResponse(why) => failure(StatusCode::BAD_GATEWAY, &why),
         })
     }
 
@@ -137,7 +137,7 @@ impl Cluster {
         let answer = self.send(endpoint, AUTHENTICATE, None, None, body.into()).await?;
         let said: Value = serde_json::from_slice(&read(answer.body).await?).unwrap_or_default();
         let message = said["message"].as_str().unwrap_or_default();
-        let why = format!("cannot sign in as {name}: {message}");
+        let why = format!("cannot log in as {name}: {message}");
         let token = if let Some(token) = said["token"].as_str() {
             Some(HeaderValue::from_str(token).map_err(|error| error.to_string())?)
         } else if message == ApiError::AuthNotEnabled.message() {
@@ -147,13 +147,13 @@ impl Cluster {
             return Err(Refusal::WrongUser(why));
         } else {
             // There may be no leader now.
-            return Err(Refusal::NoAnswer(why));
+            return Err(Refusal::NoResponse(why));
         };
         *signed_in = SignedIn::As(token.clone());
         Ok(token)
     }
 
-    /// Has the next call sign in again, unless another one has done that since.
+    /// Has the next call log in again, unless another one has done that since.
     async fn forget(&self, used: Option<&HeaderValue>) {
         let mut signed_in = self.signed_in.lock().await;
         if matches!(&*signed_in, SignedIn::As(token) if token.as_ref() == used) {
@@ -187,7 +187,7 @@ impl Cluster {
         let limit = self.options.command_timeout;
         let answer = tokio::time::timeout(limit, answer)
             .await
-            .map_err(|_| format!("no answer within {limit:?}"))??;
+            .map_err(|_| format!("no response within {limit:?}"))??;
         Ok(Answer { status: answer.status(), body: Body::new(answer.into_body()) })
     }
 

@@ -13,12 +13,12 @@ use super::calls::Kind;
 
 type Connection = SendRequest<Body>;
 
-/// Those that are open, by endpoint. One whose answer is still being read stays among them until it is ready.
+/// Those that are open, by endpoint. One whose response is still being read stays among them until it is ready.
 #[derive(Default)]
 pub(super) struct Connections(Mutex<HashMap<String, Vec<Connection>>>);
 
 impl Connections {
-    /// Sends a request. An error is the reason why there is no answer.
+    /// Sends a request. An error is the reason why there is no response.
     ///
     /// A member may close a connection at the moment when a request is sent on it, and nobody knows then whether it was executed.
     /// So only what can be repeated is sent on a connection that has been used before.

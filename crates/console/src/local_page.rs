@@ -41,12 +41,12 @@ impl OwnNames {
     }
 }
 
-/// The answer to a request that is not admitted.
+/// The response to a request that is not admitted.
 pub fn refused() -> Response {
     answer(StatusCode::FORBIDDEN, TEXT, "only this server's own page may ask for that")
 }
 
-/// An answer that no other page may embed, and no cache may keep.
+/// A response that no other page may embed, and no cache may keep.
 pub fn answer(status: StatusCode, content_type: &'static str, body: impl Into<Body>) -> Response {
     let headers = [
         (header::CONTENT_TYPE, content_type),

@@ -29,12 +29,12 @@ mod lasting;
 
 pub(crate) use lasting::Lasting;
 
-/// Whether a request without an answer may have been executed.
+/// Whether a request without a response may have been executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// It changes nothing: it is sent to the next endpoint when one is unavailable.
     Read,
-    /// It is sent once; if the answer is lost, the outcome is unknown.
+    /// It is sent once; if the response is lost, the outcome is unknown.
     Write,
 }
 
@@ -54,7 +54,7 @@ impl Interceptor for Token {
     }
 }
 
-/// Signs in, if the options name a user. Where users are not enabled, that is not needed.
+/// Logs in, if the options name a user. Where users are not enabled, that is not needed.
 async fn sign_in(options: &Options, channel: Channel) -> Result<Connection, Status> {
     let Some((name, password)) = options.credentials() else {
         return Ok(InterceptedService::new(channel, Token(None)));
@@ -71,7 +71,7 @@ async fn sign_in(options: &Options, channel: Channel) -> Result<Connection, Stat
     Ok(InterceptedService::new(channel, Token(token)))
 }
 
-/// Connects to exactly this endpoint, and signs in.
+/// Connects to exactly this endpoint, and logs in.
 pub(crate) async fn open(options: &Options, endpoint: &str) -> Result<Connection, Status> {
     let channel = connect(options, endpoint).await.map_err(Status::unavailable)?;
     with_deadline(options.command_timeout, sign_in(options, channel)).await
@@ -147,7 +147,7 @@ pub(crate) async fn persist<T>(
     }
 }
 
-/// Sends a request to exactly this endpoint, or returns why there is no answer.
+/// Sends a request to exactly this endpoint, or returns why there is no response.
 pub(crate) async fn request_of<T>(
     options: &Options,
     endpoint: &str,
@@ -171,7 +171,7 @@ pub(super) async fn with_deadline<T>(
     timeout: Duration,
     call: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Status> {
-    let too_late = |_| Status::deadline_exceeded(format!("no answer within {timeout:?}"));
+    let too_late = |_| Status::deadline_exceeded(format!("no response within {timeout:?}"));
     tokio::time::timeout(timeout, call).await.map_err(too_late)?
 }
 

@@ -10,13 +10,13 @@ use super::tls::TlsOptions;
 #[allow(clippy::struct_field_names, reason = "they are flags of the command line")]
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct DestinationOptions {
-    /// The user to sign in as at the destination: NAME, or NAME:PASSWORD
+    /// The user to log in as at the destination: NAME, or NAME:PASSWORD
     #[arg(long, value_name = "NAME[:PASSWORD]", default_value = "", hide_default_value = true)]
     dest_user: String,
     /// The user's password; with it, --dest-user is the name alone
     #[arg(long, value_name = "PASSWORD", default_value = "", hide_default_value = true)]
     dest_password: String,
-    /// Trust servers of the destination whose certificates are of these authorities (PEM)
+    /// Trust servers of the destination whose certificates are of these CAs (PEM)
     #[arg(long, value_name = "FILE", default_value = "", hide_default_value = true)]
     dest_cacert: String,
     /// Certificate to show to servers of the destination (PEM)

@@ -1,4 +1,4 @@
-//! Connections to endpoints: of TCP, or through sockets that are files; encrypted or not.
+//! Connections to endpoints: of TCP, or through Unix sockets; encrypted or not.
 
 use std::io;
 

@@ -46,7 +46,7 @@ pub mod exit {
     pub const SUCCESS: u8 = 0;
     /// The command failed.
     pub const ERROR: u8 = 1;
-    /// The name or the password to sign in with is wrong.
+    /// The name or the password to log in with is wrong.
     pub const BAD_CONNECTION: u8 = 2;
     /// The transaction on standard input is invalid.
     pub const INVALID_INPUT: u8 = 3;
@@ -136,7 +136,7 @@ pub enum AlarmCommand {
 /// `check perf|datascale`.
 #[derive(Debug, Subcommand)]
 pub enum CheckCommand {
-    /// Put keys for a minute, and judge throughput and latency
+    /// Put keys for a minute, and assess throughput and latency
     Perf(WithOptions<commands::check::PerfArguments>),
     /// Put many keys, and show how much memory the first endpoint takes for them
     Datascale(WithOptions<commands::check::DatascaleArguments>),

@@ -87,7 +87,7 @@ pub struct GetArguments {
     /// Omit keys last changed after this revision
     #[arg(long, value_name = "REVISION", default_value_t = 0)]
     max_mod_rev: i64,
-    /// Receive the answer as a stream of chunks (from servers with the API of etcd 3.7)
+    /// Receive the response as a stream of chunks (from servers with the API of etcd 3.7)
     #[arg(long)]
     pub(super) stream: bool,
 }

@@ -43,7 +43,7 @@ pub struct Options {
     pub endpoints: Vec<String>,
     #[command(flatten)]
     pub(crate) discovery: DiscoveryOptions,
-    /// The user to sign in as: NAME, or NAME:PASSWORD
+    /// The user to log in as: NAME, or NAME:PASSWORD
     #[arg(long, value_name = "NAME[:PASSWORD]", default_value = "")]
     pub(crate) user: String,
     /// The user's password; with it, --user is the name alone
@@ -75,7 +75,7 @@ pub struct Options {
     /// Largest request to send, in bytes; 0 for 2 MiB
     #[arg(long, value_name = "BYTES", default_value_t = 0)]
     pub(crate) max_request_bytes: usize,
-    /// Largest answer to accept, in bytes; 0 for 2 GiB
+    /// Largest response to accept, in bytes; 0 for 2 GiB
     #[arg(long, value_name = "BYTES", default_value_t = 0)]
     pub(crate) max_recv_bytes: usize,
 }
@@ -83,7 +83,7 @@ pub struct Options {
 impl Options {
     /// The limit for requests that 0 stands for, as in etcdctl.
     const DEFAULT_MAX_REQUEST_BYTES: usize = 2 * 1024 * 1024;
-    /// The limit for answers that 0 stands for, as in etcdctl.
+    /// The limit for responses that 0 stands for, as in etcdctl.
     const DEFAULT_MAX_RECV_BYTES: usize = i32::MAX as usize;
 
     /// Those of a command without options, whatever the environment says.
@@ -98,7 +98,7 @@ impl Options {
         Ok(if discovered.is_empty() { &self.endpoints } else { discovered })
     }
 
-    /// The name and the password to sign in with; none if no user is named. A password that is missing is asked for, once.
+    /// The name and the password to log in with; none if no user is named. A password that is missing is asked for, once.
     pub fn credentials(&self) -> Option<(&str, &str)> {
         let Options { user, password, asked_password, .. } = self;
         if user.is_empty() {
@@ -121,7 +121,7 @@ impl Options {
         if self.max_request_bytes == 0 { Self::DEFAULT_MAX_REQUEST_BYTES } else { self.max_request_bytes }
     }
 
-    /// The largest answer to accept.
+    /// The largest response to accept.
     pub(crate) fn receive_limit_bytes(&self) -> usize {
         if self.max_recv_bytes == 0 { Self::DEFAULT_MAX_RECV_BYTES } else { self.max_recv_bytes }
     }

@@ -68,8 +68,11 @@ mod tests {
         assert_eq!(cluster("", "http://127.0.0.1:22").as_deref(), Ok(all), "found by its address");
         let last = cluster("", "http://n3.invalid:23").expect("found by its name alone");
         assert!(last.ends_with(",a=http://n3.invalid:23"), "{last}");
-        let stranger = cluster("", "http://127.0.0.1:24").expect_err("not in the records");
-        assert!(stranger.starts_with("cannot find local etcd member \"a\" in SRV records"), "{stranger}");
+        let unknown_peer = cluster("", "http://127.0.0.1:24").expect_err("not in the records");
+        assert!(
+            unknown_peer.starts_with("cannot find local etcd member \"a\" in SRV records"),
+            "{unknown_peer}"
+        );
         assert!(cluster("", "https://127.0.0.1:22").is_err(), "the record is of another kind");
 
         assert_eq!(cluster("two", "https://127.0.0.1:21").as_deref(), Ok("a=https://127.0.0.1:21"));

@@ -13,7 +13,7 @@ use simple_dns::{CLASS, Name, Packet, PacketFlag, QCLASS, QTYPE, Question, RCODE
 
 const CONFIGURATION: &str = "/etc/resolv.conf";
 const PORT: u16 = 53;
-/// Longer answers come over TCP.
+/// Longer responses come over TCP.
 const MAX_DATAGRAM_BYTES: usize = 4096;
 
 /// Where a service is.
@@ -98,7 +98,7 @@ impl Resolver {
         Err(failure)
     }
 
-    /// Asks one server: by a datagram, or over TCP if the answer is too long for one.
+    /// Asks one server: by a datagram, or over TCP if the response is too long for one.
     fn ask(&self, server: SocketAddr, name: &str) -> Result<Vec<Record>, Failure> {
         let query = Query::new(name)?;
         let timeout = Duration::from_secs(u64::from(self.settings.timeout.max(1)));
@@ -107,11 +107,11 @@ impl Resolver {
             Some(packet) if packet.has_flags(PacketFlag::TRUNCATION) => {
                 let answer = over_tcp(server, &query, timeout)?;
                 let packet =
-                    query.read(&answer).ok_or_else(|| Failure::Server("an invalid answer".to_owned()))?;
+                    query.read(&answer).ok_or_else(|| Failure::Server("an invalid response".to_owned()))?;
                 records(&packet)
             }
             Some(packet) => records(&packet),
-            None => Err(Failure::Server("an invalid answer".to_owned())),
+            None => Err(Failure::Server("an invalid response".to_owned())),
         }
     }
 }
@@ -126,7 +126,7 @@ struct Query {
 impl Query {
     fn new(name: &str) -> Result<Query, Failure> {
         let invalid = |error: simple_dns::SimpleDnsError| Failure::Server(error.to_string());
-        // An answer must have the same number, which others cannot guess.
+        // A response must have the same number, which others cannot guess.
         let mut id = [0; 2];
         SystemRandom::new().fill(&mut id).map_err(|_| Failure::Server("no random number".to_owned()))?;
         let id = u16::from_ne_bytes(id);
@@ -138,13 +138,13 @@ impl Query {
         Ok(Query { id, name: name.to_owned(), bytes })
     }
 
-    /// The answer, if it is one to this question.
+    /// The response, if it is one to this question.
     fn read<'a>(&self, bytes: &'a [u8]) -> Option<Packet<'a>> {
         let packet = Packet::parse(bytes).ok()?;
         let [question] = &packet.questions[..] else { return None };
-        let is_answer = packet.id() == self.id && packet.has_flags(PacketFlag::RESPONSE);
+        let is_response = packet.id() == self.id && packet.has_flags(PacketFlag::RESPONSE);
         let is_same = question.qname.to_string().eq_ignore_ascii_case(&self.name);
-        (is_answer && is_same && question.qtype == QTYPE::TYPE(TYPE::SRV)).then_some(packet)
+        (is_response && is_same && question.qtype == QTYPE::TYPE(TYPE::SRV)).then_some(packet)
     }
 }
 
@@ -158,7 +158,7 @@ fn by_datagram(server: SocketAddr, query: &Query, timeout: Duration) -> Result<V
     loop {
         let left = end.saturating_duration_since(Instant::now());
         if left.is_zero() {
-            return Err(Failure::Server("no answer in time".to_owned()));
+            return Err(Failure::Server("no response in time".to_owned()));
         }
         socket.set_read_timeout(Some(left))?;
         match socket.recv(&mut answer) {
@@ -257,7 +257,7 @@ pub(crate) mod tests {
             let mut query = [0; 512];
             while let Ok((length, client)) = datagrams.recv_from(&mut query) {
                 let said = reply(&query[..length], answer, false);
-                // A stranger's answer comes first.
+                // An unknown peer's response comes first.
                 let mut forged = said.clone();
                 forged[0] ^= 1;
                 datagrams.send_to(&forged, client).expect("it was open");

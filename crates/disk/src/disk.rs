@@ -70,7 +70,7 @@ pub trait ForkedDisk: Disk {
 
 /// Whether an operation failed because of a lack of something that may be available again later: disk space, or open
 /// files of the process or the machine. It had no effect that a second attempt would not undo.
-pub fn lacks_room(error: &io::Error) -> bool {
+pub fn lacks_space(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(errno::EMFILE | errno::ENFILE)) || is_full(error)
 }
 

@@ -11,15 +11,15 @@ mod memory_disk;
 #[cfg(unix)]
 mod real_disk;
 mod replace;
-mod room;
 mod small_file;
+mod space;
 
-pub use disk::{Disk, DiskFile, ForkedDisk, exists, is_full, lacks_room, read_exact_at, remove_if_there};
+pub use disk::{Disk, DiskFile, ForkedDisk, exists, is_full, lacks_space, read_exact_at, remove_if_there};
 pub use error::DiskError;
 #[cfg(any(test, feature = "simulated"))]
 pub use memory_disk::{Crash, Fault, FaultKind, MemoryDisk, MemoryFile, Operation, SECTOR_BYTES};
 #[cfg(unix)]
 pub use real_disk::{RealDisk, RealFile};
 pub use replace::{TEMPORARY_SUFFIX, clear_leftovers, replace_file};
-pub use room::{ROOM_FILE, keep_room, reserve};
 pub use small_file::{FrameError, SmallFile, SmallFileError};
+pub use space::{SPACE_FILE, keep_space, reserve};

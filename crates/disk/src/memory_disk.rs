@@ -350,7 +350,7 @@ impl State {
         }
     }
 
-    fn ensure_room(&self, more_bytes: usize) -> Result<(), Failure> {
+    fn ensure_space(&self, more_bytes: usize) -> Result<(), Failure> {
         match self.capacity_bytes {
             // After a crash the files may exceed the capacity, because removed ones are there again. Writes that need
             // no more space still succeed.

@@ -3,22 +3,22 @@
 use std::io;
 
 use crate::disk::{Disk, DiskFile, is_full, remove_if_there};
-use crate::room::ROOM_FILE;
+use crate::space::SPACE_FILE;
 
 /// The suffix of incomplete files.
 pub const TEMPORARY_SUFFIX: &str = ".new";
 
 /// Replaces the content of a small file, durably: after a crash it has the old content or the new. On a full disk this
-/// uses the room that was [reserved](crate::keep_room) for it.
+/// uses the space that was [reserved](crate::keep_room) for it.
 pub fn replace_file<D: Disk>(disk: &D, name: &str, bytes: &[u8]) -> io::Result<()> {
     let temporary = &format!("{name}{TEMPORARY_SUFFIX}");
     let result = match write(disk, temporary, bytes) {
-        Err(error) if is_full(&error) && remove_if_there(disk, ROOM_FILE)? => write(disk, temporary, bytes),
+        Err(error) if is_full(&error) && remove_if_there(disk, SPACE_FILE)? => write(disk, temporary, bytes),
         result => result,
     };
     if let Err(error) = result {
         if is_full(&error) {
-            // An incomplete file would take room that others need.
+            // An incomplete file would take space that others need.
             let _ = disk.remove(temporary);
         }
         return Err(error);
@@ -46,7 +46,7 @@ pub fn clear_leftovers<D: Disk>(disk: &D) -> io::Result<()> {
 mod tests {
     use super::*;
     use crate::memory_disk::MemoryDisk;
-    use crate::room::{ROOM_BYTES, keep_room};
+    use crate::space::{SPACE_BYTES, keep_space};
 
     fn replace(disk: &MemoryDisk, bytes: &[u8]) -> io::Result<()> {
         replace_file(disk, "file", bytes)
@@ -55,20 +55,20 @@ mod tests {
     #[test]
     fn a_small_file_is_replaced_on_a_disk_that_others_have_filled() {
         let disk = MemoryDisk::new();
-        keep_room(&disk).expect("there is room");
-        replace(&disk, b"old").expect("there is room");
-        disk.set_capacity_bytes(Some(ROOM_BYTES + 3));
-        replace(&disk, b"new").expect("room was kept for this");
+        keep_space(&disk).expect("there is space");
+        replace(&disk, b"old").expect("there is space");
+        disk.set_capacity_bytes(Some(SPACE_BYTES + 3));
+        replace(&disk, b"new").expect("space was kept for this");
         assert_eq!(disk.content("file").as_deref(), Some(&b"new"[..]));
-        assert_eq!(disk.names(), ["file"], "the room is given up");
+        assert_eq!(disk.names(), ["file"], "the space is given up");
         disk.set_capacity_bytes(Some(3));
-        keep_room(&disk).expect("it can be without");
-        let error = replace(&disk, b"newer").expect_err("there is no more room");
+        keep_space(&disk).expect("it can be without");
+        let error = replace(&disk, b"newer").expect_err("there is no more space");
         assert!(is_full(&error), "{error}");
         assert_eq!(disk.names(), ["file"], "nothing half written is left");
         disk.set_capacity_bytes(None);
-        keep_room(&disk).expect("there is room again");
-        assert_eq!(disk.names(), ["file", ROOM_FILE]);
+        keep_space(&disk).expect("there is space again");
+        assert_eq!(disk.names(), ["file", SPACE_FILE]);
         assert!(disk.unsynced_names().is_empty());
     }
 

@@ -25,11 +25,11 @@ pub struct Options {
     pub host_whitelist: Vec<String>,
     /// Whether the port for clients also serves calls as JSON over HTTP.
     pub is_json_served: bool,
-    /// How many requests a client may have under way on one connection.
+    /// How many requests a client may have in flight on one connection.
     pub max_concurrent_streams: u32,
     /// How long a client's connection is idle before the server sends a ping; 0 disables pings.
     pub grpc_keepalive_interval: Duration,
-    /// How long the answer to a ping may take; 0 disables pings.
+    /// How long the response to a ping may take; 0 disables pings.
     pub grpc_keepalive_timeout: Duration,
     /// Whether the metrics have a histogram of the durations of each call.
     pub are_calls_timed: bool,

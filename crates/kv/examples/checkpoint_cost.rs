@@ -2,7 +2,7 @@
 //! space is used, and how long it takes to read the state back.
 //!
 //! ```text
-//! cargo run --release -p tenure-kv --example checkpoint_cost [keys] [folder]
+//! cargo run --release -p tenure-kv --example checkpoint_cost [keys] [directory]
 //! ```
 #![expect(clippy::disallowed_methods, reason = "it measures time, and uses a real disk")]
 
@@ -60,9 +60,9 @@ fn take(worker: &mut CheckpointWorker<RealDisk>, store: &mut Store) -> (usize, u
     (segments, written_bytes, took)
 }
 
-fn open(folder: &Path) -> (CheckpointWorker<RealDisk>, Option<Store>) {
-    std::fs::create_dir_all(folder).expect("the folder can be made");
-    let disk = RealDisk::open(folder).expect("the folder can be opened");
+fn open(directory: &Path) -> (CheckpointWorker<RealDisk>, Option<Store>) {
+    std::fs::create_dir_all(directory).expect("the directory can be made");
+    let disk = RealDisk::open(directory).expect("the directory can be opened");
     let mut state = State::new(Kv::default(), Index(0));
     let opened = CheckpointWorker::open(disk, Options::default().max_dead_checkpoint_bytes, &mut state);
     let (worker, found) = opened.expect("it can be read");
@@ -70,8 +70,8 @@ fn open(folder: &Path) -> (CheckpointWorker<RealDisk>, Option<Store>) {
 }
 
 /// Changes a hundredth of the keys between any two checkpoints. With `compacts`, the history is compacted before each.
-fn measure(store: &mut Store, keys: u64, folder: &Path, compacts: bool) {
-    let (mut worker, _) = open(folder);
+fn measure(store: &mut Store, keys: u64, directory: &Path, compacts: bool) {
+    let (mut worker, _) = open(directory);
     take(&mut worker, store);
     let mut random = Random(1);
     let (mut all_bytes, mut all_time, mut wholes, mut most_files) = (0, Duration::ZERO, 0, 0);
@@ -98,18 +98,18 @@ fn measure(store: &mut Store, keys: u64, folder: &Path, compacts: bool) {
         all_time.as_secs_f64() * 1e3 / CHECKPOINTS as f64,
     );
     drop(worker);
-    read_back(store, folder);
+    read_back(store, directory);
 }
 
-fn measure_whole(store: &mut Store, folder: &Path) {
-    let (_, written, took) = take(&mut open(folder).0, store);
+fn measure_whole(store: &mut Store, directory: &Path) {
+    let (_, written, took) = take(&mut open(directory).0, store);
     println!("written whole: {:.1} MiB in {:.0} ms", written as f64 / MIB, took.as_secs_f64() * 1e3);
-    read_back(store, folder);
+    read_back(store, directory);
 }
 
-fn read_back(store: &Store, folder: &Path) {
+fn read_back(store: &Store, directory: &Path) {
     let begun = Instant::now();
-    let restored = open(folder).1.expect("there is a checkpoint");
+    let restored = open(directory).1.expect("there is a checkpoint");
     println!("  read back in {:.0} ms", begun.elapsed().as_secs_f64() * 1e3);
     assert_eq!(restored.state_hash(), store.state_hash());
 }
@@ -117,9 +117,9 @@ fn read_back(store: &Store, folder: &Path) {
 fn main() {
     let mut arguments = std::env::args().skip(1);
     let keys = arguments.next().map_or(1_000_000, |keys| keys.parse().expect("a number of keys"));
-    let folder = arguments.next().map_or_else(std::env::temp_dir, PathBuf::from);
+    let directory = arguments.next().map_or_else(std::env::temp_dir, PathBuf::from);
     for compacts in [false, true] {
-        let folder = folder.join(format!("checkpoint-cost-{}-{compacts}", std::process::id()));
+        let directory = directory.join(format!("checkpoint-cost-{}-{compacts}", std::process::id()));
         println!(
             "{keys} keys of {VALUE_BYTES} bytes, history is {}",
             if compacts { "forgotten" } else { "kept" }
@@ -128,8 +128,8 @@ fn main() {
         for number in 0..keys {
             put(&mut store, number);
         }
-        measure(&mut store, keys, &folder.join("parts"), compacts);
-        measure_whole(&mut store, &folder.join("whole"));
-        std::fs::remove_dir_all(folder).expect("the folder is ours");
+        measure(&mut store, keys, &directory.join("parts"), compacts);
+        measure_whole(&mut store, &directory.join("whole"));
+        std::fs::remove_dir_all(directory).expect("the directory is ours");
     }
 }

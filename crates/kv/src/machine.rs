@@ -214,11 +214,11 @@ impl StateMachine for Kv {
     }
 
     fn needs_space(Proposal(command): &Proposal) -> bool {
-        command.needs_room()
+        command.needs_space()
     }
 
     fn without_space(Proposal(command): &Proposal) -> Option<Proposal> {
-        command.without_room().map(Proposal)
+        command.without_space().map(Proposal)
     }
 
     fn cursor(&self) -> u64 {

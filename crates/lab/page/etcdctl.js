@@ -23,7 +23,7 @@ export const COMMANDS = [
   'member list', 'member add n4', 'member add n4 --learner', 'member promote n4', 'member remove n2', 'move-leader n2', 'endpoint status', 'endpoint health',
 ];
 const KEY = /^[a-h]$/;
-/** An answer takes about so long, so that the next question of the same client can follow. */
+/** A response takes about so long, so that the next question of the same client can follow. */
 const SOON = 80;
 /** A lock ends so many seconds after its client was last heard. */
 const LOCK_S = 5;

@@ -6,7 +6,7 @@ import { termClass } from './theme.js';
 
 /** @typedef {import('./player.js').Player} Player */
 
-/** An entry with its content needs so much room, and one with its term alone. */
+/** An entry with its content needs so much space, and one with its term alone. */
 const [CELL, TIGHT_CELL] = [46, 27];
 const NAMES = 34;
 const MANY_TERMS = 4;
@@ -69,6 +69,6 @@ export class Logs {
 
 /** @param {string} text */
 function short(text) {
-  const word = text === 'begins the term' ? 'begin' : text.split(' ')[0];
+  const word = text.split(' ')[0];
   return word.length > 7 ? `${word.slice(0, 6)}…` : word;
 }

@@ -28,7 +28,7 @@ export class Now {
   }
 
   /** Whether a rule was broken. */
-  get isJudged() {
+  get isCheckerd() {
     return this.run.verdict !== null && this.run.verdict.t <= this.t;
   }
 

@@ -16,7 +16,7 @@ import { termClass } from './theme.js';
 const [WIDTH, HEIGHT] = [520, 448];
 /** Messages keep to the right, so that those of the two directions do not meet. */
 const ASIDE = 7;
-/** How long an answer stays beside its member, in simulated milliseconds. */
+/** How long a response stays beside its member, in simulated milliseconds. */
 const LINGER = 25;
 /** Requests that are shown beside a member at a time. */
 const SHOWN_REQUESTS = 2;

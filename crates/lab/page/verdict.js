@@ -29,8 +29,8 @@ export class Verdict {
     const { verdict } = player.run;
     this.button = html('button', { onclick: () => this.ask() }, 'Which moment decided it?');
     this.found = html('p', { class: 'quiet', role: 'status' });
-    this.element = html('section', { class: 'box judged', hidden: !verdict, 'aria-label': 'A broken rule' },
-      verdict && html('p', { class: 'verdict' }, `A rule was broken after ${verdict.t.toFixed(1)} ms (${verdict.judge}): ${verdict.cause}`),
+    this.element = html('section', { class: 'box checked', hidden: !verdict, 'aria-label': 'A broken rule' },
+      verdict && html('p', { class: 'verdict' }, `A rule was broken after ${verdict.t.toFixed(1)} ms (${verdict.checker}): ${verdict.cause}`),
       verdict && branch && html('div', { class: 'choices' }, this.button), this.found);
   }
 

@@ -102,7 +102,7 @@ fn recording_of(trace: Trace, plan: &Plan) -> Recording {
         moments: trace.moments.into_iter().map(moment).collect(),
         verdict: trace.verdict.map(|verdict| Verdict {
             at_us: verdict.at_us,
-            judge: verdict.rule,
+            checker: verdict.rule,
             cause: verdict.cause,
         }),
         ..Recording::default()

@@ -1,4 +1,4 @@
-//! Messages in words. The kind of an answer is that of the question with `yes` or `no`.
+//! Messages in words. The kind of a response is that of the question with `yes` or `no`.
 
 use tenure_raft::{AppendReply, EntryId, Envelope, LogSlice, Message, SnapshotReply};
 use tenure_replica::PeerMessage;

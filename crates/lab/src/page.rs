@@ -100,7 +100,7 @@ pub fn page_with(order: &Order) -> String {
     one_file(&format!("<script type=\"application/json\" id=\"recorded\">{run}</script>"))
 }
 
-/// The page and all scenes, as files for a folder that needs no server: names, and what they contain.
+/// The page and all scenes, as files for a directory that needs no server: names, and what they contain.
 /// With an `engine` (`crates/lab/wasm`) the page plays the runs itself, so the reader can intervene; otherwise they are recorded.
 pub fn exported(engine: Option<&[u8]>) -> Vec<(String, String)> {
     let data = |name: &str, json: &str| {
@@ -196,7 +196,7 @@ pub enum Question {
 }
 
 impl Question {
-    /// The answer as JSON, for the run that these fields of an address describe.
+    /// The response as JSON, for the run that these fields of an address describe.
     pub fn answer(self, fields: &[(String, String)]) -> Result<String, OrderError> {
         let order = Order::parse(fields.iter().map(|(name, value)| (name.as_str(), value.as_str())))?;
         let round = fields.iter().find(|(name, _)| name == "round").and_then(|(_, value)| value.parse().ok());

@@ -9,7 +9,7 @@ use crate::beside;
 use crate::order::{Order, Source};
 use crate::recorder::Recorder;
 use crate::recording::{Recording, Verdict};
-use crate::settings::NOT_JUDGED;
+use crate::settings::NOT_CHECKERD;
 
 /// The longest time that is recorded of a seed.
 const MAX_LENGTH_US: u64 = 120_000_000;
@@ -25,7 +25,7 @@ pub(crate) fn begin(order: &Order) -> (Run, Plan, u64) {
             // A recording has one history for each member.
             plan.faults.wipes_disks = false;
             if !order.added.is_empty() {
-                plan.rules_off.push(NOT_JUDGED);
+                plan.rules_off.push(NOT_CHECKERD);
             }
             (plan, MAX_LENGTH_US)
         }
@@ -55,7 +55,7 @@ pub fn play(order: &Order) -> Recording {
         let before_us = run.now_us();
         if let Err(failure) = run.play_until((before_us + LOOK_US).min(length_us)) {
             let (at_us, violation) = (failure.at_us, failure.violation);
-            verdict = Some(Verdict { at_us, judge: violation.judge, cause: violation.cause });
+            verdict = Some(Verdict { at_us, checker: violation.checker, cause: violation.cause });
             break;
         }
         if run.now_us() == before_us {

@@ -206,7 +206,7 @@ impl Recorder {
             Fault::DiskStalled { lasts_us, .. } => {
                 ("fault", format!("has a disk that stalls for {} ms", lasts_us / 1_000))
             }
-            Fault::DiskHasRoom | Fault::Link { how: None, .. } => ("healed", fault.to_string()),
+            Fault::DiskHasSpace | Fault::Link { how: None, .. } => ("healed", fault.to_string()),
             // Its election timer was set off.
             Fault::ClockChanged { jump_us, .. } if self.tells_all && jump_us > 0 => {
                 ("vote", "has waited long enough for a leader".to_owned())

@@ -102,8 +102,8 @@ pub struct Verdict {
     /// When.
     #[serde(rename = "t")]
     pub at_us: u64,
-    /// The judge, as in docs/simulation.md.
-    pub judge: &'static str,
+    /// The checker, as in docs/simulation.md.
+    pub checker: &'static str,
     /// What it saw.
     pub cause: String,
 }

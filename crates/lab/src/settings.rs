@@ -1,7 +1,7 @@
 //! The settings of a scene: few numbers, which a person may change on the page.
 //!
 //! A scene is calm: nothing fails except by its script, and a message takes the same time, give or take a little. The times are
-//! those of the Raft paper (§9.3) rather than those of a network in one room, where messages would be too fast to watch.
+//! those of the Raft paper (§9.3) rather than those of a network in one space, where messages would be too fast to watch.
 
 use tenure_protocols::Protocol;
 use tenure_replica::LaneBounds;
@@ -15,7 +15,7 @@ const MAX_MACHINES: u64 = 9;
 const BEYOND_US: u64 = 10_000_000;
 
 /// The rule that is off when a person intervenes: what a person does is no fault of the members.
-pub(crate) const NOT_JUDGED: &str = "calm";
+pub(crate) const NOT_CHECKERD: &str = "calm";
 
 /// The settings of a scene. Times are in milliseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -161,7 +161,7 @@ impl Settings {
             return Some("the heartbeat must be at most half of the election timeout".to_owned());
         }
         (self.members + self.spares > MAX_MACHINES)
-            .then(|| format!("there is room for {MAX_MACHINES} machines"))
+            .then(|| format!("there is space for {MAX_MACHINES} machines"))
     }
 
     /// The plan of the simulator.
@@ -197,7 +197,7 @@ impl Settings {
         plan.max_clock_drift_ppm = 0;
         plan.mean_apply_us = 0;
         plan.publishes_names = false;
-        plan.rules_off = vec![NOT_JUDGED];
+        plan.rules_off = vec![NOT_CHECKERD];
         self.set_replica(&mut plan);
         plan
     }

@@ -54,7 +54,7 @@ impl fmt::Display for Verdict {
 pub struct Violation {
     /// All operations of the partition, in the order recorded.
     pub operations: Vec<OpId>,
-    /// An order with as many answered operations as possible before the answers contradict the model.
+    /// An order with as many answered operations as possible before the responses contradict the model.
     pub longest: Vec<OpId>,
     /// The remaining operation that was answered first. It would have to be next, or soon, and the model allows
     /// neither.

@@ -14,7 +14,7 @@ impl fmt::Display for OpId {
     }
 }
 
-/// A client's request, and its answer.
+/// A client's request, and its response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Operation<I, O> {
     /// The client.
@@ -23,23 +23,23 @@ pub struct Operation<I, O> {
     pub input: I,
     /// The time of the call: the operation has not taken effect before.
     pub called: u64,
-    /// The answer. Without one it is unknown whether and when the operation takes effect.
+    /// The response. Without one it is unknown whether and when the operation takes effect.
     pub answer: Option<Answer<O>>,
 }
 
 impl<I, O> Operation<I, O> {
-    /// The output, if there was an answer.
+    /// The output, if there was a response.
     pub fn output(&self) -> Option<&O> {
         self.answer.as_ref().map(|answer| &answer.output)
     }
 
-    /// The time of the answer: the operation has taken effect by then.
+    /// The time of the response: the operation has taken effect by then.
     pub fn returned(&self) -> Option<u64> {
         self.answer.as_ref().map(|answer| answer.at)
     }
 }
 
-/// The answer to a client, and its time.
+/// The response to a client, and its time.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Answer<O> {
     /// The output.
@@ -51,7 +51,7 @@ pub struct Answer<O> {
 /// The requests and answers of all clients.
 ///
 /// Times are numbers on a common scale that never runs backwards. The operations may be recorded in any order, so the
-/// records of separate clients can be copied in one after another. If an answer and another client's call have the same
+/// records of separate clients can be copied in one after another. If a response and another client's call have the same
 /// time, either may have been first; the operations of one client are taken in the order recorded.
 ///
 /// An operation that is neither [completed](History::complete) nor [withdrawn](History::withdraw) has an unknown
@@ -83,7 +83,7 @@ impl<I, O> History<I, O> {
         id
     }
 
-    /// The client of `id` receives `output`. The time must be read after the answer has arrived.
+    /// The client of `id` receives `output`. The time must be read after the response has arrived.
     pub fn complete(&mut self, id: OpId, output: O, at: u64) {
         let operation = self.operations.get_mut(&id).expect("only an operation that was invoked is answered");
         assert!(operation.answer.is_none(), "{id} is answered once");

@@ -1,9 +1,9 @@
 //! Is a concurrent history linearizable? Provide a sequential [`Model`] of the object and record a [`History`] of the
 //! clients' requests and answers. [`check`] determines whether every operation can have happened at one instant between
-//! its call and its answer, in an order in which the model gives the same answers (M. Herlihy and J. Wing,
+//! its call and its response, in an order in which the model gives the same responses (M. Herlihy and J. Wing,
 //! *Linearizability: a correctness condition for concurrent objects*, TOPLAS 1990).
 //!
-//! - **Unknown outcomes.** An operation without an answer may take effect at any time after its call, or never.
+//! - **Unknown outcomes.** An operation without a response may take effect at any time after its call, or never.
 //!   One that certainly failed is [withdrawn](History::withdraw): its effect must never be visible.
 //! - **Partitions.** A history is linearizable exactly if that of each object is, so the operations of each key
 //!   are checked separately; see [`Model::partition`] for those that touch several.
@@ -37,7 +37,7 @@
 //!     fn step(&self, state: &u8, input: &Input, output: Option<&u8>) -> Option<u8> {
 //!         match input {
 //!             Input::Write(value) => Some(*value),
-//!             // A read without an answer has seen we know not what, and that is possible.
+//!             // A read without a response has seen we know not what, and that is possible.
 //!             Input::Read => output.is_none_or(|seen| seen == state).then_some(*state),
 //!         }
 //!     }

@@ -12,12 +12,12 @@ pub type HistoryOf<M> = History<<M as Model>::Input, <M as Model>::Output>;
 /// The object must be deterministic: the next state is a function of the state and the operation. [`step`](Model::step)
 /// must not check parts of an output that do not depend on the state (a random id, a time).
 pub trait Model {
-    /// Everything that an answer can depend on. It should be cheap to compare and to create: the search keeps one for
+    /// Everything that a response can depend on. It should be cheap to compare and to create: the search keeps one for
     /// each configuration that it has visited.
     type State: Ord + Debug;
     /// A request. Equal inputs have the same effect on equal states, whichever client sends them.
     type Input: PartialEq + Debug;
-    /// The answer to a request.
+    /// The response to a request.
     type Output: Debug;
     /// Identifies a part of the object, if its parts are independent of each other.
     type Key: Ord;
@@ -27,9 +27,9 @@ pub trait Model {
 
     /// The state after `input` at `state`, or none if the operation cannot have had this output there.
     ///
-    /// Without an output the answer is unknown: then the model returns the operation's effect on this state, and none
+    /// Without an output the response is unknown: then the model returns the operation's effect on this state, and none
     /// only if the operation cannot take effect there. The more it rules out, the shorter the search: for example, a
-    /// write of unknown outcome cannot have a revision that an answer gives to another write.
+    /// write of unknown outcome cannot have a revision that a response gives to another write.
     fn step(
         &self,
         state: &Self::State,

@@ -1,7 +1,7 @@
 //! The search for an order, in one partition: depth first, by Wing and Gong's rule, with a memory of earlier attempts.
 //!
 //! - *The next operation* of an order is one that was called before any other unplaced operation was answered (J. Wing
-//!   and C. Gong, *Testing and verifying concurrent objects*, 1993). Those without an answer come last: most of them
+//!   and C. Gong, *Testing and verifying concurrent objects*, 1993). Those without a response come last: most of them
 //!   are not needed, and the remaining ones have not taken effect.
 //! - *An earlier attempt* is a configuration: the placed operations, and the resulting state. The rest of the search
 //!   does not depend on how the configuration was reached (G. Lowe, *Testing for linearizability*, 2017).
@@ -58,7 +58,7 @@ struct Choice<S> {
 struct Frame<S> {
     placed: Option<usize>,
     answered: BitSet,
-    /// The first answer among the unplaced operations, and its operation: operations called later cannot be next.
+    /// The first response among the unplaced operations, and its operation: operations called later cannot be next.
     deadline: Option<(u64, usize)>,
     /// The first is tried, and adds choices with one more unanswered operation: so choices with fewer come first.
     choices: VecDeque<Choice<S>>,
@@ -134,7 +134,7 @@ impl<'h, M: Model> Search<'h, M> {
         positions.map(|position| self.entries[position].id).collect()
     }
 
-    /// The first answer among the operations that are not in `placed`. Operations called after it cannot have an
+    /// The first response among the operations that are not in `placed`. Operations called after it cannot have an
     /// earlier answer, so only a few neighbours are checked.
     fn deadline(&self, placed: &BitSet) -> Option<(u64, usize)> {
         let mut first = None;
@@ -239,7 +239,7 @@ fn link_clients<M: Model>(entries: &mut [Entry<'_, M>]) {
 }
 
 /// Finds for each unanswered operation the one that must be used before it. Two with the same time of call are not
-/// twins, since one of them may have to come after an answer of its client.
+/// twins, since one of them may have to come after a response of its client.
 fn link_twins<M: Model>(unanswered: &mut [Entry<'_, M>]) {
     for position in 0..unanswered.len() {
         let Operation { called, ref input, .. } = *unanswered[position].operation;

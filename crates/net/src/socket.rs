@@ -162,8 +162,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_socket_is_replaced_only_if_its_server_is_gone() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("socket");
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("socket");
         let url: Url = format!("unix://{}", path.display()).parse().expect("a URL");
         drop(std::os::unix::net::UnixListener::bind(&path).expect("a free path"));
         assert!(path.exists(), "a killed server leaves its socket");

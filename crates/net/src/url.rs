@@ -1,5 +1,5 @@
 //! The URLs of flags, as etcd parses and formats them: `http://host:port` or `https://host:port`, without a path; or
-//! `unix://path` and `unixs://path`, for sockets that are files.
+//! `unix://path` and `unixs://path`, for Unix sockets.
 
 use std::fmt;
 use std::io;
@@ -14,7 +14,7 @@ pub struct Url {
     text: String,
     /// Where `host:port`, or the path of a socket, begins and ends in the text.
     address: (usize, usize),
-    /// None for a socket that is a file.
+    /// None for a Unix socket.
     port: Option<u16>,
     is_encrypted: bool,
 }
@@ -42,7 +42,7 @@ impl Url {
         &self.text[self.address.0..self.address.1]
     }
 
-    /// The path of a socket that is a file; relative to the working directory, unless it begins with a slash.
+    /// The path of a Unix socket; relative to the working directory, unless it begins with a slash.
     pub fn socket(&self) -> Option<&Path> {
         self.port.is_none().then(|| Path::new(self.address()))
     }
@@ -63,7 +63,7 @@ impl Url {
         self.is_encrypted
     }
 
-    /// The port; none for a socket that is a file.
+    /// The port; none for a Unix socket.
     pub fn port(&self) -> Option<u16> {
         self.port
     }
@@ -77,7 +77,7 @@ impl Url {
         addresses.first().copied().ok_or_else(|| io::ErrorKind::AddrNotAvailable.into())
     }
 
-    /// A socket that is a file. Its path is all that follows the scheme, as in etcd.
+    /// A Unix socket. Its path is all that follows the scheme, as in etcd.
     fn of_socket(text: &str) -> Option<Url> {
         let (scheme, rest) = text.split_once(':')?;
         let (slashes, path) = rest.strip_prefix("//").map_or(("", rest), |path| ("//", path));

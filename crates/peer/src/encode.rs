@@ -88,12 +88,12 @@ pub fn encode_members_request(protocol_version: u32, out: &mut BytesMut) {
     assert!(result.is_ok(), "a number is short");
 }
 
-/// Appends the answer to it.
+/// Appends the response to it.
 pub fn encode_members(answer: &Members, out: &mut BytesMut) -> Result<(), FrameTooLarge> {
     put_frame(pb::frame::Body::Members(members(answer)), MAX_FRAME_BYTES, out)
 }
 
-/// Appends the answer to a handshake. A detail that is too long is truncated.
+/// Appends the response to a handshake. A detail that is too long is truncated.
 pub fn encode_handshake_reply(reply: &HandshakeReply, out: &mut BytesMut) {
     const MAX_DETAIL_BYTES: usize = MAX_HANDSHAKE_BYTES / 2;
     let outcome = match reply {
@@ -120,7 +120,7 @@ fn put_frame(body: pb::frame::Body, limit_bytes: usize, out: &mut BytesMut) -> R
     }
     out.reserve(LENGTH_BYTES + found_bytes);
     out.put_u32(found_bytes as u32);
-    frame.encode(out).expect("the room was reserved");
+    frame.encode(out).expect("the space was reserved");
     Ok(())
 }
 

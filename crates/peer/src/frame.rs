@@ -31,7 +31,7 @@ impl Default for FrameDecoder {
 }
 
 impl FrameDecoder {
-    /// For a new connection: only a handshake, or the answer to one, fits into the limit.
+    /// For a new connection: only a handshake, or the response to one, fits into the limit.
     pub fn new() -> Self {
         Self { buffer: BytesMut::new(), limit_bytes: MAX_HANDSHAKE_BYTES }
     }

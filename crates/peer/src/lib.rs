@@ -22,7 +22,7 @@ use tenure_replica::PeerMessage;
 /// The version of this protocol. Members with different versions refuse each other.
 pub const PROTOCOL_VERSION: u32 = 1;
 
-/// The largest message. The configured maximum size of a command must leave room for its frame.
+/// The largest message. The configured maximum size of a command must leave space for its frame.
 pub const MAX_FRAME_BYTES: usize = 64 << 20;
 
 /// The largest handshake, or answer to one: before a connection is authenticated, it cannot use more memory.
@@ -39,7 +39,7 @@ const _: () = assert!(MAX_HANDSHAKE_BYTES < MAX_FRAME_BYTES && MAX_FRAME_BYTES <
 pub enum Frame {
     /// The first one on a connection.
     Handshake(Handshake),
-    /// The answer to it.
+    /// The response to it.
     HandshakeReply(HandshakeReply),
     /// Everything after the handshake.
     Message(PeerMessage),
@@ -48,7 +48,7 @@ pub enum Frame {
         /// [`PROTOCOL_VERSION`] of the sender.
         protocol_version: u32,
     },
-    /// The answer to it.
+    /// The response to it.
     Members(Members),
 }
 
@@ -119,7 +119,7 @@ impl Lane {
     }
 }
 
-/// The answer to a handshake.
+/// The response to a handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HandshakeReply {
     /// The connection may be used.

@@ -11,7 +11,7 @@ use tenure_raft::{
 };
 use tenure_replica::data_dir::peer_identities::Incarnation;
 use tenure_replica::{
-    Acknowledged, ChangeAnswer, ChangeMembers, ChangeRefusal, Forward, ForwardRefusal, ForwardRefused,
+    Acknowledged, ChangeMembers, ChangeRefusal, ChangeResponse, Forward, ForwardRefusal, ForwardRefused,
     MemberChange, MemberInfo, MembersChanged, RequestId,
 };
 
@@ -176,7 +176,7 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
         (any_term(), any::<u64>(), vec(any::<u64>(), 0..5), why).prop_map(|(term, boot, attempts, why)| {
             PeerMessage::ForwardRefused(ForwardRefused { term, boot, attempts, why })
         });
-    let room = any::<bool>().prop_map(|is_short| PeerMessage::Room { is_short });
+    let space = any::<bool>().prop_map(|is_short| PeerMessage::Room { is_short });
     let acknowledged = (any_term(), vec((any_node(), any_index()), 0..5)).prop_map(|(term, members)| {
         let boots = members.iter().skip(1).map(|&(id, _)| id).zip(1..).collect();
         PeerMessage::Acknowledged(Acknowledged { term, members, boots })
@@ -184,7 +184,7 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
     let state_hash =
         (any::<u64>(), any::<u64>()).prop_map(|(index, hash)| PeerMessage::StateHash { index, hash });
     let members = prop_oneof![any_change_members(), any_members_changed()];
-    let said = prop_oneof![room, acknowledged, state_hash];
+    let said = prop_oneof![space, acknowledged, state_hash];
     prop_oneof![6 => raft, 1 => forward, 1 => refused, 3 => said, 2 => members]
 }
 
@@ -238,7 +238,7 @@ fn any_members_changed() -> impl Strategy<Value = PeerMessage> {
         ".{0,30}".prop_map(|why| ChangeRefusal::Unsafe { why }),
     ];
     let answer =
-        prop_oneof![any_index().prop_map(ChangeAnswer::Done), refusal.prop_map(ChangeAnswer::Refused)];
+        prop_oneof![any_index().prop_map(ChangeResponse::Done), refusal.prop_map(ChangeResponse::Refused)];
     (any_term(), any::<(u64, u64)>(), answer).prop_map(|(term, (boot, number), answer)| {
         PeerMessage::MembersChanged(MembersChanged { term, boot, number: RequestId(number), answer })
     })
@@ -400,16 +400,16 @@ fn a_frame_that_claims_four_gibibytes_is_refused_before_anything_is_set_aside() 
 }
 
 #[test]
-fn a_stranger_may_send_a_handshake_but_nothing_longer() {
+fn an_unknown_peer_may_send_a_handshake_but_nothing_longer() {
     let mut decoder = FrameDecoder::new();
     decoder.push(&(MAX_HANDSHAKE_BYTES as u32).to_be_bytes());
     assert_eq!(decoder.next_frame(), Ok(None));
-    for stranger in
+    for unknown_peer in
         [&b"GET / HTTP/1.1\r\n"[..], b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc", b"PRI * HTTP/2.0\r\n"]
     {
         let mut decoder = FrameDecoder::new();
-        decoder.push(stranger);
-        assert!(decoder.next_frame().is_err(), "{stranger:?}");
+        decoder.push(unknown_peer);
+        assert!(decoder.next_frame().is_err(), "{unknown_peer:?}");
     }
 }
 

@@ -38,7 +38,7 @@ const FIRST: Roles = Roles { number: 1, primary: REPLICAS[0], backup: Some(REPLI
 pub enum Message {
     /// “I live, and sent this at that time. In the view of this number the backup has got all data.”
     Report(u64, u64),
-    /// The arbiter's answer: who serves, and the time in the report.
+    /// The arbiter's response: who serves, and the time in the report.
     Roles(Roles, u64),
     /// All data, from the primary of this view.
     Copy(u64, Vec<Logged>),

@@ -1,7 +1,7 @@
 //! The bully algorithm (Garcia-Molina, 1982): every server has a number, and the highest one that lives leads.
 //!
 //! A server that misses the leader asks all higher ones whether they live. Each that does answers, and asks those
-//! above it in turn. A server that gets no answer proclaims itself to all.
+//! above it in turn. A server that gets no response proclaims itself to all.
 //!
 //! As published, the algorithm assumes that messages arrive in time. If they do not, a partition looks like the death
 //! of all others, and each side has its own leader: [`ANY_WINNER`]. The remedy has two parts. A winner leads only
@@ -34,7 +34,7 @@ pub enum Message {
         /// Whether the sender says so for the first time.
         is_new: bool,
     },
-    /// “I follow you”, in answer to what was sent at that time.
+    /// “I follow you”, in response to what was sent at that time.
     Follow {
         /// That time.
         sent_us: u64,

@@ -5,7 +5,7 @@
 //! and drops a server that has been silent. In practice the manager is a group that runs Raft, such as Tenure; this
 //! one may also be crashed, to see what depends on it.
 //!
-//! CRAQ (Terrace and Freedman, 2009) lets all servers answer reads. One that has no write under way for the key answers
+//! CRAQ (Terrace and Freedman, 2009) lets all servers answer reads. One that has no write in flight for the key answers
 //! at once. Another one asks the tail how much is done, and answers from that.
 //!
 //! Without a manager, both sides of a cut take the others for dead, and each makes a chain of its own:
@@ -22,7 +22,7 @@ use crate::view::{Part, View};
 pub const NO_MANAGER: Mistake = Mistake { name: "no-manager", about: "each decides who is dead" };
 /// A server answers reads from what it has, which the tail may not have yet.
 pub const READ_ANYWHERE: Mistake = Mistake { name: "read-anywhere", about: "read at any server" };
-/// CRAQ: a server answers from a write that is still under way.
+/// CRAQ: a server answers from a write that is still in flight.
 pub const DIRTY: Mistake = Mistake { name: "dirty", about: "read what the tail may lack" };
 
 const MANAGER: Id = Id(0);
@@ -40,7 +40,7 @@ pub struct Chain {
 pub enum Message {
     /// “I live, and sent this at that time.”
     Report(u64),
-    /// The manager's answer: the chain, and the time in the report.
+    /// The manager's response: the chain, and the time in the report.
     Chain(Chain, u64),
     /// Down the chain of this number: everything that has been written.
     Pass(u64, Vec<Logged>),
@@ -218,7 +218,7 @@ impl<const CRAQ: bool> Link<CRAQ> {
         self.chain.order.get(self.place()? + 1).copied()
     }
 
-    /// CRAQ: answers a read, with the help of the tail if a write of the key is under way.
+    /// CRAQ: answers a read, with the help of the tail if a write of the key is in flight.
     fn read(&self, request: Request, io: &mut Io<Link<CRAQ>>) {
         let is_dirty = self.log.iter().skip(self.settled).any(|logged| logged.request.key == request.key);
         match self.chain.order.last() {

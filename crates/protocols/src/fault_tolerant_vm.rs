@@ -3,7 +3,7 @@
 //!
 //! n2 is the primary and n3 the backup. The backup executes the same inputs in the same order, so it is in the same
 //! state. It is always a little behind, hence the output rule: the primary answers only when the backup has the input
-//! that led to the answer. If not, a client may know of something that the backup never heard of: [`NO_OUTPUT_RULE`].
+//! that led to the response. If not, a client may know of something that the backup never heard of: [`NO_OUTPUT_RULE`].
 //!
 //! Each of the two that no longer hears the other one wants to go on alone. A flag on the shared disk, here n1,
 //! decides: the first to set it goes on, and the other one halts. Without it both go on: [`NO_FLAG`]. And if the disk
@@ -123,7 +123,7 @@ impl Server for Machine {
         }
     }
 
-    /// Reads are inputs, too: their answers are outputs.
+    /// Reads are inputs, too: their responses are outputs.
     fn on_request(&mut self, request: Request, io: &mut Io<Machine>) {
         match self.role {
             Role::Primary | Role::Alone | Role::Asks => {
@@ -148,7 +148,7 @@ impl Server for Machine {
             Role::Alone => (Part::Leads, "alone"),
             Role::Halted => (Part::Follows, "halted"),
         };
-        // The one that goes on alone has the flag. The old primary may not know yet, but can no longer answer.
+        // The one that goes on alone has the flag. The old primary may not know yet, but can no longer response.
         let epoch = u64::from(self.role == Role::Alone);
         View {
             part,

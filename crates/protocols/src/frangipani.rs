@@ -41,7 +41,7 @@ type Change = (u64, char, u32);
 pub enum Message {
     /// “I live, at that time, and perhaps want the lock.”
     Renew(u64, u64, bool),
-    /// In answer to what was sent at that time: “the lease goes on”.
+    /// In response to what was sent at that time: “the lease goes on”.
     Renewed(u64, u64),
     /// “You have the lock, as the so many-th, and these are the files.”
     Grant(u64, u64, Files),
@@ -234,7 +234,7 @@ impl Disk {
                 io.send(holder, Message::Revoke(self.shared.grants));
                 return;
             }
-            // The answer was lost.
+            // The response was lost.
             Some(_) => {}
             None => {
                 self.shared.holder = Some(next);

@@ -4,7 +4,7 @@
 //! them in its order. A record is done when all replicas have it. The master drops a replica that is silent, and gives
 //! the chunk a new version. A replica that comes back with an older version is stale, and is read no more.
 //!
-//! A client that gets no answer appends its record again, so a record is there at least once. Readers ignore the copies:
+//! A client that gets no response appends its record again, so a record is there at least once. Readers ignore the copies:
 //! each record has a number. The server that is asked does here what is done by the client's library. (In GFS, what has
 //! failed can be read on some replicas. Here a new primary first gives its copy to all others, and all reads go to it.)
 

@@ -13,7 +13,7 @@ use crate::view::{Part, View};
 /// The holder uses the lease to the last moment by its own clock.
 pub const NO_MARGIN: Mistake = Mistake { name: "no-margin", about: "trust one's own clock" };
 /// The time of the lease begins for its holder when it hears of it, and for the issuer before.
-pub const FROM_ANSWER: Mistake = Mistake { name: "from-answer", about: "count from the answer" };
+pub const FROM_RESPONSE: Mistake = Mistake { name: "from-answer", about: "count from the response" };
 /// The issuer has forgotten in a crash that somebody has the lease.
 pub const FORGETFUL: Mistake = Mistake { name: "forgetful", about: "forget in a crash who has it" };
 
@@ -28,7 +28,7 @@ type Lease = Option<(Id, u64)>;
 pub enum Message {
     /// “I want the lease, or want to keep it”, at that time by the sender's clock.
     Ask(u64),
-    /// “You have it”, in answer to what was asked at that time.
+    /// “You have it”, in response to what was asked at that time.
     Granted(u64),
     /// “This one has it.”
     Taken(Id),
@@ -85,7 +85,7 @@ impl Server for Member {
                 }
             }
             Message::Granted(asked_us) => {
-                let from_us = if io.makes(FROM_ANSWER) { self.clock_us(io) } else { asked_us };
+                let from_us = if io.makes(FROM_RESPONSE) { self.clock_us(io) } else { asked_us };
                 let margin = if io.makes(NO_MARGIN) { 0 } else { MAX_DRIFT };
                 let until_us = from_us + io.times().patience_us * (100 - margin) / 100;
                 self.until_us = self.until_us.max(until_us);

@@ -2,7 +2,7 @@
 //!
 //! These are models to learn from, not what Tenure runs. Each is one file, written to be read beside its source: a
 //! [`Server`] that is told of messages, of its timer and of requests, and that sends, writes and answers. All are
-//! played on one simulated network (`network.rs`), with the same faults, and judged by the same rules (`judge.rs`):
+//! played on one simulated network (`network.rs`), with the same faults, and checked by the same rules (`checker.rs`):
 //! one leader at a time, nothing acknowledged is lost, all or nothing, one order for all. The laboratory shows their
 //! runs beside those of Raft.
 //!
@@ -28,7 +28,7 @@ mod log;
 mod server;
 mod view;
 
-mod judge;
+mod checker;
 mod network;
 mod random;
 mod trace;
@@ -49,7 +49,7 @@ pub mod paxos_commit;
 pub mod quorums;
 pub mod two_phase;
 
-pub use judge::Verdict;
+pub use checker::Verdict;
 pub use log::Logged;
 pub use network::{Act, Plan};
 pub use server::{Answer, Id, Io, Mistake, Request, Server, Times, Words};
@@ -123,7 +123,7 @@ impl Protocol {
             Protocol::FaultTolerantVm => &[fault_tolerant_vm::NO_OUTPUT_RULE, fault_tolerant_vm::NO_FLAG],
             Protocol::Chain => &[chain::NO_MANAGER, chain::READ_ANYWHERE],
             Protocol::Craq => &[chain::NO_MANAGER, chain::DIRTY],
-            Protocol::Leases => &[leases::NO_MARGIN, leases::FROM_ANSWER, leases::FORGETFUL],
+            Protocol::Leases => &[leases::NO_MARGIN, leases::FROM_RESPONSE, leases::FORGETFUL],
             Protocol::Frangipani => &[
                 frangipani::NO_WRITE_BACK,
                 frangipani::NO_RECOVERY,

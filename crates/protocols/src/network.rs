@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::judge::Judge;
+use crate::checker::Checker;
 use crate::random::Random;
 use crate::server::{Answer, Done, Id, Io, Mistake, Request, Server, Times};
 use crate::trace::{Asked, Flight, Health, Moment, Seen, Trace};
@@ -147,7 +147,7 @@ pub(crate) struct Network<S: Server> {
     planned: u64,
     cuts: BTreeSet<(Id, Id)>,
     random: Random,
-    judge: Judge,
+    checker: Checker,
     told: BTreeSet<String>,
     trace: Trace,
 }
@@ -173,7 +173,7 @@ impl<S: Server> Network<S> {
             network.look();
         }
         network.trace.is_cut_short = events > MAX_EVENTS;
-        network.trace.verdict = network.judge.verdict;
+        network.trace.verdict = network.checker.verdict;
         network.trace
     }
 
@@ -207,7 +207,7 @@ impl<S: Server> Network<S> {
             planned: 0,
             cuts: BTreeSet::new(),
             random,
-            judge: Judge::default(),
+            checker: Checker::default(),
             told: BTreeSet::new(),
             trace: Trace::default(),
             plan,
@@ -395,7 +395,7 @@ impl<S: Server> Network<S> {
     fn ask(&mut self, to: Id, key: char, writes: bool) {
         let number = self.trace.asked.len() as u32;
         let request = Request { number, key, value: writes.then_some(number + 1) };
-        self.judge.on_asked(self.now_us, request);
+        self.checker.on_asked(self.now_us, request);
         self.trace.asked.push(Asked::new(request, to, self.now_us));
         self.tell(Some(to), "client", format!("a client asks {to}: {request}"));
         self.plan(self.now_us + CLIENT_US, Event::Asks { to, request });
@@ -415,13 +415,13 @@ impl<S: Server> Network<S> {
         };
         let text = format!("the client of “{request}” is told by {by}: {}", asked.answer);
         let asked_us = asked.asked_us;
-        self.judge.on_answer(self.now_us, asked_us, request, answer);
+        self.checker.on_answer(self.now_us, asked_us, request, answer);
         self.tell(None, "client", text);
     }
 
     // ---- What is seen ---------------------------------------------------------------------------
 
-    /// Records the servers that have changed, and lets the judge look at all that run.
+    /// Records the servers that have changed, and lets the checker look at all that run.
     fn look(&mut self) {
         let (now_us, is_first) = (self.now_us, self.trace.seen.len() < self.plan.servers);
         for machine in self.machines.iter_mut().filter(|machine| machine.is_touched || is_first) {
@@ -450,7 +450,7 @@ impl<S: Server> Network<S> {
         let running =
             self.machines.iter().map(|machine| &machine.seen).filter(|seen| seen.health == Health::Up);
         let running: Vec<(Id, &View)> = running.map(|seen| (Id(seen.machine), &seen.view)).collect();
-        self.judge.look(now_us, &running);
+        self.checker.look(now_us, &running);
     }
 
     fn tell(&mut self, machine: Option<Id>, kind: &'static str, text: String) {

@@ -43,7 +43,7 @@ pub trait Server: Sized {
 
 /// A message in words.
 pub struct Words {
-    /// The name of its kind. An answer is named after its question: `Prepare yes`.
+    /// The name of its kind. A response is named after its question: `Prepare yes`.
     pub kind: &'static str,
     /// The term, view or leader that it belongs to: it colours the message. 0 for none.
     pub term: u64,

@@ -1,6 +1,6 @@
 //! What a run was like: enough to draw any moment of it.
 
-use crate::judge::Verdict;
+use crate::checker::Verdict;
 use crate::server::{Id, Request, Words};
 use crate::view::View;
 

@@ -44,7 +44,7 @@ pub enum Message {
     DoViewChange(u64, State),
     /// “I have lost my memory”, at that time.
     Recovery(u64),
-    /// “We are in this view”, and if the sender leads it, all that it has. In answer to a question of that time.
+    /// “We are in this view”, and if the sender leads it, all that it has. In response to a question of that time.
     Recall(u64, u64, Option<State>),
     /// A client's request, for the primary.
     Forward(Request),

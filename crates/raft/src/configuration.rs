@@ -257,16 +257,16 @@ impl Configuration {
         let old_voters = (self.voters != target.voters).then(|| self.voters.clone());
         let mut context = self.context.clone();
         context.extend(target.context.clone());
-        Configuration { old_voters, context, ..target.clone() }.without_strangers()
+        Configuration { old_voters, context, ..target.clone() }.without_unknown_peers()
     }
 
     /// What follows a joint configuration: C-new.
     pub(crate) fn without_old_voters(&self) -> Configuration {
-        Configuration { old_voters: None, ..self.clone() }.without_strangers()
+        Configuration { old_voters: None, ..self.clone() }.without_unknown_peers()
     }
 
     /// The same, but with the context of its members only.
-    fn without_strangers(self) -> Configuration {
+    fn without_unknown_peers(self) -> Configuration {
         let mut context = self.context.clone();
         context.retain(|&id, _| self.is_member(id));
         Configuration { context, ..self }

@@ -191,7 +191,7 @@ impl Node {
         });
         self.clock.start(self.now, self.current_term(), last.term, self.log.last_time());
         self.event(Event::BecameLeader { term: self.current_term(), last });
-        // The blank entry commits the entries of earlier terms (paper §5.4.2) and allows reads (§8). Sent at once, it
+        // The no-op entry commits the entries of earlier terms (paper §5.4.2) and allows reads (§8). Sent at once, it
         // also makes the leader known.
         if let Some(mut leading) = self.leading() {
             leading.append(Payload::Empty);

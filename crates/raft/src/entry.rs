@@ -10,7 +10,7 @@ use crate::{ClusterTime, Configuration, EntryId};
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum Payload {
-    /// The blank entry at the start of a term (paper §8).
+    /// The no-op entry at the start of a term (paper §8).
     Empty,
     /// A command for the state machine, opaque to Raft.
     Command(Bytes),

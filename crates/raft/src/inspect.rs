@@ -5,7 +5,7 @@ use crate::role::{Leader, Role, RoleKind};
 use crate::{ClusterTime, Configuration, EntryId, HardState, Index, Node, NodeId, RaftLog, Term, Time};
 
 /// How much a message from a non-member may raise the term: more than ten elections a second for a day.
-const MAX_STRANGER_TERM_JUMP: u64 = 1 << 20;
+const MAX_UNKNOWN_PEER_TERM_JUMP: u64 = 1 << 20;
 /// How much a message from a member may raise the term: more than that member can have accepted from non-members.
 const MAX_TERM_JUMP: u64 = 1 << 48;
 
@@ -100,7 +100,7 @@ impl Node {
         if term > Term::LIMIT || jump > MAX_TERM_JUMP {
             return None;
         }
-        let most = if self.knows(from) { term } else { Term(current.0 + MAX_STRANGER_TERM_JUMP) };
+        let most = if self.knows(from) { term } else { Term(current.0 + MAX_UNKNOWN_PEER_TERM_JUMP) };
         Some(term.min(most))
     }
 

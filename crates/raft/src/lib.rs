@@ -42,7 +42,7 @@
 //!     }
 //!     now = now.after(1_000);
 //! }
-//! assert_eq!(applied.len(), 2, "the blank entry of the term, and the command");
+//! assert_eq!(applied.len(), 2, "the no-op entry of the term, and the command");
 //! ```
 //!
 //! `examples/three_nodes.rs` is a whole cluster in under a hundred lines: a replicated counter of three servers

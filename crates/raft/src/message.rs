@@ -23,7 +23,7 @@ pub struct Envelope {
     pub message: Message,
 }
 
-/// Numbers a leader's rounds of heartbeats within its term. An answer to round `r` proves that the sender
+/// Numbers a leader's rounds of heartbeats within its term. A response to round `r` proves that the sender
 /// still followed this leader after round `r` began.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
@@ -61,7 +61,7 @@ pub enum Message {
         /// leader recently.
         leadership_transfer: bool,
     },
-    /// The answer to RequestVote.
+    /// The response to RequestVote.
     RequestVoteReply {
         /// Whether the vote was granted.
         granted: bool,
@@ -73,7 +73,7 @@ pub enum Message {
         /// The leader's commit index.
         leader_commit: Index,
     },
-    /// The answer to AppendEntries.
+    /// The response to AppendEntries.
     AppendEntriesReply(AppendReply),
     /// "I am the leader", sent in a lane that large appends do not delay.
     Heartbeat {
@@ -84,7 +84,7 @@ pub enum Message {
         /// The cluster's clock at the leader.
         time: ClusterTime,
     },
-    /// The answer to a heartbeat.
+    /// The response to a heartbeat.
     HeartbeatReply {
         /// The round of the heartbeat.
         round: Round,
@@ -102,7 +102,7 @@ pub enum Message {
         /// The chunk. Without any data (and not the last) it only asks how far the receiver has come.
         chunk: SnapshotChunk,
     },
-    /// The answer to InstallSnapshot.
+    /// The response to InstallSnapshot.
     InstallSnapshotReply {
         /// The snapshot.
         last_included: EntryId,
@@ -120,7 +120,7 @@ pub enum Message {
         /// The follower's read.
         read: ReadId,
     },
-    /// The answer to ReadIndex.
+    /// The response to ReadIndex.
     ReadIndexReply {
         /// The follower's read.
         read: ReadId,
@@ -197,7 +197,7 @@ impl Message {
     }
 
     /// Whether a follower sends this to its leader as a reply, which shows that the follower is alive.
-    pub fn is_answer_to_leader(&self) -> bool {
+    pub fn is_response_to_leader(&self) -> bool {
         matches!(
             self,
             Message::AppendEntriesReply(_)

@@ -56,7 +56,7 @@ impl Restored {
     }
 }
 
-/// Why a command was not accepted. It is in no log, so it is certainly not done.
+/// Why a command was not accepted. It is in no log, so it is certainly not executed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ProposeError {
     /// This server does not lead.
@@ -180,7 +180,7 @@ impl Node {
         }
         // A leader that was paused must notice that its lease is over before it acts on a message. But a follower's
         // reply counts from its arrival, even if it was read late.
-        if !envelope.message.is_answer_to_leader() {
+        if !envelope.message.is_response_to_leader() {
             self.check_leadership();
         }
         if envelope.term < self.current_term() {

@@ -95,7 +95,7 @@ pub(crate) struct Leader {
     /// A quorum has answered recently enough to lead until then at least: every reply postpones the deadline. A change of
     /// the voters resets it.
     pub(crate) quorum_until: Time,
-    /// The index of the blank entry that began the term: reads wait until it is committed.
+    /// The index of the no-op entry that began the term: reads wait until it is committed.
     pub(crate) first_index_of_term: Index,
     /// The configuration whose change this leader has finished, by the index of its entry.
     pub(crate) finished_change: Option<Index>,

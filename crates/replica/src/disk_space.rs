@@ -1,6 +1,6 @@
-//! Whether there is room on the disks of this member and of the others.
+//! Whether there is space on the disks of this member and of the others.
 //!
-//! A member needs room for the next segment of its log and for its next checkpoint, which may have to be written
+//! A member needs space for the next segment of its log and for its next checkpoint, which may have to be written
 //! completely. Both are reserved in advance. While one of them cannot be reserved, the member's disk is *short*. The
 //! member tells the others repeatedly, so that their information about a member that is gone expires. The consequences
 //! are decided where writes are accepted.
@@ -14,25 +14,25 @@ use crate::Options;
 /// What a member has said about its disk expires after this many intervals.
 const BELIEVED_REPETITIONS: u64 = 4;
 
-/// What is known of the room on the disks.
+/// What is known of the space on the disks.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(crate) struct DiskSpace {
-    /// There was no room for the log's next segment.
+    /// There was no space for the log's next segment.
     is_log_full: bool,
-    /// How much room is reserved for the next checkpoint; none if that is not known, or may have changed.
+    /// How much space is reserved for the next checkpoint; none if that is not known, or may have changed.
     reserved_bytes: Option<u64>,
-    /// Whether the last answer was less than requested. (A state that has outgrown the reservation does not prove a
-    /// lack of room: the worker may have been busy.)
+    /// Whether the last response was less than requested. (A state that has outgrown the reservation does not prove a
+    /// lack of space: the worker may have been busy.)
     is_refused: bool,
     /// After a failed attempt the next one waits until then.
     retry_at: Option<Time>,
-    /// Before this time no checkpoint is taken only to free room in the log.
+    /// Before this time no checkpoint is taken only to free space in the log.
     urgent_from: Time,
     is_short: bool,
     /// The state is larger than the operator allows.
     is_over_quota: bool,
-    under_way: UnderWay,
+    in_flight: InFlight,
     /// When the others were last told that this disk is short.
     told_at: Option<Time>,
     /// The other members that are short, and until when that is assumed.
@@ -41,10 +41,10 @@ pub(crate) struct DiskSpace {
 
 /// Requests to the workers that are not answered yet.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-struct UnderWay {
-    /// To the checkpoint worker: reserve this much room.
+struct InFlight {
+    /// To the checkpoint worker: reserve this much space.
     asked_bytes: Option<u64>,
-    /// To the log worker: give up spare room.
+    /// To the log worker: give up spare space.
     is_giving_up: bool,
 }
 
@@ -54,8 +54,8 @@ impl DiskSpace {
         self.is_short
     }
 
-    /// Whether this member has room for clients' puts.
-    pub(crate) fn has_room(&self) -> bool {
+    /// Whether this member has space for clients' puts.
+    pub(crate) fn has_space(&self) -> bool {
         !self.is_short && !self.is_over_quota
     }
 
@@ -67,22 +67,22 @@ impl DiskSpace {
 
     /// Such a checkpoint was taken.
     pub(crate) fn on_urgent(&mut self, now: Time, options: &Options) {
-        self.urgent_from = now.after(options.room_retry_us);
+        self.urgent_from = now.after(options.space_retry_us);
     }
 
-    /// Whether the log should give up room now; false while it is doing so.
+    /// Whether the log should give up space now; false while it is doing so.
     pub(crate) fn begin_giving_up(&mut self) -> bool {
-        !std::mem::replace(&mut self.under_way.is_giving_up, true)
+        !std::mem::replace(&mut self.in_flight.is_giving_up, true)
     }
 
-    /// The log has given up room.
+    /// The log has given up space.
     pub(crate) fn on_gave_up(&mut self) {
-        self.under_way.is_giving_up = false;
+        self.in_flight.is_giving_up = false;
     }
 
-    /// Whether any member lacks room.
+    /// Whether any member lacks space.
     pub(crate) fn is_anybody_short(&self) -> bool {
-        !self.has_room() || !self.others.is_empty()
+        !self.has_space() || !self.others.is_empty()
     }
 
     /// Whether another member's disk is short.
@@ -95,12 +95,12 @@ impl DiskSpace {
         self.others.keys().copied()
     }
 
-    /// The log worker has found room for the next segment, or has not.
-    pub(crate) fn on_log_room(&mut self, is_lacking: bool) {
+    /// The log worker has found space for the next segment, or has not.
+    pub(crate) fn on_log_space(&mut self, is_lacking: bool) {
         self.is_log_full = is_lacking;
     }
 
-    /// A checkpoint was written or has failed: it may have used the reserved room.
+    /// A checkpoint was written or has failed: it may have used the reserved space.
     pub(crate) fn on_reserve_used(&mut self) {
         // An unknown reservation can be requested at once.
         (self.reserved_bytes, self.retry_at) = (None, None);
@@ -115,17 +115,17 @@ impl DiskSpace {
         options: &Options,
     ) -> bool {
         self.reserved_bytes = Some(bytes);
-        self.is_refused = self.under_way.asked_bytes.take().is_some_and(|asked| bytes < asked);
+        self.is_refused = self.in_flight.asked_bytes.take().is_some_and(|asked| bytes < asked);
         let is_lacking = self.is_refused && is_too_little(bytes, needed_bytes, options);
         if is_lacking {
-            self.retry_at = Some(now.after(options.room_retry_us));
+            self.retry_at = Some(now.after(options.space_retry_us));
         }
         is_lacking
     }
 
-    /// How much room to reserve now, if that should change. At least `needed_bytes` are needed.
+    /// How much space to reserve now, if that should change. At least `needed_bytes` are needed.
     pub(crate) fn ask(&mut self, now: Time, needed_bytes: u64, options: &Options) -> Option<u64> {
-        if self.under_way.asked_bytes.is_some() || self.retry_at.is_some_and(|at| now < at) {
+        if self.in_flight.asked_bytes.is_some() || self.retry_at.is_some_and(|at| now < at) {
             return None;
         }
         self.retry_at = None;
@@ -137,18 +137,18 @@ impl DiskSpace {
         if is_enough {
             return None;
         }
-        self.under_way.asked_bytes = Some(wanted);
+        self.in_flight.asked_bytes = Some(wanted);
         Some(wanted)
     }
 
     /// Determines whether the state is larger than allowed. Returns whether that has changed.
-    pub(crate) fn judge_quota(&mut self, store_bytes: u64, options: &Options) -> bool {
+    pub(crate) fn assess_quota(&mut self, store_bytes: u64, options: &Options) -> bool {
         let is_over_quota = options.quota_bytes.is_some_and(|quota| store_bytes > quota);
         std::mem::replace(&mut self.is_over_quota, is_over_quota) != is_over_quota
     }
 
     /// Determines whether the disk is short if this much is needed. Returns whether that has changed.
-    pub(crate) fn judge(&mut self, needed_bytes: u64) -> bool {
+    pub(crate) fn reassess(&mut self, needed_bytes: u64) -> bool {
         let was_short = self.is_short;
         self.is_short = match self.reserved_bytes {
             Some(reserved) => self.is_log_full || self.is_refused && reserved < needed_bytes,
@@ -160,11 +160,11 @@ impl DiskSpace {
 
     /// What to tell the others now, if anything.
     pub(crate) fn tell(&mut self, now: Time, is_news: bool, options: &Options) -> Option<bool> {
-        let is_due = self.told_at.is_some_and(|at| at.after(options.room_retry_us) <= now);
-        let lacks_room = !self.has_room();
-        if is_news || lacks_room && is_due {
-            self.told_at = lacks_room.then_some(now);
-            Some(lacks_room)
+        let is_due = self.told_at.is_some_and(|at| at.after(options.space_retry_us) <= now);
+        let lacks_space = !self.has_space();
+        if is_news || lacks_space && is_due {
+            self.told_at = lacks_space.then_some(now);
+            Some(lacks_space)
         } else {
             None
         }
@@ -173,7 +173,7 @@ impl DiskSpace {
     /// Another member has said whether it is short.
     pub(crate) fn on_told(&mut self, now: Time, from: NodeId, is_short: bool, options: &Options) {
         if is_short {
-            self.others.insert(from, now.after(BELIEVED_REPETITIONS * options.room_retry_us));
+            self.others.insert(from, now.after(BELIEVED_REPETITIONS * options.space_retry_us));
         } else {
             self.others.remove(&from);
         }
@@ -186,13 +186,13 @@ impl DiskSpace {
 
     /// When there may be something to do.
     pub(crate) fn next_deadline(&self, options: &Options) -> Time {
-        let tell = self.told_at.map_or(Time::NEVER, |at| at.after(options.room_retry_us));
+        let tell = self.told_at.map_or(Time::NEVER, |at| at.after(options.space_retry_us));
         let ask = self.retry_at.unwrap_or(Time::NEVER);
         self.others.values().copied().chain([tell, ask]).min().unwrap_or(Time::NEVER)
     }
 }
 
-/// Whether more room should be reserved now.
+/// Whether more space should be reserved now.
 fn is_too_little(reserved_bytes: u64, needed_bytes: u64, options: &Options) -> bool {
     reserved_bytes < needed_bytes + options.reserve_bytes / 2
 }
@@ -204,26 +204,26 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     #[test]
-    fn only_a_disk_that_refuses_room_is_short() {
+    fn only_a_disk_that_refuses_space_is_short() {
         let options = Options::default();
-        let mut room = DiskSpace::default();
+        let mut space = DiskSpace::default();
         let at = Time(1);
-        let asked = room.ask(at, 20 * MIB, &options).expect("nothing is kept yet");
+        let asked = space.ask(at, 20 * MIB, &options).expect("nothing is kept yet");
         assert_eq!(asked, 20 * MIB + options.reserve_bytes);
-        assert!(!room.judge(20 * MIB), "it is not known");
+        assert!(!space.reassess(20 * MIB), "it is not known");
         // While the worker was busy, the state has outgrown the requested reservation.
-        assert!(!room.on_reserved(at, asked, 200 * MIB, &options));
-        assert!(!room.judge(200 * MIB) && !room.is_short());
-        let asked = room.ask(at, 200 * MIB, &options).expect("at once");
-        assert!(!room.judge(300 * MIB) && !room.is_short(), "it is being asked for");
-        // Now there is no more room.
-        assert!(room.on_reserved(at, 40 * MIB, 300 * MIB, &options));
-        assert!(room.judge(300 * MIB) && room.is_short());
-        assert_eq!(room.ask(at, 300 * MIB, &options), None, "later");
-        let later = at.after(options.room_retry_us);
-        assert!(room.ask(later, 300 * MIB, &options).is_some_and(|again| again > asked));
-        assert!(!room.judge(300 * MIB) && room.is_short(), "until it is known better");
-        assert!(!room.on_reserved(later, 300 * MIB + options.reserve_bytes, 300 * MIB, &options));
-        assert!(room.judge(300 * MIB) && !room.is_short());
+        assert!(!space.on_reserved(at, asked, 200 * MIB, &options));
+        assert!(!space.reassess(200 * MIB) && !space.is_short());
+        let asked = space.ask(at, 200 * MIB, &options).expect("at once");
+        assert!(!space.reassess(300 * MIB) && !space.is_short(), "it is being asked for");
+        // Now there is no more space.
+        assert!(space.on_reserved(at, 40 * MIB, 300 * MIB, &options));
+        assert!(space.reassess(300 * MIB) && space.is_short());
+        assert_eq!(space.ask(at, 300 * MIB, &options), None, "later");
+        let later = at.after(options.space_retry_us);
+        assert!(space.ask(later, 300 * MIB, &options).is_some_and(|again| again > asked));
+        assert!(!space.reassess(300 * MIB) && space.is_short(), "until it is known better");
+        assert!(!space.on_reserved(later, 300 * MIB + options.reserve_bytes, 300 * MIB, &options));
+        assert!(space.reassess(300 * MIB) && !space.is_short());
     }
 }

@@ -1,4 +1,4 @@
-//! What a member asks its environment to do, and the answers.
+//! What a member asks its environment to do, and the responses.
 //!
 //! There are two workers with a disk each (see [`LogWorker`](crate::LogWorker) and
 //! [`CheckpointWorker`](crate::CheckpointWorker)); each does its jobs in order and answers each. This crate does not
@@ -35,7 +35,7 @@ pub enum Job<M: StateMachine> {
     Reply {
         /// The request.
         request: RequestId,
-        /// The answer.
+        /// The response.
         reply: Reply<M::Output>,
         /// The entry of a successful proposal; otherwise the last one that was applied.
         index: Index,

@@ -1,7 +1,7 @@
 //! The queue of messages to one peer in one lane: in order, bounded in bytes and in age.
 //!
 //! A bound on the number of messages would not bound memory or time: four thousand appends are four gigabytes, and take
-//! minutes on a slow link. A message that finds no room is returned at once, so that its sender knows that it was not
+//! minutes on a slow link. A message that finds no space is returned at once, so that its sender knows that it was not
 //! sent. A message that a later term has made useless is skipped when its turn comes.
 //!
 //! The server's senders and the simulator's network both use this queue.
@@ -54,7 +54,7 @@ impl Lane {
         self.bytes
     }
 
-    /// Takes a message, or returns it if there is no room.
+    /// Takes a message, or returns it if there is no space.
     #[must_use]
     pub fn push(&mut self, now: Time, message: PeerMessage) -> Option<PeerMessage> {
         let LaneBounds { max_bytes, max_age_us } = self.bounds;
@@ -119,10 +119,10 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_bounded_and_what_finds_no_room_is_given_back() {
+    fn bytes_are_bounded_and_what_finds_no_space_is_given_back() {
         let mut lane = Lane::new(BOUNDS);
         assert_eq!(lane.push(Time(0), append(1, 900)), None);
-        assert_eq!(lane.push(Time(0), append(1, 900)), None, "one more than there is room for");
+        assert_eq!(lane.push(Time(0), append(1, 900)), None, "one more than there is space for");
         assert_eq!(lane.push(Time(0), append(1, 1)), Some(append(1, 1)));
         assert_eq!(lane.pop(), Some(append(1, 900)));
         assert_eq!(lane.push(Time(0), append(1, 1)), None);

@@ -46,7 +46,7 @@ pub use machine::{
 };
 #[cfg(feature = "serde")]
 pub use machine::{load_with_serde, save_with_serde};
-pub use membership::changes::{ChangeAnswer, ChangeRefusal, MemberChange};
+pub use membership::changes::{ChangeRefusal, ChangeResponse, MemberChange};
 pub use membership::info::MemberInfo;
 pub use message::{
     Acknowledged, ChangeMembers, Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused,

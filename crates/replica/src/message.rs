@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use tenure_raft::{Envelope, Index, Message, NodeId, Term};
 
-use crate::membership::changes::{ChangeAnswer, MemberChange};
+use crate::membership::changes::{ChangeResponse, MemberChange};
 use crate::request::RequestId;
 
 /// A message between two members.
@@ -25,7 +25,7 @@ pub enum PeerMessage {
     ChangeMembers(ChangeMembers),
     /// The result of such a change.
     MembersChanged(MembersChanged),
-    /// Whether the sender's disk is short of room. Sent when that changes, and repeatedly while the disk is short.
+    /// Whether the sender's disk is low on space. Sent when that changes, and repeatedly while the disk is short.
     Room {
         /// Whether it is.
         is_short: bool,
@@ -89,7 +89,7 @@ pub enum ForwardRefusal {
     NotLeader,
     /// The leader has too many uncommitted entries.
     Overloaded,
-    /// Too few members have room for the write on their disks.
+    /// Too few members have space for the write on their disks.
     NoSpace,
     /// The leader cannot read the command, or the command breaks a rule that the sender does not know: the two have
     /// different versions.
@@ -109,7 +109,7 @@ pub struct ForwardProbe {
     pub attempts: Vec<u64>,
 }
 
-/// The answer to a [`ForwardProbe`], if an attempt did not arrive.
+/// The response to a [`ForwardProbe`], if an attempt did not arrive.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ForwardMissing {
     /// The term that they were for.
@@ -137,7 +137,7 @@ pub struct ChangeMembers {
     pub caller: Option<Bytes>,
 }
 
-/// The answer to a [`ChangeMembers`].
+/// The response to a [`ChangeMembers`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MembersChanged {
     /// The term whose leader answers.
@@ -147,7 +147,7 @@ pub struct MembersChanged {
     /// The receiver's number for the change.
     pub number: RequestId,
     /// The result.
-    pub answer: ChangeAnswer,
+    pub answer: ChangeResponse,
 }
 
 impl PeerMessage {
@@ -187,10 +187,10 @@ impl PeerMessage {
         FRAME_BYTES + body_bytes
     }
 
-    /// Whether it is an answer to a message that its receiver sent as a leader. Such a message shows that its sender is
+    /// Whether it is a response to a message that its receiver sent as a leader. Such a message shows that its sender is
     /// alive. It must be processed before a leader concludes that no quorum answers.
-    pub fn is_answer(&self) -> bool {
-        matches!(self, PeerMessage::Raft(envelope) if envelope.message.is_answer_to_leader())
+    pub fn is_response(&self) -> bool {
+        matches!(self, PeerMessage::Raft(envelope) if envelope.message.is_response_to_leader())
     }
 
     /// Whether it may wait behind other large messages; the others have a lane of their own.

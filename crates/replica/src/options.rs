@@ -48,12 +48,12 @@ pub struct Options {
     /// While a checkpoint is being sent to a follower, the next one waits until the log has grown by this many times
     /// the usual amount: otherwise they would slow each other down.
     pub max_checkpoint_delay: u64,
-    /// This much of the room reserved for the next checkpoint is for writes that are accepted while clients' puts are
+    /// This much of the space reserved for the next checkpoint is for writes that are accepted while clients' puts are
     /// refused: deletes, and writes that were already pending.
     pub reserve_bytes: u64,
-    /// How often a member that is short of room checks its disk again and tells the others.
-    pub room_retry_us: u64,
-    /// When the state takes more than this, the member counts as one without room: clients' puts are refused once such
+    /// How often a member that is low on space checks its disk again and tells the others.
+    pub space_retry_us: u64,
+    /// When the state takes more than this, the member counts as one without space: clients' puts are refused once such
     /// members are too many. Not 0; none for no limit.
     pub quota_bytes: Option<u64>,
     /// How often a leader tells all members up to where each of them has the log.
@@ -75,7 +75,7 @@ impl Options {
     /// For how long a member must have been without a leader before it listens to servers that are not members as far
     /// as it knows. Elections take less time, so this is for a member that is so far behind that all members it knows
     /// are gone.
-    pub(crate) fn stranger_patience_us(&self) -> u64 {
+    pub(crate) fn unknown_peer_patience_us(&self) -> u64 {
         4 * self.raft.election_timeout_us
     }
 }
@@ -118,7 +118,7 @@ impl Default for Options {
             max_dead_checkpoint_bytes: 1 << 20,
             max_checkpoint_delay: 8,
             reserve_bytes: 16 << 20,
-            room_retry_us: 1_000_000,
+            space_retry_us: 1_000_000,
             quota_bytes: None,
             acknowledged_us: 1_000_000,
             compare_entries: 1_024,

@@ -54,8 +54,8 @@ pub enum RecoveryError {
     #[error("the parts of the data directory do not fit together: {0}")]
     Mismatch(String),
     /// A checkpoint that the start needs does not fit on the disk. Nothing has changed.
-    #[error("the disk has no room for a checkpoint: {why}")]
-    NoRoom {
+    #[error("the disk has no space for a checkpoint: {why}")]
+    DiskFull {
         /// The operation, and the system's error.
         why: String,
     },
@@ -79,7 +79,7 @@ impl RecoveryError {
             | Self::NotUnderstood(_)
             | Self::Apply(_)
             | Self::Mismatch(_)
-            | Self::NoRoom { .. }
+            | Self::DiskFull { .. }
             | Self::NotAMember => None,
         }
     }
@@ -185,7 +185,7 @@ pub(crate) fn take_checkpoint<M: StateMachine, D: Disk>(
     let state = Box::new(state);
     let outcome = checkpoints.run(CheckpointJob::Take { snapshot, state, sent: Vec::new() })?;
     match outcome.done {
-        CheckpointDone::NotTaken { why, .. } => Err(RecoveryError::NoRoom { why }),
+        CheckpointDone::NotTaken { why, .. } => Err(RecoveryError::DiskFull { why }),
         _ => Ok(*outcome.state.expect("a state that is no fork comes back")),
     }
 }

@@ -82,7 +82,7 @@ pub struct Replica<M: StateMachine> {
     is_log_held: bool,
     loads: Loads<M>,
     install: Option<Install<M>>,
-    room: DiskSpace,
+    space: DiskSpace,
     acknowledgements: Acknowledgements,
     comparison: ConsistencyCheck,
     applying: ApplyQueue,
@@ -163,7 +163,7 @@ impl<M: StateMachine> Replica<M> {
             is_log_held: false,
             loads: Loads::new(),
             install: None,
-            room: DiskSpace::default(),
+            space: DiskSpace::default(),
             acknowledgements: Acknowledgements::default(),
             comparison: ConsistencyCheck::default(),
             applying: ApplyQueue::default(),
@@ -252,7 +252,7 @@ impl<M: StateMachine> Replica<M> {
             PeerMessage::ForwardMissing(lacked) => self.on_forward_missing(from, &lacked),
             PeerMessage::ChangeMembers(asked) => self.on_change_members(from, asked),
             PeerMessage::MembersChanged(changed) => self.on_members_changed(changed),
-            PeerMessage::Room { is_short } => self.room.on_told(self.now, from, is_short, &self.options),
+            PeerMessage::Room { is_short } => self.space.on_told(self.now, from, is_short, &self.options),
             PeerMessage::Acknowledged(acknowledged) => self.on_acknowledged(from, acknowledged),
             PeerMessage::StateHash { index, hash } => self.on_state_hash(from, index, hash),
         }
@@ -271,7 +271,8 @@ impl<M: StateMachine> Replica<M> {
         }
         let is_consensus = matches!(message, PeerMessage::Raft(_));
         is_consensus
-            && (self.is_invited(from) || self.node.leaderless_us(now) >= self.options.stranger_patience_us())
+            && (self.is_invited(from)
+                || self.node.leaderless_us(now) >= self.options.unknown_peer_patience_us())
     }
 
     /// A joining server knows only the members that it was told of. If it was told of none, any server may be a member.
@@ -295,7 +296,7 @@ impl<M: StateMachine> Replica<M> {
         match message {
             PeerMessage::Forward(forward) => self.on_forward_not_sent(&forward),
             PeerMessage::Raft(envelope) => self.node.on_not_sent(self.now, &envelope),
-            // The sender of a refused write or of a change asks again, and so does a member that lacks an answer.
+            // The sender of a refused write or of a change asks again, and so does a member that lacks a response.
             PeerMessage::ForwardRefused(_)
             | PeerMessage::ForwardProbe(_)
             | PeerMessage::ForwardMissing(_)
@@ -335,7 +336,7 @@ impl<M: StateMachine> Replica<M> {
         for (request, failure) in self.change_requests.expire(self.now) {
             self.end_change(request, Err(failure.into()));
         }
-        self.room.expire(self.now);
+        self.space.expire(self.now);
     }
 
     /// When [`Replica::on_time`] is to be called at the latest.
@@ -357,7 +358,7 @@ impl<M: StateMachine> Replica<M> {
             question,
             self.reads.next_deadline(read_retry_us),
             self.change_requests.next_deadline(self.node.leader_id().is_some(), forward_repeat_us),
-            self.room.next_deadline(&self.options),
+            self.space.next_deadline(&self.options),
             self.next_telling(),
             self.next_timer_deadline(),
             self.next_apply_deadline(),
@@ -378,8 +379,8 @@ impl<M: StateMachine> Replica<M> {
             }
             LogDone::Read { to, entries } => self.node.on_entries_loaded(self.now, to, entries),
             LogDone::Compacted => {}
-            LogDone::GaveUpSpares => self.room.on_gave_up(),
-            LogDone::Room { is_lacking } => self.room.on_log_room(is_lacking),
+            LogDone::GaveUpSpares => self.space.on_gave_up(),
+            LogDone::Room { is_lacking } => self.space.on_log_space(is_lacking),
             LogDone::Reset { start } => {
                 let Some(Install::ResetsLog { snapshot, state }) = self.install.take() else {
                     panic!("the log is reset for a snapshot only");
@@ -444,9 +445,9 @@ impl<M: StateMachine> Replica<M> {
         self.suspicions
     }
 
-    /// Whether its disk is short of room.
+    /// Whether its disk is low on space.
     pub fn is_low_on_space(&self) -> bool {
-        self.room.is_short()
+        self.space.is_short()
     }
 
     // ---- Internal -----------------------------------------------------------------------------------
@@ -502,7 +503,7 @@ impl<M: StateMachine> Replica<M> {
             }
         }
         self.answer_done_changes();
-        self.look_after_room();
+        self.look_after_space();
         self.tell_acknowledged();
         self.let_go_of_log();
         self.give_log_work();

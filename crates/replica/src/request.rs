@@ -6,7 +6,7 @@ use crate::ChangeRefusal;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct RequestId(pub u64);
 
-/// The answer to a request, of the type that belongs to it.
+/// The response to a request, of the type that belongs to it.
 #[derive(Clone, Debug)]
 pub enum Reply<O> {
     /// To [`Replica::propose`](crate::Replica::propose): the output of the state machine.

@@ -146,9 +146,9 @@ pub enum StartError {
     },
     /// The disk is full, and no reserve is left to release.
     #[error(
-        "there is no room to start, though very little is needed ({why}): free a megabyte on the volume of --data-dir"
+        "there is no space to start, though very little is needed ({why}): free a megabyte on the volume of --data-dir"
     )]
-    NoRoom {
+    DiskFull {
         /// The operation, and the system's error.
         why: String,
     },

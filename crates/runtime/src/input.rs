@@ -1,4 +1,4 @@
-//! The inputs of the core, and the reasons why a member stops: the messages between its tasks and
+//! The inputs of the event loop, and the reasons why a member stops: the messages between its tasks and
 //! threads.
 
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use tenure_replica::{LogDone, PeerMessage};
 /// How many inputs may be queued, and how many client requests.
 pub(crate) const MAX_WAITING: usize = 8192;
 
-/// Input from peers and from the core's workers.
+/// Input from peers and from the event loop's workers.
 pub(crate) enum Input {
     /// A handshake has shown how a peer sees this member.
     Handshake { peer: NodeId, recognition: Recognition },

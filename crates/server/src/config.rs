@@ -86,11 +86,11 @@ pub struct Config {
     pub host_whitelist: Vec<String>,
     /// Whether the port for clients also serves calls as JSON over HTTP.
     pub is_json_served: bool,
-    /// How many requests a client may have under way on one connection.
+    /// How many requests a client may have in flight on one connection.
     pub max_concurrent_streams: u32,
     /// How long a client's connection is idle before the server sends a ping; 0 disables pings.
     pub grpc_keepalive_interval: Duration,
-    /// How long the answer to a ping may take; 0 disables pings.
+    /// How long the response to a ping may take; 0 disables pings.
     pub grpc_keepalive_timeout: Duration,
     /// How often watches that asked for it get progress notifications while there are no events.
     pub watch_progress_notify_interval: Duration,
@@ -164,11 +164,11 @@ pub enum ConfigError {
     #[error("client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url")]
     NoCertificateForMetrics,
     /// A requirement of certificates that nobody would check.
-    #[error("--{flag} needs --{authorities}: without authorities, no certificate can be checked")]
+    #[error("--{flag} needs --{authorities}: without CAs, no certificate can be checked")]
     NoAuthority {
         /// The flag.
         flag: &'static str,
-        /// The flag that names the authorities.
+        /// The flag that names the CAs.
         authorities: &'static str,
     },
     /// A limit of zero.
@@ -344,7 +344,7 @@ fn pretended_level() -> Option<FeatureLevel> {
     Some(FeatureLevel(level.parse().expect("a test names a level")))
 }
 
-/// Refuses requirements of certificates without authorities: they would let everybody in. On a port that is not encrypted they
+/// Refuses requirements of certificates without CAs: they would let everybody in. On a port that is not encrypted they
 /// have no effect, as in etcd.
 fn check_authorities(
     tls: &TlsSettings,

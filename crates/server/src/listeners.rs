@@ -70,8 +70,7 @@ pub(crate) fn warn_of_plain_text<'a>(listeners: impl Iterator<Item = &'a Listene
     if !open.is_empty() {
         tracing::warn!(
             addresses = open.join(","),
-            "NOT ENCRYPTED: other machines can connect to this member, and everybody between them and it can read \
-             and change all data, passwords included (--cert-file and --peer-cert-file encrypt)"
+            "NOT ENCRYPTED: serving without TLS on a non-loopback address; data and passwords can be read and changed in transit (set --cert-file and --peer-cert-file)"
         );
     }
 }

@@ -17,7 +17,7 @@ use crate::config::{Config, ConfigError};
 use crate::error::ServeError;
 use crate::{listeners, markers};
 
-/// How long requests under way may take when the member stops.
+/// How long requests in flight may take when the member stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the remaining ones may take to be told that the member has stopped.
 const CLIENTS_GRACE_PERIOD: Duration = Duration::from_millis(500);
@@ -44,7 +44,7 @@ async fn run(
     let mut options = config.member_options();
     options.check().map_err(ConfigError::from)?;
     let descriptors = FdBudget::raise()?;
-    (options.max_unknown_peers, options.max_handshakes) = (descriptors.peers / 4, descriptors.strangers);
+    (options.max_unknown_peers, options.max_handshakes) = (descriptors.peers / 4, descriptors.unknown_peers);
     // Files that nothing uses need not exist, as in etcd.
     let http_urls = config.listen_client_http_urls.iter().chain(&config.listen_metrics_urls);
     let is_encrypted = config.listen_client_urls.iter().chain(http_urls).any(Url::is_encrypted);

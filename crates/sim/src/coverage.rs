@@ -56,7 +56,7 @@ pub enum Mark {
     /// There was no space for a checkpoint, or a chunk of one.
     NoCheckpoint,
     /// A member told another one whether it is short of space.
-    ToldOfRoom,
+    ToldOfSpace,
     /// The network was partitioned.
     Partitioned,
     /// A process was paused.
@@ -85,17 +85,17 @@ pub enum Mark {
     ReadAnswered,
     /// A leader was asked for a read index during a transfer of leadership.
     ReadDuringTransfer,
-    /// A stranger's message was ignored.
-    StrangerIgnored,
-    /// A stranger's message was accepted, by a member without a leader for a long time.
-    StrangerHeard,
+    /// An unknown peer's message was ignored.
+    UnknownPeerIgnored,
+    /// An unknown peer's message was accepted, by a member without a leader for a long time.
+    UnknownPeerHeard,
     /// The network was cut and healed many times in a row.
     Flapped,
     /// A write was forwarded to the leader.
     Forwarded,
     /// The leader returned a forwarded write.
     ForwardRefused,
-    /// A client was told that an operation was certainly not done.
+    /// A client was told that an operation was certainly not executed.
     NotDone,
     /// The outcome of an operation is unknown to its client.
     Unknown,
@@ -116,10 +116,10 @@ pub enum Mark {
     /// A client with the lock wrote what the lock protects.
     LockUsed,
     /// A user was refused something.
-    RightLacked,
+    PermissionDenied,
     /// An entry was executed in the name of a user.
-    RightUsed,
-    /// A put was refused for lack of room, or of quota.
+    PermissionUsed,
+    /// A put was refused for lack of space, or of quota.
     PutRefused,
 }
 
@@ -143,7 +143,7 @@ const MARKS: [Mark; 52] = [
     Mark::DiskFull,
     Mark::LogWaited,
     Mark::NoCheckpoint,
-    Mark::ToldOfRoom,
+    Mark::ToldOfSpace,
     Mark::Partitioned,
     Mark::Paused,
     Mark::TransferStarted,
@@ -158,8 +158,8 @@ const MARKS: [Mark; 52] = [
     Mark::QuorumKept,
     Mark::ReadAnswered,
     Mark::ReadDuringTransfer,
-    Mark::StrangerIgnored,
-    Mark::StrangerHeard,
+    Mark::UnknownPeerIgnored,
+    Mark::UnknownPeerHeard,
     Mark::Flapped,
     Mark::Forwarded,
     Mark::ForwardRefused,
@@ -173,8 +173,8 @@ const MARKS: [Mark; 52] = [
     Mark::LeaseRenewed,
     Mark::LeaseEnded,
     Mark::LockUsed,
-    Mark::RightLacked,
-    Mark::RightUsed,
+    Mark::PermissionDenied,
+    Mark::PermissionUsed,
     Mark::PutRefused,
 ];
 
@@ -271,7 +271,7 @@ fn mark_of(observation: &Observation<'_>) -> Option<Mark> {
             PeerMessage::Forward(_) => Mark::Forwarded,
             PeerMessage::ForwardRefused(_) => Mark::ForwardRefused,
             PeerMessage::ForwardMissing(_) => Mark::ForwardMissing,
-            PeerMessage::Room { .. } => Mark::ToldOfRoom,
+            PeerMessage::Room { .. } => Mark::ToldOfSpace,
             _ => return None,
         },
         Observation::Returned { .. } => Mark::LaneFull,
@@ -294,8 +294,10 @@ fn mark_of(observation: &Observation<'_>) -> Option<Mark> {
             Mark::ReadAnswered
         }
         Observation::Answered { response: Response::Failed(Failure::NoSpace), .. } => Mark::PutRefused,
-        Observation::Completed { answer: Answer::Refused, .. } => Mark::RightLacked,
-        Observation::Committed { caller: Some(_), content: Content::Operation(..), .. } => Mark::RightUsed,
+        Observation::Completed { answer: Answer::Refused, .. } => Mark::PermissionDenied,
+        Observation::Committed { caller: Some(_), content: Content::Operation(..), .. } => {
+            Mark::PermissionUsed
+        }
         Observation::Completed { answer: Answer::NotDone, .. } => Mark::NotDone,
         Observation::Completed { answer: Answer::Unknown, .. } => Mark::Unknown,
         Observation::ChangeAnswered { outcome: Ok(_), .. } => Mark::MembersChanged,
@@ -328,8 +330,8 @@ fn mark_of(observation: &Observation<'_>) -> Option<Mark> {
         Observation::Crashed { crash: Crash::Process, .. } => Mark::ProcessCrashed,
         Observation::Crashed { crash: Crash::Power, .. } => Mark::PowerLost,
         Observation::Cut { .. } => Mark::Partitioned,
-        Observation::StrangerSpoke { is_heard: true, .. } => Mark::StrangerHeard,
-        Observation::StrangerSpoke { .. } => Mark::StrangerIgnored,
+        Observation::UnknownPeerSpoke { is_heard: true, .. } => Mark::UnknownPeerHeard,
+        Observation::UnknownPeerSpoke { .. } => Mark::UnknownPeerIgnored,
         Observation::Recycled { .. } => Mark::Recycled,
         Observation::Fault { fault, .. } => match fault {
             Fault::Paused { .. } => Mark::Paused,

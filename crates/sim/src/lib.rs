@@ -1,10 +1,10 @@
-//! The simulator: runs the server's code under many kinds of faults, drawn from a seed, while judges check
+//! The simulator: runs the server's code under many kinds of faults, drawn from a seed, while checkers check
 //! its behaviour.
 //!
 //! One process, one thread, one seed. The members are the server's own [`Replica`](tenure_replica::Replica)
 //! with its workers; the network, disks, clocks and clients around them are simulated, and faults are
 //! injected. A seed draws a [`Plan`]; [`run`] plays it and returns a [`Report`], or the [`Failure`] that a
-//! judge has found. The same plan gives the same run, byte for byte. `docs/simulation.md` says how to use
+//! checker has found. The same plan gives the same run, byte for byte. `docs/simulation.md` says how to use
 //! it.
 //!
 //! What this crate does not know: threads, real time, sockets, files, protobuf. To use several cores, run
@@ -28,12 +28,12 @@ pub mod exhaustive;
 mod run;
 mod shrink;
 
-mod audience;
+mod checkers;
 mod coverage;
 mod history;
 mod intervention;
-mod judges;
 mod observation;
+mod observers;
 mod trace;
 
 mod workload;
@@ -41,13 +41,13 @@ mod world;
 
 mod quorum;
 
-pub use audience::Listener;
+pub use checkers::{Violation, rules};
 pub use coverage::{Coverage, Mark};
 pub use intervention::Intervention;
-pub use judges::{Violation, rules};
 pub use observation::{
     Detail, DiskPart, Fault, Goal, MemberError, MemberView, Observation, Recovered, Reply, Sending,
 };
+pub use observers::Listener;
 pub use plan::{ClientPlan, DiskPlan, Disturbance, FaultPlan, NetworkPlan, Plan, Weights};
 pub use run::{Failure, Report, Run, Sink, run, run_traced};
 pub use shrink::{Setting, Shrunk, UnknownSetting, shrink};

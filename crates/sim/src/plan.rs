@@ -27,8 +27,8 @@ pub struct Plan {
     /// How many more there are that watch.
     pub watchers: usize,
     /// The number of additional clients that hold leases.
-    pub lessees: usize,
-    /// The number of users besides `root`, whose rights operators change. Without any, nobody enables users.
+    pub lease_clients: usize,
+    /// The number of users besides `root`, whose permissions operators change. Without any, nobody enables users.
     pub users: usize,
     /// The network.
     pub network: NetworkPlan,
@@ -84,7 +84,7 @@ impl Plan {
             often(faults.disk_loss_us, "lost disks"),
             often(faults.rot_us, "rotten disks"),
             often(faults.full_disk_us, "full disks"),
-            often(faults.stranger_us, "strangers"),
+            often(faults.unknown_peer_us, "strangers"),
             often(faults.replay_us, "replayed messages"),
         ];
         let mut kinds: Vec<String> = kinds.into_iter().flatten().collect();
@@ -108,9 +108,9 @@ impl Plan {
 /// The clients' load.
 #[derive(Clone, Debug)]
 pub struct ClientPlan {
-    /// The number of clients; each has one operation under way at a time.
+    /// The number of clients; each has one operation in flight at a time.
     pub count: usize,
-    /// The mean time between an answer and the next operation.
+    /// The mean time between a response and the next operation.
     pub think_us: u64,
     /// After this time a client gives an operation up: its outcome is unknown.
     pub timeout_us: u64,
@@ -261,8 +261,8 @@ pub struct FaultPlan {
     pub full_disk_us: Option<u64>,
     /// …for this long, on average.
     pub mean_full_disk_us: u64,
-    /// A stranger that knows the cluster sends a member a message that would do harm if it were accepted.
-    pub stranger_us: Option<u64>,
+    /// An unknown peer that knows the cluster sends a member a message that would do harm if it were accepted.
+    pub unknown_peer_us: Option<u64>,
     /// Messages that a member has sent at any earlier time are delivered again; with this, also at each of its elections.
     pub replay_us: Option<u64>,
     /// When all else is over, any number of founders lose their disks, and are started again as they were the first time.

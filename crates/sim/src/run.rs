@@ -1,6 +1,6 @@
 //! A run from beginning to end: faults, then a partial recovery, then a complete one.
 //!
-//! 1. Faults happen for a while. The judges check safety.
+//! 1. Faults happen for a while. The checkers check safety.
 //! 2. A bare majority is healed; the others remain as broken as before, or worse. The majority must make progress
 //!    within a bound (behaviours F2, Q3).
 //! 3. Everything is healed and the clients stop. All members must become equal, and nothing may be left pending.
@@ -12,11 +12,11 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use tenure_raft::NodeId;
 
-use crate::audience::Listener;
+use crate::checkers::Violation;
 use crate::coverage::Coverage;
 use crate::intervention::Intervention;
-use crate::judges::Violation;
 use crate::observation::{Detail, Goal, MemberView};
+use crate::observers::Listener;
 use crate::plan::Plan;
 use crate::world::World;
 
@@ -64,7 +64,7 @@ pub struct Failure {
     pub seed: u64,
     /// When it was detected, in simulated time.
     pub at_us: u64,
-    /// The judge, and the violation.
+    /// The checker, and the violation.
     pub violation: Violation,
 }
 
@@ -167,7 +167,7 @@ impl Run {
 
     /// From now on `listener` receives all observations. There is one at a time, and a copy of the run has none.
     pub fn listen(&mut self, listener: Listener) {
-        self.world.audience_mut().listen(listener);
+        self.world.observers_mut().listen(listener);
     }
 
     /// From now on randomness comes from `seed`. Events that are already scheduled stay.
@@ -215,10 +215,10 @@ impl Run {
         Ok(self.report())
     }
 
-    /// A failed assertion in the members counts like a violation found by a judge.
+    /// A failed assertion in the members counts like a violation found by a checker.
     fn guard<T>(&mut self, play: impl FnOnce(&mut Run) -> T) -> Result<T, Failure> {
         let played = catch_unwind(AssertUnwindSafe(|| play(self)));
-        let violation = match (self.world.audience().violation(), played) {
+        let violation = match (self.world.observers().violation(), played) {
             (Some(violation), _) => violation.clone(),
             (None, Ok(value)) => return Ok(value),
             (None, Err(panic)) => Violation::of_panic(&*panic),
@@ -228,16 +228,16 @@ impl Run {
 
     /// The result so far.
     pub fn report(&self) -> Report {
-        let (clients, audience) = (self.world.clients(), self.world.audience());
+        let (clients, observers) = (self.world.clients(), self.world.observers());
         Report {
             simulated_us: self.now_us(),
             events: self.world.events(),
             operations: clients.operations.count() as u64,
             answered: clients.answered,
-            committed: audience.history.committed.last_index().0,
+            committed: observers.history.committed.last_index().0,
             checkpoint_bytes: self.world.checkpoint_bytes(),
-            trace_hash: audience.hash(),
-            coverage: audience.coverage().clone(),
+            trace_hash: observers.hash(),
+            coverage: observers.coverage().clone(),
         }
     }
 
@@ -245,7 +245,7 @@ impl Run {
 
     /// Plays the next event, and changes the phase when it is over.
     fn advance(&mut self) -> bool {
-        while self.phase != Phase::Over && self.world.audience().violation().is_none() {
+        while self.phase != Phase::Over && self.world.observers().violation().is_none() {
             if self.phase != Phase::Before && self.world.step(self.look_us) {
                 return true;
             }
@@ -315,7 +315,7 @@ impl Run {
                     LONGEST_TRANSFER * world.checkpoint_us() > world.plan().replica.request_timeout_us;
                 world.changes_made() != before
                     || may_be_late && world.has_moved(id)
-                    || !world.audience().history.configuration().is_member(id)
+                    || !world.observers().history.configuration().is_member(id)
             }),
             Phase::Resting => world.is_at_rest(),
             Phase::Before

@@ -2,7 +2,7 @@
 //! clients, a better network, a shorter time.
 //!
 //! Each step changes one number of the plan and plays it again. The randomness then takes another course, so
-//! most steps lose the failure; steps that still fail with the same judge are kept. The result is the seed and
+//! most steps lose the failure; steps that still fail with the same checker are kept. The result is the seed and
 //! a few settings, by name, so that one command plays it.
 
 use crate::plan::{FaultPlan, Plan};
@@ -67,7 +67,7 @@ const SETTINGS: &[(&str, Set)] = &[
     ("disk-loss-ms", |plan, ms| plan.faults.disk_loss_us = every(ms)),
     ("rot-ms", |plan, ms| plan.faults.rot_us = every(ms)),
     ("full-disk-ms", |plan, ms| plan.faults.full_disk_us = every(ms)),
-    ("stranger-ms", |plan, ms| plan.faults.stranger_us = every(ms)),
+    ("stranger-ms", |plan, ms| plan.faults.unknown_peer_us = every(ms)),
     ("replay-ms", |plan, ms| plan.faults.replay_us = every(ms)),
     ("asks-any-member", |plan, yes| plan.faults.asks_any_member = yes > 0),
     ("targeted-ppm", |plan, ppm| plan.faults.targeted_ppm = ppm as u32),
@@ -87,7 +87,7 @@ const SETTINGS: &[(&str, Set)] = &[
     ("clients", |plan, clients| plan.clients.count = clients.min(1_000) as usize),
     ("sessions", |plan, sessions| plan.sessions = sessions.min(1_000) as usize),
     ("watchers", |plan, watchers| plan.watchers = watchers.min(1_000) as usize),
-    ("lessees", |plan, lessees| plan.lessees = lessees.min(1_000) as usize),
+    ("lessees", |plan, lease_clients| plan.lease_clients = lease_clients.min(1_000) as usize),
     ("users", |plan, users| plan.users = users.min(1_000) as usize),
     ("quota-bytes", |plan, bytes| plan.replica.quota_bytes = (bytes > 0).then_some(bytes)),
     ("faults-ms", |plan, ms| plan.faults_us = ms * 1_000),
@@ -132,13 +132,13 @@ pub fn shrink(plan: &Plan, failure: Failure) -> Shrunk {
     }
 }
 
-/// Keeps a step if the same judge still fails.
+/// Keeps a step if the same checker still fails.
 fn try_one(plan: &mut Plan, candidate: Setting, shrunk: &mut Shrunk) {
     let mut smaller = plan.clone();
     candidate.apply(&mut smaller);
     shrunk.runs += 1;
     let Err(failure) = run(smaller.clone()) else { return };
-    if failure.violation.judge == shrunk.failure.violation.judge {
+    if failure.violation.checker == shrunk.failure.violation.checker {
         *plan = smaller;
         shrunk.failure = failure;
         shrunk.settings.retain(|setting| setting.name != candidate.name);
@@ -175,7 +175,7 @@ fn what_happens(faults: &FaultPlan) -> [(&'static str, Option<u64>); 16] {
     [
         ("rot-ms", faults.rot_us),
         ("full-disk-ms", faults.full_disk_us),
-        ("stranger-ms", faults.stranger_us),
+        ("stranger-ms", faults.unknown_peer_us),
         ("replay-ms", faults.replay_us),
         ("disk-loss-ms", faults.disk_loss_us),
         ("member-change-ms", faults.member_change_us),
@@ -209,7 +209,7 @@ fn amounts(plan: &Plan) -> [(&'static str, u64); 17] {
         ("spares", plan.spares as u64),
         ("sessions", plan.sessions as u64),
         ("watchers", plan.watchers as u64),
-        ("lessees", plan.lessees as u64),
+        ("lessees", plan.lease_clients as u64),
         ("users", plan.users as u64),
         ("quota-bytes", plan.replica.quota_bytes.unwrap_or(0)),
     ]
@@ -218,7 +218,7 @@ fn amounts(plan: &Plan) -> [(&'static str, u64); 17] {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::judges::Violation;
+    use crate::checkers::Violation;
 
     #[test]
     fn settings_are_read_as_they_are_written() {
@@ -240,13 +240,13 @@ mod tests {
         let mut plan = Plan::of_seed(1);
         (plan.progress_within_us, plan.faults_us) = (0, 1_000_000);
         let failure = run(plan.clone()).unwrap_err();
-        assert_eq!(failure.violation.judge, "progress");
+        assert_eq!(failure.violation.checker, "progress");
         let shrunk = shrink(&plan, failure);
         let mut smaller = plan;
         shrunk.settings.iter().for_each(|setting| setting.apply(&mut smaller));
         assert_eq!(smaller.clients.count, 0);
         assert!(smaller.faults.process_crash_us.is_none() && smaller.faults_us < 1_000_000);
-        let Violation { judge, .. } = run(smaller).unwrap_err().violation;
-        assert_eq!(judge, "progress");
+        let Violation { checker, .. } = run(smaller).unwrap_err().violation;
+        assert_eq!(checker, "progress");
     }
 }

@@ -46,7 +46,7 @@ impl Plan {
         let network = network_plan(&mut random, heartbeat_interval_us);
         let disks = disk_plan(&mut random, election_timeout_us);
         let mut faults = fault_plan(&mut random, election_timeout_us);
-        faults.stranger_us = stranger_rate(seed, election_timeout_us);
+        faults.unknown_peer_us = unknown_peer_rate(seed, election_timeout_us);
         let faults_us = random.between(10, 60) * SECOND_US;
         let spares = if faults.member_change_us.is_some() { random.between(0, 3) as usize } else { 0 };
         let clients = client_plan(&mut random, replica.request_timeout_us, faults_us);
@@ -77,7 +77,7 @@ impl Plan {
             // See `waiting_clients`.
             sessions: 0,
             watchers: 0,
-            lessees: 0,
+            lease_clients: 0,
             users: users(seed),
             network,
             disks,
@@ -141,7 +141,7 @@ impl Plan {
             ..FaultPlan::default()
         };
         // Their speed is measured with that of the builds before there were any.
-        (plan.watchers, plan.lessees, plan.sessions, plan.users) = (0, 0, 0, 0);
+        (plan.watchers, plan.lease_clients, plan.sessions, plan.users) = (0, 0, 0, 0);
         plan.max_batching_us = 0;
         plan.mean_apply_us = 1_000;
         plan.log.segment_bytes = 64 << 10;
@@ -184,7 +184,7 @@ impl Plan {
 }
 
 impl NetworkPlan {
-    /// How long a request and its answer take, most of the time.
+    /// How long a request and its response take, most of the time.
     pub(crate) fn round_trip_us(&self) -> u64 {
         2 * (self.min_delay_us + 2 * self.mean_extra_delay_us)
     }
@@ -212,7 +212,7 @@ impl FaultPlan {
             self.disk_loss_us,
             self.rot_us,
             self.full_disk_us,
-            self.stranger_us,
+            self.unknown_peer_us,
         ];
         let is_rare = self.transfer_us.is_none_or(|interval_us| interval_us >= RARE_US);
         kinds.iter().all(Option::is_none) && is_rare && self.targeted_ppm == 0
@@ -262,17 +262,17 @@ fn draw_apart(plan: &mut Plan) {
         // If the log is compacted before a checkpoint can be sent and installed, no follower ever catches up.
         plan.replica.max_held_log_bytes = 1 << 30;
     }
-    (plan.watchers, plan.lessees, plan.sessions) = waiting_clients(plan.seed);
+    (plan.watchers, plan.lease_clients, plan.sessions) = waiting_clients(plan.seed);
     let raft = &mut plan.replica.raft;
     raft.first_election_timeout_us = campaigns_at_start(plan.seed).then_some(raft.heartbeat_interval_us);
     plan.replica.suspects_silent_leader = Random::new(plan.seed.rotate_left(12)).split().pick(&[false, true]);
     plan.replica.quota_bytes = quota(plan.seed);
     if plan.replica.quota_bytes.is_some() {
-        // The answers that sessions keep count, too, and no delete removes them.
+        // The responses that sessions keep count, too, and no delete removes them.
         plan.sessions = 0;
     }
     if has_slow_links {
-        // Each part of a checkpoint contains the answers to all sessions. While many of them are sent over a slow link,
+        // Each part of a checkpoint contains the responses to all sessions. While many of them are sent over a slow link,
         // clients write more than that.
         plan.sessions = plan.sessions.min(1);
     }
@@ -283,7 +283,7 @@ fn fill_disks(plan: &mut Plan) {
     let mut random = Random::new(plan.seed).split();
     let random = &mut random.split();
     plan.replica.reserve_bytes = random.pick(&[500, 4_000, 16 << 20]);
-    plan.replica.room_retry_us = random.pick(&[100 * MILLISECOND_US, SECOND_US]);
+    plan.replica.space_retry_us = random.pick(&[100 * MILLISECOND_US, SECOND_US]);
     let timeout_us = plan.replica.raft.election_timeout_us;
     plan.faults.full_disk_us = rate(random, 700_000, 2 * timeout_us, 30 * timeout_us);
     plan.faults.mean_full_disk_us = random.pick(&[timeout_us / 2, 4 * timeout_us, 20 * timeout_us]);
@@ -387,7 +387,7 @@ fn fault_plan(random: &mut Random, election_timeout_us: u64) -> FaultPlan {
         // See `fill_disks`.
         full_disk_us: None,
         mean_full_disk_us: 0,
-        stranger_us: None,
+        unknown_peer_us: None,
         // See `draw_apart`.
         replay_us: None,
         wipes_disks: false,
@@ -396,8 +396,8 @@ fn fault_plan(random: &mut Random, election_timeout_us: u64) -> FaultPlan {
     }
 }
 
-/// Drawn separately, so that seeds without strangers do not change.
-fn stranger_rate(seed: u64, election_timeout_us: u64) -> Option<u64> {
+/// Drawn separately, so that seeds without unknown peers do not change.
+fn unknown_peer_rate(seed: u64, election_timeout_us: u64) -> Option<u64> {
     let mut random = Random::new(!seed).split();
     rate(&mut random, 700_000, election_timeout_us / 8, 4 * election_timeout_us)
 }
@@ -466,7 +466,7 @@ fn replica_options(
         max_checkpoint_delay: random.pick(&[1, 8, 100]),
         // See `fill_disks`.
         reserve_bytes: 16 << 20,
-        room_retry_us: SECOND_US,
+        space_retry_us: SECOND_US,
         // See `quota`.
         quota_bytes: None,
         acknowledged_us: SECOND_US,

@@ -8,7 +8,7 @@ use tenure_store::{Command, PutRequest, RangeRequest, Store};
 /// How many keys there are.
 const KEYS: [u64; 2] = [10_000, 1_000_000];
 const VALUE_BYTES: usize = 256;
-/// How many puts come between two snapshots, as between the answers to readers.
+/// How many puts come between two snapshots, as between the responses to readers.
 const PUTS_A_SNAPSHOT: u64 = 100;
 
 fn main() {

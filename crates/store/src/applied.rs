@@ -6,7 +6,7 @@ use crate::{Rejection, Response};
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use]
 pub struct Applied {
-    /// The answer, the same on all members.
+    /// The response, the same on all members.
     pub result: Result<Response, Rejection>,
     /// The store's revision after the command; after the first time, if a session has repeated it.
     pub revision: i64,
@@ -15,7 +15,7 @@ pub struct Applied {
     pub changes: u32,
 }
 
-/// The result of a command whose answer is not needed.
+/// The result of a command whose response is not needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use]
 pub struct Unheard {

@@ -12,7 +12,7 @@
 //! What it does *not* know: Raft, disks, clocks, threads, protobuf, the network. It is in memory only; the log and
 //! [`checkpoint`]s make it durable. It writes and reads the bytes of checkpoints; their files are up to the caller.
 //!
-//! The state is a list of tables, each in its own folder: see `tables`, which also explains how to add one.
+//! The state is a list of tables, each in its own directory: see `tables`, which also explains how to add one.
 //!
 //! Reading order: `table` (the interface of every table), `tables` (the list), `tables/keys`, `tables/leases`, `tables/sessions`,
 //! `tables/users` and `tables/cluster` (the tables), `tables/access` (who may do what), `state`, `store` and `snapshot` (access to the state), [`checkpoint`] (the state as

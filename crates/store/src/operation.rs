@@ -1,4 +1,4 @@
-//! The type of the answer to each request.
+//! The type of the response to each request.
 
 use crate::tables::keys::command::KeyResponse;
 use crate::{
@@ -6,12 +6,12 @@ use crate::{
     LeaseResponse, PutRequest, PutResponse, Response, TxnRequest, TxnResponse, UserCommand,
 };
 
-/// A request that is executed as a [`Command`], with the type of its answer.
+/// A request that is executed as a [`Command`], with the type of its response.
 pub trait Operation: Into<Command> {
-    /// The type of the answer.
+    /// The type of the response.
     type Answer;
 
-    /// The answer in the response to the request's command; none if the response belongs to a request of another kind.
+    /// The response in the response to the request's command; none if the response belongs to a request of another kind.
     fn answer(response: Response) -> Option<Self::Answer>;
 }
 

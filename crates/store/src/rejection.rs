@@ -55,9 +55,9 @@ pub enum Rejection {
     /// The session has made so many writes since that nothing is known of this one any more.
     #[error("the serial number is too old")]
     SerialTooOld,
-    /// The write was executed before, and its answer was too long to be kept.
-    #[error("done at revision {revision}, the answer was not kept")]
-    AnswerNotKept {
+    /// The write was executed before, and its response was too long to be kept.
+    #[error("done at revision {revision}, the response was not kept")]
+    ResponseNotKept {
         /// The store's revision after it.
         revision: i64,
     },
@@ -70,7 +70,7 @@ pub enum Rejection {
     /// An alarm says that the data cannot be trusted.
     #[error("the data cannot be trusted")]
     Corrupt,
-    /// So many answers are kept for all sessions that there is no room for another.
-    #[error("too many answers are kept for sessions")]
-    TooManyAnswers,
+    /// So many responses are kept for all sessions that there is no space for another.
+    #[error("too many responses are kept for sessions")]
+    TooManyResponses,
 }

@@ -66,13 +66,13 @@ impl Store {
         self.run(index, command, Answers::All)
     }
 
-    /// The same, but large reads of a transaction are deferred ([`crate::ResponseOp::Later`]): a large answer must not
+    /// The same, but large reads of a transaction are deferred ([`crate::ResponseOp::Later`]): a large response must not
     /// delay the following entries.
     pub fn apply_lazily(&mut self, index: u64, command: &Command) -> Applied {
         self.run(index, command, Answers::Small)
     }
 
-    /// The same, but without creating an answer. Almost all entries are applied this way: by the members that did not
+    /// The same, but without creating a response. Almost all entries are applied this way: by the members that did not
     /// take the request, and at a restart. The resulting state is the same.
     pub fn apply_without_response(&mut self, index: u64, command: &Command) -> Unheard {
         let Applied { result, revision, changes } = self.run(index, command, Answers::None);
@@ -90,7 +90,7 @@ impl Store {
         Applied { result, revision, changes: applying.changes }
     }
 
-    /// Skips the entry at `index`, which has no command: a new leader's blank entry, or a configuration that removes no
+    /// Skips the entry at `index`, which has no command: a new leader's no-op entry, or a configuration that removes no
     /// member.
     pub fn apply_nothing(&mut self, index: u64) {
         self.state.advance_applied_index(index);

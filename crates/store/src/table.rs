@@ -1,6 +1,6 @@
 //! The interface of all tables of the state.
 //!
-//! The tables are listed in [`crate::tables`]. How a table stores its data is private to its folder: the state hash,
+//! The tables are listed in [`crate::tables`]. How a table stores its data is private to its directory: the state hash,
 //! checkpoints and invariants use this trait, one table after another.
 
 use crate::Rejection;
@@ -67,14 +67,14 @@ pub(crate) enum Answers {
     None,
 }
 
-/// A command that is being applied: which answers are needed, and its results besides the answer.
+/// A command that is being applied: which answers are needed, and its results besides the response.
 #[derive(Debug)]
 pub(crate) struct Applying {
     pub(crate) answers: Answers,
     /// The time of the entry, by the cluster's clock, in microseconds.
     pub(crate) time_us: u64,
     /// How many bytes the state may grow until it reaches its quota; none if it is beyond it.
-    pub(crate) room_bytes: Option<u64>,
+    pub(crate) space_bytes: Option<u64>,
     /// How many keys were changed. (Each lease that an entry ends has a revision of its own.)
     pub(crate) changes: u32,
     pub(crate) operations: crate::OperationCounts,
@@ -89,7 +89,7 @@ impl Applying {
         Self {
             answers,
             time_us,
-            room_bytes: Some(u64::MAX),
+            space_bytes: Some(u64::MAX),
             changes: 0,
             operations: crate::OperationCounts::default(),
             done_at: None,
@@ -100,7 +100,7 @@ impl Applying {
     /// Whether the quota allows puts that copy this many bytes from the state. The last write may cross the quota by
     /// what its entry contains, which raises the alarm; but never by more, since a copy takes ten bytes in the log.
     pub(crate) fn admit_puts(&self, copied_bytes: u64) -> Result<(), Rejection> {
-        if self.room_bytes.is_some_and(|room| copied_bytes <= room) {
+        if self.space_bytes.is_some_and(|space| copied_bytes <= space) {
             Ok(())
         } else {
             Err(Rejection::NoSpace)

@@ -56,11 +56,11 @@ pub(crate) enum Command {
         /// The shell
         shell: Shell,
     },
-    /// Write the man pages of all commands into a folder
+    /// Write the man pages of all commands into a directory
     #[command(hide = true)]
     Man {
-        /// The folder, which is made if it is missing
-        folder: PathBuf,
+        /// The directory, which is made if it is missing
+        directory: PathBuf,
     },
 }
 

@@ -43,6 +43,6 @@ fn main() -> ExitCode {
         Command::Lab(arguments) => lab::main(&arguments),
         Command::Console(arguments) => tenure_console::main(*arguments),
         Command::Completions { shell } => manual::print_completions(shell),
-        Command::Man { folder } => manual::write_pages(&folder),
+        Command::Man { directory } => manual::write_pages(&directory),
     }
 }

@@ -15,11 +15,11 @@ pub(crate) fn print_completions(shell: Shell) -> ExitCode {
     exit_code("the completions", stdout::write(script))
 }
 
-/// Writes a page for each command into a folder: `tenure.1`, `tenure-serve.1`, …
-pub(crate) fn write_pages(folder: &Path) -> ExitCode {
+/// Writes a page for each command into a directory: `tenure.1`, `tenure-serve.1`, …
+pub(crate) fn write_pages(directory: &Path) -> ExitCode {
     let written =
-        fs::create_dir_all(folder).and_then(|()| clap_mangen::generate_to(cli::definition(), folder));
-    exit_code(&folder.display().to_string(), written)
+        fs::create_dir_all(directory).and_then(|()| clap_mangen::generate_to(cli::definition(), directory));
+    exit_code(&directory.display().to_string(), written)
 }
 
 fn exit_code(what: &str, written: io::Result<()>) -> ExitCode {
@@ -39,8 +39,8 @@ mod tests {
     use super::*;
 
     /// The page of a command, and those below it, must mention every option that its help mentions.
-    fn check(command: &Command, name: &str, folder: &Path) -> usize {
-        let page = fs::read_to_string(folder.join(format!("{name}.1")))
+    fn check(command: &Command, name: &str, directory: &Path) -> usize {
+        let page = fs::read_to_string(directory.join(format!("{name}.1")))
             .unwrap_or_else(|error| panic!("{name}: {error}"));
         // In a page, a dash that is no hyphen has a backslash before it.
         let page = page.replace("\\-", "-");
@@ -50,17 +50,17 @@ mod tests {
             }
         }
         let below = command.get_subcommands().filter(|command| !command.is_hide_set());
-        1 + below.map(|below| check(below, &format!("{name}-{}", below.get_name()), folder)).sum::<usize>()
+        1 + below.map(|below| check(below, &format!("{name}-{}", below.get_name()), directory)).sum::<usize>()
     }
 
     #[test]
     fn every_command_has_a_page_with_all_its_options() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let pages = folder.path().join("man1");
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let pages = directory.path().join("man1");
         assert_eq!(write_pages(&pages), ExitCode::SUCCESS);
         let count = check(&cli::definition(), "tenure", &pages);
-        let written = fs::read_dir(&pages).expect("the folder");
+        let written = fs::read_dir(&pages).expect("the directory");
         assert_eq!(written.count(), count, "a page without its command");
-        assert_eq!(write_pages(&pages.join("tenure.1")), ExitCode::FAILURE, "a file is no folder");
+        assert_eq!(write_pages(&pages.join("tenure.1")), ExitCode::FAILURE, "a file is no directory");
     }
 }

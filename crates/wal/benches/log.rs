@@ -1,5 +1,5 @@
 //! What the log costs on a real disk, for batches of 1, 64 and 1,024 entries: `cargo bench -p tenure-wal`. The files are in
-//! the folder for temporary files: `TMPDIR=/var/lib/tenure` measures another disk.
+//! the directory for temporary files: `TMPDIR=/var/lib/tenure` measures another disk.
 
 use bytes::Bytes;
 use divan::Bencher;
@@ -24,22 +24,22 @@ struct Log {
     wal: Wal<RealDisk>,
     last_index: u64,
     /// Removed at the end.
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Log {
     fn new() -> Log {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let (mut wal, _) = Wal::open(disk(&folder), Options::default()).expect("a new log");
-        wal.append(Some(HardState { current_term: 1, voted_for: None }), &[]).expect("the disk has room");
-        Log { wal, last_index: 0, folder }
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let (mut wal, _) = Wal::open(disk(&directory), Options::default()).expect("a new log");
+        wal.append(Some(HardState { current_term: 1, voted_for: None }), &[]).expect("the disk has space");
+        Log { wal, last_index: 0, directory }
     }
 
     fn append(&mut self, count: u64) {
         let record =
             |index| Record { index, term: 1, time: 0, kind: 0, data: Bytes::from_static(&[7; ENTRY_BYTES]) };
         let records: Vec<Record> = (self.last_index + 1..=self.last_index + count).map(record).collect();
-        self.wal.append(None, &records).expect("the disk has room");
+        self.wal.append(None, &records).expect("the disk has space");
         self.last_index += count;
         if self.wal.size_bytes() > MAX_LOG_BYTES {
             self.wal.compact(Position { index: self.last_index, term: 1 }).expect("it is the last entry");
@@ -47,8 +47,8 @@ impl Log {
     }
 }
 
-fn disk(folder: &TempDir) -> RealDisk {
-    RealDisk::open_for_log(folder.path().join("log")).expect("nobody else uses it")
+fn disk(directory: &TempDir) -> RealDisk {
+    RealDisk::open_for_log(directory.path().join("log")).expect("nobody else uses it")
 }
 
 #[divan::bench(args = BATCHES)]
@@ -72,10 +72,10 @@ fn open(bencher: Bencher<'_, '_>) {
     const ENTRIES: u64 = 100_000;
     let mut log = Log::new();
     (0..ENTRIES).step_by(100).for_each(|_| log.append(100));
-    let Log { wal, folder, .. } = log;
+    let Log { wal, directory, .. } = log;
     wal.close().expect("the disk works");
     bencher.counter(ItemsCount::new(ENTRIES)).bench_local(|| {
-        let (wal, recovered) = Wal::open(disk(&folder), Options::default()).expect("our own log");
+        let (wal, recovered) = Wal::open(disk(&directory), Options::default()).expect("our own log");
         assert_eq!(recovered.entries.len() as u64, ENTRIES);
         wal
     });

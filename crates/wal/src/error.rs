@@ -46,10 +46,10 @@ pub enum WalError {
         /// The system's error.
         r#source: io::Error,
     },
-    /// There is no room for the next segment, or too many files are open. Nothing was written and nothing is lost: the
-    /// call can be repeated when there is room.
+    /// There is no space for the next segment, or too many files are open. Nothing was written and nothing is lost: the
+    /// call can be repeated when there is space.
     #[error(
-        "no room for the next log segment {} of {needed_bytes} bytes ({source}): free some space on its volume",
+        "no space for the next log segment {} of {needed_bytes} bytes ({source}): free some space on its volume",
         path.display()
     )]
     NoSpace {

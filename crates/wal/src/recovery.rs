@@ -52,7 +52,7 @@ pub(crate) fn recover<D: Disk>(segments: &Segments<D>, held_behind: u64) -> Resu
     let segment = segments.segment(newest);
     let mut reader = SegmentReader::new(&segment.file, segment.len_bytes);
     let end_offset = replay_segment(segments, &mut reader, newest, seed, &mut replay, None)?;
-    let torn_tail = judge_end(segments, &mut reader, newest, seed, replay.epoch(), end_offset)?;
+    let torn_tail = classify_end(segments, &mut reader, newest, seed, replay.epoch(), end_offset)?;
     Ok(Found { replay, salt, end_offset, torn_tail })
 }
 
@@ -115,7 +115,7 @@ fn read_record<F: DiskFile>(
 }
 
 /// Determines what the end of the records in the newest segment is: damage, a torn tail, or just the end.
-fn judge_end<D: Disk>(
+fn classify_end<D: Disk>(
     segments: &Segments<D>,
     reader: &mut SegmentReader<'_, D::File>,
     sequence: u64,

@@ -14,7 +14,7 @@ use std::io;
 use crate::error::WalError;
 use crate::format::{BadHeader, FORMAT_VERSION, SEGMENT_HEADER_BYTES, SegmentHeader};
 use crate::types::Options;
-use tenure_disk::{Disk, DiskFile, ForkedDisk, is_full, lacks_room, read_exact_at, reserve};
+use tenure_disk::{Disk, DiskFile, ForkedDisk, is_full, lacks_space, read_exact_at, reserve};
 
 const SEGMENT_PREFIX: &str = "segment-";
 const SPARE_PREFIX: &str = "spare-";
@@ -74,11 +74,11 @@ pub(crate) struct Segments<D: Disk> {
     max_spares: usize,
     /// How many reserved spares are known to hold their space. Only meaningful while segments grow.
     reserved: u64,
-    /// Nothing more can be done now for the next segment: a spare is ready, or there was no room for one. Stored,
+    /// Nothing more can be done now for the next segment: a spare is ready, or there was no space for one. Stored,
     /// because it is checked whenever the disk is idle, and the disk should not be asked each time.
     is_prepared: bool,
-    /// Whether the last attempt to create a spare found no room.
-    lacks_room: bool,
+    /// Whether the last attempt to create a spare found no space.
+    lacks_space: bool,
 }
 
 impl<D: ForkedDisk> Segments<D> {
@@ -106,7 +106,7 @@ impl<D: Disk> Segments<D> {
             max_spares: options.max_spares,
             reserved: 0,
             is_prepared: false,
-            lacks_room: false,
+            lacks_space: false,
         };
         for name in segments.disk.list().map_err(|source| segments.io("list", "", source))? {
             if let Some(sequence) = parse_name(&name, SEGMENT_PREFIX) {
@@ -228,7 +228,7 @@ impl<D: Disk> Segments<D> {
         }
     }
 
-    /// Begins a segment that has room for `needed_bytes` of records, with this header except for its length. Returns
+    /// Begins a segment that has space for `needed_bytes` of records, with this header except for its length. Returns
     /// the header's checksum. The segment and its name are durable when this returns.
     pub(crate) fn begin(&mut self, header: SegmentHeader, needed_bytes: u64) -> Result<u32, WalError> {
         let needed_bytes = (SEGMENT_HEADER_BYTES as u64 + needed_bytes).next_multiple_of(BLOCK_BYTES);
@@ -255,7 +255,7 @@ impl<D: Disk> Segments<D> {
         }
         let (spare, file) = match self.next_spare(0, max_bytes) {
             Ok(found) => found,
-            // There may be room again before it is needed, and the current segment still has some. Trying again before
+            // There may be space again before it is needed, and the current segment still has some. Trying again before
             // anything has changed would fill up the disk again and again.
             Err(WalError::NoSpace { .. }) => {
                 self.is_prepared = true;
@@ -268,14 +268,14 @@ impl<D: Disk> Segments<D> {
         Ok(self.is_prepared)
     }
 
-    /// Whether there was no room for another full-size segment at the last attempt.
-    pub(crate) fn lacks_room(&self) -> bool {
-        self.lacks_room
+    /// Whether there was no space for another full-size segment at the last attempt.
+    pub(crate) fn lacks_space(&self) -> bool {
+        self.lacks_space
     }
 
-    /// Allows a new attempt after a lack of room: something may have changed.
+    /// Allows a new attempt after a lack of space: something may have changed.
     pub(crate) fn try_again(&mut self) {
-        if self.lacks_room {
+        if self.lacks_space {
             self.is_prepared = false;
         }
     }
@@ -311,7 +311,7 @@ impl<D: Disk> Segments<D> {
                     self.grow_to(self.full_bytes);
                 }
                 result => {
-                    self.lacks_room |= self.reserved < RESERVED_SEGMENTS;
+                    self.lacks_space |= self.reserved < RESERVED_SEGMENTS;
                     return result;
                 }
             }
@@ -319,18 +319,18 @@ impl<D: Disk> Segments<D> {
         self.ensure_spare(needed_bytes.max(self.next_bytes), max_growth_bytes)
     }
 
-    /// Gives a reserved spare its space. Returns whether there was room.
+    /// Gives a reserved spare its space. Returns whether there was space.
     fn reserve(&mut self, spare: Spare) -> Result<bool, WalError> {
         let name = spare.name();
         let reserved = self.open_spare(spare, &name).and_then(|mut file| {
-            reserve(&mut file, self.full_bytes).map_err(failed("reserve room for"))?;
+            reserve(&mut file, self.full_bytes).map_err(failed("reserve space for"))?;
             // Without the syncs, other programs may get the space after a power failure.
             file.sync().map_err(failed("sync"))?;
             self.disk.sync_directory().map_err(failed("sync the directory of"))
         });
         match reserved {
             Ok(()) => Ok(true),
-            Err((_, source)) if lacks_room(&source) => {
+            Err((_, source)) if lacks_space(&source) => {
                 self.abandon_spare(spare, &source);
                 Ok(false)
             }
@@ -344,19 +344,19 @@ impl<D: Disk> Segments<D> {
         let name = spare.name();
         let source = match self.lengthen_spare(spare, &name, len_bytes, max_growth_bytes) {
             Ok(file) => {
-                self.lacks_room = false;
+                self.lacks_space = false;
                 return Ok((spare, file));
             }
-            Err((_, source)) if lacks_room(&source) => source,
+            Err((_, source)) if lacks_space(&source) => source,
             Err((op, source)) => return Err(self.io(op, &name, source)),
         };
         self.abandon_spare(spare, &source);
         self.is_prepared = false;
-        self.lacks_room = true;
+        self.lacks_space = true;
         Err(WalError::NoSpace { path: self.disk.path_of(&name), needed_bytes: len_bytes, source })
     }
 
-    /// Frees what was allocated for a spare that found no room. If that fails too, the file stays as a short spare, and
+    /// Frees what was allocated for a spare that found no space. If that fails too, the file stays as a short spare, and
     /// is extended when it is needed. If the file only cannot be opened at the moment, it is still usable.
     fn abandon_spare(&mut self, spare: Spare, cause: &io::Error) {
         if is_full(cause) && self.disk.remove(&spare.name()).is_ok() {
@@ -384,9 +384,9 @@ impl<D: Disk> Segments<D> {
         let mut file = self.open_spare(spare, name)?;
         let old_bytes = file.len_bytes().map_err(failed("open"))?;
         if old_bytes < len_bytes {
-            // Reserve everything before writing the first part: if there is too little room, this takes none from
+            // Reserve everything before writing the first part: if there is too little space, this takes none from
             // others meanwhile (for example from a checkpoint that is being written).
-            file.reserve(len_bytes).map_err(failed("reserve room for"))?;
+            file.reserve(len_bytes).map_err(failed("reserve space for"))?;
             let filled_bytes = len_bytes.min(old_bytes.saturating_add(max_growth_bytes));
             file.allocate(filled_bytes).map_err(failed("allocate"))?;
             // Not needed for safety, which `begin` ensures, but so that its sync has little left to write.
@@ -399,7 +399,7 @@ impl<D: Disk> Segments<D> {
     pub(crate) fn retire_oldest(&mut self) -> Result<(), WalError> {
         let (sequence, segment) = self.live.pop_first().expect("only a live segment is retired");
         assert!(!self.live.is_empty(), "the newest segment stays");
-        (self.is_prepared, self.lacks_room) = (false, false);
+        (self.is_prepared, self.lacks_space) = (false, false);
         let name = segment_name(sequence);
         if segment.len_bytes == self.next_bytes && self.usable_spares().count() < self.max_spares {
             let spare = match self.spares.last() {

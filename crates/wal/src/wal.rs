@@ -299,18 +299,18 @@ impl<D: Disk> Wal<D> {
 
     /// Does up to `max_bytes` of the work for the next segment, and returns whether everything possible is done. To be
     /// called when the disk is idle: otherwise the append that begins a segment does the work. A full disk is not an
-    /// error here: there may be room again at that append.
+    /// error here: there may be space again at that append.
     pub fn prepare(&mut self, max_bytes: u64) -> Result<bool, WalError> {
         self.guarded(|wal| wal.segments.prepare(max_bytes))
     }
 
-    /// Whether there was no room for another full-size segment at the last attempt: when the current one is full,
+    /// Whether there was no space for another full-size segment at the last attempt: when the current one is full,
     /// appends may be refused with [`WalError::NoSpace`].
-    pub fn lacks_room(&self) -> bool {
-        self.segments.lacks_room()
+    pub fn lacks_space(&self) -> bool {
+        self.segments.lacks_space()
     }
 
-    /// Makes [`prepare`](Self::prepare) try again after a lack of room: something may have changed.
+    /// Makes [`prepare`](Self::prepare) try again after a lack of space: something may have changed.
     pub fn try_again(&mut self) {
         self.segments.try_again();
     }
@@ -403,8 +403,8 @@ impl<D: Disk> Wal<D> {
         }
         check_entry_terms(hard_state, position, entries)
             .unwrap_or_else(|rule| panic!("broken rule of terms: {rule}"));
-        // Leave room for the record that says that the segment is full; and for a compaction, so that a log without
-        // room for another segment can still free some.
+        // Leave space for the record that says that the segment is full; and for a compaction, so that a log without
+        // space for another segment can still free some.
         let reserved_headers = match kind {
             BatchKind::Compact | BatchKind::Reset => 1,
             BatchKind::Open | BatchKind::Append | BatchKind::Full => 2,

@@ -42,7 +42,7 @@ async function retry(operation) {
     } catch (error) {
       // etcd3 does not ask a member for a while (it opens a circuit) after some errors.
       const isPassing = [GRPCUnavailableError, GRPCDeadlineExceededError].some((kind) => error instanceof kind);
-      // After a change of roles, etcd3 signs in again only when its JWT has expired.
+      // After a change of roles, etcd3 logs in again only when its JWT has expired.
       const isOldToken = error.message.includes('revision of auth store is old');
       if (!isPassing && !isOldToken && !error.isBrokenCircuitError) {
         throw error;
@@ -224,7 +224,7 @@ async function checkExpiry() {
   const kept = client.lease(TTL);
   kept.on('lost', (error) => assert.fail(error));
   await kept.put('expiry/leased').value('');
-  // etcd3 renews a lease with an expired JWT until the lease is lost, also at etcd. Only a unary call makes it sign in again.
+  // etcd3 renews a lease with an expired JWT until the lease is lost, also at etcd. Only a unary call makes it log in again.
   setInterval(() => client.get('expiry/leased').catch(() => {}), 500);
   const puts = on(await client.watch().prefix('expiry/').create(), 'put');
   for (const key of ['expiry/0', 'expiry/1', 'expiry/2']) {

@@ -15,7 +15,7 @@ use crate::client::Client;
 use crate::cluster::{Cluster, LOOK};
 use crate::garbage;
 use crate::history::Recorder;
-use crate::judges::Violation;
+use crate::checkers::Violation;
 use crate::network::Link;
 use crate::operator;
 use crate::plan::{Action, Fault, Plan, Round};
@@ -41,8 +41,8 @@ const MOVE_PACE: Duration = Duration::from_millis(400);
 const WEIGHT_BYTES: usize = 512 << 10;
 const WEIGHTS: usize = 100;
 
-const JUDGE_PROGRESS: &str = "the service goes on";
-const JUDGE_PROCESS: &str = "no process ends by itself";
+const CHECKER_PROGRESS: &str = "the service goes on";
+const CHECKER_PROCESS: &str = "no process ends by itself";
 
 /// The current faults, and the parts that inject them.
 pub(crate) struct Attack<'a> {
@@ -106,13 +106,13 @@ impl<'a> Attack<'a> {
         let gap = Duration::from_micros(self.recorder.longest_gap_us());
         if round.leaves_a_majority(self.cluster.members.len()) && gap > GAP_BOUND {
             let what = format!("no write was answered for {gap:.1?}, while a majority could work together");
-            return Err(Violation::new(JUDGE_PROGRESS, what));
+            return Err(Violation::new(CHECKER_PROGRESS, what));
         }
         let (healed, healed_us) = (Instant::now(), self.recorder.now_us());
         while !self.recorder.has_written_since(healed_us) {
             if healed.elapsed() > HEAL_BOUND {
                 let what = format!("nothing is wrong any more, and no write is answered for {HEAL_BOUND:?}");
-                return Err(Violation::new(JUDGE_PROGRESS, what));
+                return Err(Violation::new(CHECKER_PROGRESS, what));
             }
             self.watch_until(Instant::now() + LOOK).await?;
         }
@@ -120,7 +120,7 @@ impl<'a> Attack<'a> {
         for at in 0..self.cluster.members.len() {
             let within = CATCH_UP_BOUND.saturating_sub(healed.elapsed());
             let serves = self.cluster.serves(at, within).await;
-            serves.map_err(|what| Violation::new(JUDGE_PROGRESS, what))?;
+            serves.map_err(|what| Violation::new(CHECKER_PROGRESS, what))?;
         }
         self.say(&format!(
             "  healed: writes after {writes_after:.1?}, all read after {:.1?}",
@@ -155,7 +155,7 @@ impl<'a> Attack<'a> {
         if self.told_to_stop.contains(&at) && status.success() {
             return Ok(());
         }
-        Err(Violation::new(JUDGE_PROCESS, format!("{name} ended, {status}:\n{tail}")))
+        Err(Violation::new(CHECKER_PROCESS, format!("{name} ended, {status}:\n{tail}")))
     }
 
     async fn begin(&mut self, at: usize, fault: &Fault) -> Result<(), Violation> {
@@ -175,10 +175,10 @@ impl<'a> Attack<'a> {
                 }
             }
             Action::Links { links, link } => self.set(links, *link),
-            Action::FillDisk { member, start_without_room } => {
+            Action::FillDisk { member, start_without_space } => {
                 self.cluster.members[*member].disk.fill().map_err(|error| broken(&error))?;
                 self.tally.full_disks_met += 1;
-                if *start_without_room {
+                if *start_without_space {
                     self.cluster.members[*member].kill();
                     self.cluster.start(*member).map_err(|error| broken(&error))?;
                 }
@@ -218,7 +218,7 @@ impl<'a> Attack<'a> {
                 }
             }
             Action::Links { links, .. } => self.set(links, Link::Open),
-            Action::FillDisk { member, .. } => self.make_room(*member).await?,
+            Action::FillDisk { member, .. } => self.make_space(*member).await?,
             Action::Garbage | Action::MoveLeader => {}
             Action::Replace(member) => self.add(*member).await?,
         }
@@ -239,7 +239,7 @@ impl<'a> Attack<'a> {
         let member = &self.cluster.members[at];
         if member.is_running() {
             let what = format!("{} was told to stop, and runs {STOP_BOUND:?} later", member.name);
-            return Err(Violation::new(JUDGE_PROCESS, what));
+            return Err(Violation::new(CHECKER_PROCESS, what));
         }
         Ok(())
     }
@@ -249,23 +249,23 @@ impl<'a> Attack<'a> {
         let ports = self.ports();
         let id = operator::id_of(ports[at]).await;
         let id =
-            id.map_err(|why| Violation::new(JUDGE_PROGRESS, format!("no status of n{}: {why}", at + 1)))?;
+            id.map_err(|why| Violation::new(CHECKER_PROGRESS, format!("no status of n{}: {why}", at + 1)))?;
         self.told_to_stop.insert(at);
         let removed = operator::remove(&ports, id).await;
         removed
-            .map_err(|why| Violation::new(JUDGE_PROGRESS, format!("n{} cannot be removed: {why}", at + 1)))?;
+            .map_err(|why| Violation::new(CHECKER_PROGRESS, format!("n{} cannot be removed: {why}", at + 1)))?;
         self.wait_until_stopped(at).await?;
         self.cluster.members[at].disk.wipe().map_err(|error| broken(&error))
     }
 
     async fn add(&mut self, at: usize) -> Result<(), Violation> {
         let added = operator::add(&self.ports(), &url(self.cluster.members[at].proxy_port)).await;
-        added.map_err(|why| Violation::new(JUDGE_PROGRESS, format!("n{} cannot be added: {why}", at + 1)))?;
+        added.map_err(|why| Violation::new(CHECKER_PROGRESS, format!("n{} cannot be added: {why}", at + 1)))?;
         self.cluster.members[at].has_joined = true;
         self.cluster.start(at).map_err(|error| broken(&error))
     }
 
-    async fn make_room(&mut self, at: usize) -> Result<(), Violation> {
+    async fn make_space(&mut self, at: usize) -> Result<(), Violation> {
         let member = &mut self.cluster.members[at];
         member.disk.free().map_err(|error| broken(&error))?;
         // A member that has just hit the full disk might be about to exit.

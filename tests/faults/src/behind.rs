@@ -31,7 +31,7 @@ const USAGE: &str =
   --mb SIZES   so many megabytes of state, several with commas between them (100,500,2000)
   --rate N     so many puts of 200 bytes a second while the follower catches up (5000)
   --delay MS   so long from one member to the next and back (0)
-  --data DIR   where the members keep their data (a folder for temporary files)
+  --data DIR   where the members keep their data (a directory for temporary files)
 
 TENURE names another binary than the one of this tree.";
 
@@ -97,14 +97,14 @@ async fn run(arguments: &Arguments) -> Result<bool, String> {
     println!("|---|---|---|---|---|---|---|");
     let mut is_clean = true;
     for &size_mb in &arguments.sizes_mb {
-        let play = async |folder: &Path| play(arguments, size_mb, folder).await;
-        is_clean &= program::in_folder(&arguments.data, "behind", play).await?;
+        let play = async |directory: &Path| play(arguments, size_mb, directory).await;
+        is_clean &= program::in_directory(&arguments.data, "behind", play).await?;
     }
     Ok(is_clean)
 }
 
-async fn play(arguments: &Arguments, size_mb: u64, folder: &Path) -> Result<bool, String> {
-    let mut cluster = start(arguments, folder).await?;
+async fn play(arguments: &Arguments, size_mb: u64, directory: &Path) -> Result<bool, String> {
+    let mut cluster = start(arguments, directory).await?;
     // Two are enough to begin with; the third has never been started.
     let late = MEMBERS - 1;
     let leader = leader(&cluster, late).await?;
@@ -122,13 +122,13 @@ async fn play(arguments: &Arguments, size_mb: u64, folder: &Path) -> Result<bool
     Ok(is_clean)
 }
 
-async fn start(arguments: &Arguments, folder: &Path) -> Result<Cluster, String> {
-    let disk = |number| Disk::folder(folder.join(format!("n{number}"))).map_err(|error| error.to_string());
+async fn start(arguments: &Arguments, directory: &Path) -> Result<Cluster, String> {
+    let disk = |number| Disk::directory(directory.join(format!("n{number}"))).map_err(|error| error.to_string());
     let disks = (1..=MEMBERS).map(disk).collect::<Result<_, _>>()?;
     let has_proxies = arguments.delay > Duration::ZERO;
     let settings = Settings {
         binary: crate::binary(),
-        folder: folder.to_owned(),
+        directory: directory.to_owned(),
         snapshot_count: 10_000,
         snapshot_catchup_entries: 5_000,
         has_proxies,
@@ -274,7 +274,7 @@ impl Writer {
             tasks.spawn(async move {
                 let mut turns = tokio::time::interval(Duration::from_secs(1) / TURNS_PER_SECOND as u32);
                 turns.set_missed_tick_behavior(MissedTickBehavior::Burst);
-                let mut under_way = JoinSet::new();
+                let mut in_flight = JoinSet::new();
                 for turn in 0.. {
                     turns.tick().await;
                     let share = rate / CONNECTIONS as u64;
@@ -282,15 +282,15 @@ impl Writer {
                     for number in 0..puts {
                         let (mut kv, done) = (kv.clone(), Arc::clone(&done));
                         let key = format!("load/{connection}/{}", (turn * 7 + number) % 10_000);
-                        under_way.spawn(async move {
+                        in_flight.spawn(async move {
                             if put(&mut kv, key, vec![b'l'; LOAD_VALUE_BYTES]).await.is_ok() {
                                 done.fetch_add(1, Ordering::Relaxed);
                             }
                         });
                     }
-                    while under_way.try_join_next().is_some() {}
-                    if under_way.len() as u64 > share {
-                        under_way.join_next().await;
+                    while in_flight.try_join_next().is_some() {}
+                    if in_flight.len() as u64 > share {
+                        in_flight.join_next().await;
                     }
                 }
             });

@@ -1,4 +1,4 @@
-//! One connection to one member: converts the operations on a group to etcd's requests, and checks the answers.
+//! One connection to one member: converts the operations on a group to etcd's requests, and checks the responses.
 
 use std::error::Error;
 use std::io;
@@ -31,14 +31,14 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const LONG_VALUE_EVERY: u64 = 40;
 const LONG_VALUE_BYTES: u64 = 16 << 10;
 
-/// Why there is no answer.
+/// Why there is no response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Failure {
-    /// It was certainly not done.
+    /// It was certainly not executed.
     Refused,
     /// It may have been done, or may still be done.
     Unknown,
-    /// An invalid answer.
+    /// An invalid response.
     Nonsense(String),
 }
 
@@ -159,7 +159,7 @@ impl Client {
         &self,
         call: impl Future<Output = Result<tonic::Response<T>, Status>>,
     ) -> Result<T, Status> {
-        let too_late = |_| Status::deadline_exceeded("no answer in time");
+        let too_late = |_| Status::deadline_exceeded("no response in time");
         tokio::time::timeout(self.timeout, call).await.map_err(too_late)?.map(tonic::Response::into_inner)
     }
 }
@@ -195,7 +195,7 @@ fn failure(status: &Status) -> Failure {
 }
 
 fn nonsense(expected: &str) -> Failure {
-    Failure::Nonsense(format!("an answer without {expected}"))
+    Failure::Nonsense(format!("a response without {expected}"))
 }
 
 fn revision(header: Option<ResponseHeader>) -> Result<i64, Failure> {
@@ -280,7 +280,7 @@ fn swapped(group: u32, key: u8, also: u8, response: TxnResponse) -> Result<Answe
     Ok(Answer { revision, wrote: response.succeeded, seen })
 }
 
-/// For each key of the scope, the pair in the answer.
+/// For each key of the scope, the pair in the response.
 fn pairs_of(group: u32, scope: Scope, found: &[KeyValue]) -> Result<Vec<Seen>, Failure> {
     let mut rest = found.iter().peekable();
     let mut seen = Vec::new();
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_with_a_pair_too_many_is_nonsense() {
+    fn a_response_with_a_pair_too_many_is_nonsense() {
         let pair = |key, id| KeyValue {
             key: name(7, key).into(),
             value: value(id).into(),

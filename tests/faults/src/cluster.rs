@@ -30,7 +30,7 @@ const TAIL_LINES: usize = 12;
 /// The settings of all members.
 pub(crate) struct Settings {
     pub(crate) binary: PathBuf,
-    pub(crate) folder: PathBuf,
+    pub(crate) directory: PathBuf,
     pub(crate) snapshot_count: u64,
     pub(crate) snapshot_catchup_entries: u64,
     /// Whether there is a proxy in front of each peer port.
@@ -68,7 +68,7 @@ impl Cluster {
             client_port: port,
             peer_port: port + 1,
             proxy_port: if settings.has_proxies { port + 2 } else { port + 1 },
-            log: settings.folder.join(format!("n{number}.log")),
+            log: settings.directory.join(format!("n{number}.log")),
             disk,
             process: None,
             has_joined: false,

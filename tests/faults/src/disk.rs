@@ -1,4 +1,4 @@
-//! The disk of a member: a folder on the real disk, or a small file system in memory that can be filled.
+//! The disk of a member: a directory on the real disk, or a small file system in memory that can be filled.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -13,23 +13,23 @@ const BALLAST_CHUNK_BYTES: usize = 1 << 20;
 /// A disk.
 #[derive(Debug)]
 pub(crate) struct Disk {
-    folder: PathBuf,
+    directory: PathBuf,
     is_small: bool,
 }
 
 impl Disk {
-    /// A folder on the existing disk.
-    pub(crate) fn folder(folder: PathBuf) -> io::Result<Disk> {
-        fs::create_dir_all(&folder)?;
-        Ok(Disk { folder, is_small: false })
+    /// A directory on the existing disk.
+    pub(crate) fn directory(directory: PathBuf) -> io::Result<Disk> {
+        fs::create_dir_all(&directory)?;
+        Ok(Disk { directory, is_small: false })
     }
 
-    /// A small file system, mounted at this folder.
-    pub(crate) fn small(folder: PathBuf) -> io::Result<Disk> {
-        fs::create_dir_all(&folder)?;
+    /// A small file system, mounted at this directory.
+    pub(crate) fn small(directory: PathBuf) -> io::Result<Disk> {
+        fs::create_dir_all(&directory)?;
         let size = std::ffi::CString::new(format!("size={SMALL_BYTES}")).expect("no zero in it");
-        mount("tmpfs", &folder, "tmpfs", MountFlags::empty(), size.as_c_str())?;
-        Ok(Disk { folder, is_small: true })
+        mount("tmpfs", &directory, "tmpfs", MountFlags::empty(), size.as_c_str())?;
+        Ok(Disk { directory, is_small: true })
     }
 
     /// Whether it can be filled without affecting other programs.
@@ -38,7 +38,7 @@ impl Disk {
     }
 
     pub(crate) fn data_dir(&self) -> PathBuf {
-        self.folder.join("data")
+        self.directory.join("data")
     }
 
     /// Removes the member's data.
@@ -68,7 +68,7 @@ impl Disk {
     }
 
     fn ballast(&self) -> PathBuf {
-        self.folder.join("ballast")
+        self.directory.join("ballast")
     }
 
     /// Copies the data from a small disk, which is unmounted at the end, for examination.
@@ -82,7 +82,7 @@ impl Drop for Disk {
         if self.is_small {
             // A lazy unmount: a process that is about to exit may still have files open. The rest goes away
             // with the mount namespace of this program.
-            let _ = unmount(&self.folder, UnmountFlags::DETACH);
+            let _ = unmount(&self.directory, UnmountFlags::DETACH);
         }
     }
 }

@@ -9,13 +9,13 @@ use tokio::time::Instant;
 use crate::client::Client;
 use crate::cluster::LOOK;
 use crate::history::{Ask, Asker, Recorder, Scope};
-use crate::judges::Violation;
+use crate::checkers::Violation;
 use crate::load::{generation_at, groups_of};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the members may take to converge.
 const PATIENCE: Duration = Duration::from_secs(30);
-const JUDGE: &str = "all members become the same";
+const CHECKER: &str = "all members become the same";
 
 /// Reads every group that was ever used, on every member: acknowledged writes must be there, or
 /// what overwrote them.
@@ -64,11 +64,11 @@ pub(crate) async fn compare(ports: &[u16]) -> Result<(), Violation> {
         if states.len() == ports.len() && is_same_index {
             let is_same = states.windows(2).all(|pair| pair[0] == pair[1]);
             let what = format!("index, hash of the keys, hash of everything: {states:x?}");
-            return if is_same { Ok(()) } else { Err(Violation::new(JUDGE, what)) };
+            return if is_same { Ok(()) } else { Err(Violation::new(CHECKER, what)) };
         }
         if Instant::now() > give_up {
             let what = format!("after {PATIENCE:?} they have not applied the same: {states:x?}");
-            return Err(Violation::new(JUDGE, what));
+            return Err(Violation::new(CHECKER, what));
         }
         tokio::time::sleep(LOOK).await;
     }

@@ -24,7 +24,7 @@ const USAGE: &str = "tests/faults/heavy [--keys N] [--only WORDS,…] [--data DI
 
   --keys N        so many keys of 100 bytes (1000000)
   --only WORDS,…  only rows with one of these in their name; what they need is done as well
-  --data DIR      where the members keep their data (a folder for temporary files)
+  --data DIR      where the members keep their data (a directory for temporary files)
 
 TENURE names another binary than the one of this tree.";
 
@@ -32,7 +32,7 @@ const MEMBERS: usize = 3;
 const START_BOUND: Duration = Duration::from_secs(30);
 /// The largest possible limit: the large puts exceed the default.
 const MAX_REQUEST_BYTES: usize = 32 << 20;
-/// The most memory that a request may take in addition to the state: for answers under way and for a second copy of
+/// The most memory that a request may take in addition to the state: for responses in flight and for a second copy of
 /// the state, which a member needs to install a snapshot.
 const EXTRA_BYTES: u64 = 512 << 20;
 
@@ -169,11 +169,11 @@ fn rows(only: &[String]) -> Vec<Row> {
 }
 
 async fn run(arguments: &Arguments) -> Result<bool, String> {
-    program::in_folder(&arguments.data, "heavy", async |folder| play(arguments, folder).await).await
+    program::in_directory(&arguments.data, "heavy", async |directory| play(arguments, directory).await).await
 }
 
-async fn play(arguments: &Arguments, folder: &Path) -> Result<bool, String> {
-    let mut cluster = start(arguments, folder).await?;
+async fn play(arguments: &Arguments, directory: &Path) -> Result<bool, String> {
+    let mut cluster = start(arguments, directory).await?;
     let ports: Vec<u16> = cluster.members.iter().map(|member| member.client_port).collect();
     let clients = Clients::connect(&ports).await?;
     let started = Instant::now();
@@ -204,14 +204,14 @@ async fn play(arguments: &Arguments, folder: &Path) -> Result<bool, String> {
     Ok(is_clean)
 }
 
-async fn start(arguments: &Arguments, folder: &Path) -> Result<Cluster, String> {
-    let disk = |number| Disk::folder(folder.join(format!("n{number}"))).map_err(|error| error.to_string());
+async fn start(arguments: &Arguments, directory: &Path) -> Result<Cluster, String> {
+    let disk = |number| Disk::directory(directory.join(format!("n{number}"))).map_err(|error| error.to_string());
     let disks = (1..=MEMBERS).map(disk).collect::<Result<_, _>>()?;
     let mut flags = vec!["--max-request-bytes".to_owned(), MAX_REQUEST_BYTES.to_string()];
     flags.extend(arguments.flags.iter().cloned());
     let settings = Settings {
         binary: crate::binary(),
-        folder: folder.to_owned(),
+        directory: directory.to_owned(),
         snapshot_count: 10_000,
         snapshot_catchup_entries: 5_000,
         has_proxies: false,

@@ -81,7 +81,7 @@ impl Ask {
     }
 }
 
-/// A key-value pair in an answer.
+/// A key-value pair in a response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Pair {
     /// The operation that the value names.
@@ -98,14 +98,14 @@ impl fmt::Display for Pair {
     }
 }
 
-/// The pair of a key in an answer: for a write, the previous one; for a read, the one at its revision.
+/// The pair of a key in a response: for a write, the previous one; for a read, the one at its revision.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Seen {
     pub(crate) key: u8,
     pub(crate) pair: Option<Pair>,
 }
 
-/// An answer.
+/// A response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Answer {
     /// The store's revision after the operation.
@@ -188,7 +188,7 @@ impl fmt::Display for Operation {
 pub(crate) struct Recorder {
     started: Instant,
     operations: Mutex<Vec<Operation>>,
-    /// The highest revision in an answer.
+    /// The highest revision in a response.
     floor: AtomicI64,
     /// When a write was last answered.
     last_write_us: AtomicU64,
@@ -224,7 +224,7 @@ impl Recorder {
         id
     }
 
-    /// A client received an answer.
+    /// A client received a response.
     pub(crate) fn complete(&self, id: u64, answer: Answer) {
         let mut operations = self.operations.lock().expect("no client panics with the books open");
         let at_us = self.now_us();

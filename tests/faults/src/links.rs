@@ -23,7 +23,7 @@ use crate::program;
 const USAGE: &str = "tests/faults/links [--rates MIB_PER_S,…] [--data DIR] [-- FLAGS OF SERVE]
 
   --rates N,…  links of so many MiB/s (1,10,100)
-  --data DIR   where the members keep their data (a folder for temporary files)
+  --data DIR   where the members keep their data (a directory for temporary files)
 
 TENURE names another binary than the one of this tree.";
 
@@ -88,8 +88,8 @@ async fn run(arguments: &Arguments) -> Result<bool, String> {
     println!("|---|---|---|---|---|---|---|");
     let mut is_clean = true;
     for &rate in &arguments.rates {
-        let play = async |folder: &Path| play(arguments, folder, rate * MIB).await;
-        is_clean &= program::in_folder(&arguments.data, "links", play).await?;
+        let play = async |directory: &Path| play(arguments, directory, rate * MIB).await;
+        is_clean &= program::in_directory(&arguments.data, "links", play).await?;
     }
     println!("\n{}", if is_clean { "within half as much again as the ideal" } else { "NOT AS IT MUST BE" });
     Ok(is_clean)
@@ -135,8 +135,8 @@ impl Row {
     }
 }
 
-async fn play(arguments: &Arguments, folder: &Path, bytes_per_s: u64) -> Result<bool, String> {
-    let mut scene = Scene::start(arguments, folder, bytes_per_s).await?;
+async fn play(arguments: &Arguments, directory: &Path, bytes_per_s: u64) -> Result<bool, String> {
+    let mut scene = Scene::start(arguments, directory, bytes_per_s).await?;
     let mut is_clean = true;
     let away = scene.follower_away().await?;
     away.print(bytes_per_s);
@@ -153,13 +153,13 @@ async fn play(arguments: &Arguments, folder: &Path, bytes_per_s: u64) -> Result<
 }
 
 impl Scene {
-    async fn start(arguments: &Arguments, folder: &Path, bytes_per_s: u64) -> Result<Scene, String> {
+    async fn start(arguments: &Arguments, directory: &Path, bytes_per_s: u64) -> Result<Scene, String> {
         let disk =
-            |number| Disk::folder(folder.join(format!("n{number}"))).map_err(|error| error.to_string());
+            |number| Disk::directory(directory.join(format!("n{number}"))).map_err(|error| error.to_string());
         let disks = (1..=MEMBERS).map(disk).collect::<Result<_, _>>()?;
         let settings = Settings {
             binary: crate::binary(),
-            folder: folder.to_owned(),
+            directory: directory.to_owned(),
             // The missing entries are sent from the log.
             snapshot_count: 1_000_000,
             snapshot_catchup_entries: 1_000_000,
@@ -255,7 +255,7 @@ impl Scene {
         for _ in 0..BURST_PUTS {
             let (client, written) = (client.clone(), written.clone());
             puts.spawn(async move {
-                // A put that is refused with "too many requests" was certainly not done.
+                // A put that is refused with "too many requests" was certainly not executed.
                 let is_certain = |status: &tonic::Status| status.code() == tonic::Code::ResourceExhausted;
                 if !client.weigh_down(BURST_BYTES).await.is_err_and(|status| is_certain(&status)) {
                     written.fetch_add(BURST_BYTES as u64, Ordering::Relaxed);

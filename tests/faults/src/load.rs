@@ -10,14 +10,14 @@ use tokio::time::{Interval, MissedTickBehavior};
 
 use crate::client::{Client, Failure};
 use crate::history::{Answer, Ask, Asker, Guard, KEYS, Recorder, Scope};
-use crate::judges::Violation;
+use crate::checkers::Violation;
 use crate::random::Random;
 
 const CLIENTS: u64 = 12;
 /// The interval between a client's requests, if they are answered by then.
 const PACE: Duration = Duration::from_millis(35);
 /// Some give up early, and so leave more operations with an unknown outcome; some wait for the
-/// server's answer.
+/// server's response.
 const TIMEOUTS: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(9)];
 /// How many groups of keys are in use at a time…
 const GROUPS: u32 = 6;
@@ -80,7 +80,7 @@ impl Load {
         Load { stop, clients }
     }
 
-    /// Stops them, and waits for the operations under way. An error is a bug in a client.
+    /// Stops them, and waits for the operations in flight. An error is a bug in a client.
     pub(crate) async fn finish(mut self) -> Result<(), String> {
         self.stop.send_replace(true);
         while let Some(end) = self.clients.join_next().await {

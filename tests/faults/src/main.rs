@@ -1,6 +1,6 @@
-//! Injects faults that a real machine can have into real members of Tenure, and checks every answer to the clients.
+//! Injects faults that a real machine can have into real members of Tenure, and checks every response to the clients.
 //!
-//! docs/faults.md describes the faults and the judges. Exits with 1 if there was a violation. Three other programs
+//! docs/faults.md describes the faults and the checkers. Exits with 1 if there was a violation. Three other programs
 //! share the code for running members: `faults heavy` sends large requests (`tests/faults/heavy`), `faults links`
 //! limits the bandwidth between members (`tests/faults/links`), and `faults behind` measures how long a follower that
 //! is far behind takes to catch up (`tests/faults/behind`).
@@ -19,7 +19,7 @@ mod garbage;
 mod heavy;
 mod hello;
 mod history;
-mod judges;
+mod checkers;
 mod links;
 mod load;
 mod network;
@@ -45,7 +45,7 @@ use attack::Attack;
 use cluster::{Cluster, Settings};
 use disk::Disk;
 use history::{Operation, Recorder};
-use judges::Violation;
+use checkers::Violation;
 use load::{GENERATION, LONGEST_TIMEOUT, Load, generation_at, groups_of};
 use plan::{Kind, Plan};
 use random::Random;
@@ -118,7 +118,7 @@ fn binary() -> PathBuf {
 }
 
 /// Everything that is drawn from the seed before the first fault.
-fn set_up(arguments: &Arguments, folder: &Path, random: &mut Random) -> Result<Cluster, String> {
+fn set_up(arguments: &Arguments, directory: &Path, random: &mut Random) -> Result<Cluster, String> {
     let binary = binary();
     let snapshot_count = random.pick(&[200, 500, 2_000]);
     // The others use the real disk, with real syncs.
@@ -129,12 +129,12 @@ fn set_up(arguments: &Arguments, folder: &Path, random: &mut Random) -> Result<C
     }
     let mut disks = Vec::new();
     for at in 0..arguments.members {
-        let place = folder.join(format!("n{}", at + 1));
+        let place = directory.join(format!("n{}", at + 1));
         let is_small = arguments.may_mount && order[..small].contains(&at);
-        let disk = if is_small { Disk::small(place.clone()) } else { Disk::folder(place.clone()) };
+        let disk = if is_small { Disk::small(place.clone()) } else { Disk::directory(place.clone()) };
         disks.push(disk.or_else(|error| {
             eprintln!("cannot mount a small file system: {error}");
-            Disk::folder(place).map_err(|error| error.to_string())
+            Disk::directory(place).map_err(|error| error.to_string())
         })?);
     }
     let small = disks.iter().filter(|disk| disk.is_small()).count();
@@ -143,26 +143,26 @@ fn set_up(arguments: &Arguments, folder: &Path, random: &mut Random) -> Result<C
         arguments.members
     );
     let snapshot_catchup_entries = snapshot_count / 4;
-    let folder = folder.to_owned();
+    let directory = directory.to_owned();
     let (has_proxies, flags) = (true, Vec::new());
-    let settings = Settings { binary, folder, snapshot_count, snapshot_catchup_entries, has_proxies, flags };
+    let settings = Settings { binary, directory, snapshot_count, snapshot_catchup_entries, has_proxies, flags };
     Cluster::new(settings, disks).map_err(|error| error.to_string())
 }
 
 async fn run(arguments: Arguments) -> Result<bool, String> {
     let Arguments { minutes, seed, .. } = arguments;
     println!("seed {seed}: {minutes} min of faults");
-    let folder = std::env::temp_dir().join(format!("tenure-faults-{seed}-{}", std::process::id()));
-    fs::create_dir(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+    let directory = std::env::temp_dir().join(format!("tenure-faults-{seed}-{}", std::process::id()));
+    fs::create_dir(&directory).map_err(|error| format!("{}: {error}", directory.display()))?;
     let mut random = Random::new(seed);
-    let mut cluster = set_up(&arguments, &folder, &mut random)?;
+    let mut cluster = set_up(&arguments, &directory, &mut random)?;
     let (recorder, mut tally) = (Arc::new(Recorder::start()), Tally::default());
     let mut interrupted = signal(SignalKind::interrupt()).map_err(|error| error.to_string())?;
     let mut terminated = signal(SignalKind::terminate()).map_err(|error| error.to_string())?;
     let end = tokio::select! {
         end = play(&mut cluster, &recorder, &mut tally, &mut random, &arguments) => end,
-        _ = interrupted.recv() => return clean_up(cluster, &folder).and(Err("interrupted".to_owned())),
-        _ = terminated.recv() => return clean_up(cluster, &folder).and(Err("terminated".to_owned())),
+        _ = interrupted.recv() => return clean_up(cluster, &directory).and(Err("interrupted".to_owned())),
+        _ = terminated.recv() => return clean_up(cluster, &directory).and(Err("terminated".to_owned())),
     };
     let operations = recorder.operations(|_| true);
     tally.count(&operations);
@@ -174,19 +174,19 @@ async fn run(arguments: Arguments) -> Result<bool, String> {
     match end {
         Ok(()) => {
             println!("seed {seed}: no violation in {} operations and {minutes} min", operations.len());
-            clean_up(cluster, &folder).map(|()| true)
+            clean_up(cluster, &directory).map(|()| true)
         }
         Err(violation) => {
-            println!("seed {seed}: VIOLATION of \"{}\": {}", violation.judge, violation.what);
-            keep(&violation, &operations, &mut cluster, &folder).map_err(|error| error.to_string())?;
-            println!("the history, the logs and the data are in {}", folder.display());
+            println!("seed {seed}: VIOLATION of \"{}\": {}", violation.checker, violation.what);
+            keep(&violation, &operations, &mut cluster, &directory).map_err(|error| error.to_string())?;
+            println!("the history, the logs and the data are in {}", directory.display());
             println!("the same faults again: tests/faults/run --minutes {minutes} --seed {seed}");
             Ok(false)
         }
     }
 }
 
-/// Faults and clients, and then the judges.
+/// Faults and clients, and then the checkers.
 async fn play(
     cluster: &mut Cluster,
     recorder: &Arc<Recorder>,
@@ -205,7 +205,7 @@ async fn play(
     let (reports, mut violations) = mpsc::unbounded_channel();
     let ports: Vec<u16> = cluster.members.iter().map(|member| member.client_port).collect();
     let load = Load::start(recorder, &ports, random, &reports);
-    let judge = tokio::spawn(judge_as_it_goes(recorder.clone(), reports));
+    let checker = tokio::spawn(assess_as_it_goes(recorder.clone(), reports));
     let places = cluster.members.iter().enumerate().filter(|(_, member)| member.disk.is_small());
     let small_disks = places.map(|(at, _)| at).collect();
     let mut plan = Plan::new(random.split(), ports.len(), small_disks, arguments.kinds.clone());
@@ -215,7 +215,7 @@ async fn play(
         Some(violation) = violations.recv() => return Err(violation),
     }
     drop(attack);
-    judge.abort();
+    checker.abort();
     load.finish().await.map_err(|what| Violation::new("this program", what))?;
     if let Ok(violation) = violations.try_recv() {
         return Err(violation);
@@ -228,19 +228,19 @@ async fn play(
         }
     }
     let operations = recorder.operations(|_| true);
-    let verdict = tokio::task::spawn_blocking(move || judges::judge(&operations)).await;
+    let verdict = tokio::task::spawn_blocking(move || checkers::verdict_of(&operations)).await;
     verdict.unwrap_or_else(|error| Err(Violation::new("this program", error.to_string())))
 }
 
 /// Checks each generation of groups when no client uses it any more, so that a violation ends the run.
-async fn judge_as_it_goes(recorder: Arc<Recorder>, reports: mpsc::UnboundedSender<Violation>) {
+async fn assess_as_it_goes(recorder: Arc<Recorder>, reports: mpsc::UnboundedSender<Violation>) {
     for generation in 0.. {
         let over_us = (GENERATION * (generation + 1) + LONGEST_TIMEOUT + GENERATION / 2).as_micros() as u64;
         let wait_us = over_us.saturating_sub(recorder.now_us());
         tokio::time::sleep(Duration::from_micros(wait_us)).await;
         assert!(generation_at(recorder.now_us()) > generation, "its time is over");
         let operations = recorder.operations(|group| groups_of(generation).contains(&group));
-        let verdict = tokio::task::spawn_blocking(move || judges::judge(&operations)).await;
+        let verdict = tokio::task::spawn_blocking(move || checkers::verdict_of(&operations)).await;
         if let Ok(Err(violation)) = verdict {
             // At the end there is no receiver any more.
             let _ = reports.send(violation);
@@ -253,23 +253,23 @@ fn keep(
     violation: &Violation,
     operations: &[Operation],
     cluster: &mut Cluster,
-    folder: &Path,
+    directory: &Path,
 ) -> std::io::Result<()> {
-    fs::write(folder.join("violation.txt"), format!("{}: {}\n", violation.judge, violation.what))?;
+    fs::write(directory.join("violation.txt"), format!("{}: {}\n", violation.checker, violation.what))?;
     if let Some(picture) = &violation.picture {
-        fs::write(folder.join("violation.html"), picture)?;
+        fs::write(directory.join("violation.html"), picture)?;
     }
     let lines = operations.iter().map(|operation| format!("{operation}\n"));
-    fs::write(folder.join("history.txt"), lines.collect::<String>())?;
+    fs::write(directory.join("history.txt"), lines.collect::<String>())?;
     for member in &mut cluster.members {
         member.kill();
-        member.disk.keep(&folder.join(format!("{}-data", member.name)))?;
+        member.disk.keep(&directory.join(format!("{}-data", member.name)))?;
     }
     Ok(())
 }
 
 /// Ends all processes and removes their files.
-fn clean_up(cluster: Cluster, folder: &Path) -> Result<(), String> {
+fn clean_up(cluster: Cluster, directory: &Path) -> Result<(), String> {
     drop(cluster);
-    fs::remove_dir_all(folder).map_err(|error| format!("{}: {error}", folder.display()))
+    fs::remove_dir_all(directory).map_err(|error| format!("{}: {error}", directory.display()))
 }

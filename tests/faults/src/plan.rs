@@ -100,7 +100,7 @@ pub(crate) enum Action {
     /// These links are treated like this, and are open again at the end.
     Links { links: Vec<(usize, usize)>, link: Link },
     /// The disk is full until the end. The member may be restarted once while it is full.
-    FillDisk { member: usize, start_without_room: bool },
+    FillDisk { member: usize, start_without_space: bool },
     /// Invalid bytes to all ports of all members.
     Garbage,
     /// Leadership is transferred again and again, to the member that has not had it for the longest time.
@@ -140,7 +140,7 @@ impl Round {
     }
 
     /// A membership change needs a majority, so it is combined only with mild faults, or with none.
-    fn has_room_for(&self, kind: Kind) -> bool {
+    fn has_space_for(&self, kind: Kind) -> bool {
         let has_change = self.faults.iter().any(|fault| fault.kind == Kind::Replace);
         let is_gentle = self.faults.iter().all(|fault| fault.kind.is_gentle());
         (kind != Kind::Replace || is_gentle) && (!has_change || kind.is_gentle())
@@ -190,8 +190,8 @@ impl fmt::Display for Action {
                 let link_names = links.iter().map(|(from, to)| format!("n{}→n{}", from + 1, to + 1));
                 write!(f, "{link:?} {}", link_names.collect::<Vec<_>>().join(" "))
             }
-            Action::FillDisk { member, start_without_room } => {
-                let start = if *start_without_room { ", started once without room" } else { "" };
+            Action::FillDisk { member, start_without_space } => {
+                let start = if *start_without_space { ", started once without space" } else { "" };
                 write!(f, "full disk of {}{start}", names(&[*member]))
             }
             Action::Garbage => write!(f, "garbage on every port"),
@@ -225,7 +225,7 @@ impl Plan {
         let mut round = Round { faults: Vec::new() };
         while round.faults.len() < count {
             let kind = self.deal();
-            if !round.has_room_for(kind) {
+            if !round.has_space_for(kind) {
                 self.deck.push(kind);
                 break;
             }
@@ -312,7 +312,7 @@ impl Plan {
             }
             Kind::FullDisk => {
                 let member = *order.iter().find(|at| self.small_disks.contains(at))?;
-                Action::FillDisk { member, start_without_room: self.random.percent(50) }
+                Action::FillDisk { member, start_without_space: self.random.percent(50) }
             }
             Kind::Garbage => Action::Garbage,
             Kind::MoveLeader => Action::MoveLeader,

@@ -1,4 +1,4 @@
-//! Shared by the programs of this crate: the command line, the runtime, the folder, the exit code.
+//! Shared by the programs of this crate: the command line, the runtime, the directory, the exit code.
 
 use std::fs;
 use std::path::Path;
@@ -30,16 +30,16 @@ pub(crate) fn run<A>(
     }
 }
 
-/// Runs in a new folder, which is removed afterwards.
-pub(crate) async fn in_folder(
+/// Runs in a new directory, which is removed afterwards.
+pub(crate) async fn in_directory(
     data: &Path,
     name: &str,
     play: impl AsyncFnOnce(&Path) -> Result<bool, String>,
 ) -> Result<bool, String> {
-    let folder = data.join(format!("tenure-{name}-{}", std::process::id()));
-    let failed = |error| format!("{}: {error}", folder.display());
-    fs::create_dir_all(&folder).map_err(failed)?;
-    let result = play(&folder).await;
-    let removed = fs::remove_dir_all(&folder).map_err(failed);
+    let directory = data.join(format!("tenure-{name}-{}", std::process::id()));
+    let failed = |error| format!("{}: {error}", directory.display());
+    fs::create_dir_all(&directory).map_err(failed)?;
+    let result = play(&directory).await;
+    let removed = fs::remove_dir_all(&directory).map_err(failed);
     result.and_then(|is_clean| removed.map(|()| is_clean))
 }

@@ -32,7 +32,7 @@ pub struct Fault {
 /// A piece of source and its replacement.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Edit {
-    /// The crate: its folder below `crates`.
+    /// The crate: its directory below `crates`.
     pub in_crate: String,
     /// The function.
     pub function: String,
@@ -43,8 +43,8 @@ pub struct Edit {
 }
 
 /// Reads the faults of every theme, in the order of the names of the files.
-pub fn read_all(folder: &Path) -> Result<Vec<Fault>, String> {
-    let entries = std::fs::read_dir(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+pub fn read_all(directory: &Path) -> Result<Vec<Fault>, String> {
+    let entries = std::fs::read_dir(directory).map_err(|error| format!("{}: {error}", directory.display()))?;
     let mut paths: Vec<_> = entries.filter_map(|entry| Some(entry.ok()?.path())).collect();
     paths.sort();
     let mut faults: Vec<Fault> = Vec::new();

@@ -1,4 +1,4 @@
-//! Plays seeds with one fault switched on until a judge detects it.
+//! Plays seeds with one fault switched on until a checker detects it.
 
 use std::fmt;
 use std::io::Read;
@@ -25,16 +25,16 @@ pub struct Bounds {
 /// The result.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// A judge detected it.
+    /// A checker detected it.
     Caught {
-        /// The judge.
-        judge: String,
+        /// The checker.
+        checker: String,
         /// Its message.
         cause: String,
         /// The number of seeds up to that one.
         seeds: u64,
     },
-    /// No judge detected it.
+    /// No checker detected it.
     Passed,
     /// The simulator itself failed.
     Broken(String),
@@ -43,7 +43,7 @@ pub enum Outcome {
 impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Outcome::Caught { seeds, .. } => write!(f, "{} after {seeds}", self.judge()),
+            Outcome::Caught { seeds, .. } => write!(f, "{} after {seeds}", self.verdict_of()),
             Outcome::Passed => write!(f, "NOT CAUGHT"),
             Outcome::Broken(why) => write!(f, "BROKEN: {why}"),
         }
@@ -51,12 +51,12 @@ impl fmt::Display for Outcome {
 }
 
 impl Outcome {
-    /// The name of the judge in the table. The members' own assertions are not judges, and are listed
+    /// The name of the checker in the table. The members' own assertions are not checkers, and are listed
     /// separately.
-    pub fn judge(&self) -> String {
+    pub fn verdict_of(&self) -> String {
         match self {
-            Outcome::Caught { judge, .. } if judge == "assertion" => "an assertion in the core".into(),
-            Outcome::Caught { judge, .. } => judge.clone(),
+            Outcome::Caught { checker, .. } if checker == "assertion" => "an assertion in the core".into(),
+            Outcome::Caught { checker, .. } => checker.clone(),
             Outcome::Passed | Outcome::Broken(_) => "none".into(),
         }
     }
@@ -111,13 +111,13 @@ fn wait(child: &mut Child, patience: Duration) -> Result<bool, String> {
     }
 }
 
-/// `seed 17 fails after 3.141592 s: judge: cause`
+/// `seed 17 fails after 3.141592 s: checker: cause`
 fn parse_failure(line: &str, from: u64) -> Option<Outcome> {
     let (seed, rest) = line.strip_prefix("seed ")?.split_once(" fails after ")?;
     let (_, violation) = rest.split_once(" s: ")?;
-    let (judge, cause) = violation.split_once(": ")?;
+    let (checker, cause) = violation.split_once(": ")?;
     let seeds = seed.parse::<u64>().ok()?.checked_sub(from)? + 1;
-    Some(Outcome::Caught { judge: judge.to_owned(), cause: cause.to_owned(), seeds })
+    Some(Outcome::Caught { checker: checker.to_owned(), cause: cause.to_owned(), seeds })
 }
 
 #[cfg(test)]
@@ -127,8 +127,8 @@ mod tests {
     #[test]
     fn a_failure_is_read() {
         let outcome = parse_failure("seed 17 fails after 3.141592 s: log-matching: 5@2: twice", 11);
-        let Some(Outcome::Caught { judge, cause, seeds }) = outcome else { panic!("{outcome:?}") };
-        assert_eq!((judge.as_str(), cause.as_str(), seeds), ("log-matching", "5@2: twice", 7));
+        let Some(Outcome::Caught { checker, cause, seeds }) = outcome else { panic!("{outcome:?}") };
+        assert_eq!((checker.as_str(), cause.as_str(), seeds), ("log-matching", "5@2: twice", 7));
         assert_eq!(parse_failure("17/100 seeds in 3 s", 1), None);
     }
 }

@@ -1,7 +1,7 @@
 //! Plants known faults in a copy of the tree, and checks that the simulator detects each of them.
 //!
 //! The copy is built once, with every fault behind a switch of its own (docs/adr/0009-planted-faults.md).
-//! Exits with 1 if a fault no longer applies or is not detected, or if a judge fails while none is switched
+//! Exits with 1 if a fault no longer applies or is not detected, or if a checker fails while none is switched
 //! on.
 
 #![forbid(unsafe_code)]
@@ -109,11 +109,11 @@ fn parse(words: impl Iterator<Item = String>) -> Result<Arguments, String> {
 fn run(arguments: &Arguments) -> Result<bool, String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let root = root.canonicalize().map_err(|error| format!("{}: {error}", root.display()))?;
-    let folder = root.join("tests/planted/faults");
+    let directory = root.join("tests/planted/faults");
     let faults = if arguments.unproven {
-        fault::read(&folder.join("unproven.txt"))?
+        fault::read(&directory.join("unproven.txt"))?
     } else {
-        fault::read_all(&folder)?
+        fault::read_all(&directory)?
     };
     let chosen = choose(&faults, arguments)?;
     if arguments.list {
@@ -173,8 +173,8 @@ fn hunt_nothing(binary: &Path, from: u64) -> bool {
         Outcome::Passed => {
             println!("nothing is seen in {SOUND_SEEDS} seeds with none switched on ({seconds:.1} s)");
         }
-        Outcome::Caught { judge, cause, seeds } => {
-            println!("WITH NONE SWITCHED ON seed {}: {judge}: {cause}", from + seeds - 1);
+        Outcome::Caught { checker, cause, seeds } => {
+            println!("WITH NONE SWITCHED ON seed {}: {checker}: {cause}", from + seeds - 1);
             return false;
         }
         Outcome::Broken(why) => {
@@ -191,8 +191,8 @@ fn check_innocence(binary: &Path, from: u64, outcome: Outcome) -> Outcome {
     let seed = from + seeds - 1;
     match hunt(binary, None, bounds(seed, 1)) {
         Outcome::Passed => outcome,
-        Outcome::Caught { judge, .. } => {
-            Outcome::Broken(format!("seed {seed} fails without it, too: {judge}"))
+        Outcome::Caught { checker, .. } => {
+            Outcome::Broken(format!("seed {seed} fails without it, too: {checker}"))
         }
         Outcome::Broken(why) => Outcome::Broken(why),
     }

@@ -32,7 +32,7 @@ pub fn markdown(rows: &[Row<'_>]) -> String {
         let Fault { name, what, .. } = fault;
         let seconds = took.as_secs_f64().ceil();
         let row =
-            [name, what, &outcome.judge(), &seeds, &format!("{seconds:.0}")].map(String::as_str).join(" | ");
+            [name, what, &outcome.verdict_of(), &seeds, &format!("{seconds:.0}")].map(String::as_str).join(" | ");
         text.extend(["| ", &row, " |\n"]);
     }
     text

@@ -11,7 +11,7 @@ use crate::place;
 
 /// The variable that names the fault to be switched on.
 pub const VARIABLE: &str = "TENURE_PLANTED";
-/// The binary of the copy: its name differs from the released one, since they share a target folder.
+/// The binary of the copy: its name differs from the released one, since they share a target directory.
 const BINARY: &str = "tenure-planted";
 
 /// The module that is added to each crate with planted faults.
@@ -183,8 +183,8 @@ fn source(files: &BTreeMap<String, Vec<u8>>, file: &str) -> String {
 /// The file and the place of an edit: there must be exactly one such place in the crate. Tests are ignored.
 fn locate(files: &BTreeMap<String, Vec<u8>>, edit: &Edit) -> Result<(String, Range<usize>), String> {
     let Edit { in_crate, function, find, .. } = edit;
-    let folder = format!("crates/{in_crate}/src/");
-    let sources = files.keys().filter(|file| file.starts_with(&folder) && !file.ends_with("tests.rs"));
+    let directory = format!("crates/{in_crate}/src/");
+    let sources = files.keys().filter(|file| file.starts_with(&directory) && !file.ends_with("tests.rs"));
     let mut places = Vec::new();
     for file in sources {
         let text = source(files, file);
@@ -253,11 +253,11 @@ fn write_tree(tree: &Path, files: &BTreeMap<String, Vec<u8>>) -> Result<(), Stri
     Ok(())
 }
 
-fn remove_others(tree: &Path, folder: &Path, files: &BTreeMap<String, Vec<u8>>) -> std::io::Result<()> {
-    if !folder.exists() {
+fn remove_others(tree: &Path, directory: &Path, files: &BTreeMap<String, Vec<u8>>) -> std::io::Result<()> {
+    if !directory.exists() {
         return Ok(());
     }
-    for entry in fs::read_dir(folder)? {
+    for entry in fs::read_dir(directory)? {
         let path = entry?.path();
         let name = path.strip_prefix(tree).unwrap_or(&path).to_string_lossy().into_owned();
         if path.is_dir() {
@@ -291,10 +291,10 @@ mod tests {
     #[test]
     fn every_fault_fits_the_source_as_it_is() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-        let folder = root.join("tests/planted/faults");
+        let directory = root.join("tests/planted/faults");
         let mut files = read_tree(&root, Source::WorkingTree).unwrap();
-        let mut faults = fault::read_all(&folder).unwrap();
-        let unproven = fault::read(&folder.join("unproven.txt")).unwrap();
+        let mut faults = fault::read_all(&directory).unwrap();
+        let unproven = fault::read(&directory.join("unproven.txt")).unwrap();
         let mut alone = files.clone();
         let misfits: Vec<String> = [plant(&mut files, &faults), plant(&mut alone, &unproven)]
             .into_iter()

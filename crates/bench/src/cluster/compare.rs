@@ -1,4 +1,4 @@
-//! Measures the systems alternately, A B B A, each time in a new folder.
+//! Measures the systems alternately, A B B A, each time in a new directory.
 
 use std::path::Path;
 use std::time::Duration;
@@ -45,7 +45,7 @@ pub(crate) struct Loads {
 /// Runs the plan. `running` always holds the cluster that runs, so that the caller can stop it.
 pub(crate) async fn run(
     plan: &Plan,
-    folder: &Path,
+    directory: &Path,
     running: &mut Option<Cluster>,
     figures: &mut Figures,
 ) -> Result<(), String> {
@@ -58,10 +58,10 @@ pub(crate) async fn run(
         for number in order {
             let system = &plan.systems[number];
             eprintln!("round {} of {}: {}", round + 1, plan.rounds, system.name());
-            let folder = folder.join(format!("{}-{round}", system.name()));
+            let directory = directory.join(format!("{}-{round}", system.name()));
             let mut book = figures.book(number, round);
             if plan.loads.is_some() || plan.gaps > 0 {
-                let cluster = start(plan, system, &folder.join("loads"), running).await?;
+                let cluster = start(plan, system, &directory.join("loads"), running).await?;
                 if let Some(loads) = &plan.loads {
                     run_loads(loads, cluster, &mut book).await?;
                 }
@@ -69,7 +69,7 @@ pub(crate) async fn run(
                 stop(running).await;
             }
             if plan.keys > 0 {
-                let cluster = start(plan, system, &folder.join("keys"), running).await?;
+                let cluster = start(plan, system, &directory.join("keys"), running).await?;
                 let target = target(cluster, MEMBERS, 0, 0);
                 many_keys::measure(cluster, target, plan.keys, &mut book).await?;
                 stop(running).await;
@@ -82,12 +82,12 @@ pub(crate) async fn run(
 async fn start<'a>(
     plan: &Plan,
     system: &System,
-    folder: &Path,
+    directory: &Path,
     running: &'a mut Option<Cluster>,
 ) -> Result<&'a mut Cluster, String> {
     let origin = Origin {
         system: system.clone(),
-        folder: folder.to_owned(),
+        directory: directory.to_owned(),
         base_port: plan.base_port,
         sync_delay: plan.sync_delay,
     };

@@ -100,7 +100,7 @@ pub(crate) async fn measure(cluster: &mut Cluster, blow: Blow) -> Result<Noticed
 #[derive(Default)]
 struct Record {
     acknowledged: RefCell<Vec<Instant>>,
-    /// When each request without an answer was sent, by its number.
+    /// When each request without a response was sent, by its number.
     pending: RefCell<BTreeMap<u64, Instant>>,
     sent: Cell<u64>,
     longest_wait: Cell<Duration>,

@@ -53,7 +53,7 @@ impl System {
 pub(crate) struct Origin {
     pub(crate) system: System,
     /// Empty at first.
-    pub(crate) folder: PathBuf,
+    pub(crate) directory: PathBuf,
     /// The first of [`MEMBERS`] ports for clients; those for members follow.
     pub(crate) base_port: u16,
     /// How much longer each sync of the disk takes, as on a slower one.
@@ -84,10 +84,11 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Starts a cluster in an empty folder.
+    /// Starts a cluster in an empty directory.
     pub(crate) fn start(origin: Origin) -> Result<Cluster, String> {
-        let folder = &origin.folder;
-        fs::create_dir_all(folder).map_err(|error| format!("cannot create {}: {error}", folder.display()))?;
+        let directory = &origin.directory;
+        fs::create_dir_all(directory)
+            .map_err(|error| format!("cannot create {}: {error}", directory.display()))?;
         let mut cluster = Cluster { origin, members: (0..MEMBERS).map(|_| None).collect() };
         cluster.start_members()?;
         Ok(cluster)
@@ -125,7 +126,7 @@ impl Cluster {
     /// Starts a member. Both systems take etcd's flags.
     fn spawn(&self, number: usize) -> Result<Child, String> {
         let name = format!("m{number}");
-        let log = self.origin.folder.join(format!("{name}.log"));
+        let log = self.origin.directory.join(format!("{name}.log"));
         let log = File::options().create(true).append(true).open(&log);
         let log = log.map_err(|error| format!("cannot create the log of {name}: {error}"))?;
         let errors = log.try_clone().map_err(|error| format!("cannot open the log of {name}: {error}"))?;
@@ -134,7 +135,7 @@ impl Cluster {
         let cluster: Vec<String> =
             (0..MEMBERS).map(|number| format!("m{number}={}", self.peer_url(number))).collect();
         let mut command = self.origin.command();
-        command.args(["--name", &name]).arg("--data-dir").arg(self.origin.folder.join(&name));
+        command.args(["--name", &name]).arg("--data-dir").arg(self.origin.directory.join(&name));
         command.args(["--listen-client-urls", &client_url, "--advertise-client-urls", &client_url]);
         command.args(["--listen-peer-urls", &peer_url, "--initial-advertise-peer-urls", &peer_url]);
         command.args(["--initial-cluster", &cluster.join(","), "--initial-cluster-state", "new"]);

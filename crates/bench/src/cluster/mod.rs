@@ -1,7 +1,7 @@
 //! `tenure bench cluster`, `failover` and `restart`: clusters of three members on this machine, ours and etcd's in turn,
 //! under the same loads and the same faults, so that all compared figures come from one run.
 //!
-//! Everything is on loopback, in fresh folders of one disk. Every process that was started is stopped at the
+//! Everything is on loopback, in fresh directories of one disk. Every process that was started is stopped at the
 //! end, also after an error or Ctrl-C.
 
 mod compare;
@@ -96,7 +96,7 @@ struct ServersArguments {
     /// Let each sync of the disk take so much longer, as on a slower disk (needs strace)
     #[arg(long, value_name = "MILLISECONDS", default_value_t = 0, value_parser = clap::value_parser!(u32).range(..=1000))]
     sync_delay_ms: u32,
-    /// Where the members keep their data, in a new folder that is removed at the end
+    /// Where the members keep their data, in a new directory that is removed at the end
     #[arg(long, value_name = "FOLDER", default_value = "tenure-bench")]
     data: PathBuf,
     /// The first of six ports on loopback
@@ -163,12 +163,13 @@ pub(crate) async fn restart(arguments: &RestartArguments) -> Result<(), String> 
 
 /// Measures and prints.
 async fn run(plan: &Plan, arguments: &ServersArguments) -> Result<(), String> {
-    let folder = arguments.data.join(format!("run-{}", std::process::id()));
-    fs::create_dir_all(&folder).map_err(|error| format!("cannot create {}: {error}", folder.display()))?;
+    let directory = arguments.data.join(format!("run-{}", std::process::id()));
+    fs::create_dir_all(&directory)
+        .map_err(|error| format!("cannot create {}: {error}", directory.display()))?;
     let mut running = None;
     let mut figures = Figures::of(plan.systems.iter().map(System::name).collect());
     let done = tokio::select! {
-        done = compare::run(plan, &folder, &mut running, &mut figures) => done,
+        done = compare::run(plan, &directory, &mut running, &mut figures) => done,
         interrupted = interrupted() => Err(interrupted),
     };
     // We have to stop what `compare` started, however it ended.
@@ -176,8 +177,8 @@ async fn run(plan: &Plan, arguments: &ServersArguments) -> Result<(), String> {
         Cluster::kill_members(&mut cluster).await;
     }
     match &done {
-        Ok(()) => remove(&arguments.data, &folder),
-        Err(_) => eprintln!("the members' logs are in {}", folder.display()),
+        Ok(()) => remove(&arguments.data, &directory),
+        Err(_) => eprintln!("the members' logs are in {}", directory.display()),
     }
     match arguments.write_out {
         Output::Table => tell(table::text(&figures).trim_end()),
@@ -201,11 +202,11 @@ async fn interrupted() -> String {
     "interrupted".to_owned()
 }
 
-/// The run's folder, and the one around it if nothing else is in it.
-fn remove(data: &Path, folder: &Path) {
-    if let Err(error) = fs::remove_dir_all(folder) {
-        eprintln!("cannot remove {}: {error}", folder.display());
+/// The run's directory, and the one around it if nothing else is in it.
+fn remove(data: &Path, directory: &Path) {
+    if let Err(error) = fs::remove_dir_all(directory) {
+        eprintln!("cannot remove {}: {error}", directory.display());
     }
-    // It may contain the folders of other runs.
+    // It may contain the directories of other runs.
     let _ = fs::remove_dir(data);
 }

@@ -1,4 +1,4 @@
-//! The requests of a load: what each client sends, and what its answers must be like.
+//! The requests of a load: what each client sends, and what its responses must be like.
 
 mod keys;
 mod random;
@@ -60,7 +60,7 @@ pub(crate) struct Request {
     expected: Expected,
 }
 
-/// What is known of a correct answer.
+/// What is known of a correct response.
 #[derive(Clone, Copy, Debug)]
 enum Expected {
     Anything,
@@ -71,7 +71,7 @@ enum Expected {
 }
 
 impl Request {
-    /// Why the answer cannot be correct.
+    /// Why the response cannot be correct.
     pub(crate) fn complaint(&self, answer: &Skimmed) -> Option<&'static str> {
         match self.expected {
             Expected::Values(bytes) if answer.bytes < bytes => {
@@ -81,7 +81,7 @@ impl Request {
             Expected::Success => match pb::TxnResponse::decode(answer.start.clone()) {
                 Ok(response) if response.succeeded => None,
                 Ok(_) => Some("a key that exists was not found by a transaction"),
-                Err(_) => Some("the answer to a transaction cannot be read"),
+                Err(_) => Some("the response to a transaction cannot be read"),
             },
         }
     }

@@ -170,7 +170,7 @@ impl Mirror<'_> {
         Request::RequestPut(PutRequest { key, value: pair.value, ..PutRequest::default() })
     }
 
-    /// Writes in one transaction. If its answer is lost, it is repeated, which makes no difference.
+    /// Writes in one transaction. If its response is lost, it is repeated, which makes no difference.
     async fn write(&mut self, operations: Vec<Request>) -> Result<(), Failure> {
         let count = operations.len() as u64;
         let success =

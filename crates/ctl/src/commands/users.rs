@@ -27,7 +27,7 @@ pub struct AddArguments {
     /// The password; asked for if it is given nowhere
     #[arg(long, value_name = "PASSWORD", default_value = "")]
     new_user_password: String,
-    /// The user signs in by a certificate alone
+    /// The user logs in by a certificate alone
     #[arg(long)]
     no_password: bool,
     /// Read the password from a line of standard input, without a question

@@ -120,7 +120,7 @@ pub(crate) async fn follow(
             };
             let Some(response) = response else { return Err(Status::unavailable("the stream has ended")) };
             request.start_revision = next_revision(request.start_revision, &response);
-            // The answer to a request for progress is about all watches of the stream.
+            // The response to a request for progress is about all watches of the stream.
             let is_unwanted = is_progress(&response) && !wants_progress && response.watch_id != ALL_WATCHES;
             if response.created && !response.canceled || is_unwanted {
                 continue;

@@ -112,8 +112,8 @@ async fn the_first_endpoint_that_can_be_reached_is_taken() {
     let (member, requests) = Member::start(Behaviour::Answer).await;
     let (other, requests_of_other) = Member::start(Behaviour::Answer).await;
     let options = options_for(&[NOBODY, &member, &other]);
-    put(&options).await.expect("an answer");
-    get(&options).await.expect("an answer");
+    put(&options).await.expect("a response");
+    get(&options).await.expect("a response");
     assert_eq!((requests.load(Ordering::Relaxed), requests_of_other.load(Ordering::Relaxed)), (2, 0));
 }
 
@@ -133,11 +133,11 @@ async fn a_read_goes_on_to_the_next_endpoint_and_a_write_does_not() {
 }
 
 #[tokio::test]
-async fn an_answer_that_does_not_come_is_given_up() {
+async fn a_response_that_does_not_come_is_given_up() {
     let (silent, _) = Member::start(Behaviour::Hang).await;
     let options = Options { command_timeout: Duration::from_millis(20), ..options_for(&[&silent]) };
     let failure = put(&options).await.expect_err("nobody answers").to_string();
-    assert!(failure.starts_with("Error: context deadline exceeded (no answer within 20ms)"), "{failure}");
+    assert!(failure.starts_with("Error: context deadline exceeded (no response within 20ms)"), "{failure}");
     assert!(failure.contains("may have been done"), "{failure}");
 }
 
@@ -168,8 +168,8 @@ fn errors_of_etcd_are_shown_as_etcdctl_shows_them() {
 }
 
 #[test]
-fn a_write_without_an_answer_is_said_to_be_of_unknown_outcome() {
-    for status in [Status::from(ApiError::Timeout), Status::deadline_exceeded("no answer within 5s")] {
+fn a_write_without_a_response_is_said_to_be_of_unknown_outcome() {
+    for status in [Status::from(ApiError::Timeout), Status::deadline_exceeded("no response within 5s")] {
         let write = refused("a:1", Kind::Write, &status).to_string();
         assert!(write.contains("may have been done all the same"), "{write}");
         let read = refused("a:1", Kind::Read, &status).to_string();

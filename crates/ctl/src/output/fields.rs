@@ -127,7 +127,7 @@ impl Writer {
         self
     }
 
-    /// The content of an answer about leases: the lease, and some numbers.
+    /// The content of a response about leases: the lease, and some numbers.
     pub(super) fn lease(
         mut self,
         header: Option<&ResponseHeader>,

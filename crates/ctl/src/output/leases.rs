@@ -11,7 +11,7 @@ use super::{Format, fields, json};
 use crate::options::Options;
 use crate::{Failure, exit};
 
-/// The formats for answers about leases.
+/// The formats for responses about leases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LeaseFormat {
     Simple,
@@ -19,7 +19,7 @@ enum LeaseFormat {
     Fields,
 }
 
-/// Formats answers about leases.
+/// Formats responses about leases.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LeasePrinter {
     format: LeaseFormat,

@@ -1,6 +1,6 @@
 //! The output formats of etcdctl, byte for byte.
 //!
-//! Everything here turns an answer into text; nothing is printed. Checked against etcdctl 3.7.3.
+//! Everything here turns a response into text; nothing is printed. Checked against etcdctl 3.7.3.
 
 mod fields;
 mod json;
@@ -27,7 +27,7 @@ pub(crate) use snapshots::SnapshotPrinter;
 pub(crate) use users::{UserPrinter, range};
 pub(crate) use watch::WatchPrinter;
 
-/// The formats for answers about keys.
+/// The formats for responses about keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum KvFormat {
     Simple { values_only: bool },
@@ -36,14 +36,14 @@ enum KvFormat {
     Protobuf,
 }
 
-/// Formats answers about keys.
+/// Formats responses about keys.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct KvPrinter {
     format: KvFormat,
     hex: bool,
 }
 
-/// The formats for answers of endpoints.
+/// The formats for responses of endpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum EndpointFormat {
     Simple,
@@ -52,7 +52,7 @@ enum EndpointFormat {
     Table,
 }
 
-/// Formats the answer of each endpoint.
+/// Formats the response of each endpoint.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct EndpointPrinter {
     format: EndpointFormat,
@@ -257,7 +257,7 @@ impl ChangePrinter {
                 let members = members.to_vec();
                 match added.cloned() {
                     Some(added) => MemberAddResponse { header, member: Some(added), members }.encode_to_vec(),
-                    // The answers to the other changes have the same fields.
+                    // The responses to the other changes have the same fields.
                     None => MemberRemoveResponse { header, members }.encode_to_vec(),
                 }
             }
@@ -278,7 +278,7 @@ impl ChangePrinter {
     pub(crate) fn moved_leader(self, from: u64, to: u64) -> Vec<u8> {
         match self.format {
             ChangeFormat::Simple => format!("Leadership transferred from {from:x} to {to:x}\n").into_bytes(),
-            // The answer is empty.
+            // The response is empty.
             ChangeFormat::Json => json::line("{}"),
             ChangeFormat::Protobuf => Vec::new(),
         }

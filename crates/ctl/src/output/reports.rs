@@ -12,7 +12,7 @@ pub(crate) struct Health {
     pub(crate) error: Option<String>,
 }
 
-/// The answer of one endpoint.
+/// The response of one endpoint.
 #[derive(Debug)]
 pub(crate) struct Answer<T> {
     pub(crate) endpoint: String,

@@ -1,5 +1,5 @@
-//! Fixed answers and the output of etcdctl 3.7.3 for them, recorded with an etcd 3.7.3 that gave
-//! these answers.
+//! Fixed responses and the output of etcdctl 3.7.3 for them, recorded with an etcd 3.7.3 that gave
+//! these responses.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ fn kv_printer(write_out: Format, hex: bool) -> KvPrinter {
 }
 
 fn text(bytes: Vec<u8>) -> String {
-    String::from_utf8(bytes).expect("only UTF-8 in these answers")
+    String::from_utf8(bytes).expect("only UTF-8 in these responses")
 }
 
 fn pair() -> KeyValue {
@@ -190,7 +190,7 @@ fn txn() {
     assert_eq!(fields, format!("{HEADER_FIELDS}\"Succeeded\" : true\n{inner}{inner}{pair}"));
 }
 
-fn status_answers() -> [Answer<StatusResponse>; 1] {
+fn status_responses() -> [Answer<StatusResponse>; 1] {
     let response = StatusResponse {
         header: Some(HEADER),
         version: "3.7.3".into(),
@@ -211,7 +211,7 @@ fn status_answers() -> [Answer<StatusResponse>; 1] {
 
 #[test]
 fn status() {
-    let printed = |format| text(endpoint_printer(format).status(&status_answers()));
+    let printed = |format| text(endpoint_printer(format).status(&status_responses()));
     assert_eq!(
         printed(Format::Simple),
         "127.0.0.1:23790, 2e1259d415f2a040, 3.7.3, 3.7.0, 20 kB, 16 kB, 20%, 2.1 GB, true, false, 2, 27, 27, , , false\n"

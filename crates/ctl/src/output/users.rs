@@ -15,7 +15,7 @@ use crate::{Failure, exit};
 /// The range end that means "no end".
 const NO_END: &[u8] = b"\0";
 
-/// Formats answers about users and roles.
+/// Formats responses about users and roles.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct UserPrinter {
     is_json: bool,

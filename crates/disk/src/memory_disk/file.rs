@@ -55,7 +55,7 @@ impl MemoryFile {
             }
         };
         let grown = (offset as usize + data.len()).saturating_sub(state.inode(inode).used_bytes());
-        state.ensure_room(grown)?;
+        state.ensure_space(grown)?;
         state.inode(inode).write(offset as usize, data);
         power.into_result()
     }
@@ -106,7 +106,7 @@ impl DiskFile for MemoryFile {
         let mut state = self.state()?;
         let power = state.enter(Operation::Allocate)?;
         let grown = (len_bytes as usize).saturating_sub(state.inode(inode).used_bytes());
-        state.ensure_room(grown)?;
+        state.ensure_space(grown)?;
         let file = state.inode(inode);
         file.reserved_len = file.reserved_len.max(len_bytes as usize);
         power.into_result().map(|()| true)

@@ -88,13 +88,13 @@ pub(crate) async fn identify(
         if is_left_to_handler || !service.is_auth_enabled() {
             return Ok(caller);
         }
-        let judge = |users: &Users| users.permit(caller.as_ref(), rule == Rule::Root);
-        let mut permitted = judge(&service.users().borrow());
+        let checker = |users: &Users| users.permit(caller.as_ref(), rule == Rule::Root);
+        let mut permitted = checker(&service.users().borrow());
         // This member may not know the latest changes of users.
         if permitted.is_err()
             && let Ok(ReadPoint { state, .. }) = service.read().await
         {
-            permitted = judge(state.users());
+            permitted = checker(state.users());
         }
         permitted.map_err(|why| rejected(Rejection::User(why)))?;
         Ok(caller)

@@ -1,4 +1,4 @@
-//! Large answers in pieces: the bytes of the whole protobuf message, without ever holding the message in memory.
+//! Large responses in pieces: the bytes of the whole protobuf message, without ever holding the message in memory.
 //!
 //! gRPC sends the length of a message first. So the lengths are summed up first; then pairs are encoded piece by piece,
 //! as fast as the client reads them. A large value is passed on from the store without a copy.
@@ -31,7 +31,7 @@ const OP_PUT: u32 = 2;
 const OP_DELETE_RANGE: u32 = 3;
 const OP_TXN: u32 = 4;
 
-/// Why there is no answer.
+/// Why there is no response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum EncodeError {
     /// It is longer than gRPC's clients take.
@@ -68,12 +68,12 @@ enum Segment {
 }
 
 impl Pieces {
-    /// The answer to a range.
+    /// The response to a range.
     pub(crate) fn range(responder: Responder, selection: store::Selection) -> Result<Pieces, EncodeError> {
         Pieces::of_selection(responder.header(selection.revision), selection).bounded()
     }
 
-    /// The answer to a delete.
+    /// The response to a delete.
     pub(crate) fn delete_range(
         responder: Responder,
         response: store::DeleteRangeResponse,
@@ -81,7 +81,7 @@ impl Pieces {
         Pieces::of_delete(responder.header(response.revision), response).bounded()
     }
 
-    /// The answer to a transaction. This takes as long as its reads do, unless `is_over` tells to end.
+    /// The response to a transaction. This takes as long as its reads do, unless `is_over` tells to end.
     pub(crate) fn txn(
         responder: Responder,
         response: store::TxnResponse,
@@ -414,7 +414,7 @@ mod tests {
 
     /// 127 lists of 20 MB are longer than a client accepts; that is found without building them.
     #[test]
-    fn an_answer_that_is_too_long_is_refused_before_it_is_made() {
+    fn a_response_that_is_too_long_is_refused_before_it_is_made() {
         let mut store = Store::new();
         for number in 0..200 {
             apply(&mut store, &Command::put(put(format!("{number:04}"), 100_000)));

@@ -76,9 +76,9 @@ pub(crate) fn rejected(rejection: Rejection) -> Status {
         Rejection::User(why) => user_error(why),
         Rejection::NoSpace => ApiError::NoSpace,
         Rejection::Corrupt => ApiError::Corrupt,
-        Rejection::TooManyAnswers => return SessionError::TooManyAnswers.into(),
-        Rejection::AnswerNotKept { revision } => {
-            let mut status = Status::from(SessionError::AnswerNotKept);
+        Rejection::TooManyResponses => return SessionError::TooManyResponses.into(),
+        Rejection::ResponseNotKept { revision } => {
+            let mut status = Status::from(SessionError::ResponseNotKept);
             status.metadata_mut().insert(REVISION, revision.into());
             return status;
         }

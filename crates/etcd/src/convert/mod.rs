@@ -1,5 +1,5 @@
-//! Translation between etcd's messages and ours: the only place where a client's request becomes one of the store, an
-//! answer of the store one to a client, and a refusal or a failure one of etcd's errors.
+//! Translation between etcd's messages and ours: the only place where a client's request becomes one of the store, a
+//! response of the store one to a client, and a refusal or a failure one of etcd's errors.
 //!
 //! Not known here: sockets, tasks, which member leads, what a request means. This module only translates, and refuses
 //! what it cannot translate.

@@ -1,6 +1,6 @@
-//! Translates answers of the store into answers to clients.
+//! Translates responses of the store into responses to clients.
 //!
-//! The store knows the revision of an answer; the member, its cluster and its term are added here.
+//! The store knows the revision of a response; the member, its cluster and its term are added here.
 
 use pb::response_op::Response;
 use tenure_api::pb::authpb::{self, permission::Type};
@@ -10,7 +10,7 @@ use tenure_raft::NodeId;
 use tenure_replica::MemberInfo;
 use tenure_store as store;
 
-/// What every answer of a member contains about the member.
+/// What every response of a member contains about the member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Responder {
     /// The cluster.
@@ -22,18 +22,18 @@ pub(crate) struct Responder {
 }
 
 impl Responder {
-    /// The header of an answer at a revision of the store.
+    /// The header of a response at a revision of the store.
     pub(crate) fn header(self, revision: i64) -> pb::ResponseHeader {
         let Self { cluster_id, member_id, raft_term } = self;
         pb::ResponseHeader { cluster_id, member_id, revision, raft_term }
     }
 
-    /// The header of an answer about the cluster, which has no revision.
+    /// The header of a response about the cluster, which has no revision.
     pub(crate) fn cluster_header(self) -> pb::ResponseHeader {
         self.header(0)
     }
 
-    /// The answer to a range.
+    /// The response to a range.
     pub(crate) fn range(self, response: store::RangeResponse) -> pb::RangeResponse {
         range(self.header(response.revision), response)
     }
@@ -45,33 +45,33 @@ impl Responder {
         pb::RangeResponse { header: Some(self.header(revision)), kvs, more, count }
     }
 
-    /// The answer to a put.
+    /// The response to a put.
     pub(crate) fn put(self, response: store::PutResponse) -> pb::PutResponse {
         put(self.header(response.revision), response)
     }
 
-    /// The answer to a delete.
+    /// The response to a delete.
     pub(crate) fn delete_range(self, response: store::DeleteRangeResponse) -> pb::DeleteRangeResponse {
         delete_range(self.header(response.revision), response)
     }
 
-    /// The answer to a transaction.
+    /// The response to a transaction.
     pub(crate) fn txn(self, response: store::TxnResponse) -> pb::TxnResponse {
         txn(self.header(response.revision), response)
     }
 
-    /// The answer to a compaction; `revision` is the store's.
+    /// The response to a compaction; `revision` is the store's.
     pub(crate) fn compaction(self, revision: i64) -> pb::CompactionResponse {
         pb::CompactionResponse { header: Some(self.header(revision)) }
     }
 
-    /// The answer to HashKV; `revision` is the store's, not the one that was hashed.
+    /// The response to HashKV; `revision` is the store's, not the one that was hashed.
     pub(crate) fn hash_kv(self, revision: i64, hash: store::HashKv) -> pb::HashKvResponse {
         let store::HashKv { hash, compact_revision, hash_revision } = hash;
         pb::HashKvResponse { header: Some(self.header(revision)), hash, compact_revision, hash_revision }
     }
 
-    /// The answer to MemberList.
+    /// The response to MemberList.
     pub(crate) fn member_list(self, members: Vec<pb::Member>) -> pb::MemberListResponse {
         pb::MemberListResponse { header: Some(self.cluster_header()), members }
     }

@@ -1,8 +1,8 @@
-//! Large answers: a message that is sent in pieces, as fast as its client reads them.
+//! Large responses: a message that is sent in pieces, as fast as its client reads them.
 //!
 //! tonic encodes a message as a whole. So a handler returns an empty message together with a [`LargeResponse`] (an extension of the
 //! response), and [`unfold`], which wraps all services, replaces it by the pieces: the same bytes, under HTTP/2's flow
-//! control. If a client does not read its answer, it finds its stream reset after a while.
+//! control. If a client does not read its response, it finds its stream reset after a while.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -26,7 +26,7 @@ use crate::grpc::unary::{ok_trailers, put_prefix};
 /// The size of a piece: much more than a packet, but little memory.
 const PIECE_BYTES: usize = 128 << 10;
 
-/// An answer in pieces, before it is sent.
+/// A response in pieces, before it is sent.
 #[derive(Clone)]
 pub(crate) struct LargeResponse(Arc<Mutex<Option<LargeBody>>>);
 
@@ -37,7 +37,7 @@ impl LargeResponse {
         LargeResponse(Arc::new(Mutex::new(Some(body))))
     }
 
-    /// The answer of a handler, for [`unfold`].
+    /// The response of a handler, for [`unfold`].
     pub(crate) fn respond<T: Default>(self) -> tonic::Response<T> {
         let mut response = tonic::Response::new(T::default());
         response.extensions_mut().insert(self);
@@ -45,7 +45,7 @@ impl LargeResponse {
     }
 }
 
-/// Replaces an empty answer by the large one that belongs to it.
+/// Replaces an empty response by the large one that belongs to it.
 pub(crate) fn unfold(mut response: Response<Body>) -> Response<Body> {
     if let Some(large) = response.extensions_mut().remove::<LargeResponse>()
         && let Some(body) = large.0.lock().unwrap_or_else(PoisonError::into_inner).take()
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_rest_of_an_answer_that_is_not_read_is_dropped_and_its_turn_given_back() {
+    async fn the_rest_of_a_response_that_is_not_read_is_dropped_and_its_turn_given_back() {
         let pool = BlockingPool::start().expect("threads");
         let mut body = body(&pool, SOON).await;
         assert!(frame(&mut body).await.is_some_and(|prefix| prefix.is_ok()));

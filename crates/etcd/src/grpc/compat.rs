@@ -1,5 +1,5 @@
 //! Differences between our gRPC library and grpc-go, which clients of etcd rely on: which requests are calls, the error for an
-//! unknown method, and when an answer is compressed.
+//! unknown method, and when a response is compressed.
 
 use std::sync::LazyLock;
 
@@ -46,7 +46,7 @@ pub(crate) fn response(body: Body, is_compressed: bool) -> Response<Body> {
     response
 }
 
-/// Wraps the library's services: a request may be compressed, and then its answer is too; the error for an unknown method names
+/// Wraps the library's services: a request may be compressed, and then its response is too; the error for an unknown method names
 /// it; and a message that is too long is refused with etcd's text.
 pub(crate) async fn as_grpc_go<B, F>(
     mut request: Request<B>,
@@ -69,8 +69,8 @@ where
     oversize::in_etcds_words(&status).map_or(response, Status::into_http)
 }
 
-/// Compresses an answer if the request is compressed. That is grpc-go's only criterion; our library would compress
-/// whenever the client could read it, and so spend processor time for clients that never asked for it.
+/// Compresses a response if the request is compressed. That is grpc-go's only criterion; our library would compress
+/// whenever the client could read it, and so spend CPU time for clients that never asked for it.
 fn answer_as_asked(headers: &mut HeaderMap) -> Result<(), Status> {
     let encoding = headers.get(GRPC_ENCODING).map(HeaderValue::as_bytes);
     match encoding {
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_compressed_exactly_if_the_request_is() {
+    fn a_response_is_compressed_exactly_if_the_request_is() {
         let accepted = |encoding: Option<&'static str>| {
             let mut headers = HeaderMap::new();
             headers.insert(GRPC_ACCEPT_ENCODING, HeaderValue::from_static("deflate,gzip"));

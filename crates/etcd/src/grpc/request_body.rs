@@ -1,4 +1,4 @@
-//! Limits for requests that are arriving or under way: their memory, and the pauses between their pieces.
+//! Limits for requests that are arriving or in flight: their memory, and the pauses between their pieces.
 //!
 //! The library reads a message piece by piece into memory until it is complete, and a client may send all but the last
 //! byte of any number of messages. So the bytes read are counted until the request has been answered ([`tenure_service::admission::memory_budget`]).
@@ -185,7 +185,7 @@ mod tests {
     }
 
     fn counted<B>(client: &Arc<Client>, body: B) -> Counted<B> {
-        Counted::new(body, Reservation::begin(client, []).expect("room for a request"), MAX_MESSAGE_BYTES)
+        Counted::new(body, Reservation::begin(client, []).expect("space for a request"), MAX_MESSAGE_BYTES)
     }
 
     fn prefix(is_compressed: bool, length: u32) -> Vec<u8> {
@@ -208,7 +208,7 @@ mod tests {
         assert_eq!((bodies.len(), error), (139, Error::Overloaded(tenure_service::Limit::ClientMemory)));
         let mut of_other = counted(&all.client(Some([10, 0, 0, 2].into())), Body::empty());
         of_other.count(&prefix(false, 1_900_001)).expect("a prefix is nothing");
-        of_other.count(&half_sent).expect("there is room");
+        of_other.count(&half_sent).expect("there is space");
         drop((bodies, of_other));
         assert_eq!(greedy.reserved(), 0, "all is given back");
     }
@@ -221,11 +221,11 @@ mod tests {
             let mut body = counted(&client, Body::empty());
             let of_request = client.reserved();
             for piece in stream.chunks(piece_bytes) {
-                body.count(piece).expect("there is room");
+                body.count(piece).expect("there is space");
             }
             assert!(!body.is_amid_a_message());
             assert_eq!(client.reserved(), of_request + 9, "only the largest counts");
-            body.count(&[0]).expect("there is room");
+            body.count(&[0]).expect("there is space");
             assert!(body.is_amid_a_message());
             assert_eq!(client.reserved(), of_request + 9, "also when another one follows");
         }
@@ -238,7 +238,7 @@ mod tests {
         for (bytes, counts) in [(100, 100 * MAX_EXPANSION), (100_000, MAX_MESSAGE_BYTES)] {
             let mut body = counted(&client, Body::empty());
             let of_request = client.reserved();
-            body.count(&prefix(true, bytes)).expect("there is room");
+            body.count(&prefix(true, bytes)).expect("there is space");
             assert_eq!(client.reserved(), of_request + counts);
         }
     }

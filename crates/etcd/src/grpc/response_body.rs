@@ -1,6 +1,6 @@
 //! Answers on their way to a client, which count as memory of that client until they have been sent.
 //!
-//! The library keeps an answer until the client's flow-control window has room for it, and a client may leave that closed for
+//! The library keeps a response until the client's flow-control window has space for it, and a client may leave that closed for
 //! any time.
 
 use std::convert::Infallible;
@@ -19,20 +19,20 @@ use crate::convert::to_status;
 
 /// The cost of a piece in addition to its bytes.
 const PIECE_BYTES: usize = 512;
-/// What the cost of a request includes of its answer: nearly all answers to writes are shorter.
+/// What the cost of a request includes of its response: nearly all answers to writes are shorter.
 const INCLUDED_BYTES: usize = 1 << 10;
 
-/// A request under way.
+/// A request in flight.
 pub(crate) type Call = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
 
-/// A request under way, in the name of its client.
+/// A request in flight, in the name of its client.
 pub(crate) struct PendingResponse {
     call: Call,
     reserved: Option<Arc<Reservation>>,
 }
 
 impl PendingResponse {
-    /// The memory of the request is held until its answer has been sent. None if it was refused.
+    /// The memory of the request is held until its response has been sent. None if it was refused.
     pub(crate) fn new(call: Call, reserved: Option<Arc<Reservation>>) -> PendingResponse {
         PendingResponse { call, reserved }
     }
@@ -55,7 +55,7 @@ impl Future for PendingResponse {
 
 type Next = Option<Result<Frame<Bytes>, Status>>;
 
-/// The body of an answer.
+/// The body of a response.
 pub(crate) struct Answer {
     body: Body,
     /// The first piece. It is made at once, because what it is made of is not counted.
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_and_its_request_count_until_it_was_sent() {
+    async fn a_response_and_its_request_count_until_it_was_sent() {
         let all = Arc::new(MemoryBudget::default());
         let client = all.client(None);
         let before = client.reserved();

@@ -19,7 +19,7 @@ use tonic::metadata::{GRPC_CONTENT_TYPE, MetadataMap};
 use crate::grpc::request_body::PREFIX_BYTES;
 use crate::grpc::response_body::Call;
 
-/// Reads a request, has it handled, and encodes the answer. `admit` is told the message's length with each piece that arrives,
+/// Reads a request, has it handled, and encodes the response. `admit` is told the message's length with each piece that arrives,
 /// and may refuse it.
 pub(crate) fn call<B, In, Out, F>(
     request: Request<B>,
@@ -105,7 +105,7 @@ pub(crate) fn ok_trailers() -> HeaderMap {
     HeaderMap::from_iter([(Status::GRPC_STATUS, HeaderValue::from_static("0"))])
 }
 
-/// What comes next of an answer.
+/// What comes next of a response.
 enum Answer {
     Message(Bytes),
     Trailers,

@@ -1,8 +1,8 @@
-//! Buffers what a connection sends, so that the frames of many small answers are written with one system call.
+//! Buffers what a connection sends, so that the frames of many small responses are written with one system call.
 //!
 //! h2 appends small frames to a buffer of its own and writes that at once. Which frames count as small depends on the
 //! stream: below 256 bytes if the stream supports vectored writes, since h2 then writes a frame's head and content without
-//! copying the content; below 1 KiB otherwise. So most answers to a `Range` needed their own system call, which costs more
+//! copying the content; below 1 KiB otherwise. So most responses to a `Range` needed their own system call, which costs more
 //! than the rest of a small read. This stream reports no support for vectored writes, and joins the pieces of a larger
 //! frame itself.
 
@@ -109,7 +109,7 @@ mod tests {
             Poll::Ready(Pin::new(&mut client).poll_read(cx, &mut ReadBuf::new(&mut [0])).is_pending())
         });
         assert!(nothing.await, "nothing has left");
-        server.flush().await.expect("there is room");
+        server.flush().await.expect("there is space");
         client.read_exact(&mut received).await.expect("all of it");
         assert_eq!(server.held.capacity(), 0);
     }

@@ -1,12 +1,12 @@
 //! Requests over plain HTTP may come from the scripts of any web page that a person near the member has opened: `--cors` says
-//! which pages may read the answers, `--host-whitelist` by which names the member can be called.
+//! which pages may read the responses, `--host-whitelist` by which names the member can be called.
 //!
 //! Browsers keep to the first, as they tell a server where a page is from (`ClientId`) and obey its `Access-Control` headers. The
 //! second is against pages that have their own name resolved to the member's address (DNS rebinding): to the browser these are
 //! one site. A certificate protects from that, so encrypted connections are not checked.
 //!
 //! gRPC needs neither. Only HTTP/2 with gRPC's content type is a call (`grpc::is_call`). Browsers speak HTTP/2 on encrypted
-//! connections alone, and before they send this type to a foreign server they ask (`OPTIONS`): no answer of ours lets a page use
+//! connections alone, and before they send this type to a foreign server they ask (`OPTIONS`): no response of ours lets a page use
 //! the certificate of the person before it.
 
 use axum::http::uri::Authority;
@@ -23,7 +23,7 @@ pub(crate) struct Cors {
     hosts: Vec<String>,
 }
 
-/// What the browser is told of an answer: the pages that may read it, if any.
+/// What the browser is told of a response: the pages that may read it, if any.
 pub(crate) struct Readers(Option<HeaderValue>);
 
 impl Cors {
@@ -37,13 +37,13 @@ impl Cors {
         Cors { origins: texts, hosts: hosts.to_vec() }
     }
 
-    /// Which pages may read the answer to a request; or the answer, if the request must not be served, or only asks for that.
+    /// Which pages may read the response to a request; or the response, if the request must not be served, or only asks for that.
     pub(crate) fn admit<B>(
         &self,
         request: &Request<B>,
         is_encrypted: bool,
     ) -> Result<Readers, Box<Response<Body>>> {
-        // Browsers speak HTTP/2 only with TLS, and its authority is masked (`authority.rs`).
+        // Browsers speak HTTP/2 only with TLS, and its CA is masked (`authority.rs`).
         if !is_encrypted && !self.hosts.is_empty() && request.version() != Version::HTTP_2 {
             let host = host(authority(request));
             if !self.hosts.iter().any(|known| known == host) {
@@ -80,7 +80,7 @@ impl Cors {
 }
 
 impl Readers {
-    /// The answer, with these headers.
+    /// The response, with these headers.
     pub(crate) fn mark(self, mut response: Response<Body>) -> Response<Body> {
         if let Some(origin) = self.0 {
             let headers = response.headers_mut();
@@ -126,7 +126,7 @@ mod tests {
         vec![url.parse().expect("a URL")]
     }
 
-    /// The status of an answer and the pages that may read it; no status if the request is served.
+    /// The status of a response and the pages that may read it; no status if the request is served.
     fn ask(cors: &Cors, method: Method, host: &str, origin: &str) -> (Option<u16>, Option<String>) {
         let request = Request::builder().method(method).uri("/health").header(header::HOST, host);
         let request = request.header(header::ORIGIN, origin).body(()).expect("a request");

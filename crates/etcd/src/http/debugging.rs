@@ -81,7 +81,7 @@ async fn set_level(handle: Handle, request: Request, on_log_level: OnLogLevel) -
         let text = "expected {\"Level\": LEVEL}, with trace, debug, info, warn or error\n";
         return (StatusCode::BAD_REQUEST, [NOSNIFF], text).into_response();
     };
-    tracing::warn!(to = %level, "the level of the log is changed");
+    tracing::warn!(to = %level, "changed log level");
     on_log_level(level);
     StatusCode::NO_CONTENT.into_response()
 }

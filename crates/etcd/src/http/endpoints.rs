@@ -16,7 +16,7 @@ use crate::metrics::{self, Moment};
 use crate::services::alarms;
 use crate::version::{API_VERSION, VERSION, storage_version};
 
-/// The header that Go's server sends with every error, and etcd with every answer of a probe.
+/// The header that Go's server sends with every error, and etcd with every response of a probe.
 pub(crate) const NOSNIFF: (HeaderName, &str) = (HeaderName::from_static("x-content-type-options"), "nosniff");
 /// A member that cannot confirm a read within this time is unhealthy.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,7 +36,7 @@ pub(crate) async fn not_allowed() -> Response {
     (StatusCode::METHOD_NOT_ALLOWED, headers, "Method Not Allowed\n").into_response()
 }
 
-/// For an unknown path: gRPC's answer to a gRPC client, HTTP's to all others.
+/// For an unknown path: gRPC's response to a gRPC client, HTTP's to all others.
 pub(crate) async fn not_found(version: Version, uri: Uri, headers: HeaderMap) -> Response {
     if compat::is_call(version, &headers) {
         compat::unknown_service(uri.path()).into_http()

@@ -1,7 +1,7 @@
 //! `/livez` and `/readyz`, the probes for Kubernetes. Each is a list of checks; each check also has
 //! its own path.
 //!
-//! Source: etcd's documentation of its health checks; the format of the answers was observed on
+//! Source: etcd's documentation of its health checks; the format of the responses was observed on
 //! etcd 3.7.3.
 
 use std::fmt::Write;

@@ -110,7 +110,7 @@ impl CallMetrics {
     }
 }
 
-/// A call under way. It has ended when this is dropped; if it has no status by then, its client has given it up.
+/// A call in flight. It has ended when this is dropped; if it has no status by then, its client has given it up.
 pub(crate) struct Call {
     method: Arc<Method>,
     began: Instant,
@@ -118,14 +118,14 @@ pub(crate) struct Call {
 }
 
 impl Call {
-    /// Takes the status from the trailers of an answer, or from the headers of a refusal.
+    /// Takes the status from the trailers of a response, or from the headers of a refusal.
     fn look_for_status(&mut self, headers: &HeaderMap) {
         if let Some(code) = headers.get(Status::GRPC_STATUS) {
             self.code = Code::from_bytes(code.as_bytes());
         }
     }
 
-    /// The call lasts as long as its answer.
+    /// The call lasts as long as its response.
     pub(crate) fn answer(mut self, answer: Response<Body>) -> Response<Body> {
         self.look_for_status(answer.headers());
         answer
@@ -151,7 +151,7 @@ impl Drop for Call {
     }
 }
 
-/// The body of a request or of an answer, whose messages are counted.
+/// The body of a request or of a response, whose messages are counted.
 pub(crate) struct Metered<B> {
     body: B,
     side: Side,

@@ -15,7 +15,7 @@ use crate::version::{API_VERSION, CLUSTER_VERSION, VERSION};
 pub(crate) struct Moment {
     pub(crate) status: tenure_kv::Status,
     pub(crate) auth_revision: u64,
-    /// The writes that are under way.
+    /// The writes that are in flight.
     pub(crate) writes: Usage,
     /// What is kept for clients.
     pub(crate) clients: Usage,
@@ -100,9 +100,9 @@ impl Gauges {
         self.one("etcd_debugging_auth_revision", *auth_revision, "The revision of users and roles");
         self.one("tenure_leases", status.leases, "Leases that have not ended");
         self.one("tenure_alarms", status.alarms.len(), "Alarms in the replicated state");
-        self.one("tenure_refuses_puts", status.refuses_puts, "Whether puts are refused for lack of room");
+        self.one("tenure_refuses_puts", status.refuses_puts, "Whether puts are refused for lack of space");
         self.one(
-            "tenure_members_without_room",
+            "tenure_members_low_on_space",
             status.replica.short.len(),
             "Members with a full disk or quota",
         );
@@ -148,7 +148,7 @@ impl Gauges {
         self.one("etcd_debugging_mvcc_slow_watcher_total", cursors.get(), "Watches that read the history");
         let queues = [("writes", writes), ("clients", clients)];
         let reserved = queues.map(|(name, queue)| (name, queue.used as u64));
-        self.by("tenure_queue_bytes", "queue", reserved, "Writes under way, and what is kept for clients");
+        self.by("tenure_queue_bytes", "queue", reserved, "Writes in flight, and what is kept for clients");
         let limits = queues.map(|(name, queue)| (name, queue.limit as u64));
         self.by("tenure_queue_limit_bytes", "queue", limits, "The limits of these");
         let parts = [

@@ -34,7 +34,7 @@ impl Collector for ProcessMetrics {
         add("process_start_time_seconds", "When the process began, in seconds since 1970", &started_at_s)?;
         let cpu = clock_gettime(ClockId::ProcessCPUTime);
         let cpu_s = ConstCounter::new(cpu.tv_sec as f64 + cpu.tv_nsec as f64 / 1e9);
-        add("process_cpu_seconds", "Processor time that the process has used", &cpu_s)?;
+        add("process_cpu_seconds", "CPU time that the process has used", &cpu_s)?;
         let max_fds =
             ConstGauge::new(getrlimit(Resource::Nofile).current.map_or(f64::INFINITY, |most| most as f64));
         add("process_max_fds", "How many files the process may have open", &max_fds)?;

@@ -55,7 +55,7 @@ const MAX_LATE_FRAMES: usize = 1 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 4 * STREAM_WINDOW_BYTES;
 /// How long the headers of an HTTP/1.1 request may be. Nobody counts them before they are complete.
 const MAX_HEADERS_BYTES: usize = 32 << 10;
-/// How long to wait for the place of a connection that was told to make room, before another one is told.
+/// How long to wait for the place of a connection that was told to make space, before another one is told.
 const EVICTION_RETRY: Duration = Duration::from_millis(100);
 /// How many connections may wait for a place. Further ones are closed, so that their clients try another member, and so that nobody
 /// holds up those that find a place.
@@ -93,7 +93,7 @@ pub(crate) struct ClientPort {
     metrics: Arc<Metrics>,
     scope: Scope,
     accepts_plain_text: bool,
-    /// The connections that make room when all permits are taken.
+    /// The connections that make space when all permits are taken.
     limiter: Arc<ConnectionLimiter>,
     evictions: Arc<Mutex<LogThrottle>>,
     clients: Arc<MemoryBudget>,
@@ -139,7 +139,7 @@ impl ClientPort {
         ClientPort { scope, ..self.clone() }
     }
 
-    /// Serves clients until told to stop; then finishes the requests under way.
+    /// Serves clients until told to stop; then finishes the requests in flight.
     pub(crate) async fn serve(mut self, listener: Listener, mut stopping: watch::Receiver<bool>) {
         let Listener { socket, tls, accepts_plain_text } = listener;
         self.accepts_plain_text = accepts_plain_text;
@@ -173,7 +173,7 @@ impl ClientPort {
                 }
                 Err(error) => {
                     if let Some(times) = failed.again() {
-                        tracing::warn!(%error, times, "cannot accept a client's connection");
+                        tracing::warn!(%error, times, "cannot accept a client connection");
                     }
                     sleep(RETRY).await;
                 }
@@ -187,8 +187,7 @@ impl ClientPort {
         tracing::warn!(
             limit = self.limit,
             times,
-            "as many clients are connected as there are descriptors for them: others wait, or are turned away \
-             (`ulimit -n` raises the limit)"
+            "client connection limit reached; new connections wait or are refused (raise `ulimit -n`)"
         );
     }
 
@@ -228,7 +227,7 @@ impl ClientPort {
 
     fn on_evicted(&self, remote: RemoteAddr, slot: &ConnectionSlot) {
         if !slot.is_established() {
-            tracing::debug!(address = %remote, "a silent connection made room for a new one");
+            tracing::debug!(address = %remote, "a silent connection made space for a new one");
             return;
         }
         let times = self.evictions.lock().unwrap_or_else(PoisonError::into_inner).again();
@@ -236,8 +235,7 @@ impl ClientPort {
             tracing::warn!(
                 address = %remote,
                 times,
-                "closed a connection of the host with the most, to make room for others: there are no more descriptors \
-                 for clients (`ulimit -n` raises the limit)"
+                "client connection limit reached; evicted a connection of the busiest host (raise `ulimit -n`)"
             );
         }
     }
@@ -330,7 +328,7 @@ fn http(options: &Options) -> auto::Builder<TokioExecutor> {
     http
 }
 
-/// Small answers are sent at once, and a client that vanished is detected.
+/// Small responses are sent at once, and a client that vanished is detected.
 fn prepare(socket: &Socket) -> io::Result<()> {
     let Either::Left(stream) = socket else { return Ok(()) };
     stream.set_nodelay(true)?;
@@ -417,13 +415,13 @@ mod tests {
         for said_bytes in [0, FIRST_BYTES - 1] {
             let (mut client, server) = duplex(64);
             let mut server = FirstBytesTimeout::new(server);
-            client.write_all(&vec![7; said_bytes]).await.expect("there is room");
+            client.write_all(&vec![7; said_bytes]).await.expect("there is space");
             let error = server.read_to_end(&mut Vec::new()).await.expect_err("too late");
             assert_eq!(error.kind(), io::ErrorKind::TimedOut, "{said_bytes}");
         }
         let (mut client, server) = duplex(64);
         let mut server = FirstBytesTimeout::new(server);
-        client.write_all(&[7; FIRST_BYTES]).await.expect("there is room");
+        client.write_all(&[7; FIRST_BYTES]).await.expect("there is space");
         let mut all = Vec::new();
         assert!(timeout(FIRST_BYTES_TIMEOUT * 1000, server.read_to_end(&mut all)).await.is_err());
         assert_eq!(all.len(), FIRST_BYTES);

@@ -187,7 +187,7 @@ impl<'a> ServerStreamingService<Bytes> for Bound<'a> {
     type ResponseStream = Messages;
     type Future = Reply<'a, Messages>;
 
-    /// The request has arrived, perhaps long after its headers: the caller may have lost its rights since.
+    /// The request has arrived, perhaps long after its headers: the caller may have lost its permissions since.
     fn call(&mut self, mut request: Request<Bytes>) -> Self::Future {
         let Bound { handlers, path, method } = *self;
         Box::pin(async move {

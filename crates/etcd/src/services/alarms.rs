@@ -1,6 +1,6 @@
-//! Alarms, as clients see them: those in the state, and the members that lack room now.
+//! Alarms, as clients see them: those in the state, and the members that lack space now.
 //!
-//! Lack of room refuses puts for as long as it lasts, whatever an operator does. Its alarm still fits etcd's procedure (compact,
+//! Lack of space refuses puts for as long as it lasts, whatever an operator does. Its alarm still fits etcd's procedure (compact,
 //! defragment, disarm): see [`NoSpaceAlarm`].
 
 use tenure_api::pb::etcdserverpb as pb;

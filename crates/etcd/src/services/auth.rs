@@ -23,7 +23,7 @@ pub(crate) struct AuthService {
 }
 
 impl AuthService {
-    /// Has the cluster execute a change of users or roles. Returns the header of the answer.
+    /// Has the cluster execute a change of users or roles. Returns the header of the response.
     async fn change<T: Message>(
         &self,
         request: &Request<T>,
@@ -33,7 +33,7 @@ impl AuthService {
         Ok(Some(self.handle.of(request).execute(command, request.get_ref().encoded_len()).await?.header()))
     }
 
-    /// The latest state, and the header of an answer from it.
+    /// The latest state, and the header of a response from it.
     async fn read<T>(&self, request: &Request<T>) -> Result<(Snapshot, Option<pb::ResponseHeader>), Status> {
         self.handle.admit(request)?;
         let ReadPoint { state, raft_term, .. } = self.handle.read().await?;
@@ -254,7 +254,7 @@ impl AuthService {
         STANDARD.decode(hashed_password).map(Bytes::from).map_err(|_| Status::unknown(NO_PASSWORD_USER))
     }
 
-    /// Before a password is hashed, which takes a while: strangers cannot have that done.
+    /// Before a password is hashed, which takes a while: unknown peers cannot have that done.
     async fn permit_root<T>(&self, request: &Request<T>) -> Result<(), Status> {
         self.handle.admit(request)?;
         let state = self.handle.read().await?.state;

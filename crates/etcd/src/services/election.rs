@@ -17,7 +17,7 @@ use crate::convert::{lock_status, to_status};
 use crate::handle::Handle;
 
 /// How many leaders may be queued for an observer.
-const MAX_ANSWERS: usize = 16;
+const MAX_RESPONSES: usize = 16;
 
 /// The Election service.
 #[derive(Clone)]
@@ -82,7 +82,7 @@ impl Election for ElectionService {
         self.handle.admit(&request)?;
         let handle = self.handle.of(&request);
         let name = request.into_inner().name;
-        let (answers, stream) = mpsc::channel(MAX_ANSWERS);
+        let (answers, stream) = mpsc::channel(MAX_RESPONSES);
         let first = self.handle.read().await?.state;
         let observer = Observer { handle, name, answers };
         tokio::spawn(observer.run(first));

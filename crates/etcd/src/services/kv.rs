@@ -214,7 +214,7 @@ impl KvService {
         Ok(LargeResponse::new(pool, pieces, answer).respond())
     }
 
-    /// Waits for the permits to read much and to send a large answer. A queued request holds no state: it takes a new
+    /// Waits for the permits to read much and to send a large response. A queued request holds no state: it takes a new
     /// one afterwards.
     async fn admit_large_read(
         &self,
@@ -236,7 +236,7 @@ impl KvService {
         Ok(Admitted { read, answer, state, responder })
     }
 
-    /// Sends the large answer to a request that was executed.
+    /// Sends the large response to a request that was executed.
     async fn answer_at_length<T: Default>(
         &self,
         pieces: impl FnOnce(&dyn Fn() -> bool) -> Result<Pieces, EncodeError> + Send + 'static,

@@ -21,11 +21,11 @@ use crate::grpc::session;
 use crate::handle::Handle;
 use crate::services::lists;
 
-/// How many renewals of one stream may be under way. The renewals of a client with many leases
+/// How many renewals of one stream may be in flight. The renewals of a client with many leases
 /// share log entries.
 const MAX_RENEWALS: usize = 4096;
-/// How many answers of a stream may wait to be sent.
-const MAX_ANSWERS: usize = 64;
+/// How many responses of a stream may wait to be sent.
+const MAX_RESPONSES: usize = 64;
 const MICROS: u64 = 1_000_000;
 
 /// The Lease service.
@@ -68,7 +68,7 @@ impl Lease for LeaseService {
         request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
         self.handle.admit(&request)?;
-        let (answers, stream) = mpsc::channel(MAX_ANSWERS);
+        let (answers, stream) = mpsc::channel(MAX_RESPONSES);
         let renewing = Renewing {
             handle: self.handle.clone(),
             credentials: Credentials::of(&request),
@@ -129,7 +129,7 @@ struct Renewing {
 type Answers = mpsc::Sender<Result<pb::LeaseKeepAliveResponse, Status>>;
 
 impl Renewing {
-    /// Until the client has sent its last request and has the answer, or until the first error.
+    /// Until the client has sent its last request and has the response, or until the first error.
     async fn run(mut self, requests: Streaming<pb::LeaseKeepAliveRequest>, answers: Answers) {
         let mut stopping = self.handle.service.stopping().clone();
         let end = tokio::select! {
@@ -186,7 +186,7 @@ impl Renewing {
     }
 }
 
-/// Waits until there is room for an answer. Meanwhile nobody reads the client's requests.
+/// Waits until there is space for a response. Meanwhile nobody reads the client's requests.
 async fn send(answers: &Answers, answer: pb::LeaseKeepAliveResponse) -> Result<(), Status> {
     if let Err(TrySendError::Full(answer)) = answers.try_send(Ok(answer)) {
         let _unread = memory_budget::unread().map_err(to_status)?;

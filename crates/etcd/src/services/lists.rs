@@ -1,7 +1,7 @@
 //! Answers that list things of which there may be any number: leases, the keys of a lease, users, roles.
 //!
-//! A long one would keep a thread from serving others, and a client may ask for a thousand at a time. So it is made like the answer to
-//! a large read: on a thread for heavy work, and when it is the client's turn.
+//! A long one would keep a thread from serving others, and a client may ask for a thousand at a time. So it is made like the response to
+//! a large read: on the blocking pool, and when it is the client's turn.
 
 use prost::Message;
 use tenure_api::ApiError;
@@ -27,7 +27,7 @@ pub(crate) fn are_long(names: impl Iterator<Item = usize>) -> bool {
     })
 }
 
-/// The answer that `list` makes of the latest state, if the caller may have it.
+/// The response that `list` makes of the latest state, if the caller may have it.
 pub(crate) async fn answer<T: Message + Default>(
     handle: &Handle,
     access: Access<'static>,

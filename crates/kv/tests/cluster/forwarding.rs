@@ -203,7 +203,7 @@ fn only_what_was_lost_is_sent_again() {
     assert_eq!(*sent.borrow(), 9);
 }
 
-/// The bytes that may be pending are limited. A write that waits meanwhile is certainly not done when it times out.
+/// The bytes that may be pending are limited. A write that waits meanwhile is certainly not executed when it times out.
 #[test]
 fn the_bytes_on_their_way_to_the_leader_are_bounded() {
     let mut cluster = Cluster::new(Options { max_forwarded_bytes: 200, ..Options::default() });

@@ -1,4 +1,4 @@
-//! Full disks: no member stops, writes that need room are refused before the reserve is used, and writes that free room
+//! Full disks: no member stops, writes that need space are refused before the reserve is used, and writes that free space
 //! continue.
 
 use tenure_disk::{Disk, DiskFile, MemoryDisk};
@@ -16,12 +16,12 @@ fn options() -> Options {
         catch_up_entries: 5,
         max_checkpoint_delay: 1,
         reserve_bytes: RESERVE_BYTES,
-        room_retry_us: 100_000,
+        space_retry_us: 100_000,
         ..Options::default()
     }
 }
 
-/// Room for a handful of the log's segments and three small checkpoints.
+/// Space for a handful of the log's segments and three small checkpoints.
 fn limit(cluster: &Cluster, number: u64) {
     let disks = &cluster.members[&number].disks;
     disks.log.set_capacity_bytes(Some(5 * (16 << 10)));
@@ -52,7 +52,7 @@ fn delete(cluster: &mut Cluster, at: u64, key: u64) -> Result<(), Failure> {
     outcome(cluster, at, request)
 }
 
-/// Puts keys until there is no more room. Returns how many puts succeeded.
+/// Puts keys until there is no more space. Returns how many puts succeeded.
 fn fill(cluster: &mut Cluster, at: u64) -> u64 {
     let puts = (0..1000).find(|&key| match put(cluster, at, key) {
         Ok(()) => false,
@@ -96,7 +96,7 @@ fn members_on_full_disks_read_delete_compact_restart_and_go_on() {
         }
         let request = cluster.compact(1);
         assert_eq!(outcome(&mut cluster, 1, request), Ok(()));
-        cluster.run_until("there is room again", |cluster| {
+        cluster.run_until("there is space again", |cluster| {
             cluster.members.values().all(|member| member.replica.status().short.is_empty())
         });
         assert_eq!(put(&mut cluster, 1, 0), Ok(()));
@@ -106,13 +106,13 @@ fn members_on_full_disks_read_delete_compact_restart_and_go_on() {
 }
 
 #[test]
-fn a_checkpoint_without_room_is_removed_and_taken_when_there_is_some() {
+fn a_checkpoint_without_space_is_removed_and_taken_when_there_is_some() {
     let mut cluster = Cluster::of(1, options());
     cluster.await_leader();
     (0..15).for_each(|key| assert_eq!(put(&mut cluster, 1, key), Ok(())));
-    // Other files take all the room, including the reserve.
+    // Other files take all the space, including the reserve.
     let disk = cluster.members[&1].disks.snap.clone();
-    disk.remove("reserve").expect("room is kept");
+    disk.remove("reserve").expect("space is kept");
     disk.set_capacity_bytes(Some(4096));
     (0..15).for_each(|key| assert_eq!(delete(&mut cluster, 1, key), Ok(())));
     wait(&mut cluster, 2_000);
@@ -123,19 +123,19 @@ fn a_checkpoint_without_room_is_removed_and_taken_when_there_is_some() {
 }
 
 #[test]
-fn one_member_without_room_is_borne_and_catches_up_when_it_has_some() {
+fn one_member_without_space_is_borne_and_catches_up_when_it_has_some() {
     let mut cluster = Cluster::new(options());
     let leader = cluster.await_leader();
     let full = leader % 3 + 1;
     limit(&cluster, full);
-    (0..300).for_each(|key| assert_eq!(put(&mut cluster, leader, key), Ok(()), "two of three have room"));
+    (0..300).for_each(|key| assert_eq!(put(&mut cluster, leader, key), Ok(()), "two of three have space"));
     assert!(cluster.members.contains_key(&full), "it does not stop");
     for member in cluster.members.values() {
         let status = member.replica.status();
         assert_eq!((status.short, status.refuses_puts), (vec![id(full)], false));
     }
     free(&cluster, full);
-    cluster.run_until("all know that there is room", |cluster| {
+    cluster.run_until("all know that there is space", |cluster| {
         cluster.members.values().all(|member| member.replica.status().short.is_empty())
     });
     cluster.assert_equal_states();
@@ -224,7 +224,7 @@ fn too_many_open_files_while_a_checkpoint_is_taken_stop_nobody() {
             disk.inject(Fault { operation, after, kind: FaultKind::TooManyFiles });
             for key in 0..60 {
                 if put(&mut cluster, 1, key).is_err() {
-                    // The room is reserved again as soon as that is allowed.
+                    // The space is reserved again as soon as that is allowed.
                     wait(&mut cluster, 200);
                     assert_eq!(put(&mut cluster, 1, key), Ok(()));
                 }
@@ -235,14 +235,14 @@ fn too_many_open_files_while_a_checkpoint_is_taken_stop_nobody() {
 }
 
 #[test]
-fn a_short_member_may_not_be_told_to_have_room_by_what_others_take() {
-    // The reserved room is real: other files cannot take it.
+fn a_short_member_may_not_be_told_to_have_space_by_what_others_take() {
+    // The reserved space is real: other files cannot take it.
     let mut cluster = Cluster::of(1, options());
     cluster.await_leader();
     wait(&mut cluster, 10);
     let disk = cluster.members[&1].disks.snap.clone();
     disk.set_capacity_bytes(Some(2 * RESERVE_BYTES + 2 * 1024));
-    let mut file = disk.create("of somebody else").expect("a name takes no room");
+    let mut file = disk.create("of somebody else").expect("a name takes no space");
     let mut taken = 0;
     while file.write_at(taken, &[7; 512]).is_ok() {
         taken += 512;
@@ -251,5 +251,5 @@ fn a_short_member_may_not_be_told_to_have_room_by_what_others_take() {
     (0..12).for_each(|key| assert_eq!(put(&mut cluster, 1, key), Ok(())));
     let _ = fill(&mut cluster, 1);
     (0..30).for_each(|key| assert_eq!(delete(&mut cluster, 1, key), Ok(())));
-    cluster.run_until("a checkpoint found room", |cluster| cluster.segment_count(1) > 0);
+    cluster.run_until("a checkpoint found space", |cluster| cluster.segment_count(1) > 0);
 }

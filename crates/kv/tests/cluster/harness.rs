@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::error::Error;
 
-use tenure_disk::{Disk, MemoryDisk, keep_room};
+use tenure_disk::{Disk, MemoryDisk, keep_space};
 use tenure_kv::{Kv, KvReplica, Proposal, Replica, Written};
 use tenure_raft::{Configuration, Index, NodeId, RoleKind, Time};
 use tenure_replica::data_dir::identity;
@@ -41,8 +41,8 @@ pub(crate) struct Member {
     pub(crate) replica: Replica,
     log: LogWorker<MemoryDisk>,
     log_jobs: VecDeque<LogJob>,
-    /// What the replica was last told about the log's room.
-    lacks_room: bool,
+    /// What the replica was last told about the log's space.
+    lacks_space: bool,
     checkpoints: CheckpointWorker<MemoryDisk>,
     pub(crate) disks: Disks,
     pub(crate) replies: BTreeMap<RequestId, Reply>,
@@ -97,7 +97,7 @@ impl Member {
     ) -> Result<Member, Box<dyn Error>> {
         prepare_log(&disks.member, disks.log.clone(), log_options())?;
         let identity = identity::claim(&disks.member, 1, id(number), number)?;
-        keep_room(&disks.member)?;
+        keep_space(&disks.member)?;
         let mut pins = PeerIdentities::load(&disks.member)?;
         for peer in (1..=size).filter(|&peer| peer != number) {
             pins.check(id(peer), peer, Incarnation::default())?;
@@ -107,7 +107,7 @@ impl Member {
             start(how(size, options, identity), Kv::default(), disks.log.clone(), disks.snap.clone(), now)?;
         let (replica, log, checkpoints) = (started.replica, started.log, started.checkpoints);
         let (log_jobs, replies) = (VecDeque::new(), BTreeMap::new());
-        Ok(Member { replica, log, log_jobs, lacks_room: false, checkpoints, disks, replies, failed: None })
+        Ok(Member { replica, log, log_jobs, lacks_space: false, checkpoints, disks, replies, failed: None })
     }
 
     /// Does a job; a disk failure stops the member, as it stops a server.
@@ -152,8 +152,8 @@ impl Member {
         if let Some(begun) = begun {
             return self.log.finish(begun).map(Some);
         }
-        let is_lacking = self.log.lacks_room();
-        let is_news = std::mem::replace(&mut self.lacks_room, is_lacking) != is_lacking;
+        let is_lacking = self.log.lacks_space();
+        let is_news = std::mem::replace(&mut self.lacks_space, is_lacking) != is_lacking;
         Ok(is_news.then_some(LogDone::Room { is_lacking }))
     }
 }

@@ -9,6 +9,6 @@ mod full_disks;
 mod harness;
 mod incremental;
 mod members;
-mod strangers;
 mod survivors;
 mod three_members;
+mod unknown_peers;

@@ -22,7 +22,7 @@ fn promote(number: u64, replaces: Option<u64>) -> MemberChange {
 
 const JOINS: Learner = Learner::Joins { votes: 1 };
 
-/// Requests a change, and waits for the answer.
+/// Requests a change, and waits for the response.
 fn change(cluster: &mut Cluster, at: u64, change: MemberChange, force: bool) -> Result<(), ChangeRefusal> {
     let request = cluster.change_members(at, change, force);
     match cluster.await_reply(at, request) {

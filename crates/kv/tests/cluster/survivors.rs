@@ -149,5 +149,5 @@ fn a_state_that_does_not_fit_on_the_disk_is_no_beginning() {
     let mut store = Store::new();
     store.apply_nothing(1);
     let result = begin_with(disk, Kv::new(store), Configuration::of_voters([id(1)]));
-    assert!(matches!(result, Err(RecoveryError::NoRoom { .. })), "{result:?}");
+    assert!(matches!(result, Err(RecoveryError::DiskFull { .. })), "{result:?}");
 }

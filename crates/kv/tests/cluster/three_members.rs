@@ -26,8 +26,8 @@ fn m7_a_write_at_any_member_is_read_at_every_member() {
     cluster.assert_equal_states();
 }
 
-/// A command of one megabyte whose answer has two hundred million pairs, more than any member could hold. Only the
-/// member that took the request makes the answer, when it is sent; other members do not, and neither does a restart.
+/// A command of one megabyte whose response has two hundred million pairs, more than any member could hold. Only the
+/// member that took the request makes the response, when it is sent; other members do not, and neither does a restart.
 #[test]
 fn answers_that_nobody_waits_for_are_not_made() {
     let mut cluster = Cluster::new(Options::default());
@@ -43,7 +43,7 @@ fn answers_that_nobody_waits_for_are_not_made() {
     let Reply::Write(Ok(Written { result: Ok(Response::Keys(KeyResponse::Txn(response))), .. })) =
         cluster.await_reply(leader, asked)
     else {
-        panic!("an answer to a transaction")
+        panic!("a response to a transaction")
     };
     assert_eq!(response.responses.len(), 100_001);
     cluster.assert_equal_states();
@@ -97,10 +97,10 @@ fn q3_without_a_majority_a_write_is_answered_as_unknown_or_certainly_not_done_bu
     });
     let in_no_log = cluster.put(leader, "in no log", "no");
     let Reply::Write(Err(first)) = cluster.await_reply(leader, in_log) else {
-        panic!("no majority, no answer")
+        panic!("no majority, no response")
     };
     let Reply::Write(Err(second)) = cluster.await_reply(leader, in_no_log) else {
-        panic!("no majority, no answer")
+        panic!("no majority, no response")
     };
     assert_eq!((first, first.is_certainly_not_done()), (Failure::TimedOut, false));
     assert_eq!((second, second.is_certainly_not_done()), (Failure::NoLeader, true));

@@ -19,7 +19,7 @@ export const hasKey = () => sessionStorage.getItem('key') !== null;
 /** How the console's server says that it could not reach a member. */
 const SILENCE = 502;
 
-/** A member's refusal, or why there is no answer. */
+/** A member's refusal, or why there is no response. */
 export class Refusal extends Error {
   /** @param {number} status @param {string} message */
   constructor(status, message) {
@@ -28,7 +28,7 @@ export class Refusal extends Error {
     this.status = status;
   }
 
-  /** Whether the user lacks the rights. */
+  /** Whether the user lacks the permissions. */
   get isDenied() {
     return this.status === 403 || this.status === 401 || /user name is empty/.test(this.message);
   }

@@ -65,7 +65,7 @@ export function sentence(cluster) {
   if (members.some((member) => member.isUp === null)) return 'Looking at the members…';
   const up = voters.filter((member) => member.isUp).length;
   if (!up) return 'No member answers';
-  // Members tell strangers nothing else.
+  // Members tell unknown peers nothing else.
   if (members.every((member) => !member.term)) return 'The members answer, but not to you';
   const majority = Math.floor(voters.length / 2) + 1;
   return up < majority ? `No leader: ${answering(up, voters.length)}, and it takes ${majority}` : 'No leader yet: the members elect one';

@@ -1,4 +1,4 @@
-// Keys as folders. Of a folder with a million keys only its beginning is fetched: each answer either lists a whole folder below, or
+// Keys as directories. Of a directory with a million keys only its beginning is fetched: each response either lists a whole directory below, or
 // is followed by a question that begins behind it.
 
 import { call } from './api.js';

@@ -35,7 +35,7 @@ fn facts(run: &Recording) -> Vec<Fact> {
     vec![
         Fact::new(
             "There are two heads",
-            run.verdict.as_ref().is_some_and(|verdict| verdict.judge == "one leader at a time"),
+            run.verdict.as_ref().is_some_and(|verdict| verdict.checker == "one leader at a time"),
         ),
         Fact::new("Both have written", (0..2).all(|number| run.request(number).answer == "done")),
     ]

@@ -26,7 +26,7 @@ pub(super) const SCENE: Scene = Scene {
         ),
         (
             1000,
-            "The client that asks n4 gets its answer from the primary. Let it read at stale replicas, below. And if n1 dies? In the first years of GFS, a person had to replace it.",
+            "The client that asks n4 gets its response from the primary. Let it read at stale replicas, below. And if n1 dies? In the first years of GFS, a person had to replace it.",
         ),
     ],
     settings: Settings { members: 4, length: 1_150, protocol: Some(Protocol::Gfs), ..Settings::USUAL },

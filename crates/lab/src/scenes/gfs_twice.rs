@@ -15,7 +15,7 @@ pub(super) const SCENE: Scene = Scene {
     source: "Ghemawat, Gobioff, Leung: The Google File System (2003) §3.3",
     captions: &[
         (190, "n3 appends a record for its client, at the primary n2. All replicas have it…"),
-        (230, "…but the answer to n3 is lost."),
+        (230, "…but the response to n3 is lost."),
         (270, "Another client appends a=2."),
         (
             400,

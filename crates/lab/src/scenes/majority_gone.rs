@@ -15,7 +15,7 @@ pub(super) const SCENE: Scene = Scene {
         (200, "Three of five members die at once."),
         (
             300,
-            "A client writes at n4. No answer: the two that are left cannot know what the others would say.",
+            "A client writes at n4. No response: the two that are left cannot know what the others would say.",
         ),
         (
             410,

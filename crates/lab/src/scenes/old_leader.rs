@@ -19,9 +19,9 @@ pub(super) const SCENE: Scene = Scene {
         ),
         (
             350,
-            "A client writes at n1. The entry gets to two disks, and two of five are no majority: no answer.",
+            "A client writes at n1. The entry gets to two disks, and two of five are no majority: no response.",
         ),
-        (438, "After an election timeout without answers from a majority, n1 stops leading."),
+        (438, "After an election timeout without responses from a majority, n1 stops leading."),
         (
             440,
             "The other side elects a leader, after some split votes. It can commit: here are three of five.",

@@ -44,7 +44,7 @@ fn facts(run: &Recording) -> Vec<Fact> {
         Fact::new("The client was told that b is written", run.request(1).answer == "done"),
         Fact::new(
             "The backup has taken over without it",
-            run.verdict.as_ref().is_some_and(|verdict| verdict.judge == "nothing acknowledged is lost"),
+            run.verdict.as_ref().is_some_and(|verdict| verdict.checker == "nothing acknowledged is lost"),
         ),
     ]
 }

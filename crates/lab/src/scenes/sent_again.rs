@@ -1,4 +1,4 @@
-//! A write whose answer is lost is sent again, and executed once.
+//! A write whose response is lost is sent again, and executed once.
 
 use crate::recording::Fact;
 use crate::recording::Recording;
@@ -14,14 +14,14 @@ pub(super) const SCENE: Scene = Scene {
     captions: &[
         (
             0,
-            "Client 7 begins a session: from now on its writes have serial numbers, and members keep the answers.",
+            "Client 7 begins a session: from now on its writes have serial numbers, and members keep the responses.",
         ),
         (200, "It asks the leader n1 to write a=2. The entry reaches the others."),
         (230, "n1 dies before it can answer. Was it done? The client cannot know."),
         (453, "n3 leads now. It has the entry, and commits it with its own. Then another client writes a=3."),
         (
             700,
-            "Client 7 asks again. The log now contains a=2 twice, and the second time changes nothing: the answer is that of the first time.",
+            "Client 7 asks again. The log now contains a=2 twice, and the second time changes nothing: the response is that of the first time.",
         ),
         (850, "So a=3 is still there. Without the number, the repetition would have undone it."),
     ],
@@ -33,7 +33,7 @@ pub(super) const SCENE: Scene = Scene {
 fn facts(run: &Recording) -> Vec<Fact> {
     let times = run.entries.iter().filter(|(_, _, text)| text == "a=2").count();
     vec![
-        Fact::new("The client had no answer", run.request(1).answer == "unknown"),
+        Fact::new("The client had no response", run.request(1).answer == "unknown"),
         Fact::new("It was told later that it is done", run.request(3).answer == "done"),
         Fact::new("The write is in the log twice", times == 2),
         Fact::new("It was executed once: the newer one is still there", run.request(4).answer == "a=3"),

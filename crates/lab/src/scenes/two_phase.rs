@@ -20,7 +20,7 @@ pub(super) const SCENE: Scene = Scene {
     captions: &[
         (100, "n1 coordinates. It asks all to prepare, each says yes, and then all commit: all or nothing."),
         (300, "The next transaction. All get ready, and lock what it touches."),
-        (318, "n1 dies while their answers are on the way."),
+        (318, "n1 dies while their responses are on the way."),
         (
             450,
             "n2, n3 and n4 have said yes. They may not abort, for n1 may have committed; and not commit, for it may have aborted.",

@@ -1,6 +1,6 @@
 //! The laboratory's engine as a WebAssembly module that imports nothing. `page/engine.js` is the other side.
 //!
-//! The page writes a question into a buffer of the module, and finds the answer in the same buffer. Both are JSON: `["run",
+//! The page writes a question into a buffer of the module, and finds the response in the same buffer. Both are JSON: `["run",
 //! [["scene", "old-leader"]]]` is answered by `{"Ok": recording}` or `{"Err": "why"}`.
 #![warn(missing_docs)]
 // There is no unsafe block here. The lint cannot be forbidden only because it also counts a name that is exported.
@@ -22,7 +22,7 @@ pub extern "C" fn tenure_buffer(bytes: usize) -> *mut u8 {
     })
 }
 
-/// Replaces the question in the buffer by its answer, and returns the length of that.
+/// Replaces the question in the buffer by its response, and returns the length of that.
 #[unsafe(no_mangle)]
 pub extern "C" fn tenure_ask() -> usize {
     let question = serde_json::from_slice::<(Question, Vec<(String, String)>)>(&BUFFER.take());

@@ -24,7 +24,7 @@ fn a_second_answer_is_refused() {
 
 #[test]
 #[should_panic(expected = "#0 is answered at 4, before its call at 5")]
-fn an_answer_before_the_call_is_refused() {
+fn a_response_before_the_call_is_refused() {
     let mut history = History::new();
     let id = history.invoke(1, "a", 5);
     history.complete(id, (), 4);

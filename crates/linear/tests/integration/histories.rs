@@ -3,12 +3,12 @@
 
 use tenure_linear::Verdict;
 
-use crate::common::{NUMBERS, Numbers, draw, judge};
+use crate::common::{NUMBERS, Numbers, draw, verdict_of};
 
 fn right(drawing: &str) {
     let (history, _) = draw(drawing);
     for partitioned in [true, false] {
-        let verdict = judge(&Numbers { partitioned }, &history);
+        let verdict = verdict_of(&Numbers { partitioned }, &history);
         assert!(verdict.is_linearizable(), "{verdict}, partitioned {partitioned}:\n{drawing}");
     }
 }
@@ -17,7 +17,7 @@ fn right(drawing: &str) {
 fn wrong(stuck: &str, drawing: &str) {
     let (history, words) = draw(drawing);
     for partitioned in [true, false] {
-        let Verdict::Violation(violation) = judge(&Numbers { partitioned }, &history) else {
+        let Verdict::Violation(violation) = verdict_of(&Numbers { partitioned }, &history) else {
             panic!("passed, partitioned {partitioned}:\n{drawing}");
         };
         let (found, _) = words.iter().find(|(_, id)| *id == violation.stuck).expect("of the drawing");
@@ -146,7 +146,7 @@ A  [wk1]  [wk2 x]
 B                  [rk2]
 ",
     );
-    // Nor while the operation is running: the answer is about all keys at once.
+    // Nor while the operation is running: the response is about all keys at once.
     wrong(
         "rk2",
         "
@@ -163,7 +163,7 @@ B                  [rk1]
 }
 
 #[test]
-fn a_write_without_an_answer_may_show_at_once_or_late_or_never() {
+fn a_write_without_a_response_may_show_at_once_or_late_or_never() {
     right(
         "
 A  [wk1]  [wk2
@@ -193,7 +193,7 @@ B             [wk3] [rk3] [rk2]
 }
 
 #[test]
-fn a_write_without_an_answer_that_has_shown_does_not_vanish() {
+fn a_write_without_a_response_that_has_shown_does_not_vanish() {
     wrong(
         "rk1",
         "
@@ -204,7 +204,7 @@ B            [rk2] [rk1]
 }
 
 #[test]
-fn a_write_without_an_answer_does_not_show_before_its_call() {
+fn a_write_without_a_response_does_not_show_before_its_call() {
     wrong(
         "rk2",
         "
@@ -215,7 +215,7 @@ B  [wk1] [rk2]
 }
 
 #[test]
-fn a_write_without_an_answer_happens_once() {
+fn a_write_without_a_response_happens_once() {
     wrong(
         "rk2",
         "
@@ -318,7 +318,7 @@ E  [ck34          ]
 }
 
 #[test]
-fn a_compare_and_set_without_an_answer_may_explain_one_that_failed() {
+fn a_compare_and_set_without_a_response_may_explain_one_that_failed() {
     right(
         "
 A  [ck01
@@ -396,7 +396,7 @@ fn what_has_the_same_time_is_concurrent_for_two_clients_and_ordered_for_one() {
         history.complete(write, Output::Done, 5);
         let read = history.invoke(reader, Input::Read('k'), 5);
         history.complete(read, Output::Seen(0), 9);
-        judge(&NUMBERS, &history).is_linearizable()
+        verdict_of(&NUMBERS, &history).is_linearizable()
     };
     assert!(seen_by(2), "nobody knows which was first");
     assert!(!seen_by(1), "it was told of its write before it asked");
@@ -412,7 +412,7 @@ fn an_unknown_operation_between_does_not_loosen_the_order_of_a_client() {
     history.invoke(1, Input::Read('k'), 5);
     let read = history.invoke(1, Input::Read('k'), 5);
     history.complete(read, Output::Seen(0), 9);
-    assert!(!judge(&NUMBERS, &history).is_linearizable());
+    assert!(!verdict_of(&NUMBERS, &history).is_linearizable());
 }
 
 /// Two unknown writes of the same value at the same time: the reader's own write comes after its read, so only the
@@ -427,7 +427,7 @@ fn equal_unknown_writes_of_the_same_time_are_told_apart() {
         for &client in [1].iter().chain(others) {
             history.invoke(client, Input::Write('k', 1), 5);
         }
-        assert_eq!(judge(&NUMBERS, &history).is_linearizable(), !others.is_empty());
+        assert_eq!(verdict_of(&NUMBERS, &history).is_linearizable(), !others.is_empty());
     }
 }
 
@@ -483,7 +483,7 @@ A  [wk1]  [wk2]      [wk3]
 B                 [rk1]
 ",
     );
-    let Verdict::Violation(violation) = judge(&NUMBERS, &history) else { panic!("passed") };
+    let Verdict::Violation(violation) = verdict_of(&NUMBERS, &history) else { panic!("passed") };
     let named = |id| &words.iter().find(|(_, other)| *other == id).expect("drawn").0;
     let longest: Vec<&String> = violation.longest.iter().map(|&id| named(id)).collect();
     assert_eq!(longest, ["wk1", "wk2", "wk3"], "an order of as many as can be had");

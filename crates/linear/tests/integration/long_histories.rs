@@ -4,7 +4,7 @@
 use tenure_linear::{History, OpId, Verdict, check};
 
 use crate::common::generate::{Mix, Random, generate};
-use crate::common::{Input, NUMBERS, Numbered, Numbers, Output, draw, judge, prove};
+use crate::common::{Input, NUMBERS, Numbered, Numbers, Output, draw, prove, verdict_of};
 
 const MIX: Mix = Mix { operations: 10_000, clients: 8, keys: 10, unknown_percent: 0, read_all_permille: 0 };
 
@@ -58,7 +58,7 @@ fn a_stale_read_is_found_among_ten_thousand_operations() {
 }
 
 #[test]
-fn hundreds_of_unknown_operations_are_judged() {
+fn hundreds_of_unknown_operations_are_checked() {
     let mix = Mix { unknown_percent: 5, ..MIX };
     for seed in 1..=3 {
         let history = generate(&mut Random(seed), &mix);
@@ -81,7 +81,7 @@ fn a_stale_read_is_found_among_unknown_operations() {
 }
 
 #[test]
-fn a_history_with_reads_of_all_keys_is_judged_as_one() {
+fn a_history_with_reads_of_all_keys_is_checked_as_one() {
     let mix = Mix { operations: 3_000, read_all_permille: 50, ..MIX };
     for seed in 1..=3 {
         let history = generate(&mut Random(seed), &mix);
@@ -144,7 +144,8 @@ fn a_verdict_does_not_depend_on_how_the_history_was_recorded() {
                 }
             }
         }
-        let (Verdict::Violation(one), Verdict::Violation(other)) = (verdict, judge(&NUMBERS, &apart)) else {
+        let (Verdict::Violation(one), Verdict::Violation(other)) = (verdict, verdict_of(&NUMBERS, &apart))
+        else {
             panic!("both are wrong");
         };
         assert_eq!(one.longest.len(), other.longest.len());

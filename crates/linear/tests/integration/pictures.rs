@@ -2,11 +2,13 @@
 
 use tenure_linear::{History, Model, Verdict, check, picture};
 
-use crate::common::{Input, NUMBERS, Numbered, Output, draw, judge};
+use crate::common::{Input, NUMBERS, Numbered, Output, draw, verdict_of};
 
 /// The page, without the style sheet.
 fn page_of(history: &Numbered) -> String {
-    let Verdict::Violation(violation) = judge(&NUMBERS, history) else { panic!("there is nothing to draw") };
+    let Verdict::Violation(violation) = verdict_of(&NUMBERS, history) else {
+        panic!("there is nothing to draw")
+    };
     without_style(&picture(&NUMBERS, history, &violation))
 }
 
@@ -86,7 +88,9 @@ D [wk3
 E          [rk2] [rk2]
 ",
     );
-    let Verdict::Violation(violation) = judge(&NUMBERS, &history) else { panic!("there is nothing to draw") };
+    let Verdict::Violation(violation) = verdict_of(&NUMBERS, &history) else {
+        panic!("there is nothing to draw")
+    };
     let page = page_of(&history);
     let number = |text: &str| text.parse::<f64>().expect("a number");
     let attribute = |element: &str, name: &str| {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 use tenure_linear::{History, Model, Operation, Verdict, check};
 
-use crate::common::{Input, Numbered, Numbers, Output, STEPS, draw, judge};
+use crate::common::{Input, Numbered, Numbers, Output, STEPS, draw, verdict_of};
 
 /// Whether the model and the times allow some order of all answered operations and some of the others.
 fn is_linearizable_by_trying_all(model: &Numbers, history: &Numbered) -> bool {
@@ -77,7 +77,7 @@ fn is_before(operations: &[&Operation<Input, Output>], one: usize, two: usize) -
 #[derive(Clone, Debug)]
 struct Sketch {
     client: u64,
-    /// The time since the client's last answer.
+    /// The time since the client's last response.
     pause: u64,
     duration: u64,
     is_answered: bool,
@@ -139,7 +139,7 @@ fn history_of(sketches: &[Sketch]) -> Numbered {
 }
 
 fn agree(model: &Numbers, history: &Numbered) -> Result<bool, TestCaseError> {
-    let verdict = judge(model, history);
+    let verdict = verdict_of(model, history);
     let expected = is_linearizable_by_trying_all(model, history);
     prop_assert!(!matches!(verdict, Verdict::BudgetSpent { .. }), "six operations are no work");
     prop_assert_eq!(verdict.is_linearizable(), expected, "{}", verdict);
@@ -158,7 +158,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1_000))]
 
     #[test]
-    fn one_key_is_judged_as_by_trying_all(
+    fn one_key_is_checked_as_by_trying_all(
         sketches in proptest::collection::vec(sketch(&['k'], 0..4), 0..=6),
     ) {
         agree(&Numbers { partitioned: true }, &history_of(&sketches))?;
@@ -167,7 +167,7 @@ proptest! {
     /// Partitions give the same verdict as the whole history: with distinct times, so that the order of calls and
     /// answers is known.
     #[test]
-    fn two_keys_are_judged_as_by_trying_all(
+    fn two_keys_are_checked_as_by_trying_all(
         sketches in proptest::collection::vec(sketch(&['j', 'k'], 1..4), 0..=6),
     ) {
         let mut sketches = sketches;
@@ -192,7 +192,7 @@ proptest! {
     ) {
         let model = Numbers { partitioned: true };
         let history = history_of(&answered_by_a_register(&model, &sketches, &moments));
-        prop_assert!(judge(&model, &history).is_linearizable());
+        prop_assert!(verdict_of(&model, &history).is_linearizable());
 
         let mut spoiled_history = history.clone();
         let reader = spoiled.index(sketches.len()) as u64;
@@ -203,8 +203,8 @@ proptest! {
     }
 }
 
-/// The sketches with the answers of a register, where each operation takes effect at a moment between its call and its
-/// answer. Every second unanswered operation takes effect, at some time after its call.
+/// The sketches with the responses of a register, where each operation takes effect at a moment between its call and its
+/// response. Every second unanswered operation takes effect, at some time after its call.
 fn answered_by_a_register(model: &Numbers, sketches: &[Sketch], moments: &[u64]) -> Vec<Sketch> {
     let mut sketches = sketches.to_vec();
     let plain = history_of(&sketches);
@@ -242,7 +242,7 @@ fn the_generated_histories_are_of_both_kinds() {
     let right = (0..500)
         .filter(|_| {
             let sketches = strategy.new_tree(&mut runner).expect("no filter rejects").current();
-            judge(&model, &history_of(&sketches)).is_linearizable()
+            verdict_of(&model, &history_of(&sketches)).is_linearizable()
         })
         .count();
     assert!((100..400).contains(&right), "{right} of 500 are right");

@@ -1,4 +1,4 @@
-//! Encryption of both ports: certificates, keys, authorities and revocation lists, which are read again when their files
+//! Encryption of both ports: certificates, keys, CAs and revocation lists, which are read again when their files
 //! change.
 //!
 //! The handshake needs a certificate of a trusted CA that also passes the [`Rules`], which know the names that are allowed and
@@ -60,7 +60,7 @@ impl Tls {
             return Ok(None);
         }
         for url in urls.iter().filter(|url| !url.is_encrypted()) {
-            tracing::warn!(%url, "this address is not encrypted, though there are certificates: they are not used for it");
+            tracing::warn!(%url, "ignoring TLS certificates for a plaintext URL");
         }
         let hosts = urls.iter().map(|url| url.host().to_owned()).collect();
         Ok(Some(Arc::new(Tls::new(settings, protocol, hosts)?)))
@@ -83,11 +83,11 @@ impl Tls {
             loaded.stamps = stamps;
             match Contents::read(&self.settings, &self.protocol, self.self_signed.as_ref()) {
                 Ok(contents) => {
-                    tracing::info!(files = %self.settings, "certificates have changed and were read again");
+                    tracing::info!(files = %self.settings, "reloaded TLS certificates");
                     loaded.contents = Arc::new(contents);
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "changed certificates are invalid: the former ones remain in force");
+                    tracing::warn!(%error, "cannot reload TLS certificates; keeping the previous ones");
                 }
             }
         }

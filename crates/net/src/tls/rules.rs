@@ -1,4 +1,4 @@
-//! What a certificate needs besides a trusted authority: it must not be revoked, and must have an allowed name.
+//! What a certificate needs besides a trusted CA: it must not be revoked, and must have an allowed name.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use super::settings::TlsSettings;
 pub(super) struct Rules {
     allowed_cns: Vec<String>,
     allowed_hostnames: Vec<String>,
-    /// The serial numbers of revoked certificates. As in etcd, it does not matter which authority has revoked them.
+    /// The serial numbers of revoked certificates. As in etcd, it does not matter which CA has revoked them.
     revoked: BTreeSet<Vec<u8>>,
 }
 

@@ -13,7 +13,7 @@ use tenure_tls::{TlsError, identity};
 /// How one of the two ports is encrypted, and how this member identifies itself to such ports of others.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct TlsSettings {
-    /// The certificate, followed by those that link it to its authority (PEM).
+    /// The certificate, followed by those that link it to its CA (PEM).
     pub cert_file: Option<PathBuf>,
     /// Its key (PEM).
     pub key_file: Option<PathBuf>,
@@ -21,10 +21,10 @@ pub struct TlsSettings {
     pub client_cert_file: Option<PathBuf>,
     /// Its key.
     pub client_key_file: Option<PathBuf>,
-    /// The authorities whose certificates are accepted (PEM). With them, every client needs a certificate. Without them, other
+    /// The CAs whose certificates are accepted (PEM). With them, every client needs a certificate. Without them, other
     /// servers need one of the system's CAs.
     pub trusted_ca_file: Option<PathBuf>,
-    /// Whether every client needs a certificate. This and the next three need authorities.
+    /// Whether every client needs a certificate. This and the next three need CAs.
     pub requires_certificate: bool,
     /// Lists of revoked certificates: one in DER, or any number in PEM.
     pub crl_file: Option<PathBuf>,

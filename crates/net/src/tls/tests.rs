@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use super::*;
 
-/// An authority.
+/// A CA.
 struct Authority {
     issuer: Issuer<'static, KeyPair>,
     pem: String,
@@ -57,8 +57,8 @@ impl Authority {
     }
 }
 
-fn file(folder: &Path, name: &str, contents: impl AsRef<[u8]>) -> PathBuf {
-    let file = folder.join(name);
+fn file(directory: &Path, name: &str, contents: impl AsRef<[u8]>) -> PathBuf {
+    let file = directory.join(name);
     fs::write(&file, contents).expect("a file");
     file
 }
@@ -91,14 +91,14 @@ fn connect(client: &Arc<ClientConfig>, server: &Arc<ServerConfig>) -> HandshakeK
 
 #[test]
 fn who_needs_a_certificate_shows_it_on_every_connection() {
-    let (folder, authority) = (TempDir::new().expect("a folder"), Authority::new());
+    let (directory, authority) = (TempDir::new().expect("a directory"), Authority::new());
     let (certificate, key) = authority.issue(1);
     let without_authority = TlsSettings {
-        cert_file: Some(file(folder.path(), "own.pem", certificate.pem())),
-        key_file: Some(file(folder.path(), "own.key", key.serialize_pem())),
+        cert_file: Some(file(directory.path(), "own.pem", certificate.pem())),
+        key_file: Some(file(directory.path(), "own.key", key.serialize_pem())),
         ..TlsSettings::default()
     };
-    let trusted_ca_file = Some(file(folder.path(), "authority.pem", &authority.pem));
+    let trusted_ca_file = Some(file(directory.path(), "authority.pem", &authority.pem));
     let with_authority = TlsSettings { trusted_ca_file, ..without_authority.clone() };
     for speaks_tls12 in [true, false] {
         let protocol = TlsProtocol { speaks_tls12, speaks_tls13: !speaks_tls12, cipher_suites: Vec::new() };
@@ -121,11 +121,12 @@ fn who_needs_a_certificate_shows_it_on_every_connection() {
 
 #[test]
 fn every_list_of_revoked_certificates_in_a_file_counts() {
-    let (folder, authorities) = (TempDir::new().expect("a folder"), [Authority::new(), Authority::new()]);
+    let (directory, authorities) =
+        (TempDir::new().expect("a directory"), [Authority::new(), Authority::new()]);
     let lists = [authorities[0].revoke(1), authorities[1].revoke(2)];
     let both = lists.iter().map(|list| list.pem().expect("text")).collect::<String>();
     for (contents, revoked) in [(both.as_bytes(), &[1, 2][..]), (lists[1].der().as_ref(), &[2])] {
-        let crl_file = Some(file(folder.path(), "revoked.crl", contents));
+        let crl_file = Some(file(directory.path(), "revoked.crl", contents));
         let rules = Rules::read(&TlsSettings { crl_file, ..TlsSettings::default() }).expect("a valid file");
         for serial_number in 1..=3 {
             let (certificate, _) = authorities[0].issue(serial_number);
@@ -133,6 +134,6 @@ fn every_list_of_revoked_certificates_in_a_file_counts() {
             assert_eq!(is_accepted, !revoked.contains(&serial_number), "{serial_number} of {revoked:?}");
         }
     }
-    let crl_file = Some(file(folder.path(), "revoked.crl", "hello"));
+    let crl_file = Some(file(directory.path(), "revoked.crl", "hello"));
     assert!(Rules::read(&TlsSettings { crl_file, ..TlsSettings::default() }).is_err());
 }

@@ -2,7 +2,7 @@
 
 use tenure_raft::Learner;
 use tenure_replica::{
-    ChangeAnswer, ChangeMembers, ChangeRefusal, MemberChange, MemberInfo, MembersChanged, RequestId,
+    ChangeMembers, ChangeRefusal, ChangeResponse, MemberChange, MemberInfo, MembersChanged, RequestId,
 };
 
 use crate::decode::{index, node_id, term};
@@ -53,9 +53,9 @@ pub(crate) fn parse_change_members(asked: pb::ChangeMembers) -> Result<ChangeMem
 
 pub(crate) fn parse_members_changed(changed: pb::MembersChanged) -> Result<MembersChanged, DecodeError> {
     use pb::members_changed::Answer;
-    let answer = match changed.answer.ok_or(DecodeError::Missing("the answer to a change"))? {
-        Answer::Done(at) => ChangeAnswer::Done(index(at)?),
-        Answer::Refused(refused) => ChangeAnswer::Refused(parse_refusal(refused)?),
+    let answer = match changed.answer.ok_or(DecodeError::Missing("the response to a change"))? {
+        Answer::Done(at) => ChangeResponse::Done(index(at)?),
+        Answer::Refused(refused) => ChangeResponse::Refused(parse_refusal(refused)?),
     };
     Ok(MembersChanged {
         term: term(changed.term)?,

@@ -1,7 +1,7 @@
 //! Encodes members, and changes of them.
 
 use tenure_raft::Learner;
-use tenure_replica::{ChangeAnswer, ChangeMembers, ChangeRefusal, MemberChange, MembersChanged};
+use tenure_replica::{ChangeMembers, ChangeRefusal, ChangeResponse, MemberChange, MembersChanged};
 
 use crate::{MemberAddress, Members, pb};
 
@@ -49,8 +49,8 @@ pub(crate) fn change_members(asked: &ChangeMembers) -> pb::ChangeMembers {
 pub(crate) fn members_changed(changed: &MembersChanged) -> pb::MembersChanged {
     use pb::members_changed::Answer;
     let answer = match &changed.answer {
-        ChangeAnswer::Done(index) => Answer::Done(index.0),
-        ChangeAnswer::Refused(why) => Answer::Refused(refusal(why)),
+        ChangeResponse::Done(index) => Answer::Done(index.0),
+        ChangeResponse::Refused(why) => Answer::Refused(refusal(why)),
     };
     pb::MembersChanged {
         term: changed.term.0,

@@ -72,7 +72,7 @@ fn a_replica_that_missed_a_record_is_stale() {
     assert_eq!(answers(&run(Protocol::Gfs, 4, &[gfs::READ_STALE], &steps)), ["done", "done", "a=1"]);
 }
 
-/// The answer to the first client is lost, and its record is appended again, after that of the second client.
+/// The response to the first client is lost, and its record is appended again, after that of the second client.
 #[test]
 fn a_record_is_appended_at_least_once() {
     let steps = [

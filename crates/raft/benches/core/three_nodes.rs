@@ -71,7 +71,7 @@ impl Tenure {
         let goal = self.applied[0] + commands.len();
         self.now = self.now.after(ROUND_US);
         for command in commands {
-            self.nodes[self.leader].propose(self.now, command).expect("it leads, and has room");
+            self.nodes[self.leader].propose(self.now, command).expect("it leads, and has space");
         }
         self.drain(self.leader);
         self.deliver();

@@ -78,7 +78,7 @@ impl Pair {
         Pair { log, list: ListLog { entries: Vec::new(), first_configuration: configuration } }
     }
 
-    /// Compares the answers of both to every query.
+    /// Compares the responses of both to every query.
     fn compare(&self) {
         let (log, list) = (&self.log, &self.list);
         assert_eq!(log.last(), list.id_at(list.last_index()));

@@ -23,7 +23,7 @@ pub(crate) struct Batch {
 /// A leader's reads.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub(crate) struct LeaderReads {
-    /// The latest round begun. Never goes back within a term, so that an answer to an old round cannot
+    /// The latest round begun. Never goes back within a term, so that a response to an old round cannot
     /// confirm a new batch.
     round: Round,
     confirming: Option<Batch>,

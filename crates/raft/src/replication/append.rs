@@ -35,7 +35,7 @@ impl Replication<'_> {
         }
     }
 
-    /// Sends the next append, if there is anything to send and room in the window. Returns whether it did.
+    /// Sends the next append, if there is anything to send and space in the window. Returns whether it did.
     fn send_next(&mut self) -> bool {
         let Options { max_inflight_messages, max_inflight_bytes, max_append_bytes, .. } = *self.options;
         if !self.progress.may_send(max_inflight_messages, max_inflight_bytes) {

@@ -27,7 +27,7 @@ const APPENDS_PER_WINDOW: usize = 8;
 /// …but an append is not made smaller than this.
 const MIN_APPEND_BYTES: usize = 64 << 10;
 /// A rate counts for one to two periods of this many replies…
-const PERIOD_ANSWERS: u32 = 16;
+const PERIOD_RESPONSES: u32 = 16;
 /// …and at least this much time.
 const PERIOD_US: u64 = 1_000_000;
 /// A round trip counts for one to two periods of this length.
@@ -121,7 +121,7 @@ impl Flow {
         if !self.is_limited && known.now.is_none_or(|known| known >= sample) {
             return;
         }
-        if known.count >= PERIOD_ANSWERS && now.since_us(known.since) >= PERIOD_US {
+        if known.count >= PERIOD_RESPONSES && now.since_us(known.since) >= PERIOD_US {
             known.begin_period(now);
         }
         known.count += u32::from(self.is_limited);
@@ -130,7 +130,7 @@ impl Flow {
 
     /// Whether more may be sent while so much is in flight.
     #[inline]
-    pub(crate) fn has_room(&self, bytes: usize, max_bytes: usize, is_far_behind: bool) -> bool {
+    pub(crate) fn has_space(&self, bytes: usize, max_bytes: usize, is_far_behind: bool) -> bool {
         // This is asked after every input, and mostly no window needs to be computed.
         bytes < MIN_WINDOW_BYTES.min(max_bytes)
             || bytes
@@ -175,18 +175,18 @@ mod tests {
     fn window_over(rate_bytes_per_s: u64, round_trip_us: u64, answers: usize) -> usize {
         const MAX_BYTES: usize = 1 << 30;
         let mut flow = Flow::default();
-        let mut under_way = std::collections::VecDeque::new();
+        let mut in_flight = std::collections::VecDeque::new();
         let (mut bytes, mut free_at_us, mut now) = (0, 0, Time(1));
         for _ in 0..answers {
             while bytes < flow.window_bytes(MAX_BYTES) {
                 let size = flow.append_bytes(MAX_BYTES, 1 << 20);
-                let sample = flow.sent(now, under_way.is_empty());
+                let sample = flow.sent(now, in_flight.is_empty());
                 free_at_us = now.0.max(free_at_us) + size as u64 * 1_000_000 / rate_bytes_per_s;
-                under_way.push_back((free_at_us + round_trip_us, size, sample));
+                in_flight.push_back((free_at_us + round_trip_us, size, sample));
                 bytes += size;
             }
             flow.limited(true);
-            let (at_us, size, sample) = under_way.pop_front().expect("something is under way");
+            let (at_us, size, sample) = in_flight.pop_front().expect("something is in flight");
             now = Time(at_us);
             bytes -= size;
             flow.delivered(now, size, sample);
@@ -216,7 +216,7 @@ mod tests {
         for (mib_per_s, usual_mib, behind_mib) in [(1, 1, 1), (50, 5, 15), (200, 20, 32), (1_000, 100, 100)] {
             let rate = Lately { now: Some(mib_per_s << 20), ..Lately::default() };
             let flow = Flow { rate, ..Flow::default() };
-            let full_at = |is_behind| (0..1024).find(|mib| !flow.has_room(mib << 20, 1 << 30, is_behind));
+            let full_at = |is_behind| (0..1024).find(|mib| !flow.has_space(mib << 20, 1 << 30, is_behind));
             assert_eq!([false, true].map(full_at), [Some(usual_mib), Some(behind_mib)]);
         }
     }

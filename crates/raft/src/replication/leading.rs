@@ -34,7 +34,7 @@ impl<'a> Leading<'a> {
 
     /// A follower has answered a heartbeat.
     pub(crate) fn on_heartbeat_reply(self, from: NodeId, round: Round) {
-        // A round that has not begun is not ours, and says nothing about the one under way.
+        // A round that has not begun is not ours, and says nothing about the one in flight.
         if round <= self.leader.reads.round()
             && let Some(mut replication) = self.follower(from)
         {

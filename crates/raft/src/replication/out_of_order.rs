@@ -27,7 +27,7 @@ impl OutOfOrderAppends {
         self.slices.values().map(LogSlice::size_bytes).sum()
     }
 
-    /// Keeps a slice if there is room.
+    /// Keeps a slice if there is space.
     pub(crate) fn keep(&mut self, slice: LogSlice, max_bytes: usize) {
         let bytes = slice.size_bytes();
         if slice.is_empty() || self.bytes + bytes > max_bytes {

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! `Probe` looks for the place where the logs agree, one message at a time. `Replicate` sends ahead of the
-//! answers, within a window of messages and bytes. `Snapshot` sends a snapshot, in chunks within the same window.
+//! responses, within a window of messages and bytes. `Snapshot` sends a snapshot, in chunks within the same window.
 //!
 //! An old append is not necessarily lost: on a slow link each one waits behind those before it, and sending them again
 //! would only make the queue longer. An append counts as lost if nothing else is answered either. Then an append
@@ -84,7 +84,7 @@ pub(crate) struct Gap {
 pub(crate) enum ProgressState {
     /// Looking for where the logs agree.
     Probe {
-        /// When the probe under way was sent. The next one waits for its reply, or for a heartbeat reply some time
+        /// When the probe in flight was sent. The next one waits for its reply, or for a heartbeat reply some time
         /// later.
         sent_at: Option<Time>,
     },
@@ -285,20 +285,20 @@ impl Progress {
         max_chunk_bytes: usize,
     ) -> Option<usize> {
         let ProgressState::Snapshot(stream) = &self.state else { return None };
-        let (bytes, messages) = stream.under_way();
-        let has_room = messages < max_messages.min(stream.max_chunks)
+        let (bytes, messages) = stream.in_flight();
+        let has_space = messages < max_messages.min(stream.max_chunks)
             && bytes < self.flow.window_bytes(max_window_bytes);
         let may_send = stream.has_more() && !self.is_held && self.loading.is_none();
         if may_send {
-            self.flow.limited(!has_room);
+            self.flow.limited(!has_space);
         }
-        (may_send && has_room).then(|| self.flow.append_bytes(max_window_bytes, max_chunk_bytes))
+        (may_send && has_space).then(|| self.flow.append_bytes(max_window_bytes, max_chunk_bytes))
     }
 
     /// A chunk of the snapshot was sent.
     pub(crate) fn chunk_sent(&mut self, now: Time, chunk: &SnapshotChunk) {
         let ProgressState::Snapshot(stream) = &mut self.state else { return };
-        let sample = self.flow.sent(now, stream.under_way().1 == 0);
+        let sample = self.flow.sent(now, stream.in_flight().1 == 0);
         stream.sent(chunk, sample);
     }
 
@@ -347,10 +347,10 @@ impl Progress {
         match &self.state {
             ProgressState::Probe { sent_at } => sent_at.is_none(),
             ProgressState::Replicate { inflights, read_ahead, .. } => {
-                let has_room = inflights.appends.len() < max_messages
-                    && self.flow.has_room(inflights.bytes, max_bytes, !read_ahead.is_empty());
-                self.flow.limited(!has_room);
-                has_room && !self.is_held
+                let has_space = inflights.appends.len() < max_messages
+                    && self.flow.has_space(inflights.bytes, max_bytes, !read_ahead.is_empty());
+                self.flow.limited(!has_space);
+                has_space && !self.is_held
             }
             ProgressState::Snapshot(_) => false,
         }
@@ -381,7 +381,7 @@ impl Progress {
                 (inflights.bytes, inflights.appends.len(), newest_bytes)
             }
             ProgressState::Snapshot(stream) => {
-                let (bytes, messages) = stream.under_way();
+                let (bytes, messages) = stream.in_flight();
                 (bytes, messages, stream.newest_bytes())
             }
         };

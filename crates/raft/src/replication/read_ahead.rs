@@ -1,4 +1,4 @@
-//! Entries that were read from the leader's disk for a follower, and wait for room in its window.
+//! Entries that were read from the leader's disk for a follower, and wait for space in its window.
 //!
 //! A read waits for the same disk as the leader's writes. If it brought only one append for each of them, a follower whose
 //! next entry has left a busy leader's memory would fall further behind, however fast it is. So a read takes more than the

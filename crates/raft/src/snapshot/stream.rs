@@ -75,7 +75,7 @@ impl SnapshotStream {
     }
 
     /// The size and the number of the chunks in flight.
-    pub(crate) fn under_way(&self) -> (usize, usize) {
+    pub(crate) fn in_flight(&self) -> (usize, usize) {
         (self.bytes, self.chunks.len())
     }
 
@@ -182,8 +182,8 @@ impl SnapshotStream {
 
     /// The chunk was certainly not sent, nor were later ones.
     pub(crate) fn not_sent(&mut self, chunk: &SnapshotChunk) {
-        let is_under_way = (self.acked_offset..=self.next_offset).contains(&chunk.offset);
-        if is_under_way && self.above == chunk.above && !chunk.is_question() {
+        let is_in_flight = (self.acked_offset..=self.next_offset).contains(&chunk.offset);
+        if is_in_flight && self.above == chunk.above && !chunk.is_question() {
             self.rewind_to(chunk.offset);
         }
     }

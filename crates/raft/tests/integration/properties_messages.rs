@@ -115,9 +115,9 @@ impl Rig {
 
     fn carry_out(&mut self, effect: Effect) {
         match effect {
-            Effect::Persist(write) => self.disk.under_way.push_back(Write::Log(write)),
+            Effect::Persist(write) => self.disk.in_flight.push_back(Write::Log(write)),
             Effect::InstallSnapshot(snapshot) => {
-                self.disk.under_way.push_back(Write::Install { snapshot: *snapshot, data: Bytes::new() });
+                self.disk.in_flight.push_back(Write::Install { snapshot: *snapshot, data: Bytes::new() });
             }
             Effect::Apply(entries) => self.applying = entries.last().map(|entry| entry.id.index),
             Effect::LoadEntries { to, first, last, .. } => {
@@ -207,7 +207,7 @@ impl Rig {
             }
             Action::ChunkDamaged => {
                 let is_install = |write: &mut Write| matches!(write, Write::Install { .. });
-                let installing = self.disk.under_way.pop_back_if(is_install);
+                let installing = self.disk.in_flight.pop_back_if(is_install);
                 if let Some(last_included) = self.storing.pop_front() {
                     self.input(|node, now| node.on_snapshot_damaged(now, last_included));
                 } else if let Some(Write::Install { snapshot, .. }) = installing {

@@ -84,8 +84,8 @@ impl Schedule {
             0..=39 if is_up => self.write(id),
             40..=54 if is_up => self.read(id),
             55..=59 if is_up => {
-                let under_way = self.cluster.server(id).disk.under_way.len() as u64;
-                let survivors = self.dice.between(0, under_way) as usize;
+                let in_flight = self.cluster.server(id).disk.in_flight.len() as u64;
+                let survivors = self.dice.between(0, in_flight) as usize;
                 self.cluster.crash_with_survivors(id, survivors);
             }
             60..=69 if !is_up => self.cluster.restart(id),
@@ -108,7 +108,7 @@ impl Schedule {
         self.writes += 1;
         let key = self.dice.between(0, 3);
         let command = format!("put k{key} {}", self.writes);
-        // A refusal is an answer too: the command is certainly not done.
+        // A refusal is a response too: the command is certainly not executed.
         let _ = self.cluster.try_propose(id, &command);
     }
 
@@ -150,13 +150,13 @@ impl Schedule {
         let members = cluster.servers.iter().filter(|&(&id, _)| configuration.is_member(id));
         let machines: Vec<_> = members.map(|(_, server)| &server.machine).collect();
         assert!(machines.windows(2).all(|pair| pair[0] == pair[1]), "equal logs lead to equal states");
-        self.check_answers();
+        self.check_responses();
     }
 
     /// "Done" is in the log, "not done" is not, and time never goes backwards for a reader.
-    fn check_answers(&self) {
+    fn check_responses(&self) {
         let is_applied = |command: &str| {
-            let mut applied = self.cluster.judges.applied.values();
+            let mut applied = self.cluster.checkers.applied.values();
             applied.any(|entry| entry.to_string().ends_with(&format!("={command}")))
         };
         for operation in

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use tenure_disk::lacks_room;
+use tenure_disk::lacks_space;
 
 use super::part::PartError;
 
@@ -54,9 +54,9 @@ pub enum CheckpointFault {
 
 impl CheckpointFault {
     /// Whether the disk was full, so that a later attempt may succeed.
-    pub(super) fn lacks_room(&self) -> bool {
+    pub(super) fn lacks_space(&self) -> bool {
         match self {
-            Self::Io { source, .. } => lacks_room(source),
+            Self::Io { source, .. } => lacks_space(source),
             Self::Save { .. } | Self::Load { .. } | Self::Damaged { .. } => false,
         }
     }

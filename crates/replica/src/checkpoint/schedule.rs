@@ -86,7 +86,7 @@ impl CheckpointSchedule {
     pub(crate) fn finish(&mut self) {
         self.is_running = false;
         self.is_asked_for = false;
-        self.on_room();
+        self.on_space();
     }
 
     /// The disk was full: the checkpoint is still due, but not at once.
@@ -95,12 +95,12 @@ impl CheckpointSchedule {
         let (covered_index, bytes, peak_bytes) = self.before;
         (self.covered_index, self.peak_bytes) = (covered_index, self.peak_bytes.max(peak_bytes));
         self.bytes_since += bytes;
-        self.not_before = now.after(options.room_retry_us << self.failures.min(MOST_DOUBLINGS));
+        self.not_before = now.after(options.space_retry_us << self.failures.min(MOST_DOUBLINGS));
         self.failures += 1;
     }
 
     /// There is space for a checkpoint now.
-    pub(crate) fn on_room(&mut self) {
+    pub(crate) fn on_space(&mut self) {
         (self.failures, self.not_before) = (0, Time(0));
     }
 
@@ -174,14 +174,14 @@ mod tests {
     }
 
     #[test]
-    fn a_checkpoint_without_room_is_due_again_but_not_at_once() {
+    fn a_checkpoint_without_space_is_due_again_but_not_at_once() {
         let options = Options { checkpoint_entries: 10, ..Options::default() };
         let at = |us| Due { now: Time(us), ..NOW };
         let mut applied = Index(0);
         let mut checkpointing = CheckpointSchedule::covered(applied, 0);
         (0..10).for_each(|_| put(&mut applied, &mut checkpointing));
         let mut now_us = 0;
-        for wait_us in [1, 2, 4, 8, 16, 32, 32].map(|times| times * options.room_retry_us) {
+        for wait_us in [1, 2, 4, 8, 16, 32, 32].map(|times| times * options.space_retry_us) {
             assert!(checkpointing.is_due(applied, at(now_us), &options));
             checkpointing.begin(applied);
             checkpointing.fail(Time(now_us), &options);
@@ -190,8 +190,8 @@ mod tests {
         }
         checkpointing.begin(applied);
         checkpointing.fail(Time(now_us), &options);
-        checkpointing.on_room();
-        assert!(checkpointing.is_due(applied, at(now_us), &options), "there is room");
+        checkpointing.on_space();
+        assert!(checkpointing.is_due(applied, at(now_us), &options), "there is space");
         checkpointing.begin(applied);
         checkpointing.finish();
         assert!(!checkpointing.is_due(applied, at(now_us), &options));
@@ -214,7 +214,7 @@ mod tests {
         checkpointing.begin(applied);
         checkpointing.fail(NOW.now, &options);
         assert!(checkpointing.is_due(applied, Due { now: Time(u64::MAX), ..short }, &options), "as before");
-        checkpointing.on_room();
+        checkpointing.on_space();
         checkpointing.ask();
         assert!(checkpointing.is_due(applied, NOW, &options));
     }

@@ -12,7 +12,7 @@ use crate::checkpoint::segments::Segment;
 /// The segments that are being sent, by follower.
 #[derive(Clone, Default)]
 pub(crate) struct SegmentCheck {
-    under_way: BTreeMap<NodeId, Run>,
+    in_flight: BTreeMap<NodeId, Run>,
     rotten: BTreeSet<EntryId>,
 }
 
@@ -35,10 +35,10 @@ impl SegmentCheck {
     pub(crate) fn on_read(&mut self, to: NodeId, segment: &Segment, within: u64, data: &[u8]) -> bool {
         let id = segment.last_included;
         if within == 0 {
-            self.under_way.insert(to, Run { segment: id, read_bytes: 0, crc: 0 });
+            self.in_flight.insert(to, Run { segment: id, read_bytes: 0, crc: 0 });
         }
         // A follower that continues a transfer of an earlier leader is not sent the beginning.
-        let Some(run) = self.under_way.get_mut(&to).filter(|run| run.segment == id) else { return true };
+        let Some(run) = self.in_flight.get_mut(&to).filter(|run| run.segment == id) else { return true };
         let end = within + data.len() as u64;
         // A chunk may be requested twice.
         if within <= run.read_bytes && run.read_bytes < end {
@@ -53,7 +53,7 @@ impl SegmentCheck {
 
     /// Forgets all other segments.
     pub(crate) fn retain(&mut self, is_left: impl Fn(EntryId) -> bool) {
-        self.under_way.retain(|_, run| is_left(run.segment));
+        self.in_flight.retain(|_, run| is_left(run.segment));
         self.rotten.retain(|&id| is_left(id));
     }
 }

@@ -16,7 +16,7 @@ use std::io;
 
 use bytes::Bytes;
 use tenure_disk::{
-    Disk, DiskFile, ForkedDisk, clear_leftovers, is_full, lacks_room, remove_if_there, replace_file, reserve,
+    Disk, DiskFile, ForkedDisk, clear_leftovers, is_full, lacks_space, remove_if_there, replace_file, reserve,
 };
 use tenure_raft::{EntryId, Index, NodeId, Snapshot, SnapshotChunk};
 
@@ -168,7 +168,7 @@ impl<D: Disk> CheckpointWorker<D> {
                 self.sent = std::mem::take(sent);
                 let last_included = snapshot.last_included;
                 match self.take(snapshot.clone(), state) {
-                    Err(fault) if fault.lacks_room() => {
+                    Err(fault) if fault.lacks_space() => {
                         self.abandon()?;
                         Ok(CheckpointDone::NotTaken { last_included, why: fault.to_string() })
                     }
@@ -191,12 +191,12 @@ impl<D: Disk> CheckpointWorker<D> {
             CheckpointJob::Store { snapshot, chunk } => {
                 let last_included = snapshot.last_included;
                 match self.keep(chunk.offset, &chunk.data) {
-                    Err(fault) if fault.lacks_room() => self.give_incoming_up(last_included, &fault),
+                    Err(fault) if fault.lacks_space() => self.give_incoming_up(last_included, &fault),
                     kept => kept.map(|()| CheckpointDone::Stored { last_included }),
                 }
             }
             CheckpointJob::Install { snapshot, state } => match self.install(snapshot, state) {
-                Err(fault) if fault.lacks_room() => {
+                Err(fault) if fault.lacks_space() => {
                     self.abandon()?;
                     self.give_incoming_up(snapshot.last_included, &fault)
                 }
@@ -284,7 +284,7 @@ impl<D: Disk> CheckpointWorker<D> {
         listed?;
         match self.remove_old(KEPT_CHECKPOINTS) {
             // The old file stays until the next checkpoint.
-            Err(fault) if fault.lacks_room() => Ok(()),
+            Err(fault) if fault.lacks_space() => Ok(()),
             removed => removed,
         }
     }
@@ -329,7 +329,7 @@ impl<D: Disk> CheckpointWorker<D> {
             // The older checkpoint is kept for a follower that is being sent it. That follower can be sent the newer
             // one.
             match self.remove_old(1) {
-                Err(fault) if !fault.lacks_room() => return Err(fault),
+                Err(fault) if !fault.lacks_space() => return Err(fault),
                 Ok(()) | Err(_) => result = self.try_reserve(bytes),
             }
         }
@@ -343,8 +343,8 @@ impl<D: Disk> CheckpointWorker<D> {
         };
         match result {
             // For example, too many files are open: the previous reservation still exists.
-            Err(error) if !lacks_room(&error) => {
-                Err(fault("keep room in", self.disk.path_of(RESERVE_FILE))(error))
+            Err(error) if !lacks_space(&error) => {
+                Err(fault("keep space in", self.disk.path_of(RESERVE_FILE))(error))
             }
             Ok(()) | Err(_) => Ok(CheckpointDone::Reserved { bytes: self.reserved_bytes }),
         }
@@ -408,7 +408,7 @@ impl<D: Disk> CheckpointWorker<D> {
                 Loaded::Piece { snapshot, data: data.into(), done }
             }
             Ok(_) => rotten(),
-            Err(error) if lacks_room(&error) => Loaded::NotNow,
+            Err(error) if lacks_space(&error) => Loaded::NotNow,
             Err(error) => Loaded::Unreadable(format!("cannot read {}: {error}", path.display())),
         }
     }

@@ -1,15 +1,15 @@
 //! The names of all files in a data directory.
 //!
-//! The log defines the names of its own files, and the disk those of the files that it uses itself (`lock`, `room`,
+//! The log defines the names of its own files, and the disk those of the files that it uses itself (`lock`, `space`,
 //! `*.new`).
 
-use tenure_disk::{ROOM_FILE, TEMPORARY_SUFFIX};
+use tenure_disk::{SPACE_FILE, TEMPORARY_SUFFIX};
 
-/// The folder of a member in its data directory. It contains the small files.
+/// The directory of a member in its data directory. It contains the small files.
 pub const MEMBER_DIR: &str = "member";
-/// The folder of the log, in the member's folder.
+/// The directory of the log, in the member's directory.
 pub const LOG_DIR: &str = "wal";
-/// The folder of the checkpoints, in the member's folder.
+/// The directory of the checkpoints, in the member's directory.
 pub const CHECKPOINT_DIR: &str = "snap";
 
 /// The member that the directory belongs to.
@@ -40,12 +40,12 @@ pub(crate) const INCOMING_FILE: &str = "incoming.segment";
 /// Reserves space for the next checkpoint, and contains no data.
 pub(crate) const RESERVE_FILE: &str = "reserve";
 
-/// Whether a file may be in the folder of a member that has no identity yet: one that is written before the identity,
+/// Whether a file may be in the directory of a member that has no identity yet: one that is written before the identity,
 /// or an unfinished file.
 pub(crate) fn is_before_identity(name: &str) -> bool {
     let before = [FIRST_CONFIGURATION_FILE, BOOTSTRAP_RECORD_FILE, RESTORED_FILE];
     let unfinished = name.strip_suffix(TEMPORARY_SUFFIX);
-    name == ROOM_FILE
+    name == SPACE_FILE
         || before.contains(&name)
         || unfinished.is_some_and(|name| name == IDENTITY_FILE || before.contains(&name))
 }

@@ -4,8 +4,8 @@
 //! it. The server calls both on a thread of its own; the simulator lets time pass between them, and may simulate a
 //! power failure there.
 //!
-//! If the log has no room for its next segment, it does not fail: the job waits for room, and all jobs behind it wait
-//! too, as they would for a slow disk. Only a compaction may overtake it, because it may be what frees the room. (A
+//! If the log has no space for its next segment, it does not fail: the job waits for space, and all jobs behind it wait
+//! too, as they would for a slow disk. Only a compaction may overtake it, because it may be what frees the space. (A
 //! compaction affects only entries that are durable and applied, which no waiting write can remove.)
 
 use std::collections::VecDeque;
@@ -27,9 +27,9 @@ const _: () = assert!((MAX_APPEND_BYTES as u64) < MAX_BATCH_BYTES);
 /// The log and its worker.
 pub struct LogWorker<D: Disk> {
     wal: Wal<D>,
-    /// The job, or the rest of it, that waits for room.
+    /// The job, or the rest of it, that waits for space.
     waiting: Option<LogJob>,
-    /// A compaction for which there was no room. A later one replaces it.
+    /// A compaction for which there was no space. A later one replaces it.
     owed_compaction: Option<EntryId>,
 }
 
@@ -56,7 +56,7 @@ impl<D: Disk> LogWorker<D> {
         LogWorker { wal, waiting: None, owed_compaction: None }
     }
 
-    /// Does the job up to the point where the disk must be waited for. None if there is no room: then the job waits,
+    /// Does the job up to the point where the disk must be waited for. None if there is no space: then the job waits,
     /// and until [`retry`](Self::retry) begins it, only a [`LogJob::Compact`] may follow. An error is final: the member
     /// must stop.
     pub fn begin(&mut self, job: LogJob) -> Result<Option<Begun>, WalError> {
@@ -81,12 +81,12 @@ impl<D: Disk> LogWorker<D> {
         compaction.and_then(|place| jobs.remove(place))
     }
 
-    /// Whether a job waits for room.
+    /// Whether a job waits for space.
     pub fn is_waiting(&self) -> bool {
         self.waiting.is_some()
     }
 
-    /// Begins the job that waits for room, if there is room now.
+    /// Begins the job that waits for space, if there is space now.
     pub fn retry(&mut self) -> Result<Option<Begun>, WalError> {
         match self.waiting.take() {
             Some(job) => self.begin(job),
@@ -94,7 +94,7 @@ impl<D: Disk> LogWorker<D> {
         }
     }
 
-    /// The inner error is the part that could not be begun because there was no room.
+    /// The inner error is the part that could not be begun because there was no space.
     fn try_begin(&mut self, job: LogJob) -> Result<Result<Begun, LogJob>, WalError> {
         let begun = |done, needs_sync| Ok(Ok(Begun { done, needs_sync }));
         match job {
@@ -156,7 +156,7 @@ impl<D: Disk> LogWorker<D> {
         Ok(begun.done)
     }
 
-    /// Does a complete job; none if it waits for room.
+    /// Does a complete job; none if it waits for space.
     pub fn run(&mut self, job: LogJob) -> Result<Option<LogDone>, WalError> {
         let begun = self.begin(job)?;
         begun.map(|begun| self.finish(begun)).transpose()
@@ -168,12 +168,12 @@ impl<D: Disk> LogWorker<D> {
         self.wal.prepare(max_bytes)
     }
 
-    /// Whether there was no room for the next segment at the last attempt: the value for [`LogDone::Room`].
-    pub fn lacks_room(&self) -> bool {
-        self.is_waiting() || self.wal.lacks_room()
+    /// Whether there was no space for the next segment at the last attempt: the value for [`LogDone::Room`].
+    pub fn lacks_space(&self) -> bool {
+        self.is_waiting() || self.wal.lacks_space()
     }
 
-    /// Makes [`prepare`](Self::prepare) try again after a lack of room.
+    /// Makes [`prepare`](Self::prepare) try again after a lack of space.
     pub fn try_again(&mut self) {
         self.wal.try_again();
     }
@@ -189,7 +189,7 @@ impl<D: Disk> LogWorker<D> {
     }
 
     /// A leader may have collected more than the log takes at once. The pieces need not be written atomically: a prefix
-    /// of unacknowledged entries is a valid log. Returns what was appended, if there was no room for everything.
+    /// of unacknowledged entries is a valid log. Returns what was appended, if there was no space for everything.
     fn append(
         &mut self,
         mut hard_state: Option<tenure_wal::HardState>,
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_without_room_waits_and_a_compaction_overtakes_it_and_gives_the_room() {
+    fn a_write_without_space_waits_and_a_compaction_overtakes_it_and_gives_the_space() {
         let disk = MemoryDisk::new();
         let mut worker = LogWorker::new(Wal::open(disk.clone(), SMALL).unwrap().0);
         let command = Bytes::from(vec![7; 1500]);
@@ -295,14 +295,14 @@ mod tests {
         }
         disk.set_capacity_bytes(Some(2 * SMALL.segment_bytes));
         assert!(worker.prepare(u64::MAX).unwrap());
-        assert!(worker.lacks_room());
-        // Two segments hold two entries each. There is no room for the fifth entry.
+        assert!(worker.lacks_space());
+        // Two segments hold two entries each. There is no space for the fifth entry.
         assert_eq!(worker.run(write(5, vec![entry(5, &command), entry(6, &command)])).unwrap(), None);
         assert!(worker.is_waiting());
         assert!(worker.retry().unwrap().is_none(), "nothing has changed");
         let through = EntryId::new(Index(4), Term(1));
         assert_eq!(worker.run(LogJob::Compact { through }).unwrap(), Some(LogDone::Compacted));
-        let begun = worker.retry().unwrap().expect("there is room now");
+        let begun = worker.retry().unwrap().expect("there is space now");
         let LogDone::Written(token) = worker.finish(begun).unwrap() else { panic!("it was a write") };
         assert_eq!((token.attempt, worker.is_waiting()), (5, false));
         drop(worker);
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_before_the_room_ended_is_not_written_again() {
+    fn what_was_written_before_the_space_ended_is_not_written_again() {
         let disk = MemoryDisk::new();
         let options = tenure_wal::Options { first_segment_bytes: 3 << 20, segment_bytes: 3 << 20, ..SMALL };
         let mut worker = LogWorker::new(Wal::open(disk.clone(), options).unwrap().0);
@@ -320,9 +320,9 @@ mod tests {
         let entries: Vec<Entry> = (1..=6).map(|index| entry(index, &command)).collect();
         assert_eq!(worker.run(write(1, entries)).unwrap(), None);
         let written_bytes = worker.wal().appended_bytes();
-        assert_eq!(worker.wal().last().index, 3, "what found room is there");
+        assert_eq!(worker.wal().last().index, 3, "what found space is there");
         disk.set_capacity_bytes(None);
-        let begun = worker.retry().unwrap().expect("there is room now");
+        let begun = worker.retry().unwrap().expect("there is space now");
         assert!(matches!(worker.finish(begun), Ok(LogDone::Written(_))));
         assert_eq!(worker.wal().last().index, 6);
         assert!(worker.wal().appended_bytes() < 2 * written_bytes + (1 << 10));

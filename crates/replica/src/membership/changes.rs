@@ -121,9 +121,9 @@ impl From<InvalidConfiguration> for ChangeRefusal {
     }
 }
 
-/// The leader's answer.
+/// The leader's response.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum ChangeAnswer {
+pub enum ChangeResponse {
     /// The wanted state is reached, as of the entry at this index.
     Done(Index),
     /// It is not reached, and this request will not change that.

@@ -5,20 +5,20 @@
 //! is asked, and finds in the configuration what was done before.
 //!
 //! A copy of a request may arrive after its client was answered, and must have no effect then. So each copy is for the leader of
-//! one term, that leader repeats the answer that it gave, and only the answer of the leader that was asked last counts.
+//! one term, that leader repeats the response that it gave, and only the response of the leader that was asked last counts.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use tenure_raft::{Index, NodeId, Term, Time};
 
-use crate::membership::changes::{ChangeAnswer, ChangeRefusal, MemberChange};
+use crate::membership::changes::{ChangeRefusal, ChangeResponse, MemberChange};
 use crate::request::{Failure, RequestId};
 
 /// How many requests may wait at the asked member, and how many tasks at the leader.
 const MAX_CHANGES: usize = 64;
-/// How many answers a leader remembers: far more than it gives while a message is on its way.
-const MAX_ANSWERS: usize = 4_096;
+/// How many responses a leader remembers: far more than it gives while a message is on its way.
+const MAX_RESPONSES: usize = 4_096;
 
 /// A change that this member was asked for.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -49,8 +49,8 @@ pub(crate) struct ChangeTask {
 pub(crate) struct ChangeRequests {
     pending: BTreeMap<RequestId, PendingChange>,
     tasks: BTreeMap<Requester, ChangeTask>,
-    /// The answers of finished tasks, the oldest first.
-    answers: VecDeque<(Requester, ChangeAnswer)>,
+    /// The responses of finished tasks, the oldest first.
+    answers: VecDeque<(Requester, ChangeResponse)>,
     /// The term that the tasks and answers belong to.
     term: Term,
 }
@@ -59,13 +59,13 @@ pub(crate) struct ChangeRequests {
 impl ChangeRequests {
     /// Takes a request; false if too many wait.
     pub(crate) fn insert(&mut self, request: RequestId, deadline: Time, task: ChangeTask) -> bool {
-        let has_room = self.pending.len() < MAX_CHANGES;
-        if has_room {
+        let has_space = self.pending.len() < MAX_CHANGES;
+        if has_space {
             let (is_allowed, last_sent, done_at) = (false, None, None);
             let pending = PendingChange { task, deadline, is_allowed, last_sent, done_at };
             self.pending.insert(request, pending);
         }
-        has_room
+        has_space
     }
 
     /// Whether this is one of the requests.
@@ -104,18 +104,18 @@ impl ChangeRequests {
         &mut self,
         request: RequestId,
         term: Term,
-        answer: ChangeAnswer,
+        answer: ChangeResponse,
     ) -> Option<ChangeRefusal> {
         let pending = self.pending.get_mut(&request)?;
         if pending.last_sent.is_none_or(|(_, asked)| asked != term) {
             return None;
         }
         match answer {
-            ChangeAnswer::Done(index) => {
+            ChangeResponse::Done(index) => {
                 pending.done_at = Some(index);
                 None
             }
-            ChangeAnswer::Refused(why) => {
+            ChangeResponse::Refused(why) => {
                 self.pending.remove(&request);
                 Some(why)
             }
@@ -170,15 +170,15 @@ impl ChangeRequests {
     }
 
     /// A task that was taken out is answered.
-    pub(crate) fn finish_task(&mut self, requester: Requester, answer: ChangeAnswer) {
-        if self.answers.len() == MAX_ANSWERS {
+    pub(crate) fn finish_task(&mut self, requester: Requester, answer: ChangeResponse) {
+        if self.answers.len() == MAX_RESPONSES {
             self.answers.pop_front();
         }
         self.answers.push_back((requester, answer));
     }
 
-    /// The answer that this request got from the leader of `term`, this member.
-    pub(crate) fn answer_given(&self, term: Term, requester: Requester) -> Option<ChangeAnswer> {
+    /// The response that this request got from the leader of `term`, this member.
+    pub(crate) fn answer_given(&self, term: Term, requester: Requester) -> Option<ChangeResponse> {
         let (_, answer) = self.answers.iter().find(|(to, _)| *to == requester)?;
         (self.term == term).then(|| answer.clone())
     }

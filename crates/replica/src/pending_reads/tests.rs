@@ -35,7 +35,7 @@ fn reads_that_wait_share_a_question_and_those_that_come_later_share_the_next() {
 }
 
 #[test]
-fn an_answer_to_a_question_that_was_given_up_confirms_nothing() {
+fn a_response_to_a_question_that_was_given_up_confirms_nothing() {
     let mut reads = with_reads([1]);
     reads.asked(Time(0), ReadId(10));
     assert_eq!(reads.next_deadline(RETRY_US), Time(RETRY_US));
@@ -64,7 +64,7 @@ fn a_read_expires_wherever_it_waits() {
     assert_eq!(reads.len(), 1);
     assert_eq!(reads.next_deadline(RETRY_US).min(Time(TIMEOUT_US + 1)), reads.next_deadline(RETRY_US));
     reads.on_ready(ReadId(11), Index(5));
-    assert_eq!(reads.take_ready(Index(9)), [], "an answer to nobody");
+    assert_eq!(reads.take_ready(Index(9)), [], "a response to nobody");
     assert_eq!(reads.expire(Time(TIMEOUT_US + 1), RETRY_US), [RequestId(4)]);
 }
 

@@ -2,7 +2,7 @@
 //! does.
 //!
 //! By the proposal's id, the member that took the request recognises it when it is applied, whichever leader proposed
-//! it: the leader need not send an answer.
+//! it: the leader need not send a response.
 //!
 //! ```text
 //! offset  size  what (integers little endian)

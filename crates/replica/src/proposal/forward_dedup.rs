@@ -86,7 +86,7 @@ impl ForwardDedup {
 
     /// Whether another attempt can be remembered. If not, it must be neither taken nor refused: its sender
     /// will ask again.
-    pub(crate) fn has_room(&self, member: NodeId, max_remembered: usize) -> bool {
+    pub(crate) fn has_space(&self, member: NodeId, max_remembered: usize) -> bool {
         let remembered = |window: &Window| window.taken.runs.len() + window.refused.len();
         self.windows.get(&member).map_or(0, remembered) < max_remembered
     }

@@ -132,11 +132,11 @@ impl PendingProposals {
     /// [`PendingProposals::refused`].
     pub(crate) fn offer(&mut self, now: Time, term: Term, max_offered_bytes: usize) -> Vec<Attempt> {
         let mut offered = self.offerable(now, term);
-        let mut room = max_offered_bytes.saturating_sub(self.offered_bytes);
+        let mut space = max_offered_bytes.saturating_sub(self.offered_bytes);
         let mut fits = |request: &RequestId| {
-            let has_room = room > 0;
-            room = room.saturating_sub(self.writes.get(request).map_or(0, |write| write.command.len()));
-            has_room
+            let has_space = space > 0;
+            space = space.saturating_sub(self.writes.get(request).map_or(0, |write| write.command.len()));
+            has_space
         };
         let count = offered.iter().take_while(|request| fits(request)).count();
         offered.truncate(count);
@@ -270,7 +270,7 @@ impl PendingProposals {
     }
 
     /// An entry was applied. Removes and returns the request that waited for it. (M4: found by its proposal id, so that
-    /// no client gets another's answer.)
+    /// no client gets another's response.)
     pub(crate) fn on_applied(
         &mut self,
         now: Time,
@@ -328,7 +328,7 @@ impl PendingProposals {
         {
             let failure = match write.stage {
                 Stage::Parked { .. } if write.lost_leader => Failure::LeaderChanged,
-                // The leader never had room for it.
+                // The leader never had space for it.
                 Stage::Parked { .. } if has_leader => Failure::TooManyRequests,
                 Stage::Parked { .. } => Failure::NoLeader,
                 Stage::Proposed { .. } => Failure::TimedOut,

@@ -18,8 +18,8 @@ use crate::request::{Failure, Reply};
 use crate::state::State;
 
 /// The checkpoint chunks that are being read for followers: one at a time for each. If a member becomes leader
-/// repeatedly while its disk is stalled, it requests a chunk each time, and only the last request still needs an
-/// answer.
+/// repeatedly while its disk is stalled, it requests a chunk each time, and only the last request still needs a
+/// response.
 #[derive(Clone, Debug)]
 pub(super) struct Loads<M> {
     /// The followers that a chunk is being read for, each with the job that comes next.
@@ -65,7 +65,7 @@ impl<M: StateMachine> Replica<M> {
         match done {
             CheckpointDone::Taken { snapshot, base_cursor, .. } => {
                 self.checkpoint.finish();
-                self.room.on_reserve_used();
+                self.space.on_reserve_used();
                 self.forget_changes(base_cursor);
                 let covered = snapshot.last_included.index.0;
                 self.node.on_snapshot_taken(self.now, snapshot);
@@ -73,7 +73,7 @@ impl<M: StateMachine> Replica<M> {
             }
             CheckpointDone::NotTaken { .. } => {
                 self.checkpoint.fail(self.now, &self.options);
-                self.room.on_reserve_used();
+                self.space.on_reserve_used();
             }
             CheckpointDone::Loaded { to, snapshot, chunk } => {
                 self.jobs.extend(self.loads.end(to).map(Job::Checkpoint));
@@ -103,7 +103,7 @@ impl<M: StateMachine> Replica<M> {
             }
             CheckpointDone::NotKept { last_included, .. } => {
                 self.install = None;
-                self.room.on_reserve_used();
+                self.space.on_reserve_used();
                 self.node.on_snapshot_damaged(self.now, last_included);
             }
             CheckpointDone::Reserved { bytes } => self.on_reserved(bytes),
@@ -113,9 +113,9 @@ impl<M: StateMachine> Replica<M> {
     pub(super) fn checkpoint_if_due(&mut self) {
         let Some(state) = self.slot.state().filter(|_| self.install.is_none()) else { return };
         let due = Due {
-            is_held: self.node.snapshots_sent().next().is_some() && !self.room.is_short(),
-            is_urgent: self.room.is_urgent(self.now),
-            is_short: self.room.is_short(),
+            is_held: self.node.snapshots_sent().next().is_some() && !self.space.is_short(),
+            is_urgent: self.space.is_urgent(self.now),
+            is_short: self.space.is_short(),
             now: self.now,
         };
         // After a restart, a machine with its own storage may be ahead of the log that has been replayed.
@@ -123,7 +123,7 @@ impl<M: StateMachine> Replica<M> {
             && !state.has_stored(state.applied_index.next())
         {
             if due.is_urgent {
-                self.room.on_urgent(self.now, &self.options);
+                self.space.on_urgent(self.now, &self.options);
             }
             self.take_checkpoint();
         }
@@ -165,9 +165,9 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Where the log begins after a checkpoint up to `covered` if no follower is far behind: right after the checkpoint
-    /// if the disk is short of room.
+    /// if the disk is low on space.
     fn usual_start(&self, covered: u64) -> u64 {
-        if self.room.is_short() {
+        if self.space.is_short() {
             return covered;
         }
         let Options { catch_up_entries, catch_up_bytes, .. } = self.options;
@@ -179,7 +179,7 @@ impl<M: StateMachine> Replica<M> {
     pub(super) fn compact_log(&mut self, covered: u64) {
         let usual = self.usual_start(covered);
         let needed = self.node.oldest_needed_index().map_or(usual, |needed| needed.previous().0.min(usual));
-        let is_short = self.room.is_short();
+        let is_short = self.space.is_short();
         let most_bytes = if is_short { 0 } else { self.options.held_log_bytes(self.slot.size_bytes()) };
         let through = Index(self.log_size.start_of(covered, most_bytes).max(needed));
         self.is_log_held = through.0 < usual;

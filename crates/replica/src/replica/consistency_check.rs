@@ -52,7 +52,7 @@ impl ConsistencyCheck {
         }
     }
 
-    fn judge(&self, index: u64, configuration: &Configuration) -> Verdict {
+    fn verdict_of(&self, index: u64, configuration: &Configuration) -> Verdict {
         let Some(hashes) = self.points.get(&index) else { return Verdict::Nothing };
         let agrees =
             |hash: u64| quorum_value(configuration, Quorum::Commit, |id| hashes.get(&id) == Some(&hash));
@@ -94,7 +94,7 @@ impl<M: StateMachine> Replica<M> {
             return;
         }
         // If a proposal is lost, the states are compared again soon.
-        match self.comparison.judge(index, self.node.configuration()) {
+        match self.comparison.verdict_of(index, self.node.configuration()) {
             Verdict::Nothing => {}
             Verdict::Diverged(members) => {
                 for id in members {
@@ -130,7 +130,7 @@ mod tests {
     }
 
     /// The verdict on what some of three voters and a learner, number 4, have.
-    fn judge(hashes: &[(u64, u64)]) -> Verdict {
+    fn verdict_of(hashes: &[(u64, u64)]) -> Verdict {
         let mut configuration = Configuration::of_voters([1, 2, 3].map(id));
         configuration.learners.insert(id(4), Learner::Waits);
         let mut comparison = ConsistencyCheck::default();
@@ -138,23 +138,23 @@ mod tests {
         for &(member, hash) in &hashes[1..] {
             comparison.hear(id(member), 8, hash);
         }
-        comparison.judge(8, &configuration)
+        comparison.verdict_of(8, &configuration)
     }
 
     #[test]
     fn a_member_that_a_quorum_contradicts_has_diverged() {
-        assert_eq!(judge(&[(1, 5), (2, 6)]), Verdict::Nothing, "it may be either");
-        assert_eq!(judge(&[(1, 5), (2, 5)]), Verdict::Nothing);
-        assert_eq!(judge(&[(1, 5), (2, 6), (3, 5)]), Verdict::Diverged(vec![id(2)]));
-        assert_eq!(judge(&[(1, 6), (2, 5), (3, 5)]), Verdict::Diverged(vec![id(1)]), "even the leader");
-        assert_eq!(judge(&[(1, 5), (2, 5), (4, 6)]), Verdict::Diverged(vec![id(4)]), "or a learner");
-        assert_eq!(judge(&[(1, 5), (2, 5), (9, 6)]), Verdict::Nothing, "it is no member any more");
+        assert_eq!(verdict_of(&[(1, 5), (2, 6)]), Verdict::Nothing, "it may be either");
+        assert_eq!(verdict_of(&[(1, 5), (2, 5)]), Verdict::Nothing);
+        assert_eq!(verdict_of(&[(1, 5), (2, 6), (3, 5)]), Verdict::Diverged(vec![id(2)]));
+        assert_eq!(verdict_of(&[(1, 6), (2, 5), (3, 5)]), Verdict::Diverged(vec![id(1)]), "even the leader");
+        assert_eq!(verdict_of(&[(1, 5), (2, 5), (4, 6)]), Verdict::Diverged(vec![id(4)]), "or a learner");
+        assert_eq!(verdict_of(&[(1, 5), (2, 5), (9, 6)]), Verdict::Nothing, "it is no member any more");
     }
 
     #[test]
     fn if_all_voters_differ_nobody_knows_who_is_right() {
-        assert_eq!(judge(&[(1, 5), (2, 6), (4, 5)]), Verdict::Nothing, "the third is missing");
-        assert_eq!(judge(&[(1, 5), (2, 6), (3, 7)]), Verdict::Disagreement);
+        assert_eq!(verdict_of(&[(1, 5), (2, 6), (4, 5)]), Verdict::Nothing, "the third is missing");
+        assert_eq!(verdict_of(&[(1, 5), (2, 6), (3, 7)]), Verdict::Disagreement);
     }
 
     #[test]

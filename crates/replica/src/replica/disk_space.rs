@@ -1,4 +1,4 @@
-//! A disk that is short of room: what is reserved in advance, what is given up, and which writes are refused.
+//! A disk that is low on space: what is reserved in advance, what is given up, and which writes are refused.
 
 use tenure_raft::quorum::quorum_value;
 use tenure_raft::{NodeId, Quorum};
@@ -11,19 +11,19 @@ use crate::machine::StateMachine;
 use crate::message::PeerMessage;
 
 impl<M: StateMachine> Replica<M> {
-    /// Reserves room for the next checkpoint, and tells the others if there is not enough.
-    pub(super) fn look_after_room(&mut self) {
+    /// Reserves space for the next checkpoint, and tells the others if there is not enough.
+    pub(super) fn look_after_space(&mut self) {
         let needed_bytes = self.needed_bytes();
-        if let Some(bytes) = self.room.ask(self.now, needed_bytes, &self.options) {
+        if let Some(bytes) = self.space.ask(self.now, needed_bytes, &self.options) {
             self.jobs.push_back(Job::Checkpoint(CheckpointJob::Reserve { bytes }));
         }
-        let is_news = self.room.judge(needed_bytes);
-        if is_news && self.room.is_short() {
-            // There is no room now for the entries that are usually kept for followers.
+        let is_news = self.space.reassess(needed_bytes);
+        if is_news && self.space.is_short() {
+            // There is no space now for the entries that are usually kept for followers.
             self.compact_log(self.node.log().snapshot().last_included.index.0);
         }
-        let is_news = self.room.judge_quota(self.slot.size_bytes(), &self.options) || is_news;
-        if let Some(is_short) = self.room.tell(self.now, is_news, &self.options) {
+        let is_news = self.space.assess_quota(self.slot.size_bytes(), &self.options) || is_news;
+        if let Some(is_short) = self.space.tell(self.now, is_news, &self.options) {
             let own_id = self.node.id();
             for to in self.node.configuration().members().filter(|&id| id != own_id) {
                 self.jobs.push_back(Job::Send { to, message: PeerMessage::Room { is_short } });
@@ -31,37 +31,37 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// How much room the next checkpoint needs at most, including writes before it other than clients' puts.
+    /// How much space the next checkpoint needs at most, including writes before it other than clients' puts.
     fn needed_bytes(&self) -> u64 {
         self.slot.snapshot_bytes() + self.options.reserve_bytes
     }
 
-    /// The checkpoint worker has reserved this much room.
+    /// The checkpoint worker has reserved this much space.
     pub(super) fn on_reserved(&mut self, bytes: u64) {
         let needed_bytes = self.needed_bytes();
-        let is_too_little = self.room.on_reserved(self.now, bytes, needed_bytes, &self.options);
-        if is_too_little && self.room.begin_giving_up() {
+        let is_too_little = self.space.on_reserved(self.now, bytes, needed_bytes, &self.options);
+        if is_too_little && self.space.begin_giving_up() {
             self.jobs.push_back(Job::Log(LogJob::GiveUpSpares));
         }
         if bytes >= needed_bytes {
-            self.checkpoint.on_room();
+            self.checkpoint.on_space();
         }
     }
 
-    /// Whether clients' puts are refused because the members that have room for them are not a quorum. (One member with
+    /// Whether clients' puts are refused because the members that have space for them are not a quorum. (One member with
     /// a full disk is tolerated like one that is down; it continues as long as it can.)
     pub(super) fn refuses_puts(&self) -> bool {
         let own_id = self.node.id();
-        let has_room = |id: NodeId| {
-            if id == own_id { self.room.has_room() } else { !self.room.is_other_short(id) }
+        let has_space = |id: NodeId| {
+            if id == own_id { self.space.has_space() } else { !self.space.is_other_short(id) }
         };
-        self.room.is_anybody_short() && !quorum_value(self.node.configuration(), Quorum::Commit, has_room)
+        self.space.is_anybody_short() && !quorum_value(self.node.configuration(), Quorum::Commit, has_space)
     }
 
-    /// The members without room, as far as is known here.
+    /// The members without space, as far as is known here.
     pub(super) fn short_members(&self) -> Vec<NodeId> {
-        let own = (!self.room.has_room()).then(|| self.node.id());
-        let mut short: Vec<NodeId> = own.into_iter().chain(self.room.others()).collect();
+        let own = (!self.space.has_space()).then(|| self.node.id());
+        let mut short: Vec<NodeId> = own.into_iter().chain(self.space.others()).collect();
         short.sort_unstable();
         short
     }

@@ -10,7 +10,7 @@ use tenure_raft::{ChangeError, Configuration, NodeId, RoleKind, Time};
 use super::Replica;
 use crate::job::Job;
 use crate::machine::StateMachine;
-use crate::membership::changes::{ChangeAnswer, ChangeRefusal, LeaderView, MemberChange};
+use crate::membership::changes::{ChangeRefusal, ChangeResponse, LeaderView, MemberChange};
 use crate::membership::requests::{ChangeTask, Requester};
 use crate::message::{ChangeMembers, MembersChanged, PeerMessage};
 use crate::request::{ChangeFailure, Changed, Failure, Reply, RequestId};
@@ -151,7 +151,7 @@ impl<M: StateMachine> Replica<M> {
         let request = self.next_request();
         let deadline = self.now.after(self.options.request_timeout_us);
         if self.change_requests.insert(request, deadline, ChangeTask { change, force: false, caller: None }) {
-            // No client waits for the answer, so a stale one does no harm.
+            // No client waits for the response, so a stale one does no harm.
             self.change_requests.allow(request);
             self.publication.request = Some(request);
             self.publication.began_at = Some(self.now);
@@ -213,7 +213,7 @@ impl<M: StateMachine> Replica<M> {
 
     // ---- The leader ---------------------------------------------------------------------------------
 
-    /// A member, perhaps this one, asks the leader for a change. Servers that are not members get no answer.
+    /// A member, perhaps this one, asks the leader for a change. Servers that are not members get no response.
     pub(super) fn on_change_members(&mut self, from: NodeId, asked: ChangeMembers) {
         let ChangeMembers { term, boot, number, change, force, caller } = asked;
         let leads = self.node.role() == RoleKind::Leader && self.node.current_term() == term;
@@ -244,8 +244,8 @@ impl<M: StateMachine> Replica<M> {
         self.node.log().last_index() > last_before
     }
 
-    /// Does the next step of a change. Returns the answer if it is finished.
-    fn advance(&mut self, task: &ChangeTask) -> Option<ChangeAnswer> {
+    /// Does the next step of a change. Returns the response if it is finished.
+    fn advance(&mut self, task: &ChangeTask) -> Option<ChangeResponse> {
         let (node, log) = (&self.node, self.node.log());
         // Only an applied configuration is certain to stay, and the state knows the members that it removed.
         if log.configuration_index() > log.last_applied() || node.configuration().is_joint() {
@@ -264,17 +264,17 @@ impl<M: StateMachine> Replica<M> {
             next => next,
         };
         match next {
-            Ok(None) => Some(ChangeAnswer::Done(log.last_applied())),
+            Ok(None) => Some(ChangeResponse::Done(log.last_applied())),
             Ok(Some(next)) => self.configure(&next, task.force),
             // A server that has stepped down may have missed later changes. The next leader is asked.
             Err(_) if node.role() != RoleKind::Leader => None,
             // Until an entry of this term is committed, what an earlier leader appended for the request may still be.
             Err(_) if log.term_at(log.last_applied()) != Some(node.current_term()) => None,
-            Err(why) => Some(ChangeAnswer::Refused(why)),
+            Err(why) => Some(ChangeResponse::Refused(why)),
         }
     }
 
-    fn configure(&mut self, next: &Configuration, force: bool) -> Option<ChangeAnswer> {
+    fn configure(&mut self, next: &Configuration, force: bool) -> Option<ChangeResponse> {
         let refusal = match self.node.change_membership(self.now, next, force) {
             // The task continues when the entry is applied, when the obstacle is gone, or at the next leader.
             Ok(_)
@@ -285,17 +285,17 @@ impl<M: StateMachine> Replica<M> {
                 | ChangeError::InProgress,
             ) => return None,
             Err(ChangeError::Unchanged) => {
-                return Some(ChangeAnswer::Done(self.node.log().last_applied()));
+                return Some(ChangeResponse::Done(self.node.log().last_applied()));
             }
             Err(ChangeError::Invalid(invalid)) => invalid.into(),
             Err(ChangeError::WouldLoseQuorum { needed, of, reachable }) => {
                 ChangeRefusal::WouldLoseQuorum { needed, of, reachable }
             }
         };
-        Some(ChangeAnswer::Refused(refusal))
+        Some(ChangeResponse::Refused(refusal))
     }
 
-    fn answer_change(&mut self, (to, boot, number): Requester, answer: ChangeAnswer) {
+    fn answer_change(&mut self, (to, boot, number): Requester, answer: ChangeResponse) {
         let changed = MembersChanged { term: self.node.current_term(), boot, number, answer };
         if to == self.identity.member_id {
             self.on_members_changed(changed);

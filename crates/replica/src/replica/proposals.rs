@@ -21,7 +21,7 @@ use crate::request::{Failure, Reply, RequestId};
 const MAX_WAITING_BYTES: usize = 256 << 20;
 
 impl<M: StateMachine> Replica<M> {
-    /// Accepts a write, or returns why not: then it is certainly not done.
+    /// Accepts a write, or returns why not: then it is certainly not executed.
     pub(super) fn take_write(&mut self, request: RequestId, command: &M::Command) -> Result<(), Failure> {
         if command::level_of::<M>(command) > self.allowed_level() {
             return Err(Failure::Unsupported);
@@ -68,7 +68,7 @@ impl<M: StateMachine> Replica<M> {
     fn append(&mut self, attempt: &Attempt) {
         match self.node.propose(self.now, attempt.command.clone()) {
             Ok(_) => {}
-            // It did not enter the log: certainly not done, and it may be tried again.
+            // It did not enter the log: certainly not executed, and it may be tried again.
             Err(ProposeError::NotLeader { .. } | ProposeError::TransferInProgress { .. }) => {
                 let later = self.now.after(self.options.forward_retry_us);
                 self.writes.refused(attempt.number, later);
@@ -138,7 +138,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Appends a forwarded write to the log unless that was done before. Returns the reason if it is refused. The
-    /// answer for an attempt never changes.
+    /// response for an attempt never changes.
     fn take_forwarded(
         &mut self,
         proposal: ProposalId,
@@ -151,7 +151,7 @@ impl<M: StateMachine> Replica<M> {
             Fate::Refused(why) => return Some(why),
             Fate::Taken | Fate::Over => return None,
         }
-        if !self.forwards.has_room(member, self.options.max_requests) {
+        if !self.forwards.has_space(member, self.options.max_requests) {
             return None;
         }
         if leads && let Some(why) = self.why_refused(&command) {
@@ -205,7 +205,7 @@ impl<M: StateMachine> Replica<M> {
         for attempt in attempts {
             match self.forwards.fate(from, attempt) {
                 Fate::New if leads => lacked.push(attempt),
-                Fate::New if self.forwards.has_room(from, self.options.max_requests) => {
+                Fate::New if self.forwards.has_space(from, self.options.max_requests) => {
                     // It was for a term that is over here.
                     self.forwards.refuse(from, attempt, ForwardRefusal::NotLeader);
                     refused.push((attempt, ForwardRefusal::NotLeader));

@@ -23,9 +23,9 @@ pub struct ReplicaStatus {
     pub quota_bytes: Option<u64>,
     /// The size of the entries that are in memory.
     pub recent_log_bytes: usize,
-    /// The members whose disks are short of room, or whose state is larger than allowed, as far as is known here.
+    /// The members whose disks are low on space, or whose state is larger than allowed, as far as is known here.
     pub short: Vec<NodeId>,
-    /// Whether clients' puts are refused for lack of room.
+    /// Whether clients' puts are refused for lack of space.
     pub refuses_puts: bool,
     /// How many writes of clients are pending.
     pub pending_writes: usize,

@@ -1,4 +1,4 @@
-//! The folders of the log and of the checkpoints, while a member starts.
+//! The directories of the log and of the checkpoints, while a member starts.
 
 use std::path::PathBuf;
 
@@ -9,7 +9,7 @@ use tenure_wal::{Wal, WalError};
 
 use crate::error::StartError;
 
-/// The folders of the log and of the checkpoints.
+/// The directories of the log and of the checkpoints.
 pub(crate) struct Directories {
     pub(crate) log: PathBuf,
     pub(crate) checkpoints: PathBuf,
@@ -25,8 +25,8 @@ impl Directories {
     }
 
     /// Runs one step of a start. If the disk is full, releases a reserve and tries again: first the space for a
-    /// checkpoint, then that for a segment of the log. Neither folder is open in the meantime.
-    pub(crate) fn with_room<T>(
+    /// checkpoint, then that for a segment of the log. Neither directory is open in the meantime.
+    pub(crate) fn with_space<T>(
         &self,
         mut step: impl FnMut() -> Result<T, StartError>,
     ) -> Result<T, StartError> {
@@ -37,20 +37,20 @@ impl Directories {
         let mut result = step();
         for give_up in gives_up {
             match result {
-                Err(error) if is_for_room(&error) => {
+                Err(error) if is_for_space(&error) => {
                     result = if give_up()? { step() } else { Err(error) };
                 }
                 done => return done,
             }
         }
         result.map_err(|error| {
-            if is_for_room(&error) { StartError::NoRoom { why: error.to_string() } } else { error }
+            if is_for_space(&error) { StartError::DiskFull { why: error.to_string() } } else { error }
         })
     }
 }
 
 /// Whether a start failed only for lack of space.
-fn is_for_room(error: &StartError) -> bool {
+fn is_for_space(error: &StartError) -> bool {
     let cause = match error {
         StartError::File { source, .. }
         | StartError::Identity(IdentityError::Io { source, .. })

@@ -20,7 +20,7 @@ use crate::error::StartError;
 use crate::options::Options;
 
 /// How long a member may take to accept a connection, and then to answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Does what the flag asks for, before the member is started. A new member has no others to leave behind.
 pub(crate) async fn obey_flag<M: StateMachine>(
@@ -61,7 +61,7 @@ async fn leave_the_others<M: StateMachine>(
     mut state: State<M>,
     tls: Option<&Arc<Tls>>,
 ) -> Result<State<M>, StartError> {
-    let survivor = directories.with_room(|| {
+    let survivor = directories.with_space(|| {
         Ok(recover(start, &mut state, directories.log_disk()?, directories.checkpoint_disk()?)?)
     })?;
     let (mut left, mut asked) = (Vec::new(), JoinSet::new());
@@ -89,17 +89,17 @@ async fn leave_the_others<M: StateMachine>(
         removed = left.join(","),
         index = last.index.0,
         term = last.term.0,
-        "--force-new-cluster: this member is the only one of its cluster now, and goes on with all that its log contained"
+        "--force-new-cluster: started a one-member cluster from this member's whole log"
     );
     Ok(state)
 }
 
 /// Whether a member of the cluster runs at this address. One that accepts connections and says nothing may be starting.
 async fn is_running(url: &Url, cluster_id: u64, tls: Option<&Tls>) -> bool {
-    if !matches!(timeout(ANSWER_TIMEOUT, socket::connect(url)).await, Ok(Ok(_))) {
+    if !matches!(timeout(RESPONSE_TIMEOUT, socket::connect(url)).await, Ok(Ok(_))) {
         return false;
     }
-    match timeout(ANSWER_TIMEOUT, ask(url, tls)).await {
+    match timeout(RESPONSE_TIMEOUT, ask(url, tls)).await {
         Ok(Ok(members)) => members.cluster_id == cluster_id,
         // Something else, such as a proxy whose server is gone.
         Ok(Err(_)) => false,

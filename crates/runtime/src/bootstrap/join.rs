@@ -24,7 +24,7 @@ use crate::transport::connection::{invalid, read_frame};
 /// How long the members are asked. One that does not know this server yet soon will, if the server was added.
 const ASK_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long one of them may take to answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait before they are asked again.
 const RETRY: Duration = Duration::from_millis(200);
 
@@ -54,13 +54,13 @@ pub(crate) async fn find_assignment(
     let mut why = String::new();
     while Instant::now() < give_up {
         for url in &urls {
-            match tokio::time::timeout(ANSWER_TIMEOUT, ask(url, tls)).await {
+            match tokio::time::timeout(RESPONSE_TIMEOUT, ask(url, tls)).await {
                 Ok(Ok(answer)) => match assignment_in(answer, founders.own_urls(), advertised) {
                     Ok(place) => return Ok(place),
                     Err(unknown) => why = format!("{url}: {unknown}"),
                 },
                 Ok(Err(error)) => why = format!("{url}: {error}"),
-                Err(_) => why = format!("{url}: no answer within {ANSWER_TIMEOUT:?}"),
+                Err(_) => why = format!("{url}: no response within {RESPONSE_TIMEOUT:?}"),
             }
         }
         tokio::time::sleep(RETRY).await;
@@ -76,7 +76,7 @@ pub(crate) async fn ask(url: &Url, tls: Option<&Tls>) -> io::Result<Members> {
     encode_members_request(PROTOCOL_VERSION, &mut out);
     stream.write_all(&out).await?;
     let mut decoder = FrameDecoder::new();
-    // The operator configured it, and we asked it: so its answer may be long.
+    // The operator configured it, and we asked it: so its response may be long.
     decoder.accept_messages();
     match decode_frame(read_frame(&mut stream, &mut decoder).await?).map_err(invalid)? {
         Frame::Members(members) => Ok(members),

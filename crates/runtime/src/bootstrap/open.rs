@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use tenure_disk::{Disk, RealDisk, clear_leftovers, keep_room};
+use tenure_disk::{Disk, RealDisk, clear_leftovers, keep_space};
 use tenure_net::Url;
 use tenure_net::tls::Tls;
 use tenure_raft::{Configuration, Index, NodeId, Time};
@@ -70,8 +70,8 @@ async fn find_origin(options: &Options, tls: Option<&Tls>) -> Result<Origin, Sta
 /// Makes the data directory of one of the first members of a new cluster, which begins with the state of `machine`: for example
 /// one that was loaded from a backup. All first members must be given the same state. The member is then started as usual.
 pub async fn restore<M: StateMachine>(options: &Options, machine: M) -> Result<(), StartError> {
-    let folder = options.data_dir.join(MEMBER_DIR);
-    if folder.exists() {
+    let directory = options.data_dir.join(MEMBER_DIR);
+    if directory.exists() {
         return Err(StartError::NotEmpty { data_dir: options.data_dir.clone() });
     }
     if machine.applied_index().is_some_and(|index| index != Index(1)) {
@@ -82,7 +82,7 @@ pub async fn restore<M: StateMachine>(options: &Options, machine: M) -> Result<(
     }
     let founders = options.founders()?;
     founders.check_advertised(&options.advertised_urls()?).await?;
-    let member_disk = RealDisk::open(&folder)?;
+    let member_disk = RealDisk::open(&directory)?;
     // First, so that a restore that is interrupted does not look like an empty directory.
     markers::mark_restored(
         &member_disk,
@@ -90,9 +90,9 @@ pub async fn restore<M: StateMachine>(options: &Options, machine: M) -> Result<(
     )?;
     let log_options =
         tenure_wal::Options { salt: random("cannot draw a salt")?, ..tenure_wal::Options::default() };
-    prepare_log(&member_disk, RealDisk::open_for_log(folder.join(LOG_DIR))?, log_options)?;
+    prepare_log(&member_disk, RealDisk::open_for_log(directory.join(LOG_DIR))?, log_options)?;
     // The identity comes last: without it, nothing has begun.
-    let checkpoints = RealDisk::open(folder.join(CHECKPOINT_DIR))?;
+    let checkpoints = RealDisk::open(directory.join(CHECKPOINT_DIR))?;
     begin_with(checkpoints, machine, founders.configuration())?;
     claim(options, &Origin::Founds(founders), M::name(), &member_disk)?;
     Ok(())
@@ -109,28 +109,29 @@ pub(crate) async fn open<M: StateMachine>(
     tls: Option<&Arc<Tls>>,
 ) -> Result<Opened<M>, StartError> {
     let origin = &find_origin(options, tls.map(Arc::as_ref)).await?;
-    let folder = options.data_dir.join(MEMBER_DIR);
+    let directory = options.data_dir.join(MEMBER_DIR);
     markers::refuse_disowned(&options.data_dir)?;
-    let directories = Directories { log: folder.join(LOG_DIR), checkpoints: folder.join(CHECKPOINT_DIR) };
+    let directories =
+        Directories { log: directory.join(LOG_DIR), checkpoints: directory.join(CHECKPOINT_DIR) };
     let log_options =
         tenure_wal::Options { salt: random("cannot draw a salt")?, ..tenure_wal::Options::default() };
-    let member_disk = RealDisk::open(&folder)?;
+    let member_disk = RealDisk::open(&directory)?;
     let file = |op, path: PathBuf| move |source| StartError::File { op, path, source };
-    clear_leftovers(&member_disk).map_err(file("clear what an earlier start left in", folder.clone()))?;
+    clear_leftovers(&member_disk).map_err(file("clear what an earlier start left in", directory.clone()))?;
     CheckpointWorker::clear_leftovers(&RealDisk::open(&directories.checkpoints)?)
         .map_err(RecoveryError::from)?;
     // Before it has an identity, so that no later start needs more space than there is.
-    keep_room(&member_disk).map_err(file("keep room in", folder.clone()))?;
-    directories.with_room(|| Ok(prepare_log(&member_disk, directories.log_disk()?, log_options)?))?;
+    keep_space(&member_disk).map_err(file("keep space in", directory.clone()))?;
+    directories.with_space(|| Ok(prepare_log(&member_disk, directories.log_disk()?, log_options)?))?;
     let Claimed { identity, first_configuration, contacts } =
-        directories.with_room(|| claim(options, origin, M::name(), &member_disk))?;
+        directories.with_space(|| claim(options, origin, M::name(), &member_disk))?;
     let own_peer_urls = match contacts.get(&identity.member_id) {
         Some(own) => own.peer_urls.clone(),
         None => MemberInfo::of(&first_configuration, identity.member_id).peer_urls,
     };
-    keep_room(&member_disk).map_err(file("keep room in", folder.clone()))?;
-    let pins = PeerIdentities::load(&member_disk).map_err(file("read", folder.join(PEERS_FILE)))?;
-    let history_id = history::load(&member_disk).map_err(file("read", folder.join(HISTORY_FILE)))?;
+    keep_space(&member_disk).map_err(file("keep space in", directory.clone()))?;
+    let pins = PeerIdentities::load(&member_disk).map_err(file("read", directory.join(PEERS_FILE)))?;
+    let history_id = history::load(&member_disk).map_err(file("read", directory.join(HISTORY_FILE)))?;
     let initial_state = markers::initial_state(&member_disk)?;
     let is_restored = !first_configuration.is_empty() && initial_state != EMPTY_STATE;
     if is_restored
@@ -150,7 +151,7 @@ pub(crate) async fn open<M: StateMachine>(
     let state = State::new(machine, Index(0));
     let mut state =
         force_new_cluster::obey_flag(options, is_new, &member_disk, &directories, &start, state, tls).await?;
-    let recovery = directories.with_room(|| {
+    let recovery = directories.with_space(|| {
         Ok(recover(&start, &mut state, directories.log_disk()?, directories.checkpoint_disk()?)?)
     })?;
     let started = recovery.start(start, state, Time(0));
@@ -171,7 +172,7 @@ pub(crate) async fn open<M: StateMachine>(
         known_pins,
     ));
     if let Some(torn) = &started.torn_tail {
-        tracing::warn!(segment = %torn.segment.display(), offset = torn.offset, "cut an unfinished write off the log");
+        tracing::warn!(segment = %torn.segment.display(), offset = torn.offset, "truncated a torn write at the end of the WAL");
     }
     Ok(Opened { started, verifier, pins, contacts })
 }
@@ -247,7 +248,7 @@ fn joined(urls: &[Url]) -> String {
 }
 
 /// A flag that is not given does not count as a difference.
-fn warn_of_differences(options: &Options, then: &BootstrapRecord, folder: &Path) {
+fn warn_of_differences(options: &Options, then: &BootstrapRecord, directory: &Path) {
     for (flag, was, is) in [
         ("initial-cluster", &then.cluster, options.initial_cluster.clone()),
         ("initial-cluster-token", &then.token, options.initial_cluster_token.clone()),
@@ -261,8 +262,8 @@ fn warn_of_differences(options: &Options, then: &BootstrapRecord, folder: &Path)
             tracing::warn!(
                 now = is,
                 then = was,
-                data_dir = %folder.display(),
-                "--{flag} is ignored: this member began with another value, and its data directory counts"
+                data_dir = %directory.display(),
+                "--{flag} is ignored: the member was bootstrapped with another value"
             );
         }
     }

@@ -114,7 +114,7 @@ pub(crate) async fn run<M: StateMachine>(replica: Replica<M>, context: Context<M
         this.await_batch(deadline, &mut batch).await;
         this.context.observer.before_batch();
         let now = this.clock.now();
-        batch.inputs.iter_mut().for_each(|input| this.take_answers(now, input));
+        batch.inputs.iter_mut().for_each(|input| this.take_responses(now, input));
         for input in batch.inputs.drain(..) {
             match input {
                 Input::Stop => {
@@ -308,7 +308,7 @@ impl<M: StateMachine> EventLoop<M> {
     }
 
     /// Processes the replies among a peer's messages.
-    fn take_answers(&mut self, now: Time, input: &mut Input) {
+    fn take_responses(&mut self, now: Time, input: &mut Input) {
         let Input::Peer { from, messages, bytes, .. } = input else { return };
         let from = *from;
         self.context.peers.count_received(now, from, messages, *bytes);
@@ -316,7 +316,7 @@ impl<M: StateMachine> EventLoop<M> {
             self.context.verifier.drop_unmet(message);
         }
         if self.context.peers.is_known(from) {
-            for message in messages.extract_if(.., |message| message.is_answer()) {
+            for message in messages.extract_if(.., |message| message.is_response()) {
                 self.replica.on_peer(now, from, message);
             }
         }
@@ -353,13 +353,13 @@ impl<M: StateMachine> EventLoop<M> {
         }
     }
 
-    /// Has the gate store how much of the log the others have acknowledged: a member that comes back with less was
+    /// Has the peer verifier store how much of the log the others have acknowledged: a member that comes back with less was
     /// restored from an older copy.
     fn note_acknowledged(&mut self) {
         self.context.verifier.note(self.replica.acknowledged());
     }
 
-    /// Tells the gate and the senders of members that were added, removed, or moved.
+    /// Tells the peer verifier and the senders of members that were added, removed, or moved.
     fn sync_members(&mut self) {
         let version = self.replica.membership_version();
         if self.membership_version == Some(version) {
@@ -375,7 +375,7 @@ impl<M: StateMachine> EventLoop<M> {
             self.is_leaving = true;
             let inputs = own_inputs.clone();
             tokio::spawn(async move {
-                // The member that asked for it must get an answer.
+                // The member that asked for it must get a response.
                 tokio::time::sleep(REMOVAL_GRACE_PERIOD).await;
                 let _ = inputs.send(Input::Fatal(Stop::Removed)).await;
             });

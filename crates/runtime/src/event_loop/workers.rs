@@ -1,7 +1,7 @@
 //! The threads that wait for disks: one for the log, one for the checkpoints, one for the pins. Each does its jobs in
 //! order.
 //!
-//! A failed disk, or a bug, ends its thread. The end is reported separately from the inputs of the core, so that queued
+//! A failed disk, or a bug, ends its thread. The end is reported separately from the inputs of the event loop, so that queued
 //! inputs cannot delay it.
 
 use std::any::Any;
@@ -30,7 +30,7 @@ pub(crate) const LOG_THREAD: &str = "log";
 pub(crate) const PREPARE_BYTES: u64 = 1 << 20;
 
 /// How often a log without space checks for space: nothing notifies it.
-const ROOM_RETRY: Duration = Duration::from_secs(1);
+const SPACE_RETRY: Duration = Duration::from_secs(1);
 
 /// The queue to a worker's thread. When it is dropped, the thread finishes its jobs and ends.
 pub(crate) struct Worker<J>(Box<dyn Fn(J) + Send>);
@@ -103,7 +103,7 @@ fn start_log(
     let (jobs, queue) = channel();
     let given = VecDeque::new();
     let thread =
-        LogThread { worker, queue, given, inputs, metrics, lacks_room: false, tried_at: Instant::now() };
+        LogThread { worker, queue, given, inputs, metrics, lacks_space: false, tried_at: Instant::now() };
     spawn(LOG_THREAD, ends, move || thread.run().map_err(|error| format!("the log failed: {error}")))?;
     Ok(Worker::new(move |job| drop(jobs.send(job))))
 }
@@ -116,8 +116,8 @@ struct LogThread {
     given: VecDeque<LogJob>,
     inputs: mpsc::Sender<Input>,
     metrics: Metrics,
-    /// What was reported to the core.
-    lacks_room: bool,
+    /// What was reported to the event loop.
+    lacks_space: bool,
     /// When it last tried to get space.
     tried_at: Instant,
 }
@@ -156,24 +156,24 @@ impl LogThread {
                 Err(TryRecvError::Disconnected) => return Ok(false),
                 Err(TryRecvError::Empty) => {}
             }
-            if self.worker.lacks_room() && self.tried_at.elapsed() >= ROOM_RETRY {
+            if self.worker.lacks_space() && self.tried_at.elapsed() >= SPACE_RETRY {
                 self.worker.try_again();
             }
             if !self.worker.prepare(PREPARE_BYTES)? {
                 continue;
             }
-            let lacks_room = self.worker.lacks_room();
-            if lacks_room && self.tried_at.elapsed() >= ROOM_RETRY {
+            let lacks_space = self.worker.lacks_space();
+            if lacks_space && self.tried_at.elapsed() >= SPACE_RETRY {
                 self.tried_at = Instant::now();
             }
-            if lacks_room != self.lacks_room {
-                self.lacks_room = lacks_room;
-                self.tell(LogDone::Room { is_lacking: lacks_room });
+            if lacks_space != self.lacks_space {
+                self.lacks_space = lacks_space;
+                self.tell(LogDone::Room { is_lacking: lacks_space });
             }
-            if !lacks_room {
+            if !lacks_space {
                 return Ok(self.queue.recv().map(|job| self.given.push_back(job)).is_ok());
             }
-            return Ok(match self.queue.recv_timeout(ROOM_RETRY) {
+            return Ok(match self.queue.recv_timeout(SPACE_RETRY) {
                 Ok(job) => {
                     self.given.push_back(job);
                     true
@@ -185,7 +185,7 @@ impl LogThread {
     }
 
     fn tell(&self, done: LogDone) {
-        // When the core is gone, its remaining jobs are still done, so that the log is closed completely.
+        // When the event loop is gone, its remaining jobs are still done, so that the log is closed completely.
         let _ = self.inputs.blocking_send(Input::LogDone(done));
     }
 }
@@ -220,13 +220,13 @@ fn start_checkpoints<M: StateMachine>(
 fn complain(done: &CheckpointDone) {
     match done {
         CheckpointDone::NotTaken { why, .. } => {
-            tracing::warn!("there is no room for a checkpoint, which is tried again later: {why}");
+            tracing::warn!("no disk space for a checkpoint; will retry: {why}");
         }
         CheckpointDone::NotKept { why, .. } => {
-            tracing::warn!("there is no room for the state that this member is sent: {why}");
+            tracing::warn!("no disk space for the leader's snapshot: {why}");
         }
         CheckpointDone::Unavailable { unreadable: Some(why), .. } => {
-            tracing::warn!("a checkpoint cannot be read, and will be written anew: {why}");
+            tracing::warn!("cannot read a checkpoint; will rewrite it: {why}");
         }
         CheckpointDone::Taken { .. }
         | CheckpointDone::Loaded { .. }

@@ -9,7 +9,7 @@ const SOON_US: u64 = 100_000;
 
 type ByCause = Family<[(&'static str, &'static str); 1], Counter>;
 
-/// The counters, and what the core remembers to tell the causes apart.
+/// The counters, and what the event loop remembers to tell the causes apart.
 #[derive(Clone, Default)]
 pub struct Elections {
     /// The leaders that this member has seen.

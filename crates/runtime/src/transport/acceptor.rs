@@ -23,7 +23,7 @@ use crate::transport::verifier::{PeerVerifier, REMOVAL_GRACE_PERIOD};
 const READ_BYTES: usize = 64 << 10;
 /// The longest message from a process that is not a member here: enough for an append from a member that this one does
 /// not know yet, if the request limit is the default.
-const MAX_STRANGER_FRAME_BYTES: usize = 2 << 20;
+const MAX_UNKNOWN_PEER_FRAME_BYTES: usize = 2 << 20;
 /// The wait before a listener that failed is tried again.
 const ACCEPT_RETRY: Duration = Duration::from_millis(10);
 
@@ -153,7 +153,7 @@ impl Connection {
         let messages = read_messages(&mut self.stream, &mut self.decoder, &self.peer, &verifier, &inputs);
         tokio::select! {
             result = messages => if let Err(error) = result {
-                tracing::warn!(address = %self.remote, %error, "a connection at the peer port was closed");
+                tracing::warn!(address = %self.remote, %error, "closed a peer connection");
             },
             // It is told when it connects again.
             () = removed(&verifier, from) => {}
@@ -177,7 +177,7 @@ async fn read_messages(
     inputs: &mpsc::Sender<Input>,
 ) -> io::Result<()> {
     let mut is_member = false;
-    decoder.accept_up_to(MAX_STRANGER_FRAME_BYTES);
+    decoder.accept_up_to(MAX_UNKNOWN_PEER_FRAME_BYTES);
     loop {
         // This member may have been behind, and learns of the other one only now.
         if !is_member && verifier.is_member(peer.from) {

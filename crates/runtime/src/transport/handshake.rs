@@ -57,13 +57,13 @@ pub(crate) async fn introduce(
             }
             Frame::HandshakeReply(HandshakeReply::Refused { reason, detail }) => {
                 if let Some(input) = verifier.on_refused(peer, reason, &detail) {
-                    // The answer of a member that is about to stop is not read.
+                    // The response of a member that is about to stop is not read.
                     let _ = inputs.send(input).await;
                 }
                 Err(io::Error::new(io::ErrorKind::PermissionDenied, detail))
             }
             Frame::Handshake(_) | Frame::Message(_) | Frame::MembersRequest { .. } | Frame::Members(_) => {
-                Err(invalid("no answer to the handshake"))
+                Err(invalid("no response to the handshake"))
             }
         }
     };

@@ -2,7 +2,7 @@
 //! another, and recording the peers' progress blocks nothing.
 //!
 //! The same thread checks that the data directory is still ours. Locks keep out a second process, except one that uses
-//! another file system with its own locks (a FUSE mount of the same folder): both would write to one log.
+//! another file system with its own locks (a FUSE mount of the same directory): both would write to one log.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -10,7 +10,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tenure_disk::{Disk, RealDisk, lacks_room};
+use tenure_disk::{Disk, RealDisk, lacks_space};
 use tenure_raft::{EntryId, NodeId};
 use tenure_replica::data_dir::history;
 use tenure_replica::data_dir::identity::{self, Identity};
@@ -37,12 +37,12 @@ pub(crate) enum PinError {
     Disk(io::Error),
     /// Our own disk has no space for it now: the peer will connect again.
     #[error("a peer's data directory cannot be written down yet: {0}")]
-    NoRoom(io::Error),
+    DiskFull(io::Error),
 }
 
 impl From<io::Error> for PinError {
     fn from(error: io::Error) -> PinError {
-        if lacks_room(&error) { PinError::NoRoom(error) } else { PinError::Disk(error) }
+        if lacks_space(&error) { PinError::DiskFull(error) } else { PinError::Disk(error) }
     }
 }
 
@@ -188,7 +188,7 @@ impl IdentityWriter {
                     let result = self.pin(peer, directory_id, incarnation);
                     let failure = match &result {
                         Err(error @ PinError::Disk(_)) => Some(error.to_string()),
-                        Ok(()) | Err(PinError::Changed(_) | PinError::NoRoom(_)) => None,
+                        Ok(()) | Err(PinError::Changed(_) | PinError::DiskFull(_)) => None,
                     };
                     // The caller may have given up.
                     let _ = reply.send(result);
@@ -251,7 +251,7 @@ impl IdentityWriter {
 /// Updates that are not urgent may wait for space: they are written with the next change.
 fn written(result: io::Result<()>) -> Result<(), String> {
     match result {
-        Err(error) if !lacks_room(&error) => {
+        Err(error) if !lacks_space(&error) => {
             Err(format!("what is known of the peers cannot be written down: {error}"))
         }
         Ok(()) | Err(_) => Ok(()),
@@ -266,17 +266,17 @@ mod tests {
 
     #[test]
     fn who_finds_a_later_start_in_its_directory_stops() {
-        let folder = TempDir::new().expect("a folder");
+        let directory = TempDir::new().expect("a directory");
         let member = NodeId::new(1).expect("not zero");
-        let disk = RealDisk::open(folder.path()).expect("a folder");
+        let disk = RealDisk::open(directory.path()).expect("a directory");
         let first = identity::claim(&disk, 7, member, 10).expect("it is new");
         let second = identity::claim(&disk, 7, member, 10).expect("it is the same member's");
         let (pins, keeper) = keep(disk, second, PeerIdentities::default());
         pins.look();
         drop(pins);
         assert_eq!(keeper.run(), Ok(()), "it is alone");
-        let disk = RealDisk::open(folder.path()).expect("it is free");
-        // Through another mount, for example, the lock on the folder is not visible.
+        let disk = RealDisk::open(directory.path()).expect("it is free");
+        // Through another mount, for example, the lock on the directory is not visible.
         let (pins, keeper) = keep(disk, first, PeerIdentities::default());
         pins.look();
         let why = keeper.run().expect_err("it is not alone");

@@ -38,7 +38,7 @@ impl MemberList {
         MemberList { members, certain, removed, history_id: replica.history_id() }
     }
 
-    /// The answer to a server that is about to join. The server writes down which member it is, so a member whose addition
+    /// The response to a server that is about to join. The server writes down which member it is, so a member whose addition
     /// may still be lost with its leader is left out.
     pub(crate) fn answer(&self, cluster_id: u64, initial_state: u64) -> Members {
         let address = |(&id, member): (&NodeId, &MemberInfo)| MemberAddress {

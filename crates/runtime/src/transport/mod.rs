@@ -2,7 +2,7 @@
 //!
 //! A sender task for each connection takes the messages that gathered in its queue, encodes them into one
 //! buffer and writes it; a receiver task for each accepted connection turns each read into one input for
-//! the core. The core never waits for either: a full queue returns messages. A broken connection is
+//! the event loop. The event loop never waits for either: a full queue returns messages. A broken connection is
 //! reported, since that is the first sign of a dead leader.
 //!
 //! The handshake identifies the sender before anything else is read; see [`verifier`].

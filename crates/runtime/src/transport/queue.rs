@@ -1,4 +1,4 @@
-//! One lane to one peer, shared by two tasks: the core puts messages in and never waits, the sender
+//! One lane to one peer, shared by two tasks: the event loop puts messages in and never waits, the sender
 //! takes them out.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -35,13 +35,13 @@ impl Shared {
     }
 }
 
-/// The core's end. When it is dropped, queued messages are still sent.
+/// The event loop's end. When it is dropped, queued messages are still sent.
 pub(crate) struct QueueSender {
     shared: Arc<Shared>,
 }
 
 impl QueueSender {
-    /// Takes a message, or returns it if there is no room.
+    /// Takes a message, or returns it if there is no space.
     pub(crate) fn push(&self, now: Time, message: PeerMessage) -> Option<PeerMessage> {
         let refused = self.shared.waiting().lane.push(now, message);
         self.shared.changed.notify_one();

@@ -75,7 +75,7 @@ impl Sender {
                 Err(error) => {
                     let error = tenure_tls::in_words(error).to_string();
                     if !complaints.contains(&error) && complaints.len() < MAX_COMPLAINTS {
-                        tracing::info!(peer = %self.peer, %url, error, "cannot connect to a peer; trying again");
+                        tracing::info!(peer = %self.peer, %url, error, "cannot connect to a peer; retrying");
                         complaints.push(error);
                     }
                 }
@@ -191,7 +191,7 @@ async fn write_messages(
     const KEPT_BYTES: usize = 1 << 20;
     for message in messages.drain(..) {
         if let Err(error) = encode_frame(&message, out) {
-            tracing::error!(%error, "a message is too large to be sent");
+            tracing::error!(%error, "dropped an oversized peer message");
         }
     }
     stream.write_all(out).await?;

@@ -1,7 +1,7 @@
 //! Decides which peers may connect: members of this cluster, with the data directory that is pinned for them.
 //!
 //! A process that is not a member in *this* member's configuration may still be one: this member can be behind, and then it
-//! catches up by accepting messages from the others (thesis §4.2.2). So the gate rejects only members that were removed by
+//! catches up by accepting messages from the others (thesis §4.2.2). So the peer verifier rejects only members that were removed by
 //! a configuration that is committed and applied here; they are told so, and stop.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,7 +46,7 @@ struct Known {
 }
 
 impl PeerVerifier {
-    /// A gate for the peers of the member of `identity`, with what it sends about this start.
+    /// A peer verifier for the peers of the member of `identity`, with what it sends about this start.
     pub(crate) fn new(
         identity: Identity,
         incarnation: Incarnation,
@@ -128,11 +128,11 @@ impl PeerVerifier {
 
     /// Resolves when a member has been removed.
     pub(crate) async fn removed(&self, member: NodeId) {
-        // The sender is part of this gate.
+        // The sender is part of this peer verifier.
         let _ = self.removed.subscribe().wait_for(|removed| removed.contains(&member)).await;
     }
 
-    /// The answer to a server that is about to join.
+    /// The response to a server that is about to join.
     pub(crate) fn members(&self) -> Members {
         self.known().member_list.answer(self.identity.cluster_id, self.initial_state)
     }
@@ -233,7 +233,7 @@ impl PeerVerifier {
                     (HandshakeRefusal::Directory, changed.to_string())
                 }
                 Err(PinError::Changed(changed)) => (HandshakeRefusal::RolledBack, changed.to_string()),
-                Err(error @ (PinError::Disk(_) | PinError::NoRoom(_))) => return Err(error),
+                Err(error @ (PinError::Disk(_) | PinError::DiskFull(_))) => return Err(error),
             },
         };
         Ok((HandshakeReply::Refused { reason, detail }, own.recognition_by(&peer)))
@@ -270,7 +270,7 @@ impl PeerVerifier {
     ) -> Result<(), PinError> {
         self.pins.check(peer, directory_id, incarnation)?;
         let published = match self.known().member_list.members.get(&peer) {
-            // A stranger must not be able to fill the file; it will be pinned when it is known to be a member.
+            // An unknown peer must not be able to fill the file; it will be pinned when it is known to be a member.
             None => return Ok(()),
             Some(member) => member.directory_id,
         };
@@ -286,7 +286,7 @@ impl PeerVerifier {
         Ok(())
     }
 
-    /// A peer rejected us. Returns what the core has to know of that. A rejection by a stranger means nothing.
+    /// A peer rejected us. Returns what the event loop has to know of that. A rejection by an unknown peer means nothing.
     pub(crate) fn on_refused(&self, peer: NodeId, reason: HandshakeRefusal, detail: &str) -> Option<Input> {
         if !self.is_member(peer) {
             return None;

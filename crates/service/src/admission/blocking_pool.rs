@@ -7,7 +7,7 @@
 //!
 //! Hashes of everything and passwords have queues of their own: a list never waits for them. In each queue the clients have
 //! their turns one after another ([`crate::admission::fair_queue`]). The threads for passwords have the normal priority: beside one busy
-//! process, a sign-in would otherwise take ten times as long.
+//! process, a login would otherwise take ten times as long.
 
 use std::io;
 use std::num::NonZero;
@@ -23,14 +23,14 @@ use tokio::sync::oneshot;
 use super::fair_queue::{FairQueue, Permit, Policy};
 use crate::error::{Error, Limit};
 
-/// How many large answers may be sent at the same time; each keeps the data that it has still to send.
-const MAX_ANSWERS: usize = 64;
+/// How many large responses may be sent at the same time; each keeps the data that it has still to send.
+const MAX_RESPONSES: usize = 64;
 /// How many snapshots may be sent at a time; each keeps an old state in memory.
 const MAX_BACKUPS: usize = 8;
 /// How many may wait in each of the queues below; further requests are refused.
 const MAX_WAITING: usize = 1024;
 const MAX_WAITING_HASHES: usize = 256;
-/// How much processor time a read may take that consists of many.
+/// How much CPU time a read may take that consists of many.
 const MAX_WORK: Duration = Duration::from_secs(5);
 /// The niceness of the threads.
 const NICENESS: i32 = 10;
@@ -62,7 +62,9 @@ impl BlockingPool {
             reads: FairQueue::new(Policy::permits(Limit::Reads, readers, MAX_WAITING)),
             hashes: FairQueue::new(Policy::permits(Limit::Hashes, 1, MAX_WAITING_HASHES)),
             passwords: FairQueue::new(Policy::permits(Limit::Passwords, readers, MAX_WAITING)),
-            answers: FairQueue::new(Policy::permits(Limit::Responses, MAX_ANSWERS, MAX_WAITING).long_lived()),
+            answers: FairQueue::new(
+                Policy::permits(Limit::Responses, MAX_RESPONSES, MAX_WAITING).long_lived(),
+            ),
             backups: FairQueue::new(Policy::permits(Limit::Backups, MAX_BACKUPS, 0).long_lived()),
             dropped_bytes: AtomicU64::new(0),
         }))
@@ -88,7 +90,7 @@ impl BlockingPool {
         self.passwords.acquire(1).await
     }
 
-    /// Waits for a permit to send a large answer.
+    /// Waits for a permit to send a large response.
     pub async fn response_permit(&self) -> Result<Permit, Error> {
         self.answers.acquire(1).await
     }
@@ -112,7 +114,7 @@ impl BlockingPool {
         [&self.reads, &self.answers, &self.hashes, &self.passwords, &self.backups]
     }
 
-    /// Waits for the permits to read and send the answer of a request that was already executed, and so cannot be
+    /// Waits for the permits to read and send the response of a request that was already executed, and so cannot be
     /// refused any more.
     pub async fn permits_for_executed(&self) -> Result<(Permit, Permit), Error> {
         let answer = self.answers.acquire_unbounded().await?;
@@ -213,7 +215,7 @@ fn serve(queue: &Mutex<mpsc::Receiver<Work>>, niceness: i32) {
             Err(_) => return,
         };
         let Ok(work) = work else { return };
-        // A panic, which is logged, costs the request its answer and not the member its thread.
+        // A panic, which is logged, costs the request its response and not the member its thread.
         let _ = panic::catch_unwind(AssertUnwindSafe(work));
     }
 }

@@ -1,6 +1,6 @@
 //! How many files and sockets this process may open, and how they are shared out.
 //!
-//! A member that cannot open a segment of its log has to stop, so clients and strangers must not be able to take the
+//! A member that cannot open a segment of its log has to stop, so clients and unknown peers must not be able to take the
 //! last descriptor: each use has its share of the limit, and connections above it wait in the backlog.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -14,7 +14,7 @@ const LEAST: u64 = 192;
 /// Twice as many as members ever need: two lanes from every member to every other.
 const MOST_PEERS: u64 = 256;
 /// How many connections may be open at the peer port that have not completed the handshake.
-const MOST_STRANGERS: u64 = 128;
+const MOST_UNKNOWN_PEERS: u64 = 128;
 /// How many connections to the others there may be.
 const MOST_OUTGOING: u64 = 128;
 /// The number used if there is no limit.
@@ -38,7 +38,7 @@ pub struct FdBudget {
     /// Connections that members have opened.
     pub peers: usize,
     /// Connections at the peer port that have not completed the handshake.
-    pub strangers: usize,
+    pub unknown_peers: usize,
 }
 
 impl FdBudget {
@@ -60,13 +60,17 @@ impl FdBudget {
             return Err(TooFewDescriptors { limit });
         }
         let peers = (limit / 8).min(MOST_PEERS);
-        let strangers = (limit / 16).min(MOST_STRANGERS);
+        let unknown_peers = (limit / 16).min(MOST_UNKNOWN_PEERS);
         let outgoing = (limit / 16).min(MOST_OUTGOING);
         let segments = (limit / 8).min(MOST_SEGMENTS);
-        let clients = limit - OWN - segments - peers - strangers - outgoing;
+        let clients = limit - OWN - segments - peers - unknown_peers - outgoing;
         // The largest number that a semaphore can count.
         let clients = clients.min(ENOUGH);
-        Ok(FdBudget { clients: clients as usize, peers: peers as usize, strangers: strangers as usize })
+        Ok(FdBudget {
+            clients: clients as usize,
+            peers: peers as usize,
+            unknown_peers: unknown_peers as usize,
+        })
     }
 }
 
@@ -75,19 +79,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_limit_leaves_room_for_all_uses_or_is_refused() {
+    fn every_limit_leaves_space_for_all_uses_or_is_refused() {
         for limit in LEAST..5000 {
-            let FdBudget { clients, peers, strangers } = FdBudget::share(limit).expect("enough");
+            let FdBudget { clients, peers, unknown_peers } = FdBudget::share(limit).expect("enough");
             assert!(
-                clients >= 48 && peers >= 24 && strangers >= 12,
-                "{limit}: {clients} {peers} {strangers}"
+                clients >= 48 && peers >= 24 && unknown_peers >= 12,
+                "{limit}: {clients} {peers} {unknown_peers}"
             );
-            assert!((clients + peers + strangers) as u64 + OWN + limit / 8 < limit);
+            assert!((clients + peers + unknown_peers) as u64 + OWN + limit / 8 < limit);
         }
         let few = FdBudget::share(LEAST - 1).expect_err("too few");
         assert!(few.to_string().starts_with("this process may open 191 files and sockets"), "{few}");
         let many = FdBudget::share(u64::MAX).expect("enough");
-        assert_eq!((many.clients, many.peers, many.strangers), (1 << 20, 256, 128));
+        assert_eq!((many.clients, many.peers, many.unknown_peers), (1 << 20, 256, 128));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The clients that are connected, and the memory that is taken for each of them.
 //!
-//! Anybody may send the first half of any number of requests, leave any number of answers unread, or open any number of
+//! Anybody may send the first half of any number of requests, leave any number of responses unread, or open any number of
 //! streams. So whatever is kept for a client is counted, with a few atomic additions for each request. When all of the memory
 //! is taken, connections are closed: of the host that takes the most, those that take the most. (If requests were refused
 //! instead, a client that has filled the memory could keep it; and fixed shares would be too small for honest clients.)
@@ -49,7 +49,7 @@ const HEADER_BYTES: usize = 128;
 /// Where something comes from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ClientId {
-    /// The client's machine; none if it is this one, through a socket that is a file.
+    /// The client's machine; none if it is this one, through a Unix socket.
     pub host: Option<IpAddr>,
     /// The number of the connection.
     pub connection: u64,
@@ -412,7 +412,7 @@ pub(crate) mod tests {
         held[4].extend(hold(&greedy[4].0, 5));
         assert!(reserved_bytes(&all) < MAX_BYTES);
         let of_other = hold(&other.0, 20);
-        assert_eq!(of_other.len(), 20, "there will be room in a moment");
+        assert_eq!(of_other.len(), 20, "there will be space in a moment");
         let told: Vec<bool> = greedy.iter().map(|greedy| evicted(&greedy.0)).collect();
         assert_eq!(told.iter().position(|told| *told), Some(4));
         assert_eq!(told.iter().filter(|told| **told).count(), 1, "one is enough");

@@ -1,6 +1,6 @@
 //! What is sent in pieces, as fast as its client reads them: each is made while the one before it is being sent.
 //!
-//! Until a client has read its answer, the rest of it keeps a part of the state as it was. That costs nothing while the state has
+//! Until a client has read its response, the rest of it keeps a part of the state as it was. That costs nothing while the state has
 //! it, too. What the state has dropped since counts as memory of the client. A client that reads nothing for a while is given up.
 
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::admission::memory_budget::Reservation;
 use crate::admission::stall_timeout::StallTimeout;
 use crate::error::Error;
 
-/// How often an answer that is not read is measured.
+/// How often a response that is not read is measured.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Something that is made in pieces.
@@ -33,7 +33,7 @@ pub trait Source: Send + 'static {
 /// The pieces as they come. They end with an error if the client is given up.
 pub type ResponseStream<P> = mpsc::Receiver<Result<P, Error>>;
 
-/// Makes the pieces for the client that is served. With a permit to send a large answer they are made by the threads for heavy
+/// Makes the pieces for the client that is served. With a permit to send a large response they are made by the threads for heavy
 /// reads.
 pub fn send<S: Source>(
     source: S,
@@ -57,12 +57,12 @@ struct Rest<S> {
     kept: Kept,
 }
 
-/// The memory that is needed for this answer alone.
+/// The memory that is needed for this response alone.
 struct Kept {
     /// None if the member itself asks.
     reserved: Option<Reservation>,
     bytes: usize,
-    /// How much the state had dropped when the answer began.
+    /// How much the state had dropped when the response began.
     dropped_before: u64,
 }
 

@@ -18,7 +18,7 @@ pub(super) const MAX_BYTES: usize = 15 << 19;
 const WRITE_BYTES: usize = 1 << 10;
 /// The cost of a range that a write compares or deletes: it may have many keys, and meanwhile no other write is executed.
 const RANGE_BYTES: usize = 64 << 10;
-/// After this time a write is refused: it is certainly not done.
+/// After this time a write is refused: it is certainly not executed.
 pub(super) const MAX_WAIT: Duration = Duration::from_secs(5);
 /// A transaction of this size is taken for a write before that can be known.
 const LARGE_BYTES: usize = 256 << 10;

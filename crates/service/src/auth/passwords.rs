@@ -1,5 +1,5 @@
 //! Passwords: bcrypt, on threads of its own. With the usual cost each takes about 60 ms of a processor; so the clients
-//! have their turns, and one that tries a thousand passwords does not keep others from signing in.
+//! have their turns, and one that tries a thousand passwords does not keep others from logging in.
 
 use std::sync::Arc;
 

@@ -1,8 +1,8 @@
 //! The tokens that clients get for their passwords, unless the members are given keys ([`super::jwt`]).
 //!
 //! A token names its user, and is signed with a secret that all members have in their state. So every member accepts it, and no
-//! member has to remember it: neither a restart nor a change of leader makes clients sign in again. As in etcd, a token ends when
-//! it has not been used for some time. Each member judges that by the use that it has seen itself; a token that it has not seen
+//! member has to remember it: neither a restart nor a change of leader makes clients log in again. As in etcd, a token ends when
+//! it has not been used for some time. Each member decides that by the use that it has seen itself; a token that it has not seen
 //! before must be as young as that.
 //!
 //! ```text

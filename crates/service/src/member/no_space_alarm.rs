@@ -4,7 +4,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tenure_raft::NodeId;
 
-/// How this member shows a lack of room. After it has refused a put, the alarm stays until it is disarmed or a put succeeds.
+/// How this member shows a lack of space. After it has refused a put, the alarm stays until it is disarmed or a put succeeds.
 /// Once it is disarmed, it stays off until the next refusal.
 #[derive(Default)]
 pub struct NoSpaceAlarm(Mutex<Latch>);
@@ -23,7 +23,7 @@ impl NoSpaceAlarm {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A write was refused for lack of room.
+    /// A write was refused for lack of space.
     pub fn raise(&self, status: &tenure_kv::Status) {
         *self.lock() = Latch::Raised(status.operations.puts);
     }

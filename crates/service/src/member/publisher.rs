@@ -127,13 +127,13 @@ impl Publisher {
             return;
         }
         match quota_use {
-            QuotaUse::Low => tracing::info!(percent, "the state is far from its quota again"),
+            QuotaUse::Low => tracing::info!(percent, "quota usage is back to normal"),
             QuotaUse::High => tracing::warn!(
                 percent,
-                "the state has nearly reached its quota: compact its history, delete keys, or raise --quota-backend-bytes"
+                "quota nearly exceeded; compact, delete keys, or raise --quota-backend-bytes"
             ),
             QuotaUse::Exceeded => {
-                tracing::warn!(percent, "the state is over its quota: alarm NOSPACE, and puts are refused");
+                tracing::warn!(percent, "quota exceeded; raised the NOSPACE alarm and refusing puts");
             }
         }
     }

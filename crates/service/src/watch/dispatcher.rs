@@ -1,8 +1,8 @@
 //! The thread that holds all watches of this member.
 //!
-//! The core leaves the latest [`Changes`] in a slot and continues, so watches never delay a write. This thread takes the
+//! The event loop leaves the latest [`Changes`] in a slot and continues, so watches never delay a write. This thread takes the
 //! changes out (those of many batches at once if it is behind), finds the watches that they concern, and fills the queues
-//! of the streams that have room. What a compaction has removed is in the slot too, so that no watch ends that only this thread
+//! of the streams that have space. What a compaction has removed is in the slot too, so that no watch ends that only this thread
 //! has kept waiting.
 
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ use crate::watch::hub::{Hub, Outgoing, StreamStatus, WatchCommand};
 use crate::watch::slot::{ChangesSlot, PublishedChanges};
 
 /// No more requests are read from a client with this many waiting answers.
-const MAX_WAITING_ANSWERS: usize = 256;
+const MAX_WAITING_RESPONSES: usize = 256;
 /// How many requests are handled before the thread checks for changes again.
 const MAX_COMMANDS: usize = 256;
 /// How many streams are served before the same. A stream may cost a pass over a part of the history.
@@ -40,7 +40,7 @@ struct Subscriber {
     status: Arc<StreamStatus>,
     /// The memory of the watches.
     reserved: Option<Reservation>,
-    /// Permits of requests whose answers wait: no more requests are read from the client before some are delivered.
+    /// Permits of requests whose responses wait: no more requests are read from the client before some are delivered.
     held: Vec<OwnedSemaphorePermit>,
 }
 
@@ -104,7 +104,7 @@ impl Dispatcher {
                 // The streams see that their outboxes are closed.
                 return;
             }
-            // Before the requests: a client that has the answer to its write and then starts a watch must not get the
+            // Before the requests: a client that has the response to its write and then starts a watch must not get the
             // write as a new event.
             if self.changes.has_more() {
                 self.match_changes();
@@ -196,7 +196,7 @@ impl Dispatcher {
     }
 
     fn hold(&mut self, stream: StreamId, permit: OwnedSemaphorePermit) {
-        let is_too_much = self.watches.waiting_answers(stream) > MAX_WAITING_ANSWERS;
+        let is_too_much = self.watches.waiting_responses(stream) > MAX_WAITING_RESPONSES;
         if is_too_much && let Some(subscriber) = self.streams.get_mut(&stream) {
             subscriber.held.push(permit);
         }
@@ -235,7 +235,7 @@ impl Dispatcher {
         self.close(stream);
     }
 
-    /// Delivers to the streams as much as they have room for; returns whether some need another turn.
+    /// Delivers to the streams as much as they have space for; returns whether some need another turn.
     fn fill_outboxes(&mut self) -> bool {
         for _ in 0..MAX_SERVED {
             let Some(stream) = self.watches.next_ready() else { return false };
@@ -244,7 +244,7 @@ impl Dispatcher {
         true
     }
 
-    /// Delivers to a stream as much as it has room for. If it is full, the stream reports when there is room again.
+    /// Delivers to a stream as much as it has space for. If it is full, the stream reports when there is space again.
     fn fill(&mut self, stream: StreamId) {
         let Some(subscriber) = self.streams.get_mut(&stream) else { return };
         loop {
@@ -270,7 +270,7 @@ impl Dispatcher {
                 }
             }
         }
-        if self.watches.waiting_answers(stream) <= MAX_WAITING_ANSWERS / 2 {
+        if self.watches.waiting_responses(stream) <= MAX_WAITING_RESPONSES / 2 {
             subscriber.held.clear();
         }
     }

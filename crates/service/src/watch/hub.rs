@@ -59,7 +59,7 @@ pub(super) enum WatchCommand {
         stream: StreamId,
         why: Error,
     },
-    /// There is room in the outbox again.
+    /// There is space in the outbox again.
     Writable {
         stream: StreamId,
     },

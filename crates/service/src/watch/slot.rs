@@ -1,6 +1,6 @@
-//! Where the core leaves changes for the thread of the watches.
+//! Where the event loop leaves changes for the thread of the watches.
 //!
-//! The core waits for nobody, so the thread may find the changes of many batches at once. The latest [`Changes`] have them
+//! The event loop waits for nobody, so the thread may find the changes of many batches at once. The latest [`Changes`] have them
 //! all, except for what was compacted meanwhile. So the slot also has the changes from before each compaction, until the
 //! thread has taken them.
 
@@ -14,7 +14,7 @@ use tokio::sync::watch;
 /// How many compactions the thread may be behind. If there are more, watches end that need what the first one removed.
 const MAX_COMPACTIONS: usize = 256;
 
-/// The core's side.
+/// The event loop's side.
 pub(crate) struct ChangesSlot {
     published: watch::Sender<Mutex<Published>>,
     is_watched: Arc<AtomicBool>,
@@ -69,7 +69,7 @@ pub(super) struct PublishedChanges {
 }
 
 impl PublishedChanges {
-    /// Waits until something is published, which then remains to be taken; false if the core has ended.
+    /// Waits until something is published, which then remains to be taken; false if the event loop has ended.
     pub(super) async fn wait(&mut self) -> bool {
         let changed = self.published.changed().await;
         if changed.is_ok() {
@@ -88,7 +88,7 @@ impl PublishedChanges {
         let published = self.published.borrow_and_update();
         let mut published = published.lock().expect("nobody panics with the lock");
         let Published { compacted, latest } = &mut *published;
-        // What the core has kept since it last published is newer than the latest changes here, and comes with the next.
+        // What the event loop has kept since it last published is newer than the latest changes here, and comes with the next.
         let known = compacted.partition_point(|before| before.revision() <= latest.revision());
         compacted.drain(..known).chain([latest.clone()]).collect()
     }

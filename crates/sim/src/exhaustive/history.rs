@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use tenure_raft::{Entry, EntryId, Index, NodeId, ReadId, RoleKind, Term};
 
 use super::server::{Output, Server};
-use crate::judges::{Verdict, require};
+use crate::checkers::{Verdict, require};
 
 /// The history variables of the model.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]

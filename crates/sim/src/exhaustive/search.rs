@@ -12,7 +12,7 @@ use std::rc::Rc;
 use super::history::History;
 use super::scenarios::{MAX_SERVERS, Scenario};
 use super::server::{Input, Output, Server};
-use crate::judges::{Verdict, Violation};
+use crate::checkers::{Verdict, Violation};
 use crate::machine_of;
 use crate::trace::TraceHash;
 
@@ -26,7 +26,7 @@ pub struct Explored {
     pub states: usize,
     /// The steps between them that were checked.
     pub transitions: u64,
-    /// The highest commit index in any state, which shows that the bounds leave room.
+    /// The highest commit index in any state, which shows that the bounds leave space.
     pub most_committed: u64,
 }
 

@@ -16,7 +16,7 @@ pub(crate) struct DurableLog {
     terms: VecDeque<Term>,
 }
 
-/// A change of the log that is under way.
+/// A change of the log that is in flight.
 #[derive(Clone, Debug)]
 pub(crate) enum Change {
     Write { hard_state: Option<HardState>, ids: Vec<EntryId> },
@@ -49,7 +49,7 @@ impl Change {
 /// The disks of all members.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Disks {
-    /// Each log, and the changes under way: one job (which may change nothing), or one that waits for space and a
+    /// Each log, and the changes in flight: one job (which may change nothing), or one that waits for space and a
     /// compaction that has overtaken it.
     members: BTreeMap<NodeId, (DurableLog, Vec<Option<Change>>)>,
     /// The disk of a member that has not been seen yet.
@@ -141,11 +141,11 @@ impl Disks {
 
     /// A job of the log begins.
     pub(crate) fn begin(&mut self, member: NodeId, job: &LogJob) {
-        let (_, under_way) = self.members.entry(member).or_default();
+        let (_, in_flight) = self.members.entry(member).or_default();
         let is_compaction = matches!(job, LogJob::Compact { .. });
-        let is_next = under_way.is_empty() || is_compaction && under_way.len() == 1;
+        let is_next = in_flight.is_empty() || is_compaction && in_flight.len() == 1;
         assert!(is_next, "a worker does one job at a time");
-        under_way.push(match job {
+        in_flight.push(match job {
             LogJob::Write { hard_state, entries, .. } => {
                 let ids = entries.iter().map(|entry| entry.id).collect();
                 Some(Change::Write { hard_state: *hard_state, ids })
@@ -158,23 +158,23 @@ impl Disks {
 
     /// The job is reported as done.
     pub(crate) fn finish(&mut self, member: NodeId) {
-        let (log, under_way) = self.members.entry(member).or_default();
-        if let Some(Some(change)) = under_way.pop() {
+        let (log, in_flight) = self.members.entry(member).or_default();
+        if let Some(Some(change)) = in_flight.pop() {
             log.apply(&change);
         }
     }
 
     /// The log as it will be when the last job is done.
-    pub(crate) fn under_way(&self, member: NodeId) -> Option<&Change> {
-        self.members.get(&member).and_then(|(_, under_way)| under_way.last()?.as_ref())
+    pub(crate) fn in_flight(&self, member: NodeId) -> Option<&Change> {
+        self.members.get(&member).and_then(|(_, in_flight)| in_flight.last()?.as_ref())
     }
 
     /// What a member may find on its disk after a crash, next to a checkpoint that ends at `checkpoint`: its log
-    /// without the write under way, or with it. A write is recovered completely or not at all.
+    /// without the write in flight, or with it. A write is recovered completely or not at all.
     pub(crate) fn after_crash(&self, member: NodeId, checkpoint: EntryId) -> [DurableLog; 2] {
         let (mut without, mut with) = (self.of(member).clone(), self.of(member).clone());
-        let under_way = self.members.get(&member).map_or(&[][..], |(_, under_way)| under_way);
-        for change in under_way.iter().flatten() {
+        let in_flight = self.members.get(&member).map_or(&[][..], |(_, in_flight)| in_flight);
+        for change in in_flight.iter().flatten() {
             with.apply(change);
         }
         without.give_way_to(checkpoint);

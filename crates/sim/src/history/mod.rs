@@ -1,8 +1,8 @@
 //! The state accumulated from all observations so far: the content of each member's disk, every entry that was ever
 //! created, the leaders' logs, and the committed log.
 //!
-//! Judges look things up here instead of each keeping its own copy, and so do the simulated operators. The history
-//! records the members' actions without checking them. That is the task of the judges, which see each observation
+//! Checkers look things up here instead of each keeping its own copy, and so do the simulated operators. The history
+//! records the members' actions without checking them. That is the task of the checkers, which see each observation
 //! before it is added to the history.
 
 mod committed;

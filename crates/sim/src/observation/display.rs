@@ -33,8 +33,8 @@ impl fmt::Display for Observation<'_> {
             Observation::Arrived { member, from, message, .. } => {
                 write!(f, "  {}", ShownMessage { from, to: member.id(), message })
             }
-            Observation::StrangerSpoke { member, from, message, .. } => {
-                write!(f, "a stranger: {}", ShownMessage { from, to: member.id(), message })
+            Observation::UnknownPeerSpoke { member, from, message, .. } => {
+                write!(f, "an unknown peer: {}", ShownMessage { from, to: member.id(), message })
             }
             Observation::Disconnected { member, peer } => write!(f, "{member} lost its connection to {peer}"),
             Observation::Raft { member, event } => write!(f, "{member:?} {event}"),
@@ -63,7 +63,7 @@ impl fmt::Display for Observation<'_> {
             Observation::Handled { member } | Observation::Settled { member, .. } => {
                 write!(f, "{member:?} is done")
             }
-            Observation::StrangerIgnored { member } => write!(f, "{member:?} ignores the stranger"),
+            Observation::UnknownPeerIgnored { member } => write!(f, "{member:?} ignores the unknown peer"),
             Observation::LogJobBegun { .. }
             | Observation::LogJobWaits { .. }
             | Observation::LogJobDone { .. }
@@ -100,7 +100,7 @@ fn fmt_job(observation: &Observation<'_>, f: &mut fmt::Formatter<'_>) -> fmt::Re
         Observation::LogJobBegun { member, job, takes_us } => {
             write!(f, "{member} log begins {}, for {takes_us} us", ShownLogJob(job))
         }
-        Observation::LogJobWaits { member } => write!(f, "{member} log waits for room"),
+        Observation::LogJobWaits { member } => write!(f, "{member} log waits for space"),
         Observation::LogJobDone { member } => write!(f, "{member} log is done"),
         Observation::ApplyBegun { member, takes_us } => write!(f, "{member} executes, for {takes_us} us"),
         Observation::CheckpointJobBegun { member, job, takes_us } => {
@@ -166,7 +166,7 @@ impl fmt::Display for Fault<'_> {
             Fault::DiskStalled { disk, lasts_us } => write!(f, "disk stalls: {disk:?} for {lasts_us} us"),
             Fault::DiskFails { disk, fault } => write!(f, "disk will fail: {disk:?}, {fault:?}"),
             Fault::DiskFilled { lasts_us } => write!(f, "disk is full for {lasts_us} us"),
-            Fault::DiskHasRoom => write!(f, "disk has room"),
+            Fault::DiskHasSpace => write!(f, "disk has space"),
             Fault::DiskRotted { what } => write!(f, "disk rots: {what}"),
             Fault::Link { to, how } => {
                 let does = match how {

@@ -28,7 +28,7 @@ impl Hash for Observation<'_> {
                 hash_message(message, state);
             }
             Observation::Arrived { member, from, message, is_heard }
-            | Observation::StrangerSpoke { member, from, message, is_heard } => {
+            | Observation::UnknownPeerSpoke { member, from, message, is_heard } => {
                 put(&[member.id().as_u64(), from.as_u64(), u64::from(is_heard)]);
                 hash_message(message, state);
             }
@@ -40,7 +40,7 @@ impl Hash for Observation<'_> {
             }
             Observation::Committed { entry, .. } => put(&[entry.index.0, entry.term.0]),
             Observation::Handled { member }
-            | Observation::StrangerIgnored { member }
+            | Observation::UnknownPeerIgnored { member }
             | Observation::Settled { member, .. } => {
                 let store = member.replica.store();
                 put(&[member.id().as_u64(), store.applied_index(), store.state_hash().0]);
@@ -148,7 +148,7 @@ fn number_in(fault: Fault<'_>) -> u64 {
         Fault::ClockChanged { rate_ppm, jump_us } => rate_ppm ^ jump_us,
         Fault::Link { to, how } => to.as_u64() << 3 | how.map_or(0, |how| how as u64 + 1),
         Fault::Wiped { reaches_holder } => reaches_holder.into(),
-        Fault::Resumed | Fault::DiskHasRoom | Fault::DiskRotted { .. } | Fault::Gone => 0,
+        Fault::Resumed | Fault::DiskHasSpace | Fault::DiskRotted { .. } | Fault::Gone => 0,
     }
 }
 

@@ -41,7 +41,7 @@ impl fmt::Display for ShownMessage<'_> {
                 write!(f, "{} → {} MembersChanged {:?}", self.from, self.to, changed.answer)
             }
             PeerMessage::Room { is_short } => {
-                let room = if *is_short { "is short of room" } else { "has room" };
+                let room = if *is_short { "is low on space" } else { "has space" };
                 write!(f, "{} → {} {room}", self.from, self.to)
             }
             PeerMessage::Acknowledged(Acknowledged { term, members, .. }) => {

@@ -1,6 +1,6 @@
 //! The observable events of a run: one typed value for each thing that happens.
 //!
-//! They are the simulated world's only output. Judges, the trace, the coverage counts, and any visualisation are based
+//! They are the simulated world's only output. Checkers, the trace, the coverage counts, and any visualisation are based
 //! on them. They borrow their content, so creating one costs nothing, and a run without a listener is as fast as one
 //! without observations.
 
@@ -223,10 +223,10 @@ pub enum Observation<'a> {
         action: Action,
         /// In whose name it was made, if users were enabled.
         caller: Option<&'a Caller>,
-        /// The answer.
+        /// The response.
         response: Response<'a>,
     },
-    /// The answer reaches the client, or the client gives up.
+    /// The response reaches the client, or the client gives up.
     Completed {
         /// The client.
         client: usize,
@@ -274,7 +274,7 @@ pub enum Observation<'a> {
         member: NodeId,
         /// The number of the request.
         request: RequestId,
-        /// The answer.
+        /// The response.
         reply: &'a Reply,
     },
 
@@ -347,19 +347,19 @@ pub enum Observation<'a> {
         /// The fault.
         fault: Fault<'a>,
     },
-    /// A stranger sends a message to a member.
-    StrangerSpoke {
+    /// An unknown peer sends a message to a member.
+    UnknownPeerSpoke {
         /// The member, before it handles the message.
         member: MemberView<'a>,
-        /// The sender's id that the stranger claims.
+        /// The sender's id that the unknown peer claims.
         from: NodeId,
         /// The message.
         message: &'a PeerMessage,
         /// Whether the member has no leader, and has to accept the message.
         is_heard: bool,
     },
-    /// A member has handled a stranger's message, and did not have to accept it.
-    StrangerIgnored {
+    /// A member has handled an unknown peer's message, and did not have to accept it.
+    UnknownPeerIgnored {
         /// The member, after it.
         member: MemberView<'a>,
     },
@@ -480,7 +480,7 @@ pub enum Fault<'a> {
         lasts_us: u64,
     },
     /// Its disk has free space again.
-    DiskHasRoom,
+    DiskHasSpace,
     /// Synced data was corrupted.
     DiskRotted {
         /// The damage.
@@ -559,14 +559,14 @@ impl Observation<'_> {
             | Observation::WatchTold { .. }
             | Observation::LeaseAsked { .. }
             | Observation::LeaseAnswered { .. }
-            | Observation::StrangerSpoke { .. } => Detail::Full,
+            | Observation::UnknownPeerSpoke { .. } => Detail::Full,
             Observation::Departed { .. }
             | Observation::Handled { .. }
             | Observation::Settled { .. }
             | Observation::Accepted { .. }
             | Observation::Rejected { .. }
             | Observation::Answered { .. }
-            | Observation::StrangerIgnored { .. }
+            | Observation::UnknownPeerIgnored { .. }
             | Observation::FaultsEnded { .. }
             | Observation::AtRest { .. } => Detail::Everything,
         }

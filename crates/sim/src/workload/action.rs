@@ -1,4 +1,4 @@
-//! The operations of a simulated client, and their requests to the store. Their answers are in
+//! The operations of a simulated client, and their requests to the store. Their responses are in
 //! [`super::outcome`].
 //!
 //! Every write is unique, so that a command in the log identifies its operation: values contain the

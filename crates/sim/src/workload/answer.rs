@@ -1,4 +1,4 @@
-//! A member's answer, and what its client learns from it.
+//! A member's response, and what its client learns from it.
 
 use tenure_replica::Failure;
 use tenure_store::{RangeResponse, Rejection, Snapshot};
@@ -21,10 +21,10 @@ pub enum Response<'a> {
     Read {
         /// The state that it was answered from.
         state: &'a Snapshot,
-        /// The answer.
+        /// The response.
         result: &'a Result<RangeResponse, Rejection>,
     },
-    /// There is no answer.
+    /// There is no response.
     Failed(Failure),
 }
 
@@ -38,7 +38,7 @@ pub enum Answer {
         /// The state of the key then, if the operation was about one key.
         pair: Option<Pair>,
     },
-    /// It was certainly not done.
+    /// It was certainly not executed.
     NotDone,
     /// The user may not do it.
     Refused,

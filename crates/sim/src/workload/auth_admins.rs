@@ -1,4 +1,4 @@
-//! Operators who change the users, their roles and their rights, and enable and disable them all.
+//! Operators who change the users, their roles and their permissions, and enable and disable them all.
 
 use bytes::Bytes;
 use tenure_store::{Caller, Permission, Proof, ROOT, UserCommand, Users};
@@ -21,7 +21,7 @@ const DISABLES_PPM: u32 = CERTAIN_PPM / 40;
 
 /// The operators of a run.
 #[derive(Clone, Debug)]
-pub(crate) struct Wardens {
+pub(crate) struct AuthAdmins {
     /// The number of users besides `root`.
     users: usize,
     /// The number of keys that clients use.
@@ -32,10 +32,10 @@ pub(crate) struct Wardens {
     changes: u64,
 }
 
-impl Wardens {
-    pub(crate) fn new(users: usize, keys: u8, random: Random) -> Wardens {
+impl AuthAdmins {
+    pub(crate) fn new(users: usize, keys: u8, random: Random) -> AuthAdmins {
         // There is always a next key.
-        Wardens { users, keys: keys.min(MAX_KEYS - 1), random, pace: Pace::default(), changes: 0 }
+        AuthAdmins { users, keys: keys.min(MAX_KEYS - 1), random, pace: Pace::default(), changes: 0 }
     }
 
     /// When the next change is made; `None` in a run without users.

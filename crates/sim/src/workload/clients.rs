@@ -1,5 +1,5 @@
 //! The clients: each makes one request at a time, to any member, and retries only operations that were
-//! certainly not done.
+//! certainly not executed.
 //!
 //! Their requests are random; what they remember (the latest revision seen, when each key last changed)
 //! makes comparisons succeed often enough to matter.
@@ -16,7 +16,7 @@ use super::operations::Operations;
 use super::selection::Selection;
 use crate::plan::{ClientPlan, Plan, Weights};
 
-/// The probability that a client retries an operation that was certainly not done.
+/// The probability that a client retries an operation that was certainly not executed.
 const AGAIN_PPM: u32 = CERTAIN_PPM / 2;
 /// The probability that a client expects a key to have changed.
 const OTHER_RELATION_PPM: u32 = CERTAIN_PPM / 4;
@@ -28,7 +28,7 @@ const PROBE_AGAIN_US: u64 = 20_000;
 pub(crate) enum Waiting {
     /// For its next operation.
     Idle,
-    /// For an answer.
+    /// For a response.
     Answer(OperationId),
     /// To retry this operation.
     Again(OperationId),
@@ -39,7 +39,7 @@ pub(crate) enum Waiting {
 pub(crate) enum Purpose {
     /// To make random requests.
     Load,
-    /// A probe stays with its member. If there is a quota, it makes room first: it deletes all keys…
+    /// A probe stays with its member. If there is a quota, it makes space first: it deletes all keys…
     ProbeDelete,
     /// …and compacts the history.
     ProbeCompact,
@@ -49,7 +49,7 @@ pub(crate) enum Purpose {
     ProbeRead,
     /// Both were answered.
     Answered,
-    /// Its answer is not needed any more.
+    /// Its response is not needed any more.
     GivenUp,
     /// To make one request, which somebody outside the simulation wants.
     Errand(Action),
@@ -189,14 +189,14 @@ impl Clients {
         self.each.iter().position(|client| client.session.is_some_and(|session| session.lease == lease))
     }
 
-    /// The answers to these are not needed any more.
+    /// The responses to these are not needed any more.
     pub(crate) fn give_up(&mut self, probes: &[usize]) {
         for &probe in probes {
             self.each[probe].purpose = Purpose::GivenUp;
         }
     }
 
-    /// How long a client waits for an answer.
+    /// How long a client waits for a response.
     pub(crate) fn timeout_us(&self) -> u64 {
         self.plan.timeout_us
     }
@@ -206,7 +206,7 @@ impl Clients {
         self.random.below(self.plan.think_us + 1)
     }
 
-    /// A client begins an operation, or retries one. `None` if it waits for an answer, or is done.
+    /// A client begins an operation, or retries one. `None` if it waits for a response, or is done.
     pub(crate) fn act(&mut self, client: usize) -> Option<Request> {
         let (operation, command) = match self.each[client].waiting {
             Waiting::Answer(_) => return None,

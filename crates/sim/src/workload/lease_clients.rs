@@ -85,7 +85,7 @@ struct Held {
 
 /// All clients with leases.
 #[derive(Clone, Debug)]
-pub(crate) struct Lessees {
+pub(crate) struct LeaseClients {
     /// The lease of each client, if it has one.
     each: Vec<Option<Held>>,
     paces: Vec<Pace>,
@@ -95,9 +95,9 @@ pub(crate) struct Lessees {
     pub(crate) is_over: bool,
 }
 
-impl Lessees {
-    pub(crate) fn new(count: usize, random: Random) -> Lessees {
-        Lessees {
+impl LeaseClients {
+    pub(crate) fn new(count: usize, random: Random) -> LeaseClients {
+        LeaseClients {
             each: vec![None; count],
             paces: vec![Pace::default(); count],
             random,
@@ -111,13 +111,13 @@ impl Lessees {
     }
 
     /// When a client acts again.
-    pub(crate) fn next_in_us(&mut self, lessee: usize) -> u64 {
-        self.paces[lessee].next_in_us(MAX_TTL_S * SECOND_US / 12, &mut self.random)
+    pub(crate) fn next_in_us(&mut self, lease_client: usize) -> u64 {
+        self.paces[lease_client].next_in_us(MAX_TTL_S * SECOND_US / 12, &mut self.random)
     }
 
     /// A request of a client has succeeded.
-    pub(crate) fn on_success(&mut self, lessee: usize) {
-        self.paces[lessee].on_effect();
+    pub(crate) fn on_success(&mut self, lease_client: usize) {
+        self.paces[lease_client].on_effect();
     }
 
     /// The machine that a client sends its request to.
@@ -126,11 +126,11 @@ impl Lessees {
     }
 
     /// The next request of a client; `None` if clients make no more requests.
-    pub(crate) fn act(&mut self, lessee: usize) -> Option<LeaseAction> {
+    pub(crate) fn act(&mut self, lease_client: usize) -> Option<LeaseAction> {
         if self.is_over {
             return None;
         }
-        let held = &mut self.each[lessee];
+        let held = &mut self.each[lease_client];
         if self.random.chance(FORGETS_PPM) {
             *held = None;
         }
@@ -147,7 +147,7 @@ impl Lessees {
                 LockStep::Write { token } if self.random.chance(RELEASES_PPM) => LockStep::Release { token },
                 step => step,
             };
-            // Until a release is answered it may still be under way, and is repeated.
+            // Until a release is answered it may still be in flight, and is repeated.
             *next = if step == LockStep::Claim { LockStep::Look } else { step };
             return Some(LeaseAction::Lock { id, step });
         }
@@ -158,21 +158,21 @@ impl Lessees {
     }
 
     /// A client learns that its lease has ended.
-    pub(crate) fn on_ended(&mut self, lessee: usize, id: i64) {
-        self.each[lessee].take_if(|held| held.id == id);
+    pub(crate) fn on_ended(&mut self, lease_client: usize, id: i64) {
+        self.each[lease_client].take_if(|held| held.id == id);
     }
 
     /// A client learns that its claim with this token is released.
-    pub(crate) fn on_released(&mut self, lessee: usize, id: i64, token: i64) {
-        let held = self.each[lessee].as_mut().filter(|held| held.id == id);
+    pub(crate) fn on_released(&mut self, lease_client: usize, id: i64, token: i64) {
+        let held = self.each[lease_client].as_mut().filter(|held| held.id == id);
         if let Some(held) = held.filter(|held| held.next == LockStep::Release { token }) {
             held.next = LockStep::Claim;
         }
     }
 
     /// A client has read the claims.
-    pub(crate) fn on_claims(&mut self, lessee: usize, id: i64, own: Option<Place>) {
-        let Some(held) = self.each[lessee].as_mut().filter(|held| held.id == id) else { return };
+    pub(crate) fn on_claims(&mut self, lease_client: usize, id: i64, own: Option<Place>) {
+        let Some(held) = self.each[lease_client].as_mut().filter(|held| held.id == id) else { return };
         if held.next == LockStep::Look {
             held.next = match own {
                 // The claim was not executed, or is on its way.

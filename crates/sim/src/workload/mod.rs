@@ -1,5 +1,5 @@
 //! The clients: their operations, the corresponding requests to the store, and what they learn from
-//! the answers.
+//! the responses.
 
 mod action;
 mod answer;
@@ -19,7 +19,7 @@ mod watchers;
 
 pub use action::Action;
 pub use answer::{Answer, Response};
-pub(crate) use auth_admins::Wardens;
+pub(crate) use auth_admins::AuthAdmins;
 pub(crate) use callers::root;
 pub use claims::LockStep;
 pub(crate) use claims::{is_of_lock, place_of};
@@ -28,7 +28,7 @@ pub use expected::{Expected, Side};
 pub(crate) use keys::MAX_KEYS;
 pub use keys::{OperationId, Pair};
 pub use lease_clients::LeaseAction;
-pub(crate) use lease_clients::Lessees;
+pub(crate) use lease_clients::LeaseClients;
 pub(crate) use needs::Need;
 pub use operations::Content;
 #[cfg(test)]

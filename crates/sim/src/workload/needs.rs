@@ -1,4 +1,4 @@
-//! The rights that each operation needs, by the rules of etcd's documentation.
+//! The permissions that each operation needs, by the rules of etcd's documentation.
 
 use bytes::Bytes;
 
@@ -21,7 +21,7 @@ impl Action {
         let some = |writes, first, last| Need { writes, key: name_of(first), end: end_of(last) };
         let (read, write) = (|key| some(false, key, key), |key| some(true, key, key));
         match self {
-            // The answer contains the previous pair.
+            // The response contains the previous pair.
             Action::Put { key } => vec![write(key), read(key)],
             Action::PutTwo { first, second } => vec![write(first), write(second)],
             Action::CompareAndSwap { key, .. } => vec![read(key), write(key)],

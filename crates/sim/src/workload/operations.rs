@@ -68,7 +68,7 @@ impl Operations {
         (id, command)
     }
 
-    /// The same command again, for a client that retries an operation that was certainly not done.
+    /// The same command again, for a client that retries an operation that was certainly not executed.
     pub(crate) fn again(&self, id: OperationId) -> Option<Command> {
         self.command_of(id, self.action(id))
     }

@@ -1,4 +1,4 @@
-//! The results that simulated clients receive: the answers of the store, as far as the judges check them.
+//! The results that simulated clients receive: the responses of the store, as far as the checkers check them.
 
 use tenure_store::{
     Event, EventKind, KeyResponse, KeyValue, RangeResponse, Rejection, Response, ResponseOp, TxnResponse,
@@ -80,7 +80,7 @@ pub(crate) type Change = (i64, u8, Option<Pair>);
 pub(crate) type View = Result<Seen, Rejection>;
 
 impl Outcome {
-    /// The revision in the answer to the client.
+    /// The revision in the response to the client.
     pub(crate) fn revision(self) -> i64 {
         match self {
             Outcome::Put { revision, .. }
@@ -116,21 +116,21 @@ impl Outcome {
     }
 }
 
-/// An answer contains a pair that no client wrote.
+/// A response contains a pair that no client wrote.
 struct Foreign;
 
-/// The pair in an answer, if there is one.
+/// The pair in a response, if there is one.
 fn one_pair(kv: Option<&KeyValue>) -> Result<Option<Pair>, Foreign> {
     kv.map(|kv| pair_of(kv).map(|(_, pair)| pair).ok_or(Foreign)).transpose()
 }
 
-/// The number of pairs in an answer, and the sum of their revisions.
+/// The number of pairs in a response, and the sum of their revisions.
 fn sum_of(kvs: &[KeyValue]) -> Option<(i64, i64)> {
     let pairs = kvs.iter().map(pair_of).collect::<Option<Vec<_>>>()?;
     Some((pairs.len() as i64, pairs.iter().map(|(_, pair)| pair.mod_revision).sum()))
 }
 
-/// Parses the answer to a write, which was given at `revision`; `None` if it does not fit the request.
+/// Parses the response to a write, which was given at `revision`; `None` if it does not fit the request.
 pub(crate) fn outcome_of(
     action: Action,
     result: &Result<Response, Rejection>,
@@ -215,7 +215,7 @@ pub(crate) fn outcome_of(
     }
 }
 
-/// Parses the answer to a read; `None` if it contains pairs that no client wrote.
+/// Parses the response to a read; `None` if it contains pairs that no client wrote.
 pub(crate) fn view_of(response: &RangeResponse) -> Option<Seen> {
     let pairs = response.kvs.iter().map(pair_of).collect::<Option<Vec<_>>>()?;
     let RangeResponse { revision, count, more, .. } = *response;
@@ -238,7 +238,7 @@ mod tests {
     use super::super::selection::{Filter, Selection};
     use super::*;
 
-    /// Parses the answers of a store.
+    /// Parses the responses of a store.
     fn execute(store: &mut Store, action: Action, number: u32) -> Outcome {
         let command = action.to_command(OperationId(number), 20).unwrap();
         let applied = store.apply(store.applied_index() + 1, &command);

@@ -1,4 +1,4 @@
-//! How often those make requests who do not wait for the answers: clients with leases, and operators who change the users.
+//! How often those make requests who do not wait for the responses: clients with leases, and operators who change the users.
 
 use tenure_testkit::Random;
 

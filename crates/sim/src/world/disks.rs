@@ -1,6 +1,6 @@
 //! The simulated disks of one machine, and their faults.
 
-use tenure_disk::{Crash, MemoryDisk, ROOM_FILE};
+use tenure_disk::{Crash, MemoryDisk, SPACE_FILE};
 use tenure_testkit::{CERTAIN_PPM, Random};
 
 /// The three directories of a member.
@@ -37,8 +37,8 @@ impl Disks {
     }
 
     /// Whether the reserve for the next start exists.
-    pub(super) fn has_room(&self) -> bool {
-        self.identity.names().iter().any(|name| name == ROOM_FILE)
+    pub(super) fn has_space(&self) -> bool {
+        self.identity.names().iter().any(|name| name == SPACE_FILE)
     }
 
     pub(super) fn is_full(&self) -> bool {

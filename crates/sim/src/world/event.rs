@@ -21,16 +21,16 @@ pub(super) enum Event {
     Wire(Way),
     /// A client's request arrives.
     Request { client: usize, request: Request },
-    /// An answer, or the notice that there will be none, reaches a client.
+    /// A response, or the notice that there will be none, reaches a client.
     Answer { client: usize, operation: OperationId, answer: Answer },
     /// A client's request times out.
     Timeout { client: usize, operation: OperationId },
     /// A client begins its next operation, or retries the last one.
     Act { client: usize },
     /// A client that holds or wants a lease acts.
-    Lessee { lessee: usize },
-    /// An operator changes the users or their rights.
-    Warden,
+    LeaseClient { lease_client: usize },
+    /// An operator changes the users or their permissions.
+    AuthAdmin,
     /// Members try to connect to each other, after disks were wiped.
     Dial,
     /// It is time for a fault of some kind.

@@ -16,7 +16,7 @@ impl World {
     pub(crate) fn end_faults(&mut self) {
         let all: Vec<usize> = (0..self.members.len()).collect();
         let members = views(&self.members, self.now_us, &all);
-        self.audience.observe(self.now_us, &Observation::FaultsEnded { members: &members });
+        self.observers.observe(self.now_us, &Observation::FaultsEnded { members: &members });
     }
 
     /// Many runs are healed in the middle of a membership change. Returns the time until then.
@@ -39,7 +39,7 @@ impl World {
         self.plan.disks.stall_ppm = 0;
         self.plan.disks.misread_ppm = 0;
         let healed = Observation::MachinesHealed { machines: &machines, are_all: false };
-        self.audience.observe(self.now_us, &healed);
+        self.observers.observe(self.now_us, &healed);
         self.network.mend_between(&machines);
         self.operators.restartable.clone_from(&machines);
         self.clients.reachable.clone_from(&machines);
@@ -57,7 +57,7 @@ impl World {
     pub(crate) fn heal_all(&mut self) -> Vec<usize> {
         let all: Vec<usize> = (0..self.members.len()).collect();
         let healed = Observation::MachinesHealed { machines: &all, are_all: true };
-        self.audience.observe(self.now_us, &healed);
+        self.observers.observe(self.now_us, &healed);
         self.network.mend_between(&all);
         self.clients.closed = true;
         self.end_waiting();
@@ -144,7 +144,7 @@ impl World {
         probes
     }
 
-    /// The answers to these probes are not needed any more.
+    /// The responses to these probes are not needed any more.
     pub(crate) fn give_up(&mut self, probes: &[usize]) {
         self.clients.give_up(probes);
     }

@@ -50,7 +50,7 @@ impl World {
                 process.heard_leader.take_if(|(leader, _)| *leader == peer);
                 let id = it.id;
                 self.give_back(member, number_of(peer));
-                self.audience.observe(self.now_us, &Observation::Disconnected { member: id, peer });
+                self.observers.observe(self.now_us, &Observation::Disconnected { member: id, peer });
             }
         }
         self.wake(member);
@@ -80,7 +80,7 @@ impl World {
             process.renew_leases(it.clock.shows(self.now_us));
         }
         // A member that has broken a rule may emit jobs without end.
-        while self.audience.violation().is_none()
+        while self.observers.violation().is_none()
             && let Some(job) =
                 self.members[member].process.as_mut().and_then(|process| process.replica.poll_job())
         {
@@ -123,7 +123,7 @@ impl World {
 
     fn on_raft_event(&mut self, member: usize, event: &RaftEvent) {
         let Some(view) = self.members[member].view(self.now_us) else { return };
-        self.audience.observe(self.now_us, &Observation::Raft { member: view, event });
+        self.observers.observe(self.now_us, &Observation::Raft { member: view, event });
         let is_leader = view.node().role() == RoleKind::Leader;
         match event {
             RaftEvent::CommitAdvanced { commit } => self.show_committed(member, *commit),
@@ -145,15 +145,15 @@ impl World {
         if self.connections.is_some() {
             return;
         }
-        let first = self.audience.history.committed.last_index().next();
+        let first = self.observers.history.committed.last_index().next();
         for index in (first.0..=commit.index.0).map(Index) {
-            if self.audience.violation().is_some() {
+            if self.observers.violation().is_some() {
                 return;
             }
             let Some(process) = &self.members[member].process else { return };
             let term = process.replica.node().log().term_at(index).unwrap_or_default();
             let entry = EntryId { index, term };
-            let history = &self.audience.history;
+            let history = &self.observers.history;
             let (Some(time), Some(payload)) = (history.time_of(entry), history.payload_of(entry)) else {
                 return;
             };
@@ -163,7 +163,7 @@ impl World {
             }
             let committed =
                 Observation::Committed { entry, time, caller: caller.as_ref(), content: &content };
-            self.audience.observe(self.now_us, &committed);
+            self.observers.observe(self.now_us, &committed);
         }
     }
 
@@ -176,7 +176,7 @@ impl World {
             checkpoint_jobs: &process.workers.checkpoint_jobs,
             is_busy: process.workers.are_busy(),
         };
-        self.audience.observe(self.now_us, &settled);
+        self.observers.observe(self.now_us, &settled);
     }
 
     /// Schedules a wake-up of the member at its next deadline.
@@ -200,7 +200,7 @@ impl World {
     }
 }
 
-/// Applies the next entry, and returns whether the quota refuses it. The judge `quota` checks those refusals.
+/// Applies the next entry, and returns whether the quota refuses it. The checker `quota` checks those refusals.
 fn finds_no_space(store: &mut Store, time: ClusterTime, payload: &Payload) -> bool {
     let index = store.applied_index() + 1;
     let command = if let Payload::Command(bytes) = payload { command_bytes(bytes) } else { None };

@@ -23,7 +23,7 @@ impl World {
         }
         let has_reserve = it.disks.is_full();
         let stopped = Observation::Stopped { member: it.id, error, is_starting: false, has_reserve };
-        self.audience.observe(self.now_us, &stopped);
+        self.observers.observe(self.now_us, &stopped);
         self.crash(member, Crash::Process);
     }
 
@@ -42,7 +42,7 @@ impl World {
         let start = it.start;
         self.network.forget(member);
         self.watchers.forget(member);
-        self.audience.observe(self.now_us, &Observation::Crashed { member: it.id, crash, is_in_job });
+        self.observers.observe(self.now_us, &Observation::Crashed { member: it.id, crash, is_in_job });
         for Waiter { client, operation } in process.requests.into_values() {
             self.send_answer(client, operation, Answer::Unknown);
         }
@@ -74,7 +74,7 @@ impl World {
         }
         let start = it.start;
         // The first start has no reserve yet, and a start that lost its power may have used it.
-        let had_room = std::mem::replace(&mut it.has_kept_room, false);
+        let had_space = std::mem::replace(&mut it.has_kept_space, false);
         match it.boot(&self.plan, self.now_us, &mut self.random) {
             Ok(is_torn) => self.on_booted(member, is_torn),
             Err(error) => {
@@ -82,10 +82,10 @@ impl World {
                 let why = if it.disks.has_power_failed() {
                     Observation::RecoveryInterrupted { member: id }
                 } else {
-                    let has_reserve = it.disks.is_full() && had_room;
+                    let has_reserve = it.disks.is_full() && had_space;
                     Observation::Stopped { member: id, error: &error, is_starting: true, has_reserve }
                 };
-                self.audience.observe(self.now_us, &why);
+                self.observers.observe(self.now_us, &why);
                 it.disks.crash(crash, &mut self.random);
                 let down_us = self.nemesis.down_us();
                 self.add_in(down_us, Event::Boot { member, start });
@@ -95,7 +95,7 @@ impl World {
 
     fn on_booted(&mut self, member: usize, is_torn: bool) {
         let it = &mut self.members[member];
-        it.has_kept_room = it.disks.has_room();
+        it.has_kept_space = it.disks.has_space();
         it.disks.disarm();
         self.show_started(member, is_torn);
         self.crash_again(member);
@@ -117,7 +117,7 @@ impl World {
             unsynced_names: &unsynced_names,
             is_torn,
         };
-        self.audience.observe(self.now_us, &started);
+        self.observers.observe(self.now_us, &started);
         it.last_boot = process.replica.identity().boot;
     }
 
@@ -152,7 +152,7 @@ impl World {
         disks.disarm();
         let Some(what) = disks.rot(vouched_bytes, &mut self.nemesis.random) else { return };
         let rotted = Observation::Fault { member: id, fault: Fault::DiskRotted { what: &what } };
-        self.audience.observe(self.now_us, &rotted);
+        self.observers.observe(self.now_us, &rotted);
         let it = &mut self.members[member];
         it.start += 1;
         let error = match it.boot(&self.plan, self.now_us, &mut self.random) {
@@ -169,7 +169,7 @@ impl World {
         };
         it.is_lost = true;
         let found = Observation::DamageFound { member: id, error: error.as_ref() };
-        self.audience.observe(self.now_us, &found);
+        self.observers.observe(self.now_us, &found);
         self.operators.restartable.retain(|&other| other != member);
     }
 }

@@ -12,12 +12,12 @@ impl World {
     /// and those in the logs of members that lead, or have all committed entries. (Others cannot be elected before they
     /// have them.)
     pub(super) fn healed_majority(&mut self) -> Vec<usize> {
-        let mut in_question = vec![self.audience.history.configuration().clone()];
+        let mut in_question = vec![self.observers.history.configuration().clone()];
         for member in &self.members {
             let knows_members = !member.in_force().voters.is_empty();
             // A change that a leader has just begun may be in flight, whatever is on its own disk.
             let leads = |it: &Process| it.replica.node().role() == RoleKind::Leader;
-            let may_spread = self.audience.history.holds_committed(member.id)
+            let may_spread = self.observers.history.holds_committed(member.id)
                 || member.process.as_deref().is_some_and(leads);
             if !member.is_lost && knows_members && may_spread {
                 in_question.push(member.in_force().clone());
@@ -81,7 +81,7 @@ impl World {
         let last_of = |member: usize| {
             let it = &self.members[member];
             let running = it.process.as_ref().map(|process| process.replica.node().log().last());
-            let last = running.unwrap_or_else(|| self.audience.history.disks.of(it.id).last());
+            let last = running.unwrap_or_else(|| self.observers.history.disks.of(it.id).last());
             (last.term, last.index)
         };
         machines.iter().any(|&(candidate, log)| {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use tenure_disk::{Crash, clear_leftovers, keep_room};
+use tenure_disk::{Crash, clear_leftovers, keep_space};
 use tenure_kv::Kv;
 use tenure_raft::{Configuration, NodeId, Quorums};
 use tenure_replica::data_dir::identity;
@@ -46,7 +46,7 @@ pub(super) struct Member {
     /// The number of starts: events that were meant for an earlier start are dropped.
     pub(super) start: u64,
     /// The last start was completed, and found space for the reserve of the next one.
-    pub(super) has_kept_room: bool,
+    pub(super) has_kept_space: bool,
     /// The events that wait while the process is paused.
     pub(super) held: Option<Vec<Event>>,
     pub(super) troubles: Troubles,
@@ -95,7 +95,7 @@ impl Clone for Member {
             process: self.process.as_ref().map(|process| Box::new(process.fork_onto(&disks))),
             disks,
             start: self.start,
-            has_kept_room: self.has_kept_room,
+            has_kept_space: self.has_kept_space,
             held: self.held.clone(),
             troubles: self.troubles,
         }
@@ -124,7 +124,7 @@ impl Member {
             clock,
             process: None,
             start: 0,
-            has_kept_room: false,
+            has_kept_space: false,
             held: None,
             troubles: Troubles::default(),
         }
@@ -141,7 +141,7 @@ impl Member {
         self.disks = Disks::default();
         self.is_lost = false;
         self.last_boot = 0;
-        self.has_kept_room = false;
+        self.has_kept_space = false;
         self.troubles.armed_crash = None;
         self.end_stalls();
         self.start += 1;
@@ -193,11 +193,11 @@ impl Member {
     ) -> Result<bool, MemberError> {
         let Disks { identity: identity_disk, log: log_disk, checkpoints: checkpoint_disk } = &self.disks;
         clear_leftovers(identity_disk)?;
-        keep_room(identity_disk)?;
+        keep_space(identity_disk)?;
         tenure_replica::prepare_log(identity_disk, log_disk.clone(), plan.log)?;
         let directory_id = random.next_u64();
         let identity = identity::claim(identity_disk, CLUSTER_ID, self.id, directory_id)?;
-        keep_room(identity_disk)?;
+        keep_space(identity_disk)?;
         let mut options = plan.replica.clone();
         if number_of(self.id) % 2 == 1 {
             options.catch_up_entries = plan.other_catch_up_entries;

@@ -27,7 +27,7 @@ impl World {
         // member yet.
         let is_heard = process.replica.listens_to(now, from, &message);
         let arrived = Observation::Arrived { member: process.view(now), from, message: &message, is_heard };
-        self.audience.observe(self.now_us, &arrived);
+        self.observers.observe(self.now_us, &arrived);
         let leads_in = match &message {
             PeerMessage::Raft(envelope) => match envelope.message {
                 Message::AppendEntries { .. } | Message::Heartbeat { .. } => Some(envelope.term),
@@ -41,7 +41,7 @@ impl World {
             if leads_in == Some(node.current_term()) && node.leader_id() == Some(from) {
                 process.heard_leader = Some((from, now));
             }
-            self.audience.observe(self.now_us, &Observation::Handled { member: process.view(now) });
+            self.observers.observe(self.now_us, &Observation::Handled { member: process.view(now) });
         }
         self.wake(member);
     }
@@ -51,11 +51,11 @@ impl World {
     pub(super) fn send(&mut self, member: usize, to: NodeId, message: PeerMessage) {
         let from = self.members[member].id;
         let way = Way { from: member, to: number_of(to), is_bulk: message.is_bulk() };
-        let is_stranger = way.to >= self.members.len();
+        let is_unknown_peer = way.to >= self.members.len();
         let is_there =
-            !is_stranger && self.members[way.to].process.is_some() && self.members[way.to].id == to;
+            !is_unknown_peer && self.members[way.to].process.is_some() && self.members[way.to].id == to;
         self.may_hit_asker(member, &message);
-        let sending = if is_stranger || !is_there && self.network.is_noticed() {
+        let sending = if is_unknown_peer || !is_there && self.network.is_noticed() {
             Sending::Fails
         } else if self.network.is_busy(way) {
             Sending::Waits
@@ -64,15 +64,15 @@ impl World {
         };
         let Some(view) = self.members[member].view(self.now_us) else { return };
         let sent = Observation::Sent { member: view, to, message: &message, sending };
-        self.audience.observe(self.now_us, &sent);
+        self.observers.observe(self.now_us, &sent);
         match sending {
-            // A stranger's message was accepted, and is answered.
-            Sending::Fails if is_stranger => {}
+            // An unknown peer's message was accepted, and is answered.
+            Sending::Fails if is_unknown_peer => {}
             Sending::Fails => self.not_sent(member, message),
             Sending::Waits | Sending::Leaves => {
                 if let Some(message) = self.network.push(self.now_us, way, (from, to), message) {
                     let returned = Observation::Returned { from, to, message: &message };
-                    self.audience.observe(self.now_us, &returned);
+                    self.observers.observe(self.now_us, &returned);
                     self.not_sent(member, message);
                 } else if sending == Sending::Leaves {
                     self.depart(way);
@@ -97,10 +97,10 @@ impl World {
             }
             match fate {
                 Fate::Arrives { at_us, again_at_us } => {
-                    if self.audience.has_listener() {
+                    if self.observers.has_listener() {
                         let message = &message;
                         let departed = Observation::Departed { from, to, message, at_us, again_at_us };
-                        self.audience.observe(self.now_us, &departed);
+                        self.observers.observe(self.now_us, &departed);
                     }
                     if let Some(again_at_us) = again_at_us {
                         self.queue.add(again_at_us, Event::Arrival { from, to, message: message.clone() });
@@ -108,7 +108,7 @@ impl World {
                     self.queue.add(at_us, Event::Arrival { from, to, message });
                 }
                 Fate::Lost => {
-                    self.audience.observe(self.now_us, &Observation::Lost { from, to, message: &message });
+                    self.observers.observe(self.now_us, &Observation::Lost { from, to, message: &message });
                 }
             }
             if next_us > self.now_us {
@@ -126,8 +126,8 @@ impl World {
         }
     }
 
-    /// A member that sends a request to another one may crash before the answer arrives, so that
-    /// the answer reaches a new process.
+    /// A member that sends a request to another one may crash before the response arrives, so that
+    /// the response reaches a new process.
     fn may_hit_asker(&mut self, member: usize, message: &PeerMessage) {
         let is_change = matches!(message, PeerMessage::ChangeMembers(_));
         let is_retry = is_change && self.members[member].troubles.change_retries > 0;
@@ -146,7 +146,7 @@ impl World {
     }
 }
 
-/// Whether the sender waits for an answer.
+/// Whether the sender waits for a response.
 fn is_question(message: &PeerMessage) -> bool {
     match message {
         PeerMessage::Forward(_) | PeerMessage::ForwardProbe(_) | PeerMessage::ChangeMembers(_) => true,

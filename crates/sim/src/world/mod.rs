@@ -4,7 +4,7 @@
 //! emitted as [`Observation`]s; whether it was correct is not checked here. A copy of a world continues independently.
 //!
 //! Each file next to this one handles one kind of events: of a process (`hosting`), its messages (`messages`), its
-//! workers (`workers`), its start and end (`lifecycle`); of clients (`requests`); of faults (`faults`), strangers and
+//! workers (`workers`), its start and end (`lifecycle`); of clients (`requests`); of faults (`faults`), unknown peers and
 //! operators.
 
 pub(crate) mod clients;
@@ -37,10 +37,10 @@ use self::faults::nemesis::{FaultKind, Nemesis};
 use self::faults::wipes::Connections;
 use self::member::{Member, number_of};
 use self::network::Network;
-use crate::audience::Audience;
 use crate::observation::MemberView;
+use crate::observers::Observers;
 use crate::plan::Plan;
-use crate::workload::{Answer, Clients, Lessees, Wardens, Watchers};
+use crate::workload::{Answer, AuthAdmins, Clients, LeaseClients, Watchers};
 
 /// The machine of a member, present or former, counted from 0.
 pub fn machine_of(member: NodeId) -> usize {
@@ -59,8 +59,8 @@ pub(crate) struct World {
     members: Vec<Member>,
     clients: Clients,
     watchers: Watchers,
-    lessees: Lessees,
-    wardens: Wardens,
+    lease_clients: LeaseClients,
+    auth_admins: AuthAdmins,
     nemesis: Nemesis,
     operators: Operators,
     /// For events inside members: the duration of disk jobs, batching, seeds of starts.
@@ -69,11 +69,11 @@ pub(crate) struct World {
     pieces_kept: u64,
     /// The bytes that all members have written to their own checkpoints.
     checkpoint_bytes: u64,
-    /// In runs with a quota, the state after all committed entries: the judges' model knows no sizes.
+    /// In runs with a quota, the state after all committed entries: the checkers' model knows no sizes.
     sized: Option<Store>,
     /// None until disks are wiped: before that, all members accept each other.
     connections: Option<Connections>,
-    audience: Audience,
+    observers: Observers,
 }
 
 /// The operators' knowledge.
@@ -101,7 +101,7 @@ impl World {
                 Member::new(number, &plan, Clock::new(nemesis.random.below(1 << 40), rate_ppm))
             })
             .collect();
-        let audience = Audience::new(&plan, members[0].in_force().clone());
+        let observers = Observers::new(&plan, members[0].in_force().clone());
         // Drawn separately: without them the rest of the run is unchanged.
         let mut waiting = Random::new(plan.seed ^ 0x7a17);
         World {
@@ -113,8 +113,8 @@ impl World {
             members,
             clients: Clients::new(&plan, random.split()),
             watchers: Watchers::new(plan.watchers, plan.clients.keys, waiting.split()),
-            lessees: Lessees::new(plan.lessees, waiting.split()),
-            wardens: Wardens::new(plan.users, plan.clients.keys, waiting.split()),
+            lease_clients: LeaseClients::new(plan.lease_clients, waiting.split()),
+            auth_admins: AuthAdmins::new(plan.users, plan.clients.keys, waiting.split()),
             nemesis,
             operators: Operators { restartable: (0..plan.members).collect(), ..Operators::default() },
             random: random.split(),
@@ -122,7 +122,7 @@ impl World {
             checkpoint_bytes: 0,
             connections: None,
             sized: plan.replica.quota_bytes.map(|_| Store::new()),
-            audience,
+            observers,
             plan,
         }
     }
@@ -137,7 +137,7 @@ impl World {
             self.add_in(in_us, Event::Act { client });
         }
         self.begin_leases();
-        self.await_warden();
+        self.await_auth_admin();
         for kind in FaultKind::ALL {
             if let Some(in_us) = self.nemesis.next_in_us(kind) {
                 self.add_in(in_us, Event::Fault(kind));
@@ -178,7 +178,7 @@ impl World {
     }
 
     fn happen(&mut self, event: Event) {
-        if let Some(held) = self.waiting_room(&event) {
+        if let Some(held) = self.waiting_space(&event) {
             held.push(event);
             return;
         }
@@ -193,8 +193,8 @@ impl World {
             Event::Answer { client, operation, answer } => self.on_answer(client, operation, answer),
             Event::Timeout { client, operation } => self.on_answer(client, operation, Answer::Unknown),
             Event::Act { client } => self.act(client),
-            Event::Lessee { lessee } => self.on_lessee(lessee),
-            Event::Warden => self.on_warden(),
+            Event::LeaseClient { lease_client } => self.on_lease_client(lease_client),
+            Event::AuthAdmin => self.on_auth_admin(),
             Event::Dial => self.dial(),
             Event::Fault(kind) => self.on_fault(kind),
             Event::TargetedFault { member, .. } => self.hit(member),
@@ -209,7 +209,7 @@ impl World {
     }
 
     /// The queue of a paused process, if the event has to wait there.
-    fn waiting_room(&mut self, event: &Event) -> Option<&mut Vec<Event>> {
+    fn waiting_space(&mut self, event: &Event) -> Option<&mut Vec<Event>> {
         let member = match event {
             Event::To { member, .. } => *member,
             Event::Request { request, .. } => request.member,
@@ -218,8 +218,8 @@ impl World {
             | Event::Wire(_)
             | Event::Timeout { .. }
             | Event::Act { .. }
-            | Event::Lessee { .. }
-            | Event::Warden
+            | Event::LeaseClient { .. }
+            | Event::AuthAdmin
             | Event::Dial
             | Event::Fault(_)
             | Event::TargetedFault { .. }
@@ -252,8 +252,8 @@ impl World {
             | Event::Answer { .. }
             | Event::Timeout { .. }
             | Event::Act { .. }
-            | Event::Lessee { .. }
-            | Event::Warden
+            | Event::LeaseClient { .. }
+            | Event::AuthAdmin
             | Event::Dial
             | Event::Fault(_)
             | Event::Emptied { .. }
@@ -276,13 +276,13 @@ impl World {
     }
 
     /// All observers.
-    pub(crate) fn audience(&self) -> &Audience {
-        &self.audience
+    pub(crate) fn observers(&self) -> &Observers {
+        &self.observers
     }
 
     /// The same, to add a listener.
-    pub(crate) fn audience_mut(&mut self) -> &mut Audience {
-        &mut self.audience
+    pub(crate) fn observers_mut(&mut self) -> &mut Observers {
+        &mut self.observers
     }
 
     /// The clients.

@@ -112,7 +112,7 @@ impl Network {
         &mut self.links[link][usize::from(way.is_bulk)]
     }
 
-    /// A message from the member `from` to the member `to` is queued on `way`, or is returned if there is no room.
+    /// A message from the member `from` to the member `to` is queued on `way`, or is returned if there is no space.
     #[must_use]
     pub(super) fn push(
         &mut self,

@@ -29,20 +29,20 @@ pub(super) struct Waiter {
     pub(super) operation: OperationId,
 }
 
-/// A client that waits for an answer about a lease.
+/// A client that waits for a response about a lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum LeaseWaiter {
     /// One that holds leases, and its request.
-    Lessee(usize, LeaseAction),
+    LeaseClient(usize, LeaseAction),
     /// One that wants a session.
     Session(usize),
     /// One that somebody outside the simulation has sent.
     Errand,
 }
 
-/// What is done about a log without room.
+/// What is done about a log without space.
 #[derive(Clone, Copy, Default, Debug)]
-pub(super) struct LogRoom {
+pub(super) struct LogSpace {
     /// The replica knows that the log lacks space.
     pub(super) is_reported: bool,
     /// It will be tried again.
@@ -54,7 +54,7 @@ pub(super) struct Workers {
     pub(super) log: LogWorker<MemoryDisk>,
     pub(super) log_jobs: VecDeque<LogJob>,
     pub(super) log_running: Option<Begun>,
-    pub(super) log_room: LogRoom,
+    pub(super) log_space: LogSpace,
     pub(super) checkpoints: CheckpointWorker<MemoryDisk>,
     pub(super) checkpoint_jobs: VecDeque<CheckpointJob<Kv>>,
     pub(super) checkpoint_running: Option<CheckpointOutcome<Kv>>,
@@ -68,7 +68,7 @@ impl Workers {
             log: self.log.fork_onto(disks.log.clone()),
             log_jobs: self.log_jobs.clone(),
             log_running: self.log_running.clone(),
-            log_room: self.log_room,
+            log_space: self.log_space,
             checkpoints: self.checkpoints.fork_onto(disks.checkpoints.clone()),
             checkpoint_jobs: self.checkpoint_jobs.clone(),
             checkpoint_running: self.checkpoint_running.clone(),
@@ -111,9 +111,9 @@ impl Workers {
 pub(super) struct Process {
     pub(super) replica: Replica,
     pub(super) workers: Workers,
-    /// The clients that wait for answers.
+    /// The clients that wait for responses.
     pub(super) requests: BTreeMap<RequestId, Waiter>,
-    /// The clients that wait for an answer about a lease.
+    /// The clients that wait for a response about a lease.
     pub(super) leases: BTreeMap<RequestId, LeaseWaiter>,
     pub(super) renewals: Renewals<RequestId>,
     /// The write with the renewals in flight.
@@ -148,7 +148,7 @@ impl Process {
                 log,
                 log_jobs: VecDeque::new(),
                 log_running: None,
-                log_room: LogRoom::default(),
+                log_space: LogSpace::default(),
                 checkpoints,
                 checkpoint_jobs: VecDeque::new(),
                 checkpoint_running: None,

@@ -16,7 +16,7 @@ const LAST_ADDRESS: u64 = 9;
 impl World {
     /// The machines of the committed members, except for those that are lost for good.
     pub(crate) fn committed_members(&self) -> Vec<usize> {
-        let configuration = self.audience.history.configuration();
+        let configuration = self.observers.history.configuration();
         let is_member = |member: &usize| {
             let it = &self.members[*member];
             !it.is_lost && configuration.is_member(it.id)
@@ -26,7 +26,7 @@ impl World {
 
     /// Whether all members use one configuration, which is committed and not joint.
     pub(crate) fn is_settled(&self) -> bool {
-        let configuration = self.audience.history.configuration();
+        let configuration = self.observers.history.configuration();
         let is_lost = |id: NodeId| self.members.iter().any(|member| member.is_lost && member.id == id);
         // If a member is lost, there may be too few to promote a learner.
         let awaits_nobody = configuration.members().any(is_lost)
@@ -40,7 +40,7 @@ impl World {
     pub(crate) fn reached(&self, machines: &[usize]) -> u64 {
         let running = machines.iter().filter_map(|&member| self.members[member].process.as_ref());
         let logs: u64 = running.map(|process| process.replica.node().log().last_index().0).sum();
-        self.audience.history.committed.last_index().0 + logs + self.pieces_kept
+        self.observers.history.committed.last_index().0 + logs + self.pieces_kept
     }
 
     /// How long the largest checkpoint of all takes to be encoded and written.
@@ -76,7 +76,7 @@ impl World {
 
     /// Whether all members have applied all committed entries, and no client waits for anything.
     pub(crate) fn is_at_rest(&self) -> bool {
-        let last = self.audience.history.committed.last_index().0;
+        let last = self.observers.history.committed.last_index().0;
         let quota_bytes = self.plan.replica.quota_bytes;
         self.clients.are_idle(&self.committed_members())
             && self.is_settled()
@@ -125,7 +125,7 @@ impl World {
 
     /// Whether the change that [`World::move_follower`] asked for is committed.
     pub(crate) fn has_moved(&self, id: NodeId) -> bool {
-        MemberInfo::of(self.audience.history.configuration(), id).peer_urls == peer_urls(id, LAST_ADDRESS)
+        MemberInfo::of(self.observers.history.configuration(), id).peer_urls == peer_urls(id, LAST_ADDRESS)
     }
 
     /// The number of changes that were reported to operators as done.
@@ -136,19 +136,19 @@ impl World {
     /// The goal was not reached.
     pub(crate) fn show_stuck(&mut self, goal: Goal, idle_us: u64) {
         let state = self.describe();
-        self.audience.observe(self.now_us, &Observation::Stuck { goal, idle_us, state: &state });
+        self.observers.observe(self.now_us, &Observation::Stuck { goal, idle_us, state: &state });
     }
 
     /// The run is complete.
     pub(crate) fn show_at_rest(&mut self) {
         let committed = self.committed_members();
         let members = views(&self.members, self.now_us, &committed);
-        self.audience.observe(self.now_us, &Observation::AtRest { members: &members });
+        self.observers.observe(self.now_us, &Observation::AtRest { members: &members });
     }
 
     /// The state of all members, to find out why there is no progress.
     fn describe(&self) -> String {
-        let mut parts = vec![format!("{} is committed", self.audience.history.committed.last_index())];
+        let mut parts = vec![format!("{} is committed", self.observers.history.committed.last_index())];
         parts.extend(self.members.iter().map(describe_member));
         let waiting = self.clients.each.iter().filter(|client| client.waiting != Waiting::Idle).count();
         parts.push(format!("{waiting} clients wait"));

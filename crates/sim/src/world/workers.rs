@@ -40,10 +40,10 @@ impl World {
             }
         };
         let takes_us = takes_us.max(it.troubles.log_stalled_until_us.saturating_sub(self.now_us));
-        self.audience.observe(self.now_us, &Observation::LogJobBegun { member: it.id, job: &job, takes_us });
+        self.observers.observe(self.now_us, &Observation::LogJobBegun { member: it.id, job: &job, takes_us });
         let begun = workers.log.begin(job);
         if !is_overtaking && workers.log.is_waiting() {
-            self.audience.observe(self.now_us, &Observation::LogJobWaits { member: it.id });
+            self.observers.observe(self.now_us, &Observation::LogJobWaits { member: it.id });
         }
         self.run_log_job(member, begun, takes_us);
     }
@@ -62,7 +62,7 @@ impl World {
                 }
                 self.add_in(takes_us, Event::To { member, start, input: Input::LogDone });
             }
-            Ok(None) => self.look_at_log_room(member),
+            Ok(None) => self.look_at_log_space(member),
             Err(error) => self.on_log_failed(member, error),
         }
     }
@@ -72,21 +72,21 @@ impl World {
     }
 
     /// Tells the replica whether the log has space; while it has none, it is tried again from time to time.
-    fn look_at_log_room(&mut self, member: usize) {
+    fn look_at_log_space(&mut self, member: usize) {
         let it = &mut self.members[member];
         let Some(process) = &mut it.process else { return };
-        let is_lacking = process.workers.log.lacks_room();
-        let room = &mut process.workers.log_room;
-        let sets_retry = is_lacking && !room.is_retry_set;
-        room.is_retry_set |= sets_retry;
-        let is_news = std::mem::replace(&mut room.is_reported, is_lacking) != is_lacking;
+        let is_lacking = process.workers.log.lacks_space();
+        let space = &mut process.workers.log_space;
+        let sets_retry = is_lacking && !space.is_retry_set;
+        space.is_retry_set |= sets_retry;
+        let is_news = std::mem::replace(&mut space.is_reported, is_lacking) != is_lacking;
         if is_news {
             let now = it.clock.shows(self.now_us);
             process.replica.on_log_done(now, LogDone::Room { is_lacking });
         }
         if sets_retry {
             let retry = Event::To { member, start: it.start, input: Input::LogRetry };
-            let retry_us = self.plan.replica.room_retry_us;
+            let retry_us = self.plan.replica.space_retry_us;
             self.add_in(retry_us, retry);
         }
         if is_news {
@@ -97,10 +97,10 @@ impl World {
     pub(super) fn on_log_retry(&mut self, member: usize) {
         let Some(process) = &mut self.members[member].process else { return };
         let workers = &mut process.workers;
-        workers.log_room.is_retry_set = false;
+        workers.log_space.is_retry_set = false;
         workers.log.try_again();
         if workers.log_running.is_some() {
-            self.look_at_log_room(member);
+            self.look_at_log_space(member);
         } else if workers.log.is_waiting() {
             self.retry_log_job(member);
         } else {
@@ -118,7 +118,7 @@ impl World {
     fn prepare_log(&mut self, member: usize) {
         let Some(process) = &mut self.members[member].process else { return };
         match process.workers.log.prepare(PREPARE_BYTES) {
-            Ok(_) => self.look_at_log_room(member),
+            Ok(_) => self.look_at_log_space(member),
             Err(error) => self.on_log_failed(member, error),
         }
     }
@@ -132,7 +132,7 @@ impl World {
             Ok(done) => done,
             Err(error) => return self.on_log_failed(member, error),
         };
-        self.audience.observe(self.now_us, &Observation::LogJobDone { member: it.id });
+        self.observers.observe(self.now_us, &Observation::LogJobDone { member: it.id });
         process.replica.on_log_done(it.clock.shows(self.now_us), done);
         if workers.log.is_waiting() {
             // The job that has overtaken it may have freed the space.
@@ -155,7 +155,7 @@ impl World {
         let it = &mut self.members[member];
         let Some(process) = &mut it.process else { return };
         assert!(process.workers.apply_running.is_none(), "one batch at a time is executed");
-        self.audience.observe(self.now_us, &Observation::ApplyBegun { member: it.id, takes_us });
+        self.observers.observe(self.now_us, &Observation::ApplyBegun { member: it.id, takes_us });
         process.workers.apply_running = Some(job.run());
         let start = it.start;
         self.add_in(takes_us, Event::To { member, start, input: Input::ApplyDone });
@@ -175,7 +175,7 @@ impl World {
         let (start, id) = (it.start, it.id);
         let Some(view) = it.view(self.now_us) else { return };
         let begun = Observation::CheckpointJobBegun { member: view, job: &job, takes_us };
-        self.audience.observe(self.now_us, &begun);
+        self.observers.observe(self.now_us, &begun);
         let mut outcome = match self.process(member).workers.checkpoints.run(job) {
             Ok(outcome) => outcome,
             Err(error) => {
@@ -184,7 +184,7 @@ impl World {
         };
         let is_misread = self.misreads(&mut outcome.done);
         let (done, installed) = (&outcome.done, outcome.state.as_deref().map(State::machine));
-        self.audience.observe(
+        self.observers.observe(
             self.now_us,
             &Observation::CheckpointJobDone { member: id, done, installed, is_misread },
         );

@@ -1,5 +1,5 @@
 //! Scenarios of what services build on the store, by the numbers of `docs/behaviours.md`: writes that are repeated,
-//! transactions, leases, and a lock with its fencing tokens, all under faults. The judges check the rules; each test
+//! transactions, leases, and a lock with its fencing tokens, all under faults. The checkers check the rules; each test
 //! checks that its scenario has occurred.
 
 use tenure_sim::{Coverage, FaultPlan, Mark, Plan, run};
@@ -12,7 +12,7 @@ fn play(first_seed: u64, seeds: u64, change: impl Fn(&mut Plan)) -> Coverage {
     for seed in first_seed..first_seed + seeds {
         let mut plan = Plan::typical(seed);
         (plan.members, plan.spares) = (3, 0);
-        (plan.watchers, plan.lessees, plan.sessions) = (0, 0, 0);
+        (plan.watchers, plan.lease_clients, plan.sessions) = (0, 0, 0);
         plan.faults_us = 10 * SECOND_US;
         plan.faults = FaultPlan {
             process_crash_us: Some(3 * SECOND_US),
@@ -69,7 +69,7 @@ fn z5_z6_settings_change_together_and_a_read_sees_what_was_completed() {
 #[test]
 fn a1_a3_z3_while_a_lease_lasts_nobody_else_has_the_lock() {
     let coverage = play(34_000, 20, |plan| {
-        plan.lessees = 6;
+        plan.lease_clients = 6;
         plan.max_clock_drift_ppm = 50_000;
         plan.faults.pause_us = Some(3 * SECOND_US);
         plan.faults.mean_pause_us = 2 * SECOND_US;
@@ -82,7 +82,7 @@ fn a1_a3_z3_while_a_lease_lasts_nobody_else_has_the_lock() {
 #[test]
 fn a2_a4_z4_z7_the_lock_of_a_client_that_is_gone_passes_to_the_next() {
     let coverage = play(35_000, 20, |plan| {
-        plan.lessees = 6;
+        plan.lease_clients = 6;
         plan.faults.power_loss_us = Some(4 * SECOND_US);
         plan.faults.total_outage_us = Some(8 * SECOND_US);
     });

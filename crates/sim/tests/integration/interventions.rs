@@ -71,7 +71,7 @@ fn a_machine_that_is_not_there_is_refused() {
     Run::new(Plan::calm(1)).intervene(0, Intervention::Start { machine: 99 });
 }
 
-/// L2: the client has no answer, for the member that had the write died. Meanwhile somebody else has written.
+/// L2: the client has no response, for the member that had the write died. Meanwhile somebody else has written.
 #[test]
 fn l2_what_is_sent_again_is_executed_once() {
     let mut quiet = Plan::calm(1);
@@ -92,6 +92,6 @@ fn l2_what_is_sent_again_is_executed_once() {
         }
     }));
     run.play_until(6_000_000).expect("nothing is wrong");
-    // The answer is that of the first time, and the later write is still there.
+    // The response is that of the first time, and the later write is still there.
     assert_eq!(answers.take(), [Some((0, 1)), Some((1, 2)), Some((0, 1)), Some((1, 2))]);
 }

@@ -1,4 +1,4 @@
-//! Scenarios of durability and of guarantees to clients, by the numbers of `docs/behaviours.md`. The judges check
+//! Scenarios of durability and of guarantees to clients, by the numbers of `docs/behaviours.md`. The checkers check
 //! that no rule is broken; each test checks that its scenario has occurred.
 
 use tenure_sim::{ClientPlan, Coverage, DiskPlan, FaultPlan, Mark, Plan, Report, run};
@@ -26,7 +26,7 @@ fn assert_reached(coverage: &Coverage, marks: &[Mark]) {
     }
 }
 
-/// The judges compare every message with the disk of its sender, and the recovered data after a crash with the data
+/// The checkers compare every message with the disk of its sender, and the recovered data after a crash with the data
 /// that was reported durable.
 #[test]
 fn p1_nothing_is_said_that_the_disk_does_not_hold() {
@@ -73,7 +73,7 @@ fn p3_checkpoints_cost_in_proportion_to_what_changed_and_bound_the_log() {
         plan.faults_us = 20 * SECOND_US;
         plan.clients = ClientPlan { think_us: 20_000, value_bytes: VALUE_BYTES, ..plan.clients.clone() };
         plan.clients.weights.compact = 0;
-        // In each run a judge checks that the log is never longer than this, plus a bounded part for followers that
+        // In each run a checker checks that the log is never longer than this, plus a bounded part for followers that
         // are behind.
         (plan.replica.checkpoint_entries, plan.replica.catch_up_entries) = (20, 0);
         plan.replica.max_checkpoint_delay = 8;

@@ -1,4 +1,4 @@
-//! Consecutive seeds, shortened: whatever a seed draws, no judge reports a violation.
+//! Consecutive seeds, shortened: whatever a seed draws, no checker reports a violation.
 
 use tenure_sim::{Coverage, FaultPlan, Mark, Plan, run};
 
@@ -61,7 +61,7 @@ fn a_log_that_has_used_up_its_reserve_waits_for_disk_space() {
 
 #[test]
 fn e7_without_faults_there_is_one_election() {
-    assert!((1..=1_000).all(|seed| Plan::calm(seed).is_calm()), "only what is calm is judged as such");
+    assert!((1..=1_000).all(|seed| Plan::calm(seed).is_calm()), "only what is calm is checked as such");
     let coverage = run_seeds(1, 20, 10_000_000, Plan::calm);
     assert!(coverage.count(Mark::Elected) >= 20);
 }
@@ -99,7 +99,7 @@ fn p2_a_member_far_behind_catches_up_under_load() {
 
 /// A member that joins takes a put in the very turn in which it installs its first snapshot, which is over the quota.
 #[test]
-fn a_member_is_not_blamed_for_a_put_from_before_it_has_judged_its_state() {
+fn a_member_is_not_blamed_for_a_put_from_before_it_has_checked_its_state() {
     run(Plan::of_seed(7_100_013_525)).unwrap_or_else(|failure| panic!("{failure}"));
 }
 

@@ -1,4 +1,4 @@
-//! What each request needs: the rights of its user. The rules are etcd's (`server/auth`, `etcdserver/apply`).
+//! What each request needs: the permissions of its user. The rules are etcd's (`server/auth`, `etcdserver/apply`).
 //!
 //! A command is checked by the entry that executes it, a read on the state that it reads. While users are disabled, everybody
 //! may do everything.
@@ -7,8 +7,8 @@ use super::Tables;
 use super::keys::interval::Interval;
 use super::leases::owner_of;
 use super::users::caller::Caller;
+use super::users::permissions::{Permissions, Spans};
 use super::users::rejection::UserRejection;
-use super::users::rights::{Rights, Spans};
 use crate::{
     ClusterCommand, Command, DeleteRangeRequest, KeyCommand, LeaseCommand, PutRequest, Rejection, RequestOp,
     SessionCommand, TxnRequest,
@@ -49,18 +49,19 @@ impl Tables {
             Access::KeysOfAllLeases => self.keys.has_leased_keys() && !self.is_root(caller),
             Access::AnyUser | Access::Root => false,
         };
-        let judge = |judge: Judge<'_>| match access {
+        let checker = |checker: Checker<'_>| match access {
             Access::AnyUser => Ok(()),
             Access::Root => Err(UserRejection::PermissionDenied),
-            Access::Range { key, range_end } => judge.reads(key, range_end),
-            Access::Txn(request) => judge.txn(request),
-            Access::KeysOfLease(lease) => judge.covers_lease(&judge.rights.reads, lease),
-            Access::KeysOfAllLeases => {
-                self.leases.by_end().try_for_each(|lease| judge.covers_lease(&judge.rights.reads, lease.id))
-            }
-            Access::Renewal(lease) => judge.covers_lease(&judge.rights.writes, lease),
+            Access::Range { key, range_end } => checker.reads(key, range_end),
+            Access::Txn(request) => checker.txn(request),
+            Access::KeysOfLease(lease) => checker.covers_lease(&checker.rights.reads, lease),
+            Access::KeysOfAllLeases => self
+                .leases
+                .by_end()
+                .try_for_each(|lease| checker.covers_lease(&checker.rights.reads, lease.id)),
+            Access::Renewal(lease) => checker.covers_lease(&checker.rights.writes, lease),
         };
-        self.judge(caller, is_on_keys, judge)
+        self.verdict_of(caller, is_on_keys, checker)
     }
 
     /// Whether a caller may have a command executed.
@@ -81,7 +82,7 @@ impl Tables {
             Command::Sessions(once) => is_on_keys(&once.command) || self.has_keys(once.session),
             command => is_on_keys(command),
         };
-        self.judge(caller, is_on_keys, |judge| judge.command(command))
+        self.verdict_of(caller, is_on_keys, |checker| checker.command(command))
     }
 
     /// Whether a request on a lease counts as one on keys. As in etcd, the keys are not looked at for `root`, so its
@@ -98,39 +99,40 @@ impl Tables {
         self.keys.leased_key_from(lease, &[]).is_some()
     }
 
-    fn judge(
+    fn verdict_of(
         &self,
         caller: Option<&Caller>,
         is_on_keys: bool,
-        judge: impl Fn(Judge<'_>) -> Verdict,
+        checker: impl Fn(Checker<'_>) -> Verdict,
     ) -> Result<(), Rejection> {
         if !self.users.is_enabled() {
             return Ok(());
         }
-        let rights =
-            caller.ok_or(UserRejection::NoUser).and_then(|caller| self.users.rights_of(caller, is_on_keys));
+        let rights = caller
+            .ok_or(UserRejection::NoUser)
+            .and_then(|caller| self.users.permissions_of(caller, is_on_keys));
         match rights.map_err(Rejection::User)? {
-            Some(rights) => judge(Judge { tables: self, caller, rights }).map_err(Rejection::User),
+            Some(rights) => checker(Checker { tables: self, caller, rights }).map_err(Rejection::User),
             None => Ok(()),
         }
     }
 }
 
 /// Compares what requests need with what a user has.
-struct Judge<'a> {
+struct Checker<'a> {
     tables: &'a Tables,
     caller: Option<&'a Caller>,
-    rights: &'a Rights,
+    rights: &'a Permissions,
 }
 
-impl Judge<'_> {
+impl Checker<'_> {
     fn command(&self, command: &Command) -> Verdict {
         match command {
             Command::Keys(KeyCommand::Put(request)) => self.put(request),
             Command::Keys(KeyCommand::DeleteRange(request)) => self.delete_range(request),
             Command::Keys(KeyCommand::Txn(request)) => self.txn(request),
             Command::Leases(LeaseCommand::Revoke { id }) => self.covers_lease(&self.rights.writes, *id),
-            // A write renews its session, and its answer may be one that was kept: sessions belong to the user who began them.
+            // A write renews its session, and its response may be one that was kept: sessions belong to the user who began them.
             Command::Sessions(SessionCommand { session, command, .. }) => {
                 let lease = self.tables.leases.get(*session);
                 allow(lease.is_none_or(|lease| lease.is_restored() || lease.owner == owner_of(self.caller)))?;
@@ -153,7 +155,7 @@ impl Judge<'_> {
         allow(self.rights.writes.cover(&Interval::parse(key, range_end)))
     }
 
-    /// An answer with the previous pair is a read. A key that is attached to a lease binds the lease's other keys to it, since
+    /// A response with the previous pair is a read. A key that is attached to a lease binds the lease's other keys to it, since
     /// a user that may write all keys of a lease may end it.
     fn put(&self, request: &PutRequest) -> Verdict {
         self.writes(&request.key, &[])?;

@@ -14,7 +14,7 @@ impl Alarms {
             Err(Rejection::NoSpace)
         } else if self.iter().len() == 0 {
             Ok(())
-        } else if has(AlarmKind::NoSpace) && command.needs_room() {
+        } else if has(AlarmKind::NoSpace) && command.needs_space() {
             Err(Rejection::NoSpace)
         } else if has(AlarmKind::Corrupt) && command.is_write() {
             Err(Rejection::Corrupt)
@@ -25,17 +25,17 @@ impl Alarms {
 }
 
 impl Command {
-    /// What takes the place of a session's write that finds no room now. If the write was executed before, it gets the answer of
+    /// What takes the place of a session's write that finds no space now. If the write was executed before, it gets the response of
     /// that time; else it is refused.
     #[must_use]
-    pub fn without_room(&self) -> Option<Command> {
+    pub fn without_space(&self) -> Option<Command> {
         match self {
             Command::Sessions(SessionCommand { session, serial, .. }) => {
                 let command = Box::new(Command::Cluster(ClusterCommand::NoSpace));
                 Some(Command::Sessions(SessionCommand { session: *session, serial: *serial, command }))
             }
             Command::AsUser(CallerCommand { caller, command }) => {
-                let command = Box::new(command.without_room()?);
+                let command = Box::new(command.without_space()?);
                 Some(Command::AsUser(CallerCommand { caller: caller.clone(), command }))
             }
             _ => None,
@@ -43,7 +43,7 @@ impl Command {
     }
 
     /// Whether it makes the state notably larger. Deletes and compactions are the way out of a full disk.
-    pub fn needs_room(&self) -> bool {
+    pub fn needs_space(&self) -> bool {
         match self {
             Command::Keys(KeyCommand::Put(_)) | Command::Leases(LeaseCommand::Grant { .. }) => true,
             Command::Keys(KeyCommand::Txn(txn)) => has_puts(txn),
@@ -54,7 +54,7 @@ impl Command {
             | Command::Cluster(_)
             | Command::Users(_) => false,
             Command::Sessions(SessionCommand { command, .. })
-            | Command::AsUser(CallerCommand { command, .. }) => command.needs_room(),
+            | Command::AsUser(CallerCommand { command, .. }) => command.needs_space(),
         }
     }
 
@@ -128,10 +128,10 @@ mod tests {
         );
         let no_space = Some(Rejection::NoSpace);
         assert_eq!(refused, [None, None, None, no_space, None, no_space]);
-        // A write that was executed before the alarm keeps its answer; a refused one can be repeated later.
+        // A write that was executed before the alarm keeps its response; a refused one can be repeated later.
         assert_eq!(refusals(&mut store, [once(1, put()), once(2, put())]), [None, no_space]);
         let replaced =
-            [once(1, put()), once(2, put())].map(|write| write.without_room().expect("a session's"));
+            [once(1, put()), once(2, put())].map(|write| write.without_space().expect("a session's"));
         assert_eq!(refusals(&mut store, replaced), [None, no_space]);
         let disarm = Command::Cluster(ClusterCommand::Disarm(Alarm { kind: AlarmKind::NoSpace, member: 3 }));
         assert_eq!(refusals(&mut store, [disarm, once(2, put())]), [None, None]);

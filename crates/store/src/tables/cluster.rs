@@ -26,7 +26,7 @@ pub enum ClusterCommand {
     Raise(Alarm),
     /// An alarm is not in force any more; nothing changes if it was not.
     Disarm(Alarm),
-    /// Stands for a write that found no room, and is refused for that. In a session, an answer that was kept comes first.
+    /// Stands for a write that found no space, and is refused for that. In a session, a response that was kept comes first.
     NoSpace,
     /// From here on puts are refused while the state takes more than this many bytes, which are not 0.
     SetQuota(Option<u64>),

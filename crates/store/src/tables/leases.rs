@@ -93,7 +93,7 @@ pub enum LeaseCommand {
     },
 }
 
-/// The answer to a [`LeaseCommand`].
+/// The response to a [`LeaseCommand`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LeaseResponse {
     /// To a grant.

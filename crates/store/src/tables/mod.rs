@@ -1,9 +1,9 @@
 //! The tables of the state, and the list of them.
 //!
-//! Each table has its own folder or file: its commands and answers, how they are applied, their encoding, the table's
+//! Each table has its own directory or file: its commands and answers, how they are applied, their encoding, the table's
 //! part of the state hash, its items in a checkpoint, its invariants. Only this file lists all tables. To add one:
 //!
-//! 1. Write its folder, with an `impl` of [`Table`] in it.
+//! 1. Write its directory, with an `impl` of [`Table`] in it.
 //! 2. Here, give it a number and a field, add it to [`Tables::all`] and [`Tables::all_mut`] and to [`Command`] and
 //!    [`Response`]. The compiler reports what else is missing: an arm in each `match`, most of them in this file.
 //! 3. Export its public types in `lib.rs`.
@@ -115,7 +115,7 @@ impl Tables {
         };
         self.permit_command(caller, command)?;
         if let Some(quota_bytes) = self.cluster.quota_bytes() {
-            applying.room_bytes = quota_bytes.checked_sub(self.size_bytes());
+            applying.space_bytes = quota_bytes.checked_sub(self.size_bytes());
         }
         // A session's write may have been executed before, when there was no alarm.
         if !matches!(command, Command::Sessions(_)) {
@@ -145,7 +145,7 @@ impl Tables {
         }
     }
 
-    /// Executes a session's write, unless that was done before: then it gets the answer of the first time.
+    /// Executes a session's write, unless that was done before: then it gets the response of the first time.
     fn apply_once(
         &mut self,
         caller: Option<&Caller>,
@@ -156,7 +156,7 @@ impl Tables {
         if self.leases.get(*session).ok_or(Rejection::SessionNotFound)?.is_restored() {
             return Err(Rejection::SerialTooOld);
         }
-        let is_over_quota = applying.room_bytes.is_none();
+        let is_over_quota = applying.space_bytes.is_none();
         if let Some((revision, answer)) = self.sessions.answer_to(*session, *serial, is_over_quota)? {
             applying.done_at = Some(revision);
             return answer;
@@ -164,7 +164,7 @@ impl Tables {
         self.cluster.alarms().admit(command)?;
         // A client that writes is alive.
         self.leases.renew(&[*session], applying.time_us);
-        // All members keep the answer, so all make it, whether a client waits or not.
+        // All members keep the response, so all make it, whether a client waits or not.
         let wanted = std::mem::replace(&mut applying.answers, Answers::Small);
         let result = self.apply(caller, command, applying);
         // It may have ended its own session. A write that found no space can be repeated when there is some.
@@ -253,7 +253,7 @@ pub enum Command {
     AsUser(CallerCommand),
 }
 
-/// The answer to a command.
+/// The response to a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Response {
     /// To a command on the cluster: it was done.
@@ -267,7 +267,7 @@ pub enum Response {
 }
 
 impl Response {
-    /// The answer with all deferred reads done.
+    /// The response with all deferred reads done.
     #[must_use]
     pub fn settled(self) -> Response {
         match self {

@@ -2,13 +2,13 @@
 //!
 //! [`Watches`] holds all watches of one member. It receives the [`Changes`] after entries are applied, and finds the
 //! interested watches by their key intervals (each change is looked up once, however many watches there are). It puts
-//! the responses into a bounded queue for each stream. If there is no room, a watch becomes a *cursor*: it remembers
-//! only the revision at which it continues, and reads the history when its stream has room again. So a slow reader
+//! the responses into a bounded queue for each stream. If there is no space, a watch becomes a *cursor*: it remembers
+//! only the revision at which it continues, and reads the history when its stream has space again. So a slow reader
 //! costs only a number. A revision with many changes is not looked up change by change: all watches share it.
 //! The guarantees for each watch: events come in the order of their revisions, each once and without gaps. All events
 //! of one revision are in one response. Every response names a revision up to which all events have been
 //! sent, except the one that says that some were compacted.
-//! This module does not know sockets, protobuf, when a stream has room, or which client may watch which keys.
+//! This module does not know sockets, protobuf, when a stream has space, or which client may watch which keys.
 
 mod bounds;
 mod changes;

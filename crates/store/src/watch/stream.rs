@@ -15,7 +15,7 @@ use super::{ALL_WATCHES, Changes, WatchBody, WatchBounds, WatchFilter, WatchRequ
 pub(super) enum Position {
     /// It receives changes as they are applied, from this revision on.
     Live { from: i64 },
-    /// It continues from this revision when there is room.
+    /// It continues from this revision when there is space.
     Cursor { next: i64 },
 }
 
@@ -179,13 +179,13 @@ impl Stream {
         batch.get_mut(&watch_id).filter(|last| fits(last))
     }
 
-    /// Queues a change for a live watch. Without room, here or in general, the watch becomes a cursor; but a revision is
+    /// Queues a change for a live watch. Without space, here or in general, the watch becomes a cursor; but a revision is
     /// never reported partially.
-    pub(super) fn push_live(&mut self, watch_id: i64, found: &Found, has_room: bool, bounds: &WatchBounds) {
+    pub(super) fn push_live(&mut self, watch_id: i64, found: &Found, has_space: bool, bounds: &WatchBounds) {
         let revision = found.record.revision().main;
         let last = self.extendable(watch_id, revision, bounds).map(|last| last.revision);
         let goes_on = last == Some(revision);
-        let has_room = has_room
+        let has_space = has_space
             && self.queued_bytes < bounds.queue_bytes
             && (last.is_some() || self.queued_responses < bounds.queue_responses.max(self.watches.len()));
         let Some(watch) = self.watches.get_mut(&watch_id) else { return };
@@ -193,7 +193,7 @@ impl Stream {
             Position::Live { from } if from <= revision && watch.filter.wants(&found.record) => {}
             Position::Live { .. } | Position::Cursor { .. } => return,
         }
-        if !has_room && !goes_on {
+        if !has_space && !goes_on {
             watch.position = Position::Cursor { next: revision };
             self.cursors += 1;
             return;
@@ -209,22 +209,22 @@ impl Stream {
         self.watches.values().any(Watch::wants_previous)
     }
 
-    /// Queues a large revision for the live watches that it concerns; without room they become cursors.
+    /// Queues a large revision for the live watches that it concerns; without space they become cursors.
     pub(super) fn push_large(
         &mut self,
         revision: i64,
         large: &Arc<LargeRevision>,
-        has_room: bool,
+        has_space: bool,
         bounds: &WatchBounds,
     ) {
-        let has_room = has_room
+        let has_space = has_space
             && self.queued_bytes < bounds.queue_bytes
             && self.queued_responses <= bounds.queue_responses.max(self.watches.len());
         let mut views = Vec::new();
         for (&id, watch) in &mut self.watches {
             let is_live = matches!(watch.position, Position::Live { from } if from <= revision);
             let Some(events) = is_live.then(|| watch.view(large)).flatten() else { continue };
-            if has_room {
+            if has_space {
                 watch.has_spoken = true;
                 views.push(((id, watch.form), events));
             } else {
@@ -237,7 +237,7 @@ impl Stream {
         }
     }
 
-    /// Adds changes to the last response of the watch, if it has room, or creates another.
+    /// Adds changes to the last response of the watch, if it has space, or creates another.
     fn add(&mut self, (watch_id, form): (i64, Form), until: i64, mut more: Events, bounds: &WatchBounds) {
         let more_bytes = more.bytes();
         self.queued_bytes += more_bytes;

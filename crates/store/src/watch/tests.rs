@@ -209,7 +209,7 @@ impl Run {
         match body {
             WatchBody::Created => {
                 let request = self.created[stream].remove(0);
-                let revision = revision.expect("an answer has a revision");
+                let revision = revision.expect("a response has a revision");
                 let told = if request.start_revision == 0 { revision } else { request.start_revision - 1 };
                 let client = Client { request, told, in_fragment: false };
                 assert!(self.clients[stream].insert(watch_id, client).is_none(), "an id is free");
@@ -392,7 +392,7 @@ fn many_slow_readers_queue_no_more_than_a_few_and_miss_nothing() {
         let put = PutRequest { key: key(0), value: Bytes::from(vec![0; 100_000]), ..PutRequest::default() };
         let _ = store.apply(index, &Command::Keys(KeyCommand::Put(put)));
         watches.on_applied(store.changes());
-        // Each stream has room for one event in any case. Those of one revision share their memory.
+        // Each stream has space for one event in any case. Those of one revision share their memory.
         assert!(watches.queued_bytes() <= MAX_BYTES + streams.len() * 100_100);
     }
     for &stream in &streams {
@@ -481,7 +481,7 @@ fn progress_does_not_pile_up_for_a_client_that_reads_nothing() {
     for _ in 0..100 {
         watches.notify_progress();
     }
-    assert_eq!(watches.waiting_answers(STREAMS[0]), 1);
+    assert_eq!(watches.waiting_responses(STREAMS[0]), 1);
 }
 
 #[test]
@@ -529,7 +529,7 @@ fn a_state_that_was_installed_tells_watchers_neither_backwards_nor_around_what_l
 fn progress_is_answered_when_all_are_told_and_not_before_a_future_start() {
     let mut watches = Watches::new(WatchBounds::default(), store_of(3).changes());
     watches.open(STREAMS[0]);
-    // Without watches there is no answer.
+    // Without watches there is no response.
     watches.request_progress(STREAMS[0]);
     assert_eq!(watches.next_response(STREAMS[0]), None);
     watches.create(STREAMS[0], &watch(6));
@@ -547,7 +547,7 @@ fn progress_is_answered_when_all_are_told_and_not_before_a_future_start() {
 }
 
 #[test]
-fn stalled_streams_leave_room_for_one_that_is_read() {
+fn stalled_streams_leave_space_for_one_that_is_read() {
     let mut store = Store::new();
     let bounds = WatchBounds { all_queues_bytes: 100_000, ..WatchBounds::default() };
     let mut watches = Watches::new(bounds, store.changes());

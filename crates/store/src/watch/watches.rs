@@ -96,7 +96,7 @@ impl Watches {
 
     /// How many queued responses of the stream have no changes. Nearly all of them answer requests: if there are too many,
     /// the caller should read no more requests.
-    pub fn waiting_answers(&self, stream: StreamId) -> usize {
+    pub fn waiting_responses(&self, stream: StreamId) -> usize {
         self.streams.get(&stream).map_or(0, Stream::words)
     }
 
@@ -245,9 +245,9 @@ impl Watches {
         for ((stream, watch_id), position) in matched.drain(..) {
             if let Some(it) = self.streams.get_mut(&stream) {
                 let before = it.queued_bytes();
-                let has_room =
+                let has_space =
                     self.queued_bytes < self.bounds.all_queues_bytes || before < self.bounds.own_queue_bytes;
-                it.push_live(watch_id, &of_revision[position], has_room, &self.bounds);
+                it.push_live(watch_id, &of_revision[position], has_space, &self.bounds);
                 self.queued_bytes += it.queued_bytes() - before;
             }
             self.announce(stream);
@@ -255,15 +255,15 @@ impl Watches {
         of_revision.clear();
     }
 
-    /// Reports a large revision. It takes its memory once, so either all streams have room for it in general, or none.
+    /// Reports a large revision. It takes its memory once, so either all streams have space for it in general, or none.
     fn tell_large(&mut self, revision: i64) {
         let with_previous = self.streams.values().any(Stream::wants_previous);
         let large = self.large.get(&self.changes, revision, with_previous);
-        let has_room = self.queued_bytes < self.bounds.all_queues_bytes;
+        let has_space = self.queued_bytes < self.bounds.all_queues_bytes;
         for stream in self.streams.keys().copied().collect::<Vec<_>>() {
             if let Some(it) = self.streams.get_mut(&stream) {
                 let before = it.queued_bytes();
-                it.push_large(revision, &large, has_room, &self.bounds);
+                it.push_large(revision, &large, has_space, &self.bounds);
                 self.queued_bytes += it.queued_bytes() - before;
             }
             self.announce(stream);
@@ -297,7 +297,7 @@ impl Watches {
         self.streams.get(&stream).is_some_and(Stream::has_something)
     }
 
-    /// The next response on a stream that has room. None if there is nothing to send now; if a pass over the history has
+    /// The next response on a stream that has space. None if there is nothing to send now; if a pass over the history has
     /// found nothing and another one is needed, it is the stream's turn again after the others.
     pub fn next_response(&mut self, stream: StreamId) -> Option<WatchResponse> {
         let it = self.streams.get_mut(&stream)?;

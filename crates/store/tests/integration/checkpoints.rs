@@ -162,7 +162,7 @@ fn another_format_is_refused_by_name() {
 }
 
 #[test]
-fn numbers_that_leave_no_room_for_one_more_are_refused() {
+fn numbers_that_leave_no_space_for_one_more_are_refused() {
     // As varints: 2^64 - 1 (which is -2^63 as a signed number), and 2^63 - 1 as a signed number.
     let (max, max_signed) = ([0xff; 9], [[0xfe].as_slice(), &[0xff; 8]].concat());
     let (max, max_signed) = ([&max[..], &[1]].concat(), [&max_signed[..], &[1]].concat());

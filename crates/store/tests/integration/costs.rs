@@ -85,9 +85,9 @@ fn amplifying() -> impl Strategy<Value = Command> {
 #[test]
 fn the_costs_of_an_entry_are_bounded() {
     const INLINE_KEYS: usize = 64;
-    const QUOTA_ROOM_BYTES: u64 = 1 << 20;
+    const QUOTA_SPACE_BYTES: u64 = 1 << 20;
     let mut before = filled();
-    let quota = Some(before.size_bytes() + QUOTA_ROOM_BYTES);
+    let quota = Some(before.size_bytes() + QUOTA_SPACE_BYTES);
     apply(&mut before, &Command::Cluster(ClusterCommand::SetQuota(quota))).expect("a quota");
     proptest!(ProptestConfig::with_cases(64), |(command in amplifying())| {
         let (mut store, mut entry, mut changes) = (before.fork(), Vec::new(), 0);
@@ -97,7 +97,7 @@ fn the_costs_of_an_entry_are_bounded() {
             changes = u64::from(store.apply_lazily(store.applied_index() + 1, &command).changes);
         });
         let added_bytes = store.size_bytes() - before.size_bytes();
-        prop_assert!(added_bytes <= QUOTA_ROOM_BYTES + entry.len() as u64 + changes * RECORD_BYTES);
+        prop_assert!(added_bytes <= QUOTA_SPACE_BYTES + entry.len() as u64 + changes * RECORD_BYTES);
         // A value is copied twice for a moment; each operation has a step in the plan, and a response.
         let max_bytes = 2 * added_bytes + 40 * entry.len() as u64 + changes * RECORD_BYTES + (512 << 10);
         prop_assert!(memory.bytes_max <= max_bytes, "{} bytes for an entry of {}", memory.bytes_max, entry.len());
@@ -110,8 +110,8 @@ fn the_costs_of_an_entry_are_bounded() {
 #[test]
 fn copies_are_refused_at_the_quota_and_a_session_can_repeat_them_later() {
     let mut store = filled();
-    let set_quota = |store: &mut Store, room_bytes: usize| {
-        let quota = ClusterCommand::SetQuota(Some(store.size_bytes() + room_bytes as u64));
+    let set_quota = |store: &mut Store, space_bytes: usize| {
+        let quota = ClusterCommand::SetQuota(Some(store.size_bytes() + space_bytes as u64));
         apply(store, &Command::Cluster(quota)).expect("a quota");
     };
     let copies = in_session(txn((0..4).map(touch).collect()));

@@ -12,7 +12,7 @@ use crate::common::arbitrary::{command, range, usual_command};
 use crate::common::model::Model;
 use crate::common::{checkpoint, restore};
 
-/// Applies a command to both, and compares the answers.
+/// Applies a command to both, and compares the responses.
 fn apply_to_both(store: &mut Store, model: &mut Model, command: &Command) {
     model.now_s += 1;
     store.set_time(model.now_s as u64 * 1_000_000);
@@ -23,7 +23,7 @@ fn apply_to_both(store: &mut Store, model: &mut Model, command: &Command) {
         Ok(()) => (model.apply(command), model.answered_revision),
         Err(why) => (Err(why), model.revision),
     };
-    if let Err(Rejection::AnswerNotKept { revision }) = applied.result {
+    if let Err(Rejection::ResponseNotKept { revision }) = applied.result {
         assert!(
             model.answers.iter().any(|answer| answer.2 == revision && answer.3 == expected),
             "{command:?}"
@@ -58,7 +58,7 @@ fn compare_all(store: &Store, model: &Model) {
 }
 
 proptest! {
-    /// The state is the same whether the answer is needed or not.
+    /// The state is the same whether the response is needed or not.
     #[test]
     fn whether_somebody_waits_changes_no_state(commands in vec(command(), 0..60)) {
         let [mut all, mut lazy, mut unheard] = [Store::new(), Store::new(), Store::new()];

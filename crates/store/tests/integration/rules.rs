@@ -217,7 +217,7 @@ fn a_read_that_is_put_off_shows_the_state_at_its_place() {
     assert_eq!(reads, 3);
 }
 
-/// Five kilobytes that request 25 million pairs cost nothing if no client waits for the answer, and very little
+/// Five kilobytes that request 25 million pairs cost nothing if no client waits for the response, and very little
 /// otherwise.
 #[test]
 fn a_transaction_of_many_lists_is_applied_without_making_them() {
@@ -226,7 +226,7 @@ fn a_transaction_of_many_lists_is_applied_without_making_them() {
     let command = Command::txn(TxnRequest { success, ..TxnRequest::default() });
     assert!(store.apply_without_response(10_001, &command).result.is_ok());
     let Ok(Response::Keys(KeyResponse::Txn(response))) = store.apply_lazily(10_002, &command).result else {
-        panic!("an answer")
+        panic!("a response")
     };
     assert!(response.responses.iter().all(|op| matches!(op, ResponseOp::Later(_))));
     assert_eq!(response.size_bytes(), usize::MAX);
@@ -251,7 +251,7 @@ fn a_transaction_that_writes_compares_so_many_keys_and_no_more() {
     let succeeded = |store: &mut Store, command: &Command| {
         store.apply(store.applied_index() + 1, command).result.map(|response| match response {
             Response::Keys(KeyResponse::Txn(response)) => response.succeeded,
-            _ => panic!("an answer to a transaction"),
+            _ => panic!("a response to a transaction"),
         })
     };
     assert_eq!(succeeded(&mut store, &txn(vec![holds_for_all.clone(); COMPARES])), Ok(true));

@@ -1,4 +1,4 @@
-//! Every answer is the one that etcd 3.7.3 gave: files recorded by `tests/etcd/record`, replayed here.
+//! Every response is the one that etcd 3.7.3 gave: files recorded by `tests/etcd/record`, replayed here.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use crate::common::{Machine, parse};
 /// `maxTxnOps` in `tests/etcd/record/main.go`.
 const LIMITS: Limits = Limits { max_txn_ops: 8 };
 
-/// Replays a file and counts the answers that were compared.
+/// Replays a file and counts the responses that were compared.
 fn replay(path: &Path) -> usize {
     let text = std::fs::read_to_string(path).expect("the file was just listed");
     let mut machine = Machine::new(LIMITS);
@@ -17,7 +17,7 @@ fn replay(path: &Path) -> usize {
     let mut compared = 0;
     for (number, line) in text.lines().enumerate() {
         if let Some(expected) = line.strip_prefix("> ") {
-            let answer: String = answer.take().expect("an operation stands before its answer");
+            let answer: String = answer.take().expect("an operation stands before its response");
             assert_eq!(answer, expected, "{}:{}", path.display(), number + 1);
             compared += 1;
         } else if !line.is_empty() && !line.starts_with('#') {

@@ -36,7 +36,7 @@ impl<'a> Members<'a> {
     /// No member runs yet.
     pub(crate) fn new(plan: &'a Plan) -> anyhow::Result<Members<'a>> {
         for member in &plan.members {
-            member.create_folder()?;
+            member.create_directory()?;
         }
         let lifelines = plan.members.iter().map(|_| None).collect();
         Ok(Members { plan, initial_cluster: plan.initial_cluster(), lifelines, waiting: JoinSet::new() })
@@ -66,7 +66,7 @@ impl<'a> Members<'a> {
         command
             .args(["serve", "--name", member.name, "--stop-with-stdin"])
             .arg("--data-dir")
-            .arg(&member.folder)
+            .arg(&member.directory)
             .args(["--listen-client-urls", &member.client_url()])
             .args(["--advertise-client-urls", &member.client_url()])
             .args(["--listen-peer-urls", &member.peer_url()])

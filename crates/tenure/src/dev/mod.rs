@@ -141,7 +141,7 @@ fn greeting(plan: &Plan, members: &str, console: &str, restarts: bool) -> String
     )
 }
 
-/// The command that starts this program from the current folder.
+/// The command that starts this program from the current directory.
 fn program() -> String {
     let called = env::args_os().next().unwrap_or_default();
     if !called.to_string_lossy().contains('/') {

@@ -1,4 +1,4 @@
-//! The members of the cluster: their names, ports and folders.
+//! The members of the cluster: their names, ports and directories.
 
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use anyhow::{Context, bail};
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 /// Each member takes two ports.
 const LAST_PORT_OFFSET: u16 = 2 * NAMES.len() as u16 - 1;
-/// The highest first port that leaves room for the others.
+/// The highest first port that leaves space for the others.
 pub(crate) const LAST_BASE_PORT: u16 = u16::MAX - LAST_PORT_OFFSET;
 
 /// The whole cluster.
@@ -22,7 +22,7 @@ pub(crate) struct Plan {
 /// One member.
 pub(crate) struct MemberPlan {
     pub(crate) name: &'static str,
-    pub(crate) folder: PathBuf,
+    pub(crate) directory: PathBuf,
     pub(crate) client_port: u16,
     pub(crate) peer_port: u16,
 }
@@ -31,7 +31,7 @@ impl Plan {
     pub(crate) fn new(data: &Path, base_port: u16) -> Plan {
         let members = NAMES.iter().zip((base_port..).step_by(2)).map(|(name, port)| MemberPlan {
             name,
-            folder: data.join(name),
+            directory: data.join(name),
             client_port: port,
             peer_port: port + 1,
         });
@@ -45,7 +45,7 @@ impl Plan {
                 if let Err(error) = TcpListener::bind(("127.0.0.1", port)) {
                     bail!(
                         "cannot listen at port {port}: {error}. Is another `tenure dev` running? --base-port \
-                         takes other ports, and --data another folder"
+                         takes other ports, and --data another directory"
                     );
                 }
             }
@@ -61,7 +61,7 @@ impl Plan {
         match fs::read_to_string(&file) {
             Ok(kept) if kept.trim() == base_port.to_string() => Ok(()),
             Ok(kept) => bail!(
-                "the data in {data} was made with --base-port {}, and needs that one; another --data folder begins anew",
+                "the data in {data} was made with --base-port {}, and needs that one; another --data directory begins anew",
                 kept.trim()
             ),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -97,12 +97,12 @@ impl MemberPlan {
 
     /// The file of the member's log.
     pub(crate) fn log_path(&self) -> PathBuf {
-        self.folder.join("log")
+        self.directory.join("log")
     }
 
-    /// Creates the folder, if it does not exist.
-    pub(crate) fn create_folder(&self) -> anyhow::Result<()> {
-        let folder = &self.folder;
-        fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))
+    /// Creates the directory, if it does not exist.
+    pub(crate) fn create_directory(&self) -> anyhow::Result<()> {
+        let directory = &self.directory;
+        fs::create_dir_all(directory).with_context(|| format!("cannot create {}", directory.display()))
     }
 }

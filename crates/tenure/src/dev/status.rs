@@ -14,7 +14,7 @@ use tonic::transport::{Channel, Endpoint};
 use super::plan::Plan;
 
 /// A member that does not answer within this time is shown as silent.
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The minimum interval between lines if the output is not a terminal and only numbers have changed.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -25,7 +25,7 @@ pub(crate) struct Watcher {
     has_leader: bool,
 }
 
-/// Their answers.
+/// Their responses.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct Seen {
     leader: Option<&'static str>,
@@ -40,7 +40,7 @@ impl Watcher {
     pub(crate) fn new(plan: &Plan) -> anyhow::Result<Watcher> {
         let client = |url: String| -> anyhow::Result<_> {
             let endpoint = Endpoint::from_shared(url).context("the member's own URL")?;
-            let endpoint = endpoint.connect_timeout(ANSWER_TIMEOUT).timeout(ANSWER_TIMEOUT);
+            let endpoint = endpoint.connect_timeout(RESPONSE_TIMEOUT).timeout(RESPONSE_TIMEOUT);
             Ok(MaintenanceClient::new(endpoint.connect_lazy()))
         };
         let members = plan.members.iter().map(|member| Ok((member.name, client(member.client_url())?)));
@@ -85,7 +85,7 @@ impl Watcher {
     }
 }
 
-/// Combines the answers; the leader is taken from the member with the highest term.
+/// Combines the responses; the leader is taken from the member with the highest term.
 fn summarize(names: &[&'static str], answers: &[Option<StatusResponse>]) -> Seen {
     let answered = || names.iter().zip(answers).filter_map(|(name, answer)| Some((*name, answer.as_ref()?)));
     let header = |answer: &StatusResponse| answer.header.unwrap_or_default();
@@ -116,7 +116,7 @@ impl fmt::Display for Seen {
         write!(f, ", commit {commit_index}, revision {revision}, {writes_per_second:.0} writes/s, ")?;
         match &self.silent[..] {
             [] => write!(f, "all up"),
-            silent => write!(f, "no answer: {}", silent.join(", ")),
+            silent => write!(f, "no response: {}", silent.join(", ")),
         }
     }
 }
@@ -199,8 +199,8 @@ mod tests {
     fn a_leader_that_does_not_answer_is_not_named() {
         let seen = seen_in(&[Some(answer(1, 2, 5, 10)), None, Some(answer(3, 2, 5, 10))]);
         assert!(seen.to_string().starts_with("no leader, term 5, "), "{seen}");
-        assert!(seen.to_string().ends_with("no answer: n2"), "{seen}");
-        assert!(seen_in(&[None, None, None]).to_string().ends_with("no answer: n1, n2, n3"));
+        assert!(seen.to_string().ends_with("no response: n2"), "{seen}");
+        assert!(seen_in(&[None, None, None]).to_string().ends_with("no response: n1, n2, n3"));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! `tenure lab`: the laboratory, as a page on this machine, as a folder, or one run as a file.
+//! `tenure lab`: the laboratory, as a page on this machine, as a directory, or one run as a file.
 //!
 //! The engine is `tenure-lab`, which plays scenes in the simulator. This module adds the socket and the files.
 
@@ -37,10 +37,10 @@ pub(crate) struct LabArguments {
     /// The file for --record
     #[arg(short, long, value_name = "FILE", requires = "record")]
     output: Option<PathBuf>,
-    /// Write the page and all scenes into a folder, for any web server or none
+    /// Write the page and all scenes into a directory, for any web server or none
     #[arg(long, value_name = "DIR", conflicts_with_all = ["record", "tell"])]
     export: Option<PathBuf>,
-    /// Put this build of crates/lab/wasm into the folder, so that runs can be changed there too
+    /// Put this build of crates/lab/wasm into the directory, so that runs can be changed there too
     #[arg(long, value_name = "FILE", requires = "export")]
     engine: Option<PathBuf>,
     /// Print what happens in a run, in words
@@ -69,8 +69,8 @@ pub(crate) fn main(arguments: &LabArguments) -> ExitCode {
         Ok(())
     } else if let Some(run) = &arguments.tell {
         arguments.order(run).map_err(Into::into).and_then(|order| tell_run(&order))
-    } else if let Some(folder) = &arguments.export {
-        export(folder, arguments.engine.as_deref())
+    } else if let Some(directory) = &arguments.export {
+        export(directory, arguments.engine.as_deref())
     } else if let Some(run) = &arguments.decide {
         arguments.order(run).map_err(Into::into).and_then(|order| print_curve(&order))
     } else if let (Some(run), Some(output)) = (&arguments.record, &arguments.output) {
@@ -102,7 +102,7 @@ fn tell_run(order: &Order) -> anyhow::Result<()> {
     });
     let facts =
         recording.facts.iter().map(|fact| format!("{} {}\n", if fact.holds { "✓" } else { "✗" }, fact.text));
-    let verdict = recording.verdict.iter().map(|verdict| format!("{}: {}\n", verdict.judge, verdict.cause));
+    let verdict = recording.verdict.iter().map(|verdict| format!("{}: {}\n", verdict.checker, verdict.cause));
     let text: String = moments.chain(facts).chain(verdict).collect();
     write(text).context("cannot print")
 }
@@ -130,20 +130,20 @@ fn record(order: &Order, output: &Path) -> anyhow::Result<()> {
     std::fs::write(output, page_with(order)).with_context(|| format!("cannot write {}", output.display()))
 }
 
-fn export(folder: &Path, engine: Option<&Path>) -> anyhow::Result<()> {
+fn export(directory: &Path, engine: Option<&Path>) -> anyhow::Result<()> {
     let read = |file: &Path| {
         let code = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
         anyhow::ensure!(code.starts_with(b"\0asm"), "{} is no WebAssembly", file.display());
         Ok(code)
     };
     let engine = engine.map(read).transpose()?;
-    std::fs::create_dir_all(folder.join("data"))
-        .with_context(|| format!("cannot create {}", folder.display()))?;
+    std::fs::create_dir_all(directory.join("data"))
+        .with_context(|| format!("cannot create {}", directory.display()))?;
     for (name, content) in exported(engine.as_deref()) {
-        let path = folder.join(name);
+        let path = directory.join(name);
         std::fs::write(&path, content).with_context(|| format!("cannot write {}", path.display()))?;
     }
-    tell(&format!("Open {}", folder.join("index.html").display()));
+    tell(&format!("Open {}", directory.join("index.html").display()));
     Ok(())
 }
 

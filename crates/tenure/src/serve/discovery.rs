@@ -110,7 +110,7 @@ impl DiscoveryArguments {
             let found = Resolver::of_system()
                 .and_then(|resolver| initial_cluster(&resolver, domain, &config.name, &urls));
             let members = found.map_err(anyhow::Error::msg).context("--discovery-srv")?;
-            tracing::info!(domain = domain.name, members, "DNS lists the members of the new cluster");
+            tracing::info!(domain = domain.name, members, "found the initial cluster by DNS discovery");
             config.initial_cluster = Some(members);
         }
         Ok(())

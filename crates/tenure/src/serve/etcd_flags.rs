@@ -1,7 +1,7 @@
 //! The flags of etcd 3.7, with the formats of their values, and how Tenure treats those that it does not have itself.
 //!
 //! A flag without effect in Tenure is accepted, so that existing manifests work; its value is still checked, since a
-//! typing error is an error with either server. A flag for a missing feature (a separate folder for the log, say) is
+//! typing error is an error with either server. A flag for a missing feature (a separate directory for the log, say) is
 //! refused with any value that asks for the feature: a member that starts without it would be worse than one that does
 //! not start. It is accepted with a value that asks for nothing, or for what Tenure does anyway.
 

@@ -69,10 +69,10 @@ pub(crate) struct ServeArguments {
     /// Whether the cluster is new, or exists and has this member's peer URLs in its member list (see `member add`)
     #[arg(long, value_name = "STATE", default_value = "new")]
     initial_cluster_state: ClusterState,
-    /// Go on as the only member, with all data, because a majority of the members is lost for good
+    /// Disaster recovery after a permanent loss of quorum: start a one-member cluster from this member's data
     #[arg(long)]
     force_new_cluster: bool,
-    /// Most learners that wait for a manual promotion
+    /// Maximum learners that wait for a manual promotion
     #[arg(long, value_name = "COUNT", default_value_t = 1)]
     max_learners: usize,
     /// How often a leader sends heartbeats, in milliseconds
@@ -96,10 +96,10 @@ pub(crate) struct ServeArguments {
     /// Largest request to accept, in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 1_572_864)]
     max_request_bytes: usize,
-    /// Most operations in one transaction
+    /// Maximum operations in one transaction
     #[arg(long, value_name = "COUNT", default_value_t = 128)]
     max_txn_ops: usize,
-    /// How much the state may take, in bytes; more puts are refused then. 0 for 2 GiB, -1 for no limit
+    /// Space quota in bytes; above it, puts are refused with NOSPACE. 0 for 2 GiB, -1 for no limit
     #[arg(long, value_name = "BYTES", default_value_t = 0, allow_negative_numbers = true)]
     quota_backend_bytes: i64,
     /// What --auto-compaction-retention counts
@@ -121,22 +121,22 @@ pub(crate) struct ServeArguments {
     /// How long a simple token lasts if it is not used, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 300)]
     auth_token_ttl: u64,
-    /// Web pages that may read answers over HTTP, separated by commas: http://host:port, or * for all
+    /// Origins that CORS allows, separated by commas: http://host:port, or * for all
     #[arg(long, value_name = "ORIGINS", default_value = "*", value_parser = origins)]
     cors: Urls,
     /// Names by which this member can be called over HTTP without a certificate, separated by commas; * for all
     #[arg(long, value_name = "HOSTS", default_value = "*")]
     host_whitelist: String,
-    /// Also serve every call as a POST with JSON, at etcd's paths
+    /// Serve the JSON gateway (grpc-gateway) at etcd's paths
     #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set)]
     enable_grpc_gateway: bool,
-    /// Most requests that a client may have under way on one connection
+    /// Maximum requests in flight on one client connection
     #[arg(long, value_name = "COUNT", default_value_t = DEFAULT_CONCURRENT_STREAMS)]
     max_concurrent_streams: u32,
     /// How long a client's connection may be idle before the server sends a ping; 0 disables pings
     #[arg(long, value_name = "DURATION", default_value = "2h", value_parser = keepalive)]
     grpc_keepalive_interval: Duration,
-    /// How long the answer to a ping may take before the connection is closed; 0 disables pings
+    /// How long the response to a ping may take before the connection is closed; 0 disables pings
     #[arg(long, value_name = "DURATION", default_value = "20s", value_parser = keepalive)]
     grpc_keepalive_timeout: Duration,
     /// How often watches that asked for it get progress notifications; at least 100ms
@@ -145,10 +145,10 @@ pub(crate) struct ServeArguments {
     /// Where the log is written, separated by commas: stderr, stdout, or files
     #[arg(long, value_name = "OUTPUTS", default_value = DEFAULT_OUTPUTS)]
     log_outputs: String,
-    /// Replace a file of the log when it is long
+    /// Rotate log files by size
     #[arg(long)]
     enable_log_rotation: bool,
-    /// When a file of the log is replaced, in MB, and how long (in days) and how many old files are kept; 0 for all
+    /// The size in MB at which a log file is rotated, and how long (in days) and how many old files are kept; 0 for all
     #[arg(long, value_name = "JSON", default_value = DEFAULT_ROTATION)]
     log_rotation_config_json: String,
     /// `extensive` adds a histogram of the durations of each call to the metrics
@@ -263,7 +263,7 @@ impl ServeArguments {
             name: self.name.clone(),
             data_dir: match self.data_dir.as_deref() {
                 None | Some("") => format!("{}.etcd", self.name).into(),
-                Some(folder) => folder.into(),
+                Some(directory) => directory.into(),
             },
             listen_client_urls: or_url(client_urls(&self.listen_client_urls), DEFAULT_CLIENT_URL),
             listen_client_http_urls: client_urls(&self.listen_client_http_urls),

@@ -54,9 +54,9 @@ impl LogFile {
             let time = name.strip_prefix(&before).and_then(|rest| rest.strip_suffix(&after));
             time.is_some_and(is_time)
         };
-        let folder = self.path.parent().filter(|folder| !folder.as_os_str().is_empty());
+        let directory = self.path.parent().filter(|directory| !directory.as_os_str().is_empty());
         let mut old = Vec::new();
-        for entry in fs::read_dir(folder.unwrap_or(Path::new(".")))? {
+        for entry in fs::read_dir(directory.unwrap_or(Path::new(".")))? {
             let entry = entry?;
             if entry.file_name().to_str().is_some_and(is_old) {
                 old.push(entry.path());
@@ -111,8 +111,8 @@ fn is_time(text: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn names(folder: &Path) -> Vec<String> {
-        let entries = fs::read_dir(folder).expect("a folder");
+    fn names(directory: &Path) -> Vec<String> {
+        let entries = fs::read_dir(directory).expect("a directory");
         let mut names: Vec<_> =
             entries.map(|entry| entry.expect("a file").file_name().into_string().expect("text")).collect();
         names.sort_unstable();
@@ -121,38 +121,38 @@ mod tests {
 
     #[test]
     fn a_long_file_is_replaced_and_the_newest_old_ones_are_kept() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("a.log");
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("a.log");
         for others in ["a-b.log", "a-2026-12-22.log", "b.log"] {
-            fs::write(folder.path().join(others), "").expect("a file");
+            fs::write(directory.path().join(others), "").expect("a file");
         }
         let rotation = Rotation { file_bytes: 10, max_age: None, max_backups: Some(2) };
         for number in 0..9 {
             // Opened again and again: the length of a file that exists counts.
             let mut log = LogFile::open(&path, Some(rotation)).expect("a file");
-            writeln!(log, "line {number}").expect("there is room");
+            writeln!(log, "line {number}").expect("there is space");
         }
-        let names = names(folder.path());
+        let names = names(directory.path());
         let old: Vec<_> = names.iter().filter(|name| name.len() > TIME.len()).collect();
         assert_eq!((names.len(), old.len()), (6, 2), "{names:?}");
         assert_eq!(fs::read_to_string(&path).expect("the file"), "line 8\n");
         let newest = old.last().expect("old files");
-        assert_eq!(fs::read_to_string(folder.path().join(newest)).expect("an old file"), "line 7\n");
+        assert_eq!(fs::read_to_string(directory.path().join(newest)).expect("an old file"), "line 7\n");
     }
 
     #[test]
     fn old_files_end_with_their_age_and_nothing_is_replaced_without_a_limit() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("log");
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("log");
         let rotation =
             Rotation { file_bytes: 1, max_age: Some(std::time::Duration::ZERO), max_backups: None };
         let mut log = LogFile::open(&path, Some(rotation)).expect("a file");
         for _ in 0..3 {
-            log.write_all(b"line\n").expect("there is room");
+            log.write_all(b"line\n").expect("there is space");
         }
-        assert!(names(folder.path()).len() <= 2, "the last one may be as young as now");
+        assert!(names(directory.path()).len() <= 2, "the last one may be as young as now");
         let mut log = LogFile::open(&path, None).expect("a file");
-        log.write_all(b"more\n").expect("there is room");
+        log.write_all(b"more\n").expect("there is space");
         assert_eq!(fs::read_to_string(&path).expect("the file"), "line\nmore\n");
     }
 }

@@ -68,7 +68,7 @@ fn write_all(queue: &Receiver<Item>, mut out: impl Write, dropped: &AtomicU64, o
         let item = match queue.try_recv() {
             Ok(item) => item,
             Err(TryRecvError::Empty) => {
-                // Now there is room for the line that reports it.
+                // Now there is space for the line that reports it.
                 let lines = dropped.swap(0, Ordering::Relaxed);
                 if lines > 0 {
                     on_dropped(lines);

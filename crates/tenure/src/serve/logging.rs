@@ -73,7 +73,7 @@ fn filter(level: LevelFilter) -> Targets {
 /// From now on, writes lines of at least `level` to the outputs.
 pub(super) fn start(outputs: &[Output], format: LogFormat, level: LogLevel) -> anyhow::Result<Log> {
     let queue = LogQueue::start(Outputs::open(outputs)?, |lines| {
-        tracing::warn!(lines, "lines of this log were dropped: nobody read it");
+        tracing::warn!(lines, "dropped log lines because the output is blocked");
     });
     let queue = queue.context("cannot start the thread of the log")?;
     let level = match level {

@@ -12,7 +12,7 @@ use super::config_file::EXACT_ITEM;
 #[command(next_help_heading = "Encryption")]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct TlsArguments {
-    /// Certificate for clients, with those that link it to its authority (PEM)
+    /// Server certificate for client TLS, with its intermediate certificates (PEM)
     #[arg(long, value_name = "FILE", default_value = "", hide_default_value = true)]
     cert_file: String,
     /// Key of --cert-file (PEM)
@@ -24,13 +24,13 @@ pub(crate) struct TlsArguments {
     /// Key of --client-cert-file
     #[arg(long, value_name = "FILE", default_value = "", hide_default_value = true)]
     client_key_file: String,
-    /// Every client needs a certificate of --trusted-ca-file; without a token, its common name is the user's name
+    /// Require client certificates (mTLS); without a token, the common name is the user
     #[arg(long)]
     pub(crate) client_cert_auth: bool,
-    /// Authorities of the clients' certificates (PEM); with it, every client needs one
+    /// CAs for client certificates (PEM); enables mTLS
     #[arg(long, value_name = "FILE", default_value = "", hide_default_value = true)]
     trusted_ca_file: String,
-    /// Revoked certificates of clients (DER or PEM)
+    /// Certificate revocation list (CRL) for clients (DER or PEM)
     #[arg(long, value_name = "FILE", default_value = "", hide_default_value = true)]
     client_crl_file: String,
     /// Common names of which a client's certificate must have one, separated by commas
@@ -39,7 +39,7 @@ pub(crate) struct TlsArguments {
     /// Host names of which a client's certificate must have one, separated by commas
     #[arg(long, value_name = "HOSTS", default_value = "", hide_default_value = true)]
     client_cert_allowed_hostname: String,
-    /// Encrypt the port for clients with a certificate that nobody can check
+    /// Serve client TLS with a generated self-signed certificate
     #[arg(long)]
     auto_tls: bool,
     /// Certificate for the other members (PEM)
@@ -54,13 +54,13 @@ pub(crate) struct TlsArguments {
     /// Key of --peer-client-cert-file
     #[arg(long, value_name = "FILE", default_value = "", hide_default_value = true)]
     peer_client_key_file: String,
-    /// Every member needs a certificate of --peer-trusted-ca-file
+    /// Require peer certificates (mTLS) from --peer-trusted-ca-file
     #[arg(long)]
     peer_client_cert_auth: bool,
     /// CAs of the members' certificates (PEM); with it, every member needs one [default: the system's, for outgoing connections]
     #[arg(long, value_name = "FILE", default_value = "", hide_default_value = true)]
     peer_trusted_ca_file: String,
-    /// Revoked certificates of members (DER or PEM)
+    /// Certificate revocation list (CRL) for peers (DER or PEM)
     #[arg(long, value_name = "FILE", default_value = "", hide_default_value = true)]
     peer_crl_file: String,
     /// Common names of which a member's certificate must have one, separated by commas
@@ -72,7 +72,7 @@ pub(crate) struct TlsArguments {
     /// Accept a member from an address that its certificate does not name, as behind NAT
     #[arg(long)]
     peer_skip_client_san_verification: bool,
-    /// Encrypt the port for members with certificates that nobody can check
+    /// Use peer TLS with generated self-signed certificates, which are not verified
     #[arg(long)]
     peer_auto_tls: bool,
     /// Cipher suites of TLS 1.2, by Go's names, separated by commas [default: all that are secure]

@@ -58,8 +58,8 @@ async fn save(file: &Path) -> (u32, i64) {
 
 #[tokio::test]
 async fn a_cluster_begins_with_the_keys_history_and_users_of_a_snapshot() {
-    let folder = TempDir::new().expect("a folder");
-    let file = folder.path().join("saved.db");
+    let directory = TempDir::new().expect("a directory");
+    let file = directory.path().join("saved.db");
     let hash = save(&file).await;
     let file = file.to_str().expect("text");
     // Seven keys, of which the users are none.
@@ -72,7 +72,7 @@ async fn a_cluster_begins_with_the_keys_history_and_users_of_a_snapshot() {
     }
     let endpoints = cluster.endpoints();
     let at = ["--endpoints", &endpoints, "--user", "root:secret"];
-    let old = eventually("the user can sign in", async || {
+    let old = eventually("the user can log in", async || {
         run(&[&["get", "key0", "--rev", "15"][..], &at].concat()).await.ok()
     })
     .await;
@@ -85,8 +85,8 @@ async fn a_cluster_begins_with_the_keys_history_and_users_of_a_snapshot() {
 /// Members that were restored from two snapshots would have different data, although they agree on all that follows.
 #[tokio::test]
 async fn a_member_with_other_data_stops_before_it_serves() {
-    let folder = TempDir::new().expect("a folder");
-    let path = |name: &str| folder.path().join(name).to_str().expect("text").to_owned();
+    let directory = TempDir::new().expect("a directory");
+    let path = |name: &str| directory.path().join(name).to_str().expect("text").to_owned();
     let (one, other) = (path("one.db"), path("other.db"));
     for file in [&one, &other] {
         let cluster = Cluster::with_flags(1, &[]).await;
@@ -115,8 +115,8 @@ async fn a_member_with_other_data_stops_before_it_serves() {
 
 #[tokio::test]
 async fn empty_members_do_not_outvote_the_one_that_was_restored() {
-    let folder = TempDir::new().expect("a folder");
-    let file = folder.path().join("saved.db");
+    let directory = TempDir::new().expect("a directory");
+    let file = directory.path().join("saved.db");
     save(&file).await;
     let mut cluster = Cluster::of(3, &[]);
     restore(&cluster, &[file.to_str().expect("text")]).await;
@@ -129,8 +129,8 @@ async fn empty_members_do_not_outvote_the_one_that_was_restored() {
 
 #[tokio::test]
 async fn a_damaged_snapshot_is_refused_and_nothing_is_made() {
-    let folder = TempDir::new().expect("a folder");
-    let saved = folder.path().join("saved.db");
+    let directory = TempDir::new().expect("a directory");
+    let saved = directory.path().join("saved.db");
     save(&saved).await;
     let good = fs::read(&saved).expect("a file");
     let mut altered = good.clone();
@@ -141,7 +141,7 @@ async fn a_damaged_snapshot_is_refused_and_nothing_is_made() {
         (&good[..good.len() / 2 / 512 * 512 + 32], "its checksum is wrong"),
         (b"", "snapshot missing hash"),
     ] {
-        let (file, data) = (folder.path().join("bad.db"), folder.path().join("data"));
+        let (file, data) = (directory.path().join("bad.db"), directory.path().join("data"));
         fs::write(&file, bytes).expect("a file");
         let paths = [&file, &data].map(|path| path.to_str().expect("text"));
         let error = run(&["snapshot", "restore", paths[0], "--data-dir", paths[1]]).await.expect_err(said);
@@ -152,8 +152,8 @@ async fn a_damaged_snapshot_is_refused_and_nothing_is_made() {
 
 #[tokio::test]
 async fn a_restore_that_was_interrupted_does_not_start_empty() {
-    let folder = TempDir::new().expect("a folder");
-    let file = folder.path().join("backup.db");
+    let directory = TempDir::new().expect("a directory");
+    let file = directory.path().join("backup.db");
     save(&file).await;
     // As after a kill before the log, and before the checkpoint; and a checkpoint that was lost.
     for missing in [&["identity", "snap", "wal"][..], &["identity", "snap"], &["snap"]] {
@@ -180,8 +180,9 @@ async fn a_restore_that_was_interrupted_does_not_start_empty() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_member_that_joins_does_not_link_founders_of_different_snapshots() {
-    let folder = TempDir::new().expect("a folder");
-    let files = ["old.db", "new.db"].map(|name| folder.path().join(name).to_str().expect("text").to_owned());
+    let directory = TempDir::new().expect("a directory");
+    let files =
+        ["old.db", "new.db"].map(|name| directory.path().join(name).to_str().expect("text").to_owned());
     let source = Cluster::with_flags(1, &[]).await;
     for file in &files {
         source.members[0].client().put("k", file).await.expect("a put");

@@ -21,9 +21,9 @@ async fn said_when_ended(member: &mut Member, before: usize) -> String {
     said
 }
 
-fn empty(folder: &Path) {
-    fs::remove_dir_all(folder).expect("the folder is there");
-    fs::create_dir(folder).expect("its parent is there");
+fn empty(directory: &Path) {
+    fs::remove_dir_all(directory).expect("the directory is there");
+    fs::create_dir(directory).expect("its parent is there");
 }
 
 #[tokio::test]
@@ -49,8 +49,8 @@ async fn a_directory_of_a_later_version_is_refused() {
 async fn a_directory_of_etcd_is_refused_and_left_alone() {
     let mut cluster = Cluster::of(1, &[]);
     let member = cluster.members[0].data_dir.join("member");
-    fs::create_dir_all(member.join("wal")).expect("a folder");
-    fs::create_dir_all(member.join("snap")).expect("a folder");
+    fs::create_dir_all(member.join("wal")).expect("a directory");
+    fs::create_dir_all(member.join("snap")).expect("a directory");
     let log = member.join("wal/0000000000000000-0000000000000000.wal");
     fs::write(&log, "etcd's").expect("a file");
     fs::write(member.join("snap/db"), "etcd's").expect("a file");
@@ -58,7 +58,7 @@ async fn a_directory_of_etcd_is_refused_and_left_alone() {
     let said = said_when_ended(&mut cluster.members[0], 0).await;
     assert!(said.contains("holds the data of an etcd"), "{said}");
     assert_eq!(fs::read(&log).expect("the file is there"), b"etcd's");
-    let names: Vec<_> = fs::read_dir(member.join("wal")).expect("a folder").collect();
+    let names: Vec<_> = fs::read_dir(member.join("wal")).expect("a directory").collect();
     assert_eq!(names.len(), 1, "something was added: {names:?}");
 }
 
@@ -70,8 +70,8 @@ async fn damage_in_the_log_is_refused_by_file_and_offset() {
         client.put(&format!("k{number}"), &"v".repeat(1000)).await.expect("a put");
     }
     cluster.members[0].kill();
-    let folder = cluster.members[0].data_dir.join("member/wal");
-    let segment = fs::read_dir(&folder).expect("the log").map(|entry| entry.expect("an entry").path());
+    let directory = cluster.members[0].data_dir.join("member/wal");
+    let segment = fs::read_dir(&directory).expect("the log").map(|entry| entry.expect("an entry").path());
     let segment = segment
         .filter(|path| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("segment-")));
     let segment = segment.min().expect("a segment");

@@ -14,14 +14,14 @@ fn refused(flags: &[&str], environment: &[(&str, &str)]) -> String {
 
 /// Runs `serve` with the flags, which must exit with the code; returns its output.
 fn failed(flags: &[&str], environment: &[(&str, &str)], exit_code: i32) -> String {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let directory = tempfile::tempdir().expect("a temporary directory");
     let mut command = tenure();
-    command.arg("serve").args(flags).envs(environment.iter().copied()).current_dir(folder.path());
+    command.arg("serve").args(flags).envs(environment.iter().copied()).current_dir(directory.path());
     let Output { status, stdout, stderr } = command.output().expect("it starts");
     let said = String::from_utf8(stderr).expect("text");
     assert_eq!(status.code(), Some(exit_code), "{flags:?}: {said}");
     assert!(stdout.is_empty(), "errors go to standard error");
-    let left = std::fs::read_dir(folder.path()).expect("the folder is there").count();
+    let left = std::fs::read_dir(directory.path()).expect("the directory is there").count();
     assert_eq!(left, 0, "{flags:?} left something behind");
     said
 }

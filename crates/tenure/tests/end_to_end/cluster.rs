@@ -25,7 +25,7 @@ const LONG_TIMEOUT: &str = "--election-timeout=5000";
 /// there are more elections than it causes.
 pub(crate) const DEFAULT_TIMEOUT: &str = "--election-timeout=1000";
 
-/// One member: its addresses and folder, and its process while it runs.
+/// One member: its addresses and directory, and its process while it runs.
 pub(crate) struct Member {
     pub(crate) name: String,
     pub(crate) client_port: u16,
@@ -39,7 +39,7 @@ pub(crate) struct Member {
 pub(crate) struct Cluster {
     pub(crate) members: Vec<Member>,
     flags: Vec<String>,
-    folder: TempDir,
+    directory: TempDir,
     /// Closed when the test is over.
     _is_in_use: mpsc::Sender<()>,
 }
@@ -65,10 +65,10 @@ impl Cluster {
     /// `count` members that have not been started.
     pub(crate) fn of(count: u16, flags: &[&str]) -> Cluster {
         settle();
-        let folder = tempfile::tempdir().expect("a temporary folder");
+        let directory = tempfile::tempdir().expect("a temporary directory");
         let ports = free_ports(2 * count);
         let members: Vec<_> = (0..count)
-            .map(|position| Member::new(folder.path(), position + 1, ports + 2 * position))
+            .map(|position| Member::new(directory.path(), position + 1, ports + 2 * position))
             .collect();
         let members_of_cluster =
             members.iter().map(|member| format!("{}={}", member.name, member.peer_url()));
@@ -76,8 +76,8 @@ impl Cluster {
         let mut all_flags = vec!["--initial-cluster".to_owned(), initial_cluster, LONG_TIMEOUT.to_owned()];
         // Of a flag that is repeated, the last one counts.
         all_flags.extend(flags.iter().map(|&flag| flag.to_owned()));
-        let is_in_use = watch_over(folder.path().to_owned());
-        Cluster { members, flags: all_flags, folder, _is_in_use: is_in_use }
+        let is_in_use = watch_over(directory.path().to_owned());
+        Cluster { members, flags: all_flags, directory, _is_in_use: is_in_use }
     }
 
     /// Starts those that do not run, and waits until all are ready.
@@ -106,7 +106,7 @@ impl Cluster {
     /// Adds a member to this list, without starting it; returns its position.
     pub(crate) fn push_member(&mut self) -> usize {
         let number = self.members.len() as u16 + 1;
-        self.members.push(Member::new(self.folder.path(), number, free_ports(2)));
+        self.members.push(Member::new(self.directory.path(), number, free_ports(2)));
         self.members.len() - 1
     }
 
@@ -185,12 +185,14 @@ fn settle() {
 }
 
 /// Ends all tests if one of them takes too long, and shows what its members have logged.
-fn watch_over(folder: PathBuf) -> mpsc::Sender<()> {
+fn watch_over(directory: PathBuf) -> mpsc::Sender<()> {
     let (sender, receiver) = mpsc::channel();
     thread::spawn(move || {
         if receiver.recv_timeout(MAX_DURATION) == Err(mpsc::RecvTimeoutError::Timeout) {
-            let what =
-                format!("{}a test takes more than {MAX_DURATION:?}; its members still run\n", logs(&folder));
+            let what = format!(
+                "{}a test takes more than {MAX_DURATION:?}; its members still run\n",
+                logs(&directory)
+            );
             // Not through `eprint`, whose output would be kept until the test ends.
             let _ = io::stderr().write_all(what.as_bytes());
             std::process::exit(1);
@@ -200,8 +202,8 @@ fn watch_over(folder: PathBuf) -> mpsc::Sender<()> {
 }
 
 /// What all members have logged.
-fn logs(folder: &Path) -> String {
-    let files = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|file| file.path());
+fn logs(directory: &Path) -> String {
+    let files = std::fs::read_dir(directory).into_iter().flatten().flatten().map(|file| file.path());
     let logs = files.filter(|path| path.extension().is_some_and(|extension| extension == "log"));
     let texts = logs.filter_map(|path| {
         let text = std::fs::read_to_string(&path).ok()?;
@@ -213,19 +215,19 @@ fn logs(folder: &Path) -> String {
 impl Drop for Cluster {
     fn drop(&mut self) {
         if thread::panicking() {
-            eprint!("{}", logs(self.folder.path()));
+            eprint!("{}", logs(self.directory.path()));
         }
     }
 }
 
 impl Member {
-    fn new(folder: &Path, number: u16, client_port: u16) -> Member {
+    fn new(directory: &Path, number: u16, client_port: u16) -> Member {
         let name = format!("n{number}");
         Member {
             client_port,
             peer_port: client_port + 1,
-            data_dir: folder.join(&name),
-            log_path: folder.join(format!("{name}.log")),
+            data_dir: directory.join(&name),
+            log_path: directory.join(format!("{name}.log")),
             process: None,
             name,
         }

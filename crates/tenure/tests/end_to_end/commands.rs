@@ -76,13 +76,13 @@ async fn every_member_serves_every_request() {
 
 #[test]
 fn a_comparison_with_a_program_that_is_not_there_does_not_begin() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let directory = tempfile::tempdir().expect("a temporary directory");
     let mut command = tenure();
-    command.args(["bench", "cluster", "--etcd-binary", "no-such-program"]).current_dir(folder.path());
+    command.args(["bench", "cluster", "--etcd-binary", "no-such-program"]).current_dir(directory.path());
     let Output { status, stderr, .. } = command.output().expect("it starts");
     let said = String::from_utf8_lossy(&stderr);
     assert!(!status.success() && said.contains("there is no program at no-such-program"), "{said}");
-    assert_eq!(std::fs::read_dir(folder.path()).expect("the folder").count(), 0, "something was left");
+    assert_eq!(std::fs::read_dir(directory.path()).expect("the directory").count(), 0, "something was left");
 }
 
 #[tokio::test]
@@ -180,11 +180,11 @@ async fn a_command_under_a_lock_ends_when_its_lease_may_have() {
     let hanging = (cluster.leader().await + 1) % 3;
     let endpoints =
         [0, 1, 2].map(|next| format!("127.0.0.1:{}", cluster.members[(hanging + next) % 3].client_port));
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let directory = tempfile::tempdir().expect("a temporary directory");
     let lock = |arguments: &[&str], endpoints: &str| {
         let mut command = tenure();
         command.args(["lock", "--endpoints", endpoints]).args(arguments);
-        Process::start(command, &folder.path().join(arguments[1]))
+        Process::start(command, &directory.path().join(arguments[1]))
     };
     let mut cut_off = lock(&["--ttl=10", "one", "sh", "-c", "echo begun; exec sleep 60"], &endpoints[0]);
     let other = lock(&["--ttl=6", "other"], &endpoints.join(","));
@@ -203,10 +203,10 @@ async fn a_command_under_a_lock_ends_when_its_lease_may_have() {
 #[tokio::test]
 async fn a_watch_goes_on_when_its_member_is_killed() {
     let mut cluster = Cluster::with_default_timeout().await;
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let directory = tempfile::tempdir().expect("a temporary directory");
     let mut command = tenure();
     command.args(["watch", "w", "--prefix", "--endpoints", &cluster.endpoints()]);
-    let watch = Process::start(command, &folder.path().join("watch"));
+    let watch = Process::start(command, &directory.path().join("watch"));
     // Its first output shows that the watch has begun.
     let client = cluster.members[2].client();
     eventually("it watches", async || {

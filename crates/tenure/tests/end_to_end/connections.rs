@@ -45,7 +45,7 @@ async fn headers_without_end_are_refused_soon() {
     let _ = connection.write_all(&headers).await;
     let mut answer = [0; 12];
     let answered = timeout(Duration::from_secs(10), connection.read_exact(&mut answer)).await;
-    answered.expect("soon").expect("an answer");
+    answered.expect("soon").expect("a response");
     assert_eq!(&answer, b"HTTP/1.1 431");
 }
 

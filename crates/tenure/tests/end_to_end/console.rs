@@ -5,9 +5,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::cluster::Cluster;
-use crate::encryption::{encrypted, run};
 use crate::eventually;
 use crate::process::{Process, tenure};
+use crate::tls::{encrypted, run};
 
 /// A console, with its port and its secret.
 struct Console {
@@ -17,10 +17,10 @@ struct Console {
 }
 
 impl Console {
-    async fn start(folder: &TempDir, flags: &[String]) -> Console {
+    async fn start(directory: &TempDir, flags: &[String]) -> Console {
         let mut command = tenure();
         command.args(["console", "--port=0"]).args(flags);
-        let process = Process::start(command, &folder.path().join("console"));
+        let process = Process::start(command, &directory.path().join("console"));
         let (port, secret) = eventually("the address is printed", async || {
             let log = process.log();
             let (_, address) = log.split_once("http://127.0.0.1:")?;
@@ -31,7 +31,7 @@ impl Console {
         Console { port, secret, _process: process }
     }
 
-    /// Makes a call as the page does: the status and the body of the answer.
+    /// Makes a call as the page does: the status and the body of the response.
     async fn call(&self, path: &str, body: &str, secret: &str) -> (u16, String) {
         let mut stream = TcpStream::connect(("127.0.0.1", self.port)).await.expect("it listens");
         let request = format!(
@@ -51,7 +51,7 @@ impl Console {
 
 #[tokio::test]
 async fn the_console_adds_encryption_and_a_user_for_who_knows_its_secret() {
-    let folder = TempDir::new().expect("a folder");
+    let directory = TempDir::new().expect("a directory");
     let mut cluster = Cluster::of(1, &[]);
     let command =
         encrypted(&cluster, 0, &["--auto-tls", "--peer-auto-tls", "--bcrypt-cost=4"].map(str::to_owned));
@@ -66,7 +66,7 @@ async fn the_console_adds_encryption_and_a_user_for_who_knows_its_secret() {
     let at = format!("https://127.0.0.1:{port}");
     let as_root = [trusting[0].clone(), "--user=root:pass".to_owned()];
     let endpoints = format!("--endpoints={at}");
-    let console = Console::start(&folder, &[as_root.as_slice(), &[endpoints]].concat()).await;
+    let console = Console::start(&directory, &[as_root.as_slice(), &[endpoints]].concat()).await;
     let range = format!("/cluster/v3/kv/range?at={at}");
     let ask = async || console.call(&range, r#"{"key":"YQ=="}"#, &console.secret).await;
     let (status, body) = ask().await;

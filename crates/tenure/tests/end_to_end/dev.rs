@@ -16,13 +16,13 @@ struct Dev {
 
 impl Dev {
     /// Starts it, and waits until it reports a leader.
-    async fn start(folder: &Path, base_port: u16, flags: &[&str]) -> Dev {
+    async fn start(directory: &Path, base_port: u16, flags: &[&str]) -> Dev {
         let mut command = tenure();
-        command.arg("dev").arg("--data").arg(folder.join("data"));
+        command.arg("dev").arg("--data").arg(directory.join("data"));
         command.args(["--base-port", &base_port.to_string()]).args(flags);
         // Variables for another server must not affect these.
         command.env("ETCD_NAME", "other").env("TENURE_DATA_DIR", "elsewhere");
-        let log_path = folder.join("output");
+        let log_path = directory.join("output");
         let before = std::fs::read_to_string(&log_path).unwrap_or_default().len();
         let process = Process::start(command, &log_path);
         eventually("somebody leads", async || process.log()[before..].contains(" leads term ").then_some(()))
@@ -51,30 +51,31 @@ impl Dev {
 
 #[tokio::test]
 async fn dev_serves_stops_and_starts_again_on_the_same_data() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let directory = tempfile::tempdir().expect("a temporary directory");
     let port = free_ports(6);
-    let mut dev = Dev::start(folder.path(), port, &[]).await;
+    let mut dev = Dev::start(directory.path(), port, &[]).await;
     for position in 0..3 {
         dev.client(position).put(&format!("k{position}"), "v").await.expect("a put");
     }
     dev.process.signal(Signal::INT);
     assert!(dev.process.ended().await.success(), "{}", dev.process.log());
 
-    let mut dev = Dev::start(folder.path(), port, &[]).await;
+    let mut dev = Dev::start(directory.path(), port, &[]).await;
     assert_eq!(dev.client(0).range("k", "l").await.expect("a range").len(), 3);
     dev.process.signal(Signal::TERM);
     assert!(dev.process.ended().await.success(), "{}", dev.process.log());
     for name in ["n1", "n2", "n3"] {
-        let log = std::fs::read_to_string(folder.path().join("data").join(name).join("log")).expect("a log");
+        let log =
+            std::fs::read_to_string(directory.path().join("data").join(name).join("log")).expect("a log");
         assert!(log.trim_end().ends_with("stopped"), "{log}");
     }
 }
 
 #[tokio::test]
 async fn members_of_dev_do_not_outlive_it() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let directory = tempfile::tempdir().expect("a temporary directory");
     let port = free_ports(6);
-    let dev = Dev::start(folder.path(), port, &[]).await;
+    let dev = Dev::start(directory.path(), port, &[]).await;
     dev.process.kill();
     // Their ports are free again only when they have exited.
     let dev = eventually("the members stop", async || {
@@ -82,14 +83,14 @@ async fn members_of_dev_do_not_outlive_it() {
         (port..port + 6).all(is_free).then_some(())
     });
     dev.await;
-    Dev::start(folder.path(), port, &[]).await;
+    Dev::start(directory.path(), port, &[]).await;
 }
 
 #[tokio::test]
 async fn a_member_that_dies_is_reported_and_started_again_only_if_wanted() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let directory = tempfile::tempdir().expect("a temporary directory");
     let port = free_ports(6);
-    let mut dev = Dev::start(folder.path(), port, &[]).await;
+    let mut dev = Dev::start(directory.path(), port, &[]).await;
     dev.kill_member("n2");
     eventually("the death is reported", async || dev.process.log().contains("n2 died").then_some(())).await;
     assert!(dev.process.log().contains("n2/log"), "where its log is: {}", dev.process.log());
@@ -97,19 +98,19 @@ async fn a_member_that_dies_is_reported_and_started_again_only_if_wanted() {
     dev.process.signal(Signal::INT);
     assert!(dev.process.ended().await.success(), "{}", dev.process.log());
 
-    let dev = Dev::start(folder.path(), port, &["--restart"]).await;
+    let dev = Dev::start(directory.path(), port, &["--restart"]).await;
     dev.kill_member("n2");
     eventually("the member is back", async || dev.client(1).get("k").await.ok()).await;
 }
 
 #[tokio::test]
 async fn dev_says_why_it_cannot_start() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let directory = tempfile::tempdir().expect("a temporary directory");
     let port = free_ports(6);
-    let dev = Dev::start(folder.path(), port, &[]).await;
+    let dev = Dev::start(directory.path(), port, &[]).await;
     let again = |port: u16| {
         let mut command = tenure();
-        command.arg("dev").arg("--data").arg(folder.path().join("data"));
+        command.arg("dev").arg("--data").arg(directory.path().join("data"));
         command.args(["--base-port", &port.to_string()]).output().expect("it starts")
     };
     let output = again(port);

@@ -47,7 +47,7 @@ fn serve_dns(members: Vec<u16>, endpoints: Vec<u16>) -> String {
 
 #[tokio::test]
 async fn a_domain_lists_the_members_and_the_endpoints() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let first_port = free_ports(6);
     let ports = |offset: u16| (0..3).map(|number| first_port + 2 * number + offset).collect::<Vec<_>>();
     let (client_ports, peer_ports) = (ports(0), ports(1));
@@ -56,7 +56,7 @@ async fn a_domain_lists_the_members_and_the_endpoints() {
         let client_url = format!("http://127.0.0.1:{}", client_ports[number]);
         let peer_port = peer_ports[number];
         let mut command = tenure();
-        command.current_dir(folder.path()).arg("serve").arg(format!("--name=n{number}"));
+        command.current_dir(directory.path()).arg("serve").arg(format!("--name=n{number}"));
         command.args(["--listen-client-urls", &client_url, "--advertise-client-urls", &client_url]);
         command.arg(format!("--listen-peer-urls=http://127.0.0.1:{peer_port}"));
         command.arg(format!("--initial-advertise-peer-urls=http://localhost:{peer_port}"));
@@ -66,7 +66,7 @@ async fn a_domain_lists_the_members_and_the_endpoints() {
     let start = |number: usize, dns: &str| {
         let mut command = serve(number, &["--discovery-srv", "a.test"]);
         command.env("TENURE_TEST_DNS", dns);
-        Process::start(command, &folder.path().join(format!("n{number}.log")))
+        Process::start(command, &directory.path().join(format!("n{number}.log")))
     };
     let mut members: Vec<Process> = (0..3).map(|number| start(number, &dns)).collect();
 
@@ -98,12 +98,12 @@ async fn a_domain_lists_the_members_and_the_endpoints() {
     let said = String::from_utf8_lossy(&stderr);
     assert!(!status.success() && said.contains("ignoring discovered insecure endpoint"), "{said}");
 
-    let stranger =
+    let unknown_peer =
         serve(0, &["--discovery-srv=a.test", "--name=x", "--initial-advertise-peer-urls=http://localhost:1"])
             .env("TENURE_TEST_DNS", &dns)
             .output()
             .expect("it starts");
-    let said = String::from_utf8_lossy(&stranger.stderr);
+    let said = String::from_utf8_lossy(&unknown_peer.stderr);
     assert!(said.contains("--discovery-srv: cannot find local etcd member \"x\" in SRV records"), "{said}");
 }
 

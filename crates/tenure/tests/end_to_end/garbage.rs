@@ -18,8 +18,8 @@ use crate::process::resident_bytes;
 
 /// The preface of HTTP/2.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// How much is read of an answer.
-const MAX_ANSWER_BYTES: usize = 1 << 20;
+/// How much is read of a response.
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
 /// Random bytes, the same in every run.
 fn noise(count: usize) -> Vec<u8> {
@@ -33,7 +33,7 @@ fn noise(count: usize) -> Vec<u8> {
     (0..count).map(|_| next()).collect()
 }
 
-/// Sends bytes and reads until the member closes the connection; returns its answer.
+/// Sends bytes and reads until the member closes the connection; returns its response.
 async fn send(port: u16, bytes: &[u8]) -> Vec<u8> {
     let exchange = async {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
@@ -41,7 +41,7 @@ async fn send(port: u16, bytes: &[u8]) -> Vec<u8> {
         let _ = stream.write_all(bytes).await;
         let mut answer = Vec::new();
         let mut chunk = [0; 4096];
-        while answer.len() < MAX_ANSWER_BYTES {
+        while answer.len() < MAX_RESPONSE_BYTES {
             match stream.read(&mut chunk).await {
                 Ok(0) => break,
                 Ok(count) => answer.extend_from_slice(&chunk[..count]),
@@ -114,7 +114,7 @@ async fn garbage_at_the_peer_port_does_no_harm() {
         // Closed in the middle, like a broken connection.
         [&[0, 0, 0, 200][..], &noise(10)].concat(),
     ] {
-        assert_eq!(send(port, &bytes).await, b"", "nothing is said to a stranger");
+        assert_eq!(send(port, &bytes).await, b"", "nothing is said to an unknown peer");
     }
     assert_unharmed(&cluster, term).await;
 }
@@ -135,7 +135,7 @@ async fn a_frame_that_claims_four_gibibytes_is_refused_before_it_is_read() {
 }
 
 #[tokio::test]
-async fn strangers_at_the_peer_port_are_told_why_they_are_refused() {
+async fn unknown_peers_at_the_peer_port_are_told_why_they_are_refused() {
     let cluster = Cluster::of_three().await;
     let term = term(&cluster).await;
     let member_id = |status: tenure_api::pb::etcdserverpb::StatusResponse| status.header.expect("a header");
@@ -191,15 +191,15 @@ async fn a_connection_that_says_nothing_is_closed() {
 }
 
 #[tokio::test]
-async fn strangers_who_say_nothing_keep_no_member_out() {
+async fn unknown_peers_who_say_nothing_keep_no_member_out() {
     /// More than twice as many as are accepted at a time.
-    const STRANGERS: usize = 600;
+    const UNKNOWN_PEERS: usize = 600;
     let cluster = Cluster::of_three().await;
     let term = term(&cluster).await;
     let port = cluster.members[0].peer_port;
-    let mut strangers = Vec::new();
-    for _ in 0..STRANGERS {
-        strangers.push(TcpStream::connect(("127.0.0.1", port)).await.expect("a connection"));
+    let mut unknown_peers = Vec::new();
+    for _ in 0..UNKNOWN_PEERS {
+        unknown_peers.push(TcpStream::connect(("127.0.0.1", port)).await.expect("a connection"));
     }
     let handshake = Handshake {
         protocol_version: 99,
@@ -218,8 +218,11 @@ async fn strangers_who_say_nothing_keep_no_member_out() {
     let mut bytes = BytesMut::new();
     encode_handshake(&handshake, &mut bytes);
     let started = std::time::Instant::now();
-    assert!(!send(port, &bytes).await.is_empty(), "whoever says who he is gets an answer");
+    assert!(!send(port, &bytes).await.is_empty(), "whoever says who he is gets a response");
     let took = started.elapsed();
-    assert!(took < Duration::from_secs(3), "{took:?}: only when the strangers were closed for their silence");
+    assert!(
+        took < Duration::from_secs(3),
+        "{took:?}: only when the unknown peers were closed for their silence"
+    );
     assert_unharmed(&cluster, term).await;
 }

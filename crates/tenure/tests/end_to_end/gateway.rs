@@ -21,7 +21,7 @@ async fn begin(port: u16, method: &str, path: &str, headers: &str, body: &str) -
     stream
 }
 
-/// Returns the status and the body of the answer.
+/// Returns the status and the body of the response.
 pub(crate) async fn send(port: u16, method: &str, path: &str, headers: &str, body: &str) -> (u16, String) {
     let mut stream = begin(port, method, path, headers, body).await;
     let mut answer = String::new();

@@ -48,13 +48,13 @@ pub(crate) fn framed(message: &impl Message) -> Bytes {
     [&[0], &length[..], &message.encode_to_vec()].concat().into()
 }
 
-/// Calls a method with one message, and awaits the whole answer.
+/// Calls a method with one message, and awaits the whole response.
 async fn call(port: u16, path: &str, headers: &[(&str, &str)], message: &[u8]) -> Answer {
     let response = begin(port, path, headers, message).await;
     finish(response).await
 }
 
-/// Calls a method with one message. Nothing of the answer's body is read yet.
+/// Calls a method with one message. Nothing of the response's body is read yet.
 async fn begin(port: u16, path: &str, headers: &[(&str, &str)], message: &[u8]) -> Response<RecvStream> {
     let mut sender = connect(port).await.ready().await.expect("a stream");
     let mut request = Request::post(format!("http://localhost{path}"));
@@ -71,19 +71,19 @@ async fn begin(port: u16, path: &str, headers: &[(&str, &str)], message: &[u8]) 
     data.put_slice(message);
     // A request that is refused at once may be answered before everything is sent.
     let _ = body.send_data(data.freeze(), true);
-    tokio::time::timeout(PATIENCE, response).await.expect("in time").expect("an answer")
+    tokio::time::timeout(PATIENCE, response).await.expect("in time").expect("a response")
 }
 
-/// Reads the rest of an answer.
+/// Reads the rest of a response.
 async fn finish(response: Response<RecvStream>) -> Answer {
     let (head, mut incoming) = response.into_parts();
     let mut body = BytesMut::new();
     while let Some(data) = incoming.data().await {
-        let data = data.expect("the rest of the answer");
+        let data = data.expect("the rest of the response");
         incoming.flow_control().release_capacity(data.len()).expect("it was taken up");
         body.put(data);
     }
-    let trailers = incoming.trailers().await.expect("the end of the answer").unwrap_or_default();
+    let trailers = incoming.trailers().await.expect("the end of the response").unwrap_or_default();
     let status = Status::from_header_map(&head.headers).or_else(|| Status::from_header_map(&trailers));
     Answer { headers: head.headers, body, status: status.expect("a status") }
 }
@@ -111,7 +111,7 @@ async fn a_request_without_grpcs_content_type_or_without_http2_is_no_call() {
     let request =
         Request::post("http://localhost/etcdserverpb.KV/Range").header("content-type", "text/plain");
     let (response, _) = sender.send_request(request.body(()).expect("a request"), true).expect("it is sent");
-    assert_eq!(response.await.expect("an answer").status(), 404);
+    assert_eq!(response.await.expect("a response").status(), 404);
 
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await.expect("the member listens");
     let request = "POST /etcdserverpb.KV/Range HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\
@@ -123,7 +123,7 @@ async fn a_request_without_grpcs_content_type_or_without_http2_is_no_call() {
 }
 
 #[tokio::test]
-async fn a_request_may_be_compressed_and_then_its_answer_is() {
+async fn a_request_may_be_compressed_and_then_its_response_is() {
     const RANGE_PATH: &str = "/etcdserverpb.KV/Range";
     let cluster = Cluster::with_flags(1, &[]).await;
     let port = cluster.members[0].client_port;
@@ -172,7 +172,7 @@ async fn a_request_waits_no_longer_than_its_client() {
 }
 
 #[tokio::test]
-async fn a_large_answer_that_is_read_slowly_ends_when_the_time_of_its_request_is_over() {
+async fn a_large_response_that_is_read_slowly_ends_when_the_time_of_its_request_is_over() {
     const VALUE_BYTES: usize = 1 << 20;
     let cluster = Cluster::with_flags(1, &[]).await;
     let port = cluster.members[0].client_port;

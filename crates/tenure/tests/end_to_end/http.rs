@@ -6,7 +6,7 @@ use tokio::net::TcpStream;
 use crate::cluster::Cluster;
 use crate::eventually;
 
-/// Requests a path; returns the status and the body of the answer.
+/// Requests a path; returns the status and the body of the response.
 pub(crate) async fn get(port: u16, path: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await.expect("the member listens");
     let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
@@ -25,7 +25,7 @@ async fn get_json(port: u16, path: &str) -> (u16, serde_json::Value) {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn probes_and_dashboards_get_their_answers() {
+async fn probes_and_dashboards_get_their_responses() {
     let mut cluster = Cluster::with_default_timeout().await;
     let leader = cluster.leader().await;
     let port = cluster.members[leader].client_port;

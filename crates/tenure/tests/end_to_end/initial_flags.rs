@@ -10,7 +10,7 @@ use crate::process::tenure;
 
 /// The log line for a flag that differs.
 fn ignored(flag: &str) -> String {
-    format!("--{flag} is ignored: this member began with another value, and its data directory counts")
+    format!("--{flag} is ignored: the member was bootstrapped with another value")
 }
 
 /// Starts a member with its own addresses, and no other flags than `flags`.

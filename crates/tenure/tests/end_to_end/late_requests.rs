@@ -1,4 +1,4 @@
-//! A client decides when its request ends. Its rights count at that time, not when it sent the headers.
+//! A client decides when its request ends. Its permissions count at that time, not when it sent the headers.
 
 use bytes::Bytes;
 use h2::SendStream;

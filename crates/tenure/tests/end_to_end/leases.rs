@@ -49,7 +49,7 @@ impl KeepAlive {
     async fn renew(&mut self, id: i64) -> Result<i64, Status> {
         self.requests.send(LeaseKeepAliveRequest { id }).expect("the stream is open");
         let response = tokio::time::timeout(PATIENCE, self.responses.message()).await.expect("in time")?;
-        Ok(response.expect("an answer to each").ttl)
+        Ok(response.expect("a response to each").ttl)
     }
 }
 
@@ -126,7 +126,7 @@ async fn a_lease_that_is_renewed_at_any_member_outlasts_its_leaders() {
     })
     .await;
     let mut keep_alive = KeepAlive::open(ports[1]).await.expect("a stream");
-    assert_eq!(keep_alive.renew(lease).await.expect("an answer"), 0);
+    assert_eq!(keep_alive.renew(lease).await.expect("a response"), 0);
 }
 
 #[tokio::test]

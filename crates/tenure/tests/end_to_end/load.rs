@@ -1,4 +1,4 @@
-//! Clients that write all the time, and remember the answers.
+//! Clients that write all the time, and remember the responses.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 enum Outcome {
     /// Done at this revision.
     Acknowledged(i64),
-    /// Certainly not done.
+    /// Certainly not executed.
     Refused,
     /// Unknown.
     Unknown,

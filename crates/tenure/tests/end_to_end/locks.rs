@@ -195,7 +195,7 @@ async fn impatient_clients_never_hold_a_lock_together() {
                     }
                 };
                 assert_eq!(holders.fetch_add(1, Ordering::SeqCst), 0, "one holder at a time");
-                // Long enough for what is under way to arrive.
+                // Long enough for what is in flight to arrive.
                 tokio::time::sleep(Duration::from_millis(10)).await;
                 let is_there = client.range(&key, "").await.expect("a read").len() == 1;
                 assert!(is_there, "the claim is still there");

@@ -25,7 +25,7 @@ mod console;
 mod dashboards;
 mod dev;
 mod discovery;
-mod encryption;
+mod force_new_cluster;
 mod garbage;
 mod gateway;
 mod grpc;
@@ -39,9 +39,8 @@ mod locks;
 mod lone_member;
 mod members;
 mod metrics;
-mod moving;
+mod migration;
 mod observing;
-mod older_copies;
 mod overload;
 mod passwords;
 mod ports;
@@ -50,12 +49,13 @@ mod quotas;
 mod readiness;
 mod recipes;
 mod restarts;
+mod rollback;
 mod serializable;
 mod sockets;
-mod strangers;
 mod streams;
-mod survivors;
+mod tls;
 mod tokens;
+mod unknown_peers;
 mod upgrades;
 mod users;
 mod watches;
@@ -68,7 +68,7 @@ use std::time::{Duration, Instant};
 const PATIENCE: Duration = Duration::from_mins(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Tries again and again until there is an answer.
+/// Tries again and again until there is a response.
 async fn eventually<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>) -> T {
     let started = Instant::now();
     loop {

@@ -126,7 +126,7 @@ async fn the_log_has_etcds_fields_and_root_changes_its_level() {
     };
     assert_eq!(send(port, "PUT", "/config/local/log", "", r#"{"Level":"DEBUG"}"#).await.0, 400);
     assert_eq!([set("ann", "DEBUG").await, set("root", "loud").await], [403, 400]);
-    assert!(!member.log().contains("the level of the log is changed"));
+    assert!(!member.log().contains("changed log level"));
     assert_eq!(set("root", "DEBUG").await, 204);
     drop(std::net::TcpStream::connect(member.peer_url().trim_start_matches("http://")));
     logged(r#""level":"debug""#).await;

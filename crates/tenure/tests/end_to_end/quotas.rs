@@ -53,7 +53,7 @@ async fn a_full_quota_refuses_puts_alone_and_is_free_again_by_itself() {
     let revision = status.header.expect("a header").revision;
     run(ports[2], &["compact", &revision.to_string()]).await.expect("it is compacted");
     eventually("puts are accepted again", async || run(ports[0], &["put", "k", "1"]).await.ok()).await;
-    cluster.members[0].await_log("the state has nearly reached its quota").await;
+    cluster.members[0].await_log("quota nearly exceeded").await;
 }
 
 #[tokio::test]
@@ -96,7 +96,7 @@ async fn an_alarm_that_an_operator_raises_holds_on_all_members_until_it_is_disar
         }
         three.get("key").await.expect("it is read");
         // As in etcd, 0 does not stand for all members.
-        assert_eq!(one.alarm(request(AlarmAction::Deactivate, alarm, 0)).await.expect("an answer"), []);
+        assert_eq!(one.alarm(request(AlarmAction::Deactivate, alarm, 0)).await.expect("a response"), []);
         two.put("key", "").await.expect_err("it is still refused");
         let answer = one.alarm(request(AlarmAction::Deactivate, alarm, 7)).await.expect("it is disarmed");
         assert_eq!(answer, raised);

@@ -1,4 +1,4 @@
-//! A member notifies its supervisor when it is ready, and not before; and the answers to probes.
+//! A member notifies its supervisor when it is ready, and not before; and the responses to probes.
 
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -23,8 +23,8 @@ fn take(socket: &UnixDatagram) -> Option<String> {
 
 #[tokio::test]
 async fn systemd_is_told_of_the_start_and_of_the_stop() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let path = folder.path().join("notify");
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let path = directory.path().join("notify");
     let abstract_name = format!("tenure-test-{}", process::id());
     let address = SocketAddr::from_abstract_name(&abstract_name).expect("a name");
     for (name, socket) in [
@@ -62,8 +62,8 @@ async fn a_learner_reports_ready_when_it_has_caught_up_and_fails_readyz_until_it
     let said = ask(&["member", "add", &name, "--learner", &urls]).expect("a new member");
     let id = said.split_whitespace().nth(1).expect("the second word is the id").to_owned();
 
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let path = folder.path().join("notify");
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let path = directory.path().join("notify");
     let socket = UnixDatagram::bind(&path).expect("a socket");
     socket.set_nonblocking(true).expect("a socket's flag");
     let members = cluster.members.iter().map(|member| format!("{}={}", member.name, member.peer_url()));

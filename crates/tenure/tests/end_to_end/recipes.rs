@@ -43,7 +43,7 @@ async fn under_killed_leaders<T: Send + 'static>(cluster: &mut Cluster, mut work
     }
 }
 
-/// Behaviours L2, Z2: no addition is lost and none is made twice, though members die with the answers.
+/// Behaviours L2, Z2: no addition is lost and none is made twice, though members die with the responses.
 #[tokio::test]
 async fn l2_z2_many_add_to_a_counter_and_each_addition_counts_once() {
     const CLIENTS: i64 = 4;
@@ -71,14 +71,14 @@ async fn z1_of_many_that_test_and_set_one_succeeds() {
     for number in 0..8 {
         let (session, register) = (session(&cluster).await, register.clone());
         work.spawn(async move {
-            register.test_and_set(&session, None, number.to_string()).await.expect("an answer")
+            register.test_and_set(&session, None, number.to_string()).await.expect("a response")
         });
     }
     assert_eq!(work.join_all().await.into_iter().filter(|&was_first| was_first).count(), 1);
     let session = session(&cluster).await;
-    let value = register.get(session.client()).await.expect("an answer").expect("a value");
-    assert!(!register.test_and_set(&session, Some(b"no"), "x").await.expect("an answer"));
-    assert!(register.test_and_set(&session, Some(&value), "x").await.expect("an answer"));
+    let value = register.get(session.client()).await.expect("a response").expect("a value");
+    assert!(!register.test_and_set(&session, Some(b"no"), "x").await.expect("a response"));
+    assert!(register.test_and_set(&session, Some(&value), "x").await.expect("a response"));
 }
 
 /// Behaviours Z3, A1, A3: the lock has one holder at a time, and a former holder cannot write.
@@ -120,17 +120,17 @@ async fn z4_a2_a4_a_leader_that_is_gone_is_replaced_and_fenced_off() {
         tokio::spawn(async move { election.campaign(&new, "new").await })
     };
     let leader = || election.leader(new.client());
-    assert_eq!(leader().await.expect("an answer").expect("a leader").value, "old");
+    assert_eq!(leader().await.expect("a response").expect("a leader").value, "old");
     first.put("state", "1").await.expect("it leads");
     // Its session ends behind its back.
     let request = LeaseRevokeRequest { id: old.lease() };
     cluster.members[0].client().lease.clone().lease_revoke(request).await.expect("it was there");
     let second = waiting.await.expect("no panic").expect("it leads now");
     assert!(second.token() > first.token());
-    assert_eq!(leader().await.expect("an answer").expect("a leader").value, "new");
+    assert_eq!(leader().await.expect("a response").expect("a leader").value, "new");
     let refused = first.put("state", "2").await.expect_err("it leads no more");
     assert!(matches!(refused, ClientError::SessionEnded | ClientError::Fenced), "{refused}");
-    assert_eq!(new.client().get("state").await.expect("an answer").expect("a value").value, "1");
+    assert_eq!(new.client().get("state").await.expect("a response").expect("a value").value, "1");
     tokio::time::timeout(TTL, old.ended()).await.expect("it learns of it");
 }
 
@@ -276,7 +276,7 @@ async fn who_waits_for_a_value_or_another_chain_goes_on_after_a_compaction() {
                 tokio::join!(queue.pop(&taker), chain.changed(taker.client(), &known), async {
                     // By then the others wait.
                     for _ in 0..3 {
-                        giver.client().sync().await.expect("an answer");
+                        giver.client().sync().await.expect("a response");
                     }
                     queue.push(&giver, number.to_string()).await.expect("a push");
                     let replica = session(&cluster).await;
@@ -316,13 +316,13 @@ async fn a_barrier_opens_and_closes_for_all_though_everything_is_compacted() {
 async fn a_session_whose_cluster_is_gone_ends_by_its_own_clock() {
     let mut cluster = Cluster::with_default_timeout().await;
     let session = Session::begin(&client(&cluster), Duration::from_secs(2)).await.expect("a session");
-    session.create("mark", "v").await.expect("an answer").expect("the key is new");
+    session.create("mark", "v").await.expect("a response").expect("the key is new");
     for member in &mut cluster.members {
         member.kill();
     }
     tokio::time::timeout(Duration::from_secs(30), session.ended())
         .await
-        .expect("it does not wait for an answer");
+        .expect("it does not wait for a response");
     assert!(matches!(session.put("k", "v").await, Err(ClientError::SessionEnded)));
     cluster.start().await;
     eventually("the lease ends", async || {

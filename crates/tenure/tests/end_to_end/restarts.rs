@@ -101,7 +101,7 @@ async fn sigterm_hands_leadership_over() {
 }
 
 #[tokio::test]
-async fn a_member_that_stops_lets_requests_under_way_finish() {
+async fn a_member_that_stops_lets_requests_in_flight_finish() {
     let mut cluster = Cluster::with_flags(1, &[]).await;
     let client = cluster.members[0].client();
     client.put("before", "v").await.expect("a put");

@@ -1,4 +1,4 @@
-//! Sockets that are files, for clients, members and probes; and a port for HTTP alone.
+//! Unix sockets, for clients, members and probes; and a port for HTTP alone.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -12,20 +12,20 @@ use tokio::net::UnixStream;
 use crate::eventually;
 use crate::process::{Process, tenure};
 
-/// Members without a port. Their sockets are in one folder, in which all processes work.
+/// Members without a port. Their sockets are in one directory, in which all processes work.
 struct Members {
-    folder: TempDir,
+    directory: TempDir,
     names: &'static [&'static str],
 }
 
 impl Members {
     fn new(names: &'static [&'static str]) -> Members {
-        Members { folder: tempfile::tempdir().expect("a folder"), names }
+        Members { directory: tempfile::tempdir().expect("a directory"), names }
     }
 
     fn tenure(&self) -> Command {
         let mut command = tenure();
-        command.current_dir(self.folder.path());
+        command.current_dir(self.directory.path());
         command
     }
 
@@ -43,7 +43,7 @@ impl Members {
     }
 
     fn start(&self, name: &str) -> Process {
-        Process::start(self.serve(name), &self.folder.path().join(format!("{name}.log")))
+        Process::start(self.serve(name), &self.directory.path().join(format!("{name}.log")))
     }
 
     /// Runs a client command until it succeeds; returns its output.
@@ -57,11 +57,11 @@ impl Members {
     }
 
     fn has(&self, socket: &str) -> bool {
-        self.folder.path().join(socket).exists()
+        self.directory.path().join(socket).exists()
     }
 }
 
-/// The status line and the body of an answer to `GET`.
+/// The status line and the body of a response to `GET`.
 async fn get(socket: &Path, path: &str) -> String {
     let mut stream = UnixStream::connect(socket).await.expect("somebody listens");
     let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
@@ -89,8 +89,8 @@ async fn a_cluster_needs_no_port() {
     assert!(members.has("n1:1") && members.has("n1:2"));
     let mut first = members.start("n1");
     assert_eq!(members.run("get k --print-value-only --endpoints unix://n1:1").await, "v\n");
-    let endpoint = format!("unix://{}", members.folder.path().join("n1:1").display());
-    let pair = Client::new([endpoint]).expect("an endpoint").get("k").await.expect("an answer");
+    let endpoint = format!("unix://{}", members.directory.path().join("n1:1").display());
+    let pair = Client::new([endpoint]).expect("an endpoint").get("k").await.expect("a response");
     assert_eq!(pair.expect("it was put").value, "v");
 
     first.signal(Signal::TERM);
@@ -104,10 +104,11 @@ async fn http_and_probes_may_have_sockets_of_their_own() {
     let members = Members::new(&["n"]);
     let mut command = members.serve("n");
     command.args(["--listen-client-http-urls=unix://http", "--listen-metrics-urls=unix://metrics"]);
-    let _member = Process::start(command, &members.folder.path().join("log"));
+    let _member = Process::start(command, &members.directory.path().join("log"));
     assert_eq!(members.run("put k v --endpoints unix://n:1").await, "OK\n");
 
-    let [grpc, http, metrics] = ["n:1", "http", "metrics"].map(|socket| members.folder.path().join(socket));
+    let [grpc, http, metrics] =
+        ["n:1", "http", "metrics"].map(|socket| members.directory.path().join(socket));
     for (socket, path, status) in [
         (&grpc, "/health", 404),
         (&http, "/health", 200),

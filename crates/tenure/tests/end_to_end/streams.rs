@@ -38,7 +38,7 @@ async fn status(mut body: RecvStream) -> Status {
 }
 
 #[tokio::test]
-async fn thousands_of_watch_streams_leave_room_for_a_put_on_their_connection() {
+async fn thousands_of_watch_streams_leave_space_for_a_put_on_their_connection() {
     let cluster = Cluster::with_flags(1, &[]).await;
     let connection = connect(cluster.members[0].client_port).await;
     let mut streams = Vec::new();

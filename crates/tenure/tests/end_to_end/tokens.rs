@@ -99,7 +99,7 @@ async fn a_change_of_roles_interrupts_neither_the_renewals_of_root_nor_our_own_c
     let mut renewed =
         client.lease.lease_keep_alive(with(&root, renewal)).await.expect("a stream").into_inner();
     assert_eq!(renewed.message().await.expect("it is renewed").map(|response| response.ttl), Some(600));
-    own.get("b").await.expect("it signs in again");
+    own.get("b").await.expect("it logs in again");
 }
 
 #[tokio::test]

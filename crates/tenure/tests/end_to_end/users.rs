@@ -134,13 +134,14 @@ async fn a_token_opens_every_member_for_what_its_user_may_do_and_outlasts_all_pr
 /// The third member has only the public key.
 #[tokio::test]
 async fn tokens_that_are_signed_with_a_key_open_every_member_until_users_change() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let directory = tempfile::tempdir().expect("a temporary directory");
     let key = rcgen::KeyPair::generate().expect("a key");
     for (name, pem) in [("priv-key", key.serialize_pem()), ("pub-key", key.public_key_pem())] {
-        std::fs::write(folder.path().join(name), pem).expect("a file");
+        std::fs::write(directory.path().join(name), pem).expect("a file");
     }
-    let flag =
-        |key: &str| format!("--auth-token=jwt,sign-method=ES384,{key}={}", folder.path().join(key).display());
+    let flag = |key: &str| {
+        format!("--auth-token=jwt,sign-method=ES384,{key}={}", directory.path().join(key).display())
+    };
     let mut cluster = Cluster::of(3, &[&FLAGS[..], &[&flag("priv-key")]].concat());
     let mut checker = cluster.command(2);
     checker.arg(flag("pub-key"));
@@ -250,7 +251,7 @@ async fn no_call_is_answered_without_a_token() {
     let requests = tokio_stream::StreamExt::chain(tokio_stream::once(create), tokio_stream::pending());
     let mut watch = WatchClient::new(stream_channel(port));
     let mut answers = watch.watch(requests).await.expect("a stream").into_inner();
-    let answer = answers.message().await.expect("it goes on").expect("an answer");
+    let answer = answers.message().await.expect("it goes on").expect("a response");
     assert!(answer.created && answer.canceled);
     assert_eq!(
         answer.cancel_reason,

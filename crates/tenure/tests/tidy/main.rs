@@ -60,15 +60,15 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize().expect("the workspace is there")
 }
 
-/// All files below `folder`, in order.
-fn files_below(folder: &Path) -> Vec<PathBuf> {
+/// All files below `dir_path`, in order.
+fn files_below(dir_path: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
-    let mut folders = vec![folder.to_owned()];
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(&folder).expect("a folder of the workspace can be read") {
+    let mut directories = vec![dir_path.to_owned()];
+    while let Some(dir_path) = directories.pop() {
+        for entry in fs::read_dir(&dir_path).expect("a directory of the workspace can be read") {
             let path = entry.expect("an entry can be read").path();
             if path.is_dir() {
-                folders.push(path);
+                directories.push(path);
             } else {
                 files.push(path);
             }
@@ -78,9 +78,9 @@ fn files_below(folder: &Path) -> Vec<PathBuf> {
     files
 }
 
-fn rust_files_below(folder: &Path) -> Vec<(String, String)> {
+fn rust_files_below(dir_path: &Path) -> Vec<(String, String)> {
     let root = root();
-    files_below(folder)
+    files_below(dir_path)
         .into_iter()
         .filter(|path| path.extension().is_some_and(|extension| extension == "rs"))
         .filter(|path| !path.parent().is_some_and(|directory| directory.ends_with("generated")))
@@ -121,11 +121,11 @@ fn deterministic_crates_use_no_clock_no_chance_and_no_random_order() {
 #[test]
 fn only_clients_the_server_and_the_binary_read_a_clock() {
     for entry in fs::read_dir(root().join("crates")).expect("there are crates") {
-        let folder = entry.expect("an entry can be read").path();
-        if WITH_CLOCK.iter().any(|name| folder.ends_with(name)) {
+        let dir_path = entry.expect("an entry can be read").path();
+        if WITH_CLOCK.iter().any(|name| dir_path.ends_with(name)) {
             continue;
         }
-        for (file, source) in rust_files_below(&folder.join("src")) {
+        for (file, source) in rust_files_below(&dir_path.join("src")) {
             let reads_clock = |text: &str| text.contains("Instant::now") || text.contains("SystemTime::now");
             assert!(!code_lines(&source).any(|(_, text)| reads_clock(text)), "{file} reads a clock");
         }

@@ -139,53 +139,53 @@ fn a_full_disk_is_a_clear_error_and_nothing_is_lost() {
     let disk = MemoryDisk::new();
     let mut pair = pair(&disk);
     disk.set_capacity_bytes(Some(12_000));
-    pair.apply(&append(3000)).expect("there is room in the first segment");
+    pair.apply(&append(3000)).expect("there is space in the first segment");
     // The model is not changed: this append has no effect at all.
     let entries = records(2, 1, 1, 3000);
     for _ in 0..2 {
-        let error = pair.wal.append(None, &entries).expect_err("there is no room for a second");
+        let error = pair.wal.append(None, &entries).expect_err("there is no space for a second");
         assert!(matches!(error, WalError::NoSpace { needed_bytes: 8192, .. }), "{error}");
         assert!(error.to_string().contains("free some space on its volume"), "{error}");
         pair.check();
     }
-    // There is still room for a small append, and the log continues when there is room for a segment.
+    // There is still space for a small append, and the log continues when there is space for a segment.
     pair.apply(&append(10)).expect("it fits");
     disk.set_capacity_bytes(None);
-    pair.apply(&append(3000)).expect("there is room again");
+    pair.apply(&append(3000)).expect("there is space again");
     pair.apply(&Op::Sync).expect("nothing fails");
     assert_eq!(after_power_loss(&disk, SMALL, 0).expect("sound"), *pair.model.now());
 }
 
 #[test]
-fn a_log_without_room_for_another_segment_can_say_what_it_no_longer_needs() {
-    // However full the segment is: a compaction still fits, and frees some room.
+fn a_log_without_space_for_another_segment_can_say_what_it_no_longer_needs() {
+    // However full the segment is: a compaction still fits, and frees some space.
     for data_bytes in (1000..1400).step_by(8) {
         let disk = MemoryDisk::new();
         let mut pair = pair(&disk);
         pair.apply(&append(3000)).expect("it fits");
-        pair.apply(&append(2000)).expect("there is room for a second segment");
+        pair.apply(&append(2000)).expect("there is space for a second segment");
         disk.set_capacity_bytes(Some(2 * SMALL.segment_bytes));
         assert!(pair.wal.prepare(u64::MAX).expect("it is not needed yet"));
-        assert!(pair.wal.lacks_room());
+        assert!(pair.wal.lacks_space());
         while pair.wal.append(None, &records(pair.wal.last().index + 1, 1, 1, data_bytes)).is_ok() {}
-        pair.wal.compact(pair.wal.last()).expect("there is room for this");
-        assert!(!pair.wal.lacks_room(), "a segment became a spare");
-        pair.wal.append(None, &records(pair.wal.last().index + 1, 1, 1, 3000)).expect("there is room again");
+        pair.wal.compact(pair.wal.last()).expect("there is space for this");
+        assert!(!pair.wal.lacks_space(), "a segment became a spare");
+        pair.wal.append(None, &records(pair.wal.last().index + 1, 1, 1, 3000)).expect("there is space again");
         pair.wal.close().expect("nothing fails");
     }
 }
 
 #[test]
-fn room_for_the_next_segment_is_had_whole_or_not_at_all() {
+fn space_for_the_next_segment_is_had_whole_or_not_at_all() {
     let disk = MemoryDisk::new();
     let mut pair = pair(&disk);
     disk.set_capacity_bytes(Some(2 * SMALL.segment_bytes));
-    assert!(!pair.wal.prepare(1000).expect("there is room"), "the rest is still to be filled");
+    assert!(!pair.wal.prepare(1000).expect("there is space"), "the rest is still to be filled");
     disk.place("of-somebody-else", b"");
     let mut file = disk.open("of-somebody-else").expect("it was placed");
-    assert!(file.write_at(0, &[7]).is_err(), "though little of it is filled, the room is taken");
-    while !pair.wal.prepare(1000).expect("it has the room") {}
-    assert!(!pair.wal.lacks_room());
+    assert!(file.write_at(0, &[7]).is_err(), "though little of it is filled, the space is taken");
+    while !pair.wal.prepare(1000).expect("it has the space") {}
+    assert!(!pair.wal.lacks_space());
 }
 
 #[test]
@@ -195,7 +195,7 @@ fn that_too_many_files_are_open_is_no_reason_to_stop_or_to_give_a_spare_back() {
     let fault = |operation| Fault { operation, after: 0, kind: FaultKind::TooManyFiles };
     disk.inject(fault(Operation::Create));
     assert!(pair.wal.prepare(u64::MAX).expect("it is not needed yet"));
-    assert!(pair.wal.lacks_room());
+    assert!(pair.wal.lacks_space());
     pair.wal.try_again();
     assert!(pair.wal.prepare(u64::MAX).expect("there is nothing in the way"));
     pair.apply(&append(3000)).expect("it fits");
@@ -250,12 +250,12 @@ fn spares_are_given_up_but_the_next_segment_is_not() {
 fn a_spare_that_was_not_to_be_had_and_cannot_be_given_back_is_used_later() {
     let disk = MemoryDisk::new();
     let mut pair = pair(&disk);
-    pair.apply(&append(3000)).expect("there is room in the first segment");
+    pair.apply(&append(3000)).expect("there is space in the first segment");
     disk.inject(Fault { operation: Operation::Allocate, after: 0, kind: FaultKind::NoSpace });
     disk.inject(Fault { operation: Operation::Remove, after: 0, kind: FaultKind::InputOutput });
-    let error = pair.wal.append(None, &records(2, 1, 1, 3000)).expect_err("there is no room for a second");
+    let error = pair.wal.append(None, &records(2, 1, 1, 3000)).expect_err("there is no space for a second");
     assert!(matches!(error, WalError::NoSpace { .. }), "{error}");
-    pair.apply(&append(3000)).expect("there is room again, and the file that stayed behind is used");
+    pair.apply(&append(3000)).expect("there is space again, and the file that stayed behind is used");
     assert_eq!(disk.list().expect("nothing fails").len(), 2);
 }
 
@@ -268,27 +268,27 @@ fn a_prepared_spare_that_is_given_back_is_prepared_again() {
     let error = pair.wal.append(None, &records(1, 1, 0, 9000)).expect_err("the spare cannot be lengthened");
     assert!(matches!(error, WalError::NoSpace { .. }), "{error}");
     assert_eq!(disk.list().expect("nothing fails").len(), 1, "the spare is given back");
-    while !pair.wal.prepare(1000).expect("there is room for a spare of the usual size") {}
+    while !pair.wal.prepare(1000).expect("there is space for a spare of the usual size") {}
     assert_eq!(disk.list().expect("nothing fails").len(), 2);
 }
 
 #[test]
-fn a_full_disk_does_not_stop_a_log_whose_segment_has_room() {
+fn a_full_disk_does_not_stop_a_log_whose_segment_has_space() {
     let disk = MemoryDisk::new();
     let mut pair = pair(&disk);
-    pair.apply(&append(3000)).expect("there is room");
-    pair.apply(&append(3000)).expect("there is room for a second segment");
+    pair.apply(&append(3000)).expect("there is space");
+    pair.apply(&append(3000)).expect("there is space for a second segment");
     disk.set_capacity_bytes(Some(2 * SMALL.segment_bytes + 5000));
     while !pair.wal.prepare(1000).expect("it is not needed yet") {}
     assert_eq!(disk.list().expect("nothing fails").len(), 2, "what was taken is given back");
     let attempts = disk.count(Operation::Create);
-    pair.apply(&append(100)).expect("there is room in the segment");
+    pair.apply(&append(100)).expect("there is space in the segment");
     assert!(pair.wal.prepare(1000).expect("it is not needed yet"));
     assert_eq!(disk.count(Operation::Create), attempts, "nothing has changed, so it is not tried again");
-    // A compaction frees the missing room.
-    pair.apply(&Op::Compact { sixteenths: 16 }).expect("there is room in the segment");
+    // A compaction frees the missing space.
+    pair.apply(&Op::Compact { sixteenths: 16 }).expect("there is space in the segment");
     while !pair.wal.prepare(1000).expect("a segment became a spare") {}
-    pair.apply(&append(3000)).expect("there is room");
+    pair.apply(&append(3000)).expect("there is space");
     assert_eq!(disk.count(Operation::Create), attempts);
 }
 

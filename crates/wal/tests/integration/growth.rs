@@ -50,9 +50,9 @@ impl Log {
         self.disk.set_capacity_bytes(Some(self.disk.used_bytes()));
     }
 
-    /// Appends until the log reports a lack of room; returns how many more appends it accepts after that.
+    /// Appends until the log reports a lack of space; returns how many more appends it accepts after that.
     fn appends_after_the_warning(&mut self) -> u64 {
-        while !self.wal.lacks_room() {
+        while !self.wal.lacks_space() {
             self.append(0).expect("the warning comes first");
         }
         let mut count = 0;
@@ -127,7 +127,7 @@ fn segments_keep_their_size_across_a_restart() {
 
 /// That space is for the writes in flight, and for the deletes and compactions that free the disk (ADR 12).
 #[test]
-fn a_full_size_segment_is_left_when_the_lack_of_room_is_reported() {
+fn a_full_size_segment_is_left_when_the_lack_of_space_is_reported() {
     for appends_before in [0, 20, 50, 100, 200, 300] {
         for (restarts, gives_up_spares) in [(false, false), (true, false), (false, true)] {
             let disk = MemoryDisk::new();
@@ -178,17 +178,17 @@ fn a_start_on_a_full_disk_gives_up_only_one_reserved_segment() {
 }
 
 #[test]
-fn a_log_without_its_reserve_works_and_reports_the_lack_of_room() {
+fn a_log_without_its_reserve_works_and_reports_the_lack_of_space() {
     let disk = MemoryDisk::new();
     disk.set_capacity_bytes(Some(OPTIONS.segment_bytes / 2));
     let mut log = Log::open(&disk, OPTIONS);
     for _ in 0..30 {
-        assert!(log.wal.lacks_room());
+        assert!(log.wal.lacks_space());
         log.append(10 * SECOND_US).expect("small segments fit");
     }
     disk.set_capacity_bytes(None);
     log.prepare();
-    assert!(!log.wal.lacks_room());
+    assert!(!log.wal.lacks_space());
     log.fill_disk();
     assert!(log.appends_after_the_warning() >= 245);
 }

@@ -86,8 +86,8 @@ fn is_about_token(message: &str) -> bool {
 /// Fails unless a killed leader explains the error.
 async fn pause_after(error: Error) {
     let explained = match &error {
-        // A status with a source is no answer of a server. tonic makes it when a connection breaks, with several codes.
-        // The crate does not sign in again for a stream, nor after a change of roles: `check_expiry` does.
+        // A status with a source is no response of a server. tonic makes it when a connection breaks, with several codes.
+        // The crate does not log in again for a stream, nor after a change of roles: `check_expiry` does.
         Error::GRpcStatus(status)
             if std::env::var_os("SUITE_EXPIRY").is_some() && is_about_token(status.message()) =>
         {

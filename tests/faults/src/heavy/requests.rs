@@ -63,7 +63,7 @@ impl Connection {
     }
 }
 
-/// The outcome of some requests: how many answers of each kind.
+/// The outcome of some requests: how many responses of each kind.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(super) struct Outcome {
     answers: BTreeMap<String, u64>,
@@ -140,7 +140,7 @@ where
     let mut tasks = JoinSet::new();
     for request in requests {
         tasks.spawn(async {
-            let too_late = |_| Status::deadline_exceeded("no answer in time");
+            let too_late = |_| Status::deadline_exceeded("no response in time");
             tokio::time::timeout(TIMEOUT, request).await.map_err(too_late).flatten()
         });
     }
@@ -212,7 +212,7 @@ impl Clients {
         self.ranges(count, CONNECTIONS, &request).await
     }
 
-    /// "Too many requests" counts as an answer.
+    /// "Too many requests" counts as a response.
     async fn ranges(&self, count: usize, connections: usize, request: &RangeRequest) -> Outcome {
         let connections = self.to_leader(connections).await;
         at_once(connections.into_iter().cycle().take(count).map(|mut connection| {
@@ -256,7 +256,7 @@ impl Clients {
         .await
     }
 
-    /// A small transaction with a large answer: a fifth of all keys, 127 times.
+    /// A small transaction with a large response: a fifth of all keys, 127 times.
     pub(super) async fn poison(&self, keys: u64) -> Outcome {
         let (first, end) = fifth(keys);
         let range = RangeRequest { key: first.into(), range_end: end.into(), ..RangeRequest::default() };

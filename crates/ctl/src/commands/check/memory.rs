@@ -10,14 +10,14 @@ use crate::{Failure, exit, print};
 
 const NAME: &str = "process_resident_memory_bytes";
 /// Metrics are some hundred lines.
-const MAX_ANSWER_BYTES: u64 = 16 << 20;
+const MAX_RESPONSE_BYTES: u64 = 16 << 20;
 
 /// The resident memory of the first endpoint, `when` seen from the puts.
 pub(super) async fn resident_bytes(options: &Options, when: &str) -> Result<f64, Failure> {
     let endpoint = options.endpoints()?.first().map_or("", String::as_str);
     let fetched = tokio::time::timeout(options.command_timeout, fetch(options, endpoint)).await;
     let found = match fetched {
-        Err(_) => Err("no answer in time".to_owned()),
+        Err(_) => Err("no response in time".to_owned()),
         Ok(Err(error)) => Err(error.to_string()),
         Ok(Ok(answer)) => value(&answer).ok_or_else(|| format!("could not find: {NAME}")),
     };
@@ -36,11 +36,11 @@ async fn fetch(options: &Options, endpoint: &str) -> io::Result<String> {
     get(dialer.dial().await?, &host).await
 }
 
-/// HTTP/1.0, whose answers have no chunks.
+/// HTTP/1.0, whose responses have no chunks.
 async fn get(mut stream: impl AsyncRead + AsyncWrite + Unpin, host: &str) -> io::Result<String> {
     stream.write_all(format!("GET /metrics HTTP/1.0\r\nHost: {host}\r\n\r\n").as_bytes()).await?;
     let mut answer = Vec::new();
-    stream.take(MAX_ANSWER_BYTES).read_to_end(&mut answer).await?;
+    stream.take(MAX_RESPONSE_BYTES).read_to_end(&mut answer).await?;
     Ok(String::from_utf8_lossy(&answer).into_owned())
 }
 

@@ -109,7 +109,7 @@ impl Copier<'_> {
         Ok(())
     }
 
-    /// Writes in one transaction. If its answer is lost, it is repeated, which makes no difference.
+    /// Writes in one transaction. If its response is lost, it is repeated, which makes no difference.
     async fn write(&mut self, changes: Vec<Change>) -> Result<(), Failure> {
         loop {
             let mut success = Vec::new();

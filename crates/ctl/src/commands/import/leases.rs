@@ -115,7 +115,7 @@ impl Both<'_> {
         let request = LeaseGrantRequest { id, ttl: ttl(remaining, granted) };
         let grant = async |connection| LeaseClient::new(connection).lease_grant(request).await;
         let granted = self.new.answer(grant).await?.map(|response| response.get_ref().ttl);
-        // The answer to the first request was lost.
+        // The response to the first request was lost.
         let granted = unless(granted, ApiError::LeaseExist, request.ttl)?;
         self.known.insert(id, Lease::with(granted));
         Ok(true)
@@ -159,7 +159,7 @@ fn ttl(remaining: i64, granted: i64) -> i64 {
     if remaining > granted / 2 { granted } else { remaining + 1 }
 }
 
-/// The answer; or `value` if the server has refused with `expected`.
+/// The response; or `value` if the server has refused with `expected`.
 fn unless<T>(answer: Result<T, Status>, expected: ApiError, value: T) -> Result<T, Failure> {
     match answer {
         Err(status) if status.message() == expected.message() => Ok(value),

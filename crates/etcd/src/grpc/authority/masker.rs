@@ -279,7 +279,7 @@ mod tests {
             sent.chunks_mut(piece_bytes).for_each(|piece| masker.mask(piece));
         }
         let (mut client, server) = tokio::io::duplex(1 << 16);
-        client.write_all(&sent).await.expect("there is room");
+        client.write_all(&sent).await.expect("there is space");
         let mut connection = h2::server::handshake(server).await.ok()?;
         let (request, _) = timeout(Duration::from_secs(1), connection.accept()).await.ok()??.ok()?;
         assert_eq!(request.headers()["a"], "b,c");

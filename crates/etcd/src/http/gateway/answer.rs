@@ -1,4 +1,4 @@
-//! The answer of a gRPC call as JSON.
+//! The response of a gRPC call as JSON.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -20,7 +20,7 @@ use super::splitter::Splitter;
 /// etcd's gateway shows the metadata of the call.
 const METADATA_CONTENT_TYPE: HeaderName = HeaderName::from_static("grpc-metadata-content-type");
 
-/// Converts an answer: an object, or for a stream one line with an object for each message.
+/// Converts a response: an object, or for a stream one line with an object for each message.
 pub(super) async fn convert(
     response: Response<Body>,
     method: &MethodDescriptor,
@@ -48,7 +48,7 @@ pub(super) async fn convert(
             }
             Some(Ok(object)) => Body::new(axum::body::Body::from(object)),
             Some(Err(status)) => return failed(&status),
-            None => return failed(&Status::internal("the call has no answer")),
+            None => return failed(&Status::internal("the call has no response")),
         }
     };
     let mut response = Response::new(body);
@@ -58,7 +58,7 @@ pub(super) async fn convert(
     response
 }
 
-/// The messages of an answer, as JSON.
+/// The messages of a response, as JSON.
 struct Messages {
     body: Body,
     splitter: Splitter,

@@ -1,4 +1,4 @@
-//! What a conversion needs: counted memory, and for a long one a thread for heavy work.
+//! What a conversion needs: counted memory, and for a long one the blocking pool.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::convert::to_status;
 /// Up to this length a conversion is done at once.
 const MAX_SHORT_BYTES: usize = 64 << 10;
 
-/// A conversion under way.
+/// A conversion in flight.
 pub(super) type Conversion = Pin<Box<dyn Future<Output = Result<Bytes, Status>> + Send>>;
 
 /// Converts the messages of one request, or of one answer.
@@ -70,14 +70,14 @@ mod tests {
     #[tokio::test]
     async fn results_that_nobody_reads_are_counted_until_they_are_dropped() {
         let client = Arc::new(MemoryBudget::default()).client(None);
-        let reserved = Reservation::begin(&client, []).expect("room for a request");
+        let reserved = Reservation::begin(&client, []).expect("space for a request");
         let converter = Converter::new(&BlockingPool::start().expect("threads"), &reserved);
         let convert = async |arrived: usize| {
-            converter.count(arrived).expect("room for what arrives");
+            converter.count(arrived).expect("space for what arrives");
             converter.convert(arrived, || Ok(vec![0; 100 << 20])).await
         };
         let held =
-            [convert(10).await.expect("there is room"), convert(1 << 20).await.expect("there is room")];
+            [convert(10).await.expect("there is space"), convert(1 << 20).await.expect("there is space")];
         let refused = convert(10).await.expect_err("all is taken");
         assert_eq!(refused.code(), Code::ResourceExhausted);
         drop(held);

@@ -1,7 +1,7 @@
 //! The JSON gateway: each gRPC call is also a POST with a JSON object, at etcd's paths.
 //!
 //! Nothing is implemented twice. The JSON is converted into the message of the gRPC call, the call is made within the process,
-//! with all the steps that surround it, and its answer is converted back. The mapping follows from the .proto files.
+//! with all the steps that surround it, and its response is converted back. The mapping follows from the .proto files.
 
 mod answer;
 mod conversion;
@@ -85,7 +85,7 @@ fn metadata(headers: &HeaderMap) -> HeaderMap {
     metadata
 }
 
-/// The answer to a call that failed.
+/// The response to a call that failed.
 pub(crate) fn failed(status: &Status) -> Response<Body> {
     refused(http_status(status.code()), status.code(), status.message())
 }

@@ -106,7 +106,7 @@ async fn read(
     }
 }
 
-/// Why the client may not have a watch. As in etcd, that is judged when the watch is created, and an invalid start first.
+/// Why the client may not have a watch. As in etcd, that is checked when the watch is created, and an invalid start first.
 async fn denial(
     service: &Service,
     credentials: &Credentials,

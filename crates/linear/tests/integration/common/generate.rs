@@ -1,4 +1,4 @@
-//! Long histories of a correct object: each operation takes effect at a moment between its call and its answer.
+//! Long histories of a correct object: each operation takes effect at a moment between its call and its response.
 
 use std::collections::BTreeMap;
 

@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! A  [wk1]      [rk1]         writes 1 to k; reads k and sees 1
-//! B      [wk2                 writes 2 to k, without an answer
+//! B      [wk2                 writes 2 to k, without a response
 //! C    [ck12]  [ck12!]        k from 1 to 2: has done so; was told that k is not 1
 //! D  [+k1 x]   [ak1j0]        adds 1 to k: has failed; reads all: k is 1 and j is 0
 //! ```
@@ -147,7 +147,7 @@ fn parse(text: &str) -> (Input, Output) {
 pub(crate) const STEPS: u64 = 1_000_000;
 
 /// The verdict; also verifies that a returned order is a proof.
-pub(crate) fn judge(model: &Numbers, history: &Numbered) -> Verdict {
+pub(crate) fn verdict_of(model: &Numbers, history: &Numbered) -> Verdict {
     let verdict = check(model, history, STEPS);
     if let Verdict::Linearizable { orders } = &verdict {
         prove(model, history, orders);

@@ -34,7 +34,7 @@ fn inflight(progress: &Progress) -> (usize, usize) {
     match &progress.state {
         ProgressState::Replicate { inflights, .. } => {
             let bytes: usize = inflights.appends.iter().map(|append| append.bytes).sum();
-            assert_eq!(bytes, inflights.bytes, "the bytes under way are counted exactly");
+            assert_eq!(bytes, inflights.bytes, "the bytes in flight are counted exactly");
             (inflights.appends.len(), bytes)
         }
         ProgressState::Probe { .. } | ProgressState::Snapshot { .. } => (0, 0),
@@ -94,7 +94,7 @@ fn the_window_closes_and_opens() {
     progress.accept(Time(9), Index(0));
     progress.sent(Time(1), Index(3), 10);
     progress.sent(Time(2), Index(6), 10);
-    assert!(!progress.may_send(2, 100), "two messages are under way");
+    assert!(!progress.may_send(2, 100), "two messages are in flight");
     progress.accept(Time(9), Index(2));
     assert!(!progress.may_send(2, 100), "the first is not answered as a wgap");
     progress.accept(Time(9), Index(3));
@@ -102,13 +102,13 @@ fn the_window_closes_and_opens() {
     progress.sent(Time(3), Index(9), 95);
     assert!(!progress.may_send(9, 100), "the bytes are too many");
     progress.accept(Time(9), Index(9));
-    assert!(progress.may_send(2, 100), "an answer stands for all before it");
+    assert!(progress.may_send(2, 100), "a response stands for all before it");
 }
 
 /// The age of the oldest append does not matter: while others are answered, the link is only slow. A follower that
 /// answers nothing is asked, and the wait is doubled each time.
 #[test]
-fn lost_is_what_is_not_answered_since_the_last_answer() {
+fn lost_is_what_is_not_answered_since_the_last_response() {
     const PATIENCE_US: u64 = 100;
     let mut progress = Progress::new(Time(0), Index(1));
     progress.accept(Time(0), Index(0));
@@ -123,7 +123,7 @@ fn lost_is_what_is_not_answered_since_the_last_answer() {
     progress.asked(Time(280));
     assert!(!progress.is_overdue(Time(479), PATIENCE_US) && progress.is_overdue(Time(480), PATIENCE_US));
     progress.accept(Time(481), Index(3));
-    assert!(progress.is_overdue(Time(581), PATIENCE_US), "an answer ends the back-off");
+    assert!(progress.is_overdue(Time(581), PATIENCE_US), "a response ends the back-off");
 }
 
 /// Unsent messages are not in flight; sent ones are still counted.
@@ -142,7 +142,7 @@ fn what_was_not_sent_is_sent_again_alone() {
     progress.become_probe();
     assert_eq!(progress.next_index, Index(4));
     progress.accept(Time(2), Index(2));
-    assert!(matches!(progress.state, ProgressState::Probe { .. }), "an answer to something earlier");
+    assert!(matches!(progress.state, ProgressState::Probe { .. }), "a response to something earlier");
 }
 
 /// Refilling a gap is not counted twice.

@@ -23,7 +23,7 @@ impl Image {
         Image { snapshot: Restored::bootstrap(configuration).snapshot, ..Image::default() }
     }
 
-    /// Adds a log given by its terms, as in the paper's figures, from index 1 on and without blank entries.
+    /// Adds a log given by its terms, as in the paper's figures, from index 1 on and without no-op entries.
     /// The command at an index identifies the entry, so that equal ids have equal commands.
     pub(crate) fn with_terms(mut self, terms: &[u64]) -> Image {
         self.entries = entries_of(EntryId::ZERO, terms);
@@ -110,13 +110,13 @@ pub(crate) enum Write {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Disk {
     pub(crate) durable: Image,
-    pub(crate) under_way: VecDeque<Write>,
+    pub(crate) in_flight: VecDeque<Write>,
 }
 
 impl Disk {
     /// The oldest unfinished write becomes durable.
     pub(crate) fn complete_one(&mut self) -> Option<Write> {
-        let write = self.under_way.pop_front()?;
+        let write = self.in_flight.pop_front()?;
         match write.clone() {
             Write::Log(write) => {
                 self.durable.hard_state = write.hard_state.unwrap_or(self.durable.hard_state);
@@ -138,6 +138,6 @@ impl Disk {
         for _ in 0..survivors {
             self.complete_one();
         }
-        self.under_way.clear();
+        self.in_flight.clear();
     }
 }

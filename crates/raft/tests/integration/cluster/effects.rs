@@ -80,7 +80,7 @@ impl Cluster {
         match effect {
             Effect::Persist(write) => {
                 let before = write.entries.first().and_then(|first| self.entry_before(id, first.id.index));
-                self.judges.on_write(before, &write.entries);
+                self.checkers.on_write(before, &write.entries);
                 self.write(id, Write::Log(write));
             }
             Effect::Send(envelope) => self.transmit(&envelope),
@@ -125,7 +125,7 @@ impl Cluster {
 
     fn write(&mut self, id: NodeId, write: Write) {
         let server = self.server_mut(id);
-        server.disk.under_way.push_back(write);
+        server.disk.in_flight.push_back(write);
         if server.writing == 0 {
             self.write_all_that_gathered(id);
         }
@@ -135,7 +135,7 @@ impl Cluster {
         let latency_us = self.dice.between(self.world.disk_us.0, self.world.disk_us.1);
         let at = self.now.after(latency_us);
         let server = self.server_mut(id);
-        server.writing = server.disk.under_way.len();
+        server.writing = server.disk.in_flight.len();
         if server.writing > 0 {
             let start = server.start;
             self.later(at, Happening::DiskDone { id, start });
@@ -149,7 +149,7 @@ impl Cluster {
         for _ in 0..self.server(id).writing {
             let write = self.server_mut(id).disk.complete_one();
             let durable_term = self.disk(id).hard_state.current_term;
-            self.judges.on_durable_term(id, durable_term);
+            self.checkers.on_durable_term(id, durable_term);
             match write {
                 Some(Write::Log(tenure_raft::Write { token, then_send, .. })) => {
                     for envelope in then_send {
@@ -176,13 +176,13 @@ impl Cluster {
         assert!(self.server(id).applying.is_empty(), "nothing is applied while a snapshot is put in place");
         let last_included = snapshot.last_included;
         let mut expected = Machine::default();
-        for entry in self.judges.executed_up_to(last_included.index) {
+        for entry in self.checkers.executed_up_to(last_included.index) {
             expected.apply(entry);
         }
         let server = self.server_mut(id);
         server.machine = Machine::restore(data, last_included);
         assert_eq!(server.machine, expected, "a snapshot is what the log up to it leads to");
-        server.judged_commit = server.judged_commit.max(last_included.index);
+        server.checked_commit = server.checked_commit.max(last_included.index);
         for operation in self.server_mut(id).proposals.on_snapshot_installed(last_included.index) {
             self.answer(operation, Answer::Unknown);
         }
@@ -227,8 +227,8 @@ impl Cluster {
     // ---- Network ------------------------------------------------------------------------------------
 
     fn transmit(&mut self, envelope: &Envelope) {
-        self.judges.on_send(envelope, &self.servers[&envelope.from].disk.durable);
-        self.judge_acknowledgement(envelope);
+        self.checkers.on_send(envelope, &self.servers[&envelope.from].disk.durable);
+        self.assess_acknowledgement(envelope);
         for at in self.network.route(self.now, envelope, &self.world, &mut self.dice) {
             self.later(at, Happening::Deliver(envelope.clone()));
         }
@@ -240,7 +240,7 @@ impl Cluster {
         let entries = std::mem::take(&mut self.server_mut(id).applying);
         let Some(last) = entries.last().map(|entry| entry.id.index) else { return };
         for entry in entries {
-            self.judges.on_apply(id, &entry);
+            self.checkers.on_apply(id, &entry);
             self.execute(id, &entry);
         }
         self.input(id, |node, now| node.on_applied(now, last));
@@ -275,14 +275,14 @@ impl Cluster {
         }
     }
 
-    // ---- Judges -------------------------------------------------------------------------------------
+    // ---- Checkers -------------------------------------------------------------------------------------
 
     fn on_event(&mut self, id: NodeId, event: &Event) {
         let name = match event {
             Event::BecameLeader { term, .. } => {
                 let log = self.servers[&id].node().log();
                 let holds = |entry: EntryId| entry.index <= log.start().index || log.matches(entry);
-                self.judges.on_leader(id, *term, holds);
+                self.checkers.on_leader(id, *term, holds);
                 "became leader"
             }
             Event::SteppedDown { .. } => {
@@ -290,7 +290,7 @@ impl Cluster {
                 "stepped down"
             }
             Event::CommitAdvanced { commit } => {
-                self.judge_commit(id, *commit);
+                self.assess_commit(id, *commit);
                 "commit advanced"
             }
             Event::BecameFollower { .. } => "became follower",
@@ -321,7 +321,7 @@ impl Cluster {
     }
 
     /// The entries that a follower acknowledges must match the leader's.
-    fn judge_acknowledgement(&self, envelope: &Envelope) {
+    fn assess_acknowledgement(&self, envelope: &Envelope) {
         let Message::AppendEntriesReply(AppendReply::Accepted { match_index }) = envelope.message else {
             return;
         };
@@ -338,15 +338,15 @@ impl Cluster {
         }
     }
 
-    fn judge_commit(&mut self, id: NodeId, commit: EntryId) {
+    fn assess_commit(&mut self, id: NodeId, commit: EntryId) {
         let disks = self.servers.iter().map(|(&id, server)| (id, &server.disk.durable)).collect();
         let server = &self.servers[&id];
         let log = server.node().log();
-        for index in server.judged_commit.0 + 1..=commit.index.0 {
+        for index in server.checked_commit.0 + 1..=commit.index.0 {
             let term = log.term_at(Index(index)).expect("what is committed just now is in the log");
-            self.judges.on_commit(EntryId::new(Index(index), term), &server.in_force, &disks);
+            self.checkers.on_commit(EntryId::new(Index(index), term), &server.in_force, &disks);
         }
-        self.server_mut(id).judged_commit = commit.index;
+        self.server_mut(id).checked_commit = commit.index;
     }
 }
 

@@ -1,5 +1,5 @@
 //! Checks that clients' operations on one key are linearizable: every operation appears to take effect at one
-//! instant between its call and its answer (behaviour L1). A simple search over all orders that the times
+//! instant between its call and its response (behaviour L1). A simple search over all orders that the times
 //! allow.
 
 use std::collections::BTreeSet;

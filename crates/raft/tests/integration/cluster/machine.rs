@@ -15,7 +15,7 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    /// Executes one entry of the log; returns the answer for the client that proposed it.
+    /// Executes one entry of the log; returns the response for the client that proposed it.
     pub(crate) fn apply(&mut self, entry: &Entry) -> String {
         assert_eq!(entry.id.index, self.applied.next(), "entries are executed one by one, in order");
         self.applied = entry.id.index;

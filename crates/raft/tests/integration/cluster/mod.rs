@@ -4,9 +4,9 @@
 //! everything, so a failure can be repeated. [`World`] describes how the network and the disks behave; after a crash a
 //! server has only what its disk had finished.
 
+mod checkers;
 mod disk;
 mod effects;
-mod judges;
 pub(crate) mod linear;
 mod machine;
 mod network;
@@ -20,8 +20,8 @@ use tenure_raft::{
     WriteToken, invariants,
 };
 
+pub(crate) use checkers::Checkers;
 pub(crate) use disk::{Disk, Image, Write, entries_of};
-pub(crate) use judges::Judges;
 pub(crate) use machine::Machine;
 pub(crate) use network::{Dice, Network, World};
 pub(crate) use server::{Answer, Moment, Operation, OperationId, Server, WaitingRead};
@@ -48,7 +48,7 @@ pub(crate) struct Cluster {
     pub(crate) options: Options,
     pub(crate) world: World,
     pub(crate) network: Network,
-    pub(crate) judges: Judges,
+    pub(crate) checkers: Checkers,
     pub(crate) servers: BTreeMap<NodeId, Server>,
     pub(crate) operations: Vec<Operation>,
     moments: u64,
@@ -85,7 +85,7 @@ impl Cluster {
             options,
             world,
             network: Network::default(),
-            judges: Judges::default(),
+            checkers: Checkers::default(),
             servers: images.into_iter().map(|(id, image)| (id, server(image))).collect(),
             operations: Vec::new(),
             moments: 0,
@@ -99,7 +99,7 @@ impl Cluster {
         for id in ids {
             let image = &cluster.server(id).disk.durable;
             let (start, entries) = (image.log_start, image.entries.clone());
-            cluster.judges.on_write(Some(start), &entries);
+            cluster.checkers.on_write(Some(start), &entries);
             cluster.restart(id);
         }
         cluster
@@ -194,7 +194,7 @@ impl Cluster {
         });
     }
 
-    /// Waits for the answer to an operation.
+    /// Waits for the response to an operation.
     pub(crate) fn await_answer(&mut self, operation: OperationId) -> Answer {
         self.await_that(5_000, "an operation is answered", |cluster| {
             cluster.operations[operation].answered.is_some()
@@ -379,7 +379,7 @@ impl Cluster {
         server.noticed_at = now;
         let image = &server.disk.durable;
         server.machine = Machine::restore(&image.snapshot_data, image.snapshot.last_included);
-        server.judged_commit = image.snapshot.last_included.index;
+        server.checked_commit = image.snapshot.last_included.index;
         let node = Node::new(id, options, seed, image.restored(), now);
         invariants::check(&node);
         server.in_force = node.configuration().clone();

@@ -28,7 +28,7 @@ pub(crate) struct Moment {
     pub(crate) order: u64,
 }
 
-/// A client's request, its time, and the answer.
+/// A client's request, its time, and the response.
 #[derive(Clone, Debug)]
 pub(crate) struct Operation {
     pub(crate) server: NodeId,
@@ -40,9 +40,9 @@ pub(crate) struct Operation {
 }
 
 impl Operation {
-    /// The answer, which must have come.
+    /// The response, which must have come.
     pub(crate) fn answer(&self) -> Answer {
-        self.answered.clone().map_or_else(|| panic!("{} has no answer", self.command), |(_, answer)| answer)
+        self.answered.clone().map_or_else(|| panic!("{} has no response", self.command), |(_, answer)| answer)
     }
 }
 
@@ -68,7 +68,7 @@ pub(crate) struct Server {
     pub(crate) machine: Machine,
     pub(crate) applying: Vec<Entry>,
     /// The commit index of this server that the checkers have seen.
-    pub(crate) judged_commit: Index,
+    pub(crate) checked_commit: Index,
     /// The configuration in force, according to its events.
     pub(crate) in_force: Configuration,
     pub(crate) incoming: Vec<u8>,

@@ -5,7 +5,7 @@ use tenure_raft::{Message, NodeId, ProposeError, ReadError, RoleKind, Round, Ste
 use crate::cluster::single::Single;
 use crate::cluster::{Answer, Cluster, Dice, World, linear, n};
 
-/// L1, §8: every operation appears to take effect once, at one instant between its call and its answer.
+/// L1, §8: every operation appears to take effect once, at one instant between its call and its response.
 /// Clients write and read on all servers while leaders change.
 #[test]
 fn l1_what_clients_see_is_linearizable() {
@@ -127,12 +127,12 @@ fn l3_nobody_answers_a_round_before_it_begins() {
     leader.input(tenure_raft::Node::read_index).expect("it leads");
     assert_eq!(leader.reads_ready, []);
     leader.receive(2, term, Message::HeartbeatReply { round: Round(2) });
-    assert_eq!(leader.reads_ready, [], "nor while another one is under way");
+    assert_eq!(leader.reads_ready, [], "nor while another one is in flight");
     leader.receive(2, term, Message::HeartbeatReply { round: Round(1) });
     assert_eq!(leader.reads_ready.len(), 1);
 }
 
-/// L3, §8: a leader first commits a blank entry at the start of its term: before that it does not know which
+/// L3, §8: a leader first commits a no-op entry at the start of its term: before that it does not know which
 /// of its entries are committed.
 #[test]
 fn l3_no_read_before_the_blank_entry_of_the_term() {
@@ -147,7 +147,7 @@ fn l3_no_read_before_the_blank_entry_of_the_term() {
     assert_eq!(cluster.await_answer(put), Answer::Done("1".to_owned()));
     let last = cluster.node(old).log().last();
     cluster.crash(old);
-    // The new leader wins, and its appends are lost for a while: it cannot commit its blank entry.
+    // The new leader wins, and its appends are lost for a while: it cannot commit its no-op entry.
     cluster.network.catch(|envelope| matches!(envelope.message, Message::AppendEntries { .. }));
     cluster.await_that(5_000, "another leads", |cluster| cluster.leader().is_some());
     let new = cluster.leader().expect("awaited");

@@ -59,7 +59,7 @@ fn e2_one_vote_a_term_first_come_first_served() {
     let refused = voter.receive(3, 5, request.clone());
     assert_eq!(to(&refused, 3), [&Message::RequestVoteReply { granted: false }], "second come");
     let again = voter.receive(2, 5, request.clone());
-    assert_eq!(to(&again, 2), [&Message::RequestVoteReply { granted: true }], "the answer was lost");
+    assert_eq!(to(&again, 2), [&Message::RequestVoteReply { granted: true }], "the response was lost");
     // After a restart the vote still counts.
     let mut image = Image::new(voter.node.configuration().clone()).with_terms(&[1]);
     image.hard_state = written;
@@ -188,7 +188,7 @@ fn e7_an_election_without_a_failure_is_harmless() {
         cluster.world = calm.clone();
         cluster.run_for_ms(5_000);
     }
-    assert!(cluster.judges.leaders() > 5, "there were many: {}", cluster.judges.leaders());
+    assert!(cluster.checkers.leaders() > 5, "there were many: {}", cluster.checkers.leaders());
     cluster.await_equal();
     assert_eq!(cluster.machine(n(1)).get("x"), expected);
 }
@@ -272,9 +272,10 @@ fn e10_one_round_of_messages_commits() {
     let is_candidate =
         move |cluster: &Cluster| cluster.up().any(|id| cluster.node(id).role() == RoleKind::Candidate);
     cluster.await_that(5_000, "somebody campaigns", is_candidate);
-    let commit = cluster.judges.committed.len();
-    let took_us = cluster
-        .await_that(1_000, "its first entry is committed", |cluster| cluster.judges.committed.len() > commit);
+    let commit = cluster.checkers.committed.len();
+    let took_us = cluster.await_that(1_000, "its first entry is committed", |cluster| {
+        cluster.checkers.committed.len() > commit
+    });
     assert_eq!(took_us, 40_000, "two rounds");
     assert!(others.contains(&cluster.await_leader()));
 }
@@ -321,7 +322,7 @@ fn e11_only_an_up_to_date_candidate_gets_a_vote() {
     };
     cluster.network.catch(catch_up);
     cluster.run_for_ms(20_000);
-    assert_eq!(cluster.judges.leaders_among(&[behind]), 0);
+    assert_eq!(cluster.checkers.leaders_among(&[behind]), 0);
     cluster.network.stop_catching();
     assert_eq!(cluster.await_leader(), other[0]);
 }

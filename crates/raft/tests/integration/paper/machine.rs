@@ -71,7 +71,7 @@ fn m3_a_proposal_returns_at_once_and_is_answered_when_committed() {
     let term = server.lead().0;
     let first = server.propose("put x 1");
     let second = server.propose("put x 2");
-    assert_eq!((first, second), (id(2, term), id(3, term)), "after the blank entry of the term");
+    assert_eq!((first, second), (id(2, term), id(3, term)), "after the no-op entry of the term");
     server.finish_writes();
     assert_eq!(server.applied, [], "nothing is executed before a quorum has it");
     let accepted =
@@ -105,7 +105,7 @@ fn m4_no_client_gets_the_result_of_another_entry() {
     assert_eq!(cluster.await_answer(put), Answer::Done("new".to_owned()));
     cluster.network.heal();
     assert_eq!(cluster.await_answer(lost), Answer::NotDone, "another entry is committed at its index");
-    assert_ne!(cluster.judges.committed[&place.index], place);
+    assert_ne!(cluster.checkers.committed[&place.index], place);
     assert_eq!(cluster.machine(old).get("x"), "new");
 }
 

@@ -89,11 +89,11 @@ fn q4_the_rest_keep_trying_and_service_resumes() {
     for id in gone {
         cluster.crash(id);
     }
-    let elected = cluster.judges.leaders();
+    let elected = cluster.checkers.leaders();
     let tries = cluster.seen["became pre-candidate"];
     cluster.run_for_ms(30_000);
     assert!(cluster.seen["became pre-candidate"] > tries + 20, "they keep trying");
-    assert_eq!(cluster.judges.leaders(), elected, "and never succeed");
+    assert_eq!(cluster.checkers.leaders(), elected, "and never succeed");
     cluster.restart(gone[0]);
     let leader = cluster.await_leader();
     let get = cluster.propose(leader, "get x");
@@ -142,7 +142,7 @@ fn f1_never_a_wrong_result_under_any_fault() {
     let states: BTreeSet<String> = cluster.up().map(|id| cluster.machine(id).get("x")).collect();
     assert_eq!(states.len(), 1, "all have executed the same");
     assert!(
-        cluster.seen["truncated"] > 0 && cluster.judges.leaders() > 5,
+        cluster.seen["truncated"] > 0 && cluster.checkers.leaders() > 5,
         "and met faults: {:?}",
         cluster.seen
     );

@@ -80,7 +80,7 @@ fn r1_a_leader_only_appends() {
     }
     for sent in &cluster.network.sent {
         if let Message::AppendEntries { .. } = sent.envelope.message {
-            assert_eq!(cluster.judges.leader_of(sent.envelope.term), Some(sent.envelope.from));
+            assert_eq!(cluster.checkers.leader_of(sent.envelope.term), Some(sent.envelope.from));
         }
     }
 }
@@ -152,7 +152,7 @@ fn r3_the_leader_goes_back_until_the_logs_agree() {
     leader.input(|node, now| node.on_unreachable(now, n(2)));
     assert_eq!(leader.receive(2, 5, refuse(id(3, 4), id(1, 1))), [], "that waits for the next heartbeat");
     let reply = Message::HeartbeatReply { round: Round(0) };
-    assert_eq!(leader.receive(2, 5, reply.clone()), [], "not for the answer to one that was sent before");
+    assert_eq!(leader.receive(2, 5, reply.clone()), [], "not for the response to one that was sent before");
     leader.run_to_deadline();
     let probe = leader.receive(2, 5, reply);
     assert_eq!(prev_of(to(&probe, 2)[0]), id(5, 5), "what was sent before may have arrived");
@@ -328,7 +328,7 @@ fn r9_a_new_leader_has_all_that_is_committed() {
                 let _ = cluster.try_propose(leader, &format!("put x {round}.{part}"));
                 cluster.run_for_ms(10);
             }
-            let committed: Vec<EntryId> = cluster.judges.committed.values().copied().collect();
+            let committed: Vec<EntryId> = cluster.checkers.committed.values().copied().collect();
             cluster.crash(leader);
             cluster.run_for_ms(2_500);
             let new = cluster.await_leader();
@@ -337,7 +337,7 @@ fn r9_a_new_leader_has_all_that_is_committed() {
         }
         for sent in &cluster.network.sent {
             let Message::AppendEntries { slice, .. } = &sent.envelope.message else { continue };
-            let leads = cluster.judges.leader_of(sent.envelope.term);
+            let leads = cluster.checkers.leader_of(sent.envelope.term);
             assert_ne!(leads, Some(sent.envelope.to), "entries flow from leaders: {slice}");
         }
     }
@@ -372,7 +372,7 @@ fn after_a_leader_died(holder_takes_part: bool) -> (Cluster, EntryId, usize) {
 }
 
 /// R10, §5.4: a leader crashes after its AppendEntries reached only some servers. The next leader determines
-/// whether the entry commits everywhere or disappears everywhere; its client got no answer.
+/// whether the entry commits everywhere or disappears everywhere; its client got no response.
 #[test]
 fn r10_a_half_sent_entry_commits_everywhere_or_vanishes_everywhere() {
     let (cluster, entry, put) = after_a_leader_died(true);

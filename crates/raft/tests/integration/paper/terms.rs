@@ -53,7 +53,7 @@ fn t1_terms_number_the_leaders_and_only_grow() {
         let term = cluster.node(leader).current_term();
         assert!(term > latest, "each leader has a term of its own");
         latest = term;
-        assert_eq!(cluster.judges.leader_of(term), Some(leader));
+        assert_eq!(cluster.checkers.leader_of(term), Some(leader));
         cluster.crash(leader);
         cluster.run_for_ms(2_500);
         cluster.restart(leader);

@@ -96,7 +96,7 @@ pub(crate) fn entries(text: &str) -> Parsed<Vec<Entry>> {
     words.iter().map(|word| entry(word)).collect()
 }
 
-/// `1 1 4`: a log of blank entries of these terms from index 1 on, as in the paper's figures.
+/// `1 1 4`: a log of no-op entries of these terms from index 1 on, as in the paper's figures.
 pub(crate) fn entries_of_terms(text: &str) -> Parsed<Vec<Entry>> {
     let mut entries = Vec::new();
     for (position, term) in text.split_whitespace().enumerate() {

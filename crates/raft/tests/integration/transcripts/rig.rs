@@ -229,7 +229,7 @@ impl Rig {
         }
         check(self.node(id));
         for event in events {
-            self.judge(id, &event);
+            self.verdict_of(id, &event);
         }
     }
 
@@ -340,7 +340,7 @@ impl Rig {
     fn apply(&mut self, id: NodeId, entries: &[Entry], events: &mut Vec<Event>) {
         // Earlier output of the same drain must be processed before this is checked.
         for event in std::mem::take(events) {
-            self.judge(id, &event);
+            self.verdict_of(id, &event);
         }
         for entry in entries {
             self.history.on_apply(id, entry);
@@ -435,7 +435,7 @@ impl Rig {
 
     // ---- Judging and printing -----------------------------------------------------------------------
 
-    fn judge(&mut self, id: NodeId, event: &Event) {
+    fn verdict_of(&mut self, id: NodeId, event: &Event) {
         let log = self.servers[&id].log();
         match event {
             Event::BecameLeader { term, .. } => self.history.on_leader(id, *term, &log),

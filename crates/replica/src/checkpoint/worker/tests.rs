@@ -24,9 +24,9 @@ fn take(worker: &mut CheckpointWorker<MemoryDisk>, state: &State<Text>) -> Check
 
 /// Whatever is removed to free space, the files that a manifest lists stay.
 #[test]
-fn a_checkpoint_that_there_is_hardly_room_for_is_whole_or_not_there() {
+fn a_checkpoint_that_there_is_hardly_space_for_is_whole_or_not_there() {
     let mut taken = 0;
-    for room in 0..2_000 {
+    for space in 0..2_000 {
         let disk = MemoryDisk::new();
         let (mut worker, _) = CheckpointWorker::open(disk.clone(), 0, &mut empty()).expect("an empty disk");
         let mut state = empty();
@@ -34,16 +34,16 @@ fn a_checkpoint_that_there_is_hardly_room_for_is_whole_or_not_there() {
             put(&mut state, value);
             take(&mut worker, &state);
         }
-        disk.set_capacity_bytes(Some(disk.used_bytes() + room));
+        disk.set_capacity_bytes(Some(disk.used_bytes() + space));
         put(&mut state, 200);
         let is_taken = matches!(take(&mut worker, &state), CheckpointDone::Taken { .. });
         taken += u64::from(is_taken);
         disk.set_capacity_bytes(None);
-        disk.crash(Crash::Power, room);
+        disk.crash(Crash::Power, space);
         let (_, found) =
             CheckpointWorker::open(disk, 0, &mut empty()).expect("whatever was taken can be read");
         let snapshot = found.expect("there is one");
-        assert_eq!(snapshot.last_included.index.0, if is_taken { 3 } else { 2 }, "with {room} bytes");
+        assert_eq!(snapshot.last_included.index.0, if is_taken { 3 } else { 2 }, "with {space} bytes");
     }
     assert!((1..2_000).contains(&taken), "both ends were seen: {taken}");
 }

@@ -201,7 +201,7 @@ fn addresses_beyond_all_bounds_are_refused() {
 fn there_are_no_more_members_than_a_configuration_can_hold() {
     let mut leader = Leader::new();
     for number in 4..=512 {
-        leader.make(&add(number, Learner::Joins { votes: 1 })).expect("there is room");
+        leader.make(&add(number, Learner::Joins { votes: 1 })).expect("there is space");
     }
     assert_eq!(leader.shows(&add(513, Learner::Joins { votes: 1 })), "more than 512 members");
 }

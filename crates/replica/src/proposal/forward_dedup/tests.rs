@@ -52,16 +52,16 @@ fn what_an_earlier_start_left_on_the_way_is_dropped() {
 }
 
 #[test]
-fn room_is_for_gaps_not_for_attempts() {
+fn space_is_for_gaps_not_for_attempts() {
     let mut forwards = leading();
     for attempt in 10..1_000 {
         forwards.take(id(2), attempt);
     }
-    assert!(forwards.has_room(id(2), 2));
+    assert!(forwards.has_space(id(2), 2));
     forwards.take(id(2), 2_000);
-    assert!(!forwards.has_room(id(2), 2));
+    assert!(!forwards.has_space(id(2), 2));
     assert!(forwards.begin(Term(5), id(2), 1, 1_500));
-    assert!(forwards.has_room(id(2), 2), "what is over needs no room");
+    assert!(forwards.has_space(id(2), 2), "what is over needs no space");
 }
 
 #[test]

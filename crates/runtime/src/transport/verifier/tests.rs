@@ -17,17 +17,17 @@ fn member(number: u64) -> NodeId {
     NodeId::new(number).unwrap()
 }
 
-/// The gate of member 1 of cluster 7 with the members 2 and 3.
-fn verifier(folder: &TempDir) -> PeerVerifier {
-    verifier_and_writer(folder).0
+/// The peer verifier of member 1 of cluster 7 with the members 2 and 3.
+fn verifier(dir_path: &TempDir) -> PeerVerifier {
+    verifier_and_writer(dir_path).0
 }
 
-fn verifier_and_writer(folder: &TempDir) -> (PeerVerifier, JoinHandle<Result<(), String>>) {
+fn verifier_and_writer(dir_path: &TempDir) -> (PeerVerifier, JoinHandle<Result<(), String>>) {
     let identity = Identity { cluster_id: 7, member_id: member(1), directory_id: 10, boot: 1 };
-    let disk = RealDisk::open(folder.path()).unwrap();
+    let disk = RealDisk::open(dir_path.path()).unwrap();
     let pins = PeerIdentities::load(&disk).unwrap();
     let (pins, keeper) = crate::transport::identities::keep(disk, identity, pins);
-    // It is removed with the gate.
+    // It is removed with the peer verifier.
     let keeper = std::thread::spawn(move || keeper.run());
     let verifier = PeerVerifier::new(
         identity,
@@ -76,9 +76,9 @@ async fn refusal(verifier: &PeerVerifier, handshake: &Handshake) -> HandshakeRef
 }
 
 #[tokio::test]
-async fn a_member_is_let_in_and_a_stranger_is_told_why_not() {
-    let folder = TempDir::new().unwrap();
-    let verifier = verifier(&folder);
+async fn a_member_is_let_in_and_an_unknown_peer_is_told_why_not() {
+    let dir_path = TempDir::new().unwrap();
+    let verifier = verifier(&dir_path);
     let accepted = HandshakeReply::Accepted { directory_id: 10, incarnation: OWN_INCARNATION };
     assert_eq!(verifier.answer(&handshake()).await.unwrap().0, accepted);
     for (wrong, reason) in [
@@ -94,13 +94,13 @@ async fn a_member_is_let_in_and_a_stranger_is_told_why_not() {
 
 #[tokio::test]
 async fn a_peer_is_known_again_after_a_restart_and_in_both_directions() {
-    let folder = TempDir::new().unwrap();
-    let (first, keeper) = verifier_and_writer(&folder);
+    let dir_path = TempDir::new().unwrap();
+    let (first, keeper) = verifier_and_writer(&dir_path);
     first.answer(&handshake()).await.unwrap();
     drop(first);
-    // It uses the folder until it ends.
+    // It uses the directory until it ends.
     keeper.join().unwrap().unwrap();
-    let verifier = verifier(&folder);
+    let verifier = verifier(&dir_path);
     assert!(matches!(verifier.meet(member(2), 21, INCARNATION).await, Err(PinError::Changed(_))));
     assert!(verifier.meet(member(2), 20, INCARNATION).await.is_ok());
     assert_eq!(
@@ -111,8 +111,8 @@ async fn a_peer_is_known_again_after_a_restart_and_in_both_directions() {
 
 #[tokio::test]
 async fn both_sides_of_a_handshake_learn_that_they_are_disowned() {
-    let folder = TempDir::new().unwrap();
-    let verifier = verifier(&folder);
+    let dir_path = TempDir::new().unwrap();
+    let verifier = verifier(&dir_path);
     assert!(verifier.on_refused(member(2), HandshakeRefusal::Cluster, "").is_none());
     let told = verifier.on_refused(member(2), HandshakeRefusal::Directory, "");
     assert!(matches!(told, Some(Input::Handshake { recognition: Recognition::Disowned, .. })));
@@ -127,24 +127,24 @@ async fn both_sides_of_a_handshake_learn_that_they_are_disowned() {
 /// This member may be behind: an unknown peer may have the entries that it is missing.
 #[tokio::test]
 async fn only_who_was_removed_is_turned_away() {
-    let folder = TempDir::new().unwrap();
-    let verifier = verifier(&folder);
-    let stranger = Handshake { from: member(4), directory_id: 40, ..handshake() };
+    let dir_path = TempDir::new().unwrap();
+    let verifier = verifier(&dir_path);
+    let unknown_peer = Handshake { from: member(4), directory_id: 40, ..handshake() };
     let accepted = HandshakeReply::Accepted { directory_id: 10, incarnation: OWN_INCARNATION };
-    assert_eq!(verifier.answer(&stranger).await.unwrap().0, accepted);
-    // A stranger is not pinned: otherwise anybody could fill the file.
+    assert_eq!(verifier.answer(&unknown_peer).await.unwrap().0, accepted);
+    // An unknown peer is not pinned: otherwise anybody could fill the file.
     assert_eq!(
-        verifier.answer(&Handshake { directory_id: 41, ..stranger.clone() }).await.unwrap().0,
+        verifier.answer(&Handshake { directory_id: 41, ..unknown_peer.clone() }).await.unwrap().0,
         accepted
     );
     verifier.update(member_list(&[1, 2, 3, 4], &[]));
-    assert_eq!(verifier.answer(&stranger).await.unwrap().0, accepted);
+    assert_eq!(verifier.answer(&unknown_peer).await.unwrap().0, accepted);
     assert_eq!(
-        refusal(&verifier, &Handshake { directory_id: 41, ..stranger.clone() }).await,
+        refusal(&verifier, &Handshake { directory_id: 41, ..unknown_peer.clone() }).await,
         HandshakeRefusal::Directory
     );
     verifier.update(member_list(&[1, 2, 3], &[4]));
-    assert_eq!(refusal(&verifier, &stranger).await, HandshakeRefusal::Removed);
+    assert_eq!(refusal(&verifier, &unknown_peer).await, HandshakeRefusal::Removed);
     assert!(matches!(
         verifier.on_refused(member(2), HandshakeRefusal::Removed, "removed"),
         Some(Input::Fatal(Stop::Removed))
@@ -153,9 +153,9 @@ async fn only_who_was_removed_is_turned_away() {
 
 #[tokio::test]
 async fn the_pins_of_the_removed_are_dropped() {
-    let folder = TempDir::new().unwrap();
-    let file = folder.path().join("peers");
-    let (verifier, keeper) = verifier_and_writer(&folder);
+    let dir_path = TempDir::new().unwrap();
+    let file = dir_path.path().join("peers");
+    let (verifier, keeper) = verifier_and_writer(&dir_path);
     verifier.answer(&handshake()).await.unwrap();
     let pinned = std::fs::metadata(&file).unwrap().len();
     verifier.update(member_list(&[1, 3], &[2]));
@@ -164,14 +164,14 @@ async fn the_pins_of_the_removed_are_dropped() {
     assert_eq!(std::fs::metadata(&file).unwrap().len(), pinned);
     drop(verifier);
     keeper.join().unwrap().unwrap();
-    let pins = PeerIdentities::load(&RealDisk::open(folder.path()).unwrap()).unwrap();
+    let pins = PeerIdentities::load(&RealDisk::open(dir_path.path()).unwrap()).unwrap();
     assert_eq!([2, 3].map(|number| pins.is_pinned(member(number))), [false, true]);
 }
 
 #[tokio::test]
 async fn the_directory_in_the_log_counts_like_a_pin() {
-    let folder = TempDir::new().unwrap();
-    let verifier = verifier(&folder);
+    let dir_path = TempDir::new().unwrap();
+    let verifier = verifier(&dir_path);
     let mut member_list = member_list(&[1, 2, 3], &[]);
     member_list.members.get_mut(&member(2)).unwrap().directory_id = Some(22);
     verifier.update(member_list);
@@ -180,8 +180,8 @@ async fn the_directory_in_the_log_counts_like_a_pin() {
 
 #[tokio::test]
 async fn peers_are_told_where_this_member_is_reached() {
-    let folder = TempDir::new().unwrap();
-    let verifier = verifier(&folder);
+    let dir_path = TempDir::new().unwrap();
+    let verifier = verifier(&dir_path);
     assert_eq!(verifier.handshake(member(2), Lane::Bulk).peer_urls, ["http://own"]);
     let mut member_list = member_list(&[1, 2], &[]);
     member_list.members.get_mut(&member(1)).unwrap().peer_urls = vec!["http://moved".into()];
@@ -192,15 +192,15 @@ async fn peers_are_told_where_this_member_is_reached() {
 #[tokio::test]
 async fn a_directory_that_was_put_back_to_an_older_copy_is_turned_away_and_its_member_stops() {
     use tenure_raft::{Index, Term};
-    let folder = TempDir::new().unwrap();
+    let dir_path = TempDir::new().unwrap();
     let at = |term, index| EntryId { term: Term(term), index: Index(index) };
-    let (first, keeper) = verifier_and_writer(&folder);
+    let (first, keeper) = verifier_and_writer(&dir_path);
     first.answer(&handshake()).await.unwrap();
     first.note(vec![(member(2), at(3, 70))]);
     drop(first);
     keeper.join().unwrap().unwrap();
     // It is still recognised after a restart of the member that has seen it.
-    let verifier = verifier(&folder);
+    let verifier = verifier(&dir_path);
     let start = |boot, began| Incarnation { boot, start_id: 11 * boot, began };
     let comes = |boot, began| Handshake { incarnation: start(boot, began), ..handshake() };
     let twice = Handshake { incarnation: Incarnation { start_id: 23, ..INCARNATION }, ..handshake() };
@@ -218,14 +218,14 @@ async fn a_directory_that_was_put_back_to_an_older_copy_is_turned_away_and_its_m
 
 #[tokio::test]
 async fn a_start_that_was_met_is_remembered() {
-    let folder = TempDir::new().unwrap();
-    let (first, keeper) = verifier_and_writer(&folder);
+    let dir_path = TempDir::new().unwrap();
+    let (first, keeper) = verifier_and_writer(&dir_path);
     let comes = |boot| Handshake { incarnation: Incarnation { boot, ..INCARNATION }, ..handshake() };
     first.answer(&comes(2)).await.unwrap();
     first.answer(&comes(5)).await.unwrap();
     drop(first);
     keeper.join().unwrap().unwrap();
-    let verifier = verifier(&folder);
+    let verifier = verifier(&dir_path);
     assert_eq!(refusal(&verifier, &comes(4)).await, HandshakeRefusal::RolledBack);
     assert!(matches!(verifier.answer(&comes(5)).await.unwrap().0, HandshakeReply::Accepted { .. }));
 }

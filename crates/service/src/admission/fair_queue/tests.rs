@@ -83,7 +83,7 @@ fn a_large_write_does_not_wait_forever_for_small_ones() {
     let (mut in_flight, _) = flood(&writes, 0, 0);
     let (mut first, mut next) = (join(&writes, from(1, 1), LARGE), join(&writes, from(1, 1), LARGE));
     drop(in_flight.remove(0));
-    in_flight.push(first.permit.try_recv().expect("there is room"));
+    in_flight.push(first.permit.try_recv().expect("there is space"));
     let mut small: Vec<Waiter> = (2..12).map(|number| join(&writes, from(1, number), 2000)).collect();
     let mut bytes = 0;
     while let Some(waiter) = small.iter_mut().find(|waiter| !waiter.permit.is_empty()) {
@@ -99,7 +99,7 @@ fn a_large_write_does_not_wait_forever_for_small_ones() {
 #[tokio::test(start_paused = true)]
 async fn a_connection_that_is_far_behind_is_refused_at_once_and_no_other() {
     let writes = writes();
-    let _full = writes.acquire(MAX_BYTES).await.expect("there is room");
+    let _full = writes.acquire(MAX_BYTES).await.expect("there is space");
     for (behind, waits) in [(ClientId::current(), Duration::ZERO), (from(1, 7), MAX_WAIT)] {
         let _waiter = join(&writes, behind, MAX_BYTES);
         tokio::time::advance(PERIOD).await;
@@ -114,7 +114,7 @@ async fn an_upload_that_has_begun_is_refused_only_behind_others_of_its_connectio
     let own = ClientId::current();
     for (behind, goes_on) in [(own, false), (ClientId { connection: own.connection + 1, ..own }, true)] {
         let writes = writes();
-        let _full = writes.acquire(MAX_BYTES).await.expect("there is room");
+        let _full = writes.acquire(MAX_BYTES).await.expect("there is space");
         let _waiter = join(&writes, behind, 2 * MAX_BYTES);
         tokio::time::advance(PERIOD).await;
         assert!(writes.enqueue(behind, LARGE, usize::MAX).is_none());

@@ -2,7 +2,7 @@
 //!
 //! Such a token names its user and the auth revision at which it was made. The private key is needed to make one; a member
 //! with only the public key can check it. After any change of users and roles it is refused for requests on keys
-//! ([`Proof::AuthRevision`](tenure_store::Proof::AuthRevision)), and clients sign in again.
+//! ([`Proof::AuthRevision`](tenure_store::Proof::AuthRevision)), and clients log in again.
 //!
 //! ```text
 //! token  = base64(header) "." base64(claims) "." base64(signature of what is before)        RFC 7519, RFC 7515

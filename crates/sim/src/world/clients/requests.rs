@@ -26,7 +26,7 @@ impl World {
         let member = self.members[member].id;
         let is_repeatable = self.clients.operations.is_repeatable(operation);
         let invoked = Observation::Invoked { client, operation, action, member, is_repeatable };
-        self.audience.observe(self.now_us, &invoked);
+        self.observers.observe(self.now_us, &invoked);
         self.add_in(self.clients.timeout_us(), Event::Timeout { client, operation });
         if !self.network.loses() {
             let delay_us = self.network.delay_us();
@@ -42,7 +42,7 @@ impl World {
         let is_local = command.is_none() && !action.is_linearizable();
         let Some(process) = it.process.as_mut().filter(|it| !is_local || it.replica.has_caught_up()) else {
             // No process runs there, or it does not serve yet: certainly nothing was done.
-            self.audience.observe(self.now_us, &Observation::Rejected { operation });
+            self.observers.observe(self.now_us, &Observation::Rejected { operation });
             self.add_in(REFUSED_US, Event::Answer { client, operation, answer: Answer::NotDone });
             return;
         };
@@ -60,7 +60,7 @@ impl World {
             }
         };
         process.requests.insert(number, Waiter { client, operation });
-        self.audience.observe(self.now_us, &Observation::Accepted { member: id, operation, action });
+        self.observers.observe(self.now_us, &Observation::Accepted { member: id, operation, action });
         self.wake(member);
     }
 
@@ -113,7 +113,7 @@ impl World {
             Reply::Write(Err(failure)) | Reply::Read(Err(failure)) => {
                 self.answer(member, client, operation, action, Response::Failed(failure));
             }
-            Reply::Change(_) | Reply::KeepAlive(_) => panic!("that is no answer to a client: {reply:?}"),
+            Reply::Change(_) | Reply::KeepAlive(_) => panic!("that is no response to a client: {reply:?}"),
         }
     }
 
@@ -143,11 +143,11 @@ impl World {
         let member = self.members[member].id;
         let caller = self.clients.operations.caller(operation);
         let answered = Observation::Answered { member, operation, action, caller, response };
-        self.audience.observe(self.now_us, &answered);
+        self.observers.observe(self.now_us, &answered);
         self.send_answer(client, operation, Answer::of(operation, action, response));
     }
 
-    /// An answer is sent, and may be lost.
+    /// A response is sent, and may be lost.
     pub(crate) fn send_answer(&mut self, client: usize, operation: OperationId, answer: Answer) {
         if !self.network.loses() {
             let delay_us = self.network.delay_us();
@@ -155,14 +155,14 @@ impl World {
         }
     }
 
-    /// An answer, or the lack of one, reaches a client.
+    /// A response, or the lack of one, reaches a client.
     pub(crate) fn on_answer(&mut self, client: usize, operation: OperationId, answer: Answer) {
         if self.clients.each[client].waiting != Waiting::Answer(operation) {
             return;
         }
         let action = self.clients.operations.action(operation);
         let completed = Observation::Completed { client, operation, action, answer };
-        self.audience.observe(self.now_us, &completed);
+        self.observers.observe(self.now_us, &completed);
         if let Some(think_us) = self.clients.on_answer(client, operation, answer) {
             self.add_in(think_us.max(RETRY_US), Event::Act { client });
         }

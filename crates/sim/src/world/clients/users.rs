@@ -12,25 +12,25 @@ use crate::world::process::Process;
 
 impl World {
     /// Schedules the next change of the users, in runs with users.
-    pub(crate) fn await_warden(&mut self) {
-        if let Some(in_us) = self.wardens.next_in_us() {
-            self.add_in(in_us, Event::Warden);
+    pub(crate) fn await_auth_admin(&mut self) {
+        if let Some(in_us) = self.auth_admins.next_in_us() {
+            self.add_in(in_us, Event::AuthAdmin);
         }
     }
 
     /// An operator asks some member for a change.
-    pub(crate) fn on_warden(&mut self) {
+    pub(crate) fn on_auth_admin(&mut self) {
         // The last changes are made before everything is healed.
         if self.clients.closed {
             return;
         }
-        self.await_warden();
-        let member = self.wardens.choose(&self.clients.reachable);
+        self.await_auth_admin();
+        let member = self.auth_admins.choose(&self.clients.reachable);
         let it = &mut self.members[member];
         let now = it.clock.shows(self.now_us);
         let Some(process) = it.process.as_mut().filter(|_| it.held.is_none()) else { return };
         let state = process.replica.store().snapshot();
-        let (caller, change) = self.wardens.draw(state.users());
+        let (caller, change) = self.auth_admins.draw(state.users());
         let caller = Some(caller).filter(|_| state.users().is_enabled());
         process.replica.propose(now, &in_name_of(caller, Command::Users(change)));
         self.wake(member);

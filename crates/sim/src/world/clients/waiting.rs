@@ -31,19 +31,19 @@ impl World {
 
     /// Schedules the first actions of the clients with leases.
     pub(crate) fn begin_leases(&mut self) {
-        for lessee in 0..self.lessees.len() {
-            let in_us = self.lessees.next_in_us(lessee);
-            self.add_in(in_us, Event::Lessee { lessee });
+        for lease_client in 0..self.lease_clients.len() {
+            let in_us = self.lease_clients.next_in_us(lease_client);
+            self.add_in(in_us, Event::LeaseClient { lease_client });
         }
     }
 
     /// A client that holds or wants a lease sends a request to some member.
-    pub(crate) fn on_lessee(&mut self, lessee: usize) {
-        let next_us = self.lessees.next_in_us(lessee);
-        let member = self.lessees.choose(&self.clients.reachable);
-        let Some(action) = self.lessees.act(lessee) else { return };
-        self.add_in(next_us, Event::Lessee { lessee });
-        self.ask_about_lease(member, action, LeaseWaiter::Lessee(lessee, action));
+    pub(crate) fn on_lease_client(&mut self, lease_client: usize) {
+        let next_us = self.lease_clients.next_in_us(lease_client);
+        let member = self.lease_clients.choose(&self.clients.reachable);
+        let Some(action) = self.lease_clients.act(lease_client) else { return };
+        self.add_in(next_us, Event::LeaseClient { lease_client });
+        self.ask_about_lease(member, action, LeaseWaiter::LeaseClient(lease_client, action));
     }
 
     /// A client sends a member a request about a lease.
@@ -59,7 +59,7 @@ impl World {
         };
         process.leases.insert(request, waiter);
         let asked = Observation::LeaseAsked { member: it.id, request, action };
-        self.audience.observe(self.now_us, &asked);
+        self.observers.observe(self.now_us, &asked);
         self.wake(member);
     }
 
@@ -72,26 +72,32 @@ impl World {
         reply: &Reply,
     ) {
         let answered = Observation::LeaseAnswered { member: self.members[member].id, request, reply };
-        self.audience.observe(self.now_us, &answered);
+        self.observers.observe(self.now_us, &answered);
         let is_success = matches!(reply, Reply::Write(Ok(_)) | Reply::Read(Ok(_)) | Reply::KeepAlive(Ok(_)));
-        if let LeaseWaiter::Lessee(lessee, _) = waiter
+        if let LeaseWaiter::LeaseClient(lease_client, _) = waiter
             && is_success
         {
-            self.lessees.on_success(lessee);
+            self.lease_clients.on_success(lease_client);
         }
         match (waiter, reply) {
             // Users were just enabled, and the request had named none.
             (_, Reply::Write(Ok(Written { result: Err(Rejection::User(_)), .. }))) => {}
-            (LeaseWaiter::Lessee(lessee, asked), Reply::KeepAlive(Ok(KeptAlive { ttl_s: 0, .. }))) => {
-                self.lessees.on_ended(lessee, asked.id());
+            (
+                LeaseWaiter::LeaseClient(lease_client, asked),
+                Reply::KeepAlive(Ok(KeptAlive { ttl_s: 0, .. })),
+            ) => {
+                self.lease_clients.on_ended(lease_client, asked.id());
             }
-            (LeaseWaiter::Lessee(lessee, asked), Reply::Read(Ok(ReadPoint { state, .. }))) => {
-                self.lessees.on_claims(lessee, asked.id(), place_of(asked.id(), state));
+            (LeaseWaiter::LeaseClient(lease_client, asked), Reply::Read(Ok(ReadPoint { state, .. }))) => {
+                self.lease_clients.on_claims(lease_client, asked.id(), place_of(asked.id(), state));
             }
             (
-                LeaseWaiter::Lessee(lessee, LeaseAction::Lock { id, step: LockStep::Release { token } }),
+                LeaseWaiter::LeaseClient(
+                    lease_client,
+                    LeaseAction::Lock { id, step: LockStep::Release { token } },
+                ),
                 Reply::Write(Ok(_)),
-            ) => self.lessees.on_released(lessee, id, token),
+            ) => self.lease_clients.on_released(lease_client, id, token),
             // It may have been asked for before.
             (LeaseWaiter::Session(client), Reply::Write(Ok(_))) => {
                 let Client { session, purpose, .. } = &mut self.clients.each[client];
@@ -119,7 +125,7 @@ impl World {
         let request = process.replica.propose(now, &in_name_of(caller, Command::Leases(grant)));
         process.leases.insert(request, LeaseWaiter::Session(client));
         let asked = Observation::LeaseAsked { member: it.id, request, action };
-        self.audience.observe(self.now_us, &asked);
+        self.observers.observe(self.now_us, &asked);
         let member = *member;
         self.wake(member);
     }
@@ -129,7 +135,7 @@ impl World {
     /// Something has happened at a member: its watches receive the changes, and the clients that
     /// watch there read a little.
     pub(crate) fn tell_watchers(&mut self, member: usize) {
-        let World { members, watchers, audience, now_us, .. } = self;
+        let World { members, watchers, observers, now_us, .. } = self;
         let Watchers { each, random, is_over } = watchers;
         let it = &mut members[member];
         let Some(process) = it.process.as_mut().filter(|_| !each.is_empty()) else { return };
@@ -142,7 +148,7 @@ impl World {
                 watches.on_applied(changes);
                 let quick = each.iter_mut().enumerate().filter(|(_, watcher)| watcher.is_quick);
                 for (number, watcher) in quick.filter(|(_, watcher)| watcher.at == Some(member)) {
-                    read(watches, number, watcher, u64::MAX, |told| audience.observe(*now_us, &told));
+                    read(watches, number, watcher, u64::MAX, |told| observers.observe(*now_us, &told));
                 }
             }
         }
@@ -164,7 +170,7 @@ impl World {
                     let must_last = is_quick && next >= compact_revision;
                     let begun =
                         Observation::WatchBegun { watcher: number, member: it.id, keys, next, must_last };
-                    audience.observe(*now_us, &begun);
+                    observers.observe(*now_us, &begun);
                 }
                 None => continue,
             }
@@ -173,7 +179,7 @@ impl World {
             }
             let reads_all = *is_over || watcher.is_quick;
             let most = if reads_all { u64::MAX } else { random.below(MAX_READ + 1) };
-            read(watches, number, watcher, most, |told| audience.observe(*now_us, &told));
+            read(watches, number, watcher, most, |told| observers.observe(*now_us, &told));
         }
     }
 
@@ -181,7 +187,7 @@ impl World {
 
     /// No client makes another request, and all read their responses.
     pub(crate) fn end_waiting(&mut self) {
-        self.lessees.is_over = true;
+        self.lease_clients.is_over = true;
         self.watchers.is_over = true;
     }
 

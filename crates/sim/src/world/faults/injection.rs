@@ -55,7 +55,7 @@ impl World {
                 self.rot(member);
             }
             FaultKind::FullDisk => self.fill_disks(leader),
-            FaultKind::Stranger => self.speak_as_stranger(leader),
+            FaultKind::UnknownPeer => self.speak_as_unknown_peer(leader),
             FaultKind::Replay => {
                 let member = self.nemesis.victim(leader);
                 self.replay(member);
@@ -70,7 +70,7 @@ impl World {
 
     /// A fault of a member that is shown in the trace.
     pub(crate) fn show_fault(&mut self, member: NodeId, fault: Fault<'_>) {
-        self.audience.observe(self.now_us, &Observation::Fault { member, fault });
+        self.observers.observe(self.now_us, &Observation::Fault { member, fault });
     }
 
     // ---- Crashes ------------------------------------------------------------------------------------
@@ -139,7 +139,7 @@ impl World {
     pub(crate) fn cut(&mut self, cut: &Cut, repeats: u32) {
         self.network.cut(cut);
         let Cut { name, links } = cut;
-        self.audience.observe(self.now_us, &Observation::Cut { name, links, repeats });
+        self.observers.observe(self.now_us, &Observation::Cut { name, links, repeats });
         // A member that is cut off in one direction may notice it by its broken connection.
         for &(from, to) in links {
             if self.network.is_noticed() {
@@ -162,7 +162,7 @@ impl World {
 
     pub(crate) fn mend(&mut self, cut: &Cut) {
         self.network.mend(cut);
-        self.audience.observe(self.now_us, &Observation::Healed { name: &cut.name, links: &cut.links });
+        self.observers.observe(self.now_us, &Observation::Healed { name: &cut.name, links: &cut.links });
     }
 
     /// A member's connections break, though all peers are alive.
@@ -267,7 +267,7 @@ impl World {
         if it.troubles.fillings == fillings {
             it.disks.empty();
             let id = it.id;
-            self.show_fault(id, Fault::DiskHasRoom);
+            self.show_fault(id, Fault::DiskHasSpace);
         }
     }
 }

@@ -30,7 +30,7 @@ pub(crate) enum FaultKind {
     DiskLoss,
     Rot,
     FullDisk,
-    Stranger,
+    UnknownPeer,
     Replay,
 }
 
@@ -50,7 +50,7 @@ impl FaultKind {
         FaultKind::DiskLoss,
         FaultKind::Rot,
         FaultKind::FullDisk,
-        FaultKind::Stranger,
+        FaultKind::UnknownPeer,
         FaultKind::Replay,
     ];
 
@@ -70,7 +70,7 @@ impl FaultKind {
             FaultKind::DiskLoss => plan.disk_loss_us,
             FaultKind::Rot => plan.rot_us,
             FaultKind::FullDisk => plan.full_disk_us,
-            FaultKind::Stranger => plan.stranger_us,
+            FaultKind::UnknownPeer => plan.unknown_peer_us,
             FaultKind::Replay => plan.replay_us,
         }
     }
@@ -149,7 +149,7 @@ impl Nemesis {
         self.random.exponential(mean_us)
     }
 
-    /// Whether a member that has sent a request to another one crashes before the answer arrives.
+    /// Whether a member that has sent a request to another one crashes before the response arrives.
     pub(crate) fn hits_asker(&mut self) -> bool {
         !self.is_over && self.random.chance(self.plan.targeted_ppm / 16)
     }

@@ -2,7 +2,7 @@
 //!
 //! While there is a leader, or was one lately, these messages must have no effect. A member without a leader for a long
 //! time may have to accept them (thesis §4.2.2), and nothing then distinguishes an impostor from a member that it does
-//! not know yet: to such a member the stranger sends what a candidate sends, and not what a leader would
+//! not know yet: to such a member the unknown peer sends what a candidate sends, and not what a leader would
 //! (docs/adr/0013-strangers.md).
 
 use bytes::Bytes;
@@ -12,7 +12,7 @@ use tenure_raft::{
     Snapshot, SnapshotChunk, Term, Time,
 };
 use tenure_replica::{
-    ChangeAnswer, ChangeMembers, Forward, ForwardRefusal, ForwardRefused, MemberChange, MembersChanged,
+    ChangeMembers, ChangeResponse, Forward, ForwardRefusal, ForwardRefused, MemberChange, MembersChanged,
     PeerMessage, RequestId,
 };
 use tenure_store::{Command, PutRequest};
@@ -22,17 +22,17 @@ use crate::observation::Observation;
 use crate::world::World;
 
 /// The last generation of a machine: there are never so many.
-const STRANGER: u64 = 64;
+const UNKNOWN_PEER: u64 = 64;
 /// More attempts and requests than are ever pending.
 const NUMBERS: u64 = 64;
 
 impl World {
     /// Sends a message to a member, or to the leader.
-    pub(crate) fn speak_as_stranger(&mut self, leader: Option<usize>) {
+    pub(crate) fn speak_as_unknown_peer(&mut self, leader: Option<usize>) {
         let member = self.nemesis.victim(leader);
         let it = &mut self.members[member];
         let Some(process) = it.process.as_mut().filter(|_| it.held.is_none()) else { return };
-        let from = NodeId::new(STRANGER).expect("it is not zero");
+        let from = NodeId::new(UNKNOWN_PEER).expect("it is not zero");
         let now = it.clock.shows(self.now_us);
         let lie = lie(&process.replica, from, &mut self.nemesis.random);
         let (to, node) = (it.id, process.replica.node());
@@ -41,8 +41,9 @@ impl World {
             |(leader, at): (NodeId, Time)| node.leader_id() == Some(leader) && now.since_us(at) < patience_us;
         let is_led = node.role() == RoleKind::Leader || process.heard_leader.is_some_and(hears);
         let is_heard = !is_led && process.replica.listens_to(now, from, &lie);
-        let spoke = Observation::StrangerSpoke { member: process.view(now), from, message: &lie, is_heard };
-        self.audience.observe(self.now_us, &spoke);
+        let spoke =
+            Observation::UnknownPeerSpoke { member: process.view(now), from, message: &lie, is_heard };
+        self.observers.observe(self.now_us, &spoke);
         if is_heard {
             if is_harmless(process.replica.node(), &lie) {
                 self.on_arrival(from, to, lie);
@@ -50,7 +51,7 @@ impl World {
             return;
         }
         process.replica.on_peer(now, from, lie);
-        self.audience.observe(self.now_us, &Observation::StrangerIgnored { member: process.view(now) });
+        self.observers.observe(self.now_us, &Observation::UnknownPeerIgnored { member: process.view(now) });
         self.wake(member);
     }
 }
@@ -89,7 +90,7 @@ fn lie(replica: &Replica, from: NodeId, random: &mut Random) -> PeerMessage {
         }
         3 => {
             let number = RequestId(random.below(NUMBERS));
-            let answer = ChangeAnswer::Done(last.index);
+            let answer = ChangeResponse::Done(last.index);
             PeerMessage::MembersChanged(MembersChanged { term, boot, number, answer })
         }
         _ => {

@@ -39,7 +39,7 @@ impl World {
         }
         let machines = self.committed_members();
         // A member whose disk is damaged holds no data, and never answers.
-        if machines.len() < self.audience.history.configuration().members().count() {
+        if machines.len() < self.observers.history.configuration().members().count() {
             return None;
         }
         let random = &mut self.nemesis.random;
@@ -47,7 +47,7 @@ impl World {
             |&&member: &&usize| self.members[member].is_founder() && random.chance(CERTAIN_PPM / 2);
         let (wiped, holders): (Vec<usize>, Vec<usize>) = machines.iter().partition(is_wiped);
         // A member that has not published its directory yet is only pinned by those it has met.
-        let configuration = self.audience.history.configuration().clone();
+        let configuration = self.observers.history.configuration().clone();
         let published = |member: usize| MemberInfo::of(&configuration, self.members[member].id).directory_id;
         let directories: Vec<u64> =
             machines.iter().map(|&member| published(member)).collect::<Option<_>>()?;
@@ -103,7 +103,7 @@ impl World {
     /// Shows which members are left.
     pub(crate) fn show_survivors(&mut self) {
         let members = views(&self.members, self.now_us, &self.connected_machines());
-        self.audience.observe(self.now_us, &Observation::AtRest { members: &members });
+        self.observers.observe(self.now_us, &Observation::AtRest { members: &members });
     }
 
     fn connected_machines(&self) -> Vec<usize> {

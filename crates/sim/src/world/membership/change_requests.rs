@@ -27,7 +27,7 @@ impl World {
     /// When a member is lost, no operator insists on anything but its removal: another change by force could leave no
     /// quorum.
     fn may_be_forced(&self, change: &MemberChange) -> bool {
-        let current = self.audience.history.configuration();
+        let current = self.observers.history.configuration();
         let mut lost = self.members.iter().filter(|it| it.is_lost && current.is_member(it.id));
         lost.all(|it| matches!(change, MemberChange::Remove { id } if *id == it.id))
     }
@@ -46,7 +46,7 @@ impl World {
         process.changes.insert(request, change.clone());
         self.operators.open_changes += 1;
         let asked = Observation::ChangeAsked { member: process.view(now), request, change, force };
-        self.audience.observe(self.now_us, &asked);
+        self.observers.observe(self.now_us, &asked);
         if let MemberChange::Add { id, .. } = *change {
             self.operators.asked_to_come.insert(id);
             self.start_newcomers(|other| other == id);
@@ -70,11 +70,11 @@ impl World {
         }
         let Some(view) = self.members[member].view(self.now_us) else { return };
         let answered = Observation::ChangeAnswered { member: view, request, change, outcome };
-        self.audience.observe(self.now_us, &answered);
+        self.observers.observe(self.now_us, &answered);
     }
 
     fn draw_change(&mut self) -> Option<MemberChange> {
-        let current = self.audience.history.configuration().clone();
+        let current = self.observers.history.configuration().clone();
         let ids: Vec<NodeId> = self.members.iter().map(|member| member.id).collect();
         let outside: Vec<NodeId> = ids.iter().copied().filter(|&id| !current.is_member(id)).collect();
         let inside: Vec<NodeId> = ids.iter().copied().filter(|&id| current.is_member(id)).collect();

@@ -35,13 +35,13 @@ impl World {
                 self.operators.restartable.contains(&member) || self.members[member].is_lost;
             // A member that an operator has asked to add may still be added at any time.
             let may_come =
-                self.operators.asked_to_come.contains(&id) && !self.audience.history.was_member(id);
+                self.operators.asked_to_come.contains(&id) && !self.observers.history.was_member(id);
             // Even if all members that knew of it have restarted, the proposal may still be in flight, until another
             // change is committed.
-            let changes = self.audience.history.configurations.len();
+            let changes = self.observers.history.configurations.len();
             let is_wanted = may_come
                 || self.operators.proposed.contains(&(id, changes))
-                || self.audience.history.configuration().is_member(id)
+                || self.observers.history.configuration().is_member(id)
                 || self.members.iter().any(|other| other.id != id && other.in_force().is_member(id));
             if has_been_member && !is_wanted && self.nemesis.random.chance(CERTAIN_PPM / 2) {
                 self.operators.restartable.retain(|&other| other != member);
@@ -49,15 +49,15 @@ impl World {
                 self.crash(member, crash);
                 self.members[member].become_spare();
                 let next = self.members[member].id;
-                self.audience.observe(self.now_us, &Observation::Recycled { member: id, next });
+                self.observers.observe(self.now_us, &Observation::Recycled { member: id, next });
             }
         }
     }
 
     /// Whether the cluster can lose a member: one at a time, until it is removed from the configuration. Its
-    /// acknowledgements still count for the judges: it never votes again, so every later quorum consists of the others.
+    /// acknowledgements still count for the checkers: it never votes again, so every later quorum consists of the others.
     pub(crate) fn can_be_lost(&self, member: usize) -> bool {
-        let committed = self.audience.history.configuration();
+        let committed = self.observers.history.configuration();
         let id = self.members[member].id;
         let is_lost = |id: NodeId| self.members.iter().any(|other| other.is_lost && other.id == id);
         let mut members = self.members.iter().filter(|other| committed.is_member(other.id));
@@ -86,7 +86,7 @@ impl World {
         let crash = self.nemesis.any_crash();
         self.crash(member, crash);
         self.members[member].is_lost = true;
-        self.audience.observe(self.now_us, &Observation::Fault { member: id, fault: Fault::Gone });
+        self.observers.observe(self.now_us, &Observation::Fault { member: id, fault: Fault::Gone });
     }
 
     /// An operator transfers leadership to another member.

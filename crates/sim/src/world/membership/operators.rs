@@ -100,9 +100,9 @@ impl World {
         let result = process.replica.change_membership(now, &target, force);
         let member = it.id;
         let proposed = Observation::MembersProposed { member, target: &target, force, result: &result };
-        self.audience.observe(self.now_us, &proposed);
+        self.observers.observe(self.now_us, &proposed);
         if result.is_ok() {
-            let changes = self.audience.history.configurations.len();
+            let changes = self.observers.history.configurations.len();
             self.operators.proposed.extend(target.members().map(|id| (id, changes)));
             self.start_newcomers(|id| target.is_member(id));
         }

@@ -90,7 +90,7 @@ fn check_op(op: &RequestOp, max_ops: usize, max_depth: usize) -> Result<(), Reje
         RequestOp::Put(request) => check_put(request),
         RequestOp::DeleteRange(request) => check_delete_range(request),
         RequestOp::Txn(request) => check_txn_ops(request, max_ops, max_depth),
-        // etcd's answer, whose text clients know.
+        // etcd's response, whose text clients know.
         RequestOp::Unset => Err(Rejection::KeyNotFound),
     }
 }

@@ -33,7 +33,7 @@ pub enum KeyCommand {
     },
 }
 
-/// The answer to a [`KeyCommand`].
+/// The response to a [`KeyCommand`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeyResponse {
     /// To a put.
@@ -73,7 +73,7 @@ impl KeyCommand {
 }
 
 impl KeyResponse {
-    /// The answer with all deferred reads done.
+    /// The response with all deferred reads done.
     #[must_use]
     pub fn settled(self) -> Self {
         match self {

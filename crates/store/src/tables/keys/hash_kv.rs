@@ -16,7 +16,7 @@ use super::record::{Change, Record};
 use super::state::Keys;
 use crate::{Rejection, Revision};
 
-/// The answer to a HashKV request.
+/// The response to a HashKV request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HashKv {
     /// CRC-32C of all records up to `hash_revision`.

@@ -101,21 +101,21 @@ impl Record {
         change: Change<'_>,
         previous: Option<Previous>,
     ) -> Self {
-        Self::with_room(revision, key, change, previous, 0)
+        Self::with_space(revision, key, change, previous, 0)
     }
 
     /// A record that [`Self::follow`] will probably not have to copy.
     pub(super) fn unlinked(revision: Revision, key: &[u8], change: Change<'_>) -> Self {
         let is_first = matches!(change, Change::Put { version: 1, .. });
-        Self::with_room(revision, key, change, None, if is_first { 0 } else { PREVIOUS_BYTES })
+        Self::with_space(revision, key, change, None, if is_first { 0 } else { PREVIOUS_BYTES })
     }
 
-    fn with_room(
+    fn with_space(
         revision: Revision,
         key: &[u8],
         change: Change<'_>,
         previous: Option<Previous>,
-        room_bytes: usize,
+        space_bytes: usize,
     ) -> Self {
         let (create_revision, version, lease, value) = match change {
             Change::Put { create_revision, version, lease, value } => {
@@ -142,7 +142,7 @@ impl Record {
         let mut bytes = Vec::with_capacity(1 + Numbers::MAX_BYTES + key.len() + value.len());
         bytes.push(0);
         numbers.encode(&mut bytes);
-        bytes.resize(bytes.len() + room_bytes, 0);
+        bytes.resize(bytes.len() + space_bytes, 0);
         bytes[0] = (bytes.len() - 1) as u8;
         bytes.extend_from_slice(key);
         bytes.extend_from_slice(value);
@@ -224,15 +224,15 @@ impl Record {
     /// Says which change of its key came before. Nobody else may have the record yet.
     pub(super) fn follow(&mut self, before: &Self) {
         let previous = before.as_previous();
-        let (room, mut encoded) = (self.parts().0, Vec::with_capacity(Numbers::MAX_BYTES));
-        let mut numbers = Numbers::decode(room);
+        let (space, mut encoded) = (self.parts().0, Vec::with_capacity(Numbers::MAX_BYTES));
+        let mut numbers = Numbers::decode(space);
         previous.enter(self.head().main, &mut numbers);
         numbers.encode(&mut encoded);
-        if encoded.len() > room.len() {
+        if encoded.len() > space.len() {
             *self = Self::new(self.revision(), self.key(), self.change(), Some(previous));
             return;
         }
-        encoded.resize(room.len(), 0);
+        encoded.resize(space.len(), 0);
         self.0.with_arc_mut(|record| {
             let record = Arc::get_mut(record).expect("nobody else has it");
             record.slice_mut()[1..=encoded.len()].copy_from_slice(&encoded);
@@ -272,7 +272,7 @@ impl Record {
         self.data().len() as u64 + RECORD_OVERHEAD_BYTES
     }
 
-    /// The size of its key and value in an answer.
+    /// The size of its key and value in a response.
     pub(crate) fn pair_bytes(&self, keys_only: bool) -> usize {
         if keys_only { self.key().len() } else { self.data().len() }
     }

@@ -15,7 +15,7 @@ pub struct PutRequest {
     pub value: Bytes,
     /// The lease to attach the key to; 0 is none.
     pub lease: i64,
-    /// Whether the answer contains the previous pair.
+    /// Whether the response contains the previous pair.
     pub prev_kv: bool,
     /// Keep the present value; the key must exist.
     pub ignore_value: bool,
@@ -30,7 +30,7 @@ pub struct DeleteRangeRequest {
     pub key: Bytes,
     /// The end of the range; see [`RangeRequest::range_end`].
     pub range_end: Bytes,
-    /// Whether the answer contains the previous pairs.
+    /// Whether the response contains the previous pairs.
     pub prev_kv: bool,
 }
 
@@ -41,7 +41,7 @@ pub struct RangeRequest {
     pub key: Bytes,
     /// Empty: exactly `key`. One zero byte: all keys from `key` on. Otherwise the first key after the range.
     pub range_end: Bytes,
-    /// The maximum number of pairs in the answer; 0 or less is no limit.
+    /// The maximum number of pairs in the response; 0 or less is no limit.
     pub limit: i64,
     /// The revision to read at; 0 or less is the latest.
     pub revision: i64,

@@ -1,4 +1,4 @@
-//! The answers to reads, puts and deletes. The cluster id, member id and term of etcd's headers are not known here; the
+//! The responses to reads, puts and deletes. The cluster id, member id and term of etcd's headers are not known here; the
 //! revision is.
 
 use bytes::Bytes;
@@ -20,7 +20,7 @@ pub struct KeyValue {
     pub lease: i64,
 }
 
-/// The answer to a put.
+/// The response to a put.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PutResponse {
     /// The revision of the write; goes into the header.
@@ -29,7 +29,7 @@ pub struct PutResponse {
     pub prev_kv: Option<KeyValue>,
 }
 
-/// The answer to a delete.
+/// The response to a delete.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DeleteRangeResponse {
     /// The store's revision after it; goes into the header. If nothing is deleted, there is no new revision.
@@ -40,7 +40,7 @@ pub struct DeleteRangeResponse {
     pub prev_kvs: Vec<KeyValue>,
 }
 
-/// The answer to a read.
+/// The response to a read.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RangeResponse {
     /// The store's latest revision, even if an older one was read; goes into the header.

@@ -1,4 +1,4 @@
-//! The answers to a session's writes as bytes.
+//! The responses to a session's writes as bytes.
 //!
 //! ```text
 //! answer      = 0 reason:u8 | 1 put | 2 delete | 3 txn | 4 lease ttl | 5
@@ -20,8 +20,8 @@ use crate::{
     Response, ResponseOp, TxnResponse,
 };
 
-/// An answer that takes more is not kept: the session is told that its write was done, and when.
-const MAX_ANSWER_BYTES: usize = 4096;
+/// A response that takes more is not kept: the session is told that its write was done, and when.
+const MAX_RESPONSE_BYTES: usize = 4096;
 
 /// What a session's write can be refused for. New ones come last.
 const REASONS: [Rejection; 12] = [
@@ -47,7 +47,7 @@ const GRANTED: u8 = 4;
 const DONE: u8 = 5;
 const RANGE: u8 = 6;
 
-/// The bytes of an answer; none if it is too long to be kept.
+/// The bytes of a response; none if it is too long to be kept.
 pub(super) fn encode(result: &Result<Response, Rejection>) -> Vec<u8> {
     let mut out = Vec::new();
     match result {
@@ -66,20 +66,20 @@ pub(super) fn encode(result: &Result<Response, Rejection>) -> Vec<u8> {
         }
         Ok(_) => out.push(DONE),
     }
-    if out.len() > MAX_ANSWER_BYTES {
+    if out.len() > MAX_RESPONSE_BYTES {
         out.clear();
     }
     out
 }
 
-/// Whether an answer is too long already; what is left of it need not be written.
+/// Whether a response is too long already; what is left of it need not be written.
 fn is_full(out: &[u8]) -> bool {
-    out.len() > MAX_ANSWER_BYTES
+    out.len() > MAX_RESPONSE_BYTES
 }
 
-/// Makes an answer too long.
+/// Makes a response too long.
 fn fill(out: &mut Vec<u8>) {
-    out.resize(MAX_ANSWER_BYTES + 1, 0);
+    out.resize(MAX_RESPONSE_BYTES + 1, 0);
 }
 
 /// Reads what [`encode`] wrote.
@@ -177,7 +177,7 @@ fn take_operation(reader: &mut Reader<'_>, depth: usize) -> Result<ResponseOp, D
 
 fn pair(pair: &KeyValue, out: &mut Vec<u8>) {
     let KeyValue { key, create_revision, mod_revision, version, value, lease } = pair;
-    if is_full(out) || key.len() + value.len() > MAX_ANSWER_BYTES {
+    if is_full(out) || key.len() + value.len() > MAX_RESPONSE_BYTES {
         return fill(out);
     }
     put_bytes(key, out);

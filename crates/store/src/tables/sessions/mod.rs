@@ -1,15 +1,15 @@
 //! The table of the sessions: which writes they have made, and what came of each.
 //!
-//! A client whose answer was lost does not know whether its write was executed. If it names a session (a lease) and a serial
+//! A client whose response was lost does not know whether its write was executed. If it names a session (a lease) and a serial
 //! number with the write, it can repeat the write until it is answered, at any member: the write is executed once, and each
-//! repetition gets the answer of the first time (Raft thesis §6.3).
+//! repetition gets the response of the first time (Raft thesis §6.3).
 //!
-//! The table keeps the answers to the last [`SESSION_WINDOW`] serial numbers of each session. It is part of the state, so all
-//! members agree on what was done, across leaders, restarts and snapshots. A session ends with its lease, and its answers go.
+//! The table keeps the responses to the last [`SESSION_WINDOW`] serial numbers of each session. It is part of the state, so all
+//! members agree on what was done, across leaders, restarts and snapshots. A session ends with its lease, and its responses go.
 //!
 //! ```text
 //! command  = session serial command              the command without its version
-//! item     = session serial revision answer      the answer is empty if it was too long to be kept
+//! item     = session serial revision answer      the response is empty if it was too long to be kept
 //! ```
 
 pub(crate) mod answer;
@@ -28,11 +28,11 @@ use crate::{ClusterCommand, Command, KeyCommand, LeaseCommand, Rejection, Respon
 pub const SESSION_WINDOW: u64 = 32;
 /// Answers count toward the quota, but deletes are executed beyond it. Then no more answers are kept than this. (A limit
 /// that always held would let one client with many sessions lock out all others.)
-const MAX_ANSWERS: usize = 1 << 20;
+const MAX_RESPONSES: usize = 1 << 20;
 /// When all answers take this many bytes, only short ones are kept, as all refusals are: a write that was refused must not
 /// seem done.
-const MAX_ANSWERS_BYTES: u64 = 64 << 20;
-const SHORT_ANSWER_BYTES: usize = 64;
+const MAX_RESPONSES_BYTES: u64 = 64 << 20;
+const SHORT_RESPONSE_BYTES: usize = 64;
 
 /// A write that is executed once, however often it is repeated.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,8 +74,8 @@ struct Kept {
 pub(crate) struct Sessions {
     /// By session and serial number.
     kept: OrdMap<(i64, u64), Kept>,
-    /// What the answers take.
-    answer_bytes: u64,
+    /// What the responses take.
+    response_bytes: u64,
     /// The sum of the hashes.
     hash: u64,
 }
@@ -84,7 +84,7 @@ pub(crate) struct Sessions {
 type Answer = Result<Response, Rejection>;
 
 impl Sessions {
-    /// The kept answer to this write and the revision after it. `None`: the session has not made this write yet, and may make
+    /// The kept response to this write and the revision after it. `None`: the session has not made this write yet, and may make
     /// it now.
     pub(crate) fn answer_to(
         &self,
@@ -93,7 +93,8 @@ impl Sessions {
         is_over_quota: bool,
     ) -> Result<Option<(i64, Answer)>, Rejection> {
         if let Some(Kept { revision, answer }) = self.kept.get(&(session, serial)) {
-            let answer = answer::decode(answer).map_err(|_| Rejection::AnswerNotKept { revision: *revision });
+            let answer =
+                answer::decode(answer).map_err(|_| Rejection::ResponseNotKept { revision: *revision });
             return answer.map(|answer| Some((*revision, answer)));
         }
         let latest = self.kept.range((session, 0)..=(session, u64::MAX)).next_back();
@@ -103,8 +104,8 @@ impl Sessions {
         // A session that goes on forgets as much as it adds.
         let oldest = self.kept.range((session, 0)..=(session, u64::MAX)).next();
         let replaces = oldest.is_some_and(|((_, oldest), _)| is_behind(*oldest, serial));
-        if is_over_quota && self.kept.len() >= MAX_ANSWERS && !replaces {
-            return Err(Rejection::TooManyAnswers);
+        if is_over_quota && self.kept.len() >= MAX_RESPONSES && !replaces {
+            return Err(Rejection::TooManyResponses);
         }
         Ok(None)
     }
@@ -117,7 +118,7 @@ impl Sessions {
             self.forget(key);
         }
         let mut answer = answer::encode(result);
-        if self.answer_bytes >= MAX_ANSWERS_BYTES && answer.len() > SHORT_ANSWER_BYTES {
+        if self.response_bytes >= MAX_RESPONSES_BYTES && answer.len() > SHORT_RESPONSE_BYTES {
             answer.clear();
         }
         let answer = answer.into();
@@ -134,7 +135,7 @@ impl Sessions {
 
     fn insert(&mut self, key: (i64, u64), kept: Kept) {
         self.hash = self.hash.wrapping_add(hash(key, &kept));
-        self.answer_bytes += kept.answer.len() as u64;
+        self.response_bytes += kept.answer.len() as u64;
         let before = self.kept.insert(key, kept);
         assert!(before.is_none(), "a write of a session is executed once");
     }
@@ -142,7 +143,7 @@ impl Sessions {
     fn forget(&mut self, key: &(i64, u64)) {
         let Some(kept) = self.kept.remove(key) else { return };
         self.hash = self.hash.wrapping_sub(hash(*key, &kept));
-        self.answer_bytes -= kept.answer.len() as u64;
+        self.response_bytes -= kept.answer.len() as u64;
     }
 }
 
@@ -151,11 +152,11 @@ fn is_behind(serial: u64, latest: u64) -> bool {
     latest.saturating_sub(serial) >= SESSION_WINDOW
 }
 
-const ANSWER_DOMAIN: u64 = 9;
+const RESPONSE_DOMAIN: u64 = 9;
 const SESSIONS_DOMAIN: u64 = 10;
 
 fn hash((session, serial): (i64, u64), kept: &Kept) -> u64 {
-    let hasher = Hasher::new(ANSWER_DOMAIN).word(session as u64).word(serial).word(kept.revision as u64);
+    let hasher = Hasher::new(RESPONSE_DOMAIN).word(session as u64).word(serial).word(kept.revision as u64);
     hasher.bytes(&kept.answer).finish()
 }
 
@@ -188,7 +189,7 @@ impl Items for SessionItems {
     }
 }
 
-/// What an answer takes beside its bytes: in memory, and in a checkpoint at the most and at the least.
+/// What a response takes beside its bytes: in memory, and in a checkpoint at the most and at the least.
 const KEPT_BYTES: u64 = 128;
 const ITEM_BYTES: u64 = 40;
 const SHORT_ITEM_BYTES: u64 = 5;
@@ -199,16 +200,16 @@ impl Table for Sessions {
     }
 
     fn size_bytes(&self) -> u64 {
-        self.kept.len() as u64 * KEPT_BYTES + self.answer_bytes
+        self.kept.len() as u64 * KEPT_BYTES + self.response_bytes
     }
 
     /// Each part has the whole table.
     fn part_bytes(&self, _since: i64) -> u64 {
-        self.kept.len() as u64 * SHORT_ITEM_BYTES + self.answer_bytes
+        self.kept.len() as u64 * SHORT_ITEM_BYTES + self.response_bytes
     }
 
     fn checkpoint_bytes(&self) -> u64 {
-        self.kept.len() as u64 * ITEM_BYTES + self.answer_bytes
+        self.kept.len() as u64 * ITEM_BYTES + self.response_bytes
     }
 
     fn items(&self, _since: i64) -> Box<dyn Items> {
@@ -231,21 +232,21 @@ impl Table for Sessions {
         let last = self.kept.get_max().map(|(last, _)| *last);
         require(last.is_none_or(|last| last < key), "answers to sessions are out of order")?;
         let is_readable = kept.answer.is_empty() || answer::decode(&kept.answer).is_ok();
-        require(key.1 > 0 && is_readable, "an answer to a session is impossible")?;
+        require(key.1 > 0 && is_readable, "a response to a session is impossible")?;
         self.insert(key, kept);
         Ok(())
     }
 
     fn verify(&self, item: &mut Reader<'_>, _progress: &mut Progress) -> Result<(), CheckpointError> {
         let (key, kept) = take_item(item)?;
-        require(self.kept.get(&key) == Some(&kept), "an answer to a session is not as the state has it")
+        require(self.kept.get(&key) == Some(&kept), "a response to a session is not as the state has it")
     }
 
     fn check_invariants(&self) {
         let sum = self.kept.iter().map(|(key, kept)| hash(*key, kept)).fold(0, u64::wrapping_add);
-        assert!(sum == self.hash, "the hash of the sessions is the sum of their answers' hashes");
+        assert!(sum == self.hash, "the hash of the sessions is the sum of their responses' hashes");
         let bytes: usize = self.kept.values().map(|kept| kept.answer.len()).sum();
-        assert!(bytes as u64 == self.answer_bytes, "the bytes of the answers are counted");
+        assert!(bytes as u64 == self.response_bytes, "the bytes of the responses are counted");
         let latest = |session| self.kept.range((session, 0)..=(session, u64::MAX)).next_back();
         let is_within = |&(session, serial): &(i64, u64)| {
             latest(session).is_some_and(|((_, latest), _)| !is_behind(serial, *latest))

@@ -1,4 +1,4 @@
-//! Writes that are repeated, by a client that has not heard the answer.
+//! Writes that are repeated, by a client that has not heard the response.
 
 use super::*;
 use crate::{Compare, Operand, PutRequest, RangeRequest, Relation, RequestOp, Store, TxnRequest};
@@ -32,7 +32,7 @@ fn put(value: &'static str) -> Command {
 }
 
 #[test]
-fn a_write_that_is_repeated_is_executed_once_and_gets_its_first_answer() {
+fn a_write_that_is_repeated_is_executed_once_and_gets_its_first_response() {
     let mut client = Client::new();
     let first = client.once(1, put("a")).unwrap();
     let second = client.once(2, put("b")).unwrap();
@@ -57,7 +57,7 @@ fn a_write_that_is_repeated_is_executed_once_and_gets_its_first_answer() {
 }
 
 #[test]
-fn a_refusal_is_an_answer_too() {
+fn a_refusal_is_a_response_too() {
     let mut client = Client::new();
     let delete = Command::Leases(LeaseCommand::Revoke { id: 9 });
     assert_eq!(client.once(1, delete.clone()), Err(Rejection::LeaseNotFound));
@@ -111,7 +111,7 @@ fn of_a_long_answer_only_the_revision_is_kept() {
     let long = PutRequest { key: "k".into(), value: vec![b'x'; 5000].into(), ..PutRequest::default() };
     client.apply(&Command::put(long)).unwrap();
     assert!(matches!(client.once(1, put("a")), Ok(Response::Keys(_))));
-    assert_eq!(client.once(1, put("a")), Err(Rejection::AnswerNotKept { revision: 3 }));
+    assert_eq!(client.once(1, put("a")), Err(Rejection::ResponseNotKept { revision: 3 }));
     assert_eq!(client.store.revision(), 3);
 }
 
@@ -125,23 +125,23 @@ fn a_session_lasts_longer_by_each_of_its_writes() {
 }
 
 #[test]
-fn an_answer_of_many_small_parts_can_be_too_long_to_be_kept() {
+fn a_response_of_many_small_parts_can_be_too_long_to_be_kept() {
     let mut client = Client::new();
     let read = RequestOp::Range(RangeRequest { key: "missing".into(), ..RangeRequest::default() });
     let put = RequestOp::Put(PutRequest { key: "k".into(), ..PutRequest::default() });
     let txn = TxnRequest { success: [vec![read; 2000], vec![put]].concat(), ..TxnRequest::default() };
     assert!(client.once(1, Command::txn(txn.clone())).is_ok());
-    assert_eq!(client.once(1, Command::txn(txn)), Err(Rejection::AnswerNotKept { revision: 2 }));
+    assert_eq!(client.once(1, Command::txn(txn)), Err(Rejection::ResponseNotKept { revision: 2 }));
 }
 
 /// Else a refused write would seem done when it is repeated.
 #[test]
-fn short_answers_are_kept_even_when_there_is_no_room_for_others() {
+fn short_answers_are_kept_even_when_there_is_no_space_for_others() {
     let mut client = Client::new();
     let unknown = Command::put(PutRequest { key: "k".into(), lease: 99, ..PutRequest::default() });
     client.store = {
         let mut state = client.store.into_state();
-        state.tables.sessions.answer_bytes += MAX_ANSWERS_BYTES;
+        state.tables.sessions.response_bytes += MAX_RESPONSES_BYTES;
         Store::from_state(state)
     };
     let apply = |client: &mut Client, serial, command: &Command| {
@@ -155,5 +155,5 @@ fn short_answers_are_kept_even_when_there_is_no_room_for_others() {
         Command::put(PutRequest { value: vec![b'v'; 100].into(), key: "k".into(), ..PutRequest::default() });
     apply(&mut client, 2, &long).unwrap();
     apply(&mut client, 3, &put("a")).unwrap();
-    assert_eq!(apply(&mut client, 3, &put("a")), Err(Rejection::AnswerNotKept { revision: 3 }));
+    assert_eq!(apply(&mut client, 3, &put("a")), Err(Rejection::ResponseNotKept { revision: 3 }));
 }

@@ -29,7 +29,7 @@ pub enum UserCommand {
     AddUser {
         /// The name; not empty.
         name: String,
-        /// The bcrypt hash of the password; none if the user cannot sign in with one.
+        /// The bcrypt hash of the password; none if the user cannot log in with one.
         password: Option<Bytes>,
     },
     /// Deletes a user.

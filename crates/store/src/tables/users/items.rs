@@ -13,7 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::command::{Permission, put_password, put_permission, take_password, take_permission};
-use super::rights::Rights;
+use super::permissions::Permissions;
 use super::{User, Users};
 use crate::checkpoint::error::{CheckpointError, require};
 use crate::checkpoint::part::{Header, Progress};
@@ -264,8 +264,8 @@ impl Table for Users {
         assert!(total == self.total, "the total is the sum of all users and roles");
         for (name, user) in &self.by_name {
             assert!(
-                *user.rights == Rights::of(&user.roles, &self.roles),
-                "{name} has the rights of its roles"
+                *user.rights == Permissions::of(&user.roles, &self.roles),
+                "{name} has the permissions of its roles"
             );
             assert!(user.credential <= self.changes, "no credential is repeated");
         }

@@ -2,7 +2,7 @@
 //!
 //! The rules are those of etcd's Auth service. While users are enabled, every request of a client is made in the name of a
 //! user ([`Caller`]), and is checked against this table by the entry that executes it: so all members decide alike, and a right
-//! that was taken away does not help a request that was proposed before. `tables/access.rs` says which rights each request
+//! that was taken away does not help a request that was proposed before. `tables/access.rs` says which permissions each request
 //! needs.
 //!
 //! Passwords are kept as bcrypt hashes, which the member that was asked computes; applying a command costs next to nothing.
@@ -13,8 +13,8 @@
 pub(crate) mod caller;
 pub(crate) mod command;
 pub(crate) mod items;
+pub(crate) mod permissions;
 pub(crate) mod rejection;
-pub(crate) mod rights;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,8 +25,8 @@ use imbl::OrdMap;
 use self::caller::{Caller, Proof};
 use self::command::{Permission, UserCommand};
 use self::items::Total;
+use self::permissions::Permissions;
 use self::rejection::UserRejection;
-use self::rights::Rights;
 
 /// The name of the user who must exist before users are enabled, and of the role that may do everything.
 pub const ROOT: &str = "root";
@@ -41,7 +41,7 @@ pub struct User {
     /// The names of the user's roles, in order. A role need not exist if it is [`ROOT`].
     pub roles: Vec<String>,
     /// What the roles allow together; derived from them.
-    pub(crate) rights: Arc<Rights>,
+    pub(crate) rights: Arc<Permissions>,
 }
 
 /// All users and roles.
@@ -156,17 +156,17 @@ impl Users {
         if !self.is_enabled {
             return Ok(());
         }
-        let rights = self.rights_of(caller.ok_or(UserRejection::NoUser)?, false)?;
+        let rights = self.permissions_of(caller.ok_or(UserRejection::NoUser)?, false)?;
         if rights.is_some() && needs_root { Err(UserRejection::PermissionDenied) } else { Ok(()) }
     }
 
     /// What a caller may do; none if everything. As in etcd, the auth revision of a token that somebody else has signed counts
     /// only if the request is on keys.
-    pub(crate) fn rights_of(
+    pub(crate) fn permissions_of(
         &self,
         caller: &Caller,
         is_on_keys: bool,
-    ) -> Result<Option<&Rights>, UserRejection> {
+    ) -> Result<Option<&Permissions>, UserRejection> {
         let Caller::User { name, proof } = caller else { return Ok(None) };
         let user = self.by_name.get(name.as_str());
         match *proof {
@@ -333,7 +333,7 @@ impl Users {
         Ok(())
     }
 
-    /// Changes all users who have a role, and updates their rights.
+    /// Changes all users who have a role, and updates their permissions.
     fn change_users_with(&mut self, role: &str, change: impl Fn(&mut User)) {
         let has_role = |user: &User| user.roles.iter().any(|other| other == role);
         let users = self.by_name.iter().filter(|(_, user)| has_role(user));
@@ -345,11 +345,11 @@ impl Users {
     }
 }
 
-/// The two maps change only here, so that their total and the rights always fit.
+/// The two maps change only here, so that their total and the permissions always fit.
 impl Users {
     fn put_user(&mut self, name: &str, mut user: User) {
         self.take_user(name);
-        user.rights = Arc::new(Rights::of(&user.roles, &self.roles));
+        user.rights = Arc::new(Permissions::of(&user.roles, &self.roles));
         self.total = self.total.plus(Total::of_user(name, &user));
         self.by_name.insert(name.to_owned(), user);
     }

@@ -32,7 +32,7 @@ impl Machine {
         Self { store: Store::new(), limits }
     }
 
-    /// Executes an operation and returns the answer in the notation.
+    /// Executes an operation and returns the response in the notation.
     pub(crate) fn run(&mut self, operation: &Operation) -> String {
         let answer = match operation {
             Operation::Command(Command::Keys(KeyCommand::Txn(txn))) if txn.is_read_only() => {
@@ -60,7 +60,7 @@ impl Machine {
         assert_eq!(&decoded, command, "a command survives its encoding");
         let applied = self.store.apply(self.store.applied_index() + 1, &decoded);
         self.store.check_invariants();
-        assert_eq!(applied.revision, self.store.revision(), "the answer tells the revision");
+        assert_eq!(applied.revision, self.store.revision(), "the response tells the revision");
         Ok(render::response(&applied.result?, applied.revision))
     }
 

@@ -1,4 +1,4 @@
-//! Formats answers: what clients can see of them, without ids or terms.
+//! Formats responses: what clients can see of them, without ids or terms.
 
 use std::fmt::Write;
 
@@ -25,8 +25,8 @@ pub(crate) fn rejection(rejection: Rejection) -> String {
         Rejection::SessionNotFound
         | Rejection::InvalidSerial
         | Rejection::SerialTooOld
-        | Rejection::AnswerNotKept { .. }
-        | Rejection::TooManyAnswers
+        | Rejection::ResponseNotKept { .. }
+        | Rejection::TooManyResponses
         | Rejection::NoSpace
         | Rejection::Corrupt
         | Rejection::User(_) => return format!("error: {rejection}"),

@@ -9,14 +9,14 @@ use crate::process::{Process, tenure};
 
 #[tokio::test]
 #[ignore = "overload"]
-async fn a_check_judges_and_leaves_no_keys() {
+async fn a_check_checkers_and_leaves_no_keys() {
     let cluster = Cluster::of_three().await;
     let client = cluster.members[0].client();
-    let folder = TempDir::new().expect("a folder");
+    let directory = TempDir::new().expect("a directory");
     let start = |name: &str, kind: &str| {
         let mut command = tenure();
         command.args(["check", kind, "--auto-compact", "--endpoints", &cluster.endpoints()]);
-        Process::start(command, &folder.path().join(name))
+        Process::start(command, &directory.path().join(name))
     };
     let mut scale = start("scale", "datascale");
     assert!(scale.ended().await.success(), "{}", scale.log());

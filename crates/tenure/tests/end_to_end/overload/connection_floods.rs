@@ -18,7 +18,7 @@ use crate::grpc::connect;
 use crate::http::get;
 use crate::metrics::Scrape;
 use crate::ports::free_ports;
-use crate::strangers::{headers, introduce, node};
+use crate::unknown_peers::{headers, introduce, node};
 
 const OVER_LIMIT: &str = "tenure_client_connections_over_limit_total";
 
@@ -46,8 +46,12 @@ async fn idle_connections_take_no_descriptor_that_the_member_needs() {
     while let Some(put) = puts.join_next().await {
         put.expect("no panic").expect("a put");
     }
-    cluster.members[0].await_log("others wait").await;
-    assert_eq!(cluster.members[0].log().matches("others wait").count(), 1, "it says so once");
+    cluster.members[0].await_log("client connection limit reached").await;
+    assert_eq!(
+        cluster.members[0].log().matches("client connection limit reached").count(),
+        1,
+        "it says so once"
+    );
     // Waiting connections are accepted when others are closed.
     drop(idle);
     cluster.members[0].client().put("after", "v").await.expect("a put");
@@ -62,7 +66,7 @@ async fn hold_all(member: &Member) -> impl Sized + use<> {
     while Scrape::over(&scraper).await.sum(OVER_LIMIT, "") == 0 {
         let connection = TcpStream::connect(("127.0.0.1", member.client_port)).await;
         let mut connection = connection.expect("it listens");
-        // Before its request was seen it would have to go for the next one. The last connection has no answer: it waits.
+        // Before its request was seen it would have to go for the next one. The last connection has no response: it waits.
         let _ = connection.write_all(&begin).await;
         let _ = timeout(Duration::from_secs(1), answer(&mut connection)).await;
         idle.push(connection);
@@ -70,7 +74,7 @@ async fn hold_all(member: &Member) -> impl Sized + use<> {
     (idle, scraper)
 }
 
-/// Reads frames until an answer begins.
+/// Reads frames until a response begins.
 async fn answer(connection: &mut TcpStream) -> std::io::Result<()> {
     let mut head = [0; 9];
     while head[3] != HEADERS {
@@ -101,7 +105,7 @@ async fn a_host_that_holds_all_connections_has_to_let_others_in() {
         other.write_all(b"GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n").await.expect("it is served");
         let mut answer = [0; 12];
         let answered = timeout(Duration::from_secs(10), other.read_exact(&mut answer)).await;
-        answered.expect("soon").expect("an answer");
+        answered.expect("soon").expect("a response");
         assert_eq!(&answer, b"HTTP/1.1 200");
     }
     first.put("k", "v").await.expect("who was there first stays");
@@ -110,7 +114,7 @@ async fn a_host_that_holds_all_connections_has_to_let_others_in() {
 /// Connections that ask for nothing, opened again whenever one is closed, at the ports for clients and for probes.
 #[tokio::test]
 #[ignore = "overload"]
-async fn silent_connections_make_room_for_clients_and_probes() {
+async fn silent_connections_make_space_for_clients_and_probes() {
     let probes = free_ports(1);
     let mut cluster = Cluster::of(1, &["--listen-metrics-urls", &format!("http://127.0.0.1:{probes}")]);
     let command = with_limit(256, &cluster.command(0));
@@ -171,9 +175,9 @@ async fn besiege(port: u16, header: ResponseHeader, number: u64) {
 
 #[tokio::test]
 #[ignore = "overload"]
-async fn strangers_who_come_back_again_and_again_keep_no_member_out() {
-    /// More than the slots of members and strangers together.
-    const STRANGERS: u64 = 300;
+async fn unknown_peers_who_come_back_again_and_again_keep_no_member_out() {
+    /// More than the slots of members and unknown peers together.
+    const UNKNOWN_PEERS: u64 = 300;
     let mut cluster = Cluster::of_three().await;
     let leader = cluster.leader().await;
     let restarted = (leader + 1) % 3;
@@ -182,7 +186,7 @@ async fn strangers_who_come_back_again_and_again_keep_no_member_out() {
     for (position, member) in
         cluster.members.iter().enumerate().filter(|(position, _)| *position != restarted)
     {
-        for number in 0..STRANGERS {
+        for number in 0..UNKNOWN_PEERS {
             siege.spawn(besiege(member.peer_port, headers[position], number));
         }
     }

@@ -57,7 +57,7 @@ impl Greed {
         tasks
     }
 
-    /// Has all requests under way at once, on a connection that stays open.
+    /// Has all requests in flight at once, on a connection that stays open.
     async fn ask(&self, port: u16) -> impl Sized + use<> {
         let greedy = TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
         let (sender, connection) = h2::client::handshake(greedy).await.expect("it speaks HTTP/2");
@@ -69,7 +69,7 @@ impl Greed {
         (connection, held)
     }
 
-    /// Takes what one connection gets, and reads no answer, until the connection is closed.
+    /// Takes what one connection gets, and reads no response, until the connection is closed.
     async fn connect(&self, port: u16) -> Result<(), h2::Error> {
         let stream = TcpStream::connect(("127.0.0.1", port)).await.map_err(|_| h2::Reason::CANCEL)?;
         let (sender, connection) = h2::client::handshake(stream).await?;
@@ -204,7 +204,7 @@ async fn long_lists_of_one_client_keep_nobody_from_being_served() {
     assert_eq!(list.expect("a list").get_ref().keys.len(), 1000 * KEYS_OF_TXN);
 }
 
-/// Each stream is held up, because nobody reads its answers, and its further requests stay in the member's memory.
+/// Each stream is held up, because nobody reads its responses, and its further requests stay in the member's memory.
 #[tokio::test]
 #[ignore = "overload"]
 async fn requests_behind_unread_answers_keep_nobody_from_being_served() {
@@ -285,7 +285,7 @@ async fn a_large_write_that_could_not_wait_is_refused_before_it_has_arrived() {
         timeout(Duration::from_millis(250), answer).await.ok()
     })
     .await;
-    let status = tonic::Status::from_header_map(answer.expect("an answer").headers()).expect("a status");
+    let status = tonic::Status::from_header_map(answer.expect("a response").headers()).expect("a status");
     assert_eq!(status.message(), "etcdserver: too many requests");
 }
 

@@ -5,4 +5,4 @@ mod benchmarks;
 mod checks;
 mod connection_floods;
 mod greedy_clients;
-mod large_answers;
+mod large_responses;

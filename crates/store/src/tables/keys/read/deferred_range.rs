@@ -1,6 +1,6 @@
-//! A read in a transaction that is done only when its answer is needed.
+//! A read in a transaction that is done only when its response is needed.
 //!
-//! The answer may be larger than the state: a request of five kilobytes can list all keys 127 times. So large reads are
+//! The response may be larger than the state: a request of five kilobytes can list all keys 127 times. So large reads are
 //! deferred, and done where they do not delay other work.
 //!
 //! A transaction sees its own writes, so each of its reads belongs to the state at its position. All of them share the
@@ -39,7 +39,7 @@ impl Later {
 
     /// Does the read.
     pub fn select(&self) -> Selection {
-        let (keys, end) = self.end.get().expect("a transaction ends before its answer is read");
+        let (keys, end) = self.end.get().expect("a transaction ends before its response is read");
         let (request, revision) = (&self.request, self.revision());
         let is_of_latest = request.revision <= 0 || request.revision == revision;
         if is_of_latest && self.position < *end {
@@ -58,7 +58,7 @@ impl fmt::Debug for Later {
     }
 }
 
-/// Equal if they have the same answer.
+/// Equal if they have the same response.
 impl PartialEq for Later {
     fn eq(&self, other: &Self) -> bool {
         self.select().into_response() == other.select().into_response()

@@ -12,7 +12,7 @@ use crate::{Budget, RangeRequest, RangeResponse, Rejection, Revision, Selection,
 pub(crate) enum Extent {
     /// To its end, because all its keys are counted.
     Whole,
-    /// Up to the limit. The count in the answer is then meaningless.
+    /// Up to the limit. The count in the response is then meaningless.
     Limit,
 }
 
@@ -80,7 +80,7 @@ pub(crate) fn select_before(
     reading.select(keys.iter_before(&interval, change)).expect("without a limit nothing is given up")
 }
 
-/// Whether the answer consists of the first keys of the range, in their order.
+/// Whether the response consists of the first keys of the range, in their order.
 fn is_in_place(request: &RangeRequest) -> bool {
     !request.count_only && !has_filters(request) && is_in_order(request)
 }
@@ -167,7 +167,7 @@ fn limit(request: &RangeRequest) -> usize {
     usize::try_from(request.limit).unwrap_or(usize::MAX)
 }
 
-/// How many pairs are needed to fill the answer and to know whether there are more.
+/// How many pairs are needed to fill the response and to know whether there are more.
 ///
 /// Without a sort order, etcd stops here even if there is a sort target, and then sorts only the first pairs
 /// by key (unless a filter makes it look at all of them). To get the first pairs by target, a client must
@@ -228,7 +228,7 @@ fn sort(records: &mut [Record], request: &RangeRequest) {
     }
 }
 
-/// Whether the answer has the order of the keys, in which they are read.
+/// Whether the response has the order of the keys, in which they are read.
 fn is_in_order(request: &RangeRequest) -> bool {
     request.sort_order != SortOrder::Descend
         && matches!(request.sort_target, SortTarget::Key | SortTarget::Unknown)

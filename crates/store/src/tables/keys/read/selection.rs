@@ -1,6 +1,6 @@
 //! The result of a read, by reference.
 //!
-//! A pair as clients see it takes a hundred bytes besides its key and value. So a large answer is created while it is being sent,
+//! A pair as clients see it takes a hundred bytes besides its key and value. So a large response is created while it is being sent,
 //! and each piece is dropped after sending. Until then a selection has eight bytes for each pair, the address of its record; or
 //! only a place in the tree, if many pairs are asked for in the order of their keys.
 
@@ -24,7 +24,7 @@ impl Budget {
     pub const UNLIMITED: Budget = Budget { keys: usize::MAX, bytes: usize::MAX };
 }
 
-/// The answer to a read, whose pairs are not created yet.
+/// The response to a read, whose pairs are not created yet.
 #[derive(Debug, Clone)]
 pub struct Selection {
     /// The store's latest revision, even if an older one was read.
@@ -42,7 +42,7 @@ impl Selection {
         Self { revision, more, count, pairs }
     }
 
-    /// The answer with all its pairs.
+    /// The response with all its pairs.
     pub fn into_response(self) -> RangeResponse {
         let Self { revision, more, count, pairs } = self;
         RangeResponse { revision, kvs: pairs.collect(), more, count }

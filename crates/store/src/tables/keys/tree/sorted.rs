@@ -41,7 +41,7 @@ impl<T: Keyed> Sorted<T> {
         sorted
     }
 
-    /// Cuts entries in the order of their keys into nodes of equal width, which have room for more.
+    /// Cuts entries in the order of their keys into nodes of equal width, which have space for more.
     pub(super) fn cut(entries: Vec<T>) -> impl Iterator<Item = Self> {
         let nodes = entries.len().div_ceil(MAX_WIDTH - MIN_WIDTH);
         let mut rest = entries.into_iter();

@@ -79,7 +79,7 @@ impl<'a> Plan<'a> {
         self.steps.iter().filter_map(of_step).reduce(u64::saturating_add)
     }
 
-    /// Executes the steps; the answer has the writer's revision.
+    /// Executes the steps; the response has the writer's revision.
     pub(crate) fn execute(&self, writer: &mut Writer<'_>) -> TxnResponse {
         let responses = self.run_steps(writer);
         writer.release_reads();

@@ -1,20 +1,20 @@
-//! The answers to transactions.
+//! The responses to transactions.
 
 use crate::tables::keys::read::deferred_range::Later;
 use crate::tables::keys::response::{DeleteRangeResponse, PutResponse, RangeResponse};
 
-/// The answer to a transaction.
+/// The response to a transaction.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TxnResponse {
     /// The store's revision after it; goes into the header. In a nested transaction it is 0, as in etcd.
     pub revision: i64,
     /// Whether the comparisons held.
     pub succeeded: bool,
-    /// The answers to the operations of the executed branch.
+    /// The responses to the operations of the executed branch.
     pub responses: Vec<ResponseOp>,
 }
 
-/// The answer to one operation of a transaction.
+/// The response to one operation of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ResponseOp {
     /// To a read.
@@ -30,7 +30,7 @@ pub enum ResponseOp {
 }
 
 impl TxnResponse {
-    /// The answer with all deferred reads done.
+    /// The response with all deferred reads done.
     #[must_use]
     pub fn settled(mut self) -> TxnResponse {
         self.responses = self.responses.into_iter().map(ResponseOp::settled).collect();

@@ -1,0 +1,34 @@
+//! Reserves a little space for small files: a member must be able to start, and to pin a peer, on a disk that others
+//! have filled.
+
+use std::io;
+
+use crate::disk::{Disk, DiskFile, exists, is_full, remove_if_there};
+
+/// The file that reserves space, and contains no data.
+pub const SPACE_FILE: &str = "room";
+/// More than a new file and its name take on any file system.
+pub(crate) const SPACE_BYTES: u64 = 1 << 20;
+
+/// Reserves space for small files, if there is any.
+pub fn keep_space<D: Disk>(disk: &D) -> io::Result<()> {
+    let is_there = exists(disk, SPACE_FILE)?;
+    let opened = if is_there { disk.open(SPACE_FILE) } else { disk.create(SPACE_FILE) };
+    let kept = opened.and_then(|mut file| {
+        reserve(&mut file, SPACE_BYTES)?;
+        // Without a sync others may have the space after a power failure.
+        file.sync()
+    });
+    match kept {
+        Ok(()) if is_there => Ok(()),
+        Ok(()) => disk.sync_directory(),
+        Err(error) if is_full(&error) => remove_if_there(disk, SPACE_FILE).map(drop),
+        Err(error) => Err(error),
+    }
+}
+
+/// Reserves space for a file.
+pub fn reserve<F: DiskFile>(file: &mut F, bytes: u64) -> io::Result<()> {
+    // If nothing can be reserved, the file is filled with zeros.
+    if file.reserve(bytes)? { Ok(()) } else { file.allocate(bytes) }
+}

@@ -1,0 +1,114 @@
+//! What no protocol may do, whatever fails: two leaders at a time, a read that misses what was acknowledged, a
+//! transaction that is half done, a log that is not the same for all.
+
+use std::collections::BTreeMap;
+
+use crate::server::{Answer, Id, Request};
+use crate::view::{Part, View};
+
+/// A rule that was broken.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Verdict {
+    /// When.
+    pub at_us: u64,
+    /// The rule.
+    pub rule: &'static str,
+    /// What was seen.
+    pub cause: String,
+}
+
+/// A write, and what its client knows of it.
+struct Write {
+    key: char,
+    asked_us: u64,
+    known_us: Option<u64>,
+}
+
+/// Watches a run, and keeps the first rule that is broken.
+#[derive(Default)]
+pub(crate) struct Checker {
+    pub(crate) verdict: Option<Verdict>,
+    /// All writes, by value.
+    writes: BTreeMap<u32, Write>,
+    /// What was settled first at each place of the common log, and by whom.
+    settled: Vec<(Id, String)>,
+}
+
+impl Checker {
+    fn object(&mut self, at_us: u64, rule: &'static str, cause: String) {
+        self.verdict.get_or_insert(Verdict { at_us, rule, cause });
+    }
+
+    /// Looks at the servers that run.
+    pub(crate) fn look(&mut self, at_us: u64, running: &[(Id, &View)]) {
+        let mut leaders: BTreeMap<u64, Id> = BTreeMap::new();
+        for &(id, view) in running.iter().filter(|(_, view)| view.part == Part::Leads) {
+            if let Some(other) = leaders.insert(view.epoch, id) {
+                self.object(at_us, "one leader at a time", format!("{other} and {id} both lead"));
+            }
+        }
+        for &(id, view) in running.iter().filter(|(_, view)| view.is_agreed) {
+            for (at, entry) in view.log.iter().take(view.settled).enumerate() {
+                match self.settled.get(at) {
+                    None => self.settled.push((id, entry.text.clone())),
+                    Some((_, first)) if *first == entry.text => {}
+                    Some((other, first)) => {
+                        let cause = format!("{other} has settled {first}, and {id} {}", entry.text);
+                        self.object(at_us, "one order for all", cause);
+                    }
+                }
+            }
+        }
+        let mut decided: BTreeMap<u32, (Id, bool)> = BTreeMap::new();
+        for &(id, view) in running {
+            for &(transaction, commits) in &view.decided {
+                let (first, is_committed) = *decided.entry(transaction).or_insert((id, commits));
+                if is_committed != commits {
+                    let (yes, no) = if commits { (id, first) } else { (first, id) };
+                    let cause = format!("{yes} has committed what {no} has aborted");
+                    self.object(at_us, "all or nothing", cause);
+                }
+            }
+        }
+    }
+
+    pub(crate) fn on_asked(&mut self, at_us: u64, request: Request) {
+        if let Some(value) = request.value {
+            self.writes.insert(value, Write { key: request.key, asked_us: at_us, known_us: None });
+        }
+    }
+
+    /// A client learns the response to what it asked at `asked_us`.
+    pub(crate) fn on_answer(&mut self, at_us: u64, asked_us: u64, request: Request, answer: Answer) {
+        match answer {
+            Answer::Done => {
+                let write = request.value.and_then(|value| self.writes.get_mut(&value));
+                if let Some(write) = write {
+                    write.known_us.get_or_insert(at_us);
+                }
+            }
+            Answer::Value(seen) => self.on_read(at_us, asked_us, request.key, seen),
+            Answer::Refused => {}
+        }
+    }
+
+    /// All values are different, so a read tells which write it saw. Once that was seen, later reads must see it,
+    /// too.
+    fn on_read(&mut self, at_us: u64, asked_us: u64, key: char, seen: Option<u32>) {
+        if let Some(write) = seen.and_then(|value| self.writes.get_mut(&value)) {
+            write.known_us.get_or_insert(at_us);
+        }
+        let seen = seen.and_then(|value| self.writes.get(&value));
+        // It was over when the other one began.
+        let is_older = |write: &Write| {
+            seen.is_none_or(|seen| seen.known_us.is_some_and(|known_us| known_us < write.asked_us))
+        };
+        let missed = self.writes.iter().find(|(_, write)| {
+            write.key == key && write.known_us.is_some_and(|known_us| known_us < asked_us) && is_older(write)
+        });
+        if let Some((&value, _)) = missed {
+            let cause = format!("{key}={value} was acknowledged or read, and a later read does not see it");
+            self.object(at_us, "nothing acknowledged is lost", cause);
+        }
+    }
+}

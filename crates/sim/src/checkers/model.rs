@@ -1,0 +1,360 @@
+//! A second implementation of the store, as small and simple as possible: for every key, the list of all
+//! its versions.
+//!
+//! It executes the committed log in order, each entry once, and remembers the revision after each index. So
+//! it knows the correct state at any index, without any of the store's code.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use tenure_store::{Caller, ClusterCommand, Command, KeyCommand, Rejection, SESSION_WINDOW};
+
+use super::lease_model::{LeaseModel, Misplaced};
+use super::user_model::UserModel;
+use crate::workload::{self, Action, Content, MAX_KEYS, OperationId, Outcome, Pair, Seen, View};
+
+/// A key's state from a revision on: a pair, or deleted.
+#[derive(Clone, Copy, Debug)]
+struct Change {
+    revision: i64,
+    pair: Option<Pair>,
+}
+
+/// All states of the store, in order.
+#[derive(Clone, Debug)]
+pub(crate) struct Model {
+    keys: Vec<Vec<Change>>,
+    /// The revision after each index, from 0 on.
+    revisions: Vec<i64>,
+    /// The compactions: at which index, and up to which revision.
+    compactions: Vec<(u64, i64)>,
+    /// The serial numbers of each session that were executed or refused.
+    serials: BTreeMap<i64, BTreeSet<u64>>,
+    leases: LeaseModel,
+    users: UserModel,
+}
+
+impl Default for Model {
+    /// The empty store, at revision 1.
+    fn default() -> Model {
+        Model {
+            keys: vec![Vec::new(); usize::from(MAX_KEYS)],
+            revisions: vec![1],
+            compactions: vec![(0, -1)],
+            serials: BTreeMap::new(),
+            leases: LeaseModel::default(),
+            users: UserModel::default(),
+        }
+    }
+}
+
+impl Model {
+    /// The last index that was executed.
+    pub(crate) fn last_index(&self) -> u64 {
+        self.revisions.len() as u64 - 1
+    }
+
+    fn revision(&self) -> i64 {
+        self.revisions.last().copied().unwrap_or(1)
+    }
+
+    /// The compact revision.
+    pub(crate) fn compact_revision(&self) -> i64 {
+        self.compactions.last().map_or(-1, |&(_, revision)| revision)
+    }
+
+    /// Whether a compaction was the first to remove history up to this revision.
+    pub(crate) fn was_compacted_at(&self, revision: i64) -> bool {
+        self.compactions.iter().any(|&(_, compacted)| compacted == revision)
+    }
+
+    /// Whether the entry at the next index is executed: its caller may do that.
+    pub(crate) fn allows(&self, caller: Option<&Caller>, content: &Content) -> bool {
+        let is_foreign = match content {
+            Content::Operation(_, _, Some((session, _))) => self.leases.is_foreign(*session, caller),
+            _ => false,
+        };
+        self.users.allows(caller, content) && (!is_foreign || self.users.is_unlimited(caller))
+    }
+
+    /// Executes the entry at the next index, which has this time.
+    pub(crate) fn take(&mut self, caller: Option<&Caller>, content: &Content, time_us: u64) {
+        match content {
+            _ if !self.allows(caller, content) => self.skip(),
+            Content::Operation(_, _, Some(serial)) if !self.is_due(*serial) => self.skip(),
+            Content::Operation(id, action, _) => drop(self.execute(*action, *id)),
+            // Another checker looks at what should not be there.
+            Content::Command(command) => drop(self.execute_command(command, caller, time_us)),
+            Content::Nothing | Content::Configuration(_) | Content::Unreadable(_) => self.skip(),
+        }
+    }
+
+    /// Whether a session's write is executed at the next index: once, and not if it arrives long after others.
+    pub(crate) fn is_due(&mut self, (session, serial): (i64, u64)) -> bool {
+        let serials = self.serials.entry(session).or_default();
+        let latest = serials.last().copied().unwrap_or_default();
+        serials.insert(serial) && latest.saturating_sub(serial) < SESSION_WINDOW
+    }
+
+    /// The entry at the next index has no effect.
+    pub(crate) fn skip(&mut self) {
+        self.revisions.push(self.revision());
+    }
+
+    /// Executes a command that belongs to no operation at the next index.
+    pub(crate) fn execute_command(
+        &mut self,
+        command: &Command,
+        caller: Option<&Caller>,
+        time_us: u64,
+    ) -> Result<(), Misplaced> {
+        match command {
+            Command::Keys(KeyCommand::Compact { revision, .. }) => self.compact(*revision),
+            Command::Cluster(_) => self.skip(),
+            // A session's write that found no space.
+            Command::Sessions(once) if *once.command == Command::Cluster(ClusterCommand::NoSpace) => {
+                self.skip();
+            }
+            Command::Users(command) => {
+                self.users.execute(command);
+                self.skip();
+            }
+            _ => {
+                let outcome = self.leases.execute(command, caller, time_us, self.revision());
+                self.revisions.push(outcome.clone().unwrap_or(self.revision()));
+                outcome?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Executes a write at the next index.
+    pub(crate) fn execute(&mut self, action: Action, id: OperationId) -> Outcome {
+        let before = self.revision();
+        let outcome = match action {
+            Action::Put { key } => {
+                let previous = self.latest(key);
+                self.put(key, Some(id));
+                Outcome::Put { revision: before + 1, previous }
+            }
+            Action::PutTwo { first, second } => {
+                self.put(first, Some(id));
+                self.put(second, Some(id));
+                Outcome::PutTwo { revision: before + 1 }
+            }
+            Action::CompareAndSwap { key, expected } => {
+                let current = self.latest(key);
+                let succeeded = expected.fits(current);
+                if succeeded {
+                    self.put(key, Some(id));
+                    Outcome::Swapped { revision: before + 1, succeeded, current: self.latest(key) }
+                } else {
+                    Outcome::Swapped { revision: before, succeeded, current }
+                }
+            }
+            Action::CompareTwo { keys, expected } => {
+                let current = keys.map(|key| self.latest(key));
+                let succeeded = expected[0].fits(current[0]) && expected[1].fits(current[1]);
+                if succeeded {
+                    for key in keys {
+                        self.put(key, Some(id));
+                    }
+                    Outcome::SwappedTwo { revision: before + 1, succeeded, current: [None, None] }
+                } else {
+                    Outcome::SwappedTwo { revision: before, succeeded, current }
+                }
+            }
+            Action::PutIf { key, other, expected } => {
+                let succeeded = expected.fits(self.latest(other));
+                let current = self.latest(key).filter(|_| !succeeded);
+                if succeeded {
+                    self.put(key, Some(id));
+                }
+                let revision = before + i64::from(succeeded);
+                Outcome::SwappedTwo { revision, succeeded, current: [current, None] }
+            }
+            Action::CompareSome { first, last, expected } => {
+                let there: Vec<Pair> = (first..=last).filter_map(|key| self.latest(key)).collect();
+                let succeeded = match there[..] {
+                    [] => expected.fits(None),
+                    _ => there.iter().all(|&pair| expected.fits(Some(pair))),
+                };
+                if succeeded {
+                    self.put(first, Some(id));
+                    let first = self.latest(first);
+                    Outcome::SwappedSome {
+                        revision: before + 1,
+                        succeeded,
+                        first,
+                        count: 0,
+                        mod_revisions: 0,
+                    }
+                } else {
+                    let mod_revisions = there.iter().map(|pair| pair.mod_revision).sum();
+                    let count = there.len() as i64;
+                    let first = self.latest(first);
+                    Outcome::SwappedSome { revision: before, succeeded, first, count, mod_revisions }
+                }
+            }
+            Action::Touch { key, other } => {
+                let previous = self.latest(key);
+                if previous.is_some() {
+                    self.put(other, Some(id));
+                    self.put(key, None);
+                    Outcome::Touched { revision: before + 1, previous, current: self.latest(key) }
+                } else {
+                    Outcome::NothingToKeep { revision: before }
+                }
+            }
+            Action::Delete { key } => {
+                let previous = self.delete(key);
+                Outcome::Deleted { revision: before + i64::from(previous.is_some()), previous }
+            }
+            Action::DeleteSome { first, last } => {
+                let deleted: Vec<Pair> = (first..=last).filter_map(|key| self.delete(key)).collect();
+                Outcome::DeletedSome {
+                    revision: before + i64::from(!deleted.is_empty()),
+                    count: deleted.len() as i64,
+                    mod_revisions: deleted.iter().map(|pair| pair.mod_revision).sum(),
+                }
+            }
+            Action::Compact { .. }
+            | Action::Get { .. }
+            | Action::GetAll
+            | Action::GetSome { .. }
+            | Action::GetOld { .. }
+            | Action::GetStale { .. } => panic!("{action:?} is no write of keys"),
+        };
+        self.revisions.push(outcome.revision());
+        outcome
+    }
+
+    /// An entry without an operation writes no new value.
+    fn put(&mut self, key: u8, writer: Option<OperationId>) {
+        let revision = self.revision() + 1;
+        let old = self.latest(key);
+        let pair = Pair {
+            writer: writer.or(old.map(|old| old.writer)).expect("a value is given, or there is one"),
+            create_revision: old.map_or(revision, |old| old.create_revision),
+            mod_revision: revision,
+            version: old.map_or(1, |old| old.version + 1),
+        };
+        self.keys[usize::from(key)].push(Change { revision, pair: Some(pair) });
+    }
+
+    fn delete(&mut self, key: u8) -> Option<Pair> {
+        let previous = self.latest(key)?;
+        let revision = self.revision() + 1;
+        self.keys[usize::from(key)].push(Change { revision, pair: None });
+        Some(previous)
+    }
+
+    /// Executes a compaction at the next index.
+    pub(crate) fn compact(&mut self, revision: i64) {
+        self.skip();
+        if revision > self.compact_revision() && revision <= self.revision() {
+            self.compactions.push((self.last_index(), revision));
+        }
+    }
+
+    fn latest(&self, key: u8) -> Option<Pair> {
+        self.keys[usize::from(key)].last()?.pair
+    }
+
+    fn at(&self, key: u8, revision: i64) -> Option<Pair> {
+        let changes = &self.keys[usize::from(key)];
+        let after = changes.partition_point(|change| change.revision <= revision);
+        changes.get(after.checked_sub(1)?)?.pair
+    }
+
+    /// The correct result of a read in the state at `index`.
+    pub(crate) fn view(&self, action: Action, index: u64) -> View {
+        let revision = self.revisions[index as usize];
+        let later = self.compactions.partition_point(|(at, _)| *at <= index);
+        let (_, compact_revision) = self.compactions[later - 1];
+        match action {
+            Action::Get { key } | Action::GetStale { key } => {
+                let pairs: Vec<_> = self.at(key, revision).map(|pair| (key, pair)).into_iter().collect();
+                Ok(Seen { revision, count: pairs.len() as i64, pairs, more: false })
+            }
+            Action::GetAll => Ok(self.all_at(revision, revision)),
+            Action::GetSome { selection } => {
+                let Seen { count, pairs, .. } = self.all_at(revision, revision);
+                let (pairs, more) = selection.shows(pairs);
+                Ok(Seen { revision, pairs, count, more })
+            }
+            Action::GetOld { revision: old } if old > revision => Err(Rejection::FutureRevision),
+            Action::GetOld { revision: old } if old < compact_revision => Err(Rejection::Compacted),
+            Action::GetOld { revision: old } => Ok(self.all_at(revision, old)),
+            Action::Put { .. }
+            | Action::PutTwo { .. }
+            | Action::CompareAndSwap { .. }
+            | Action::CompareTwo { .. }
+            | Action::PutIf { .. }
+            | Action::CompareSome { .. }
+            | Action::Touch { .. }
+            | Action::Delete { .. }
+            | Action::DeleteSome { .. }
+            | Action::Compact { .. } => panic!("{action:?} is no read"),
+        }
+    }
+
+    /// The state of `revision` shows all keys as they were at `old`.
+    fn all_at(&self, revision: i64, old: i64) -> Seen {
+        let at = |key| self.at(key, old).map(|pair| (key, pair));
+        let pairs: Vec<(u8, Pair)> = (0..MAX_KEYS).filter_map(at).collect();
+        Seen { revision, count: pairs.len() as i64, pairs, more: false }
+    }
+
+    /// Every change after a revision up to an index, by revision and key.
+    pub(crate) fn changes_behind(&self, since: i64, index: u64) -> Vec<workload::Change> {
+        self.changes(0..=MAX_KEYS - 1, since + 1..=self.revisions[index as usize])
+    }
+
+    /// The changes of some keys in some revisions, by revision and key.
+    pub(crate) fn changes(
+        &self,
+        keys: RangeInclusive<u8>,
+        revisions: RangeInclusive<i64>,
+    ) -> Vec<workload::Change> {
+        let of_key = |key: u8| {
+            let changes = &self.keys[usize::from(key)];
+            let first = changes.partition_point(|change| change.revision < *revisions.start());
+            let within = changes[first..].iter().take_while(|change| change.revision <= *revisions.end());
+            within.map(move |change| (change.revision, key, change.pair))
+        };
+        let mut all: Vec<_> = keys.flat_map(of_key).collect();
+        all.sort_by_key(|&(revision, key, _)| (revision, key));
+        all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_of_a_session_is_due_once_and_not_long_after_others() {
+        let mut model = Model::default();
+        let due = [1, 1, 3, 2, 34, 3, 4].map(|serial| model.is_due((7, serial)));
+        assert_eq!(due, [true, false, true, true, true, false, true]);
+        assert!(!Model { serials: model.serials.clone(), ..Model::default() }.is_due((7, 2)));
+        model.is_due((7, 50));
+        assert!(!model.is_due((7, 18)) && model.is_due((7, 19)));
+    }
+
+    #[test]
+    fn the_past_stays_visible_at_its_index() {
+        let mut model = Model::default();
+        model.execute(Action::Put { key: 1 }, OperationId(1));
+        model.execute(Action::Delete { key: 1 }, OperationId(2));
+        model.execute(Action::Delete { key: 1 }, OperationId(3));
+        model.compact(3);
+        let found = |action, index| model.view(action, index).map(|seen| (seen.revision, seen.pairs.len()));
+        assert_eq!(found(Action::Get { key: 1 }, 1), Ok((2, 1)));
+        assert_eq!(found(Action::Get { key: 1 }, 2), Ok((3, 0)));
+        assert_eq!(found(Action::GetOld { revision: 2 }, 3), Ok((3, 1)));
+        assert_eq!(found(Action::GetOld { revision: 2 }, 4), Err(Rejection::Compacted));
+        assert_eq!(found(Action::GetOld { revision: 3 }, 4), Ok((3, 0)));
+    }
+}

@@ -1,0 +1,147 @@
+//! Each rule is violated once, by a store next to the checker.
+
+use tenure_raft::Payload;
+use tenure_store::{Command, Store};
+
+use super::*;
+use crate::workload;
+
+/// Clients, a store and the checker, side by side.
+struct Fixture {
+    clients: workload::Operations,
+    checker: Operations,
+    store: Store,
+    index: u64,
+}
+
+impl Fixture {
+    fn new() -> Fixture {
+        let (clients, checker) = (workload::Operations::new(8), Operations::default());
+        Fixture { clients, checker, store: Store::new(), index: 0 }
+    }
+
+    fn begin(&mut self, action: Action) -> (OperationId, Option<Command>) {
+        let (id, command) = self.clients.begin(action, None);
+        self.checker.on_invoked(id, action, false);
+        (id, command)
+    }
+
+    fn commit(&mut self, command: &Command) -> (Verdict, tenure_store::Applied) {
+        // A header of version 1, at feature level 1.
+        let mut bytes = [&[1, 1][..], &[0; 26]].concat();
+        command.encode(&mut bytes);
+        self.index += 1;
+        let (_, content) = self.clients.content_of(&Payload::Command(bytes.into()));
+        (self.checker.on_committed(self.index, 0, None, &content), self.store.apply(self.index, command))
+    }
+
+    fn put(&mut self) -> (OperationId, Command) {
+        let (id, command) = self.begin(Action::Put { key: 0 });
+        (id, command.unwrap())
+    }
+
+    /// A write, from call to answer.
+    fn done(&mut self) {
+        let (id, command) = self.put();
+        let (verdict, applied) = self.commit(&command);
+        verdict.unwrap();
+        self.checker.on_written(id, &applied.result, applied.revision).unwrap();
+        self.checker.on_completed(id);
+    }
+
+    /// A read, answered from this state.
+    fn read(&mut self, id: OperationId, state: &Snapshot) -> Verdict {
+        let range = self.clients.action(id).to_range().unwrap();
+        self.checker.on_read(id, state, &state.range(&range))
+    }
+}
+
+fn rule(verdict: Verdict) -> &'static str {
+    verdict.unwrap_err().checker
+}
+
+#[test]
+fn an_acknowledgement_of_what_is_not_committed_is_seen() {
+    let mut fixture = Fixture::new();
+    let (id, command) = fixture.put();
+    let answer = fixture.store.apply(1, &command);
+    assert_eq!(rule(fixture.checker.on_written(id, &answer.result, answer.revision)), ACKNOWLEDGED);
+}
+
+#[test]
+fn a_second_execution_is_seen() {
+    let mut fixture = Fixture::new();
+    let (_, command) = fixture.put();
+    fixture.commit(&command).0.unwrap();
+    assert_eq!(rule(fixture.commit(&command).0), ONCE);
+}
+
+#[test]
+fn an_execution_after_a_refusal_and_a_refusal_after_an_execution_are_seen() {
+    let mut fixture = Fixture::new();
+    let (id, command) = fixture.put();
+    fixture.checker.on_failed(id, Failure::NoLeader).unwrap();
+    assert_eq!(rule(fixture.commit(&command).0), ONCE);
+
+    let mut fixture = Fixture::new();
+    let (id, command) = fixture.put();
+    fixture.commit(&command).0.unwrap();
+    fixture.checker.on_failed(id, Failure::TimedOut).unwrap();
+    assert_eq!(rule(fixture.checker.on_failed(id, Failure::LeaderChanged)), ONCE);
+}
+
+#[test]
+fn another_clients_answer_is_seen() {
+    let mut fixture = Fixture::new();
+    let ((one, first), (_, second)) = (fixture.put(), fixture.put());
+    fixture.commit(&first).0.unwrap();
+    let (_, other) = fixture.commit(&second);
+    assert_eq!(rule(fixture.checker.on_written(one, &other.result, other.revision)), LINEARIZABLE);
+}
+
+#[test]
+fn a_stale_read_is_seen_and_one_that_began_before_is_none() {
+    let mut fixture = Fixture::new();
+    fixture.done();
+    let before = fixture.store.snapshot();
+    let (early, _) = fixture.begin(Action::Get { key: 0 });
+    fixture.done();
+    let (late, _) = fixture.begin(Action::Get { key: 0 });
+    let (allowed, _) = fixture.begin(Action::GetStale { key: 0 });
+    fixture.read(early, &before).unwrap();
+    fixture.read(allowed, &before).unwrap();
+    assert_eq!(rule(fixture.read(late, &before)), LINEARIZABLE);
+}
+
+#[test]
+fn a_state_that_the_log_does_not_give_is_seen() {
+    let mut fixture = Fixture::new();
+    fixture.done();
+    let mut other = Store::new();
+    let command = Action::Put { key: 1 }.to_command(OperationId(0), 8).unwrap();
+    let _ = other.apply(1, &command);
+    let (id, _) = fixture.begin(Action::GetAll);
+    assert_eq!(rule(fixture.read(id, &other.snapshot())), LINEARIZABLE);
+    let member = NodeId::new(1).unwrap();
+    assert_eq!(rule(fixture.checker.check_state(member, &other.snapshot())), ACKNOWLEDGED);
+}
+
+#[test]
+fn a_compaction_that_is_acknowledged_and_not_committed_is_seen() {
+    let mut fixture = Fixture::new();
+    fixture.done();
+    let (id, command) = fixture.begin(Action::Compact { revision: 2 });
+    let told = Ok(StoreResponse::Keys(KeyResponse::Compact));
+    assert_eq!(rule(fixture.checker.on_written(id, &told, 2)), ACKNOWLEDGED);
+    fixture.commit(&command.unwrap()).0.unwrap();
+    assert!(fixture.checker.on_written(id, &told, 2).is_ok());
+    let (again, _) = fixture.begin(Action::Compact { revision: 2 });
+    assert_eq!(rule(fixture.checker.on_written(again, &told, 2)), ACKNOWLEDGED);
+}
+
+#[test]
+fn a_command_that_nobody_sent_is_seen() {
+    let mut fixture = Fixture::new();
+    let command = Action::Put { key: 1 }.to_command(OperationId(9), 8).unwrap();
+    assert_eq!(rule(fixture.commit(&command).0), ACKNOWLEDGED);
+}

@@ -1,0 +1,181 @@
+//! A second implementation of users, roles and permissions, as simple as possible: who may have an entry executed, or read
+//! something, by the rules of etcd. Nothing is derived or kept in order; each question looks at all permissions of the user.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tenure_store::{Caller, Command, LeaseCommand, Permission, Proof, ROOT, UserCommand};
+
+use crate::workload::{Action, Content, Need, OperationId};
+
+/// A user.
+#[derive(Clone, Debug)]
+struct User {
+    /// The number of the change that set the password.
+    credential: u64,
+    roles: BTreeSet<String>,
+}
+
+/// The users and the roles after some entry.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct UserModel {
+    is_enabled: bool,
+    changes: u64,
+    /// How many of them enabled the users: they leave the auth revision as it is.
+    enabled: u64,
+    users: BTreeMap<String, User>,
+    roles: BTreeMap<String, Vec<Permission>>,
+}
+
+/// The change is impossible: nothing happens.
+struct Impossible;
+
+impl UserModel {
+    // ---- Questions ----------------------------------------------------------------------------------
+
+    /// Whether the next entry is executed: it has this content, and was proposed in the name of this caller.
+    pub(crate) fn allows(&self, caller: Option<&Caller>, content: &Content) -> bool {
+        match content {
+            Content::Nothing | Content::Configuration(_) | Content::Unreadable(_) => true,
+            Content::Operation(id, action, _) => self.allows_action(caller, *action, *id),
+            Content::Command(command) => match &**command {
+                // Members make these by themselves.
+                Command::Cluster(_)
+                | Command::Leases(LeaseCommand::Renew { .. } | LeaseCommand::Expire { .. }) => true,
+                command => self.allows_command(caller, command),
+            },
+        }
+    }
+
+    /// Whether a caller may do everything.
+    pub(crate) fn is_unlimited(&self, caller: Option<&Caller>) -> bool {
+        !self.is_enabled || self.user(caller, false).is_some_and(|user| user.roles.contains(ROOT))
+    }
+
+    /// Whether a caller may do an operation.
+    pub(crate) fn allows_action(&self, caller: Option<&Caller>, action: Action, id: OperationId) -> bool {
+        !self.is_enabled
+            || self.user(caller, true).is_some_and(|user| {
+                user.roles.contains(ROOT) || action.needs(id).iter().all(|need| self.covers(user, need))
+            })
+    }
+
+    /// The commands that belong to no operation are for `root`, except for new leases.
+    fn allows_command(&self, caller: Option<&Caller>, command: &Command) -> bool {
+        let is_for_all = matches!(command, Command::Leases(LeaseCommand::Grant { .. }));
+        let is_on_keys = matches!(command, Command::Keys(_));
+        !self.is_enabled
+            || self.user(caller, is_on_keys).is_some_and(|user| is_for_all || user.roles.contains(ROOT))
+    }
+
+    /// The user of a request, if its proof is valid.
+    fn user(&self, caller: Option<&Caller>, is_on_keys: bool) -> Option<&User> {
+        let Some(Caller::User { name, proof }) = caller else { return None };
+        let user = self.users.get(name)?;
+        let is_valid = match *proof {
+            Proof::Credential(credential) => credential == user.credential,
+            Proof::AuthRevision(revision) => !is_on_keys || revision >= 1 + self.changes - self.enabled,
+            Proof::Certificate => true,
+        };
+        is_valid.then_some(user)
+    }
+
+    /// Whether each key is in one of the user's permissions, existing or not. Going up from the first key, the response can only
+    /// change where a permission ends.
+    fn covers(&self, user: &User, need: &Need) -> bool {
+        let all = user.roles.iter().filter_map(|role| self.roles.get(role)).flatten();
+        let fitting: Vec<&Permission> =
+            all.filter(|permission| if need.writes { permission.writes } else { permission.reads }).collect();
+        let ends = fitting.iter().map(|permission| match &permission.range_end[..] {
+            [] => [&permission.key[..], &[0]].concat(),
+            end => end.to_vec(),
+        });
+        let ends = ends.filter(|end| need.key[..] <= end[..] && end[..] < need.end[..]);
+        ends.chain([need.key.to_vec()]).all(|key| fitting.iter().any(|permission| has(permission, &key)))
+    }
+
+    // ---- Changes ------------------------------------------------------------------------------------
+
+    /// Executes a change.
+    pub(crate) fn execute(&mut self, command: &UserCommand) {
+        let mut next = self.clone();
+        if let Ok(true) = next.change(command) {
+            next.changes += 1;
+            next.enabled += u64::from(matches!(command, UserCommand::Enable { .. }));
+            *self = next;
+        }
+    }
+
+    /// Returns whether anything has changed.
+    fn change(&mut self, command: &UserCommand) -> Result<bool, Impossible> {
+        let credential = self.changes + 1;
+        Ok(match command {
+            UserCommand::Enable { .. } => {
+                let root = self.users.get(ROOT).ok_or(Impossible)?;
+                root.roles.contains(ROOT) && !std::mem::replace(&mut self.is_enabled, true)
+            }
+            UserCommand::Disable => std::mem::replace(&mut self.is_enabled, false),
+            UserCommand::AddUser { name, .. } => {
+                let is_new = !self.users.contains_key(name);
+                let user = User { credential, roles: BTreeSet::new() };
+                self.users.entry(name.clone()).or_insert(user);
+                is_new
+            }
+            UserCommand::DeleteUser { name } if name != ROOT || !self.is_enabled => {
+                self.users.remove(name).is_some()
+            }
+            UserCommand::ChangePassword { name, .. } => {
+                self.users.get_mut(name).ok_or(Impossible)?.credential = credential;
+                true
+            }
+            UserCommand::GrantRole { user, role } => {
+                let exists = role == ROOT || self.roles.contains_key(role);
+                exists && self.users.get_mut(user).ok_or(Impossible)?.roles.insert(role.clone())
+            }
+            UserCommand::RevokeRole { user, role } if [user, role] != [ROOT; 2] || !self.is_enabled => {
+                self.users.get_mut(user).ok_or(Impossible)?.roles.remove(role)
+            }
+            UserCommand::AddRole { name } => {
+                let is_new = !self.roles.contains_key(name);
+                self.roles.entry(name.clone()).or_default();
+                is_new
+            }
+            UserCommand::DeleteRole { name } if name != ROOT || !self.is_enabled => {
+                for user in self.users.values_mut() {
+                    user.roles.remove(name);
+                }
+                self.roles.remove(name).is_some()
+            }
+            UserCommand::GrantPermission { role, permission } => {
+                let permissions = self.roles.get_mut(role).ok_or(Impossible)?;
+                let is_new = !permissions.contains(permission);
+                permissions.retain(|other| !is_for(other, &permission.key, &permission.range_end));
+                permissions.push(permission.clone());
+                is_new
+            }
+            UserCommand::RevokePermission { role, key, range_end } => {
+                let permissions = self.roles.get_mut(role).ok_or(Impossible)?;
+                let before = permissions.len();
+                permissions.retain(|other| !is_for(other, key, range_end));
+                permissions.len() < before
+            }
+            // `root` would lose what it needs.
+            UserCommand::DeleteUser { .. }
+            | UserCommand::RevokeRole { .. }
+            | UserCommand::DeleteRole { .. } => false,
+        })
+    }
+}
+
+fn is_for(permission: &Permission, key: &[u8], range_end: &[u8]) -> bool {
+    permission.key == key && permission.range_end == range_end
+}
+
+/// Whether a key is one of a permission's.
+fn has(permission: &Permission, key: &[u8]) -> bool {
+    let first = &permission.key[..];
+    match &permission.range_end[..] {
+        [] => key == first,
+        [0] => key >= first,
+        end => first <= key && key < end,
+    }
+}

@@ -1,0 +1,105 @@
+//! All observers of a run: the trace, the coverage counts, the checkers, the history, and an optional listener.
+
+use std::fmt;
+use std::hash::{Hash, Hasher};
+
+use tenure_raft::Configuration;
+
+use crate::checkers::{Checkers, Moment, Violation};
+use crate::coverage::Coverage;
+use crate::history::History;
+use crate::observation::{Detail, Observation};
+use crate::plan::Plan;
+use crate::trace::TraceHash;
+
+/// Receives each observation, with its simulated time in microseconds.
+pub type Listener = Box<dyn FnMut(u64, &Observation<'_>)>;
+
+/// The observers.
+#[derive(Clone, Debug)]
+pub(crate) struct Observers {
+    plan: Plan,
+    pub(crate) history: History,
+    checkers: Checkers,
+    coverage: Coverage,
+    hash: TraceHash,
+    violation: Option<Violation>,
+    ear: Ear,
+}
+
+/// The slot for a listener. A copy of a run has none.
+#[derive(Default)]
+struct Ear(Option<Listener>);
+
+impl Clone for Ear {
+    fn clone(&self) -> Ear {
+        Ear(None)
+    }
+}
+
+impl fmt::Debug for Ear {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", if self.0.is_some() { "a listener" } else { "nobody" })
+    }
+}
+
+impl Observers {
+    /// The observers of a run of this plan, which begins with this configuration.
+    pub(crate) fn new(plan: &Plan, first: Configuration) -> Observers {
+        Observers {
+            plan: plan.clone(),
+            history: History::new(first),
+            checkers: Checkers::default(),
+            coverage: Coverage::default(),
+            hash: TraceHash::default(),
+            violation: None,
+            ear: Ear::default(),
+        }
+    }
+
+    /// From now on `listener` receives everything.
+    pub(crate) fn listen(&mut self, listener: Listener) {
+        self.ear = Ear(Some(listener));
+    }
+
+    /// Whether anybody listens: what only a listener needs is not even put together otherwise.
+    pub(crate) fn has_listener(&self) -> bool {
+        self.ear.0.is_some()
+    }
+
+    /// Passes on an observation. After a rule was broken, further ones are ignored.
+    pub(crate) fn observe(&mut self, at_us: u64, observation: &Observation<'_>) {
+        if self.violation.is_some() {
+            return;
+        }
+        if let Some(listener) = &mut self.ear.0 {
+            listener(at_us, observation);
+        }
+        if observation.detail() <= Detail::Full {
+            self.hash.write_u64(at_us);
+            observation.hash(&mut self.hash);
+        }
+        self.coverage.observe(observation);
+        let moment = Moment { at_us, plan: &self.plan, history: &self.history };
+        match self.checkers.observe(&moment, observation) {
+            Ok(()) if self.checkers.are_disks_wiped() => {}
+            Ok(()) => self.history.take(observation),
+            Err(violation) => self.violation = Some(violation),
+        }
+    }
+
+    /// The rule that was broken, if one was.
+    pub(crate) fn violation(&self) -> Option<&Violation> {
+        self.violation.as_ref()
+    }
+
+    /// The coverage of the run.
+    pub(crate) fn coverage(&self) -> &Coverage {
+        &self.coverage
+    }
+
+    /// A hash that is equal for two runs only if the same happened in them.
+    pub(crate) fn hash(&self) -> u64 {
+        self.hash.finish()
+    }
+}

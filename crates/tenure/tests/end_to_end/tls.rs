@@ -1,0 +1,350 @@
+//! TLS between clients and members, and among the members.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+
+use rcgen::{
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, IsCa, Issuer, KeyIdMethod,
+    KeyPair, KeyUsagePurpose, RevokedCertParams, SerialNumber, date_time_ymd,
+};
+use tempfile::TempDir;
+use tenure_client::{Client, Credentials};
+use tokio::io::AsyncReadExt;
+use tokio::net::TcpStream;
+
+use crate::cluster::Cluster;
+use crate::eventually;
+use crate::process::tenure;
+
+/// A CA, and the directory for what it signs.
+struct Authority {
+    directory: PathBuf,
+    issuer: Issuer<'static, KeyPair>,
+}
+
+impl Authority {
+    /// Writes the authority's own certificate to `NAME.pem`.
+    fn new(directory: &Path, name: &str) -> Authority {
+        let mut parameters = CertificateParams::default();
+        parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        parameters.distinguished_name.push(DnType::CommonName, name);
+        let key = KeyPair::generate().expect("a key");
+        let certificate = parameters.self_signed(&key).expect("a certificate");
+        fs::write(directory.join(format!("{name}.pem")), certificate.pem()).expect("a file");
+        Authority { directory: directory.to_owned(), issuer: Issuer::new(parameters, key) }
+    }
+
+    /// Writes `FILE.pem` and `FILE.key`: a certificate for this machine with the common name.
+    fn issue(&self, file: &str, common_name: &str, serial_number: u64) {
+        self.issue_for(&["127.0.0.1", "localhost"], file, common_name, serial_number);
+    }
+
+    fn issue_for(&self, hosts: &[&str], file: &str, common_name: &str, serial_number: u64) {
+        let mut parameters =
+            CertificateParams::new(hosts.iter().map(|&host| host.into()).collect::<Vec<_>>()).expect("names");
+        // An earlier common name, as Active Directory writes it. Only the last one counts.
+        parameters.distinguished_name = rcgen::DistinguishedName::new();
+        parameters.distinguished_name.push(DnType::CustomDnType(vec![2, 5, 4, 3]), "Users");
+        parameters.distinguished_name.push(DnType::CommonName, common_name);
+        parameters.serial_number = Some(SerialNumber::from(serial_number));
+        let key = KeyPair::generate().expect("a key");
+        let certificate = parameters.signed_by(&key, &self.issuer).expect("a certificate");
+        fs::write(self.directory.join(format!("{file}.key")), key.serialize_pem()).expect("a file");
+        fs::write(self.directory.join(format!("{file}.pem")), certificate.pem()).expect("a file");
+    }
+
+    /// Writes `revoked.crl`.
+    fn revoke(&self, serial_numbers: &[u64]) {
+        let revoked = |&number: &u64| RevokedCertParams {
+            serial_number: SerialNumber::from(number),
+            revocation_time: date_time_ymd(2026, 1, 1),
+            reason_code: None,
+            invalidity_date: None,
+        };
+        let list = CertificateRevocationListParams {
+            this_update: date_time_ymd(2026, 1, 1),
+            next_update: date_time_ymd(2999, 1, 1),
+            crl_number: SerialNumber::from(1),
+            issuing_distribution_point: None,
+            revoked_certs: serial_numbers.iter().map(revoked).collect(),
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        let list = list.signed_by(&self.issuer).expect("a list");
+        fs::write(self.directory.join("revoked.crl"), list.der().as_ref()).expect("a file");
+    }
+}
+
+/// `FLAG=FOLDER/FILE` for each pair.
+fn files(directory: &Path, flags: &[(&str, &str)]) -> Vec<String> {
+    flags.iter().map(|(flag, file)| format!("--{flag}={}", directory.join(file).display())).collect()
+}
+
+/// A member whose both ports are encrypted.
+pub(crate) fn encrypted(cluster: &Cluster, position: usize, flags: &[String]) -> Command {
+    let mut command = cluster.command(position);
+    let member = &cluster.members[position];
+    let url = |port| format!("https://127.0.0.1:{port}");
+    let all = cluster.members.iter().map(|member| format!("{}={}", member.name, url(member.peer_port)));
+    command.args(["--initial-cluster", &all.collect::<Vec<_>>().join(",")]);
+    for flag in ["listen-client-urls", "advertise-client-urls"] {
+        command.arg(format!("--{flag}={}", url(member.client_port)));
+    }
+    for flag in ["listen-peer-urls", "initial-advertise-peer-urls"] {
+        command.arg(format!("--{flag}={}", url(member.peer_port)));
+    }
+    command.args(flags);
+    command
+}
+
+/// Runs a client command: its output, or its error.
+pub(crate) async fn run(port: u16, words: &[&str], flags: &[String]) -> Result<String, String> {
+    let mut command = tenure();
+    command.args(words).args(flags).arg(format!("--endpoints=https://127.0.0.1:{port}"));
+    let output = tokio::task::spawn_blocking(move || command.output()).await.expect("no panic");
+    let Output { status, stdout, stderr } = output.expect("it starts");
+    let text = |bytes| String::from_utf8(bytes).expect("text");
+    if status.success() { Ok(text(stdout)) } else { Err(text(stderr)) }
+}
+
+#[tokio::test]
+async fn members_and_clients_need_certificates_of_their_authorities_and_a_common_name_can_be_a_user() {
+    let directory = TempDir::new().expect("a directory");
+    let directory = directory.path();
+    let (clients, peers, others) = (
+        Authority::new(directory, "clients"),
+        Authority::new(directory, "peers"),
+        Authority::new(directory, "others"),
+    );
+    clients.issue("server", "server", 1);
+    clients.issue("root", "root", 2);
+    clients.issue("ann", "ann", 3);
+    others.issue("stranger", "root", 4);
+    peers.issue("member", "member", 5);
+    let mut flags = files(
+        directory,
+        &[
+            ("cert-file", "server.pem"),
+            ("key-file", "server.key"),
+            ("trusted-ca-file", "clients.pem"),
+            ("peer-cert-file", "member.pem"),
+            ("peer-key-file", "member.key"),
+            ("peer-trusted-ca-file", "peers.pem"),
+        ],
+    );
+    flags.extend(
+        ["--client-cert-auth", "--peer-client-cert-auth", "--peer-cert-allowed-cn=member"].map(Into::into),
+    );
+    let mut cluster = Cluster::of(3, &[]);
+    for position in 0..3 {
+        let command = encrypted(&cluster, position, &flags);
+        cluster.members[position].launch(command);
+    }
+    let ports: Vec<u16> = cluster.members.iter().map(|member| member.client_port).collect();
+    let of = |name: &str| {
+        let (certificate, key) = (format!("{name}.pem"), format!("{name}.key"));
+        files(directory, &[("cacert", "clients.pem"), ("cert", &certificate), ("key", &key)])
+    };
+    for &port in &ports {
+        eventually("it serves", async || run(port, &["get", "health"], &of("ann")).await.ok()).await;
+    }
+    assert_eq!(run(ports[0], &["put", "a", "1"], &of("ann")).await.as_deref(), Ok("OK\n"));
+    let read = |file: &str| fs::read(directory.join(file)).expect("a file");
+    let credentials = Credentials {
+        authorities: read("clients.pem"),
+        certificate: read("ann.pem"),
+        key: read("ann.key"),
+        ..Credentials::default()
+    };
+    let client =
+        Client::with_credentials([format!("127.0.0.1:{}", ports[1])], credentials).expect("a client");
+    assert_eq!(client.get("a").await.expect("a response").expect("a pair").value, "1");
+    // Nothing without a certificate, with one of another CA, or to a server of another CA.
+    let trusting = files(directory, &[("cacert", "clients.pem")]);
+    let deceived = files(directory, &[("cacert", "others.pem"), ("cert", "ann.pem"), ("key", "ann.key")]);
+    for flags in [trusting, of("stranger"), deceived] {
+        let error = run(ports[1], &["get", "a"], &flags).await.expect_err("refused");
+        assert!(error.contains("no endpoint answers") || error.contains("connection was lost"), "{error}");
+    }
+    // Without a token, the common name is the user.
+    for words in ["user add root --no-password", "role add root", "user grant-role root root", "auth enable"]
+    {
+        let words: Vec<&str> = words.split(' ').collect();
+        run(ports[0], &words, &of("root")).await.expect("it is done");
+    }
+    assert_eq!(run(ports[2], &["get", "a"], &of("root")).await.as_deref(), Ok("a\n1\n"));
+    let error = run(ports[2], &["get", "a"], &of("ann")).await.expect_err("she is no user");
+    assert!(error.contains("etcdserver: permission denied"), "{error}");
+}
+
+#[tokio::test]
+async fn certificates_and_revocations_are_read_again_when_their_files_change() {
+    let directory = TempDir::new().expect("a directory");
+    let directory = directory.path();
+    let (old, new) = (Authority::new(directory, "old"), Authority::new(directory, "new"));
+    old.issue("server", "server", 1);
+    old.issue("first", "first", 2);
+    old.issue("second", "second", 3);
+    old.revoke(&[]);
+    fs::copy(directory.join("old.pem"), directory.join("trusted.pem")).expect("a copy");
+    let flags = files(
+        directory,
+        &[
+            ("cert-file", "server.pem"),
+            ("key-file", "server.key"),
+            ("trusted-ca-file", "trusted.pem"),
+            ("client-crl-file", "revoked.crl"),
+        ],
+    );
+    let mut cluster = Cluster::of(1, &[]);
+    let command = encrypted(&cluster, 0, &[flags, vec!["--peer-auto-tls".into()]].concat());
+    cluster.members[0].launch(command);
+    let port = cluster.members[0].client_port;
+    let of = |authority: &str, name: &str| {
+        let [authority, certificate, key] =
+            [format!("{authority}.pem"), format!("{name}.pem"), format!("{name}.key")];
+        files(directory, &[("cacert", &authority), ("cert", &certificate), ("key", &key)])
+    };
+    let get = async |authority, name| run(port, &["get", "health"], &of(authority, name)).await;
+    eventually("it serves", async || get("old", "first").await.ok()).await;
+    old.revoke(&[2]);
+    get("old", "first").await.expect_err("it is revoked");
+    get("old", "second").await.expect("it is not");
+    // A certificate without its key: the former pair remains in force.
+    let key = fs::read(directory.join("server.key")).expect("a key");
+    new.issue("server", "server", 1);
+    let new_key = fs::read(directory.join("server.key")).expect("a key");
+    fs::write(directory.join("server.key"), key).expect("a file");
+    get("old", "second").await.expect("the former certificate");
+    cluster.members[0].await_log("cannot reload TLS certificates").await;
+    fs::write(directory.join("server.key"), new_key).expect("a file");
+    get("old", "second").await.expect_err("the server has another CA now");
+    // Its clients' authority is still the old one.
+    let mixed = files(directory, &[("cacert", "new.pem"), ("cert", "second.pem"), ("key", "second.key")]);
+    run(port, &["get", "health"], &mixed).await.expect("the new certificate");
+    new.issue("third", "third", 9);
+    get("new", "third").await.expect_err("it is not trusted yet");
+    fs::copy(directory.join("new.pem"), directory.join("trusted.pem")).expect("a copy");
+    get("new", "third").await.expect("it is trusted now");
+}
+
+#[tokio::test]
+async fn a_cluster_can_make_up_its_certificates_and_who_speaks_plainly_gets_no_response() {
+    let mut cluster = Cluster::of(3, &[]);
+    let flags = ["--auto-tls".to_owned(), "--peer-auto-tls".to_owned()];
+    for position in 0..3 {
+        let command = encrypted(&cluster, position, &flags);
+        cluster.members[position].launch(command);
+    }
+    let port = cluster.members[2].client_port;
+    let any = ["--insecure-skip-tls-verify".to_owned()];
+    eventually("it serves", async || run(port, &["get", "health"], &any).await.ok()).await;
+    assert_eq!(run(port, &["put", "a", "1"], &any).await.as_deref(), Ok("OK\n"));
+    let error = run(port, &["get", "a"], &[]).await.expect_err("nobody vouches for it");
+    assert!(error.contains("--cacert"), "{error}");
+    let mut plain = TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
+    tokio::io::AsyncWriteExt::write_all(&mut plain, b"GET /health HTTP/1.1\r\n\r\n").await.expect("it reads");
+    let mut answer = Vec::new();
+    // A reset is an end, too.
+    let _ = plain.read_to_end(&mut answer).await;
+    assert!(!answer.starts_with(b"HTTP"), "{answer:?}");
+}
+
+#[tokio::test]
+async fn what_is_wrong_with_a_certificate_is_said_at_the_start() {
+    let directory = TempDir::new().expect("a directory");
+    let directory = directory.path();
+    let authority = Authority::new(directory, "authority");
+    authority.issue("one", "one", 1);
+    authority.issue("other", "other", 2);
+    fs::write(directory.join("text.pem"), "hello").expect("a file");
+    for (flags, said) in [
+        (vec![], "needs a certificate and a key: --cert-file and --key-file, or --auto-tls"),
+        (vec![("cert-file", "one.pem")], "a certificate and a key are needed"),
+        (vec![("cert-file", "none.pem"), ("key-file", "one.key")], "none.pem: No such file"),
+        (
+            vec![("cert-file", "text.pem"), ("key-file", "one.key")],
+            "text.pem: there is no PEM certificate in it",
+        ),
+        (
+            vec![("cert-file", "one.pem"), ("key-file", "text.pem")],
+            "text.pem: there is no PEM private key in it",
+        ),
+        (vec![("cert-file", "one.pem"), ("key-file", "other.key")], "other.key: "),
+        (
+            vec![("cert-file", "one.pem"), ("key-file", "one.key"), ("trusted-ca-file", "none.pem")],
+            "none.pem: No such file",
+        ),
+    ] {
+        let mut command = tenure();
+        command.args(["serve", "--listen-client-urls=https://127.0.0.1:1"]);
+        command
+            .arg("--advertise-client-urls=https://127.0.0.1:1")
+            .arg("--data-dir")
+            .arg(directory.join("data"));
+        let Output { status, stderr, .. } =
+            command.args(files(directory, &flags)).output().expect("it starts");
+        let stderr = String::from_utf8_lossy(&stderr);
+        assert!(!status.success() && stderr.contains(said), "{flags:?}: {stderr}");
+    }
+}
+
+#[tokio::test]
+async fn one_port_serves_with_and_without_tls_and_may_be_shared_with_another_process() {
+    let mut cluster = Cluster::of(1, &["--auto-tls", "--socket-reuse-port"]);
+    let port = cluster.members[0].client_port;
+    let other = tokio::net::TcpSocket::new_v4().expect("a socket");
+    other.set_reuseport(true).and_then(|()| other.bind(([127, 0, 0, 1], port).into())).expect("a free port");
+    let mut command = cluster.command(0);
+    command.arg(format!("--listen-client-urls=http://127.0.0.1:{port},https://127.0.0.1:{port}"));
+    cluster.members[0].launch(command);
+    cluster.healthy().await;
+    cluster.members[0].client().put("k", "v").await.expect("a put in plain text");
+    let any = ["--insecure-skip-tls-verify".to_owned()];
+    assert_eq!(run(port, &["get", "k"], &any).await.as_deref(), Ok("k\nv\n"));
+}
+
+/// Two members with these files, flags and system roots; waits for the log line, or else until they serve.
+async fn pair(
+    directory: &Path,
+    peer_files: &[(&str, &str)],
+    flags: &[&str],
+    roots: &str,
+    line: Option<&str>,
+) {
+    let mut flags: Vec<String> = flags.iter().map(|&flag| flag.to_owned()).collect();
+    flags.extend(files(directory, &[("peer-cert-file", "member.pem"), ("peer-key-file", "member.key")]));
+    flags.extend(files(directory, peer_files).into_iter().chain(["--auto-tls".to_owned()]));
+    let mut cluster = Cluster::of(2, &[]);
+    for position in 0..2 {
+        let mut command = encrypted(&cluster, position, &flags);
+        command.env("SSL_CERT_FILE", directory.join(roots)).env_remove("SSL_CERT_DIR");
+        cluster.members[position].launch(command);
+    }
+    let (member, any) = (&cluster.members[0], ["--insecure-skip-tls-verify".to_owned()]);
+    match line {
+        Some(line) => member.await_log(line).await,
+        None => drop(
+            eventually("it serves", async || run(member.client_port, &["get", "k"], &any).await.ok()).await,
+        ),
+    }
+}
+
+#[tokio::test]
+async fn a_member_verifies_whom_it_dials_and_from_where_it_is_dialed() {
+    let directory = TempDir::new().expect("a directory");
+    let directory = directory.path();
+    let (peers, _) = (Authority::new(directory, "peers"), Authority::new(directory, "others"));
+    peers.issue("member", "member", 1);
+    peers.issue_for(&["192.0.2.1"], "far", "member", 2);
+    pair(directory, &[], &[], "peers.pem", None).await;
+    pair(directory, &[], &[], "others.pem", Some("unknown authority")).await;
+    let far = [
+        ("peer-trusted-ca-file", "peers.pem"),
+        ("peer-client-cert-file", "far.pem"),
+        ("peer-client-key-file", "far.key"),
+    ];
+    pair(directory, &far, &[], "others.pem", Some("has no name or IP address for 127.0.0.1")).await;
+    pair(directory, &far, &["--peer-skip-client-san-verification"], "others.pem", None).await;
+}

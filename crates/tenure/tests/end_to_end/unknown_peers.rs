@@ -1,0 +1,145 @@
+//! A process that is not a member, and knows only what every response to a client contains.
+
+use bytes::{Bytes, BytesMut};
+use tenure_api::pb::etcdserverpb::ResponseHeader;
+use tenure_peer::{
+    Frame, FrameDecoder, Handshake, HandshakeReply, Incarnation, Lane, PROTOCOL_VERSION, decode_frame,
+    encode_frame, encode_handshake,
+};
+use tenure_raft::{ClusterTime, EntryId, Envelope, Index, LogSlice, Message, NodeId, Round, Term};
+use tenure_replica::{Forward, PeerMessage};
+use tenure_store::{Command, PutRequest};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use crate::cluster::Cluster;
+
+pub(crate) fn node(id: u64) -> NodeId {
+    NodeId::new(id).expect("not zero")
+}
+
+/// Sends the handshake of an unknown server.
+pub(crate) async fn introduce(
+    port: u16,
+    header: &ResponseHeader,
+    from: NodeId,
+    lane: Lane,
+) -> std::io::Result<TcpStream> {
+    let handshake = Handshake {
+        protocol_version: PROTOCOL_VERSION,
+        cluster_id: header.cluster_id,
+        from,
+        to: node(header.member_id),
+        directory_id: 1,
+        lane,
+        // No member must connect to this address.
+        peer_urls: vec!["http://127.0.0.1:1".to_owned()],
+        incarnation: Incarnation::default(),
+        known_directory_id: None,
+        initial_state: None,
+        history_id: None,
+        state_machine: "tenure-kv".into(),
+    };
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
+    let mut bytes = BytesMut::new();
+    encode_handshake(&handshake, &mut bytes);
+    stream.write_all(&bytes).await?;
+    let mut decoder = FrameDecoder::new();
+    loop {
+        if let Some(frame) = decoder.next_frame().expect("a frame") {
+            let reply = decode_frame(frame).expect("a reply");
+            assert!(matches!(reply, Frame::HandshakeReply(HandshakeReply::Accepted { .. })), "{reply:?}");
+            return Ok(stream);
+        }
+        if stream.read_buf(decoder.buffer()).await? == 0 {
+            return Err(std::io::ErrorKind::ConnectionReset.into());
+        }
+    }
+}
+
+pub(crate) async fn headers(cluster: &Cluster) -> Vec<ResponseHeader> {
+    let mut headers = Vec::new();
+    for client in cluster.clients() {
+        headers.push(client.status().await.expect("a status").header.expect("a header"));
+    }
+    headers
+}
+
+fn put(member: NodeId, attempt: u64, key: &'static str) -> Bytes {
+    let mut bytes = Vec::new();
+    for number in [member.as_u64(), 1, attempt] {
+        bytes.extend_from_slice(&number.to_le_bytes());
+    }
+    let put = PutRequest { key: key.into(), value: "by an unknown peer".into(), ..PutRequest::default() };
+    Command::put(put).encode(&mut bytes);
+    bytes.into()
+}
+
+#[tokio::test]
+async fn an_unknown_peer_moves_no_term_and_writes_nothing() {
+    let cluster = Cluster::of_three().await;
+    cluster.leader().await;
+    let headers = headers(&cluster).await;
+    let unknown_peer = node(0x5715_11a7);
+    let far = EntryId::new(Index(1 << 40), Term(1 << 40));
+    let votes = [1_u64 << 62, headers[0].raft_term + 1];
+    let mut connections = Vec::new();
+    for (header, member) in headers.iter().zip(&cluster.members) {
+        let consensus = votes.iter().flat_map(|&term| {
+            let slice = LogSlice::parse(EntryId::new(Index(0), Term(0)), Vec::new()).expect("a slice");
+            [
+                Message::RequestVote { last: far, leadership_transfer: true },
+                Message::RequestVote { last: far, leadership_transfer: false },
+                Message::AppendEntries { slice, leader_commit: Index(0) },
+                Message::Heartbeat { commit_index: Index(0), round: Round(0), time: ClusterTime(0) },
+                Message::TimeoutNow,
+            ]
+            .map(|message| {
+                let (from, to, term) = (unknown_peer, node(header.member_id), Term(term));
+                PeerMessage::Raft(Envelope { from, to, term, message })
+            })
+        });
+        let (term, boot) = (Term(header.raft_term), 1);
+        let commands = vec![put(unknown_peer, 1, "hello"), put(unknown_peer, 2, "")];
+        let forward = PeerMessage::Forward(Forward { term, boot, oldest_attempt: 1, commands });
+        let mut bytes = BytesMut::new();
+        for message in consensus.chain([forward]) {
+            encode_frame(&message, &mut bytes).expect("it is short");
+        }
+        let mut stream = introduce(member.peer_port, header, unknown_peer, Lane::Bulk).await.expect("let in");
+        stream.write_all(&bytes).await.expect("nobody minds");
+        connections.push(stream);
+    }
+    // A second handshake ends a connection; so its end shows that the earlier messages were read.
+    for (stream, header) in connections.iter_mut().zip(&headers) {
+        let mut bytes = BytesMut::new();
+        let (from, to) = (unknown_peer, node(header.member_id));
+        let (protocol_version, cluster_id) = (PROTOCOL_VERSION, header.cluster_id);
+        let (directory_id, lane, peer_urls, incarnation) =
+            (1, Lane::Bulk, Vec::new(), Incarnation::default());
+        let again = Handshake {
+            protocol_version,
+            cluster_id,
+            from,
+            to,
+            directory_id,
+            lane,
+            peer_urls,
+            incarnation,
+            known_directory_id: None,
+            initial_state: None,
+            history_id: None,
+            state_machine: "tenure-kv".into(),
+        };
+        encode_handshake(&again, &mut bytes);
+        stream.write_all(&bytes).await.expect("nobody minds");
+        assert_eq!(stream.read(&mut [0]).await.unwrap_or(0), 0, "it is closed");
+    }
+    for client in cluster.clients() {
+        client.put("k", "v").await.expect("a put");
+        let term = client.status().await.expect("a status").raft_term;
+        assert_eq!(term, headers[0].raft_term, "there was an election");
+        assert_eq!(client.get("hello").await.expect("a read"), None);
+    }
+    cluster.assert_equal().await;
+}

@@ -1,0 +1,34 @@
+//! Revisions respect real time: an operation that was answered comes before every operation that begins later
+//! (strict serializability), and the revisions define the order. So no response shows an older revision than any
+//! client had received before the request was sent, and a write creates a newer one.
+//!
+//! A serializable read may be outdated. But the revisions of one member do not go backwards while its process
+//! lives: it has applied everything that its responses have shown.
+
+use std::collections::BTreeMap;
+
+use super::Violation;
+use crate::history::Operation;
+
+const CHECKER: &str = "revisions follow real time";
+
+pub(super) fn verdict_of(operations: &[Operation]) -> Result<(), Violation> {
+    // A client uses a connection for one operation at a time, so their ids are in order.
+    let mut shown: BTreeMap<u64, &Operation> = BTreeMap::new();
+    for operation in operations {
+        let Some(answer) = operation.answer() else { continue };
+        let floor = operation.floor + i64::from(answer.wrote);
+        if operation.is_linearizable && answer.revision < floor {
+            let what = format!("the revision must be {floor} or later: {operation}");
+            return Err(Violation::new(CHECKER, what));
+        }
+        let before = shown.insert(operation.asker.connection, operation);
+        let shown_before = before.and_then(Operation::answer).map_or(0, |answer| answer.revision);
+        if answer.revision < shown_before {
+            let before = before.map(ToString::to_string).unwrap_or_default();
+            let what = format!("one process went backwards:\n  {before}\n  {operation}");
+            return Err(Violation::new(CHECKER, what));
+        }
+    }
+    Ok(())
+}
