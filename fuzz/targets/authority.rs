@@ -13,5 +13,9 @@ fuzz_target!(|bytes: &[u8]| {
         data.chunks_mut(piece_bytes).for_each(|piece| masker.mask(piece));
         data
     };
-    assert_eq!(masked(usize::from(piece_bytes) + 1), masked(usize::MAX), "how the bytes arrive makes no difference");
+    assert_eq!(
+        masked(usize::from(piece_bytes) + 1),
+        masked(usize::MAX),
+        "how the bytes arrive makes no difference"
+    );
 });

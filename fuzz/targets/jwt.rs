@@ -36,7 +36,8 @@ const SECRET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/service/tes
 
 static KEYS: LazyLock<(Jwt, hmac::Key)> = LazyLock::new(|| {
     let method = SignMethod::named("HS256").expect("a method");
-    let settings = JwtSettings { method, public_key: None, private_key: Some(SECRET.into()), ttl: Duration::ZERO };
+    let settings =
+        JwtSettings { method, public_key: None, private_key: Some(SECRET.into()), ttl: Duration::ZERO };
     let key = hmac::Key::new(hmac::HMAC_SHA256, &std::fs::read(SECRET).expect("a secret"));
     (Jwt::new(&settings).expect("a key"), key)
 });

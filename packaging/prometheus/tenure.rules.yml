@@ -1,5 +1,5 @@
 # Alerts for Prometheus. The scrape job has the name `tenure`. `tests/clients/run` checks this file and plays
-# `tenure.test.yml` beside it; the text of each alert says what to do, and docs/operations.md says more.
+# `tenure.test.yml` beside it; the text of each alert says what to do, and docs/operate/troubleshooting.md says more.
 groups:
   - name: tenure
     rules:

@@ -73,7 +73,7 @@ export function lastUntil(sorted, t) {
 }
 
 export class Recording {
-  /** @param {any} shown What the server sends: see docs/laboratory.md. */
+  /** @param {any} shown What the server sends: see docs/internals/laboratory.md. */
   constructor(shown) {
     const { run } = shown;
     const ms = (/** @type {number} */ us) => us / 1000;

@@ -5,7 +5,7 @@
 //! seed, settings, and a list of interventions. [`play`] returns a [`Recording`], which the page (`crates/lab/page`) draws at
 //! any moment. To intervene is to add to the list and play again: the past stays as it was.
 //!
-//! What this crate does not know: sockets, threads, real time. `tenure lab` serves the page. `docs/laboratory.md` says how to
+//! What this crate does not know: sockets, threads, real time. `tenure lab` serves the page. `docs/internals/laboratory.md` says how to
 //! add a scene, and what a recording contains.
 //!
 //! ```

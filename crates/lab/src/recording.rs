@@ -1,4 +1,4 @@
-//! What a run was like, for a page to draw at any moment. `docs/laboratory.md` describes the JSON.
+//! What a run was like, for a page to draw at any moment. `docs/internals/laboratory.md` describes the JSON.
 
 use serde::{Serialize, Serializer};
 
@@ -102,7 +102,7 @@ pub struct Verdict {
     /// When.
     #[serde(rename = "t")]
     pub at_us: u64,
-    /// The checker, as in docs/simulation.md.
+    /// The checker, as in docs/internals/simulation.md.
     pub checker: &'static str,
     /// What it saw.
     pub cause: String,

@@ -12,7 +12,7 @@ pub struct Scene {
     pub title: &'static str,
     /// Its claim, as a subtitle.
     pub claim: &'static str,
-    /// The behaviours of docs/behaviours.md that it shows.
+    /// The behaviours of docs/internals/behaviours.md that it shows.
     pub numbers: &'static [&'static str],
     /// Where they come from.
     pub source: &'static str,

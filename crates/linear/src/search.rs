@@ -175,7 +175,7 @@ impl<'h, M: Model> Search<'h, M> {
         None
     }
 
-    /// Places `position` next, if the model allows it and it is useful: returns a new frame for an answered operation,
+    /// Places `position` next, if the model allows it and it is useful: returns a new frame for a completed operation,
     /// or adds another choice to this frame for an unanswered one.
     fn place(&mut self, frame: &mut Frame<M::State>, position: usize) -> Option<Frame<M::State>> {
         let Choice { unanswered, run, state } = frame.choices.front()?;

@@ -20,3 +20,7 @@ pub use tenure_net::tls::{TlsError, TlsProtocol, TlsSettings};
 pub use tenure_net::{Url, UrlError};
 pub use tenure_runtime::StopError;
 pub use tenure_service::{AutoCompaction, JwtSettings, OnPhase, Phase, SignMethod};
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/start/embedding.md")]
+struct EmbeddingTutorial;

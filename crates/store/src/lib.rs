@@ -5,7 +5,7 @@
 //! same order have the same state, down to [`Store::state_hash`]. Reads are done on a [`Snapshot`], which is very cheap
 //! to take and never blocks `apply`.
 //!
-//! While a snapshot exists, the next writes copy what they change (`docs/adr/0003-in-memory-map.md`), so take one when
+//! While a snapshot exists, the next writes copy what they change (`docs/internals/adr/0003-in-memory-map.md`), so take one when
 //! a reader waits rather than after every batch. A compaction is done at once, in one pass over the history;
 //! [`Store::take_garbage`] returns the memory to be freed, which can be dropped on another thread.
 //!

@@ -11,11 +11,11 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use crate::address::url;
+use crate::checkers::Violation;
 use crate::client::Client;
 use crate::cluster::{Cluster, LOOK};
 use crate::garbage;
 use crate::history::Recorder;
-use crate::checkers::Violation;
 use crate::network::Link;
 use crate::operator;
 use crate::plan::{Action, Fault, Plan, Round};
@@ -252,15 +252,17 @@ impl<'a> Attack<'a> {
             id.map_err(|why| Violation::new(CHECKER_PROGRESS, format!("no status of n{}: {why}", at + 1)))?;
         self.told_to_stop.insert(at);
         let removed = operator::remove(&ports, id).await;
-        removed
-            .map_err(|why| Violation::new(CHECKER_PROGRESS, format!("n{} cannot be removed: {why}", at + 1)))?;
+        removed.map_err(|why| {
+            Violation::new(CHECKER_PROGRESS, format!("n{} cannot be removed: {why}", at + 1))
+        })?;
         self.wait_until_stopped(at).await?;
         self.cluster.members[at].disk.wipe().map_err(|error| broken(&error))
     }
 
     async fn add(&mut self, at: usize) -> Result<(), Violation> {
         let added = operator::add(&self.ports(), &url(self.cluster.members[at].proxy_port)).await;
-        added.map_err(|why| Violation::new(CHECKER_PROGRESS, format!("n{} cannot be added: {why}", at + 1)))?;
+        added
+            .map_err(|why| Violation::new(CHECKER_PROGRESS, format!("n{} cannot be added: {why}", at + 1)))?;
         self.cluster.members[at].has_joined = true;
         self.cluster.start(at).map_err(|error| broken(&error))
     }

@@ -123,7 +123,8 @@ async fn play(arguments: &Arguments, size_mb: u64, directory: &Path) -> Result<b
 }
 
 async fn start(arguments: &Arguments, directory: &Path) -> Result<Cluster, String> {
-    let disk = |number| Disk::directory(directory.join(format!("n{number}"))).map_err(|error| error.to_string());
+    let disk =
+        |number| Disk::directory(directory.join(format!("n{number}"))).map_err(|error| error.to_string());
     let disks = (1..=MEMBERS).map(disk).collect::<Result<_, _>>()?;
     let has_proxies = arguments.delay > Duration::ZERO;
     let settings = Settings {

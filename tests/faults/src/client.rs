@@ -176,7 +176,7 @@ async fn channel_to_one_process(port: u16) -> Result<Channel, Box<dyn Error>> {
     Ok(Endpoint::from_shared(url(port))?.connect_with_connector(connector).await?)
 }
 
-/// The outcome of an operation, according to a status. Only what Tenure promises in docs/protocol.md, "Forwarded
+/// The outcome of an operation, according to a status. Only what Tenure promises in docs/internals/protocol.md, "Forwarded
 /// writes", is certain; a broken connection says nothing.
 fn failure(status: &Status) -> Failure {
     match ApiError::from_message(status.message()) {

@@ -149,7 +149,7 @@ async fn reads(port: u16, timeout: Duration) -> bool {
 fn spawn(mut command: Command, log: &Path) -> io::Result<Child> {
     for (variable, _) in std::env::vars_os() {
         let name = variable.to_string_lossy();
-        // Planted faults are switched on only in the members (docs/faults.md).
+        // Planted faults are switched on only in the members (docs/internals/faults.md).
         if (name.starts_with("ETCD") || name.starts_with("TENURE")) && name != PLANTED {
             command.env_remove(&variable);
         }

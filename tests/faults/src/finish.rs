@@ -6,10 +6,10 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::checkers::Violation;
 use crate::client::Client;
 use crate::cluster::LOOK;
 use crate::history::{Ask, Asker, Recorder, Scope};
-use crate::checkers::Violation;
 use crate::load::{generation_at, groups_of};
 
 const TIMEOUT: Duration = Duration::from_secs(10);

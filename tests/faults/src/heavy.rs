@@ -205,7 +205,8 @@ async fn play(arguments: &Arguments, directory: &Path) -> Result<bool, String> {
 }
 
 async fn start(arguments: &Arguments, directory: &Path) -> Result<Cluster, String> {
-    let disk = |number| Disk::directory(directory.join(format!("n{number}"))).map_err(|error| error.to_string());
+    let disk =
+        |number| Disk::directory(directory.join(format!("n{number}"))).map_err(|error| error.to_string());
     let disks = (1..=MEMBERS).map(disk).collect::<Result<_, _>>()?;
     let mut flags = vec!["--max-request-bytes".to_owned(), MAX_REQUEST_BYTES.to_string()];
     flags.extend(arguments.flags.iter().cloned());

@@ -8,9 +8,9 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Interval, MissedTickBehavior};
 
+use crate::checkers::Violation;
 use crate::client::{Client, Failure};
 use crate::history::{Answer, Ask, Asker, Guard, KEYS, Recorder, Scope};
-use crate::checkers::Violation;
 use crate::random::Random;
 
 const CLIENTS: u64 = 12;

@@ -1,6 +1,6 @@
 //! Injects faults that a real machine can have into real members of Tenure, and checks every response to the clients.
 //!
-//! docs/faults.md describes the faults and the checkers. Exits with 1 if there was a violation. Three other programs
+//! docs/internals/faults.md describes the faults and the checkers. Exits with 1 if there was a violation. Three other programs
 //! share the code for running members: `faults heavy` sends large requests (`tests/faults/heavy`), `faults links`
 //! limits the bandwidth between members (`tests/faults/links`), and `faults behind` measures how long a follower that
 //! is far behind takes to catch up (`tests/faults/behind`).
@@ -11,6 +11,7 @@
 mod address;
 mod attack;
 mod behind;
+mod checkers;
 mod client;
 mod cluster;
 mod disk;
@@ -19,7 +20,6 @@ mod garbage;
 mod heavy;
 mod hello;
 mod history;
-mod checkers;
 mod links;
 mod load;
 mod network;
@@ -42,10 +42,10 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use attack::Attack;
+use checkers::Violation;
 use cluster::{Cluster, Settings};
 use disk::Disk;
 use history::{Operation, Recorder};
-use checkers::Violation;
 use load::{GENERATION, LONGEST_TIMEOUT, Load, generation_at, groups_of};
 use plan::{Kind, Plan};
 use random::Random;
@@ -145,7 +145,8 @@ fn set_up(arguments: &Arguments, directory: &Path, random: &mut Random) -> Resul
     let snapshot_catchup_entries = snapshot_count / 4;
     let directory = directory.to_owned();
     let (has_proxies, flags) = (true, Vec::new());
-    let settings = Settings { binary, directory, snapshot_count, snapshot_catchup_entries, has_proxies, flags };
+    let settings =
+        Settings { binary, directory, snapshot_count, snapshot_catchup_entries, has_proxies, flags };
     Cluster::new(settings, disks).map_err(|error| error.to_string())
 }
 

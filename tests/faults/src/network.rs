@@ -2,7 +2,7 @@
 //! know.
 //!
 //! A member sends only on connections that it opened itself, and first sends its identity and its address
-//! (docs/protocol.md, "Connections"). So the proxy knows the sender, and can treat the messages from n1 to n2
+//! (docs/internals/protocol.md, "Connections"). So the proxy knows the sender, and can treat the messages from n1 to n2
 //! differently from those from n2 to n1: a link is one direction between two members.
 //!
 //! Not simulated: reordering and loss within a connection, which TCP hides from both sides as well.

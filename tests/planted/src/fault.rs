@@ -44,7 +44,8 @@ pub struct Edit {
 
 /// Reads the faults of every theme, in the order of the names of the files.
 pub fn read_all(directory: &Path) -> Result<Vec<Fault>, String> {
-    let entries = std::fs::read_dir(directory).map_err(|error| format!("{}: {error}", directory.display()))?;
+    let entries =
+        std::fs::read_dir(directory).map_err(|error| format!("{}: {error}", directory.display()))?;
     let mut paths: Vec<_> = entries.filter_map(|entry| Some(entry.ok()?.path())).collect();
     paths.sort();
     let mut faults: Vec<Fault> = Vec::new();

@@ -1,6 +1,6 @@
 //! Plants known faults in a copy of the tree, and checks that the simulator detects each of them.
 //!
-//! The copy is built once, with every fault behind a switch of its own (docs/adr/0009-planted-faults.md).
+//! The copy is built once, with every fault behind a switch of its own (docs/internals/adr/0009-planted-faults.md).
 //! Exits with 1 if a fault no longer applies or is not detected, or if a checker fails while none is switched
 //! on.
 
@@ -32,7 +32,7 @@ const USAGE: &str =
   --max-seeds N  give a fault up after so many seeds (10000)
   --from N       begin with this seed (1)
   --head         plant them in what was committed last, not in the files as they are
-  --write        put the table into docs/planted-faults.md (only with all faults)
+  --write        put the table into docs/internals/planted-faults.md (only with all faults)
   --list         say what there is, and do nothing
   --build        plant and build them, and hunt none
   --exhaustive   have the model checker look for those of the Raft core
@@ -139,7 +139,7 @@ fn run(arguments: &Arguments) -> Result<bool, String> {
     let missed = rows.iter().filter(|row| !matches!(row.outcome, Outcome::Caught { .. })).count();
     println!("{} of {} caught, in {} s", rows.len() - missed, rows.len(), began.elapsed().as_secs());
     if arguments.write && rows.len() == faults.len() && !arguments.unproven {
-        table::write(&root.join("docs/planted-faults.md"), &table::markdown(&rows))?;
+        table::write(&root.join("docs/internals/planted-faults.md"), &table::markdown(&rows))?;
     }
     Ok(is_sound && missed == 0)
 }

@@ -1,4 +1,4 @@
-//! The results, as the table of docs/planted-faults.md.
+//! The results, as the table of docs/internals/planted-faults.md.
 
 use std::fs;
 use std::path::Path;
@@ -31,8 +31,9 @@ pub fn markdown(rows: &[Row<'_>]) -> String {
         };
         let Fault { name, what, .. } = fault;
         let seconds = took.as_secs_f64().ceil();
-        let row =
-            [name, what, &outcome.verdict_of(), &seeds, &format!("{seconds:.0}")].map(String::as_str).join(" | ");
+        let row = [name, what, &outcome.verdict_of(), &seeds, &format!("{seconds:.0}")]
+            .map(String::as_str)
+            .join(" | ");
         text.extend(["| ", &row, " |\n"]);
     }
     text

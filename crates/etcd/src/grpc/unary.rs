@@ -1,7 +1,7 @@
 //! Calls with one message each way, without the library's streams.
 //!
 //! The library treats every call as a stream in both directions, with a buffer of 8 KiB for each. For a small put or get that is more
-//! work than the request itself (docs/benchmarks.md, "Where a request's time goes"). So those calls come here, unless they are
+//! work than the request itself. So those calls come here, unless they are
 //! compressed. Their handlers are the same either way.
 
 use std::future::poll_fn;

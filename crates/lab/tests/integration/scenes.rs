@@ -25,11 +25,11 @@ fn every_scene_shows_what_it_claims() {
     }
 }
 
-/// Numbers of docs/behaviours.md without a scene must be listed in docs/laboratory.md, after “No scene yet: ”.
+/// Numbers of docs/internals/behaviours.md without a scene must be listed in docs/internals/laboratory.md, after “No scene yet: ”.
 #[test]
 fn what_has_no_scene_yet_is_listed() {
     let read = |name: &str| {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(name);
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/internals").join(name);
         std::fs::read_to_string(path).expect("the document is there")
     };
     let behaviours = read("behaviours.md");
@@ -47,7 +47,7 @@ fn what_has_no_scene_yet_is_listed() {
     let open = laboratory.lines().find_map(|line| line.strip_prefix("No scene yet: "));
     let listed: BTreeSet<&str> =
         open.into_iter().flat_map(|open| open.trim_end_matches('.').split(", ")).collect();
-    assert_eq!(listed, all.difference(&shown).copied().collect(), "the list in docs/laboratory.md");
+    assert_eq!(listed, all.difference(&shown).copied().collect(), "the list in docs/internals/laboratory.md");
 }
 
 #[test]

@@ -172,7 +172,7 @@ fn the_budget_bounds_more_than_the_applications_of_the_model() {
         }
         fn step(&self, state: &u32, bits: &u32, output: Option<&()>) -> Option<u32> {
             self.0.set(self.0.get() + 1);
-            // Only an answered operation is impossible.
+            // Only a completed operation is impossible.
             output.is_none().then_some(state | bits)
         }
         fn partition(&self, _: &u32) -> Option<()> {

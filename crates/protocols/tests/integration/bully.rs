@@ -1,4 +1,4 @@
-//! B1 to B3 of docs/behaviours.md.
+//! B1 to B3 of docs/internals/behaviours.md.
 
 use tenure_protocols::bully::{ANY_WINNER, FORGETFUL, STUBBORN};
 use tenure_protocols::{Act, Id, Protocol};

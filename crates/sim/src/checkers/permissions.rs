@@ -13,7 +13,7 @@ use super::user_model::UserModel;
 use crate::observation::Observation;
 use crate::workload::{Action, Content, OperationId, Response};
 
-const CHECKER: &str = "rights";
+const CHECKER: &str = "permissions";
 
 /// What the entries of an operation have come to. A client with a session may have several.
 #[derive(Clone, Copy, Default, Debug)]

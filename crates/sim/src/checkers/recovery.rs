@@ -1,5 +1,5 @@
 //! A member stops, or fails to start, only for a reason: an injected fault of its disk. A full disk is not a reason:
-//! members tolerate it, and serve reads (`docs/adr/0012-a-full-disk.md`).
+//! members tolerate it, and serve reads (`docs/internals/adr/0012-a-full-disk.md`).
 
 use tenure_replica::{CheckpointDone, RecoveryError};
 use tenure_wal::WalError;

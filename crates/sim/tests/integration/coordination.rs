@@ -1,4 +1,4 @@
-//! Scenarios of what services build on the store, by the numbers of `docs/behaviours.md`: writes that are repeated,
+//! Scenarios of what services build on the store, by the numbers of `docs/internals/behaviours.md`: writes that are repeated,
 //! transactions, leases, and a lock with its fencing tokens, all under faults. The checkers check the rules; each test
 //! checks that its scenario has occurred.
 

@@ -1,4 +1,4 @@
-//! Scenarios of durability and of guarantees to clients, by the numbers of `docs/behaviours.md`. The checkers check
+//! Scenarios of durability and of guarantees to clients, by the numbers of `docs/internals/behaviours.md`. The checkers check
 //! that no rule is broken; each test checks that its scenario has occurred.
 
 use tenure_sim::{ClientPlan, Coverage, DiskPlan, FaultPlan, Mark, Plan, Report, run};

@@ -323,7 +323,7 @@ mod tests {
 
     #[test]
     fn the_document_says_what_each_flag_does() {
-        let document = include_str!("../../../../docs/flags.md");
+        let document = include_str!("../../../../docs/reference/flags.md");
         for EtcdFlag { name, effect, .. } in FLAGS {
             let here = match effect {
                 Effect::Ours => "works",

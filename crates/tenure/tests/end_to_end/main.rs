@@ -55,6 +55,7 @@ mod sockets;
 mod streams;
 mod tls;
 mod tokens;
+mod tutorials;
 mod unknown_peers;
 mod upgrades;
 mod users;

@@ -13,7 +13,7 @@ use crate::users::{enable, sign_in};
 use crate::watches::{Watcher, prefix};
 
 const OF_ETCD: &str = include_str!("../etcd_3_7_3_metrics.tsv");
-const DOCUMENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/metrics.md");
+const DOCUMENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/metrics.md");
 const TABLE_HEAD: &str = "| metric | type | labels | |\n|---|---|---|---|\n";
 
 /// Waits until the metrics of the member that leads are as expected.
@@ -49,7 +49,7 @@ async fn each_metric_of_etcd_is_there_as_in_etcd_or_left_out_for_a_reason() {
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
         std::fs::write(DOCUMENT, [text, TABLE_HEAD, &table].concat()).expect("it can be written");
     } else {
-        assert_eq!(written, table, "docs/metrics.md");
+        assert_eq!(written, table, "docs/reference/metrics.md");
     }
 }
 

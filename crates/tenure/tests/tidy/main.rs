@@ -1,8 +1,9 @@
 //! Rules for every file of the workspace, checked by reading the source.
 //!
 //! The lints (`cargo clippy`) enforce most of them with type information; this test runs without lints, and also
-//! checks what they cannot: that each behaviour of docs/behaviours.md has its test.
+//! checks what they cannot: that each behaviour of docs/internals/behaviours.md has its test.
 
+mod documents;
 mod structure;
 
 use std::collections::BTreeSet;
@@ -219,7 +220,13 @@ fn an_error_says_its_cause_once() {
 }
 
 /// What makes a reader stumble, with what to say instead.
-const STUMBLES: [(&str, &str); 8] = [
+const STUMBLES: [(&str, &str); 14] = [
+    ("folder", "directory"),
+    ("processor time", "CPU time"),
+    ("under way", "in flight, in progress"),
+    (" an answer", "a response"),
+    ("stranger", "unknown peer"),
+    ("blank entr", "no-op"),
     ("Who ", "a noun: \"a removed member\""),
     ("hoever", "a noun, or \"every … that\""),
     ("anew", "again, from the beginning"),
@@ -236,7 +243,7 @@ fn comments_and_documents_are_in_plain_english() {
     let mut found = Vec::new();
     let mut look = |file: &str, line: usize, text: &str| {
         // The words of others, and of code.
-        let text: String = text.split('`').step_by(2).collect();
+        let text: String = text.replace("0013-strangers.md", "").split('`').step_by(2).collect();
         for (stumble, instead) in STUMBLES {
             if text.contains(stumble) {
                 found.push(format!("{file}:{line}: \"{}\": {instead}", stumble.trim()));
@@ -258,7 +265,7 @@ fn comments_and_documents_are_in_plain_english() {
     assert!(found.is_empty(), "hard to read:\n{}", found.join("\n"));
 }
 
-/// The behaviours that this version promises, by their numbers in docs/behaviours.md.
+/// The behaviours that this version promises, by their numbers in docs/internals/behaviours.md.
 const BEHAVIOURS: [(&str, std::ops::RangeInclusive<u32>); 11] = [
     ("m", 1..=9),
     ("q", 1..=5),

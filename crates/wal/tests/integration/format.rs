@@ -1,4 +1,4 @@
-//! The bytes match `docs/log-format.md`: a log is written, and parsed here according to the tables.
+//! The bytes match `docs/internals/log-format.md`: a log is written, and parsed here according to the tables.
 
 use tenure_disk::MemoryDisk;
 use tenure_wal::{Options, Position, Wal};

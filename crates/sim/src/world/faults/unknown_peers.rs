@@ -3,7 +3,7 @@
 //! While there is a leader, or was one lately, these messages must have no effect. A member without a leader for a long
 //! time may have to accept them (thesis §4.2.2), and nothing then distinguishes an impostor from a member that it does
 //! not know yet: to such a member the unknown peer sends what a candidate sends, and not what a leader would
-//! (docs/adr/0013-strangers.md).
+//! (docs/internals/adr/0013-strangers.md).
 
 use bytes::Bytes;
 use tenure_kv::Replica;

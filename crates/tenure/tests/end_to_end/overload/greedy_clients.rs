@@ -1,5 +1,5 @@
 //! Greedy clients: each takes whatever it gets, again and again. Others are served all the same, soon, by a member whose memory
-//! stays within what docs/operations.md says.
+//! stays within what docs/reference/limits.md says.
 
 use std::time::{Duration, Instant};
 

@@ -1,0 +1,51 @@
+//! The documents lead somewhere, and quote what the program says.
+
+use std::fs;
+
+use crate::{files_below, root, rust_files_below};
+
+/// The anchor that a heading gets.
+fn anchor(heading: &str) -> String {
+    let kept = heading
+        .trim_start_matches('#')
+        .trim()
+        .chars()
+        .filter(|it| it.is_alphanumeric() || " -_".contains(*it));
+    kept.collect::<String>().to_lowercase().replace(' ', "-")
+}
+
+#[test]
+fn every_link_has_a_target() {
+    let top =
+        ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md"].map(|name| root().join(name));
+    let mut broken = Vec::new();
+    for page in files_below(&root().join("docs")).into_iter().chain(top) {
+        // Images are no text.
+        let text = fs::read_to_string(&page).unwrap_or_default();
+        let links = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
+        for link in links.filter(|link| !link.contains("://")) {
+            let (file, wanted) = link.split_once('#').unwrap_or((link, ""));
+            let target = if file.is_empty() { page.clone() } else { page.with_file_name(file) };
+            let has_heading =
+                |text: String| text.lines().any(|line| line.starts_with('#') && anchor(line) == wanted);
+            if !target.exists() || !wanted.is_empty() && !fs::read_to_string(target).is_ok_and(has_heading) {
+                broken.push(format!("{}: {link}", page.display()));
+            }
+        }
+    }
+    assert!(broken.is_empty(), "{}", broken.join("\n"));
+}
+
+#[test]
+fn the_texts_of_the_troubleshooting_page_are_in_the_source() {
+    let sources =
+        rust_files_below(&root().join("crates")).into_iter().filter(|(file, _)| file.contains("/src/"));
+    // Long strings are continued after a backslash.
+    let source: String =
+        sources.map(|(_, text)| text.split("\\\n").map(str::trim_start).collect::<String>()).collect();
+    let page = fs::read_to_string(root().join("docs/operate/troubleshooting.md")).expect("the page");
+    let texts: Vec<&str> =
+        page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()).collect();
+    let missing: Vec<_> = texts.iter().filter(|text| !source.contains(**text)).collect();
+    assert!(!texts.is_empty() && missing.is_empty(), "{missing:?}");
+}
