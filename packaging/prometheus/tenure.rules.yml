@@ -29,7 +29,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} refuses puts: too few members have room"
+          summary: "{{ $labels.instance }} refuses puts: too few members have space"
           description: Delete keys and compact, enlarge the disks, or raise --quota-backend-bytes.
       - alert: TenureMemberLowOnSpace
         expr: tenure_members_low_on_space{job="tenure"} > 0
@@ -37,7 +37,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $value }} members have a full disk, or a state above the quota"
-          description: Puts are refused when too few others have room. `tenure alarm list` names the members.
+          description: Puts are refused when too few others have space. `tenure alarm list` names the members.
       - alert: TenureQuotaNearlyUsed
         expr: etcd_mvcc_db_total_size_in_bytes{job="tenure"} / (etcd_server_quota_backend_bytes{job="tenure"} > 0) > 0.8
         for: 5m

@@ -40,7 +40,7 @@ pub enum ChangeError {
     #[error("the leader is new: its first entry is not committed yet")]
     TooEarly,
     /// Another change is not committed yet.
-    #[error("another change of the members is in flight")]
+    #[error("another change of the members is in progress")]
     InProgress,
     /// The cluster already has these members.
     #[error("the members are these already")]

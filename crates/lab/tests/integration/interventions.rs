@@ -42,7 +42,7 @@ fn each_intervention_has_its_consequence() {
         ("300 drift n1 10", "leads term 2"),
         ("300 crash n3, 310 put n1 a, 900 snapshot n1, 1200 start n3", "n3 has a snapshot instead"),
         ("300 put n1 a, 400 put n1 a, 600 compact n1 3", "(compaction) is committed"),
-        ("300 fill n2 500", "room"),
+        ("300 fill n2 500", "space"),
         ("300 rot n2", "n2 loses power"),
         ("300 learner n1 n4, 900 promote n1 n4", "now counts n1 n2 n3 n4"),
         ("300 learner n1 n4, 900 replace n1 n4 n3", "now counts n1 n2 n4"),

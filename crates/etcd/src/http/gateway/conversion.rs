@@ -14,7 +14,7 @@ use crate::convert::to_status;
 /// Up to this length a conversion is done at once.
 const MAX_SHORT_BYTES: usize = 64 << 10;
 
-/// A conversion in flight.
+/// A conversion in progress.
 pub(super) type Conversion = Pin<Box<dyn Future<Output = Result<Bytes, Status>> + Send>>;
 
 /// Converts the messages of one request, or of one answer.
