@@ -1,5 +1,5 @@
 //! One HTTP/2 connection that many clients share, and a unary gRPC call on it: a request with a body of five bytes
-//! and a message, and a response with the status in its trailers. And calls whose requests and answers are streams.
+//! and a message, and a response with the status in its trailers. And calls whose requests and responses are streams.
 //!
 //! Source: the gRPC document "gRPC over HTTP2".
 
@@ -135,7 +135,7 @@ impl Connection {
         Ok(requests.send_request(self.heads[rpc as usize].clone(), false)?)
     }
 
-    /// Begins a call whose requests and answers are streams.
+    /// Begins a call whose requests and responses are streams.
     pub(crate) async fn open_stream(&self, rpc: Rpc) -> Result<Answers, CallError> {
         let (response, requests) = self.begin(rpc).await?;
         Ok(Answers { requests: Requests(requests), source: Source::Awaited(response), buffer: Bytes::new() })

@@ -250,7 +250,7 @@ fn refused(endpoint: &str, kind: Kind, status: &Status) -> Failure {
     Failure::new(exit_code(status), message)
 }
 
-/// All refusals to sign somebody in say so with these words.
+/// Every failed login has these words in its error.
 fn exit_code(status: &Status) -> u8 {
     if status.message().contains("authentication failed") { exit::BAD_CONNECTION } else { exit::ERROR }
 }

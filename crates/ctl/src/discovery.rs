@@ -52,7 +52,7 @@ impl DiscoveryOptions {
         }
     }
 
-    /// Forged responses of DNS could send clients anywhere, so without a certificate no endpoint counts.
+    /// Forged DNS responses could send clients anywhere, so without a certificate no endpoint counts.
     fn trusted(&self, endpoints: Vec<String>) -> Vec<String> {
         let is_trusted = |endpoint: &String| {
             let is_trusted = self.is_insecure || endpoint.starts_with("https://");

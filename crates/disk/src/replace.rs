@@ -9,7 +9,7 @@ use crate::space::SPACE_FILE;
 pub const TEMPORARY_SUFFIX: &str = ".new";
 
 /// Replaces the content of a small file, durably: after a crash it has the old content or the new. On a full disk this
-/// uses the space that was [reserved](crate::keep_room) for it.
+/// uses the space that was [reserved](crate::keep_space) for it.
 pub fn replace_file<D: Disk>(disk: &D, name: &str, bytes: &[u8]) -> io::Result<()> {
     let temporary = &format!("{name}{TEMPORARY_SUFFIX}");
     let result = match write(disk, temporary, bytes) {

@@ -1,7 +1,7 @@
 //! The settings of a scene: few numbers, which a person may change on the page.
 //!
 //! A scene is calm: nothing fails except by its script, and a message takes the same time, give or take a little. The times are
-//! those of the Raft paper (§9.3) rather than those of a network in one space, where messages would be too fast to watch.
+//! those of the Raft paper (§9.3) rather than those of a local network, where messages would be too fast to watch.
 
 use tenure_protocols::Protocol;
 use tenure_replica::LaneBounds;

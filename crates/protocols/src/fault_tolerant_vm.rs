@@ -148,7 +148,7 @@ impl Server for Machine {
             Role::Alone => (Part::Leads, "alone"),
             Role::Halted => (Part::Follows, "halted"),
         };
-        // The one that goes on alone has the flag. The old primary may not know yet, but can no longer response.
+        // The one that goes on alone has the flag. The old primary may not know yet, but can no longer respond.
         let epoch = u64::from(self.role == Role::Alone);
         View {
             part,

@@ -22,7 +22,7 @@ pub(crate) struct DiskSpace {
     is_log_full: bool,
     /// How much space is reserved for the next checkpoint; none if that is not known, or may have changed.
     reserved_bytes: Option<u64>,
-    /// Whether the last response was less than requested. (A state that has outgrown the reservation does not prove a
+    /// Whether the last reservation was less than requested. (A state that has outgrown the reservation does not prove a
     /// lack of space: the worker may have been busy.)
     is_refused: bool,
     /// After a failed attempt the next one waits until then.

@@ -1,4 +1,4 @@
-//! The simulator: runs the server's code under many kinds of faults, drawn from a seed, while checkers check
+//! The simulator: runs the server's code under many kinds of faults, drawn from a seed, while checkers verify
 //! its behaviour.
 //!
 //! One process, one thread, one seed. The members are the server's own [`Replica`](tenure_replica::Replica)

@@ -1,6 +1,6 @@
 //! A run from beginning to end: faults, then a partial recovery, then a complete one.
 //!
-//! 1. Faults happen for a while. The checkers check safety.
+//! 1. Faults happen for a while. The checkers verify safety.
 //! 2. A bare majority is healed; the others remain as broken as before, or worse. The majority must make progress
 //!    within a bound (behaviours F2, Q3).
 //! 3. Everything is healed and the clients stop. All members must become equal, and nothing may be left pending.

@@ -11,7 +11,7 @@ pub trait Operation: Into<Command> {
     /// The type of the response.
     type Answer;
 
-    /// The response in the response to the request's command; none if the response belongs to a request of another kind.
+    /// Extracts the typed response; none if `response` belongs to a request of another kind.
     fn answer(response: Response) -> Option<Self::Answer>;
 }
 

@@ -67,7 +67,7 @@ pub(crate) enum Answers {
     None,
 }
 
-/// A command that is being applied: which answers are needed, and its results besides the response.
+/// A command that is being applied: which responses are needed, and its results besides the response.
 #[derive(Debug)]
 pub(crate) struct Applying {
     pub(crate) answers: Answers,

@@ -19,7 +19,7 @@ use crate::convert::to_status;
 
 /// The cost of a piece in addition to its bytes.
 const PIECE_BYTES: usize = 512;
-/// What the cost of a request includes of its response: nearly all answers to writes are shorter.
+/// What the cost of a request includes of its response: nearly all responses to writes are shorter.
 const INCLUDED_BYTES: usize = 1 << 10;
 
 /// A request in flight.

@@ -55,7 +55,7 @@ const MAX_LATE_FRAMES: usize = 1 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 4 * STREAM_WINDOW_BYTES;
 /// How long the headers of an HTTP/1.1 request may be. Nobody counts them before they are complete.
 const MAX_HEADERS_BYTES: usize = 32 << 10;
-/// How long to wait for the place of a connection that was told to make space, before another one is told.
+/// How long to wait for the slot of an evicted connection, before another one is evicted.
 const EVICTION_RETRY: Duration = Duration::from_millis(100);
 /// How many connections may wait for a place. Further ones are closed, so that their clients try another member, and so that nobody
 /// holds up those that find a place.
@@ -93,7 +93,7 @@ pub(crate) struct ClientPort {
     metrics: Arc<Metrics>,
     scope: Scope,
     accepts_plain_text: bool,
-    /// The connections that make space when all permits are taken.
+    /// The connections that can be evicted when all permits are taken.
     limiter: Arc<ConnectionLimiter>,
     evictions: Arc<Mutex<LogThrottle>>,
     clients: Arc<MemoryBudget>,

@@ -129,8 +129,8 @@ impl Services {
 
     /// The steps around each gRPC call, from the outermost on.
     ///
-    /// This is no `async fn`, and the steps do not wrap each other: each such layer would have space for the whole request once more,
-    /// and copying that space took a tenth of a small read.
+    /// This is no `async fn`, and the steps do not wrap each other: each such layer would hold another copy of the whole request,
+    /// and that copying took a tenth of a small read.
     fn answer(
         self: &Arc<Self>,
         service: Service,

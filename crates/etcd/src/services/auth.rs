@@ -254,7 +254,7 @@ impl AuthService {
         STANDARD.decode(hashed_password).map(Bytes::from).map_err(|_| Status::unknown(NO_PASSWORD_USER))
     }
 
-    /// Before a password is hashed, which takes a while: unknown peers cannot have that done.
+    /// Before a password is hashed, which takes a while: only root may cause that work.
     async fn permit_root<T>(&self, request: &Request<T>) -> Result<(), Status> {
         self.handle.admit(request)?;
         let state = self.handle.read().await?.state;

@@ -1,4 +1,4 @@
-//! The linearizability verdict_of, tested through its public interface.
+//! The linearizability checker, tested through its public interface.
 //!
 //! All of it is one test binary: each further one would compile the helpers again, and be linked by itself.
 

@@ -51,7 +51,7 @@ pub(crate) struct ChangeRequests {
     tasks: BTreeMap<Requester, ChangeTask>,
     /// The responses of finished tasks, the oldest first.
     answers: VecDeque<(Requester, ChangeResponse)>,
-    /// The term that the tasks and answers belong to.
+    /// The term that the tasks and responses belong to.
     term: Term,
 }
 

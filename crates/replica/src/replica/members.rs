@@ -2,7 +2,7 @@
 //! the changes.
 //!
 //! Both keep their requests in [`ChangeRequests`](crate::membership::requests::ChangeRequests);
-//! [`member_changes`](crate::membership::changes) decides what the next configuration is.
+//! [`changes`](crate::membership::changes) decides what the next configuration is.
 
 use bytes::Bytes;
 use tenure_raft::{ChangeError, Configuration, NodeId, RoleKind, Time};

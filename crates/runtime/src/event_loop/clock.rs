@@ -1,4 +1,4 @@
-//! The one clock of a member: microseconds since it started, never backwards. And the alarm of its core.
+//! The one clock of a member: microseconds since it started, never backwards. And the timer of its event loop.
 
 use std::pin::Pin;
 use std::time::Duration;

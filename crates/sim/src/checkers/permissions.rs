@@ -1,7 +1,7 @@
 //! Nobody reads or writes what the committed users and roles forbid, and nobody who is allowed to is refused (ADR 19). A write
 //! is decided by the state before its entry, a read by the state that it reads, on whatever member.
 //!
-//! Whether what was refused has really had no effect is checked by the checkers of the responses and of watches: their model
+//! Whether what was refused has really had no effect is verified by the checkers of responses and of watches: their model
 //! executes only what this one allows.
 
 use std::collections::BTreeMap;

@@ -18,7 +18,7 @@ use crate::quorum::is_quorum;
 use crate::workload::{Action, Content, OperationId};
 
 const ALIKE: &str = "quota-is-alike";
-const REFUSED: &str = "puts-need-room";
+const REFUSED: &str = "puts-need-space";
 const BOUNDED: &str = "quota-bounds-state";
 
 /// What a member knew when it was last seen.

@@ -9,7 +9,7 @@ use tenure_replica::PeerMessage;
 use super::checker::{Checker, Moment, Verdict, require};
 use crate::observation::{MemberView, Observation};
 
-const CHECKER: &str = "strangers-change-nothing";
+const CHECKER: &str = "unknown-peers-change-nothing";
 
 /// Compares members before and after an unknown peer's message.
 #[derive(Clone, Default, Debug)]

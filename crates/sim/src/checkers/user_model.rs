@@ -79,7 +79,7 @@ impl UserModel {
         is_valid.then_some(user)
     }
 
-    /// Whether each key is in one of the user's permissions, existing or not. Going up from the first key, the response can only
+    /// Whether each key is in one of the user's permissions, existing or not. Going up from the first key, the result can only
     /// change where a permission ends.
     fn covers(&self, user: &User, need: &Need) -> bool {
         let all = user.roles.iter().filter_map(|role| self.roles.get(role)).flatten();

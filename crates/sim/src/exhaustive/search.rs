@@ -26,7 +26,7 @@ pub struct Explored {
     pub states: usize,
     /// The steps between them that were checked.
     pub transitions: u64,
-    /// The highest commit index in any state, which shows that the bounds leave space.
+    /// The highest commit index in any state, which shows that the bounds allow progress.
     pub most_committed: u64,
 }
 

@@ -13,7 +13,7 @@ use super::keys::OperationId;
 /// The content of an entry of the log.
 #[derive(Clone, Debug)]
 pub enum Content {
-    /// It is blank: a new leader's first entry.
+    /// A no-op: a new leader's first entry.
     Nothing,
     /// A configuration.
     Configuration(Configuration),

@@ -1,4 +1,4 @@
-//! The results that simulated clients receive: the responses of the store, as far as the checkers check them.
+//! The results that simulated clients receive: the responses of the store, as far as the checkers examine them.
 
 use tenure_store::{
     Event, EventKind, KeyResponse, KeyValue, RangeResponse, Rejection, Response, ResponseOp, TxnResponse,

@@ -200,7 +200,7 @@ impl World {
     }
 }
 
-/// Applies the next entry, and returns whether the quota refuses it. The checker `quota` checks those refusals.
+/// Applies the next entry, and returns whether the quota refuses it. The checker `quota` verifies those refusals.
 fn finds_no_space(store: &mut Store, time: ClusterTime, payload: &Payload) -> bool {
     let index = store.applied_index() + 1;
     let command = if let Payload::Command(bytes) = payload { command_bytes(bytes) } else { None };

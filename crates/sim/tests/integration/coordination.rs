@@ -1,5 +1,5 @@
 //! Scenarios of what services build on the store, by the numbers of `docs/internals/behaviours.md`: writes that are repeated,
-//! transactions, leases, and a lock with its fencing tokens, all under faults. The checkers check the rules; each test
+//! transactions, leases, and a lock with its fencing tokens, all under faults. The checkers verify the rules; each test
 //! checks that its scenario has occurred.
 
 use tenure_sim::{Coverage, FaultPlan, Mark, Plan, run};

@@ -4,7 +4,7 @@ use tenure_sim::exhaustive::{Scenario, search};
 
 #[test]
 fn no_order_of_events_within_small_bounds_breaks_a_property() {
-    // The commit indexes show that the bounds leave space for an election, and for the whole change.
+    // The commit indexes show that the bounds allow an election, and the whole change.
     for (name, committed) in
         [("election-small", 1), ("figure-8-small", 2), ("read-index-small", 2), ("joint-change-small", 3)]
     {

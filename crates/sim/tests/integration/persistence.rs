@@ -1,4 +1,4 @@
-//! Scenarios of durability and of guarantees to clients, by the numbers of `docs/internals/behaviours.md`. The checkers check
+//! Scenarios of durability and of guarantees to clients, by the numbers of `docs/internals/behaviours.md`. The checkers verify
 //! that no rule is broken; each test checks that its scenario has occurred.
 
 use tenure_sim::{ClientPlan, Coverage, DiskPlan, FaultPlan, Mark, Plan, Report, run};
@@ -73,7 +73,7 @@ fn p3_checkpoints_cost_in_proportion_to_what_changed_and_bound_the_log() {
         plan.faults_us = 20 * SECOND_US;
         plan.clients = ClientPlan { think_us: 20_000, value_bytes: VALUE_BYTES, ..plan.clients.clone() };
         plan.clients.weights.compact = 0;
-        // In each run a checker checks that the log is never longer than this, plus a bounded part for followers that
+        // In each run a checker verifies that the log is never longer than this, plus a bounded part for followers that
         // are behind.
         (plan.replica.checkpoint_entries, plan.replica.catch_up_entries) = (20, 0);
         plan.replica.max_checkpoint_delay = 8;

@@ -1,6 +1,6 @@
 //! The tables of the state, and the list of them.
 //!
-//! Each table has its own directory or file: its commands and answers, how they are applied, their encoding, the table's
+//! Each table has its own directory or file: its commands and responses, how they are applied, their encoding, the table's
 //! part of the state hash, its items in a checkpoint, its invariants. Only this file lists all tables. To add one:
 //!
 //! 1. Write its directory, with an `impl` of [`Table`] in it.

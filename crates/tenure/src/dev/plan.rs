@@ -9,7 +9,7 @@ use anyhow::{Context, bail};
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 /// Each member takes two ports.
 const LAST_PORT_OFFSET: u16 = 2 * NAMES.len() as u16 - 1;
-/// The highest first port that leaves space for the others.
+/// The highest first port that leaves enough ports for the others.
 pub(crate) const LAST_BASE_PORT: u16 = u16::MAX - LAST_PORT_OFFSET;
 
 /// The whole cluster.
@@ -61,7 +61,7 @@ impl Plan {
         match fs::read_to_string(&file) {
             Ok(kept) if kept.trim() == base_port.to_string() => Ok(()),
             Ok(kept) => bail!(
-                "the data in {data} was made with --base-port {}, and needs that one; another --data directory begins anew",
+                "the data in {data} was made with --base-port {}, and needs that one; another --data directory starts a new cluster",
                 kept.trim()
             ),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {

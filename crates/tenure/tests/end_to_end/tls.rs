@@ -24,7 +24,7 @@ struct Authority {
 }
 
 impl Authority {
-    /// Writes the authority's own certificate to `NAME.pem`.
+    /// Writes the CA's own certificate to `NAME.pem`.
     fn new(directory: &Path, name: &str) -> Authority {
         let mut parameters = CertificateParams::default();
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -220,7 +220,7 @@ async fn certificates_and_revocations_are_read_again_when_their_files_change() {
     cluster.members[0].await_log("cannot reload TLS certificates").await;
     fs::write(directory.join("server.key"), new_key).expect("a file");
     get("old", "second").await.expect_err("the server has another CA now");
-    // Its clients' authority is still the old one.
+    // Its clients' CA is still the old one.
     let mixed = files(directory, &[("cacert", "new.pem"), ("cert", "second.pem"), ("key", "second.key")]);
     run(port, &["get", "health"], &mixed).await.expect("the new certificate");
     new.issue("third", "third", 9);

@@ -1,9 +1,8 @@
 //! The keys, with their revisions and their history.
 //!
-//! Reading order: `request`, `response`, `txn_response` and `check` (requests and answers), `record`, `history`,
-//! `compacted_tombstones`, `tree`, `totals` and `state` (the data), `range`, `selection`, `later`, `write`, `txn`, `compaction`
-//! and `command` (the operations), `codec`, `items`, `plausible`, `restoring`, `gathered`, `sorting` and `hash_kv` (encodings),
-//! `invariants`, and `table` (the common interface of all tables).
+//! Reading order: `request`, `response` and `check` (requests and responses), `record`, `history`, `tree`,
+//! `totals` and `state` (the data), `read`, `write`, `txn`, `compaction` and `command` (the operations),
+//! `codec`, `checkpoint` and `hash_kv` (encodings), `invariants`, and `table` (the common interface of all tables).
 
 pub(crate) mod check;
 pub(crate) mod checkpoint;

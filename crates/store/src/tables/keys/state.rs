@@ -258,7 +258,7 @@ impl Keys {
     }
 
     /// Lets go of the trees if the history has all records after `since`. As long as a copy has them, each write copies nodes: a long
-    /// checkpoint would double their memory (docs/reference/benchmarks.md, "Growth").
+    /// checkpoint would double their memory.
     pub(crate) fn keep_for_part(&mut self, since: i64) {
         if since >= self.compact_revision {
             self.take_newest();

@@ -29,7 +29,7 @@ pub const SESSION_WINDOW: u64 = 32;
 /// Answers count toward the quota, but deletes are executed beyond it. Then no more answers are kept than this. (A limit
 /// that always held would let one client with many sessions lock out all others.)
 const MAX_RESPONSES: usize = 1 << 20;
-/// When all answers take this many bytes, only short ones are kept, as all refusals are: a write that was refused must not
+/// When all responses take this many bytes, only short ones are kept, as all refusals are: a write that was refused must not
 /// seem done.
 const MAX_RESPONSES_BYTES: u64 = 64 << 20;
 const SHORT_RESPONSE_BYTES: usize = 64;

@@ -7,7 +7,7 @@
 //!
 //! Passwords are kept as bcrypt hashes, which the member that was asked computes; applying a command costs next to nothing.
 //!
-//! Reading order: [`command`] (the changes), this file (the data), [`rights`] (which keys a user may use), [`caller`] (who
+//! Reading order: [`command`] (the changes), this file (the data), [`permissions`] (which keys a user may use), [`caller`] (who
 //! sends a request), [`items`] (encodings and the interface of all tables).
 
 pub(crate) mod caller;
