@@ -62,7 +62,12 @@ impl Gauges {
         let cluster = format!("{}.{}", cluster.major, cluster.minor);
         self.by("etcd_server_id", "server_id", [(hex(status.replica.raft.id), 1)], "This member");
         self.by("etcd_server_version", "server_version", [(API_VERSION, 1)], "The version of the API");
-        self.by("etcd_cluster_version", "cluster_version", [(cluster, 1)], "The cluster's version of the API");
+        self.by(
+            "etcd_cluster_version",
+            "cluster_version",
+            [(cluster, 1)],
+            "The cluster's version of the API",
+        );
         self.by("tenure_version", "version", [(VERSION, 1)], "The version of Tenure");
     }
 

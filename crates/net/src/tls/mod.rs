@@ -41,6 +41,8 @@ pub struct Tls {
 /// What the files contained.
 struct Loaded {
     stamps: Vec<Option<Stamp>>,
+    /// The files at the last failed attempt. It is repeated, since its cause may not be in them, but logged only once.
+    failed: Vec<Option<Stamp>>,
     contents: Arc<Contents>,
 }
 
@@ -72,7 +74,12 @@ impl Tls {
         let self_signed = settings.is_automatic().then(|| files::self_signed(hosts)).transpose()?;
         let stamps = stamps(&settings);
         let contents = Arc::new(Contents::read(&settings, &protocol, self_signed.as_ref())?);
-        Ok(Tls { settings, protocol, self_signed, loaded: Mutex::new(Loaded { stamps, contents }) })
+        Ok(Tls {
+            settings,
+            protocol,
+            self_signed,
+            loaded: Mutex::new(Loaded { stamps, failed: Vec::new(), contents }),
+        })
     }
 
     /// The contents of the files as they are now. If they are invalid, the former ones remain in force.
@@ -80,13 +87,14 @@ impl Tls {
         let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
         let stamps = stamps(&self.settings);
         if stamps != loaded.stamps {
-            loaded.stamps = stamps;
             match Contents::read(&self.settings, &self.protocol, self.self_signed.as_ref()) {
                 Ok(contents) => {
                     tracing::info!(files = %self.settings, "reloaded TLS certificates");
-                    loaded.contents = Arc::new(contents);
+                    *loaded = Loaded { stamps, failed: Vec::new(), contents: Arc::new(contents) };
                 }
+                Err(_) if stamps == loaded.failed => {}
                 Err(error) => {
+                    loaded.failed = stamps;
                     tracing::warn!(%error, "cannot reload TLS certificates; keeping the previous ones");
                 }
             }

@@ -137,3 +137,25 @@ fn every_list_of_revoked_certificates_in_a_file_counts() {
     let crl_file = Some(file(directory.path(), "revoked.crl", "hello"));
     assert!(Rules::read(&TlsSettings { crl_file, ..TlsSettings::default() }).is_err());
 }
+
+/// As after a `chmod`, or a lack of file descriptors: the cause goes away, and the file looks the same.
+#[test]
+fn a_failed_reload_is_repeated() {
+    let (directory, authority) = (TempDir::new().expect("a directory"), Authority::new());
+    let (certificate, key) = authority.issue(1);
+    let crl = file(directory.path(), "revoked.crl", authority.revoke(2).der());
+    let settings = TlsSettings {
+        cert_file: Some(file(directory.path(), "own.pem", certificate.pem())),
+        key_file: Some(file(directory.path(), "own.key", key.serialize_pem())),
+        crl_file: Some(crl.clone()),
+        ..TlsSettings::default()
+    };
+    let protocol = TlsProtocol { speaks_tls12: true, speaks_tls13: true, cipher_suites: Vec::new() };
+    let tls = Tls::new(&settings, &protocol, Vec::new()).expect("valid files");
+    let (before, list) = (tls.contents(), authority.revoke(3));
+    for (contents, is_loaded) in [(&vec![0; list.der().len()][..], false), (list.der(), true)] {
+        fs::write(&crl, contents).expect("a file");
+        fs::File::open(&crl).and_then(|file| file.set_modified(std::time::UNIX_EPOCH)).expect("a time");
+        assert_eq!(Arc::ptr_eq(&before, &tls.contents()), !is_loaded);
+    }
+}

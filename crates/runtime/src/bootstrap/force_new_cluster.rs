@@ -3,11 +3,12 @@
 //! The flag acts at the first start that has it. A file in the data directory remembers that, so that the flag does nothing
 //! when it is left in place: members that were added since are not thrown out. A start without the flag removes the file.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_disk::{Disk, RealDisk, exists, remove_if_there, replace_file};
-use tenure_net::tls::Tls;
+use tenure_net::tls::{self, Tls};
 use tenure_net::{Url, socket};
 use tenure_replica::data_dir::names::FORCED_FILE;
 use tenure_replica::{Start, State, StateMachine, recover};
@@ -15,7 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::bootstrap::directories::Directories;
-use crate::bootstrap::join::ask;
+use crate::bootstrap::join::ask_on;
 use crate::error::StartError;
 use crate::options::Options;
 
@@ -71,7 +72,9 @@ async fn leave_the_others<M: StateMachine>(
             let (name, tls) = (member.name.clone(), tls.cloned());
             let cluster_id = start.identity.cluster_id;
             asked.spawn(async move {
-                is_running(&url, cluster_id, tls.as_deref()).await.then(|| format!("{name} at {url}"))
+                sign_of_life(&url, cluster_id, tls.as_deref())
+                    .await
+                    .map(|why| format!("{name} at {url} ({why})"))
             });
         }
     }
@@ -94,15 +97,30 @@ async fn leave_the_others<M: StateMachine>(
     Ok(state)
 }
 
-/// Whether a member of the cluster runs at this address. One that accepts connections and says nothing may be starting.
-async fn is_running(url: &Url, cluster_id: u64, tls: Option<&Tls>) -> bool {
-    if !matches!(timeout(RESPONSE_TIMEOUT, socket::connect(url)).await, Ok(Ok(_))) {
-        return false;
-    }
-    match timeout(RESPONSE_TIMEOUT, ask(url, tls)).await {
-        Ok(Ok(members)) => members.cluster_id == cluster_id,
-        // Something else, such as a proxy whose server is gone.
-        Ok(Err(_)) => false,
-        Err(_) => true,
-    }
+/// Why a member of the cluster may be running at this address; none if it certainly is not. In doubt the flag must not act: the
+/// others would later be told that they were removed, and their writes would be lost.
+async fn sign_of_life(url: &Url, cluster_id: u64, tls: Option<&Tls>) -> Option<String> {
+    use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
+    let stream = timeout(RESPONSE_TIMEOUT, socket::connect(url)).await.ok()?.ok()?;
+    let probe = async {
+        let stream = match tls::connect(url, stream, tls).await {
+            Ok(stream) => stream,
+            // A proxy whose server is gone.
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    UnexpectedEof | ConnectionReset | ConnectionAborted | BrokenPipe
+                ) =>
+            {
+                return None;
+            }
+            Err(error) => return Some(error.to_string()),
+        };
+        match ask_on(stream).await {
+            Ok(members) => (members.cluster_id == cluster_id).then(|| "it responds".to_owned()),
+            // It has a certificate of the cluster, and may have refused ours.
+            Err(error) => url.is_encrypted().then(|| error.to_string()),
+        }
+    };
+    timeout(RESPONSE_TIMEOUT, probe).await.unwrap_or_else(|_| Some("it accepts connections".to_owned()))
 }

@@ -69,9 +69,13 @@ pub(crate) async fn find_assignment(
 }
 
 /// Asks a member for the list of members.
-pub(crate) async fn ask(url: &Url, tls: Option<&Tls>) -> io::Result<Members> {
+async fn ask(url: &Url, tls: Option<&Tls>) -> io::Result<Members> {
     let stream = socket::connect(url).await?;
-    let mut stream = tls::connect(url, stream, tls).await?;
+    ask_on(tls::connect(url, stream, tls).await?).await
+}
+
+/// The same, on a new connection.
+pub(crate) async fn ask_on(mut stream: tls::Stream) -> io::Result<Members> {
     let mut out = BytesMut::new();
     encode_members_request(PROTOCOL_VERSION, &mut out);
     stream.write_all(&out).await?;
@@ -89,6 +93,9 @@ pub(crate) async fn ask(url: &Url, tls: Option<&Tls>) -> io::Result<Members> {
 /// The member whose peer URLs are those that `--initial-cluster` lists for this server, as in etcd, or those that
 /// it advertises.
 fn assignment_in(answer: Members, own: &[Url], advertised: &[Url]) -> Result<Assignment, String> {
+    if answer.members.is_empty() {
+        return Err("that member has not bootstrapped or joined a cluster yet".to_owned());
+    }
     let [own, advertised] = [own, advertised].map(|urls| sorted(urls.iter().map(Url::to_string)));
     let has = |urls: &[String]| {
         answer.members.iter().find(|member| sorted(member.peer_urls.iter().cloned()) == urls)

@@ -39,17 +39,19 @@ impl MemberList {
     }
 
     /// The response to a server that is about to join. The server writes down which member it is, so a member whose addition
-    /// may still be lost with its leader is left out.
+    /// may still be lost with its leader is left out. Before its first committed entry a member lists nobody: a wiped member could
+    /// otherwise join a founder that has never run, and the two would be a second cluster.
     pub(crate) fn answer(&self, cluster_id: u64, initial_state: u64) -> Members {
         let address = |(&id, member): (&NodeId, &MemberInfo)| MemberAddress {
             id,
             name: member.name.clone(),
             peer_urls: member.peer_urls.clone(),
         };
+        let is_listed = |id| self.history_id.is_some() && self.certain.contains(id);
         Members {
             cluster_id,
             initial_state,
-            members: self.members.iter().filter(|(id, _)| self.certain.contains(id)).map(address).collect(),
+            members: self.members.iter().filter(|(id, _)| is_listed(*id)).map(address).collect(),
         }
     }
 }

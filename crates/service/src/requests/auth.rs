@@ -42,9 +42,12 @@ impl Service {
         if !self.shared.passwords.matches(password, hash).await? {
             return Err(AuthError::WrongPassword.into());
         }
-        // If the password was changed meanwhile, the token is of no use.
         let now = self.read().await?;
         let users = now.state.users();
+        // The password may have been changed during the check.
+        if users.user(&name).is_none_or(|user| user.credential != credential) {
+            return Err(AuthError::WrongPassword.into());
+        }
         let token = if let Some(jwt) = &self.shared.jwt {
             jwt.sign(&name, revision).ok_or(AuthError::VerifyOnlyKey)?
         } else if users.secret().is_empty() {

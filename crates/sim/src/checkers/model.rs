@@ -71,10 +71,14 @@ impl Model {
     /// Whether the entry at the next index is executed: its caller may do that.
     pub(crate) fn allows(&self, caller: Option<&Caller>, content: &Content) -> bool {
         let is_foreign = match content {
-            Content::Operation(_, _, Some((session, _))) => self.leases.is_foreign(*session, caller),
+            Content::Operation(_, _, Some((session, _))) if self.users.is_enabled() => {
+                // A session without an owner is left to root.
+                let is_roots = self.users.is_unlimited(caller) && !self.leases.is_foreign(*session, None);
+                self.leases.is_foreign(*session, caller) && !is_roots
+            }
             _ => false,
         };
-        self.users.allows(caller, content) && (!is_foreign || self.users.is_unlimited(caller))
+        self.users.allows(caller, content) && !is_foreign
     }
 
     /// Executes the entry at the next index, which has this time.

@@ -46,6 +46,10 @@ impl UserModel {
         }
     }
 
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.is_enabled
+    }
+
     /// Whether a caller may do everything.
     pub(crate) fn is_unlimited(&self, caller: Option<&Caller>) -> bool {
         !self.is_enabled || self.user(caller, false).is_some_and(|user| user.roles.contains(ROOT))

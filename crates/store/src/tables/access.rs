@@ -49,19 +49,19 @@ impl Tables {
             Access::KeysOfAllLeases => self.keys.has_leased_keys() && !self.is_root(caller),
             Access::AnyUser | Access::Root => false,
         };
-        let checker = |checker: Checker<'_>| match access {
+        let authorizer = |authorizer: Authorizer<'_>| match access {
             Access::AnyUser => Ok(()),
             Access::Root => Err(UserRejection::PermissionDenied),
-            Access::Range { key, range_end } => checker.reads(key, range_end),
-            Access::Txn(request) => checker.txn(request),
-            Access::KeysOfLease(lease) => checker.covers_lease(&checker.rights.reads, lease),
+            Access::Range { key, range_end } => authorizer.reads(key, range_end),
+            Access::Txn(request) => authorizer.txn(request),
+            Access::KeysOfLease(lease) => authorizer.covers_lease(&authorizer.permissions.reads, lease),
             Access::KeysOfAllLeases => self
                 .leases
                 .by_end()
-                .try_for_each(|lease| checker.covers_lease(&checker.rights.reads, lease.id)),
-            Access::Renewal(lease) => checker.covers_lease(&checker.rights.writes, lease),
+                .try_for_each(|lease| authorizer.covers_lease(&authorizer.permissions.reads, lease.id)),
+            Access::Renewal(lease) => authorizer.covers_lease(&authorizer.permissions.writes, lease),
         };
-        self.verdict_of(caller, is_on_keys, checker)
+        self.authorize(caller, is_on_keys, authorizer)
     }
 
     /// Whether a caller may have a command executed.
@@ -82,7 +82,17 @@ impl Tables {
             Command::Sessions(once) => is_on_keys(&once.command) || self.has_keys(once.session),
             command => is_on_keys(command),
         };
-        self.verdict_of(caller, is_on_keys, |checker| checker.command(command))
+        self.authorize(caller, is_on_keys, |authorizer| authorizer.command(command))?;
+        // This holds for `root` too. Another user may have revoked its lease and been granted the same id: that user could then
+        // read its kept responses, and use its serial numbers first.
+        if let Command::Sessions(once) = command
+            && self.users.is_enabled()
+            && let Some(lease) = self.leases.get(once.session)
+        {
+            allow(lease.is_restored() || [0, owner_of(caller)].contains(&lease.owner))
+                .map_err(Rejection::User)?;
+        }
+        Ok(())
     }
 
     /// Whether a request on a lease counts as one on keys. As in etcd, the keys are not looked at for `root`, so its
@@ -99,44 +109,44 @@ impl Tables {
         self.keys.leased_key_from(lease, &[]).is_some()
     }
 
-    fn verdict_of(
+    fn authorize(
         &self,
         caller: Option<&Caller>,
         is_on_keys: bool,
-        checker: impl Fn(Checker<'_>) -> Verdict,
+        authorizer: impl Fn(Authorizer<'_>) -> Verdict,
     ) -> Result<(), Rejection> {
         if !self.users.is_enabled() {
             return Ok(());
         }
-        let rights = caller
+        let permissions = caller
             .ok_or(UserRejection::NoUser)
             .and_then(|caller| self.users.permissions_of(caller, is_on_keys));
-        match rights.map_err(Rejection::User)? {
-            Some(rights) => checker(Checker { tables: self, caller, rights }).map_err(Rejection::User),
+        match permissions.map_err(Rejection::User)? {
+            Some(permissions) => {
+                authorizer(Authorizer { tables: self, permissions }).map_err(Rejection::User)
+            }
             None => Ok(()),
         }
     }
 }
 
 /// Compares what requests need with what a user has.
-struct Checker<'a> {
+struct Authorizer<'a> {
     tables: &'a Tables,
-    caller: Option<&'a Caller>,
-    rights: &'a Permissions,
+    permissions: &'a Permissions,
 }
 
-impl Checker<'_> {
+impl Authorizer<'_> {
     fn command(&self, command: &Command) -> Verdict {
         match command {
             Command::Keys(KeyCommand::Put(request)) => self.put(request),
             Command::Keys(KeyCommand::DeleteRange(request)) => self.delete_range(request),
             Command::Keys(KeyCommand::Txn(request)) => self.txn(request),
-            Command::Leases(LeaseCommand::Revoke { id }) => self.covers_lease(&self.rights.writes, *id),
-            // A write renews its session, and its response may be one that was kept: sessions belong to the user who began them.
+            Command::Leases(LeaseCommand::Revoke { id }) => self.covers_lease(&self.permissions.writes, *id),
+            // A write renews its session. One that was begun while users were disabled is left to `root`.
             Command::Sessions(SessionCommand { session, command, .. }) => {
-                let lease = self.tables.leases.get(*session);
-                allow(lease.is_none_or(|lease| lease.is_restored() || lease.owner == owner_of(self.caller)))?;
-                self.covers_lease(&self.rights.writes, *session)?;
+                allow(self.tables.leases.get(*session).is_none_or(|lease| lease.owner != 0))?;
+                self.covers_lease(&self.permissions.writes, *session)?;
                 self.command(command)
             }
             Command::Leases(_) => Ok(()),
@@ -148,11 +158,11 @@ impl Checker<'_> {
     }
 
     fn reads(&self, key: &[u8], range_end: &[u8]) -> Verdict {
-        allow(self.rights.reads.cover(&Interval::parse(key, range_end)))
+        allow(self.permissions.reads.cover(&Interval::parse(key, range_end)))
     }
 
     fn writes(&self, key: &[u8], range_end: &[u8]) -> Verdict {
-        allow(self.rights.writes.cover(&Interval::parse(key, range_end)))
+        allow(self.permissions.writes.cover(&Interval::parse(key, range_end)))
     }
 
     /// A response with the previous pair is a read. A key that is attached to a lease binds the lease's other keys to it, since
@@ -162,7 +172,7 @@ impl Checker<'_> {
         if request.prev_kv {
             self.reads(&request.key, &[])?;
         }
-        if request.lease == 0 { Ok(()) } else { self.covers_lease(&self.rights.writes, request.lease) }
+        if request.lease == 0 { Ok(()) } else { self.covers_lease(&self.permissions.writes, request.lease) }
     }
 
     fn delete_range(&self, request: &DeleteRangeRequest) -> Verdict {

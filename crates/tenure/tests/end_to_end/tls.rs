@@ -348,3 +348,32 @@ async fn a_member_verifies_whom_it_dials_and_from_where_it_is_dialed() {
     pair(directory, &far, &[], "others.pem", Some("has no name or IP address for 127.0.0.1")).await;
     pair(directory, &far, &["--peer-skip-client-san-verification"], "others.pem", None).await;
 }
+
+#[tokio::test]
+async fn a_member_whose_certificate_the_others_refuse_cannot_force_a_new_cluster() {
+    let directory = TempDir::new().expect("a directory");
+    let directory = directory.path();
+    Authority::new(directory, "peers").issue("member", "member", 1);
+    Authority::new(directory, "others").issue("refused", "member", 2);
+    let flags = |name: &str, ca: &str| {
+        let (certificate, key) = (format!("{name}.pem"), format!("{name}.key"));
+        let peers =
+            [("peer-cert-file", &*certificate), ("peer-key-file", &key), ("peer-trusted-ca-file", ca)];
+        [files(directory, &peers), vec!["--auto-tls".to_owned()]].concat()
+    };
+    let mut cluster = Cluster::of(3, &[]);
+    for position in 0..3 {
+        let command = encrypted(&cluster, position, &flags("member", "peers.pem"));
+        cluster.members[position].launch(command);
+    }
+    cluster.members[0].await_log("ready to serve client requests").await;
+    cluster.members[0].kill();
+    // The others refuse it; then it refuses them.
+    for (name, ca) in [("refused", "peers.pem"), ("member", "others.pem")] {
+        let mut command = encrypted(&cluster, 0, &flags(name, ca));
+        command.arg("--force-new-cluster");
+        cluster.members[0].launch(command);
+        assert_eq!(cluster.members[0].ended().await.code(), Some(1));
+    }
+    assert_eq!(cluster.members[0].log().matches("must be stopped first").count(), 2);
+}

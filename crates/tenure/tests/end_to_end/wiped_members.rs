@@ -121,3 +121,18 @@ async fn a_founder_that_began_with_a_wiped_member_does_not_merge_with_the_holder
     cluster.members[0].kill();
     assert_holder_has_the_key(&mut cluster).await;
 }
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_wiped_member_does_not_join_a_founder_that_has_never_run() {
+    let mut cluster = Cluster::of(3, &[DEFAULT_TIMEOUT]);
+    (0..2).for_each(|position| cluster.launch(position));
+    cluster.members[1].healthy().await;
+    cluster.members[1].client().put("k", "v").await.expect("a put");
+    cluster.members[0].kill();
+    wipe(&mut cluster.members[1]);
+    cluster.launch(2);
+    cluster.launch_joining(1);
+    assert_eq!(cluster.members[1].ended().await.code(), Some(1));
+    assert!(cluster.members[1].log().contains("has not bootstrapped"), "{}", cluster.members[1].log());
+}

@@ -320,6 +320,11 @@ fn a_session_belongs_to_the_user_who_began_it() {
     let revision = cluster.store.revision();
     assert_eq!(cluster.as_ann(once(2, Command::put(put("b")))), ALLOWED);
     assert_eq!(cluster.store.revision(), revision + 1, "it was executed");
+    // If root believes that the id is still that of its own session, its write must not count as done.
+    let root = Caller::User { name: ROOT.into(), proof: Proof::Certificate };
+    for serial in [2, 3] {
+        assert_eq!(cluster.run(root.clone(), once(serial, Command::put(put("secret")))), DENIED);
+    }
 }
 
 /// etcd 3.7.3 refuses them with "revision of auth store is old", too.
