@@ -136,9 +136,13 @@ impl Connection {
     }
 
     /// Begins a call whose requests and responses are streams.
-    pub(crate) async fn open_stream(&self, rpc: Rpc) -> Result<Answers, CallError> {
+    pub(crate) async fn open_stream(&self, rpc: Rpc) -> Result<ResponseStream, CallError> {
         let (response, requests) = self.begin(rpc).await?;
-        Ok(Answers { requests: Requests(requests), source: Source::Awaited(response), buffer: Bytes::new() })
+        Ok(ResponseStream {
+            requests: Requests(requests),
+            source: Source::Awaited(response),
+            buffer: Bytes::new(),
+        })
     }
 
     /// Sends a frame made by [`frame`] and returns the message of the response.
@@ -206,7 +210,7 @@ impl Requests {
 }
 
 /// The responses of a stream, and its requests. The call ends when it is dropped.
-pub(crate) struct Answers {
+pub(crate) struct ResponseStream {
     pub(crate) requests: Requests,
     source: Source,
     /// What has arrived and was not returned.
@@ -219,7 +223,7 @@ enum Source {
     Body(RecvStream),
 }
 
-impl Answers {
+impl ResponseStream {
     /// The next message. `None`: the server has ended the stream without an error.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, CallError> {
         loop {

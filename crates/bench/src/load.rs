@@ -59,7 +59,7 @@ async fn client(connections: Vec<Rc<Connection>>, mut requests: Requests, pace: 
         let Some(due) = pace.turn().await else { return };
         let (request, sent) = (requests.next(), Instant::now());
         match connection.skim(request.rpc, request.frame.clone()).await {
-            Ok(answer) => match request.complaint(&answer) {
+            Ok(response) => match request.complaint(&response) {
                 None => tally.on_done(due),
                 Some(complaint) => tally.on_error(complaint.to_owned()),
             },

@@ -46,8 +46,9 @@ pub(crate) async fn run(load: &Locking) -> Result<Reported, String> {
 async fn contend(connection: &Connection, lease: i64, pace: &Pace, tally: &Tally) -> Result<(), String> {
     let request = frame(&v3lockpb::LockRequest { name: "bench/lock".into(), lease });
     while let Some(due) = pace.turn().await {
-        let answer = connection.call(Rpc::Lock, request.clone()).await.map_err(|error| error.to_string())?;
-        let held = v3lockpb::LockResponse::decode(answer);
+        let response =
+            connection.call(Rpc::Lock, request.clone()).await.map_err(|error| error.to_string())?;
+        let held = v3lockpb::LockResponse::decode(response);
         let key = held.map_err(|error| format!("a lock that cannot be read: {error}"))?.key;
         tally.on_done(due);
         let release = frame(&v3lockpb::UnlockRequest { key });

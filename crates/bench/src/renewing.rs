@@ -51,9 +51,9 @@ pub(crate) async fn run(load: &Renewing) -> Result<Reported, String> {
 pub(crate) async fn grant(connection: &Connection, target: &Target) -> Result<i64, String> {
     let ttl = (target.warm_up + target.duration).as_secs() as i64 + 60;
     let request = pb::LeaseGrantRequest { ttl, id: 0 };
-    let answer = connection.call(Rpc::LeaseGrant, frame(&request)).await;
-    let answer = answer.map_err(|error| format!("cannot grant a lease: {error}"))?;
-    let granted = pb::LeaseGrantResponse::decode(answer);
+    let response = connection.call(Rpc::LeaseGrant, frame(&request)).await;
+    let response = response.map_err(|error| format!("cannot grant a lease: {error}"))?;
+    let granted = pb::LeaseGrantResponse::decode(response);
     Ok(granted.map_err(|error| format!("a grant that cannot be read: {error}"))?.id)
 }
 
@@ -62,9 +62,9 @@ async fn renew(connection: &Connection, lease: i64, pace: &Pace, tally: &Tally) 
     let request = frame(&pb::LeaseKeepAliveRequest { id: lease });
     while let Some(due) = pace.turn().await {
         stream.requests.send(request.clone()).map_err(|error| error.to_string())?;
-        let answer = stream.next().await.map_err(|error| error.to_string())?;
-        let answer = answer.ok_or("the server ended a stream of renewals")?;
-        let renewed = pb::LeaseKeepAliveResponse::decode(answer);
+        let response = stream.next().await.map_err(|error| error.to_string())?;
+        let response = response.ok_or("the server ended a stream of renewals")?;
+        let renewed = pb::LeaseKeepAliveResponse::decode(response);
         if renewed.map_err(|error| format!("a renewal that cannot be read: {error}"))?.ttl == 0 {
             return Err("a lease has ended".to_owned());
         }

@@ -74,7 +74,7 @@ impl Tally {
         self.opened.set(Some(now));
     }
 
-    /// The measured time ends. Answers to its requests may still come.
+    /// The measured time ends. Responses to its requests may still come.
     pub(crate) fn close(&self, now: Instant) {
         self.closed.set(Some(now));
     }

@@ -12,7 +12,7 @@ use tenure_api::pb::etcdserverpb::{self as pb, watch_request::RequestUnion};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-use super::connection::{Answers, Connection, Rpc, frame};
+use super::connection::{Connection, ResponseStream, Rpc, frame};
 use super::pace::Pace;
 use super::report::Reported;
 use super::tally::Tally;
@@ -101,7 +101,7 @@ pub(crate) async fn run(load: &Watching) -> Result<[Reported; 2], String> {
 }
 
 /// Begins to watch the keys on one stream.
-async fn watch(connection: &Connection, keys: impl Iterator<Item = Bytes>) -> Result<Answers, String> {
+async fn watch(connection: &Connection, keys: impl Iterator<Item = Bytes>) -> Result<ResponseStream, String> {
     let mut stream = connection.open_stream(Rpc::Watch).await.map_err(|error| error.to_string())?;
     let mut pending = 0;
     for key in keys {
@@ -120,7 +120,7 @@ async fn watch(connection: &Connection, keys: impl Iterator<Item = Bytes>) -> Re
     Ok(stream)
 }
 
-async fn next_response(stream: &mut Answers) -> Result<pb::WatchResponse, String> {
+async fn next_response(stream: &mut ResponseStream) -> Result<pb::WatchResponse, String> {
     let message = stream.next().await.map_err(|error| error.to_string())?;
     let message = message.ok_or("the server ended a watch stream")?;
     pb::WatchResponse::decode(message)
@@ -128,7 +128,7 @@ async fn next_response(stream: &mut Answers) -> Result<pb::WatchResponse, String
 }
 
 /// Counts the events of one stream.
-async fn receive(mut stream: Answers, shared: Rc<Shared>) {
+async fn receive(mut stream: ResponseStream, shared: Rc<Shared>) {
     loop {
         let response = match next_response(&mut stream).await {
             Ok(response) => response,

@@ -118,10 +118,10 @@ impl Attempt {
         key: Bytes,
         value: Bytes,
     ) -> Result<Attempt, ClientError> {
-        let (answer, attempt) = oneshot::channel();
+        let (response, attempt) = oneshot::channel();
         // In a task: if the caller gives up meanwhile, what is written must still be withdrawn, as the attempt is dropped.
         tokio::spawn(async move {
-            let _ = answer.send(Attempt::write(session, prefix, key, value).await);
+            let _ = response.send(Attempt::write(session, prefix, key, value).await);
         });
         attempt.await.unwrap_or(Err(ClientError::SessionEnded))
     }

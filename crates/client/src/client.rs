@@ -180,12 +180,12 @@ impl Client {
         let began = Instant::now();
         loop {
             let (at, connection) = self.connection();
-            let answer = async {
+            let reply = async {
                 self.signed_in.sign_in(&connection).await?;
                 call(connection).await
             };
-            let answer = tokio::time::timeout(timeout, answer).await;
-            let status = match answer {
+            let reply = tokio::time::timeout(timeout, reply).await;
+            let status = match reply {
                 Ok(Ok(response)) => return Ok(response.into_inner()),
                 Ok(Err(status)) => status,
                 Err(_) => Status::deadline_exceeded("no response in time"),
@@ -216,7 +216,7 @@ impl Client {
     }
 }
 
-/// The KV service. Answers can be as long as the cluster makes them.
+/// The KV service. Responses can be as long as the cluster makes them.
 pub(crate) fn kv(connection: Connection) -> KvClient<Connection> {
     KvClient::new(connection).max_decoding_message_size(usize::MAX)
 }

@@ -87,8 +87,8 @@ impl SignedIn {
         let Credentials { user, password, .. } = &*self.credentials;
         let request = AuthenticateRequest { name: user.clone(), password: password.clone() };
         let state = match AuthClient::new(connection.clone()).authenticate(request).await {
-            Ok(answer) => {
-                let token = answer.into_inner().token.parse();
+            Ok(response) => {
+                let token = response.into_inner().token.parse();
                 State::In(token.map_err(|_| Status::internal("the token is no plain text"))?)
             }
             Err(status) if is(&status, ApiError::AuthNotEnabled) => State::NotNeeded,

@@ -146,8 +146,8 @@ impl Session {
         let txn = TxnRequest { compare, success: operations(success), failure: operations(failure) };
         let session = self.clone();
         // In a task: a write whose caller gives up must be over before the next one begins. It could be executed after it.
-        let answer = tokio::spawn(async move { session.execute(txn).await }).await;
-        answer.unwrap_or_else(|_| Err(ClientError::NoResponse(Status::cancelled("the runtime has ended"))))
+        let response = tokio::spawn(async move { session.execute(txn).await }).await;
+        response.unwrap_or_else(|_| Err(ClientError::NoResponse(Status::cancelled("the runtime has ended"))))
     }
 
     async fn execute(&self, txn: TxnRequest) -> Result<TxnResponse, ClientError> {
@@ -160,7 +160,7 @@ impl Session {
         let value = |text: &str| AsciiMetadataValue::try_from(text).expect("digits are plain text");
         let metadata = [(SESSION, value(&session)), (SERIAL, value(&serial))];
         let attempts = AtomicU64::new(0);
-        let answer = self.client.call(|channel| {
+        let response = self.client.call(|channel| {
             attempts.fetch_add(1, Ordering::Relaxed);
             let mut request = Request::new(txn.clone());
             for (key, value) in &metadata {
@@ -168,12 +168,12 @@ impl Session {
             }
             async move { kv(channel).txn(request).await }
         });
-        let answer = tokio::select! {
-            answer = answer => answer,
+        let response = tokio::select! {
+            response = response => response,
             () = self.ended() => return Err(ClientError::SessionEnded),
         };
-        let error = match answer {
-            Ok(answer) => return Ok(answer),
+        let error = match response {
+            Ok(response) => return Ok(response),
             // An earlier attempt, whose response was lost, may have been executed.
             Err(ClientError::Refused(status))
                 if attempts.load(Ordering::Relaxed) > 1 && !covers_all_attempts(&status) =>
@@ -266,9 +266,9 @@ async fn renew(client: Client, lease: i64, ttl: Duration, granted: Instant, over
         let asked = Instant::now();
         let renewal = client.call_each(ttl / RENEWALS / ATTEMPTS, |channel| async move {
             let request = tonic::codegen::tokio_stream::once(LeaseKeepAliveRequest { id: lease });
-            let mut answers = LeaseClient::new(channel).lease_keep_alive(request).await?.into_inner();
-            let answer = answers.message().await?;
-            answer
+            let mut responses = LeaseClient::new(channel).lease_keep_alive(request).await?.into_inner();
+            let response = responses.message().await?;
+            response
                 .map(tonic::Response::new)
                 .ok_or_else(|| Status::new(Code::Unavailable, "the stream has ended"))
         });

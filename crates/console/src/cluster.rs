@@ -13,13 +13,13 @@ use tenure_ctl::options::Options;
 use super::calls::{AUTHENTICATE, Call, Kind, MEMBER_LIST};
 use super::connections::Connections;
 
-/// Answers that are read here, instead of being passed on as they come, are short.
+/// Responses that are read here, instead of being passed on as they come, are short.
 const MAX_READ_BYTES: usize = 4 << 20;
 /// The one option of etcd's calls that the page needs: which voter a promoted learner replaces. etcd ignores it.
 const OPTION: &str = "grpc-metadata-tenure-replaces";
 
 /// A response to the page.
-pub(super) struct Answer {
+pub(super) struct GatewayResponse {
     pub(super) status: StatusCode,
     pub(super) body: Body,
 }
@@ -27,7 +27,7 @@ pub(super) struct Answer {
 /// Why a call has no response of its own.
 enum Refusal {
     /// The member does not know the token, or wants one. Its response says so.
-    SignedOut(Answer, Option<HeaderValue>),
+    SignedOut(GatewayResponse, Option<HeaderValue>),
     WrongUser(String),
     /// A reason for people.
     NoResponse(String),
@@ -82,18 +82,24 @@ impl Cluster {
     }
 
     /// Passes a call on to an endpoint.
-    pub(super) async fn ask(&self, endpoint: &str, call: Call, headers: &HeaderMap, body: Bytes) -> Answer {
+    pub(super) async fn ask(
+        &self,
+        endpoint: &str,
+        call: Call,
+        headers: &HeaderMap,
+        body: Bytes,
+    ) -> GatewayResponse {
         let option = headers.get(OPTION);
-        let answer = match self.ask_once(endpoint, call, option, body.clone()).await {
+        let response = match self.ask_once(endpoint, call, option, body.clone()).await {
             // A member forgets a token that was not used for a while. It has not executed the call then.
             Err(Refusal::SignedOut(_, used)) if self.options.credentials().is_some() => {
                 self.forget(used.as_ref()).await;
                 self.ask_once(endpoint, call, option, body).await
             }
-            answer => answer,
+            response => response,
         };
-        answer.unwrap_or_else(|refusal| match refusal {
-            Refusal::SignedOut(answer, _) => answer,
+        response.unwrap_or_else(|refusal| match refusal {
+            Refusal::SignedOut(response, _) => response,
             Refusal::WrongUser(why) => failure(StatusCode::UNAUTHORIZED, &why),
             Refusal::NoResponse(why) => failure(StatusCode::BAD_GATEWAY, &why),
         })
@@ -105,14 +111,14 @@ impl Cluster {
         call: Call,
         option: Option<&HeaderValue>,
         body: Bytes,
-    ) -> Result<Answer, Refusal> {
+    ) -> Result<GatewayResponse, Refusal> {
         let token = if call.kind == Kind::Probe { None } else { self.token(endpoint).await? };
-        let answer = self.send(endpoint, call, token.clone(), option, body).await?;
+        let response = self.send(endpoint, call, token.clone(), option, body).await?;
         // The list of members is read here too.
-        if answer.status == StatusCode::OK && call.path != MEMBER_LIST {
-            return Ok(answer);
+        if response.status == StatusCode::OK && call.path != MEMBER_LIST {
+            return Ok(response);
         }
-        let Answer { status, body } = answer;
+        let GatewayResponse { status, body } = response;
         let text = read(body).await?;
         let said: Value = serde_json::from_slice(&text).unwrap_or_default();
         if status == StatusCode::OK {
@@ -120,8 +126,8 @@ impl Cluster {
         }
         let wants_token = [ApiError::InvalidAuthToken, ApiError::AuthOldRevision, ApiError::UserEmpty];
         let is_signed_out = wants_token.iter().any(|error| said["message"] == error.message());
-        let answer = Answer { status, body: text.into() };
-        if is_signed_out { Err(Refusal::SignedOut(answer, token)) } else { Ok(answer) }
+        let response = GatewayResponse { status, body: text.into() };
+        if is_signed_out { Err(Refusal::SignedOut(response, token)) } else { Ok(response) }
     }
 
     /// The token for the next call: none without a user, or where users are not enabled.
@@ -134,8 +140,8 @@ impl Cluster {
             SignedIn::Refused(why) => return Err(Refusal::WrongUser(why.clone())),
         }
         let body = json!({ "name": name, "password": password }).to_string();
-        let answer = self.send(endpoint, AUTHENTICATE, None, None, body.into()).await?;
-        let said: Value = serde_json::from_slice(&read(answer.body).await?).unwrap_or_default();
+        let response = self.send(endpoint, AUTHENTICATE, None, None, body.into()).await?;
+        let said: Value = serde_json::from_slice(&read(response.body).await?).unwrap_or_default();
         let message = said["message"].as_str().unwrap_or_default();
         let why = format!("cannot log in as {name}: {message}");
         let token = if let Some(token) = said["token"].as_str() {
@@ -168,7 +174,7 @@ impl Cluster {
         token: Option<HeaderValue>,
         option: Option<&HeaderValue>,
         body: Bytes,
-    ) -> Result<Answer, Refusal> {
+    ) -> Result<GatewayResponse, Refusal> {
         let dialer = self.dialer(endpoint)?;
         let host = HeaderValue::from_str(dialer.authority()).map_err(|error| error.to_string())?;
         let make = || {
@@ -183,12 +189,12 @@ impl Cluster {
             headers.extend(option.cloned().map(|option| (http::HeaderName::from_static(OPTION), option)));
             request
         };
-        let answer = self.connections.send(endpoint, dialer, call.kind, make);
+        let response = self.connections.send(endpoint, dialer, call.kind, make);
         let limit = self.options.command_timeout;
-        let answer = tokio::time::timeout(limit, answer)
+        let response = tokio::time::timeout(limit, response)
             .await
             .map_err(|_| format!("no response within {limit:?}"))??;
-        Ok(Answer { status: answer.status(), body: Body::new(answer.into_body()) })
+        Ok(GatewayResponse { status: response.status(), body: Body::new(response.into_body()) })
     }
 
     /// For an endpoint that was given, or that the cluster has named as a member's. The page cannot choose any other.
@@ -218,6 +224,6 @@ async fn read(body: Body) -> Result<Bytes, String> {
 }
 
 /// In the form of the members' own refusals.
-fn failure(status: StatusCode, message: &str) -> Answer {
-    Answer { status, body: json!({ "message": message }).to_string().into() }
+fn failure(status: StatusCode, message: &str) -> GatewayResponse {
+    GatewayResponse { status, body: json!({ "message": message }).to_string().into() }
 }

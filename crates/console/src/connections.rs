@@ -31,19 +31,19 @@ impl Connections {
     ) -> Result<http::Response<Incoming>, String> {
         if kind != Kind::Write
             && let Some(mut used) = self.take(endpoint)
-            && let Ok(answer) = used.send_request(make()).await
+            && let Ok(response) = used.send_request(make()).await
         {
             self.keep(endpoint, used);
-            return Ok(answer);
+            return Ok(response);
         }
         let stream = dialer.dial().await.map_err(|error| error.to_string())?;
         let (mut new, connection) =
             handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
         // Its errors are those of the requests on it.
         tokio::spawn(async { drop(connection.await) });
-        let answer = new.send_request(make()).await.map_err(|error| error.to_string())?;
+        let response = new.send_request(make()).await.map_err(|error| error.to_string())?;
         self.keep(endpoint, new);
-        Ok(answer)
+        Ok(response)
     }
 
     fn take(&self, endpoint: &str) -> Option<Connection> {

@@ -43,11 +43,11 @@ impl OwnNames {
 
 /// The response to a request that is not admitted.
 pub fn refused() -> Response {
-    answer(StatusCode::FORBIDDEN, TEXT, "only this server's own page may ask for that")
+    respond(StatusCode::FORBIDDEN, TEXT, "only this server's own page may ask for that")
 }
 
 /// A response that no other page may embed, and no cache may keep.
-pub fn answer(status: StatusCode, content_type: &'static str, body: impl Into<Body>) -> Response {
+pub fn respond(status: StatusCode, content_type: &'static str, body: impl Into<Body>) -> Response {
     let headers = [
         (header::CONTENT_TYPE, content_type),
         (header::CONTENT_SECURITY_POLICY, POLICY),

@@ -14,7 +14,7 @@ use tokio::net::TcpListener;
 
 use super::calls;
 use super::cluster::Cluster;
-use crate::local_page::{OwnNames, TEXT, answer, refused};
+use crate::local_page::{OwnNames, TEXT, refused, respond};
 
 const JSON: &str = "application/json";
 /// Values are at most as long as a request of a member, and longer in JSON.
@@ -49,8 +49,8 @@ async fn file(State(server): State<Arc<Server>>, uri: Uri, headers: HeaderMap) -
         return refused();
     }
     match crate::files::find(uri.path().trim_start_matches('/')) {
-        Some((content_type, content)) => answer(StatusCode::OK, content_type, content),
-        None => answer(StatusCode::NOT_FOUND, TEXT, "there is no such page"),
+        Some((content_type, content)) => respond(StatusCode::OK, content_type, content),
+        None => respond(StatusCode::NOT_FOUND, TEXT, "there is no such page"),
     }
 }
 
@@ -58,7 +58,7 @@ async fn session(State(server): State<Arc<Server>>, headers: HeaderMap) -> Respo
     if !server.admits(&headers) {
         return refused();
     }
-    answer(StatusCode::OK, JSON, server.cluster.describe().to_string())
+    respond(StatusCode::OK, JSON, server.cluster.describe().to_string())
 }
 
 async fn pass_on(
@@ -72,12 +72,12 @@ async fn pass_on(
         return refused();
     }
     let Some(call) = calls::find(&format!("/{path}")) else {
-        return answer(StatusCode::NOT_FOUND, TEXT, "the console does not make this call");
+        return respond(StatusCode::NOT_FOUND, TEXT, "the console does not make this call");
     };
     let endpoint = fields.iter().find(|(name, _)| name == "at").map_or("", |(_, endpoint)| endpoint);
     let asked = Instant::now();
     let given = server.cluster.ask(endpoint, call, &headers, body).await;
-    let mut response = answer(given.status, JSON, given.body);
+    let mut response = respond(given.status, JSON, given.body);
     // How long the member took, without the way to the browser.
     let took = format!("member;dur={:.3}", asked.elapsed().as_secs_f64() * 1e3);
     response.headers_mut().extend(HeaderValue::from_str(&took).ok().map(|took| (TIMING, took)));

@@ -132,7 +132,7 @@ pub(crate) async fn persist<T>(
             match connect(options, endpoint).await {
                 Err(reason) => failures.push(format!("{endpoint}: {reason}")),
                 Ok(channel) => match async { call(sign_in(options, channel).await?).await }.await {
-                    Ok(answer) => return Ok(answer),
+                    Ok(response) => return Ok(response),
                     Err(status) if status.code() == Code::Unavailable || status.source().is_some() => {
                         was_reached = true;
                     }

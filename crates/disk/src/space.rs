@@ -6,7 +6,7 @@ use std::io;
 use crate::disk::{Disk, DiskFile, exists, is_full, remove_if_there};
 
 /// The file that reserves space, and contains no data.
-pub const SPACE_FILE: &str = "room";
+pub const SPACE_FILE: &str = "headroom";
 /// More than a new file and its name take on any file system.
 pub(crate) const SPACE_BYTES: u64 = 1 << 20;
 

@@ -22,7 +22,7 @@ pub(crate) struct Handle {
 
 /// The result of a request that was executed.
 pub(crate) struct Executed<T> {
-    pub(crate) answer: T,
+    pub(crate) response: T,
     /// The store's revision after it.
     pub(crate) revision: i64,
     pub(crate) responder: Responder,
@@ -57,7 +57,7 @@ impl Handle {
         &self,
         request: R,
         size_bytes: usize,
-    ) -> Result<Executed<R::Answer>, Status> {
+    ) -> Result<Executed<R::Output>, Status> {
         self.execute_once(request, size_bytes, None).await
     }
 
@@ -66,9 +66,13 @@ impl Handle {
         request: R,
         size_bytes: usize,
         serial: Option<Serial>,
-    ) -> Result<Executed<R::Answer>, Status> {
+    ) -> Result<Executed<R::Output>, Status> {
         let executed = self.service.execute_once(request, size_bytes, serial).await.map_err(to_status)?;
-        Ok(Executed { answer: executed.answer, revision: executed.revision, responder: self.responder_now() })
+        Ok(Executed {
+            response: executed.response,
+            revision: executed.revision,
+            responder: self.responder_now(),
+        })
     }
 
     pub(crate) async fn read(&self) -> Result<ReadPoint, Status> {

@@ -160,7 +160,7 @@ mod tests {
 
     fn execute(store: &mut Store, request: TxnRequest) -> (TxnResponse, i64) {
         let applied = store.apply(store.applied_index() + 1, &request.into());
-        (TxnRequest::answer(applied.result.expect("it is valid")).expect("a transaction"), store.revision())
+        (TxnRequest::output(applied.result.expect("it is valid")).expect("a transaction"), store.revision())
     }
 
     fn first(store: &Store, request: &RangeRequest) -> Option<KeyValue> {

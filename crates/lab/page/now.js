@@ -60,7 +60,7 @@ export class Now {
 
   /** Whether a client who asked for that has this answer. @param {string} what @param {string} answer */
   answered(what, answer) {
-    return this.run.requests.some((request) => request.known <= this.t && request.text.startsWith(what) && request.answer === answer);
+    return this.run.requests.some((request) => request.known <= this.t && request.text.startsWith(what) && request.response === answer);
   }
 
   /** @param {string} name */

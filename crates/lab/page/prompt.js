@@ -64,7 +64,7 @@ export class Prompt {
     if (heard) return run.moments.find((moment) => moment.t > /** @type {number} */ (at) && moment.t <= t && moment.text.includes(heard))?.text;
     const machine = Number(/n(\d)/.exec(last ?? '')?.[1]) - 1;
     const request = run.requests.find((request) => request.asked === at && request.machine === machine);
-    return request && request.known <= t ? request.answer : undefined;
+    return request && request.known <= t ? request.response : undefined;
   }
 
   /** @param {Event} event */

@@ -38,7 +38,7 @@
  * @property {number} received
  * @property {number} answered
  * @property {number} known
- * @property {string} answer
+ * @property {string} response
  *
  * @typedef {{t: number, m: number | null, kind: string, text: string}} Moment
  * @typedef {{t: number, text: string}} Step

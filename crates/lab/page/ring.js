@@ -191,8 +191,8 @@ export class Ring {
     // Above the upper members, and below the others.
     const isUpper = y < HEIGHT / 2;
     const down = isUpper ? y - this.radius - 17 - place * 16 : y + this.radius + 26 + place * 16;
-    const mark = isKnown ? ` → ${request.answer}` : ' …';
-    return { x: x.toFixed(0), y: down.toFixed(0), class: isKnown ? `known ${request.answer}` : 'open', text: request.text + mark };
+    const mark = isKnown ? ` → ${request.response}` : ' …';
+    return { x: x.toFixed(0), y: down.toFixed(0), class: isKnown ? `known ${request.response}` : 'open', text: request.text + mark };
   }
 }
 

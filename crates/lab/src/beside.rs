@@ -81,7 +81,7 @@ fn recording_of(trace: Trace, plan: &Plan) -> Recording {
         received_us: asked.received_us,
         answered_us: asked.answered_us,
         known_us: asked.known_us,
-        answer: asked.answer,
+        response: asked.response,
     };
     let flight = |Sent { left_us, arrives_us, from, to, words }: Sent| Flight {
         left_us,

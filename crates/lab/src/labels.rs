@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use tenure_raft::{Configuration, Payload};
 use tenure_replica::command_bytes;
-use tenure_sim::{Action, Answer, Expected, LeaseAction, LockStep, OperationId, Reply, Side};
+use tenure_sim::{Action, ClientResponse, Expected, LeaseAction, LockStep, OperationId, Reply, Side};
 use tenure_store::{
     Command, Compare, KeyCommand, KeyResponse, LeaseCommand, Operand, PutRequest, RangeRequest,
     RangeResponse, RequestOp, Response, Snapshot, TxnRequest,
@@ -44,7 +44,7 @@ pub(crate) fn lease_request(action: LeaseAction) -> String {
 }
 
 /// What it learns.
-pub(crate) fn lease_answer(action: LeaseAction, reply: &Reply) -> String {
+pub(crate) fn lease_response(action: LeaseAction, reply: &Reply) -> String {
     let text = match reply {
         Reply::Write(Ok(written)) => match &written.result {
             Ok(Response::Keys(KeyResponse::Txn(txn))) if !txn.succeeded => "refused",
@@ -191,9 +191,9 @@ impl Names {
     }
 
     /// What a client learns.
-    pub(crate) fn answer(&self, id: OperationId, action: Action, answer: Answer) -> String {
-        let text = match (answer, action) {
-            (Answer::Done { pair, .. }, Action::Get { key } | Action::GetStale { key }) => {
+    pub(crate) fn respond(&self, id: OperationId, action: Action, response: ClientResponse) -> String {
+        let text = match (response, action) {
+            (ClientResponse::Done { pair, .. }, Action::Get { key } | Action::GetStale { key }) => {
                 return match pair {
                     Some(pair) => format!("{}={}", letter(key), self.value_of(pair.writer)),
                     None => format!("there is no {}", letter(key)),
@@ -201,21 +201,21 @@ impl Names {
             }
             // Counters have no names.
             (
-                Answer::Done { pair, .. },
+                ClientResponse::Done { pair, .. },
                 Action::CompareAndSwap { key, expected: Expected { side: Side::Version(_), .. } },
             ) if !self.0.contains_key(&id) => {
                 let no = if pair.is_some_and(|pair| pair.writer == id) { "" } else { "no, " };
                 return format!("{no}{} is {}", letter(key), pair.map_or(0, |pair| pair.version));
             }
-            (Answer::Done { pair: Some(pair), .. }, Action::CompareAndSwap { key, .. }) => {
+            (ClientResponse::Done { pair: Some(pair), .. }, Action::CompareAndSwap { key, .. }) => {
                 let is_done = if pair.writer == id { "done" } else { "not as expected" };
                 return format!("{is_done}: {}={}", letter(key), self.value_of(pair.writer));
             }
-            (Answer::Done { .. }, Action::CompareAndSwap { .. }) => "not as expected",
-            (Answer::Done { .. }, _) => "done",
-            (Answer::NotDone, _) => "not done",
-            (Answer::Refused, _) => "refused",
-            (Answer::Unknown, _) => "unknown",
+            (ClientResponse::Done { .. }, Action::CompareAndSwap { .. }) => "not as expected",
+            (ClientResponse::Done { .. }, _) => "done",
+            (ClientResponse::NotDone, _) => "not done",
+            (ClientResponse::Refused, _) => "refused",
+            (ClientResponse::Unknown, _) => "unknown",
         };
         text.to_owned()
     }

@@ -197,7 +197,7 @@ pub enum Question {
 
 impl Question {
     /// The response as JSON, for the run that these fields of an address describe.
-    pub fn answer(self, fields: &[(String, String)]) -> Result<String, OrderError> {
+    pub fn respond(self, fields: &[(String, String)]) -> Result<String, OrderError> {
         let order = Order::parse(fields.iter().map(|(name, value)| (name.as_str(), value.as_str())))?;
         let round = fields.iter().find(|(name, _)| name == "round").and_then(|(_, value)| value.parse().ok());
         Ok(match self {

@@ -6,7 +6,8 @@ use tenure_disk::Crash;
 use tenure_raft::{Entry, EntryId, NodeId, Payload, Time};
 use tenure_replica::{CheckpointDone, LogJob, PeerMessage, RequestId};
 use tenure_sim::{
-    Action, Answer, Fault, LeaseAction, MemberView, Observation, OperationId, Plan, Response, machine_of,
+    Action, ClientResponse, Fault, LeaseAction, MemberView, Observation, OperationId, Plan, Response,
+    machine_of,
 };
 
 use crate::labels::Names;
@@ -282,15 +283,15 @@ impl Recorder {
                     _ => String::new(),
                 };
                 self.change_request(operation, |request| {
-                    (request.answered_us, request.answer) = (at_us, seen);
+                    (request.answered_us, request.response) = (at_us, seen);
                     // A read of the member's own state is answered when it is received.
                     if request.received_us == 0 {
                         request.received_us = at_us;
                     }
                 });
             }
-            Observation::Completed { operation, action, answer, .. } => {
-                self.on_completed(at_us, operation, action, answer);
+            Observation::Completed { operation, action, response, .. } => {
+                self.on_completed(at_us, operation, action, response);
             }
             Observation::LeaseAsked { member, request, action } if !is_of_session(action) => {
                 let text = labels::lease_request(action);
@@ -304,10 +305,10 @@ impl Recorder {
             }
             Observation::LeaseAnswered { member, request, reply } => {
                 let Some((at, action)) = self.lease_requests.remove(&(member, request)) else { return };
-                let text = labels::lease_answer(action, reply);
+                let text = labels::lease_response(action, reply);
                 let request = &mut self.recording.requests[at];
                 (request.answered_us, request.known_us) = (at_us, at_us);
-                request.answer.clone_from(&text);
+                request.response.clone_from(&text);
                 if self.tells_all {
                     self.tell(at_us, None, "client", format!("{} → {text}", labels::lease_request(action)));
                 }
@@ -328,7 +329,7 @@ impl Recorder {
         let is_repeated = self.requests.contains_key(&operation);
         self.change_request(operation, |request| {
             if request.known_us == 0 {
-                (request.known_us, request.answer) = (at_us, "unknown".to_owned());
+                (request.known_us, request.response) = (at_us, "unknown".to_owned());
             }
         });
         if self.tells_all {
@@ -343,19 +344,19 @@ impl Recorder {
     }
 
     /// A client knows what has become of its request, or gives up.
-    fn on_completed(&mut self, at_us: u64, operation: OperationId, action: Action, answer: Answer) {
-        let mut text = self.names.answer(operation, action, answer);
+    fn on_completed(&mut self, at_us: u64, operation: OperationId, action: Action, response: ClientResponse) {
+        let mut text = self.names.respond(operation, action, response);
         self.change_request(operation, |request| {
             request.known_us = at_us;
             // What all keys contain was seen when the member answered.
-            if action == Action::GetAll && matches!(answer, Answer::Done { .. }) {
-                text.clone_from(&request.answer);
+            if action == Action::GetAll && matches!(response, ClientResponse::Done { .. }) {
+                text.clone_from(&request.response);
             }
-            request.answer.clone_from(&text);
+            request.response.clone_from(&text);
         });
         if self.tells_all {
             let asked = self.names.request(operation, action);
-            let text = if answer == Answer::Unknown {
+            let text = if response == ClientResponse::Unknown {
                 format!("the client of “{asked}” gives up, and does not know whether it was done")
             } else {
                 format!("the client of “{asked}” is told: {text}")

@@ -78,7 +78,7 @@ pub struct Request {
     /// When the client knew.
     pub known_us: u64,
     /// What the client knew then.
-    pub answer: String,
+    pub response: String,
 }
 
 /// Something worth telling.

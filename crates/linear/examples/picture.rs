@@ -62,9 +62,9 @@ fn main() {
         (3, Input::Read, 130, Some((2, 150))),
         (2, Input::Read, 140, Some((4, 180))),
     ];
-    for (client, input, called, answer) in asked {
+    for (client, input, called, response) in asked {
         let id = history.invoke(client, input, called);
-        if let Some((output, at)) = answer {
+        if let Some((output, at)) = response {
             history.complete(id, output, at);
         }
     }

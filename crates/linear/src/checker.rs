@@ -66,9 +66,9 @@ impl Violation {
     pub fn explain<M: Model>(&self, model: &M, history: &HistoryOf<M>) -> String {
         let states = self.states(model, history);
         let state = states.last().map(|state| model.describe_state(state)).unwrap_or_default();
-        let Operation { client, called, input, answer } = history.operation(self.stuck);
-        let what = model.describe(input, answer.as_ref().map(|answer| &answer.output));
-        let returned = answer.as_ref().map(|answer| answer.at).unwrap_or_default();
+        let Operation { client, called, input, response } = history.operation(self.stuck);
+        let what = model.describe(input, response.as_ref().map(|response| &response.output));
+        let returned = response.as_ref().map(|response| response.at).unwrap_or_default();
         let (placed, all) = (self.longest.len(), self.operations.len());
         format!(
             "{what} of client {client}, called at {called} and answered at {returned}, fits nowhere: \

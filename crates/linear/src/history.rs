@@ -24,24 +24,24 @@ pub struct Operation<I, O> {
     /// The time of the call: the operation has not taken effect before.
     pub called: u64,
     /// The response. Without one it is unknown whether and when the operation takes effect.
-    pub answer: Option<Answer<O>>,
+    pub response: Option<Response<O>>,
 }
 
 impl<I, O> Operation<I, O> {
     /// The output, if there was a response.
     pub fn output(&self) -> Option<&O> {
-        self.answer.as_ref().map(|answer| &answer.output)
+        self.response.as_ref().map(|response| &response.output)
     }
 
     /// The time of the response: the operation has taken effect by then.
     pub fn returned(&self) -> Option<u64> {
-        self.answer.as_ref().map(|answer| answer.at)
+        self.response.as_ref().map(|response| response.at)
     }
 }
 
 /// The response to a client, and its time.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Answer<O> {
+pub struct Response<O> {
     /// The output.
     pub output: O,
     /// The time.
@@ -79,22 +79,22 @@ impl<I, O> History<I, O> {
     pub fn invoke(&mut self, client: u64, input: I, at: u64) -> OpId {
         let id = OpId(self.next_id);
         self.next_id += 1;
-        self.operations.insert(id, Operation { client, input, called: at, answer: None });
+        self.operations.insert(id, Operation { client, input, called: at, response: None });
         id
     }
 
     /// The client of `id` receives `output`. The time must be read after the response has arrived.
     pub fn complete(&mut self, id: OpId, output: O, at: u64) {
         let operation = self.operations.get_mut(&id).expect("only an operation that was invoked is answered");
-        assert!(operation.answer.is_none(), "{id} is answered once");
+        assert!(operation.response.is_none(), "{id} is answered once");
         assert!(operation.called <= at, "{id} is answered at {at}, before its call at {}", operation.called);
-        operation.answer = Some(Answer { output, at });
+        operation.response = Some(Response { output, at });
     }
 
     /// `id` has certainly not taken effect, and never will: it is removed from the history.
     pub fn withdraw(&mut self, id: OpId) {
         let operation = self.operations.remove(&id).expect("only an operation that was invoked is withdrawn");
-        assert!(operation.answer.is_none(), "{id} was answered, so it has happened");
+        assert!(operation.response.is_none(), "{id} was answered, so it has happened");
     }
 
     /// The operations, in the order in which they were recorded.

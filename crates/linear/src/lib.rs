@@ -82,6 +82,6 @@ mod picture;
 mod search;
 
 pub use checker::{Verdict, Violation, check};
-pub use history::{Answer, History, OpId, Operation};
+pub use history::{History, OpId, Operation, Response};
 pub use model::{HistoryOf, Model};
 pub use picture::picture;

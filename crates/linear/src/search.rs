@@ -85,8 +85,8 @@ impl<'h, M: Model> Search<'h, M> {
     pub(crate) fn new(model: &'h M, history: &'h HistoryOf<M>, ids: &[OpId]) -> Self {
         let entry = |&id| Entry { id, operation: history.operation(id), follows: None, twin: None };
         let mut entries: Vec<Entry<'h, M>> = ids.iter().map(entry).collect();
-        entries.sort_by_key(|entry| (entry.operation.answer.is_none(), entry.operation.called, entry.id));
-        let answered_count = entries.iter().filter(|entry| entry.operation.answer.is_some()).count();
+        entries.sort_by_key(|entry| (entry.operation.response.is_none(), entry.operation.called, entry.id));
+        let answered_count = entries.iter().filter(|entry| entry.operation.response.is_some()).count();
         link_clients(&mut entries);
         link_twins(&mut entries[answered_count..]);
         Self { model, entries, answered_count, visited: BTreeMap::new(), steps: 0, longest: None }

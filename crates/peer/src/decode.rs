@@ -96,7 +96,9 @@ pub fn decode_frame(frame: Bytes) -> Result<Frame, DecodeError> {
         pb::frame::Body::MembersChanged(changed) => {
             Frame::Message(PeerMessage::MembersChanged(parse_members_changed(changed)?))
         }
-        pb::frame::Body::Room(pb::Room { is_short }) => Frame::Message(PeerMessage::Room { is_short }),
+        pb::frame::Body::DiskSpace(pb::DiskSpace { is_short }) => {
+            Frame::Message(PeerMessage::DiskSpace { is_short })
+        }
         pb::frame::Body::Acknowledged(acknowledged) => {
             Frame::Message(PeerMessage::Acknowledged(parse_acknowledged(acknowledged)?))
         }

@@ -30,7 +30,9 @@ pub fn encode_frame(message: &PeerMessage, out: &mut BytesMut) -> Result<(), Fra
         PeerMessage::ForwardMissing(message) => pb::frame::Body::ForwardMissing(forward_missing(message)),
         PeerMessage::ChangeMembers(asked) => pb::frame::Body::ChangeMembers(change_members(asked)),
         PeerMessage::MembersChanged(changed) => pb::frame::Body::MembersChanged(members_changed(changed)),
-        PeerMessage::Room { is_short } => pb::frame::Body::Room(pb::Room { is_short: *is_short }),
+        PeerMessage::DiskSpace { is_short } => {
+            pb::frame::Body::DiskSpace(pb::DiskSpace { is_short: *is_short })
+        }
         PeerMessage::Acknowledged(message) => pb::frame::Body::Acknowledged(acknowledged(message)),
         PeerMessage::StateHash { index, hash } => {
             pb::frame::Body::StateHash(pb::StateHash { index: *index, hash: *hash })
@@ -89,8 +91,8 @@ pub fn encode_members_request(protocol_version: u32, out: &mut BytesMut) {
 }
 
 /// Appends the response to it.
-pub fn encode_members(answer: &Members, out: &mut BytesMut) -> Result<(), FrameTooLarge> {
-    put_frame(pb::frame::Body::Members(members(answer)), MAX_FRAME_BYTES, out)
+pub fn encode_members(response: &Members, out: &mut BytesMut) -> Result<(), FrameTooLarge> {
+    put_frame(pb::frame::Body::Members(members(response)), MAX_FRAME_BYTES, out)
 }
 
 /// Appends the response to a handshake. A detail that is too long is truncated.

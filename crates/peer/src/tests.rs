@@ -176,7 +176,7 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
         (any_term(), any::<u64>(), vec(any::<u64>(), 0..5), why).prop_map(|(term, boot, attempts, why)| {
             PeerMessage::ForwardRefused(ForwardRefused { term, boot, attempts, why })
         });
-    let space = any::<bool>().prop_map(|is_short| PeerMessage::Room { is_short });
+    let space = any::<bool>().prop_map(|is_short| PeerMessage::DiskSpace { is_short });
     let acknowledged = (any_term(), vec((any_node(), any_index()), 0..5)).prop_map(|(term, members)| {
         let boots = members.iter().skip(1).map(|&(id, _)| id).zip(1..).collect();
         PeerMessage::Acknowledged(Acknowledged { term, members, boots })
@@ -237,10 +237,10 @@ fn any_members_changed() -> impl Strategy<Value = PeerMessage> {
         numbers.prop_map(|(needed, of, reachable)| ChangeRefusal::WouldLoseQuorum { needed, of, reachable }),
         ".{0,30}".prop_map(|why| ChangeRefusal::Unsafe { why }),
     ];
-    let answer =
+    let response =
         prop_oneof![any_index().prop_map(ChangeResponse::Done), refusal.prop_map(ChangeResponse::Refused)];
-    (any_term(), any::<(u64, u64)>(), answer).prop_map(|(term, (boot, number), answer)| {
-        PeerMessage::MembersChanged(MembersChanged { term, boot, number: RequestId(number), answer })
+    (any_term(), any::<(u64, u64)>(), response).prop_map(|(term, (boot, number), response)| {
+        PeerMessage::MembersChanged(MembersChanged { term, boot, number: RequestId(number), response })
     })
 }
 
@@ -502,7 +502,7 @@ fn lists_are_counted_before_they_are_decoded() {
         }
         let inside = nested(rest, items);
         let mut message = vec![key];
-        prost::encode_length_delimiter(inside.len(), &mut message).expect("room");
+        prost::encode_length_delimiter(inside.len(), &mut message).expect("within the limit");
         message.extend_from_slice(&inside);
         message
     }

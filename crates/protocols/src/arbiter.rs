@@ -11,8 +11,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::log::{Logged, answer_after, entries};
-use crate::server::{Answer, Id, Io, Mistake, Request, Server, Words};
+use crate::log::{Logged, entries, respond_after};
+use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
 use crate::view::{Part, View};
 
 /// A replica that no longer hears the other one goes on alone.
@@ -139,7 +139,7 @@ impl Server for Machine {
 
     fn on_request(&mut self, request: Request, io: &mut Io<Machine>) {
         match self {
-            Machine::Arbiter(_) => io.answer(request, Answer::Refused),
+            Machine::Arbiter(_) => io.respond(request, ClientResponse::Refused),
             Machine::Replica(replica) => replica.on_request(request, io),
         }
     }
@@ -264,10 +264,10 @@ impl Replica {
 
     fn on_request(&mut self, request: Request, io: &mut Io<Machine>) {
         if !self.serves(io) {
-            io.answer(request, Answer::Refused);
+            io.respond(request, ClientResponse::Refused);
         } else if request.value.is_none() {
             // While its lease lasts, nobody else has written.
-            io.answer(request, answer_after(&self.log[..self.settled], request));
+            io.respond(request, respond_after(&self.log[..self.settled], request));
         } else {
             self.log.push(Logged { term: self.roles.number, request });
             io.write(Disk { roles: None, log: self.log.clone() });
@@ -288,7 +288,7 @@ impl Replica {
     fn settle(&mut self, length: usize, io: &mut Io<Machine>) {
         // Those who asked an earlier primary are answered, too. In a real system they would ask again.
         for at in self.settled..length {
-            io.answer(self.log[at].request, Answer::Done);
+            io.respond(self.log[at].request, ClientResponse::Done);
         }
         self.settled = self.settled.max(length);
     }

@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::server::{Answer, Id, Io, Mistake, Request, Server, Words};
+use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
 use crate::view::{Part, View};
 
 /// The algorithm as it was published.
@@ -121,8 +121,8 @@ impl Server for Bully {
     /// Servers only elect, and keep nothing. A leader accepts what it is given, to show who would.
     fn on_request(&mut self, request: Request, io: &mut Io<Bully>) {
         let accepts = self.state == State::Leads && request.value.is_some();
-        let answer = if accepts { Answer::Done } else { Answer::Refused };
-        io.answer(request, answer);
+        let response = if accepts { ClientResponse::Done } else { ClientResponse::Refused };
+        io.respond(request, response);
     }
 
     fn view(&self) -> View {

@@ -14,8 +14,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::log::{Logged, answer_after, entries};
-use crate::server::{Answer, Id, Io, Mistake, Request, Server, Words};
+use crate::log::{Logged, entries, respond_after};
+use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
 use crate::view::{Part, View};
 
 /// Each server drops those that it no longer hears.
@@ -125,7 +125,7 @@ impl<const CRAQ: bool> Server for Link<CRAQ> {
                 io.send(from, Message::Has(number, request, self.log.len()));
             }
             Message::Has(number, request, length) if number == self.chain.number => {
-                io.answer(request, answer_after(&self.log[..length.min(self.log.len())], request));
+                io.respond(request, respond_after(&self.log[..length.min(self.log.len())], request));
             }
             Message::Chain(..)
             | Message::Pass(..)
@@ -138,24 +138,24 @@ impl<const CRAQ: bool> Server for Link<CRAQ> {
     fn on_request(&mut self, request: Request, io: &mut Io<Link<CRAQ>>) {
         let (head, tail) = (self.chain.order.first().copied(), self.chain.order.last().copied());
         let responsible = if request.value.is_some() { head } else { tail };
-        let may_answer = io.now_us() < self.lease_us || io.makes(NO_MANAGER);
+        let may_respond = io.now_us() < self.lease_us || io.makes(NO_MANAGER);
         if request.value.is_none() && io.makes(READ_ANYWHERE) && self.me != MANAGER {
-            io.answer(request, answer_after(&self.log, request));
-        } else if CRAQ && request.value.is_none() && self.place().is_some() && may_answer {
+            io.respond(request, respond_after(&self.log, request));
+        } else if CRAQ && request.value.is_none() && self.place().is_some() && may_respond {
             self.read(request, io);
         } else if responsible != Some(self.me) {
             match responsible {
                 Some(other) => io.send(other, Message::Forward(request)),
-                None => io.answer(request, Answer::Refused),
+                None => io.respond(request, ClientResponse::Refused),
             }
         } else if request.value.is_some() {
             self.log.push(Logged { term: self.chain.number, request });
             io.write((None, self.log.clone()));
             self.pass(io);
-        } else if may_answer {
-            io.answer(request, answer_after(&self.log, request));
+        } else if may_respond {
+            io.respond(request, respond_after(&self.log, request));
         } else {
-            io.answer(request, Answer::Refused);
+            io.respond(request, ClientResponse::Refused);
         }
     }
 
@@ -225,7 +225,7 @@ impl<const CRAQ: bool> Link<CRAQ> {
             Some(&tail) if is_dirty && tail != self.me && !io.makes(DIRTY) => {
                 io.send(tail, Message::Ask(self.chain.number, request));
             }
-            _ => io.answer(request, answer_after(&self.log, request)),
+            _ => io.respond(request, respond_after(&self.log, request)),
         }
     }
 
@@ -262,7 +262,7 @@ impl<const CRAQ: bool> Link<CRAQ> {
         if self.after().is_none() {
             let length = length.min(self.log.len());
             for Logged { request, .. } in &self.log[self.settled.min(length)..length] {
-                io.answer(*request, Answer::Done);
+                io.respond(*request, ClientResponse::Done);
             }
         }
         self.settled = self.settled.max(length);

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::server::{Answer, Id, Request};
+use crate::server::{ClientResponse, Id, Request};
 use crate::view::{Part, View};
 
 /// A rule that was broken.
@@ -79,16 +79,22 @@ impl Checker {
     }
 
     /// A client learns the response to what it asked at `asked_us`.
-    pub(crate) fn on_answer(&mut self, at_us: u64, asked_us: u64, request: Request, answer: Answer) {
-        match answer {
-            Answer::Done => {
+    pub(crate) fn on_response(
+        &mut self,
+        at_us: u64,
+        asked_us: u64,
+        request: Request,
+        response: ClientResponse,
+    ) {
+        match response {
+            ClientResponse::Done => {
                 let write = request.value.and_then(|value| self.writes.get_mut(&value));
                 if let Some(write) = write {
                     write.known_us.get_or_insert(at_us);
                 }
             }
-            Answer::Value(seen) => self.on_read(at_us, asked_us, request.key, seen),
-            Answer::Refused => {}
+            ClientResponse::Value(seen) => self.on_read(at_us, asked_us, request.key, seen),
+            ClientResponse::Refused => {}
         }
     }
 

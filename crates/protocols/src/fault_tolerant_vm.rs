@@ -9,8 +9,8 @@
 //! decides: the first to set it goes on, and the other one halts. Without it both go on: [`NO_FLAG`]. And if the disk
 //! is gone, neither may.
 
-use crate::log::{Logged, answer_after, entries};
-use crate::server::{Answer, Id, Io, Mistake, Request, Server, Words};
+use crate::log::{Logged, entries, respond_after};
+use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
 use crate::view::{Part, View};
 
 /// The primary answers at once.
@@ -107,7 +107,7 @@ impl Server for Machine {
             }
             Message::Executed(count) if self.role == Role::Primary => {
                 self.heard_us = io.now_us();
-                self.answer(count, io);
+                self.respond(count, io);
             }
             Message::TestAndSet if self.role == Role::Disk => {
                 let holder = *self.flag.get_or_insert(from);
@@ -129,13 +129,13 @@ impl Server for Machine {
             Role::Primary | Role::Alone | Role::Asks => {
                 self.inputs.push(Logged { term: 1, request });
                 if self.role == Role::Alone || io.makes(NO_OUTPUT_RULE) {
-                    self.answer(self.inputs.len(), io);
+                    self.respond(self.inputs.len(), io);
                 }
                 if self.role == Role::Primary {
                     io.send(self.other(), Message::Inputs(self.inputs.clone()));
                 }
             }
-            Role::Disk | Role::Backup | Role::Halted => io.answer(request, Answer::Refused),
+            Role::Disk | Role::Backup | Role::Halted => io.respond(request, ClientResponse::Refused),
         }
     }
 
@@ -184,15 +184,15 @@ impl Machine {
     fn go_on(&mut self, io: &mut Io<Machine>) {
         io.tell("leader", format!("{} goes on alone", self.me));
         self.role = Role::Alone;
-        self.answer(self.inputs.len(), io);
+        self.respond(self.inputs.len(), io);
     }
 
-    /// Answers what came in up to there. A backup that takes over cannot know which answers were given, and gives
+    /// Responds to what came in up to there. A backup that takes over cannot know which responses were given, and gives
     /// them again; clients drop what they have got already.
-    fn answer(&mut self, count: usize, io: &mut Io<Machine>) {
+    fn respond(&mut self, count: usize, io: &mut Io<Machine>) {
         for at in self.answered..count {
             let request = self.inputs[at].request;
-            io.answer(request, answer_after(&self.inputs[..at], request));
+            io.respond(request, respond_after(&self.inputs[..at], request));
         }
         self.answered = self.answered.max(count);
     }

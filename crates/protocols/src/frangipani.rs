@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::server::{Answer, Id, Io, Mistake, Request, Server, Words};
+use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
 use crate::view::{Entry, Part, View};
 
 /// A server gives up the lock, and keeps the changes in its cache.
@@ -141,7 +141,7 @@ impl Server for Machine {
 
     fn on_request(&mut self, request: Request, io: &mut Io<Machine>) {
         match self {
-            Machine::Disk(_) => io.answer(request, Answer::Refused),
+            Machine::Disk(_) => io.respond(request, ClientResponse::Refused),
             Machine::Cache(cache) => {
                 cache.look(io);
                 cache.waiting.push_back(request);
@@ -351,7 +351,7 @@ impl Cache {
                     self.files.version = version;
                     self.files.values.insert(key, value);
                     if let Some(request) = self.waiting.pop_front() {
-                        io.answer(request, Answer::Done);
+                        io.respond(request, ClientResponse::Done);
                     }
                     self.work(io);
                 }
@@ -384,7 +384,7 @@ impl Cache {
                 io.send(DISK, Message::Log(self.session, change));
             } else {
                 self.waiting.pop_front();
-                io.answer(request, Answer::Value(self.files.values.get(&request.key).copied()));
+                io.respond(request, ClientResponse::Value(self.files.values.get(&request.key).copied()));
             }
         }
     }

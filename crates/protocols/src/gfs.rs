@@ -10,8 +10,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::log::{Logged, answer_after, entries};
-use crate::server::{Answer, Id, Io, Mistake, Request, Server, Words};
+use crate::log::{Logged, entries, respond_after};
+use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
 use crate::view::{Part, View};
 
 /// A replica is read whatever its version is.
@@ -145,7 +145,7 @@ impl Server for Machine {
             Message::Ask(request) => self.on_asked(from, request, io),
             Message::Appended(request) => {
                 if self.wanted.remove(&request).is_some() {
-                    io.answer(request, Answer::Done);
+                    io.respond(request, ClientResponse::Done);
                 }
             }
             Message::Lease(..) | Message::Write(..) | Message::Written(..) => {}
@@ -154,11 +154,11 @@ impl Server for Machine {
 
     fn on_request(&mut self, request: Request, io: &mut Io<Machine>) {
         if self.me == MASTER {
-            io.answer(request, Answer::Refused);
+            io.respond(request, ClientResponse::Refused);
         } else if request.value.is_some() {
             self.append(request, io);
         } else if io.makes(READ_STALE) {
-            io.answer(request, self.answer(request, self.records.len(), io));
+            io.respond(request, self.respond(request, self.records.len(), io));
         } else {
             self.ask_primary(request, io);
         }
@@ -276,10 +276,10 @@ impl Machine {
         for (_, to, request) in due {
             // Without its lease it may have been replaced, and others have written since.
             if request.value.is_none() && (io.now_us() < self.lease_us || io.makes(NO_LEASE)) {
-                io.answer(request, self.answer(request, settled, io));
+                io.respond(request, self.respond(request, settled, io));
             } else if request.value.is_some() && to == self.me {
                 self.wanted.remove(&request);
-                io.answer(request, Answer::Done);
+                io.respond(request, ClientResponse::Done);
             } else if request.value.is_some() {
                 io.send(to, Message::Appended(request));
             }
@@ -302,10 +302,10 @@ impl Machine {
     }
 
     /// What so many records say. Each counts where it is first.
-    fn answer(&self, request: Request, length: usize, io: &Io<Machine>) -> Answer {
+    fn respond(&self, request: Request, length: usize, io: &Io<Machine>) -> ClientResponse {
         let mut known = BTreeSet::new();
         let is_new = |record: &Logged| known.insert(record.request) || io.makes(NO_FILTER);
         let records: Vec<Logged> = self.records[..length].iter().copied().filter(is_new).collect();
-        answer_after(&records, request)
+        respond_after(&records, request)
     }
 }

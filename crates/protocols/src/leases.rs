@@ -7,7 +7,7 @@
 //!
 //! In practice the issuer is a group that runs Raft, such as Tenure. This one writes to its disk who has the lease.
 
-use crate::server::{Answer, Id, Io, Mistake, Request, Server, Words};
+use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
 use crate::view::{Part, View};
 
 /// The holder uses the lease to the last moment by its own clock.
@@ -100,7 +100,7 @@ impl Server for Member {
     fn on_request(&mut self, request: Request, io: &mut Io<Member>) {
         self.look(io);
         let accepts = self.holds && request.value.is_some();
-        io.answer(request, if accepts { Answer::Done } else { Answer::Refused });
+        io.respond(request, if accepts { ClientResponse::Done } else { ClientResponse::Refused });
     }
 
     fn view(&self) -> View {

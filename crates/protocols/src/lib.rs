@@ -52,7 +52,7 @@ pub mod two_phase;
 pub use checker::Verdict;
 pub use log::Logged;
 pub use network::{Act, Plan};
-pub use server::{Answer, Id, Io, Mistake, Request, Server, Times, Words};
+pub use server::{ClientResponse, Id, Io, Mistake, Request, Server, Times, Words};
 pub use trace::{Asked, Flight, Health, Moment, Seen, Trace};
 pub use view::{Entry, Part, View};
 

@@ -1,6 +1,6 @@
 //! The log of requests that several protocols keep.
 
-use crate::server::{Answer, Request};
+use crate::server::{ClientResponse, Request};
 use crate::view::Entry;
 
 /// A request in a log, and the term, epoch or view in which it got there.
@@ -22,10 +22,10 @@ pub(crate) fn entries(log: &[Logged]) -> Vec<Entry> {
 }
 
 /// What a client is told whose request is executed after all of this log.
-pub(crate) fn answer_after(log: &[Logged], request: Request) -> Answer {
+pub(crate) fn respond_after(log: &[Logged], request: Request) -> ClientResponse {
     if request.value.is_some() {
-        return Answer::Done;
+        return ClientResponse::Done;
     }
     let writes = log.iter().rev().map(|logged| logged.request);
-    Answer::Value(writes.filter(|write| write.key == request.key).find_map(|write| write.value))
+    ClientResponse::Value(writes.filter(|write| write.key == request.key).find_map(|write| write.value))
 }

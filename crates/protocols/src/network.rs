@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::checker::Checker;
 use crate::random::Random;
-use crate::server::{Answer, Done, Id, Io, Mistake, Request, Server, Times};
+use crate::server::{ClientResponse, Done, Id, Io, Mistake, Request, Server, Times};
 use crate::trace::{Asked, Flight, Health, Moment, Seen, Trace};
 use crate::view::{Part, View};
 
@@ -106,7 +106,7 @@ enum Event<S: Server> {
     Answered {
         by: Id,
         request: Request,
-        answer: Answer,
+        response: ClientResponse,
     },
 }
 
@@ -239,7 +239,7 @@ impl<S: Server> Network<S> {
                 self.let_out(of, done);
             }
             Event::Written { .. } => {}
-            Event::Answered { by, request, answer } => self.on_answered(by, request, answer),
+            Event::Answered { by, request, response } => self.on_answered(by, request, response),
         }
     }
 
@@ -372,9 +372,9 @@ impl<S: Server> Network<S> {
         for (to, message) in done.sent {
             self.send(id, to, message);
         }
-        for (request, answer) in done.answers {
+        for (request, response) in done.responses {
             self.trace.asked[request.number as usize].answered_us = self.now_us;
-            self.plan(self.now_us + CLIENT_US, Event::Answered { by: id, request, answer });
+            self.plan(self.now_us + CLIENT_US, Event::Answered { by: id, request, response });
         }
     }
 
@@ -401,21 +401,21 @@ impl<S: Server> Network<S> {
         self.plan(self.now_us + CLIENT_US, Event::Asks { to, request });
     }
 
-    fn on_answered(&mut self, by: Id, request: Request, answer: Answer) {
+    fn on_answered(&mut self, by: Id, request: Request, response: ClientResponse) {
         let asked = &mut self.trace.asked[request.number as usize];
         if asked.known_us > 0 {
             return;
         }
         asked.known_us = self.now_us;
-        asked.answer = match answer {
-            Answer::Done => "done".to_owned(),
-            Answer::Value(Some(value)) => format!("{}={value}", request.key),
-            Answer::Value(None) => format!("there is no {}", request.key),
-            Answer::Refused => "refused".to_owned(),
+        asked.response = match response {
+            ClientResponse::Done => "done".to_owned(),
+            ClientResponse::Value(Some(value)) => format!("{}={value}", request.key),
+            ClientResponse::Value(None) => format!("there is no {}", request.key),
+            ClientResponse::Refused => "refused".to_owned(),
         };
-        let text = format!("the client of “{request}” is told by {by}: {}", asked.answer);
+        let text = format!("the client of “{request}” is told by {by}: {}", asked.response);
         let asked_us = asked.asked_us;
-        self.checker.on_answer(self.now_us, asked_us, request, answer);
+        self.checker.on_response(self.now_us, asked_us, request, response);
         self.tell(None, "client", text);
     }
 

@@ -10,7 +10,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::server::{Answer, Id, Io, Mistake, Request, Server, Words};
+use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
 use crate::view::{Entry, Part, View};
 
 /// Acceptors keep their promises in memory.
@@ -77,7 +77,7 @@ pub enum Message {
 struct Proposal {
     ballot: Ballot,
     /// The servers that have promised, and then those that have accepted.
-    answers: BTreeSet<Id>,
+    responses: BTreeSet<Id>,
     /// The newest that any of them had accepted.
     newest: Option<(Ballot, Request)>,
     /// What it proposes, in the second phase.
@@ -210,7 +210,7 @@ impl Paxos {
         let owner = if io.makes(SAME_BALLOTS) { Id(0) } else { self.me };
         let ballot = (self.acceptor.promised.0 + 1, owner);
         io.tell("vote", format!("{} prepares ballot {}", self.me, ballot.0));
-        self.proposal = Some(Proposal { ballot, answers: BTreeSet::new(), newest: None, value: None });
+        self.proposal = Some(Proposal { ballot, responses: BTreeSet::new(), newest: None, value: None });
         io.send_all(&Message::Prepare(ballot));
         io.wait_patiently();
         self.acceptor.prepare(ballot);
@@ -227,9 +227,9 @@ impl Paxos {
     ) {
         let mine = |proposal: &&mut Proposal| proposal.ballot == ballot && proposal.value.is_none();
         let Some(proposal) = self.proposal.as_mut().filter(mine) else { return };
-        proposal.answers.insert(from);
+        proposal.responses.insert(from);
         proposal.newest = proposal.newest.max(accepted);
-        if proposal.answers.len() <= io.servers() / 2 {
+        if proposal.responses.len() <= io.servers() / 2 {
             return;
         }
         let wanted = self.waiting.iter().copied().find(|request| request.value.is_some());
@@ -238,11 +238,11 @@ impl Paxos {
         let Some(value) = value else {
             // Nothing can have been chosen, for a majority has accepted nothing.
             self.proposal = None;
-            self.waiting.drain(..).for_each(|read| io.answer(read, Answer::Value(None)));
+            self.waiting.drain(..).for_each(|read| io.respond(read, ClientResponse::Value(None)));
             return;
         };
         proposal.value = Some(value);
-        proposal.answers.clear();
+        proposal.responses.clear();
         io.send_all(&Message::Accept(ballot, value));
         if self.acceptor.accept(ballot, value) {
             self.write(io);
@@ -254,8 +254,8 @@ impl Paxos {
         let Some(proposal) = self.proposal.as_mut().filter(|proposal| proposal.ballot == ballot) else {
             return;
         };
-        proposal.answers.insert(from);
-        if let Some(value) = proposal.value.filter(|_| proposal.answers.len() > io.servers() / 2) {
+        proposal.responses.insert(from);
+        if let Some(value) = proposal.value.filter(|_| proposal.responses.len() > io.servers() / 2) {
             io.tell("log", format!("a majority has accepted “{value}”: it is chosen"));
             io.send_all(&Message::Chosen(ballot, value));
             self.choose(ballot, value, io);
@@ -267,12 +267,12 @@ impl Paxos {
         self.proposal = None;
         let (_, value) = *self.chosen.get_or_insert((ballot, value));
         for request in self.waiting.drain(..) {
-            let answer = match request.value {
-                None => Answer::Value(value.value.filter(|_| value.key == request.key)),
-                Some(_) if request == value => Answer::Done,
-                Some(_) => Answer::Refused,
+            let response = match request.value {
+                None => ClientResponse::Value(value.value.filter(|_| value.key == request.key)),
+                Some(_) if request == value => ClientResponse::Done,
+                Some(_) => ClientResponse::Refused,
             };
-            io.answer(request, answer);
+            io.respond(request, response);
         }
     }
 }

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::paxos::{Acceptor, Ballot};
-use crate::server::{Answer, Id, Io, Mistake, Request, Server, Words};
+use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
 use crate::two_phase::{Phase, entry_of};
 use crate::view::{Part, View};
 
@@ -54,7 +54,7 @@ pub struct Kept {
 /// A coordinator's attempt to decide.
 struct Attempt {
     ballot: Ballot,
-    answers: BTreeSet<Id>,
+    responses: BTreeSet<Id>,
     newest: Option<(Ballot, bool)>,
     /// What it wants to have recorded; none while it asks.
     value: Option<bool>,
@@ -134,9 +134,9 @@ impl Server for Member {
             Message::Claim(ballot) => {
                 let record = self.kept.records.entry(request).or_default();
                 if record.prepare(ballot) {
-                    let answer = Message::Claimed(ballot, record.accepted);
+                    let response = Message::Claimed(ballot, record.accepted);
                     self.write(io);
-                    io.send(from, (request, answer));
+                    io.send(from, (request, response));
                 }
             }
             Message::Record(ballot, commits) => {
@@ -159,10 +159,10 @@ impl Server for Member {
             self.set(request, Phase::Prepared, io);
             DATA.for_each(|at| io.send(Id(at), (request, Message::Prepare)));
         } else if is_coordinator(self.me) || request.value.is_some() || is_locked {
-            io.answer(request, Answer::Refused);
+            io.respond(request, ClientResponse::Refused);
         } else {
             let latest = same_key.into_iter().find(|(_, phase)| *phase == Phase::Committed);
-            io.answer(request, Answer::Value(latest.and_then(|(write, _)| write.value)));
+            io.respond(request, ClientResponse::Value(latest.and_then(|(write, _)| write.value)));
         }
     }
 
@@ -236,7 +236,7 @@ impl Member {
     fn record(&mut self, request: Request, commits: bool, io: &mut Io<Member>) {
         if !self.attempts.contains_key(&request) {
             let ballot = (1, self.me);
-            let attempt = Attempt { ballot, answers: BTreeSet::new(), newest: None, value: None };
+            let attempt = Attempt { ballot, responses: BTreeSet::new(), newest: None, value: None };
             self.attempts.insert(request, attempt);
             self.propose(request, commits, io);
         }
@@ -252,7 +252,7 @@ impl Member {
         self.set(request, Phase::Prepared, io);
         io.wait_patiently();
         io.tell("vote", format!("{} takes over the decision on “{request}”", self.me));
-        let attempt = Attempt { ballot, answers: BTreeSet::new(), newest: None, value: None };
+        let attempt = Attempt { ballot, responses: BTreeSet::new(), newest: None, value: None };
         self.attempts.insert(request, attempt);
         io.others().filter(|id| is_coordinator(*id)).for_each(|id| {
             io.send(id, (request, Message::Claim(ballot)));
@@ -270,9 +270,9 @@ impl Member {
     ) {
         let is_it = |attempt: &&mut Attempt| attempt.ballot == ballot && attempt.value.is_none();
         let Some(attempt) = self.attempts.get_mut(&request).filter(is_it) else { return };
-        attempt.answers.insert(from);
+        attempt.responses.insert(from);
         attempt.newest = attempt.newest.max(recorded);
-        if attempt.answers.len() >= majority(io) {
+        if attempt.responses.len() >= majority(io) {
             let commits = attempt.newest.is_some_and(|(_, commits)| commits) && !io.makes(HEEDLESS);
             self.propose(request, commits, io);
         }
@@ -281,7 +281,7 @@ impl Member {
     fn propose(&mut self, request: Request, commits: bool, io: &mut Io<Member>) {
         let Some(attempt) = self.attempts.get_mut(&request) else { return };
         attempt.value = Some(commits);
-        attempt.answers.clear();
+        attempt.responses.clear();
         let ballot = attempt.ballot;
         io.others().filter(|id| is_coordinator(*id)).for_each(|id| {
             io.send(id, (request, Message::Record(ballot, commits)));
@@ -296,14 +296,14 @@ impl Member {
     fn on_recorded(&mut self, from: Id, request: Request, ballot: Ballot, io: &mut Io<Member>) {
         let is_it = |attempt: &&mut Attempt| attempt.ballot == ballot;
         let Some(attempt) = self.attempts.get_mut(&request).filter(is_it) else { return };
-        attempt.answers.insert(from);
+        attempt.responses.insert(from);
         let enough = if io.makes(ALONE) { 1 } else { majority(io) };
-        let Some(commits) = attempt.value.filter(|_| attempt.answers.len() >= enough) else { return };
+        let Some(commits) = attempt.value.filter(|_| attempt.responses.len() >= enough) else { return };
         self.attempts.remove(&request);
         self.set(request, if commits { Phase::Committed } else { Phase::Aborted }, io);
         io.tell("log", format!("“{request}” {}", if commits { "commits" } else { "aborts" }));
         io.send_all(&(request, Message::Decide(commits)));
-        io.answer(request, if commits { Answer::Done } else { Answer::Refused });
+        io.respond(request, if commits { ClientResponse::Done } else { ClientResponse::Refused });
     }
 }
 

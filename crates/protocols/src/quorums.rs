@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::server::{Answer, Id, Io, Mistake, Request, Server, Words};
+use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
 use crate::view::{Entry, View};
 
 /// R = 1: a read asks nobody else.
@@ -46,7 +46,7 @@ struct Task {
     /// The newest that it has seen, or what it writes.
     cell: Cell,
     /// How many have answered, with itself.
-    answers: usize,
+    responses: usize,
     /// First it reads, then it writes.
     writes: bool,
 }
@@ -71,9 +71,9 @@ impl Server for Replica {
 
     fn on_request(&mut self, request: Request, io: &mut Io<Replica>) {
         let cell = self.cell(request.key);
-        self.tasks.insert(request, Task { cell, answers: 0, writes: false });
+        self.tasks.insert(request, Task { cell, responses: 0, writes: false });
         io.send_all(&Message::Read(request));
-        self.on_answer(request, cell, false, io);
+        self.on_response(request, cell, false, io);
     }
 
     fn on_message(&mut self, from: Id, message: Message, io: &mut Io<Replica>) {
@@ -83,8 +83,8 @@ impl Server for Replica {
                 self.store(request.key, cell, io);
                 io.send(from, Message::Written(request));
             }
-            Message::Cell(request, cell) => self.on_answer(request, cell, false, io),
-            Message::Written(request) => self.on_answer(request, NOTHING, true, io),
+            Message::Cell(request, cell) => self.on_response(request, cell, false, io),
+            Message::Written(request) => self.on_response(request, NOTHING, true, io),
         }
     }
 
@@ -129,12 +129,12 @@ impl Replica {
     }
 
     /// A server has answered, perhaps this one itself. With enough answers, the request goes on.
-    fn on_answer(&mut self, request: Request, cell: Cell, is_written: bool, io: &mut Io<Replica>) {
-        // Answers that nobody waits for any more are dropped.
+    fn on_response(&mut self, request: Request, cell: Cell, is_written: bool, io: &mut Io<Replica>) {
+        // Responses that nobody waits for any more are dropped.
         let Some(task) = self.tasks.get_mut(&request).filter(|task| task.writes == is_written) else {
             return;
         };
-        task.answers += 1;
+        task.responses += 1;
         if cell.0 > task.cell.0 {
             task.cell = cell;
         }
@@ -143,7 +143,7 @@ impl Replica {
         // A majority for writes, and just as many for reads that the two must meet: 3 and 3 of 5, 4 and 3 of 6.
         let majority = io.servers() / 2 + 1;
         let enough = if task.writes { majority } else { io.servers() + 1 - majority };
-        if task.answers < if one { 1 } else { enough } {
+        if task.responses < if one { 1 } else { enough } {
             return;
         }
         let ((number, _), seen) = task.cell;
@@ -151,16 +151,16 @@ impl Replica {
         let number = number.max(self.cells.get(&request.key).map_or(0, |((number, _), _)| *number));
         if task.writes || (is_read && (io.makes(NO_WRITE_BACK) || io.makes(READ_ONE))) {
             self.tasks.remove(&request);
-            io.answer(request, if is_read { Answer::Value(seen) } else { Answer::Done });
+            io.respond(request, if is_read { ClientResponse::Value(seen) } else { ClientResponse::Done });
             return;
         }
         if !is_read {
             task.cell = ((number + 1, self.me), request.value);
         }
-        (task.writes, task.answers) = (true, 0);
+        (task.writes, task.responses) = (true, 0);
         let cell = task.cell;
         self.store(request.key, cell, io);
         io.send_all(&Message::Write(request, cell));
-        self.on_answer(request, NOTHING, true, io);
+        self.on_response(request, NOTHING, true, io);
     }
 }

@@ -80,7 +80,7 @@ impl fmt::Display for Request {
 
 /// What a client is told.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Answer {
+pub enum ClientResponse {
     /// It was written.
     Done,
     /// The key has this value, or none.
@@ -129,14 +129,14 @@ pub struct Io<S: Server> {
 pub(crate) struct Done<S: Server> {
     pub(crate) disk: Option<S::Disk>,
     pub(crate) sent: Vec<(Id, S::Message)>,
-    pub(crate) answers: Vec<(Request, Answer)>,
+    pub(crate) responses: Vec<(Request, ClientResponse)>,
     pub(crate) timer_us: Option<u64>,
     pub(crate) told: Vec<(&'static str, String)>,
 }
 
 impl<S: Server> Default for Done<S> {
     fn default() -> Done<S> {
-        Done { disk: None, sent: Vec::new(), answers: Vec::new(), timer_us: None, told: Vec::new() }
+        Done { disk: None, sent: Vec::new(), responses: Vec::new(), timer_us: None, told: Vec::new() }
     }
 }
 
@@ -206,9 +206,9 @@ impl<S: Server> Io<S> {
         self.done.disk = Some(disk);
     }
 
-    /// Answers a client.
-    pub fn answer(&mut self, request: Request, answer: Answer) {
-        self.done.answers.push((request, answer));
+    /// Responds to a client.
+    pub fn respond(&mut self, request: Request, response: ClientResponse) {
+        self.done.responses.push((request, response));
     }
 
     /// Tells the reader what happens. The kind is `leader`, `vote`, `log` or `members`.

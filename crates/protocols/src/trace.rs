@@ -62,13 +62,13 @@ pub struct Asked {
     /// When the client knew.
     pub known_us: u64,
     /// What the client was told.
-    pub answer: String,
+    pub response: String,
 }
 
 impl Asked {
     pub(crate) fn new(request: Request, to: Id, asked_us: u64) -> Asked {
-        let answer = String::new();
-        Asked { request, to, asked_us, received_us: 0, answered_us: 0, known_us: 0, answer }
+        let response = String::new();
+        Asked { request, to, asked_us, received_us: 0, answered_us: 0, known_us: 0, response }
     }
 }
 

@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::server::{Answer, Id, Io, Mistake, Request, Server, Words};
+use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
 use crate::view::{Entry, Part, View};
 
 /// A server that has said yes aborts when it hears nothing for a while.
@@ -115,10 +115,10 @@ impl Server for Participant {
         let same_key = self.transactions.iter().rev().filter(|(other, _)| other.key == request.key);
         let is_locked = same_key.clone().any(|(_, phase)| *phase == Phase::Prepared);
         if is_locked || (request.value.is_some() && self.me != COORDINATOR) {
-            io.answer(request, Answer::Refused);
+            io.respond(request, ClientResponse::Refused);
         } else if request.value.is_none() {
             let latest = same_key.into_iter().find(|(_, phase)| *phase == Phase::Committed);
-            io.answer(request, Answer::Value(latest.and_then(|(write, _)| write.value)));
+            io.respond(request, ClientResponse::Value(latest.and_then(|(write, _)| write.value)));
         } else {
             self.set(request, Phase::Prepared, io);
             io.send_all(&Message::Prepare(request));
@@ -195,7 +195,7 @@ impl Participant {
         if self.me == COORDINATOR {
             io.tell("log", format!("n1 decides: {request} {}", if commits { "commits" } else { "aborts" }));
             io.send_all(&Message::Decide(request, commits));
-            io.answer(request, if commits { Answer::Done } else { Answer::Refused });
+            io.respond(request, if commits { ClientResponse::Done } else { ClientResponse::Refused });
         }
     }
 }

@@ -12,8 +12,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::log::{Logged, answer_after, entries};
-use crate::server::{Answer, Id, Io, Mistake, Request, Server, Words};
+use crate::log::{Logged, entries, respond_after};
+use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
 use crate::view::{Part, View};
 
 /// A server that comes back goes on with an empty memory.
@@ -146,10 +146,10 @@ impl Server for Replica {
     /// Reads are put in order like writes.
     fn on_request(&mut self, request: Request, io: &mut Io<Replica>) {
         if self.status != Status::Works {
-            io.answer(request, Answer::Refused);
+            io.respond(request, ClientResponse::Refused);
         } else if self.leads(io) {
             if io.makes(HASTY) {
-                io.answer(request, answer_after(&self.state.log, request));
+                io.respond(request, respond_after(&self.state.log, request));
             }
             self.state.log.push(Logged { term: self.view, request });
             self.prepare(io);
@@ -239,7 +239,7 @@ impl Replica {
         let settled = have.get(io.servers() / 2).copied().unwrap_or(0).min(self.state.log.len());
         for at in self.state.settled..settled {
             let request = self.state.log[at].request;
-            io.answer(request, answer_after(&self.state.log[..at], request));
+            io.respond(request, respond_after(&self.state.log[..at], request));
         }
         self.state.settled = self.state.settled.max(settled);
     }

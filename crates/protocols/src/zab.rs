@@ -11,8 +11,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::log::{Logged, answer_after, entries};
-use crate::server::{Answer, Id, Io, Mistake, Request, Server, Words};
+use crate::log::{Logged, entries, respond_after};
+use crate::server::{ClientResponse, Id, Io, Mistake, Request, Server, Words};
 use crate::view::{Part, View};
 
 /// The highest number wins, whatever it has missed.
@@ -105,7 +105,7 @@ impl Server for Zab {
                 self.beat(io);
             }
             Some(leader) => io.send(leader, Message::Forward(request)),
-            None => io.answer(request, Answer::Refused),
+            None => io.respond(request, ClientResponse::Refused),
         }
     }
 
@@ -232,7 +232,7 @@ impl Zab {
             let Logged { term, request } = self.disk.log[at];
             // What earlier leaders began was for them to answer.
             if term == self.disk.promised {
-                io.answer(request, answer_after(&self.disk.log[..at], request));
+                io.respond(request, respond_after(&self.disk.log[..at], request));
             }
         }
         self.settled = settled;

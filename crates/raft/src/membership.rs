@@ -114,11 +114,12 @@ impl Leading<'_> {
     /// Whether the voters that have answered recently could elect and commit by themselves.
     fn check_reachable(&self, voters: &Voters) -> Result<(), ChangeError> {
         let limit_us = self.options.election_timeout_us;
-        let answers = |id: NodeId| {
+        let responds = |id: NodeId| {
             let progress = self.leader.progress.get(&id);
             id == self.id || progress.is_some_and(|progress| progress.has_answered_within(self.now, limit_us))
         };
-        let reachable = voters.iter().filter(|&(id, _)| answers(id)).map(|(_, votes)| u64::from(votes)).sum();
+        let reachable =
+            voters.iter().filter(|&(id, _)| responds(id)).map(|(_, votes)| u64::from(votes)).sum();
         let needed = voters.quorum_votes(Quorum::Election).max(voters.quorum_votes(Quorum::Commit));
         if reachable >= needed {
             Ok(())

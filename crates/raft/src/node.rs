@@ -184,7 +184,7 @@ impl Node {
             self.check_leadership();
         }
         if envelope.term < self.current_term() {
-            self.answer_stale(&envelope);
+            self.reply_to_stale(&envelope);
             return;
         }
         // The exception to the rule below: while a leader is alive, a vote request is refused and does not raise our
@@ -417,7 +417,7 @@ impl Node {
     /// A message of an old term has no effect; the reply tells its sender our term (paper §5.1).
     ///
     /// The sender may lead our term by now, and then takes the reply for a current one. So nothing in it may count.
-    fn answer_stale(&mut self, envelope: &Envelope) {
+    fn reply_to_stale(&mut self, envelope: &Envelope) {
         let reply = match &envelope.message {
             Message::PreVote { proposed_term, .. } => {
                 Message::PreVoteReply { proposed_term: *proposed_term, granted: false }

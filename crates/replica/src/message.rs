@@ -26,7 +26,7 @@ pub enum PeerMessage {
     /// The result of such a change.
     MembersChanged(MembersChanged),
     /// Whether the sender's disk is low on space. Sent when that changes, and repeatedly while the disk is short.
-    Room {
+    DiskSpace {
         /// Whether it is.
         is_short: bool,
     },
@@ -147,7 +147,7 @@ pub struct MembersChanged {
     /// The receiver's number for the change.
     pub number: RequestId,
     /// The result.
-    pub answer: ChangeResponse,
+    pub response: ChangeResponse,
 }
 
 impl PeerMessage {
@@ -181,7 +181,7 @@ impl PeerMessage {
             PeerMessage::Acknowledged(Acknowledged { members, .. }) => members.len() * 2 * size_of::<u64>(),
             PeerMessage::ChangeMembers(_)
             | PeerMessage::MembersChanged(_)
-            | PeerMessage::Room { .. }
+            | PeerMessage::DiskSpace { .. }
             | PeerMessage::StateHash { .. } => 0,
         };
         FRAME_BYTES + body_bytes
@@ -203,7 +203,7 @@ impl PeerMessage {
             | PeerMessage::ForwardMissing(_)
             | PeerMessage::ChangeMembers(_)
             | PeerMessage::MembersChanged(_)
-            | PeerMessage::Room { .. }
+            | PeerMessage::DiskSpace { .. }
             | PeerMessage::Acknowledged(_)
             | PeerMessage::StateHash { .. } => false,
         }

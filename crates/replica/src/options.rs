@@ -75,7 +75,7 @@ impl Options {
     /// For how long a member must have been without a leader before it listens to servers that are not members as far
     /// as it knows. Elections take less time, so this is for a member that is so far behind that all members it knows
     /// are gone.
-    pub(crate) fn unknown_peer_patience_us(&self) -> u64 {
+    pub(crate) fn unknown_peer_timeout_us(&self) -> u64 {
         4 * self.raft.election_timeout_us
     }
 }

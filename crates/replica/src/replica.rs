@@ -252,7 +252,9 @@ impl<M: StateMachine> Replica<M> {
             PeerMessage::ForwardMissing(lacked) => self.on_forward_missing(from, &lacked),
             PeerMessage::ChangeMembers(asked) => self.on_change_members(from, asked),
             PeerMessage::MembersChanged(changed) => self.on_members_changed(changed),
-            PeerMessage::Room { is_short } => self.space.on_told(self.now, from, is_short, &self.options),
+            PeerMessage::DiskSpace { is_short } => {
+                self.space.on_told(self.now, from, is_short, &self.options);
+            }
             PeerMessage::Acknowledged(acknowledged) => self.on_acknowledged(from, acknowledged),
             PeerMessage::StateHash { index, hash } => self.on_state_hash(from, index, hash),
         }
@@ -272,7 +274,7 @@ impl<M: StateMachine> Replica<M> {
         let is_consensus = matches!(message, PeerMessage::Raft(_));
         is_consensus
             && (self.is_invited(from)
-                || self.node.leaderless_us(now) >= self.options.unknown_peer_patience_us())
+                || self.node.leaderless_us(now) >= self.options.unknown_peer_timeout_us())
     }
 
     /// A joining server knows only the members that it was told of. If it was told of none, any server may be a member.
@@ -302,7 +304,7 @@ impl<M: StateMachine> Replica<M> {
             | PeerMessage::ForwardMissing(_)
             | PeerMessage::ChangeMembers(_)
             | PeerMessage::MembersChanged(_)
-            | PeerMessage::Room { .. }
+            | PeerMessage::DiskSpace { .. }
             | PeerMessage::Acknowledged(_)
             | PeerMessage::StateHash { .. } => {}
         }
@@ -380,7 +382,7 @@ impl<M: StateMachine> Replica<M> {
             LogDone::Read { to, entries } => self.node.on_entries_loaded(self.now, to, entries),
             LogDone::Compacted => {}
             LogDone::GaveUpSpares => self.space.on_gave_up(),
-            LogDone::Room { is_lacking } => self.space.on_log_space(is_lacking),
+            LogDone::Space { is_lacking } => self.space.on_log_space(is_lacking),
             LogDone::Reset { start } => {
                 let Some(Install::ResetsLog { snapshot, state }) = self.install.take() else {
                     panic!("the log is reset for a snapshot only");
@@ -502,10 +504,10 @@ impl<M: StateMachine> Replica<M> {
                 break;
             }
         }
-        self.answer_done_changes();
+        self.respond_to_done_changes();
         self.look_after_space();
         self.tell_acknowledged();
-        self.let_go_of_log();
+        self.release_held_log();
         self.give_log_work();
         self.follow_leader();
     }

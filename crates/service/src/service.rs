@@ -92,7 +92,7 @@ pub struct Serial {
 #[derive(Debug)]
 pub struct Executed<T> {
     /// The store's response.
-    pub answer: T,
+    pub response: T,
     /// The store's revision after it.
     pub revision: i64,
 }
@@ -142,7 +142,7 @@ impl Service {
         &self,
         request: R,
         size_bytes: usize,
-    ) -> impl Future<Output = Result<Executed<R::Answer>, Error>> {
+    ) -> impl Future<Output = Result<Executed<R::Output>, Error>> {
         self.execute_once(request, size_bytes, None)
     }
 
@@ -152,7 +152,7 @@ impl Service {
         request: R,
         size_bytes: usize,
         serial: Option<Serial>,
-    ) -> Result<Executed<R::Answer>, Error> {
+    ) -> Result<Executed<R::Output>, Error> {
         let mut command = request.into();
         let cost = write_admission::cost(&command, size_bytes);
         if let Some(Serial { session, serial }) = serial {
@@ -173,7 +173,7 @@ impl Service {
         }
         let Written { result, revision } = written.map_err(|failure| self.failed(failure))?;
         // A session that gives two requests one serial number gets the response to the first of them.
-        Ok(Executed { answer: R::answer(result?).ok_or(Rejection::InvalidSerial)?, revision })
+        Ok(Executed { response: R::output(result?).ok_or(Rejection::InvalidSerial)?, revision })
     }
 
     /// A linearizable read: a state that contains everything that was done before this call.

@@ -35,7 +35,7 @@ async fn count(service: &Service, prefix: &'static str) -> usize {
 }
 
 async fn grant(service: &Service, ttl_s: i64) -> i64 {
-    service.grant(0, ttl_s, None).await.unwrap().answer.0
+    service.grant(0, ttl_s, None).await.unwrap().response.0
 }
 
 /// A call of `lock` that has been enqueued.
@@ -98,7 +98,7 @@ fn a_token_expires_only_when_it_is_idle() {
         let anonymous = service.execute(put("k", 0), 0).await;
         assert_eq!(anonymous.err(), Some(Rejection::User(UserRejection::NoUser).into()));
 
-        let token = login("secret").await.unwrap().answer;
+        let token = login("secret").await.unwrap().response;
         for _ in 0..3 {
             let root = service.with_caller(service.caller_of_token(&token).await.unwrap().map(Arc::new));
             root.execute(put("k", 0), 0).await.unwrap();
@@ -144,7 +144,7 @@ fn a_write_of_a_session_is_executed_once_until_its_lease_ends() {
     run(Options::default(), async |service| {
         let session = grant(service, 60).await;
         let write = async || service.execute_once(put("k", 0), 0, Some(Serial { session, serial: 1 })).await;
-        assert_eq!(write().await.unwrap().answer, write().await.unwrap().answer);
+        assert_eq!(write().await.unwrap().response, write().await.unwrap().response);
         assert_eq!(service.status().await.unwrap().revision, 2);
         service.execute(LeaseCommand::Revoke { id: session }, 0).await.unwrap();
         assert_eq!(write().await.err(), Some(Rejection::SessionNotFound.into()));

@@ -12,7 +12,7 @@ use tenure_store::watch::WatchBody;
 
 use crate::observation::Reply;
 use crate::observation::{Fault, MemberView, Observation};
-use crate::workload::{Answer, Content, LeaseAction, LockStep, Response};
+use crate::workload::{ClientResponse, Content, LeaseAction, LockStep, Response};
 
 /// Interesting events that a run should reach.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -271,7 +271,7 @@ fn mark_of(observation: &Observation<'_>) -> Option<Mark> {
             PeerMessage::Forward(_) => Mark::Forwarded,
             PeerMessage::ForwardRefused(_) => Mark::ForwardRefused,
             PeerMessage::ForwardMissing(_) => Mark::ForwardMissing,
-            PeerMessage::Room { .. } => Mark::ToldOfSpace,
+            PeerMessage::DiskSpace { .. } => Mark::ToldOfSpace,
             _ => return None,
         },
         Observation::Returned { .. } => Mark::LaneFull,
@@ -294,12 +294,12 @@ fn mark_of(observation: &Observation<'_>) -> Option<Mark> {
             Mark::ReadAnswered
         }
         Observation::Answered { response: Response::Failed(Failure::NoSpace), .. } => Mark::PutRefused,
-        Observation::Completed { answer: Answer::Refused, .. } => Mark::PermissionDenied,
+        Observation::Completed { response: ClientResponse::Refused, .. } => Mark::PermissionDenied,
         Observation::Committed { caller: Some(_), content: Content::Operation(..), .. } => {
             Mark::PermissionUsed
         }
-        Observation::Completed { answer: Answer::NotDone, .. } => Mark::NotDone,
-        Observation::Completed { answer: Answer::Unknown, .. } => Mark::Unknown,
+        Observation::Completed { response: ClientResponse::NotDone, .. } => Mark::NotDone,
+        Observation::Completed { response: ClientResponse::Unknown, .. } => Mark::Unknown,
         Observation::ChangeAnswered { outcome: Ok(_), .. } => Mark::MembersChanged,
         Observation::ChangeAnswered {
             outcome: Err(ChangeFailure::Refused(ChangeRefusal::WouldLoseQuorum { .. })),

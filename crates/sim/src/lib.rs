@@ -52,7 +52,7 @@ pub use plan::{ClientPlan, DiskPlan, Disturbance, FaultPlan, NetworkPlan, Plan, 
 pub use run::{Failure, Report, Run, Sink, run, run_traced};
 pub use shrink::{Setting, Shrunk, UnknownSetting, shrink};
 pub use workload::{
-    Action, Answer, Content, Expected, Filter, LeaseAction, LockStep, OperationId, Pair, Response, Selection,
-    Side,
+    Action, ClientResponse, Content, Expected, Filter, LeaseAction, LockStep, OperationId, Pair, Response,
+    Selection, Side,
 };
 pub use world::machine_of;

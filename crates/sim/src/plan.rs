@@ -82,7 +82,7 @@ impl Plan {
             often(faults.clock_change_us, "changes of clocks"),
             often(faults.member_change_us, "changes of members"),
             often(faults.disk_loss_us, "lost disks"),
-            often(faults.rot_us, "rotten disks"),
+            often(faults.rot_us, "corrupt disks"),
             often(faults.full_disk_us, "full disks"),
             often(faults.unknown_peer_us, "strangers"),
             often(faults.replay_us, "replayed messages"),

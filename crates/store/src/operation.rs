@@ -9,14 +9,14 @@ use crate::{
 /// A request that is executed as a [`Command`], with the type of its response.
 pub trait Operation: Into<Command> {
     /// The type of the response.
-    type Answer;
+    type Output;
 
     /// Extracts the typed response; none if `response` belongs to a request of another kind.
-    fn answer(response: Response) -> Option<Self::Answer>;
+    fn output(response: Response) -> Option<Self::Output>;
 }
 
 macro_rules! operation {
-    ($request:ident => $answer:ident, $constructor:expr, $pattern:pat => $value:ident) => {
+    ($request:ident => $output:ident, $constructor:expr, $pattern:pat => $value:ident) => {
         impl From<$request> for Command {
             fn from(request: $request) -> Command {
                 $constructor(request)
@@ -24,9 +24,9 @@ macro_rules! operation {
         }
 
         impl Operation for $request {
-            type Answer = $answer;
+            type Output = $output;
 
-            fn answer(response: Response) -> Option<$answer> {
+            fn output(response: Response) -> Option<$output> {
                 match response {
                     $pattern => Some($value),
                     _ => None,
@@ -50,9 +50,9 @@ impl From<ClusterCommand> for Command {
 
 /// There is nothing to answer but that it was done.
 impl Operation for ClusterCommand {
-    type Answer = ();
+    type Output = ();
 
-    fn answer(response: Response) -> Option<()> {
+    fn output(response: Response) -> Option<()> {
         matches!(response, Response::Cluster).then_some(())
     }
 }
@@ -65,9 +65,9 @@ impl From<UserCommand> for Command {
 
 /// There is nothing to answer but that it was done.
 impl Operation for UserCommand {
-    type Answer = ();
+    type Output = ();
 
-    fn answer(response: Response) -> Option<()> {
+    fn output(response: Response) -> Option<()> {
         matches!(response, Response::Users).then_some(())
     }
 }

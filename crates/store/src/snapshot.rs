@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::state::State;
-use crate::table::Answers;
+use crate::table::Responses;
 use crate::tables::keys::checkpoint::items::records;
 use crate::tables::keys::hash_kv;
 use crate::tables::keys::read::range::{self, Extent};
@@ -86,7 +86,7 @@ impl Snapshot {
         let mut unlimited = usize::MAX;
         let plan = Plan::new(self.keys(), self.state.leases(), request, &mut unlimited)?;
         let mut scratch = self.keys().clone();
-        Ok(plan.execute(&mut Writer::new(&mut scratch, Answers::All)))
+        Ok(plan.execute(&mut Writer::new(&mut scratch, Responses::All)))
     }
 
     /// The same, with its large reads deferred as [`crate::Store::apply_lazily`] does. None if the comparisons of the
@@ -104,7 +104,7 @@ impl Snapshot {
             Err(rejection) => return Err(rejection),
         };
         let mut scratch = self.keys().clone();
-        Ok(Some(plan.execute(&mut Writer::new(&mut scratch, Answers::Small))))
+        Ok(Some(plan.execute(&mut Writer::new(&mut scratch, Responses::Small))))
     }
 
     /// The hash that etcd would return for the same history; see [`HashKv`]. Takes time proportional to the state. A

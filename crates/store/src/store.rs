@@ -3,7 +3,7 @@
 use crate::garbage::Garbage;
 use crate::snapshot::Snapshot;
 use crate::state::State;
-use crate::table::{Answers, Applying};
+use crate::table::{Applying, Responses};
 use crate::tables::leases::MAX_LEASES_IN_ENTRY;
 use crate::watch::Changes;
 use crate::{Alarm, ApiVersion, Applied, Command, Limits, OperationCounts, StateHash, Unheard, Users, check};
@@ -63,25 +63,25 @@ impl Store {
     /// equal (behaviour M1). A rejected command changes only the applied index; so does a command that should not be in
     /// the log at all (see [`check()`](crate::check())).
     pub fn apply(&mut self, index: u64, command: &Command) -> Applied {
-        self.run(index, command, Answers::All)
+        self.run(index, command, Responses::All)
     }
 
     /// The same, but large reads of a transaction are deferred ([`crate::ResponseOp::Later`]): a large response must not
     /// delay the following entries.
     pub fn apply_lazily(&mut self, index: u64, command: &Command) -> Applied {
-        self.run(index, command, Answers::Small)
+        self.run(index, command, Responses::Small)
     }
 
     /// The same, but without creating a response. Almost all entries are applied this way: by the members that did not
     /// take the request, and at a restart. The resulting state is the same.
     pub fn apply_without_response(&mut self, index: u64, command: &Command) -> Unheard {
-        let Applied { result, revision, changes } = self.run(index, command, Answers::None);
+        let Applied { result, revision, changes } = self.run(index, command, Responses::None);
         Unheard { result: result.map(drop), revision, changes }
     }
 
-    fn run(&mut self, index: u64, command: &Command, answers: Answers) -> Applied {
+    fn run(&mut self, index: u64, command: &Command, responses: Responses) -> Applied {
         self.state.advance_applied_index(index);
-        let mut applying = Applying::new(answers, self.time_us);
+        let mut applying = Applying::new(responses, self.time_us);
         let checked = check(command, &Limits::NONE);
         let result = checked.and_then(|()| self.state.tables.execute(command, &mut applying));
         self.garbage = applying.garbage;

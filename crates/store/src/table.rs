@@ -58,7 +58,7 @@ pub(crate) trait Items: Send + Sync {
 
 /// Which answers to reads are created. The changes are the same.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Answers {
+pub(crate) enum Responses {
     /// All of them, immediately.
     All,
     /// Small ones; the others are deferred.
@@ -70,7 +70,7 @@ pub(crate) enum Answers {
 /// A command that is being applied: which responses are needed, and its results besides the response.
 #[derive(Debug)]
 pub(crate) struct Applying {
-    pub(crate) answers: Answers,
+    pub(crate) responses: Responses,
     /// The time of the entry, by the cluster's clock, in microseconds.
     pub(crate) time_us: u64,
     /// How many bytes the state may grow until it reaches its quota; none if it is beyond it.
@@ -85,9 +85,9 @@ pub(crate) struct Applying {
 }
 
 impl Applying {
-    pub(crate) fn new(answers: Answers, time_us: u64) -> Self {
+    pub(crate) fn new(responses: Responses, time_us: u64) -> Self {
         Self {
-            answers,
+            responses,
             time_us,
             space_bytes: Some(u64::MAX),
             changes: 0,

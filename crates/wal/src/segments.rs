@@ -281,7 +281,7 @@ impl<D: Disk> Segments<D> {
     }
 
     /// Removes all spares except the reserved ones and the one for the next segment.
-    pub(crate) fn give_up_spares(&mut self) -> Result<(), WalError> {
+    pub(crate) fn release_spares(&mut self) -> Result<(), WalError> {
         let mut ranked = Vec::new();
         for &spare in self.spares.iter().filter(|spare| !spare.is_reserved()) {
             let name = spare.name();

@@ -316,8 +316,8 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Frees space that the log needs neither for its next segment nor as its reserve.
-    pub fn give_up_spares(&mut self) -> Result<(), WalError> {
-        self.guarded(|wal| wal.segments.give_up_spares())
+    pub fn release_spares(&mut self) -> Result<(), WalError> {
+        self.guarded(|wal| wal.segments.release_spares())
     }
 
     /// Closes the log cleanly: syncs, and adds an empty record that proves all others to be synced, so that any later

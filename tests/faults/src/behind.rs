@@ -302,8 +302,8 @@ impl Writer {
 
 async fn put(kv: &mut KvClient<Channel>, key: String, value: Vec<u8>) -> Result<(), String> {
     let request = PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() };
-    let answer = tokio::time::timeout(PUT_TIMEOUT, kv.put(request)).await;
-    answer.map_err(|error| error.to_string())?.map(drop).map_err(|status| status.to_string())
+    let response = tokio::time::timeout(PUT_TIMEOUT, kv.put(request)).await;
+    response.map_err(|error| error.to_string())?.map(drop).map_err(|status| status.to_string())
 }
 
 /// Puts in the background.

@@ -23,7 +23,7 @@ use tonic::Status;
 use tonic::transport::{Channel, Endpoint, Uri};
 
 use crate::address::{at, url};
-use crate::history::{Answer, Ask, Guard, KEYS, Pair, Scope, Seen};
+use crate::history::{ClientResponse, Ask, Guard, KEYS, Pair, Scope, Seen};
 
 /// How long a connection may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -67,7 +67,7 @@ impl Client {
         ask: Ask,
         id: u64,
         is_linearizable: bool,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<ClientResponse, Failure> {
         let mut kv = self.kv.clone();
         let work = async {
             match ask {
@@ -75,13 +75,13 @@ impl Client {
                     let request = RangeRequest { serializable: !is_linearizable, ..range(group, scope) };
                     let response = kv.range(request).await.map_err(|status| failure(&status))?.into_inner();
                     let seen = pairs_of(group, scope, &response.kvs)?;
-                    Ok(Answer { revision: revision(response.header)?, wrote: false, seen })
+                    Ok(ClientResponse { revision: revision(response.header)?, wrote: false, seen })
                 }
                 Ask::Put(key) => {
                     let response = kv.put(put(group, key, id)).await.map_err(|status| failure(&status))?;
                     let response = response.into_inner();
                     let seen = pairs_of(group, Scope::One(key), response.prev_kv.as_slice())?;
-                    Ok(Answer { revision: revision(response.header)?, wrote: true, seen })
+                    Ok(ClientResponse { revision: revision(response.header)?, wrote: true, seen })
                 }
                 Ask::Delete(scope) => {
                     let response = kv.delete_range(delete(group, scope)).await;
@@ -91,7 +91,7 @@ impl Client {
                         return Err(nonsense("as many keys deleted as shown"));
                     }
                     let wrote = response.deleted > 0;
-                    Ok(Answer { revision: revision(response.header)?, wrote, seen })
+                    Ok(ClientResponse { revision: revision(response.header)?, wrote, seen })
                 }
                 Ask::Swap { key, guard, also } => {
                     let response = kv.txn(swap(group, key, guard, also, id)).await;
@@ -265,7 +265,7 @@ fn swap(group: u32, key: u8, guard: Guard, also: u8, id: u64) -> TxnRequest {
     }
 }
 
-fn swapped(group: u32, key: u8, also: u8, response: TxnResponse) -> Result<Answer, Failure> {
+fn swapped(group: u32, key: u8, also: u8, response: TxnResponse) -> Result<ClientResponse, Failure> {
     let revision = revision(response.header)?;
     let responses: Vec<Response> = response.responses.into_iter().filter_map(|op| op.response).collect();
     let seen = match (response.succeeded, responses.as_slice()) {
@@ -277,7 +277,7 @@ fn swapped(group: u32, key: u8, also: u8, response: TxnResponse) -> Result<Answe
         (false, [Response::ResponseRange(range)]) => pairs_of(group, Scope::All, &range.kvs)?,
         (true | false, _) => return Err(nonsense("what the transaction asked for")),
     };
-    Ok(Answer { revision, wrote: response.succeeded, seen })
+    Ok(ClientResponse { revision, wrote: response.succeeded, seen })
 }
 
 /// For each key of the scope, the pair in the response.

@@ -32,9 +32,9 @@ pub(crate) async fn read_everything(recorder: &Arc<Recorder>, ports: &[u16]) -> 
             for group in groups {
                 let ask = Ask::Get(Scope::All);
                 let id = recorder.invoke(asker, group, ask, true);
-                let answer =
+                let response =
                     client.ask(group, ask, id, true).await.map_err(|failure| format!("{failure:?}"))?;
-                recorder.complete(id, answer);
+                recorder.complete(id, response);
             }
             Ok::<(), String>(())
         });

@@ -50,7 +50,7 @@ fn piece(random: &mut Random) -> Vec<u8> {
 async fn send(port: u16, bytes: &[u8], waits: bool) -> std::io::Result<()> {
     let mut stream = TcpStream::connect(at(port)).await?;
     stream.write_all(bytes).await?;
-    let mut answer = [0; 4096];
-    while waits && stream.read(&mut answer).await? > 0 {}
+    let mut response = [0; 4096];
+    while waits && stream.read(&mut response).await? > 0 {}
     Ok(())
 }

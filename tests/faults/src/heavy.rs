@@ -243,7 +243,7 @@ async fn install(cluster: &mut Cluster, clients: &Clients) -> Result<Outcome, St
 }
 
 fn line(row: Row, took: Duration, outcome: &Result<Outcome, String>, seen: &Seen) -> String {
-    let answers = match outcome {
+    let responses = match outcome {
         Ok(outcome) => outcome.to_string(),
         Err(why) => why.clone(),
     };
@@ -251,7 +251,7 @@ fn line(row: Row, took: Duration, outcome: &Result<Outcome, String>, seen: &Seen
         if seen.term_changed() { format!("{:?} CHANGED", seen.terms) } else { seen.terms.0.to_string() };
     let over = if seen.is_over(EXTRA_BYTES) { " TOO MUCH" } else { "" };
     format!(
-        "| {} | {:.2} s | {answers} | {term} | {:.2} s | {} of {} | {} | {}{over} |",
+        "| {} | {:.2} s | {responses} | {term} | {:.2} s | {} of {} | {} | {}{over} |",
         row.name(),
         took.as_secs_f64(),
         seen.worst_put.as_secs_f64(),

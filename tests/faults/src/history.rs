@@ -107,7 +107,7 @@ pub(crate) struct Seen {
 
 /// A response.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Answer {
+pub(crate) struct ClientResponse {
     /// The store's revision after the operation.
     pub(crate) revision: i64,
     /// Whether anything was written.
@@ -123,7 +123,7 @@ pub(crate) enum Outcome {
     /// The server said that it was not done and never will be.
     Refused,
     Answered {
-        answer: Answer,
+        response: ClientResponse,
         at_us: u64,
     },
 }
@@ -154,10 +154,10 @@ pub(crate) struct Operation {
 }
 
 impl Operation {
-    pub(crate) fn answer(&self) -> Option<&Answer> {
+    pub(crate) fn response(&self) -> Option<&ClientResponse> {
         match &self.outcome {
             Outcome::Unknown | Outcome::Refused => None,
-            Outcome::Answered { answer, .. } => Some(answer),
+            Outcome::Answered { response, .. } => Some(response),
         }
     }
 }
@@ -172,7 +172,7 @@ impl fmt::Display for Operation {
         match &self.outcome {
             Outcome::Unknown => write!(f, "unknown"),
             Outcome::Refused => write!(f, "refused"),
-            Outcome::Answered { answer: Answer { revision, wrote, seen }, at_us } => {
+            Outcome::Answered { response: ClientResponse { revision, wrote, seen }, at_us } => {
                 write!(f, "answered {at_us} us @{revision} wrote {wrote}")?;
                 for Seen { key, pair } in seen {
                     let pair = pair.map_or("absent".to_owned(), |pair| pair.to_string());
@@ -225,19 +225,19 @@ impl Recorder {
     }
 
     /// A client received a response.
-    pub(crate) fn complete(&self, id: u64, answer: Answer) {
+    pub(crate) fn complete(&self, id: u64, response: ClientResponse) {
         let mut operations = self.operations.lock().expect("no client panics with the books open");
         let at_us = self.now_us();
         let operation = &mut operations[id as usize];
         if operation.is_linearizable {
-            self.floor.fetch_max(answer.revision, Ordering::SeqCst);
+            self.floor.fetch_max(response.revision, Ordering::SeqCst);
         }
         if operation.ask.is_write() {
             let before_us = self.last_write_us.swap(at_us, Ordering::SeqCst);
             self.longest_gap_us.fetch_max(at_us.saturating_sub(before_us), Ordering::SeqCst);
             self.last_answered_call_us.fetch_max(operation.called_us, Ordering::SeqCst);
         }
-        operation.outcome = Outcome::Answered { answer, at_us };
+        operation.outcome = Outcome::Answered { response, at_us };
     }
 
     /// A client was told that it certainly was not done.

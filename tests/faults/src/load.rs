@@ -10,7 +10,7 @@ use tokio::time::{Interval, MissedTickBehavior};
 
 use crate::checkers::Violation;
 use crate::client::{Client, Failure};
-use crate::history::{Answer, Ask, Asker, Guard, KEYS, Recorder, Scope};
+use crate::history::{ClientResponse, Ask, Asker, Guard, KEYS, Recorder, Scope};
 use crate::random::Random;
 
 const CLIENTS: u64 = 12;
@@ -133,9 +133,9 @@ impl Worker {
             let asker = Asker { client: self.number, member: self.member, connection };
             let id = recorder.invoke(asker, group, ask, is_linearizable);
             match client.ask(group, ask, id, is_linearizable).await {
-                Ok(answer) => {
-                    self.remember(group, &answer);
-                    recorder.complete(id, answer);
+                Ok(response) => {
+                    self.remember(group, &response);
+                    recorder.complete(id, response);
                 }
                 Err(Failure::Refused) => recorder.refuse(id),
                 Err(Failure::Unknown) => return,
@@ -149,8 +149,8 @@ impl Worker {
         }
     }
 
-    fn remember(&mut self, group: u32, answer: &Answer) {
-        for seen in &answer.seen {
+    fn remember(&mut self, group: u32, response: &ClientResponse) {
+        for seen in &response.seen {
             let by_writer = self.random.percent(30);
             let guard = match seen.pair {
                 Some(pair) if by_writer => Guard::Writer(pair.writer),

@@ -113,7 +113,7 @@ impl Record {
         number
     }
 
-    fn on_answer(&self, number: u64, is_acknowledged: bool) {
+    fn on_response(&self, number: u64, is_acknowledged: bool) {
         let now = Instant::now();
         if let Some(sent) = self.pending.borrow_mut().remove(&number) {
             self.longest_wait.set(self.longest_wait.get().max(now - sent));
@@ -159,7 +159,7 @@ async fn probe(connection: Connection, mut requests: Requests, delay: Duration, 
             let number = record.on_sent();
             // A refused write, or one with an unknown outcome, was not acknowledged.
             let is_acknowledged = connection.call(request.rpc, request.frame).await.is_ok();
-            record.on_answer(number, is_acknowledged);
+            record.on_response(number, is_acknowledged);
         });
     }
 }

@@ -72,15 +72,15 @@ async fn range(cluster: &Cluster, keys: u32, book: &mut Book<'_>) -> Result<(), 
     let everything =
         pb::RangeRequest { key: "bench/".into(), range_end: "bench0".into(), ..pb::RangeRequest::default() };
     let began = Instant::now();
-    let answer = connection.skim(Rpc::Range, frame(&everything)).await;
-    let answer = answer.map_err(|error| format!("{RANGE}: {error}"))?;
+    let response = connection.skim(Rpc::Range, frame(&everything)).await;
+    let response = response.map_err(|error| format!("{RANGE}: {error}"))?;
     let time = began.elapsed();
-    if answer.bytes < keys as usize * VALUE_BYTES {
-        return Err(format!("{RANGE}: only {} bytes", answer.bytes));
+    if response.bytes < keys as usize * VALUE_BYTES {
+        return Err(format!("{RANGE}: only {} bytes", response.bytes));
     }
     let after = Usage::of(&[asked])?;
     let memory_bytes = after.peak_memory_bytes.saturating_sub(before.memory_bytes);
-    eprintln!("  {RANGE}: {} MB in {:.0} ms", answer.bytes / 1_000_000, time.as_secs_f64() * 1e3);
+    eprintln!("  {RANGE}: {} MB in {:.0} ms", response.bytes / 1_000_000, time.as_secs_f64() * 1e3);
     book.add(RANGE, RANGE_TIME, time.as_secs_f64() * 1e3);
     book.add(RANGE, RANGE_MEMORY, (memory_bytes >> 20) as f64);
     Ok(())
@@ -115,5 +115,5 @@ async fn first_read(endpoint: String) {
 async fn read(endpoint: String) -> bool {
     let Ok(connection) = Connection::open(&endpoint).await else { return false };
     let get = pb::RangeRequest { key: "bench/00000000".into(), ..pb::RangeRequest::default() };
-    connection.skim(Rpc::Range, frame(&get)).await.is_ok_and(|answer| answer.bytes >= VALUE_BYTES)
+    connection.skim(Rpc::Range, frame(&get)).await.is_ok_and(|response| response.bytes >= VALUE_BYTES)
 }

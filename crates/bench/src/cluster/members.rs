@@ -204,8 +204,8 @@ impl Cluster {
     }
 
     async fn status(&self, number: usize) -> Result<pb::StatusResponse, String> {
-        let answer = self.call(number, Rpc::Status, &pb::StatusRequest::default()).await?;
-        pb::StatusResponse::decode(answer).map_err(|error| format!("a status that cannot be read: {error}"))
+        let response = self.call(number, Rpc::Status, &pb::StatusRequest::default()).await?;
+        pb::StatusResponse::decode(response).map_err(|error| format!("a status that cannot be read: {error}"))
     }
 
     async fn call(&self, number: usize, rpc: Rpc, message: &impl Message) -> Result<bytes::Bytes, String> {
@@ -213,8 +213,8 @@ impl Cluster {
             let connection = Connection::open(&self.endpoint(number)).await?;
             connection.call(rpc, frame(message)).await.map_err(|error| error.to_string())
         };
-        let answer = tokio::time::timeout(CALL_TIMEOUT, call).await;
-        answer.map_err(|_| format!("m{number} does not answer within {CALL_TIMEOUT:?}"))?
+        let response = tokio::time::timeout(CALL_TIMEOUT, call).await;
+        response.map_err(|_| format!("m{number} does not answer within {CALL_TIMEOUT:?}"))?
     }
 
     /// Sends a member a signal.

@@ -72,13 +72,13 @@ enum Expected {
 
 impl Request {
     /// Why the response cannot be correct.
-    pub(crate) fn complaint(&self, answer: &Skimmed) -> Option<&'static str> {
+    pub(crate) fn complaint(&self, reply: &Skimmed) -> Option<&'static str> {
         match self.expected {
-            Expected::Values(bytes) if answer.bytes < bytes => {
+            Expected::Values(bytes) if reply.bytes < bytes => {
                 Some("keys were not found, or their values are shorter")
             }
             Expected::Anything | Expected::Values(_) => None,
-            Expected::Success => match pb::TxnResponse::decode(answer.start.clone()) {
+            Expected::Success => match pb::TxnResponse::decode(reply.start.clone()) {
                 Ok(response) if response.succeeded => None,
                 Ok(_) => Some("a key that exists was not found by a transaction"),
                 Err(_) => Some("the response to a transaction cannot be read"),
@@ -171,7 +171,7 @@ mod tests {
         M::decode(&request.frame[5..]).expect("the message of this method")
     }
 
-    fn answer(bytes: usize) -> Skimmed {
+    fn respond(bytes: usize) -> Skimmed {
         Skimmed { start: Bytes::new(), bytes }
     }
 
@@ -195,8 +195,8 @@ mod tests {
     #[test]
     fn a_get_that_finds_nothing_is_noticed() {
         let get = requests(Operation::Get { serializable: false }, 1).next();
-        assert!(get.complaint(&answer(20)).is_some());
-        assert!(get.complaint(&answer(300)).is_none());
+        assert!(get.complaint(&respond(20)).is_some());
+        assert!(get.complaint(&respond(300)).is_none());
     }
 
     #[test]
@@ -208,7 +208,9 @@ mod tests {
             let range: pb::RangeRequest = read(&request);
             let keys = (0..12).map(key).filter(|key| range.key <= key && *key < range.range_end).count();
             assert!(keys == 10 && range.serializable);
-            assert!(request.complaint(&answer(2559)).is_some() && request.complaint(&answer(2560)).is_none());
+            assert!(
+                request.complaint(&respond(2559)).is_some() && request.complaint(&respond(2560)).is_none()
+            );
             firsts.insert(range.key);
         }
         assert_eq!(firsts.len(), 3);
@@ -228,8 +230,8 @@ mod tests {
         assert_eq!((txn.compare.len(), txn.success.len(), txn.failure.len()), (1, 1, 0));
         for succeeded in [true, false] {
             let start = pb::TxnResponse { succeeded, ..pb::TxnResponse::default() }.encode_to_vec();
-            let answer = Skimmed { bytes: start.len(), start: start.into() };
-            assert_eq!(request.complaint(&answer).is_none(), succeeded);
+            let response = Skimmed { bytes: start.len(), start: start.into() };
+            assert_eq!(request.complaint(&response).is_none(), succeeded);
         }
     }
 }

@@ -15,7 +15,7 @@ use tokio::task::LocalSet;
 use crate::connection::{self, Kind};
 use crate::operations::Consistency;
 use crate::options::Options;
-use crate::output::reports::{Answer, Health};
+use crate::output::reports::{EndpointResponse, Health};
 use crate::output::{EndpointPrinter, MembersPrinter};
 use crate::{Failure, exit, print};
 
@@ -66,14 +66,14 @@ pub(crate) async fn health(options: &Options, arguments: &HealthArguments) -> Re
     };
     let asked: Vec<_> = endpoints.into_iter().map(ask).collect();
     tasks.await;
-    let mut answers = Vec::new();
-    for answer in asked {
-        answers.push(answer.await.map_err(|error| Failure::new(exit::ERROR, error.to_string()))?);
+    let mut responses = Vec::new();
+    for response in asked {
+        responses.push(response.await.map_err(|error| Failure::new(exit::ERROR, error.to_string()))?);
     }
-    let (output, errors) = printer.health(&answers);
+    let (output, errors) = printer.health(&responses);
     print(&output)?;
     eprint!("{}", String::from_utf8_lossy(&errors));
-    let is_well = answers.iter().all(|answer| answer.error.is_none());
+    let is_well = responses.iter().all(|response| response.error.is_none());
     if is_well { Ok(()) } else { Err(Failure::new(exit::ERROR, "unhealthy cluster")) }
 }
 
@@ -108,19 +108,19 @@ fn of_alarms(alarms: &[AlarmMember]) -> Option<String> {
 /// `tenure status`.
 pub(crate) async fn status(options: &Options, arguments: &StatusArguments) -> Result<(), Failure> {
     let printer = EndpointPrinter::new(options)?;
-    let mut answers: Vec<Answer<StatusResponse>> = Vec::new();
+    let mut responses: Vec<EndpointResponse<StatusResponse>> = Vec::new();
     let mut last_error = None;
     for endpoint in endpoints(options, arguments.cluster).await? {
         let call = async |channel| MaintenanceClient::new(channel).status(StatusRequest {}).await;
         match connection::request_of(options, &endpoint, call).await {
-            Ok(response) => answers.push(Answer { endpoint, response: response.into_inner() }),
+            Ok(response) => responses.push(EndpointResponse { endpoint, response: response.into_inner() }),
             Err(error) => {
                 eprintln!("Failed to get the status of endpoint {endpoint} ({error})");
                 last_error = Some(error);
             }
         }
     }
-    print(&printer.status(&answers))?;
+    print(&printer.status(&responses))?;
     // Each failure has been reported already.
     last_error.map_or(Ok(()), |_| Err(Failure::silent(exit::ERROR)))
 }
@@ -128,20 +128,20 @@ pub(crate) async fn status(options: &Options, arguments: &StatusArguments) -> Re
 /// `tenure hash`.
 pub(crate) async fn hash(options: &Options, arguments: &HashArguments) -> Result<(), Failure> {
     let printer = EndpointPrinter::new(options)?;
-    let mut answers: Vec<Answer<HashKvResponse>> = Vec::new();
+    let mut responses: Vec<EndpointResponse<HashKvResponse>> = Vec::new();
     let mut last_error = None;
     for endpoint in endpoints(options, arguments.cluster).await? {
         let request = HashKvRequest { revision: arguments.rev };
         let call = async |channel| MaintenanceClient::new(channel).hash_kv(request).await;
         match connection::request_of(options, &endpoint, call).await {
-            Ok(response) => answers.push(Answer { endpoint, response: response.into_inner() }),
+            Ok(response) => responses.push(EndpointResponse { endpoint, response: response.into_inner() }),
             Err(error) => {
                 eprintln!("Failed to get the hash of endpoint {endpoint} ({error})");
                 last_error = Some(error);
             }
         }
     }
-    print(&printer.hash(&answers))?;
+    print(&printer.hash(&responses))?;
     last_error.map_or(Ok(()), |error| Err(Failure::new(exit::ERROR, error)))
 }
 

@@ -27,18 +27,18 @@ impl Lasting<'_> {
         &mut self,
         call: impl AsyncFn(Connection) -> Result<T, Status>,
     ) -> Result<T, Failure> {
-        self.answer(call).await?.map_err(|status| failure(&status))
+        self.respond(call).await?.map_err(|status| failure(&status))
     }
 
     /// The same, for a caller that wants to know how the request was refused.
-    pub(crate) async fn answer<T>(
+    pub(crate) async fn respond<T>(
         &mut self,
         call: impl AsyncFn(Connection) -> Result<T, Status>,
     ) -> Result<Result<T, Status>, Failure> {
         loop {
             match with_deadline(self.options.command_timeout, call(self.connection.clone())).await {
                 Err(status) if is_passing(&status) => self.replace().await?,
-                answer => return Ok(answer),
+                response => return Ok(response),
             }
         }
     }

@@ -21,7 +21,7 @@ use super::*;
 /// How a [`Member`] answers.
 #[derive(Clone, Copy)]
 enum Behaviour {
-    Answer,
+    Respond,
     Refuse(ApiError),
     Hang,
 }
@@ -45,10 +45,10 @@ impl Member {
         (address, requests)
     }
 
-    async fn answer<T: Default>(&self) -> Result<Response<T>, Status> {
+    async fn respond<T: Default>(&self) -> Result<Response<T>, Status> {
         self.requests.fetch_add(1, Ordering::Relaxed);
         match self.behaviour {
-            Behaviour::Answer => Ok(Response::new(T::default())),
+            Behaviour::Respond => Ok(Response::new(T::default())),
             Behaviour::Refuse(error) => Err(error.into()),
             Behaviour::Hang => std::future::pending().await,
         }
@@ -60,7 +60,7 @@ impl Kv for Member {
     type RangeStreamStream = BoxStream<RangeStreamResponse>;
 
     async fn range(&self, _: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
-        self.answer().await
+        self.respond().await
     }
 
     async fn range_stream(
@@ -71,22 +71,22 @@ impl Kv for Member {
     }
 
     async fn put(&self, _: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
-        self.answer().await
+        self.respond().await
     }
 
     async fn delete_range(
         &self,
         _: Request<DeleteRangeRequest>,
     ) -> Result<Response<DeleteRangeResponse>, Status> {
-        self.answer().await
+        self.respond().await
     }
 
     async fn txn(&self, _: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
-        self.answer().await
+        self.respond().await
     }
 
     async fn compact(&self, _: Request<CompactionRequest>) -> Result<Response<CompactionResponse>, Status> {
-        self.answer().await
+        self.respond().await
     }
 }
 
@@ -109,8 +109,8 @@ const NOBODY: &str = "127.0.0.1:1";
 
 #[tokio::test]
 async fn the_first_endpoint_that_can_be_reached_is_taken() {
-    let (member, requests) = Member::start(Behaviour::Answer).await;
-    let (other, requests_of_other) = Member::start(Behaviour::Answer).await;
+    let (member, requests) = Member::start(Behaviour::Respond).await;
+    let (other, requests_of_other) = Member::start(Behaviour::Respond).await;
     let options = options_for(&[NOBODY, &member, &other]);
     put(&options).await.expect("a response");
     get(&options).await.expect("a response");
@@ -120,7 +120,7 @@ async fn the_first_endpoint_that_can_be_reached_is_taken() {
 #[tokio::test]
 async fn a_read_goes_on_to_the_next_endpoint_and_a_write_does_not() {
     let (leaderless, _) = Member::start(Behaviour::Refuse(ApiError::Timeout)).await;
-    let (member, requests) = Member::start(Behaviour::Answer).await;
+    let (member, requests) = Member::start(Behaviour::Respond).await;
     let options = options_for(&[&leaderless, &member]);
     get(&options).await.expect("the second one answers");
     assert_eq!(requests.load(Ordering::Relaxed), 1);

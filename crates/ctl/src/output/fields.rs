@@ -12,7 +12,7 @@ use tenure_api::pb::mvccpb::KeyValue;
 
 use crate::duration;
 use crate::output::reports::SnapshotStatus;
-use crate::output::reports::{Answer, Health};
+use crate::output::reports::{EndpointResponse, Health};
 use crate::quote::quote;
 
 /// Collects the output. A missing message is shown as zeros, as in protobuf.
@@ -67,8 +67,8 @@ impl Writer {
         }
     }
 
-    pub(super) fn health(mut self, answers: &[Health]) -> Self {
-        for Health { endpoint, took, error } in answers {
+    pub(super) fn health(mut self, responses: &[Health]) -> Self {
+        for Health { endpoint, took, error } in responses {
             self.text("Endpoint", endpoint);
             self.field("Health", error.is_none());
             self.field("Took", duration::text(*took));
@@ -78,8 +78,8 @@ impl Writer {
         self
     }
 
-    pub(super) fn status(mut self, answers: &[Answer<StatusResponse>]) -> Self {
-        for Answer { endpoint, response } in answers {
+    pub(super) fn status(mut self, responses: &[EndpointResponse<StatusResponse>]) -> Self {
+        for EndpointResponse { endpoint, response } in responses {
             let downgrade = response.downgrade_info.clone().unwrap_or_default();
             self.header(response.header.as_ref());
             self.text("Version", &response.version);
@@ -100,8 +100,8 @@ impl Writer {
         self
     }
 
-    pub(super) fn hash(mut self, answers: &[Answer<HashKvResponse>]) -> Self {
-        for Answer { endpoint, response } in answers {
+    pub(super) fn hash(mut self, responses: &[EndpointResponse<HashKvResponse>]) -> Self {
+        for EndpointResponse { endpoint, response } in responses {
             self.header(response.header.as_ref());
             self.text("Endpoint", endpoint);
             self.field("Hash", response.hash);
@@ -171,7 +171,7 @@ impl Writer {
         let header = header.copied().unwrap_or_default();
         self.id("ClusterID", header.cluster_id);
         self.id("MemberID", header.member_id);
-        // Answers about the cluster have no revision.
+        // Responses about the cluster have no revision.
         if header.revision > 0 {
             self.field("Revision", header.revision);
         }

@@ -17,7 +17,7 @@ use tenure_api::pb::mvccpb::{Event, KeyValue};
 
 use crate::duration;
 use crate::output::reports::SnapshotStatus;
-use crate::output::reports::{Answer, Health};
+use crate::output::reports::{EndpointResponse, Health};
 
 /// A JSON value, as text.
 struct Json(String);
@@ -143,8 +143,8 @@ pub(super) fn members(
     object.done().0
 }
 
-pub(super) fn status(answers: &[Answer<StatusResponse>]) -> String {
-    of_endpoints(answers, "Status", |response| {
+pub(super) fn status(responses: &[EndpointResponse<StatusResponse>]) -> String {
+    of_endpoints(responses, "Status", |response| {
         let downgrade = response.downgrade_info.as_ref().map(|info| {
             let object = Object::new().flag("enabled", info.enabled);
             object.text("targetVersion", &info.target_version).done()
@@ -167,7 +167,7 @@ pub(super) fn status(answers: &[Answer<StatusResponse>]) -> String {
     })
 }
 
-pub(super) fn health(answers: &[Health]) -> String {
+pub(super) fn health(responses: &[Health]) -> String {
     let one = |Health { endpoint, took, error }: &Health| {
         let health = if error.is_none() { "true" } else { "false" };
         Object::new()
@@ -177,11 +177,11 @@ pub(super) fn health(answers: &[Health]) -> String {
             .field("error", error.as_deref().map(quoted))
             .done()
     };
-    list(answers, one).0
+    list(responses, one).0
 }
 
-pub(super) fn hash(answers: &[Answer<HashKvResponse>]) -> String {
-    of_endpoints(answers, "HashKV", |response| {
+pub(super) fn hash(responses: &[EndpointResponse<HashKvResponse>]) -> String {
+    of_endpoints(responses, "HashKV", |response| {
         Object::new()
             .field("header", response.header.as_ref().map(plain_header))
             .number("hash", response.hash)
@@ -293,16 +293,16 @@ fn event(event: &Event) -> Json {
         .done()
 }
 
-fn of_endpoints<T>(answers: &[Answer<T>], name: &str, to_json: impl Fn(&T) -> Json) -> String {
-    if answers.is_empty() {
+fn of_endpoints<T>(responses: &[EndpointResponse<T>], name: &str, to_json: impl Fn(&T) -> Json) -> String {
+    if responses.is_empty() {
         // Go's output for a nil slice.
         return "null".to_owned();
     }
-    let one = |answer: &Answer<T>| {
-        let object = Object::new().field("Endpoint", Some(quoted(&answer.endpoint)));
-        object.field(name, Some(to_json(&answer.response))).done()
+    let one = |response: &EndpointResponse<T>| {
+        let object = Object::new().field("Endpoint", Some(quoted(&response.endpoint)));
+        object.field(name, Some(to_json(&response.response))).done()
     };
-    list(answers, one).0
+    list(responses, one).0
 }
 
 fn put_json(response: &PutResponse) -> Json {

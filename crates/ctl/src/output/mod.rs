@@ -19,7 +19,7 @@ use tenure_api::pb::etcdserverpb::{
 };
 
 use crate::options::{Format, Options};
-use crate::output::reports::{Answer, Health};
+use crate::output::reports::{EndpointResponse, Health};
 use crate::{Failure, exit};
 
 pub(crate) use leases::LeasePrinter;
@@ -157,31 +157,31 @@ impl EndpointPrinter {
     }
 
     /// What is written to standard output and, with `-w simple`, to standard error.
-    pub(crate) fn health(self, answers: &[Health]) -> (Vec<u8>, Vec<u8>) {
+    pub(crate) fn health(self, responses: &[Health]) -> (Vec<u8>, Vec<u8>) {
         let output = match self.format {
-            EndpointFormat::Simple => return simple::health(answers),
-            EndpointFormat::Json => json::line(&json::health(answers)),
-            EndpointFormat::Fields => fields::Writer::new(self.hex).health(answers).done(),
-            EndpointFormat::Table => table::render(&table::HEALTH_HEADER, &table::health_rows(answers)),
+            EndpointFormat::Simple => return simple::health(responses),
+            EndpointFormat::Json => json::line(&json::health(responses)),
+            EndpointFormat::Fields => fields::Writer::new(self.hex).health(responses).done(),
+            EndpointFormat::Table => table::render(&table::HEALTH_HEADER, &table::health_rows(responses)),
         };
         (output, Vec::new())
     }
 
-    pub(crate) fn status(self, answers: &[Answer<StatusResponse>]) -> Vec<u8> {
+    pub(crate) fn status(self, responses: &[EndpointResponse<StatusResponse>]) -> Vec<u8> {
         match self.format {
-            EndpointFormat::Simple => simple::rows(&table::status_rows(answers)),
-            EndpointFormat::Json => json::line(&json::status(answers)),
-            EndpointFormat::Fields => fields::Writer::new(self.hex).status(answers).done(),
-            EndpointFormat::Table => table::render(&table::STATUS_HEADER, &table::status_rows(answers)),
+            EndpointFormat::Simple => simple::rows(&table::status_rows(responses)),
+            EndpointFormat::Json => json::line(&json::status(responses)),
+            EndpointFormat::Fields => fields::Writer::new(self.hex).status(responses).done(),
+            EndpointFormat::Table => table::render(&table::STATUS_HEADER, &table::status_rows(responses)),
         }
     }
 
-    pub(crate) fn hash(self, answers: &[Answer<HashKvResponse>]) -> Vec<u8> {
+    pub(crate) fn hash(self, responses: &[EndpointResponse<HashKvResponse>]) -> Vec<u8> {
         match self.format {
-            EndpointFormat::Simple => simple::rows(&table::hash_rows(answers)),
-            EndpointFormat::Json => json::line(&json::hash(answers)),
-            EndpointFormat::Fields => fields::Writer::new(self.hex).hash(answers).done(),
-            EndpointFormat::Table => table::render(&table::HASH_HEADER, &table::hash_rows(answers)),
+            EndpointFormat::Simple => simple::rows(&table::hash_rows(responses)),
+            EndpointFormat::Json => json::line(&json::hash(responses)),
+            EndpointFormat::Fields => fields::Writer::new(self.hex).hash(responses).done(),
+            EndpointFormat::Table => table::render(&table::HASH_HEADER, &table::hash_rows(responses)),
         }
     }
 }

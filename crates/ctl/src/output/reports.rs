@@ -14,7 +14,7 @@ pub(crate) struct Health {
 
 /// The response of one endpoint.
 #[derive(Debug)]
-pub(crate) struct Answer<T> {
+pub(crate) struct EndpointResponse<T> {
     pub(crate) endpoint: String,
     pub(crate) response: T,
 }

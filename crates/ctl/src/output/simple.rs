@@ -96,9 +96,9 @@ impl Writer {
 }
 
 /// Healthy endpoints on standard output, unhealthy ones on standard error.
-pub(super) fn health(answers: &[Health]) -> (Vec<u8>, Vec<u8>) {
+pub(super) fn health(responses: &[Health]) -> (Vec<u8>, Vec<u8>) {
     let (mut output, mut errors) = (String::new(), String::new());
-    for Health { endpoint, took, error } in answers {
+    for Health { endpoint, took, error } in responses {
         let written = match error {
             None => {
                 writeln!(

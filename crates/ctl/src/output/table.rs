@@ -3,7 +3,7 @@
 use tenure_api::pb::etcdserverpb::{HashKvResponse, MemberListResponse, StatusResponse};
 
 use crate::duration;
-use crate::output::reports::{Answer, Health};
+use crate::output::reports::{EndpointResponse, Health};
 
 pub(super) const STATUS_HEADER: [&str; 16] = [
     "ENDPOINT",
@@ -29,20 +29,20 @@ pub(super) const MEMBERS_HEADER: [&str; 6] =
 
 pub(super) const HEALTH_HEADER: [&str; 4] = ["ENDPOINT", "HEALTH", "TOOK", "ERROR"];
 
-pub(super) fn health_rows(answers: &[Health]) -> Vec<[String; 4]> {
+pub(super) fn health_rows(responses: &[Health]) -> Vec<[String; 4]> {
     let row = |Health { endpoint, took, error }: &Health| {
         let is_healthy = error.is_none().to_string();
         [endpoint.clone(), is_healthy, duration::text(*took), error.clone().unwrap_or_default()]
     };
-    answers.iter().map(row).collect()
+    responses.iter().map(row).collect()
 }
 
-pub(super) fn status_rows(answers: &[Answer<StatusResponse>]) -> Vec<[String; 16]> {
-    answers.iter().map(status_row).collect()
+pub(super) fn status_rows(responses: &[EndpointResponse<StatusResponse>]) -> Vec<[String; 16]> {
+    responses.iter().map(status_row).collect()
 }
 
-fn status_row(answer: &Answer<StatusResponse>) -> [String; 16] {
-    let Answer { endpoint, response } = answer;
+fn status_row(status: &EndpointResponse<StatusResponse>) -> [String; 16] {
+    let EndpointResponse { endpoint, response } = status;
     let member_id = response.header.map_or(0, |header| header.member_id);
     let downgrade = response.downgrade_info.clone().unwrap_or_default();
     [
@@ -65,11 +65,11 @@ fn status_row(answer: &Answer<StatusResponse>) -> [String; 16] {
     ]
 }
 
-pub(super) fn hash_rows(answers: &[Answer<HashKvResponse>]) -> Vec<[String; 3]> {
-    let row = |Answer { endpoint, response }: &Answer<HashKvResponse>| {
+pub(super) fn hash_rows(responses: &[EndpointResponse<HashKvResponse>]) -> Vec<[String; 3]> {
+    let row = |EndpointResponse { endpoint, response }: &EndpointResponse<HashKvResponse>| {
         [endpoint.clone(), response.hash.to_string(), response.hash_revision.to_string()]
     };
-    answers.iter().map(row).collect()
+    responses.iter().map(row).collect()
 }
 
 pub(super) fn member_rows(response: &MemberListResponse) -> Vec<[String; 6]> {

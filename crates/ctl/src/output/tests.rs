@@ -58,9 +58,9 @@ fn the_health_of_endpoints() {
         took: Duration::from_micros(1500),
         error: error.map(str::to_owned),
     };
-    let answers = [health("a:1", None), health("b:1", Some("context deadline exceeded"))];
+    let responses = [health("a:1", None), health("b:1", Some("context deadline exceeded"))];
     let printed = |format| {
-        let (output, errors) = endpoint_printer(format).health(&answers);
+        let (output, errors) = endpoint_printer(format).health(&responses);
         (text(output), text(errors))
     };
     let (output, errors) = printed(Format::Simple);
@@ -190,7 +190,7 @@ fn txn() {
     assert_eq!(fields, format!("{HEADER_FIELDS}\"Succeeded\" : true\n{inner}{inner}{pair}"));
 }
 
-fn status_responses() -> [Answer<StatusResponse>; 1] {
+fn status_responses() -> [EndpointResponse<StatusResponse>; 1] {
     let response = StatusResponse {
         header: Some(HEADER),
         version: "3.7.3".into(),
@@ -206,7 +206,7 @@ fn status_responses() -> [Answer<StatusResponse>; 1] {
         db_size_quota: 2_147_483_648,
         downgrade_info: Some(DowngradeInfo::default()),
     };
-    [Answer { endpoint: "127.0.0.1:23790".into(), response }]
+    [EndpointResponse { endpoint: "127.0.0.1:23790".into(), response }]
 }
 
 #[test]
@@ -241,8 +241,8 @@ fn status() {
 fn hash() {
     let response =
         HashKvResponse { header: Some(HEADER), hash: 3_359_760_049, compact_revision: 6, hash_revision: 14 };
-    let answers = [Answer { endpoint: "127.0.0.1:23790".into(), response }];
-    let printed = |format| text(endpoint_printer(format).hash(&answers));
+    let responses = [EndpointResponse { endpoint: "127.0.0.1:23790".into(), response }];
+    let printed = |format| text(endpoint_printer(format).hash(&responses));
     assert_eq!(printed(Format::Simple), "127.0.0.1:23790, 3359760049, 14\n");
     let hash = r#""hash":3359760049,"compact_revision":6,"hash_revision":14"#;
     let json = format!("[{{\"Endpoint\":\"127.0.0.1:23790\",\"HashKV\":{{{HEADER_JSON},{hash}}}}}]\n");

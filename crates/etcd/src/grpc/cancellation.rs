@@ -244,12 +244,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_deadline_gives_trailers_between_messages_and_a_reset_within_one() {
         let (_leader, sender, mut body) = call(GRPC_TIMEOUT, "50m").await;
-        sender.try_send(Ok(vec![0, 0, 0, 0, 1, 7].into())).expect("room");
+        sender.try_send(Ok(vec![0, 0, 0, 0, 1, 7].into())).expect("within the limit");
         assert!(next(&mut body).await.is_ok_and(|frame| frame.is_data()));
         assert_eq!(status(&mut body).await.code(), Code::DeadlineExceeded);
 
         let (_leader, sender, mut body) = call(GRPC_TIMEOUT, "50m").await;
-        sender.try_send(Ok(vec![0, 0, 0, 0, 2, 7].into())).expect("room");
+        sender.try_send(Ok(vec![0, 0, 0, 0, 2, 7].into())).expect("within the limit");
         assert!(next(&mut body).await.is_ok_and(|frame| frame.is_data()));
         let error = next(&mut body).await.expect_err("a reset");
         let reason = error.source().and_then(|source| source.downcast_ref::<h2::Error>()?.reason());

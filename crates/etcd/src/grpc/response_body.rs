@@ -1,4 +1,4 @@
-//! Answers on their way to a client, which count as memory of that client until they have been sent.
+//! Responses on their way to a client, which count as memory of that client until they have been sent.
 //!
 //! The library keeps a response until the client's flow-control window has space for it, and a client may leave that closed for
 //! any time.
@@ -39,7 +39,7 @@ impl PendingResponse {
 }
 
 impl Future for PendingResponse {
-    type Output = Result<Response<Answer>, Infallible>;
+    type Output = Result<Response<ResponseBody>, Infallible>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let PendingResponse { call, reserved } = &mut *self;
@@ -49,14 +49,14 @@ impl Future for PendingResponse {
         };
         let Ok(response) = ready!(response);
         let reserved = reserved.take();
-        Poll::Ready(Ok(response.map(|body| Answer::new(body, reserved, cx))))
+        Poll::Ready(Ok(response.map(|body| ResponseBody::new(body, reserved, cx))))
     }
 }
 
 type Next = Option<Result<Frame<Bytes>, Status>>;
 
 /// The body of a response.
-pub(crate) struct Answer {
+pub(crate) struct ResponseBody {
     body: Body,
     /// The first piece. It is made at once, because what it is made of is not counted.
     first: Option<Next>,
@@ -64,19 +64,19 @@ pub(crate) struct Answer {
     included_bytes: usize,
 }
 
-impl Answer {
-    fn new(body: Body, reserved: Option<Arc<Reservation>>, cx: &mut Context<'_>) -> Answer {
-        let mut answer = Answer { body, first: None, reserved, included_bytes: INCLUDED_BYTES };
-        if !answer.body.is_end_stream()
-            && let Poll::Ready(first) = answer.poll_next(cx)
+impl ResponseBody {
+    fn new(body: Body, reserved: Option<Arc<Reservation>>, cx: &mut Context<'_>) -> ResponseBody {
+        let mut response = ResponseBody { body, first: None, reserved, included_bytes: INCLUDED_BYTES };
+        if !response.body.is_end_stream()
+            && let Poll::Ready(first) = response.poll_next(cx)
         {
-            answer.first = Some(first);
+            response.first = Some(first);
         }
-        answer
+        response
     }
 
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Next> {
-        let Answer { body, reserved, .. } = self;
+        let ResponseBody { body, reserved, .. } = self;
         let frame = match reserved {
             Some(reserved) => reserved.client().serve(|| Pin::new(body).poll_frame(cx)),
             None => Pin::new(body).poll_frame(cx),
@@ -103,7 +103,7 @@ impl Answer {
     }
 }
 
-impl HttpBody for Answer {
+impl HttpBody for ResponseBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -141,15 +141,15 @@ mod tests {
 
     use super::*;
 
-    async fn answer(reserved: &Arc<Reservation>, bytes: usize) -> Answer {
+    async fn respond(reserved: &Arc<Reservation>, bytes: usize) -> ResponseBody {
         let body = Body::new(axum::body::Body::from(vec![7; bytes]));
         let call = Box::pin(async { Ok(Response::new(body)) });
         let Ok(response) = PendingResponse::new(call, Some(reserved.clone())).await;
         response.into_body()
     }
 
-    async fn piece(answer: &mut Answer) -> Result<Bytes, Status> {
-        let frame = poll_fn(|cx| Pin::new(&mut *answer).poll_frame(cx)).await.expect("a piece");
+    async fn piece(response: &mut ResponseBody) -> Result<Bytes, Status> {
+        let frame = poll_fn(|cx| Pin::new(&mut *response).poll_frame(cx)).await.expect("a piece");
         Ok(frame?.into_data().expect("data"))
     }
 
@@ -159,12 +159,12 @@ mod tests {
         let client = all.client(None);
         let before = client.reserved();
         for bytes in [10, 200_000] {
-            let reserved = Reservation::begin(&client, []).expect("room");
+            let reserved = Reservation::begin(&client, []).expect("within the limit");
             let of_request = client.reserved() - before;
-            let mut answer = answer(&reserved, bytes).await;
-            assert_eq!(answer.size_hint().exact(), Some(bytes as u64));
-            let unsent = piece(&mut answer).await.expect("room");
-            drop((reserved, answer));
+            let mut response = respond(&reserved, bytes).await;
+            assert_eq!(response.size_hint().exact(), Some(bytes as u64));
+            let unsent = piece(&mut response).await.expect("within the limit");
+            drop((reserved, response));
             assert_eq!(unsent.len(), bytes);
             let more = (PIECE_BYTES + 2 * bytes).saturating_sub(INCLUDED_BYTES);
             assert_eq!(client.reserved() - before, of_request + more, "the library still has it");
@@ -180,13 +180,13 @@ mod tests {
         let mut unsent = Vec::new();
         let refusal = loop {
             let reserved = Reservation::begin(&greedy, []).expect("a request is small");
-            match piece(&mut answer(&reserved, 2_000_000).await).await {
+            match piece(&mut respond(&reserved, 2_000_000).await).await {
                 Ok(data) => unsent.push(data),
                 Err(status) => break status,
             }
         };
         assert_eq!(refusal.code(), tonic::Code::ResourceExhausted);
-        let reserved = Reservation::begin(&honest, []).expect("room");
-        assert!(piece(&mut answer(&reserved, 2_000_000).await).await.is_ok());
+        let reserved = Reservation::begin(&honest, []).expect("within the limit");
+        assert!(piece(&mut respond(&reserved, 2_000_000).await).await.is_ok());
     }
 }

@@ -39,8 +39,8 @@ where
             Ok(message) => message,
             Err(status) => return Ok(status.into_http()),
         };
-        let answer = handler(tonic::Request::from_parts(metadata, extensions, message)).await;
-        Ok(answer.map_or_else(Status::into_http, encode))
+        let response = handler(tonic::Request::from_parts(metadata, extensions, message)).await;
+        Ok(response.map_or_else(Status::into_http, encode))
     })
 }
 
@@ -81,13 +81,13 @@ fn whole_length(
     Ok((rest.len() >= length).then_some(length))
 }
 
-fn encode(answer: tonic::Response<impl Message>) -> Response<Body> {
-    let (metadata, message, extensions) = answer.into_parts();
+fn encode(reply: tonic::Response<impl Message>) -> Response<Body> {
+    let (metadata, message, extensions) = reply.into_parts();
     let length = message.encoded_len();
     let mut bytes = Vec::with_capacity(PREFIX_BYTES + length);
     put_prefix(length, &mut bytes);
     message.encode(&mut bytes).expect("a vector takes everything");
-    let mut response = Response::new(Body::new(Answer::Message(bytes.into())));
+    let mut response = Response::new(Body::new(UnaryBody::Message(bytes.into())));
     *response.extensions_mut() = extensions;
     *response.headers_mut() = metadata.into_headers();
     response.headers_mut().insert(header::CONTENT_TYPE, GRPC_CONTENT_TYPE);
@@ -106,13 +106,13 @@ pub(crate) fn ok_trailers() -> HeaderMap {
 }
 
 /// What comes next of a response.
-enum Answer {
+enum UnaryBody {
     Message(Bytes),
     Trailers,
     Nothing,
 }
 
-impl HttpBody for Answer {
+impl HttpBody for UnaryBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -121,16 +121,16 @@ impl HttpBody for Answer {
         _: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let (frame, next) = match &mut *self {
-            Answer::Message(bytes) => (Frame::data(std::mem::take(bytes)), Answer::Trailers),
-            Answer::Trailers => (Frame::trailers(ok_trailers()), Answer::Nothing),
-            Answer::Nothing => return Poll::Ready(None),
+            UnaryBody::Message(bytes) => (Frame::data(std::mem::take(bytes)), UnaryBody::Trailers),
+            UnaryBody::Trailers => (Frame::trailers(ok_trailers()), UnaryBody::Nothing),
+            UnaryBody::Nothing => return Poll::Ready(None),
         };
         *self = next;
         Poll::Ready(Some(Ok(frame)))
     }
 
     fn is_end_stream(&self) -> bool {
-        matches!(self, Answer::Nothing)
+        matches!(self, UnaryBody::Nothing)
     }
 }
 

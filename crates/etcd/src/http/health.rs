@@ -38,9 +38,12 @@ pub(crate) fn router(handle: Handle) -> Router {
     let router = [("/livez", &LIVEZ[..]), ("/readyz", &READYZ)].into_iter().fold(
         Router::new(),
         |router, (path, checks)| {
-            let router = router.route(path, answers(checks, true));
+            let router = router.route(path, probe_route(checks, true));
             checks.iter().fold(router, |router, check| {
-                router.route(&format!("{path}/{}", check.name()), answers(std::slice::from_ref(check), false))
+                router.route(
+                    &format!("{path}/{}", check.name()),
+                    probe_route(std::slice::from_ref(check), false),
+                )
             })
         },
     );
@@ -48,8 +51,8 @@ pub(crate) fn router(handle: Handle) -> Router {
 }
 
 /// Runs some checks; a request for a list may exclude some.
-fn answers(checks: &'static [Check], is_list: bool) -> MethodRouter<Handle> {
-    let answer = move |State(handle): State<Handle>, Query(query): Query<Vec<(String, String)>>| async move {
+fn probe_route(checks: &'static [Check], is_list: bool) -> MethodRouter<Handle> {
+    let handler = move |State(handle): State<Handle>, Query(query): Query<Vec<(String, String)>>| async move {
         let is_excluded = |check: &Check| {
             is_list && query.iter().any(|(name, value)| name == "exclude" && value == check.name())
         };
@@ -57,7 +60,7 @@ fn answers(checks: &'static [Check], is_list: bool) -> MethodRouter<Handle> {
         let (text, is_well) = run(&handle, checks.iter().filter(|check| !is_excluded(check))).await;
         respond(&text, is_well, is_verbose)
     };
-    get(answer).head(not_allowed).fallback(not_allowed)
+    get(handler).head(not_allowed).fallback(not_allowed)
 }
 
 impl Check {

@@ -126,10 +126,11 @@ impl Call {
     }
 
     /// The call lasts as long as its response.
-    pub(crate) fn answer(mut self, answer: Response<Body>) -> Response<Body> {
-        self.look_for_status(answer.headers());
-        answer
-            .map(|body| Body::new(Metered { body, side: Side::Answer(self), messages: Messages::default() }))
+    pub(crate) fn respond(mut self, response: Response<Body>) -> Response<Body> {
+        self.look_for_status(response.headers());
+        response.map(|body| {
+            Body::new(Metered { body, side: Side::Response(self), messages: Messages::default() })
+        })
     }
 }
 
@@ -161,7 +162,7 @@ pub(crate) struct Metered<B> {
 enum Side {
     /// None if there is no such method.
     Request(Option<Arc<Method>>),
-    Answer(Call),
+    Response(Call),
 }
 
 impl<B> Metered<B> {
@@ -174,7 +175,7 @@ impl<B> Metered<B> {
         let traffic = match &mut self.side {
             Side::Request(None) => return,
             Side::Request(Some(method)) => &method.received,
-            Side::Answer(call) => {
+            Side::Response(call) => {
                 match frame.as_ref().map(Frame::trailers_ref) {
                     Ok(Some(trailers)) => call.look_for_status(trailers),
                     Ok(None) => {}

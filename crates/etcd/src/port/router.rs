@@ -30,7 +30,7 @@ use crate::grpc::chunked_body;
 use crate::grpc::compat;
 use crate::grpc::oversize;
 use crate::grpc::request_body::Counted;
-use crate::grpc::response_body::{Answer, Call, PendingResponse};
+use crate::grpc::response_body::{Call, PendingResponse, ResponseBody};
 use crate::grpc::unary;
 use crate::handle::Handle;
 use crate::http::cors::Cors;
@@ -111,15 +111,15 @@ impl Services {
         }
     }
 
-    /// Answers a request of the JSON gateway. As in etcd, the client's certificate names no user there.
-    async fn answer_json(
+    /// Responds to a request of the JSON gateway. As in etcd, the client's certificate names no user there.
+    async fn serve_json(
         self: &Arc<Self>,
         reserved: Arc<Reservation>,
         request: Request<Body>,
     ) -> Response<Body> {
         let call = async |request: Request<Input>| match self.find(request.uri().path()) {
             Some(service) => {
-                let Ok(response) = self.answer(service, reserved.clone(), None, request).await;
+                let Ok(response) = self.respond(service, reserved.clone(), None, request).await;
                 response
             }
             None => compat::unknown_service(request.uri().path()).into_http(),
@@ -131,7 +131,7 @@ impl Services {
     ///
     /// This is no `async fn`, and the steps do not wrap each other: each such layer would hold another copy of the whole request,
     /// and that copying took a tenth of a small read.
-    fn answer(
+    fn respond(
         self: &Arc<Self>,
         service: Service,
         reserved: Arc<Reservation>,
@@ -154,17 +154,17 @@ impl Services {
             Box::pin(self.clone().call_as_user(service, common_name, request))
         };
         Box::pin(async move {
-            let answer = async {
+            let reply = async {
                 let Ok(response) = call.await;
                 chunked_body::unfold(response)
             };
             let response = match cancellation {
-                Ok(None) => answer.await,
-                Ok(Some(cancellation)) => cancellation.apply(answer).await,
+                Ok(None) => reply.await,
+                Ok(Some(cancellation)) => cancellation.apply(reply).await,
                 Err(status) => status.into_http(),
             };
             Ok(match counted {
-                Some(call) => call.answer(response),
+                Some(call) => call.respond(response),
                 None => response,
             })
         })
@@ -331,25 +331,25 @@ impl ConnectionServices {
         }
         let (services, of_call) = (self.services.clone(), reserved.clone());
         let post: Post =
-            Box::new(|request| Box::pin(async move { services.answer_json(of_call, request).await }));
+            Box::new(|request| Box::pin(async move { services.serve_json(of_call, request).await }));
         self.upgrade.accept(request, reserved, self.services.max_message_bytes, post)
     }
 
-    /// Answers a request of HTTP, for the JSON gateway or an endpoint.
-    fn answer_page(&self, reserved: Arc<Reservation>, request: Request<Incoming>) -> Call {
+    /// Responds to a request of HTTP, for the JSON gateway or an endpoint.
+    fn serve_page(&self, reserved: Arc<Reservation>, request: Request<Incoming>) -> Call {
         let services = self.services.clone();
         if services.is_json_served && gateway::is_for(request.uri().path()) {
             if websocket::is_requested(&request) {
                 let response = self.open_websocket(reserved, request);
                 return Box::pin(async { Ok(response) });
             }
-            return Box::pin(async move { Ok(services.answer_json(reserved, request.map(Body::new)).await) });
+            return Box::pin(async move { Ok(services.serve_json(reserved, request.map(Body::new)).await) });
         }
-        let answer = services.endpoints.clone().call(request);
-        Box::pin(async { Ok(answer.await?.map(Body::new)) })
+        let reply = services.endpoints.clone().call(request);
+        Box::pin(async { Ok(reply.await?.map(Body::new)) })
     }
 
-    fn answer(&self, reserved: Arc<Reservation>, request: Request<Incoming>) -> Call {
+    fn respond(&self, reserved: Arc<Reservation>, request: Request<Incoming>) -> Call {
         let path = request.uri().path();
         let is_call = compat::is_call(request.version(), request.headers());
         let service = if is_call { self.services.find(path) } else { None };
@@ -363,7 +363,7 @@ impl ConnectionServices {
             return Box::pin(async { Ok(endpoints::no_page().map(Body::new)) });
         }
         if let Some(service) = service {
-            return self.services.answer(
+            return self.services.respond(
                 service,
                 reserved,
                 self.common_name.clone(),
@@ -371,20 +371,20 @@ impl ConnectionServices {
             );
         }
         if self.scope == Scope::Probes {
-            return self.answer_page(reserved, request);
+            return self.serve_page(reserved, request);
         }
         match self.services.cors.admit(&request, self.is_encrypted) {
             Ok(readers) => {
-                let answer = self.answer_page(reserved, request);
-                Box::pin(async { Ok(readers.mark(answer.await?)) })
+                let response = self.serve_page(reserved, request);
+                Box::pin(async { Ok(readers.mark(response.await?)) })
             }
-            Err(answer) => Box::pin(async { Ok(*answer) }),
+            Err(response) => Box::pin(async { Ok(*response) }),
         }
     }
 }
 
 impl hyper::service::Service<Request<Incoming>> for ConnectionServices {
-    type Response = Response<Answer>;
+    type Response = Response<ResponseBody>;
     type Error = Infallible;
     type Future = PendingResponse;
 
@@ -392,12 +392,12 @@ impl hyper::service::Service<Request<Incoming>> for ConnectionServices {
         self.slot.on_request();
         let headers = request.headers().iter().map(|(name, value)| name.as_str().len() + value.len());
         match Reservation::begin(&self.client, headers) {
-            Ok(reserved) => PendingResponse::new(self.answer(reserved.clone(), request), Some(reserved)),
+            Ok(reserved) => PendingResponse::new(self.respond(reserved.clone(), request), Some(reserved)),
             Err(error) => {
                 let is_call = compat::is_call(request.version(), request.headers());
                 let refusal = to_status(error);
-                let answer = if is_call { refusal.into_http() } else { gateway::failed(&refusal) };
-                PendingResponse::new(Box::pin(async { Ok(answer) }), None)
+                let response = if is_call { refusal.into_http() } else { gateway::failed(&refusal) };
+                PendingResponse::new(Box::pin(async { Ok(response) }), None)
             }
         }
     }

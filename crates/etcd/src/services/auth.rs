@@ -80,7 +80,7 @@ impl Auth for AuthService {
         let pb::AuthenticateRequest { name, password } = request.into_inner();
         let token = self.handle.service.authenticate(name, password).await.map_err(to_status)?;
         let header = Some(self.handle.header(token.revision));
-        Ok(Response::new(pb::AuthenticateResponse { header, token: token.answer }))
+        Ok(Response::new(pb::AuthenticateResponse { header, token: token.response }))
     }
 
     async fn user_add(
@@ -123,7 +123,7 @@ impl Auth for AuthService {
             pb::AuthUserListResponse { header, users }
         };
         let is_long = |state: &Snapshot| lists::are_long(state.users().users().map(|(name, _)| name.len()));
-        lists::answer(&self.handle.of(&request), Access::Root, is_long, list).await
+        lists::respond(&self.handle.of(&request), Access::Root, is_long, list).await
     }
 
     async fn user_delete(
@@ -205,7 +205,7 @@ impl Auth for AuthService {
             pb::AuthRoleListResponse { header, roles }
         };
         let is_long = |state: &Snapshot| lists::are_long(state.users().roles().map(|(name, _)| name.len()));
-        lists::answer(&self.handle.of(&request), Access::Root, is_long, list).await
+        lists::respond(&self.handle.of(&request), Access::Root, is_long, list).await
     }
 
     async fn role_delete(

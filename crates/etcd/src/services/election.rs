@@ -55,7 +55,7 @@ impl Election for ElectionService {
             .execute_for_lock(lock::if_held(key, rev, RequestOp::Put(put)))
             .await
             .map_err(lock_status)?;
-        if !proclaimed.answer.succeeded {
+        if !proclaimed.response.succeeded {
             return Err(Status::unknown("election: not leader"));
         }
         Ok(Response::new(pb::ProclaimResponse { header: Some(handle.header(proclaimed.revision)) }))
@@ -82,9 +82,9 @@ impl Election for ElectionService {
         self.handle.admit(&request)?;
         let handle = self.handle.of(&request);
         let name = request.into_inner().name;
-        let (answers, stream) = mpsc::channel(MAX_RESPONSES);
+        let (responses, stream) = mpsc::channel(MAX_RESPONSES);
         let first = self.handle.read().await?.state;
-        let observer = Observer { handle, name, answers };
+        let observer = Observer { handle, name, responses };
         tokio::spawn(observer.run(first));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
@@ -115,17 +115,17 @@ fn no_leader_field() -> Status {
 struct Observer {
     handle: Handle,
     name: Bytes,
-    answers: mpsc::Sender<Result<pb::LeaderResponse, Status>>,
+    responses: mpsc::Sender<Result<pb::LeaderResponse, Status>>,
 }
 
 impl Observer {
     async fn run(self, first: Snapshot) {
         let end = tokio::select! {
             end = self.observe(first) => end,
-            () = self.answers.closed() => return,
+            () = self.responses.closed() => return,
         };
         if let Err(status) = end {
-            let _ = self.answers.send(Err(status)).await;
+            let _ = self.responses.send(Err(status)).await;
         }
     }
 
@@ -182,7 +182,7 @@ impl Observer {
 
     async fn tell(&self, revision: i64, leader: KeyValue) -> Result<(), Status> {
         let header = Some(self.handle.responder_now().header(revision));
-        let answer = pb::LeaderResponse { header, kv: Some(key_value(leader)) };
-        self.answers.send(Ok(answer)).await.map_err(|_| ApiError::Canceled.into())
+        let response = pb::LeaderResponse { header, kv: Some(key_value(leader)) };
+        self.responses.send(Ok(response)).await.map_err(|_| ApiError::Canceled.into())
     }
 }

@@ -91,7 +91,7 @@ impl Kv for KvService {
             let chunks = RangeChunks::new(selection, responder, max_chunk_bytes);
             return Ok(Response::new(chunks.send(pool, None)));
         }
-        let Admitted { read, answer, state, responder } =
+        let Admitted { read, response, state, responder } =
             service.admit_large_read(is_serializable, access(&request), state, responder).await?;
         let selection = pool.run(move || {
             let (_read, state) = (read, state);
@@ -99,7 +99,7 @@ impl Kv for KvService {
         });
         let selection = selection.await.map_err(|_| ApiError::Stopped)??;
         let chunks = RangeChunks::new(selection, responder, max_chunk_bytes);
-        Ok(Response::new(chunks.send(pool, Some(answer))))
+        Ok(Response::new(chunks.send(pool, Some(response))))
     }
 
     async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
@@ -107,9 +107,9 @@ impl Kv for KvService {
         let (serial, service) = (session::serial(&request)?, self.of(&request));
         let request = request.into_inner();
         let size_bytes = request.encoded_len();
-        let Executed { answer, responder, .. } =
+        let Executed { response, responder, .. } =
             service.handle.execute_once(request.into_store(), size_bytes, serial).await?;
-        Ok(Response::new(responder.put(answer)))
+        Ok(Response::new(responder.put(response)))
     }
 
     async fn delete_range(
@@ -120,12 +120,12 @@ impl Kv for KvService {
         let (serial, service) = (session::serial(&request)?, self.of(&request));
         let request = request.into_inner();
         let size_bytes = request.encoded_len();
-        let Executed { answer, responder, .. } =
+        let Executed { response, responder, .. } =
             service.handle.execute_once(request.into_store(), size_bytes, serial).await?;
-        if answer.size_bytes() <= AT_ONCE.bytes {
-            return Ok(Response::new(responder.delete_range(answer)));
+        if response.size_bytes() <= AT_ONCE.bytes {
+            return Ok(Response::new(responder.delete_range(response)));
         }
-        Box::pin(self.answer_at_length(move |_| Pieces::delete_range(responder, answer))).await
+        Box::pin(self.respond_in_chunks(move |_| Pieces::delete_range(responder, response))).await
     }
 
     async fn txn(&self, request: Request<pb::TxnRequest>) -> Result<Response<pb::TxnResponse>, Status> {
@@ -137,12 +137,12 @@ impl Kv for KvService {
         if request.is_read_only() && serial.is_none() {
             return service.read_txn(request).await;
         }
-        let Executed { answer, responder, .. } =
+        let Executed { response, responder, .. } =
             service.handle.execute_once(request, size_bytes, serial).await?;
-        if answer.size_bytes() <= AT_ONCE.bytes {
-            return Ok(Response::new(responder.txn(answer)));
+        if response.size_bytes() <= AT_ONCE.bytes {
+            return Ok(Response::new(responder.txn(response)));
         }
-        Box::pin(self.answer_at_length(move |is_over| Pieces::txn(responder, answer, is_over))).await
+        Box::pin(self.respond_in_chunks(move |is_over| Pieces::txn(responder, response, is_over))).await
     }
 
     async fn compact(
@@ -183,14 +183,14 @@ impl KvService {
         responder: Responder,
     ) -> Result<Response<pb::RangeResponse>, Status> {
         let pool = self.handle.service.pool();
-        let Admitted { read, answer, state, responder } =
+        let Admitted { read, response, state, responder } =
             self.admit_large_read(is_serializable, access(&request), state, responder).await?;
         let pieces = pool.run(move || {
             let (_read, selection) = (read, state.select(&request).map_err(rejected)?);
             Pieces::range(responder, selection).map_err(encode_error)
         });
         let pieces = pieces.await.map_err(|_| ApiError::Stopped)??;
-        Ok(LargeResponse::new(pool, pieces, answer).respond())
+        Ok(LargeResponse::new(pool, pieces, response).respond())
     }
 
     /// A read-only transaction with large comparisons or results.
@@ -202,7 +202,7 @@ impl KvService {
     ) -> Result<Response<pb::TxnResponse>, Status> {
         let pool = self.handle.service.pool();
         let is_serializable = request.is_serializable();
-        let Admitted { read, answer, state, responder } =
+        let Admitted { read, response: permit, state, responder } =
             self.admit_large_read(is_serializable, Access::Txn(&request), state, responder).await?;
         let pieces = pool.run_in_steps(move |is_over| {
             let (_read, response) =
@@ -211,7 +211,7 @@ impl KvService {
             Pieces::txn(responder, response, is_over).map_err(encode_error)
         });
         let pieces = pieces.await.map_err(|_| ApiError::Stopped)??;
-        Ok(LargeResponse::new(pool, pieces, answer).respond())
+        Ok(LargeResponse::new(pool, pieces, permit).respond())
     }
 
     /// Waits for the permits to read much and to send a large response. A queued request holds no state: it takes a new
@@ -224,31 +224,31 @@ impl KvService {
         responder: Responder,
     ) -> Result<Admitted, Status> {
         let pool = self.handle.service.pool();
-        if let Some(answer) = pool.try_response_permit()
+        if let Some(response) = pool.try_response_permit()
             && let Some(read) = pool.try_read_permit()
         {
-            return Ok(Admitted { read, answer, state, responder });
+            return Ok(Admitted { read, response, state, responder });
         }
         pool.discard(state);
-        let (answer, read) =
+        let (response, read) =
             (pool.response_permit().await.map_err(to_status)?, pool.read_permit().await.map_err(to_status)?);
         let (state, responder) = self.state(is_serializable, access).await?;
-        Ok(Admitted { read, answer, state, responder })
+        Ok(Admitted { read, response, state, responder })
     }
 
     /// Sends the large response to a request that was executed.
-    async fn answer_at_length<T: Default>(
+    async fn respond_in_chunks<T: Default>(
         &self,
         pieces: impl FnOnce(&dyn Fn() -> bool) -> Result<Pieces, EncodeError> + Send + 'static,
     ) -> Result<Response<T>, Status> {
         let pool = self.handle.service.pool();
-        let (read, answer) = pool.permits_for_executed().await.map_err(to_status)?;
+        let (read, response) = pool.permits_for_executed().await.map_err(to_status)?;
         let pieces = pool.run_in_steps(move |is_over| {
             let (_read, pieces) = (read, pieces(is_over));
             pieces
         });
         let pieces = pieces.await.map_err(|_| ApiError::Stopped)?.map_err(encode_error)?;
-        Ok(LargeResponse::new(pool, pieces, answer).respond())
+        Ok(LargeResponse::new(pool, pieces, response).respond())
     }
 }
 
@@ -260,7 +260,7 @@ fn access(request: &RangeRequest) -> Access<'_> {
 /// What a heavy read needs: its permits, and the state to read.
 struct Admitted {
     read: Permit,
-    answer: Permit,
+    response: Permit,
     state: Snapshot,
     responder: Responder,
 }

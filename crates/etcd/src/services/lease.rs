@@ -45,7 +45,7 @@ impl Lease for LeaseService {
         let handle = self.handle.of(&request);
         let pb::LeaseGrantRequest { ttl, id } = request.into_inner();
         let granted = handle.service.grant(id, ttl, serial).await.map_err(to_status)?;
-        let (id, ttl) = granted.answer;
+        let (id, ttl) = granted.response;
         let header = Some(handle.header(granted.revision));
         Ok(Response::new(pb::LeaseGrantResponse { header, id, ttl, error: String::new() }))
     }
@@ -68,13 +68,13 @@ impl Lease for LeaseService {
         request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
         self.handle.admit(&request)?;
-        let (answers, stream) = mpsc::channel(MAX_RESPONSES);
+        let (responses, stream) = mpsc::channel(MAX_RESPONSES);
         let renewing = Renewing {
             handle: self.handle.clone(),
             credentials: Credentials::of(&request),
             in_flight: VecDeque::new(),
         };
-        memory_budget::spawn(renewing.run(request.into_inner(), answers));
+        memory_budget::spawn(renewing.run(request.into_inner(), responses));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 
@@ -100,7 +100,7 @@ impl Lease for LeaseService {
                 ..unknown
             }
         };
-        lists::answer(&caller, access, is_long, list).await
+        lists::respond(&caller, access, is_long, list).await
     }
 
     async fn lease_leases(
@@ -115,7 +115,7 @@ impl Lease for LeaseService {
             pb::LeaseLeasesResponse { header, leases }
         };
         let is_long = |state: &Snapshot| lists::are_long(state.leases().map(|_| 0));
-        lists::answer(&self.handle.of(&request), Access::KeysOfAllLeases, is_long, list).await
+        lists::respond(&self.handle.of(&request), Access::KeysOfAllLeases, is_long, list).await
     }
 }
 
@@ -126,26 +126,26 @@ struct Renewing {
     in_flight: VecDeque<(i64, oneshot::Receiver<Result<KeptAlive, Failure>>)>,
 }
 
-type Answers = mpsc::Sender<Result<pb::LeaseKeepAliveResponse, Status>>;
+type Responses = mpsc::Sender<Result<pb::LeaseKeepAliveResponse, Status>>;
 
 impl Renewing {
     /// Until the client has sent its last request and has the response, or until the first error.
-    async fn run(mut self, requests: Streaming<pb::LeaseKeepAliveRequest>, answers: Answers) {
+    async fn run(mut self, requests: Streaming<pb::LeaseKeepAliveRequest>, responses: Responses) {
         let mut stopping = self.handle.service.stopping().clone();
         let end = tokio::select! {
-            end = self.renew(requests, &answers) => end,
+            end = self.renew(requests, &responses) => end,
             _ = stopping.wait_for(|stops| *stops) => Err(ApiError::Stopped.into()),
-            () = answers.closed() => return,
+            () = responses.closed() => return,
         };
         if let Err(status) = end {
-            let _ = answers.send(Err(status)).await;
+            let _ = responses.send(Err(status)).await;
         }
     }
 
     async fn renew(
         &mut self,
         mut requests: Streaming<pb::LeaseKeepAliveRequest>,
-        answers: &Answers,
+        responses: &Responses,
     ) -> Result<(), Status> {
         let mut asks_for_more = true;
         while asks_for_more || !self.in_flight.is_empty() {
@@ -168,8 +168,8 @@ impl Renewing {
                 Some((id, outcome)) = next(&mut self.in_flight) => {
                     let KeptAlive { ttl_s, revision } = outcome.map_err(|failure| to_status(failure.into()))?;
                     let header = Some(self.handle.responder_now().header(revision));
-                    let answer = pb::LeaseKeepAliveResponse { header, id, ttl: ttl_s };
-                    send(answers, answer).await?;
+                    let response = pb::LeaseKeepAliveResponse { header, id, ttl: ttl_s };
+                    send(responses, response).await?;
                 }
             }
         }
@@ -187,11 +187,11 @@ impl Renewing {
 }
 
 /// Waits until there is space for a response. Meanwhile nobody reads the client's requests.
-async fn send(answers: &Answers, answer: pb::LeaseKeepAliveResponse) -> Result<(), Status> {
-    if let Err(TrySendError::Full(answer)) = answers.try_send(Ok(answer)) {
+async fn send(responses: &Responses, response: pb::LeaseKeepAliveResponse) -> Result<(), Status> {
+    if let Err(TrySendError::Full(response)) = responses.try_send(Ok(response)) {
         let _unread = memory_budget::unread().map_err(to_status)?;
         // If the client is gone, the stream ends.
-        let _ = answers.send(answer).await;
+        let _ = responses.send(response).await;
     }
     Ok(())
 }
@@ -200,9 +200,9 @@ async fn send(answers: &Answers, answer: pb::LeaseKeepAliveResponse) -> Result<(
 async fn next(
     in_flight: &mut VecDeque<(i64, oneshot::Receiver<Result<KeptAlive, Failure>>)>,
 ) -> Option<(i64, Result<KeptAlive, Failure>)> {
-    let (id, answer) = in_flight.front_mut()?;
+    let (id, response) = in_flight.front_mut()?;
     // A member that stops does not answer: it is unknown whether the lease was renewed.
-    let outcome = (*id, answer.await.unwrap_or(Err(Failure::TimedOut)));
+    let outcome = (*id, response.await.unwrap_or(Err(Failure::TimedOut)));
     in_flight.pop_front();
     Some(outcome)
 }

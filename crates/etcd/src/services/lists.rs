@@ -1,4 +1,4 @@
-//! Answers that list things of which there may be any number: leases, the keys of a lease, users, roles.
+//! Responses that list things of which there may be any number: leases, the keys of a lease, users, roles.
 //!
 //! A long one would keep a thread from serving others, and a client may ask for a thousand at a time. So it is made like the response to
 //! a large read: on the blocking pool, and when it is the client's turn.
@@ -28,7 +28,7 @@ pub(crate) fn are_long(names: impl Iterator<Item = usize>) -> bool {
 }
 
 /// The response that `list` makes of the latest state, if the caller may have it.
-pub(crate) async fn answer<T: Message + Default>(
+pub(crate) async fn respond<T: Message + Default>(
     handle: &Handle,
     access: Access<'static>,
     is_long: impl Fn(&Snapshot) -> bool,

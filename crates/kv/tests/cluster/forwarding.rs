@@ -28,7 +28,7 @@ fn capture(cluster: &mut Cluster, copies: usize) -> Captured {
         | PeerMessage::ForwardMissing(_)
         | PeerMessage::ChangeMembers(_)
         | PeerMessage::MembersChanged(_)
-        | PeerMessage::Room { .. }
+        | PeerMessage::DiskSpace { .. }
         | PeerMessage::StateHash { .. }
         | PeerMessage::Acknowledged(_) => 1,
     });
@@ -80,7 +80,7 @@ fn a_second_copy_is_not_refused_when_the_first_is_in_a_log() {
         | PeerMessage::ForwardMissing(_)
         | PeerMessage::ChangeMembers(_)
         | PeerMessage::MembersChanged(_)
-        | PeerMessage::Room { .. }
+        | PeerMessage::DiskSpace { .. }
         | PeerMessage::StateHash { .. }
         | PeerMessage::Acknowledged(_) => usize::from(from != old && to != old),
     });

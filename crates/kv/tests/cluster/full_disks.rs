@@ -152,7 +152,7 @@ fn what_is_said_of_a_member_that_is_gone_comes_to_an_end() {
     fill(&mut cluster, leader);
     // The other members have been replaced, for example, and send nothing about their disks.
     cluster.network = Box::new(|_, _, message| match message {
-        tenure_replica::PeerMessage::Room { .. } => 0,
+        tenure_replica::PeerMessage::DiskSpace { .. } => 0,
         _ => 1,
     });
     wait(&mut cluster, 1_000);

@@ -154,7 +154,7 @@ impl Member {
         }
         let is_lacking = self.log.lacks_space();
         let is_news = std::mem::replace(&mut self.lacks_space, is_lacking) != is_lacking;
-        Ok(is_news.then_some(LogDone::Room { is_lacking }))
+        Ok(is_news.then_some(LogDone::Space { is_lacking }))
     }
 }
 
@@ -349,8 +349,8 @@ impl Cluster {
         assert!(matches!(self.await_reply(at, request), Reply::Read(Ok(()))));
         let state = self.members[&at].replica.store().snapshot();
         let range = RangeRequest { key: key.to_owned().into(), ..RangeRequest::default() };
-        let answer = state.range(&range).unwrap();
-        answer.kvs.first().map(|pair| (String::from_utf8(pair.value.to_vec()).unwrap(), pair.version))
+        let response = state.range(&range).unwrap();
+        response.kvs.first().map(|pair| (String::from_utf8(pair.value.to_vec()).unwrap(), pair.version))
     }
 
     pub(crate) fn get(&mut self, at: u64, key: &str) -> Option<String> {

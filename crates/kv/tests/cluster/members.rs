@@ -249,7 +249,7 @@ fn a_request_that_is_lost_on_the_way_is_made_again() {
         PeerMessage::Raft(_)
         | PeerMessage::Forward(_)
         | PeerMessage::ForwardRefused(_)
-        | PeerMessage::Room { .. }
+        | PeerMessage::DiskSpace { .. }
         | PeerMessage::StateHash { .. }
         | PeerMessage::Acknowledged(_)
         | PeerMessage::ForwardProbe(_)

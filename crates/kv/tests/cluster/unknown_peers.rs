@@ -166,7 +166,7 @@ fn replace_forwards(cluster: &mut Cluster, with: impl Fn(NodeId, u64, u64) -> By
         | PeerMessage::ForwardMissing(_)
         | PeerMessage::ChangeMembers(_)
         | PeerMessage::MembersChanged(_)
-        | PeerMessage::Room { .. }
+        | PeerMessage::DiskSpace { .. }
         | PeerMessage::StateHash { .. }
         | PeerMessage::Acknowledged(_) => 1,
     });

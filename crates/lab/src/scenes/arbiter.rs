@@ -33,10 +33,10 @@ pub(super) const SCENE: Scene = Scene {
 
 fn facts(run: &Recording) -> Vec<Fact> {
     vec![
-        Fact::new("Before, the write was done", run.request(0).answer == "done"),
+        Fact::new("Before, the write was done", run.request(0).response == "done"),
         Fact::new(
             "After the death of the arbiter nobody serves",
-            run.request(1).answer == "refused" && run.verdict.is_none(),
+            run.request(1).response == "refused" && run.verdict.is_none(),
         ),
     ]
 }

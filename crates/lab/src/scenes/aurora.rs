@@ -36,8 +36,8 @@ pub(super) const SCENE: Scene = Scene {
 
 fn facts(run: &Recording) -> Vec<Fact> {
     vec![
-        Fact::new("Without a zone, a write is done", run.request(1).answer == "done"),
+        Fact::new("Without a zone, a write is done", run.request(1).response == "done"),
         Fact::new("Without one more, none is", run.request(2).known_us == 0),
-        Fact::new("Nothing is lost", run.request(3).answer == "b=2"),
+        Fact::new("Nothing is lost", run.request(3).response == "b=2"),
     ]
 }

@@ -34,7 +34,7 @@ fn facts(run: &Recording) -> Vec<Fact> {
         Fact::new("Never do two lead at a time", run.verdict.is_none()),
         Fact::new(
             "Only the side with a majority accepts writes",
-            run.request(0).answer == "refused" && run.request(1).answer == "done",
+            run.request(0).response == "refused" && run.request(1).response == "done",
         ),
     ]
 }

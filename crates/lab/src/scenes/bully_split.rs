@@ -43,6 +43,6 @@ fn facts(run: &Recording) -> Vec<Fact> {
             "Two lead at a time",
             run.verdict.as_ref().is_some_and(|verdict| verdict.checker == "one leader at a time"),
         ),
-        Fact::new("Both have accepted a write", (0..2).all(|number| run.request(number).answer == "done")),
+        Fact::new("Both have accepted a write", (0..2).all(|number| run.request(number).response == "done")),
     ]
 }

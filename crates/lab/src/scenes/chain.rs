@@ -33,6 +33,6 @@ pub(super) const SCENE: Scene = Scene {
 fn facts(run: &Recording) -> Vec<Fact> {
     vec![
         Fact::new("The manager has made a new chain", run.told("the chain is n2 → n4").is_some()),
-        Fact::new("The write after that is read", run.request(2).answer == "b=2"),
+        Fact::new("The write after that is read", run.request(2).response == "b=2"),
     ]
 }

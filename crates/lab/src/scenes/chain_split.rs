@@ -37,6 +37,6 @@ fn facts(run: &Recording) -> Vec<Fact> {
             "There are two heads",
             run.verdict.as_ref().is_some_and(|verdict| verdict.checker == "one leader at a time"),
         ),
-        Fact::new("Both have written", (0..2).all(|number| run.request(number).answer == "done")),
+        Fact::new("Both have written", (0..2).all(|number| run.request(number).response == "done")),
     ]
 }

@@ -31,13 +31,13 @@ pub(super) const SCENE: Scene = Scene {
 };
 
 fn facts(run: &Recording) -> Vec<Fact> {
-    let answer = |request: usize| run.request(request).answer;
+    let response = |request: usize| run.request(request).response;
     let took_us = |request: usize| run.request(request).known_us - run.request(request).asked_us;
     vec![
-        Fact::new("n3 did not tell what the tail lacks", answer(2) == "a=1" && answer(3) == "a=1"),
+        Fact::new("n3 did not tell what the tail lacks", response(2) == "a=1" && response(3) == "a=1"),
         Fact::new(
             "Later all answered at once",
-            answer(4) == "a=2" && answer(5) == "a=2" && took_us(5) < 5_000,
+            response(4) == "a=2" && response(5) == "a=2" && took_us(5) < 5_000,
         ),
     ]
 }

@@ -36,6 +36,6 @@ fn facts(run: &Recording) -> Vec<Fact> {
             run.told("n1 no longer leads term 1: no majority answers it").is_some(),
         ),
         Fact::new("Another one leads", run.told("leads term 2").is_some()),
-        Fact::new("The last write was answered", run.request(1).answer == "done"),
+        Fact::new("The last write was answered", run.request(1).response == "done"),
     ]
 }

@@ -33,7 +33,7 @@ pub(super) const SCENE: Scene = Scene {
 fn facts(run: &Recording) -> Vec<Fact> {
     vec![
         Fact::new("n2 has taken over", run.told("n2 leads term 2").is_some()),
-        Fact::new("The read sees the write of the earlier term", run.request(1).answer == "a=1"),
+        Fact::new("The read sees the write of the earlier term", run.request(1).response == "a=1"),
         Fact::new("n1 has caught up", run.last_state(1).last == run.last_state(2).last),
     ]
 }

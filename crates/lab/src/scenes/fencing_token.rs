@@ -36,10 +36,10 @@ pub(super) const SCENE: Scene = Scene {
 };
 
 fn facts(run: &Recording) -> Vec<Fact> {
-    let answer = |request: usize| run.request(request).answer;
+    let response = |request: usize| run.request(request).response;
     vec![
-        Fact::new("Client 2 had to wait", answer(5) == "no, client 1 has it"),
-        Fact::new("It got the lock when the lease had ended", answer(8) == "yes, token 3"),
-        Fact::new("The write of the sleeper was refused", answer(10) == "refused"),
+        Fact::new("Client 2 had to wait", response(5) == "no, client 1 has it"),
+        Fact::new("It got the lock when the lease had ended", response(8) == "yes, token 3"),
+        Fact::new("The write of the sleeper was refused", response(10) == "refused"),
     ]
 }

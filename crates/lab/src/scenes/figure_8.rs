@@ -46,6 +46,6 @@ fn facts(run: &Recording) -> Vec<Fact> {
             "It was replaced by one of term 2",
             (1..=5).all(|member| run.last_state(member).term_at(3) == Some(2)),
         ),
-        Fact::new("The client was not told that it was done", run.request(0).answer == "unknown"),
+        Fact::new("The client was not told that it was done", run.request(0).response == "unknown"),
     ]
 }

@@ -43,6 +43,6 @@ fn facts(run: &Recording) -> Vec<Fact> {
             "The others refuse n5",
             run.told("refuses n5 its vote: its own log is more up to date").is_some(),
         ),
-        Fact::new("The read finds it", run.request(1).answer == "a=1"),
+        Fact::new("The read finds it", run.request(1).response == "a=1"),
     ]
 }

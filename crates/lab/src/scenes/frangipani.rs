@@ -36,7 +36,7 @@ pub(super) const SCENE: Scene = Scene {
 
 fn facts(run: &Recording) -> Vec<Fact> {
     vec![
-        Fact::new("n3 read what n2 had in its cache", run.request(1).answer == "a=1"),
-        Fact::new("The write of the dead server is read", run.request(3).answer == "a=3"),
+        Fact::new("n3 read what n2 had in its cache", run.request(1).response == "a=1"),
+        Fact::new("The write of the dead server is read", run.request(3).response == "a=3"),
     ]
 }

@@ -40,6 +40,6 @@ fn facts(run: &Recording) -> Vec<Fact> {
             "n4 has version 1, the others have version 2",
             [2, 3, 4].map(|it| run.last_state(it).term) == [2, 2, 1],
         ),
-        Fact::new("The newest record is read", run.request(2).answer == "a=2"),
+        Fact::new("The newest record is read", run.request(2).response == "a=2"),
     ]
 }

@@ -35,6 +35,6 @@ fn facts(run: &Recording) -> Vec<Fact> {
     let texts = run.last_state(4).texts;
     vec![
         Fact::new("One record is there twice", texts.iter().filter(|text| *text == "a=1").count() == 2),
-        Fact::new("The later one of another client still counts", run.request(2).answer == "a=2"),
+        Fact::new("The later one of another client still counts", run.request(2).response == "a=2"),
     ]
 }

@@ -33,6 +33,6 @@ fn facts(run: &Recording) -> Vec<Fact> {
             "It took less than 50 ms",
             run.told("n3 leads term 2").is_some_and(|at_us| at_us < 450_000),
         ),
-        Fact::new("A write in the middle of it was done", run.request(0).answer == "done"),
+        Fact::new("A write in the middle of it was done", run.request(0).response == "done"),
     ]
 }

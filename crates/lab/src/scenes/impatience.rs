@@ -32,6 +32,6 @@ fn facts(run: &Recording) -> Vec<Fact> {
             "n1 still leads term 1",
             run.last_state(1).role == Role::Leader && run.last_state(1).term == 1,
         ),
-        Fact::new("The write was done", run.request(0).answer == "done"),
+        Fact::new("The write was done", run.request(0).response == "done"),
     ]
 }

@@ -33,7 +33,10 @@ pub(super) const SCENE: Scene = Scene {
 
 fn facts(run: &Recording) -> Vec<Fact> {
     vec![
-        Fact::new("Both writes were acknowledged", (0..2).all(|number| run.request(number).answer == "done")),
+        Fact::new(
+            "Both writes were acknowledged",
+            (0..2).all(|number| run.request(number).response == "done"),
+        ),
         Fact::new("Nobody has them any more", (1..=3).all(|member| run.last_state(member).last == 0)),
     ]
 }

@@ -48,7 +48,7 @@ pub(super) const SCENE: Scene = Scene {
 
 fn facts(run: &Recording) -> Vec<Fact> {
     vec![
-        Fact::new("The write was acknowledged", run.request(0).answer == "done"),
-        Fact::new("It is lost", run.request(1).answer == "there is no a" && run.verdict.is_some()),
+        Fact::new("The write was acknowledged", run.request(0).response == "done"),
+        Fact::new("It is lost", run.request(1).response == "there is no a" && run.verdict.is_some()),
     ]
 }

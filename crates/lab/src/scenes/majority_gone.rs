@@ -36,7 +36,7 @@ fn facts(run: &Recording) -> Vec<Fact> {
         ),
         Fact::new(
             "The write was done when a majority was back",
-            run.request(0).answer == "done" && run.request(0).known_us > 1_000_000,
+            run.request(0).response == "done" && run.request(0).known_us > 1_000_000,
         ),
     ]
 }

@@ -41,7 +41,7 @@ pub(super) const SCENE: Scene = Scene {
 
 fn facts(run: &Recording) -> Vec<Fact> {
     vec![
-        Fact::new("The client was told that b is written", run.request(1).answer == "done"),
+        Fact::new("The client was told that b is written", run.request(1).response == "done"),
         Fact::new(
             "The backup has taken over without it",
             run.verdict.as_ref().is_some_and(|verdict| verdict.checker == "nothing acknowledged is lost"),

@@ -35,7 +35,7 @@ pub(super) const SCENE: Scene = Scene {
 
 fn facts(run: &Recording) -> Vec<Fact> {
     vec![
-        Fact::new("The second client is refused", run.request(1).answer == "refused"),
-        Fact::new("The first value is the decision", run.request(2).answer == "a=1"),
+        Fact::new("The second client is refused", run.request(1).response == "refused"),
+        Fact::new("The first value is the decision", run.request(2).response == "a=1"),
     ]
 }

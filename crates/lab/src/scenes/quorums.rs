@@ -36,7 +36,7 @@ pub(super) const SCENE: Scene = Scene {
 
 fn facts(run: &Recording) -> Vec<Fact> {
     vec![
-        Fact::new("The write was acknowledged", run.request(0).answer == "done"),
+        Fact::new("The write was acknowledged", run.request(0).response == "done"),
         Fact::new(
             "A later read has missed it",
             run.verdict.as_ref().is_some_and(|verdict| verdict.checker == "nothing acknowledged is lost"),

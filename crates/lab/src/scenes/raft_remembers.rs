@@ -29,7 +29,7 @@ pub(super) const SCENE: Scene = Scene {
 
 fn facts(run: &Recording) -> Vec<Fact> {
     vec![
-        Fact::new("The write was acknowledged", run.request(0).answer == "done"),
-        Fact::new("It is still there", run.request(1).answer == "a=1"),
+        Fact::new("The write was acknowledged", run.request(0).response == "done"),
+        Fact::new("It is still there", run.request(1).response == "a=1"),
     ]
 }

@@ -31,7 +31,7 @@ fn facts(run: &Recording) -> Vec<Fact> {
     vec![
         Fact::new(
             "The majority has written",
-            run.request(1).answer == "done" && run.request(1).known_us < 1_000_000,
+            run.request(1).response == "done" && run.request(1).known_us < 1_000_000,
         ),
         Fact::new(
             "The others had to wait",

@@ -30,6 +30,6 @@ pub(super) const SCENE: Scene = Scene {
 
 fn facts(run: &Recording) -> Vec<Fact> {
     let is_done =
-        |request: usize| run.request(request).answer == "done" && run.request(request).known_us < 600_000;
+        |request: usize| run.request(request).response == "done" && run.request(request).known_us < 600_000;
     vec![Fact::new("Both writes are done within 200 ms", is_done(0) && is_done(1))]
 }

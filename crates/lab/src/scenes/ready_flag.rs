@@ -37,13 +37,13 @@ pub(super) const SCENE: Scene = Scene {
 };
 
 fn facts(run: &Recording) -> Vec<Fact> {
-    let answer = |request: usize| run.request(request).answer;
+    let response = |request: usize| run.request(request).response;
     vec![
-        Fact::new("The early reader saw half, and no flag", answer(4) == "a=4 b=1"),
-        Fact::new("The next one saw all, and the flag", answer(7) == "a=4 b=6 c=7"),
+        Fact::new("The early reader saw half, and no flag", response(4) == "a=4 b=1"),
+        Fact::new("The next one saw all, and the flag", response(7) == "a=4 b=6 c=7"),
         Fact::new(
             "Of a transaction readers see nothing or all",
-            answer(8) == "a=4 b=6 c=7" && answer(10) == "a=10 b=10 c=7",
+            response(8) == "a=4 b=6 c=7" && response(10) == "a=10 b=10 c=7",
         ),
     ]
 }

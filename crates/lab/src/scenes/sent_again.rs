@@ -33,9 +33,9 @@ pub(super) const SCENE: Scene = Scene {
 fn facts(run: &Recording) -> Vec<Fact> {
     let times = run.entries.iter().filter(|(_, _, text)| text == "a=2").count();
     vec![
-        Fact::new("The client had no response", run.request(1).answer == "unknown"),
-        Fact::new("It was told later that it is done", run.request(3).answer == "done"),
+        Fact::new("The client had no response", run.request(1).response == "unknown"),
+        Fact::new("It was told later that it is done", run.request(3).response == "done"),
         Fact::new("The write is in the log twice", times == 2),
-        Fact::new("It was executed once: the newer one is still there", run.request(4).answer == "a=3"),
+        Fact::new("It was executed once: the newer one is still there", run.request(4).response == "a=3"),
     ]
 }

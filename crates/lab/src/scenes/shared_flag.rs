@@ -32,7 +32,7 @@ pub(super) const SCENE: Scene = Scene {
 
 fn facts(run: &Recording) -> Vec<Fact> {
     vec![
-        Fact::new("Before, the write was done", run.request(0).answer == "done"),
-        Fact::new("Now nobody answers", run.request(1).known_us == 0 && run.request(2).answer != "done"),
+        Fact::new("Before, the write was done", run.request(0).response == "done"),
+        Fact::new("Now nobody answers", run.request(1).known_us == 0 && run.request(2).response != "done"),
     ]
 }

@@ -31,10 +31,10 @@ pub(super) const SCENE: Scene = Scene {
 
 fn facts(run: &Recording) -> Vec<Fact> {
     vec![
-        Fact::new("The unchecked read is stale", run.request(2).answer == "a=1"),
+        Fact::new("The unchecked read is stale", run.request(2).response == "a=1"),
         Fact::new(
             "The checked one waited, and is not",
-            run.request(3).answer == "a=2" && run.request(3).known_us > 900_000,
+            run.request(3).response == "a=2" && run.request(3).known_us > 900_000,
         ),
     ]
 }

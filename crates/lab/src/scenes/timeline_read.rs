@@ -29,10 +29,10 @@ pub(super) const SCENE: Scene = Scene {
 };
 
 fn facts(run: &Recording) -> Vec<Fact> {
-    let answer = |request: usize| run.request(request).answer;
+    let response = |request: usize| run.request(request).response;
     vec![
-        Fact::new("The timeline read was quick, and old", answer(2) == "a=1"),
-        Fact::new("The strong read was not old", answer(3) == "a=2"),
-        Fact::new("The next timeline read did not go back", answer(4) == "a=2"),
+        Fact::new("The timeline read was quick, and old", response(2) == "a=1"),
+        Fact::new("The strong read was not old", response(3) == "a=2"),
+        Fact::new("The next timeline read did not go back", response(4) == "a=2"),
     ]
 }

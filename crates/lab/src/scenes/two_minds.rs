@@ -39,7 +39,7 @@ fn facts(run: &Recording) -> Vec<Fact> {
         Fact::new("Two lead at a time", run.verdict.is_some()),
         Fact::new(
             "A write that was acknowledged is gone",
-            run.request(0).answer == "done" && run.request(2).answer == "there is no a",
+            run.request(0).response == "done" && run.request(2).response == "there is no a",
         ),
     ]
 }

@@ -38,10 +38,10 @@ pub(super) const SCENE: Scene = Scene {
 
 fn facts(run: &Recording) -> Vec<Fact> {
     vec![
-        Fact::new("While n1 is dead, b cannot be read", run.request(2).answer == "refused"),
+        Fact::new("While n1 is dead, b cannot be read", run.request(2).response == "refused"),
         Fact::new(
             "When it is back, all agree",
-            run.request(3).answer == "there is no b" && run.verdict.is_none(),
+            run.request(3).response == "there is no b" && run.verdict.is_none(),
         ),
     ]
 }

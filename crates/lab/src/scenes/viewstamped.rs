@@ -32,7 +32,7 @@ pub(super) const SCENE: Scene = Scene {
 fn facts(run: &Recording) -> Vec<Fact> {
     vec![
         Fact::new("n2 leads view 2", run.told("n2 leads view 2").is_some()),
-        Fact::new("The write of view 1 is read there", run.request(1).answer == "a=1"),
+        Fact::new("The write of view 1 is read there", run.request(1).response == "a=1"),
         Fact::new("n1 has recovered", run.last_state(1).last == run.last_state(2).last),
     ]
 }

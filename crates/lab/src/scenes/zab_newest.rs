@@ -38,6 +38,6 @@ fn facts(run: &Recording) -> Vec<Fact> {
             "n3 leads in the end, though n5 is there",
             run.last_state(3).does == "leads" && run.last_state(5).does == "follows",
         ),
-        Fact::new("The write of the dead leader is read", run.request(1).answer == "a=1"),
+        Fact::new("The write of the dead leader is read", run.request(1).response == "a=1"),
     ]
 }

@@ -27,10 +27,10 @@ pub extern "C" fn tenure_buffer(bytes: usize) -> *mut u8 {
 pub extern "C" fn tenure_ask() -> usize {
     let question = serde_json::from_slice::<(Question, Vec<(String, String)>)>(&BUFFER.take());
     let (question, fields) = question.expect("the page asks as described above");
-    let answer = match question.answer(&fields) {
+    let response = match question.respond(&fields) {
         Ok(json) => format!(r#"{{"Ok":{json}}}"#),
         Err(why) => serde_json::json!({ "Err": why.to_string() }).to_string(),
     };
-    BUFFER.set(answer.into_bytes());
+    BUFFER.set(response.into_bytes());
     BUFFER.with_borrow(Vec::len)
 }

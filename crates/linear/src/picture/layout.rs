@@ -104,7 +104,7 @@ fn others<I, O>(history: &History<I, O>, violation: &Violation) -> Vec<OpId> {
     others.retain(|id| !placed.contains(id) && *id != violation.stuck);
     others.sort_by_key(called);
     let (mut answered, mut unknown): (Vec<OpId>, Vec<OpId>) =
-        others.into_iter().partition(|id| history.operation(*id).answer.is_some());
+        others.into_iter().partition(|id| history.operation(*id).response.is_some());
     let until = history.operation(violation.stuck).returned();
     unknown.retain(|id| until.is_none_or(|at| called(id) <= at));
     answered.truncate(MAX_UNPLACED);
@@ -138,7 +138,7 @@ fn bar<M: Model>(
         Kind::Unplaced => "without a place in the order".to_owned(),
     };
     let title = format!("client {client}: {label}\ncalled at {called}, {answered}\n{place}");
-    let (is_answered, from) = (operation.answer.is_some(), columns[&called] as f64 + INSET);
+    let (is_answered, from) = (operation.response.is_some(), columns[&called] as f64 + INSET);
     Bar { kind, client, label, title, is_answered, from, to, row: 0 }
 }
 

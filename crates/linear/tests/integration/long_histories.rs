@@ -28,9 +28,9 @@ fn with_a_stale_read(history: &Numbered) -> (Numbered, OpId) {
     for (id, operation) in history.operations() {
         let same = copy.invoke(operation.client, operation.input.clone(), operation.called);
         assert_eq!(same, id, "nothing was withdrawn");
-        if let Some(answer) = &operation.answer {
-            let output = if id == spoiled { Output::Seen(0) } else { answer.output.clone() };
-            copy.complete(id, output, answer.at);
+        if let Some(response) = &operation.response {
+            let output = if id == spoiled { Output::Seen(0) } else { response.output.clone() };
+            copy.complete(id, output, response.at);
         }
     }
     (copy, spoiled)
@@ -62,7 +62,7 @@ fn hundreds_of_unknown_operations_are_checked() {
     let mix = Mix { unknown_percent: 5, ..MIX };
     for seed in 1..=3 {
         let history = generate(&mut Random(seed), &mix);
-        let unknown = history.operations().filter(|(_, operation)| operation.answer.is_none()).count();
+        let unknown = history.operations().filter(|(_, operation)| operation.response.is_none()).count();
         assert!(unknown > 300, "{unknown} are unknown");
         right(&NUMBERS, &history, 200_000);
     }
@@ -139,8 +139,8 @@ fn a_verdict_does_not_depend_on_how_the_history_was_recorded() {
         for client in 0..mix.clients {
             for (_, operation) in history.operations().filter(|(_, operation)| operation.client == client) {
                 let id = apart.invoke(client, operation.input.clone(), operation.called);
-                if let Some(answer) = &operation.answer {
-                    apart.complete(id, answer.output.clone(), answer.at);
+                if let Some(response) = &operation.response {
+                    apart.complete(id, response.output.clone(), response.at);
                 }
             }
         }

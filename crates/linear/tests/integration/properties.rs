@@ -15,7 +15,8 @@ fn is_linearizable_by_trying_all(model: &Numbers, history: &Numbered) -> bool {
 }
 
 fn try_all(model: &Numbers, operations: &[&Operation<Input, Output>], order: &mut Vec<usize>) -> bool {
-    let all_answered = (0..operations.len()).all(|at| order.contains(&at) || operations[at].answer.is_none());
+    let all_answered =
+        (0..operations.len()).all(|at| order.contains(&at) || operations[at].response.is_none());
     if all_answered && is_allowed(model, operations, order) {
         return true;
     }
@@ -37,7 +38,7 @@ fn longest_by_trying_all(
     operations: &[&Operation<Input, Output>],
     order: &mut Vec<usize>,
 ) -> usize {
-    let mut longest = order.iter().filter(|&&at| operations[at].answer.is_some()).count();
+    let mut longest = order.iter().filter(|&&at| operations[at].response.is_some()).count();
     for next in 0..operations.len() {
         let others = || (0..operations.len()).filter(|at| !order.contains(at));
         if order.contains(&next) || others().any(|other| is_before(operations, other, next)) {
@@ -146,7 +147,8 @@ fn agree(model: &Numbers, history: &Numbered) -> Result<bool, TestCaseError> {
     if let Verdict::Violation(violation) = &verdict {
         prop_assert!(!violation.longest.contains(&violation.stuck));
         let of_partition: Vec<_> = violation.operations.iter().map(|&id| history.operation(id)).collect();
-        let answered = violation.longest.iter().filter(|&&id| history.operation(id).answer.is_some()).count();
+        let answered =
+            violation.longest.iter().filter(|&&id| history.operation(id).response.is_some()).count();
         prop_assert_eq!(answered, longest_by_trying_all(model, &of_partition, &mut Vec::new()));
         // Panics unless the model allows the longest order.
         prop_assert!(violation.explain(model, history).contains("fits nowhere"));

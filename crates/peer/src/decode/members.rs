@@ -52,16 +52,16 @@ pub(crate) fn parse_change_members(asked: pb::ChangeMembers) -> Result<ChangeMem
 }
 
 pub(crate) fn parse_members_changed(changed: pb::MembersChanged) -> Result<MembersChanged, DecodeError> {
-    use pb::members_changed::Answer;
-    let answer = match changed.answer.ok_or(DecodeError::Missing("the response to a change"))? {
-        Answer::Done(at) => ChangeResponse::Done(index(at)?),
-        Answer::Refused(refused) => ChangeResponse::Refused(parse_refusal(refused)?),
+    use pb::members_changed::Response;
+    let response = match changed.response.ok_or(DecodeError::Missing("the response to a change"))? {
+        Response::Done(at) => ChangeResponse::Done(index(at)?),
+        Response::Refused(refused) => ChangeResponse::Refused(parse_refusal(refused)?),
     };
     Ok(MembersChanged {
         term: term(changed.term)?,
         boot: changed.boot,
         number: RequestId(changed.number),
-        answer,
+        response,
     })
 }
 

@@ -47,16 +47,16 @@ pub(crate) fn change_members(asked: &ChangeMembers) -> pb::ChangeMembers {
 }
 
 pub(crate) fn members_changed(changed: &MembersChanged) -> pb::MembersChanged {
-    use pb::members_changed::Answer;
-    let answer = match &changed.answer {
-        ChangeResponse::Done(index) => Answer::Done(index.0),
-        ChangeResponse::Refused(why) => Answer::Refused(refusal(why)),
+    use pb::members_changed::Response;
+    let response = match &changed.response {
+        ChangeResponse::Done(index) => Response::Done(index.0),
+        ChangeResponse::Refused(why) => Response::Refused(refusal(why)),
     };
     pb::MembersChanged {
         term: changed.term.0,
         boot: changed.boot,
         number: changed.number.0,
-        answer: Some(answer),
+        response: Some(response),
     }
 }
 

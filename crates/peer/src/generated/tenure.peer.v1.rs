@@ -27,7 +27,7 @@ pub mod frame {
         /// First, and only, on a connection of a server that is about to join.
         #[prost(message, tag = "6")]
         MembersRequest(super::MembersRequest),
-        /// The answer to it.
+        /// The response to it.
         #[prost(message, tag = "7")]
         Members(super::Members),
         #[prost(message, tag = "8")]
@@ -39,7 +39,7 @@ pub mod frame {
         #[prost(message, tag = "11")]
         ForwardMissing(super::ForwardMissing),
         #[prost(message, tag = "12")]
-        Room(super::Room),
+        DiskSpace(super::DiskSpace),
         #[prost(message, tag = "13")]
         Acknowledged(super::Acknowledged),
         #[prost(message, tag = "14")]
@@ -112,7 +112,7 @@ pub mod handshake_reply {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HandshakeAccepted {
-    /// Of the answering member's data directory.
+    /// Of the responding member's data directory.
     #[prost(fixed64, tag = "1")]
     pub directory_id: u64,
     #[prost(message, optional, tag = "2")]
@@ -550,9 +550,9 @@ pub struct StateHash {
     #[prost(fixed64, tag = "2")]
     pub hash: u64,
 }
-/// Said to all members when it changes, and again and again while the disk is short of room.
+/// Sent to all members when it changes, and repeated while the disk is low on space.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Room {
+pub struct DiskSpace {
     #[prost(bool, tag = "1")]
     pub is_short: bool,
 }
@@ -662,13 +662,13 @@ pub struct MembersChanged {
     /// As in the request.
     #[prost(uint64, tag = "5")]
     pub term: u64,
-    #[prost(oneof = "members_changed::Answer", tags = "3, 4")]
-    pub answer: ::core::option::Option<members_changed::Answer>,
+    #[prost(oneof = "members_changed::Response", tags = "3, 4")]
+    pub response: ::core::option::Option<members_changed::Response>,
 }
 /// Nested message and enum types in `MembersChanged`.
 pub mod members_changed {
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
-    pub enum Answer {
+    pub enum Response {
         /// Done, as of the entry at this index.
         #[prost(uint64, tag = "3")]
         Done(u64),

@@ -3,7 +3,7 @@
 use tenure_protocols::{Act, Id, Mistake, Plan, Protocol};
 use tenure_protocols::{arbiter, chain, fault_tolerant_vm, quorums, two_phase, zab};
 
-use crate::common::{answers, cut_between, heal_all, leaders_at, plan, told};
+use crate::common::{cut_between, heal_all, leaders_at, plan, responses, told};
 
 const ALL: [(Protocol, usize); 15] = [
     (Protocol::Bully, 3),
@@ -123,7 +123,7 @@ fn b4_the_newest_leads_and_not_the_highest() {
 fn f3_an_arbiter_is_a_single_point_of_failure() {
     let steps = vec![(300, Act::Put(Id(1), 'a')), (400, Act::Crash(Id(0))), (900, Act::Put(Id(1), 'a'))];
     let run = Protocol::Arbiter.play(&plan(3, 1_500, &[], steps));
-    assert_eq!(answers(&run), ["done", "refused"]);
+    assert_eq!(responses(&run), ["done", "refused"]);
     assert_eq!(leaders_at(&run, 1_500), []);
 }
 
@@ -161,7 +161,7 @@ fn z7_a_chain_needs_a_manager() {
             (1_000, Act::Get(Id(1), 'a')),
         ],
     ));
-    assert_eq!(answers(&run), ["done", "done", "a=2"]);
+    assert_eq!(responses(&run), ["done", "done", "a=2"]);
     assert!(told(&run, "the chain is n2 → n4") > 300_000);
 }
 
@@ -175,7 +175,7 @@ fn two_phase_commit_waits_for_its_coordinator() {
         (1_500, Act::Get(Id(1), 'a')),
     ];
     let run = Protocol::TwoPhase.play(&plan(4, 2_000, &[], steps));
-    assert_eq!(answers(&run), ["refused", "refused", "there is no a"]);
+    assert_eq!(responses(&run), ["refused", "refused", "there is no a"]);
     assert!(run.asked[0].known_us > 800_000, "nobody can decide until n1 is back");
     let steps = [(100, Act::Put(Id(0), 'a')), (118, Act::Cut(vec![(Id(0), Id(3))]))];
     assert_eq!(compare(Protocol::TwoPhase, 4, two_phase::IMPATIENT, &steps), [None, Some("all or nothing")]);

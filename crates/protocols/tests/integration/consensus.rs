@@ -2,7 +2,7 @@
 
 use tenure_protocols::{Act, Id, Plan, Protocol, Trace, paxos, viewstamped};
 
-use crate::common::{answers, cut_between, heal_all, leaders_at, plan, told};
+use crate::common::{cut_between, heal_all, leaders_at, plan, responses, told};
 
 fn duel(spread_ms: u64) -> Trace {
     let steps = vec![(400, Act::Put(Id(0), 'a')), (425, Act::Put(Id(1), 'a'))];
@@ -13,8 +13,8 @@ fn duel(spread_ms: u64) -> Trace {
 
 #[test]
 fn two_proposers_duel_until_one_of_them_waits() {
-    assert_eq!(answers(&duel(0)), ["", ""]);
-    assert_eq!(answers(&duel(200)), ["refused", "done"]);
+    assert_eq!(responses(&duel(0)), ["", ""]);
+    assert_eq!(responses(&duel(200)), ["refused", "done"]);
 }
 
 #[test]
@@ -27,15 +27,15 @@ fn paxos_takes_over_what_may_be_chosen() {
         (400, Act::Get(Id(2), 'a')),
     ];
     let run = |mistakes: &[_]| Protocol::Paxos.play(&plan(3, 700, mistakes, steps.clone()));
-    assert_eq!(answers(&run(&[])), ["", "refused", "a=1"]);
-    assert_eq!(answers(&run(&[paxos::OWN_VALUE])), ["", "done", "a=2"]);
+    assert_eq!(responses(&run(&[])), ["", "refused", "a=1"]);
+    assert_eq!(responses(&run(&[paxos::OWN_VALUE])), ["", "done", "a=2"]);
 }
 
 #[test]
 fn the_next_view_keeps_what_was_settled() {
     let steps = vec![(200, Act::Put(Id(1), 'a')), (300, Act::Crash(Id(0))), (700, Act::Get(Id(1), 'a'))];
     let run = Protocol::Viewstamped.play(&plan(3, 1_000, &[], steps));
-    assert_eq!(answers(&run), ["done", "a=1"]);
+    assert_eq!(responses(&run), ["done", "a=1"]);
     assert_eq!((leaders_at(&run, 299), leaders_at(&run, 1_000)), (vec![0], vec![1]));
 }
 
@@ -54,9 +54,9 @@ fn a_server_without_its_memory_waits_for_one_that_remembers() {
     ];
     let run = |mistakes: &[_]| Protocol::Viewstamped.play(&plan(3, 2_000, mistakes, steps.clone()));
     let right = run(&[]);
-    assert_eq!(answers(&right), ["done", "a=1"]);
+    assert_eq!(responses(&right), ["done", "a=1"]);
     assert!(told(&right, "n2 has recovered 1 requests") > 1_000_000);
-    assert_eq!(answers(&run(&[viewstamped::NO_RECOVERY])), ["done", "there is no a"]);
+    assert_eq!(responses(&run(&[viewstamped::NO_RECOVERY])), ["done", "there is no a"]);
 }
 
 /// Everybody loses its memory at once: the group stops, rather than going on without what it has acknowledged.
@@ -68,5 +68,5 @@ fn a_group_that_has_forgotten_everything_says_nothing() {
     steps.extend(all().map(|id| (300, Act::Start(id))));
     steps.push((1_000, Act::Get(Id(0), 'a')));
     let plan: Plan = plan(3, 2_000, &[], steps);
-    assert_eq!(answers(&Protocol::Viewstamped.play(&plan)), ["done", "refused"]);
+    assert_eq!(responses(&Protocol::Viewstamped.play(&plan)), ["done", "refused"]);
 }

@@ -3,7 +3,7 @@
 use tenure_protocols::{Act, Id, Mistake, Protocol, Trace};
 use tenure_protocols::{chain, frangipani, gfs, leases, paxos_commit};
 
-use crate::common::{answers, leaders_at, plan, told};
+use crate::common::{leaders_at, plan, responses, told};
 
 fn run(protocol: Protocol, servers: usize, mistakes: &[Mistake], steps: &[(u64, Act)]) -> Trace {
     protocol.play(&plan(servers, 1_600, mistakes, steps.to_vec()))
@@ -19,7 +19,7 @@ fn craq_reads_anywhere_what_the_tail_has() {
         (318, Act::Get(Id(3), 'a')),
         (500, Act::Get(Id(1), 'a')),
     ];
-    assert_eq!(answers(&run(Protocol::Craq, 4, &[], &steps)), ["done", "done", "a=1", "a=1", "a=2"]);
+    assert_eq!(responses(&run(Protocol::Craq, 4, &[], &steps)), ["done", "done", "a=1", "a=1", "a=2"]);
     let dirty = run(Protocol::Craq, 4, &[chain::DIRTY], &steps);
     assert!(dirty.asked[2].known_us < dirty.asked[3].asked_us, "the second read begins after the first");
     assert!(dirty.verdict.is_some());
@@ -53,10 +53,10 @@ fn what_a_dead_file_server_has_promised_is_in_its_log() {
         (550, Act::Get(Id(1), 'a')),
     ];
     let right = run(Protocol::Frangipani, 3, &[], &steps);
-    assert_eq!(answers(&right), ["done", "a=1", "done", "a=3"]);
+    assert_eq!(responses(&right), ["done", "a=1", "done", "a=3"]);
     assert!(told(&right, "n1 plays back the log of n3") > 600_000, "not before its lease is over");
     let wrong = run(Protocol::Frangipani, 3, &[frangipani::NO_RECOVERY], &steps);
-    assert_eq!(answers(&wrong)[3], "a=1");
+    assert_eq!(responses(&wrong)[3], "a=1");
 }
 
 #[test]
@@ -68,8 +68,8 @@ fn a_replica_that_missed_a_record_is_stale() {
         (700, Act::Start(Id(3))),
         (1_200, Act::Get(Id(3), 'a')),
     ];
-    assert_eq!(answers(&run(Protocol::Gfs, 4, &[], &steps)), ["done", "done", "a=2"]);
-    assert_eq!(answers(&run(Protocol::Gfs, 4, &[gfs::READ_STALE], &steps)), ["done", "done", "a=1"]);
+    assert_eq!(responses(&run(Protocol::Gfs, 4, &[], &steps)), ["done", "done", "a=2"]);
+    assert_eq!(responses(&run(Protocol::Gfs, 4, &[gfs::READ_STALE], &steps)), ["done", "done", "a=1"]);
 }
 
 /// The response to the first client is lost, and its record is appended again, after that of the second client.
@@ -85,8 +85,8 @@ fn a_record_is_appended_at_least_once() {
     let right = run(Protocol::Gfs, 4, &[], &steps);
     let records = &right.seen.last().expect("something was seen").view.log;
     let texts: Vec<&str> = records.iter().map(|record| record.text.as_str()).collect();
-    assert_eq!((texts, answers(&right)[2]), (vec!["a=1", "a=2", "a=1"], "a=2"));
-    assert_eq!(answers(&run(Protocol::Gfs, 4, &[gfs::NO_FILTER], &steps))[2], "a=1");
+    assert_eq!((texts, responses(&right)[2]), (vec!["a=1", "a=2", "a=1"], "a=2"));
+    assert_eq!(responses(&run(Protocol::Gfs, 4, &[gfs::NO_FILTER], &steps))[2], "a=1");
 }
 
 /// Two of six copies are in each zone.
@@ -101,14 +101,14 @@ fn q5_a_zone_and_one_more_can_be_lost() {
         (900, Act::Start(Id(3))),
         (1_000, Act::Get(Id(1), 'b')),
     ];
-    assert_eq!(answers(&run(Protocol::Quorums, 6, &[], &steps)), ["done", "", "b=1"]);
+    assert_eq!(responses(&run(Protocol::Quorums, 6, &[], &steps)), ["done", "", "b=1"]);
 }
 
 #[test]
 fn a_group_of_coordinators_does_not_block() {
     let steps = [(300, Act::Put(Id(0), 'b')), (318, Act::Crash(Id(0))), (800, Act::Get(Id(1), 'b'))];
-    assert_eq!(answers(&run(Protocol::TwoPhase, 4, &[], &steps)), ["", "refused"], "it is locked");
-    assert_eq!(answers(&run(Protocol::PaxosCommit, 6, &[], &steps)), ["refused", "there is no b"]);
+    assert_eq!(responses(&run(Protocol::TwoPhase, 4, &[], &steps)), ["", "refused"], "it is locked");
+    assert_eq!(responses(&run(Protocol::PaxosCommit, 6, &[], &steps)), ["refused", "there is no b"]);
 }
 
 /// n1 has told n3 and n4 its decision, and neither n2 nor the other coordinators.
@@ -120,6 +120,6 @@ fn the_next_coordinator_takes_over_what_was_recorded() {
         (360, Act::Crash(Id(0))),
         (800, Act::Get(Id(1), 'b')),
     ];
-    assert_eq!(answers(&run(Protocol::PaxosCommit, 6, &[], &steps))[1], "b=1");
+    assert_eq!(responses(&run(Protocol::PaxosCommit, 6, &[], &steps))[1], "b=1");
     assert!(run(Protocol::PaxosCommit, 6, &[paxos_commit::HEEDLESS], &steps).verdict.is_some());
 }

@@ -71,7 +71,7 @@ impl Node {
         if let Role::Follower(follower) = &mut self.role
             && follower.reads.remove(&read)
         {
-            answer(&mut self.outbox, &self.log, Reader { follower: None, read }, index);
+            respond(&mut self.outbox, &self.log, Reader { follower: None, read }, index);
         }
     }
 
@@ -80,12 +80,12 @@ impl Node {
         match &mut self.role {
             Role::Follower(follower) => {
                 for read in std::mem::take(&mut follower.reads) {
-                    answer(&mut self.outbox, &self.log, Reader { follower: None, read }, None);
+                    respond(&mut self.outbox, &self.log, Reader { follower: None, read }, None);
                 }
             }
             Role::Leader(leader) => {
                 for reader in leader.reads.take_all() {
-                    answer(&mut self.outbox, &self.log, reader, None);
+                    respond(&mut self.outbox, &self.log, reader, None);
                 }
             }
             Role::PreCandidate(_) | Role::Candidate(_) => {}
@@ -98,7 +98,7 @@ impl Leading<'_> {
     pub(crate) fn confirm_reads(&mut self) {
         while let Some(Batch { index, readers, .. }) = self.take_confirmed_batch() {
             for reader in readers {
-                answer(self.outbox, self.log, reader, Some(index));
+                respond(self.outbox, self.log, reader, Some(index));
             }
         }
     }
@@ -119,7 +119,7 @@ impl Leading<'_> {
 }
 
 /// Sends the read index to the server that asked; none if it was not confirmed.
-fn answer(outbox: &mut Outbox, log: &RaftLog, reader: Reader, index: Option<Index>) {
+fn respond(outbox: &mut Outbox, log: &RaftLog, reader: Reader, index: Option<Index>) {
     let Reader { follower, read } = reader;
     match (follower, index) {
         (Some(id), index) => outbox.send(log, id, Message::ReadIndexReply { read, index }),

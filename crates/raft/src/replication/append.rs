@@ -148,7 +148,7 @@ impl Replication<'_> {
         }
     }
 
-    // ---- Answers ------------------------------------------------------------------------------------
+    // ---- Responses ------------------------------------------------------------------------------------
 
     pub(crate) fn on_append_reply(&mut self, reply: AppendReply) {
         self.progress.last_heard = self.now;

@@ -172,12 +172,12 @@ mod tests {
 
     /// Simulates sending full windows, in order, over a link with this rate and round trip. Returns the last
     /// window.
-    fn window_over(rate_bytes_per_s: u64, round_trip_us: u64, answers: usize) -> usize {
+    fn window_over(rate_bytes_per_s: u64, round_trip_us: u64, responses: usize) -> usize {
         const MAX_BYTES: usize = 1 << 30;
         let mut flow = Flow::default();
         let mut in_flight = std::collections::VecDeque::new();
         let (mut bytes, mut free_at_us, mut now) = (0, 0, Time(1));
-        for _ in 0..answers {
+        for _ in 0..responses {
             while bytes < flow.window_bytes(MAX_BYTES) {
                 let size = flow.append_bytes(MAX_BYTES, 1 << 20);
                 let sample = flow.sent(now, in_flight.is_empty());

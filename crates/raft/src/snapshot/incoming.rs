@@ -28,7 +28,7 @@ pub(crate) enum ChunkVerdict {
     /// It is the next one: the caller stores it.
     Store,
     /// It is not needed, or not yet. The leader is told how far the transfer has come.
-    Answer(SnapshotReply),
+    Reply(SnapshotReply),
 }
 
 /// The result of storing a chunk.
@@ -100,13 +100,13 @@ impl IncomingSnapshot {
         if chunk.above != self.above || chunk.offset > self.received_offset {
             // A chunk before this one was lost: tell the leader where to continue.
             let (next_offset, above) = (self.received_offset, self.above);
-            return ChunkVerdict::Answer(SnapshotReply::Missing { next_offset, above });
+            return ChunkVerdict::Reply(SnapshotReply::Missing { next_offset, above });
         }
         let is_known = chunk.is_question() || chunk.offset < self.received_offset || self.is_whole;
         // A new leader may send a window of its own behind that of its predecessor. If the disk has not finished
         // the first window, the chunk is dropped. The leader will ask what became of it, and send it again.
         if is_known || self.is_full(options) {
-            return ChunkVerdict::Answer(self.progress());
+            return ChunkVerdict::Reply(self.progress());
         }
         self.received_offset = chunk.end();
         self.storing.push_back(chunk.end());

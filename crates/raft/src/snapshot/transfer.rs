@@ -162,7 +162,7 @@ impl Node {
             ChunkVerdict::Store => {
                 self.outbox.push(Effect::StoreSnapshotChunk { snapshot: Box::new(snapshot), chunk });
             }
-            ChunkVerdict::Answer(reply) => {
+            ChunkVerdict::Reply(reply) => {
                 self.send(leader_id, Message::InstallSnapshotReply { last_included, reply });
             }
         }

@@ -3,7 +3,7 @@
 
 use tenure_raft::{Message, Time};
 
-use crate::cluster::{Answer, Cluster, World, n};
+use crate::cluster::{ClientResponse, Cluster, World, n};
 
 /// E5, E6: an election takes less than five seconds after a failure, whichever server fails and with any
 /// seed.
@@ -59,7 +59,7 @@ fn ten_agreed_entries_cost_at_most_42_messages() {
         let commands: Vec<&str> = commands.iter().map(String::as_str).collect();
         let operations = cluster.propose_all(leader, &commands);
         for operation in operations {
-            assert!(matches!(cluster.await_answer(operation), Answer::Done(_)));
+            assert!(matches!(cluster.await_response(operation), ClientResponse::Done(_)));
         }
         cluster.await_equal();
         let requests = cluster.network.requests_since(mark);
@@ -77,7 +77,7 @@ fn ten_entries_one_after_the_other_cost_at_most_42_messages() {
     let mark = cluster.network.mark();
     for round in 0..10 {
         let put = cluster.propose(leader, &format!("put x {round}"));
-        cluster.await_answer(put);
+        cluster.await_response(put);
     }
     cluster.await_equal();
     let requests = cluster.network.requests_since(mark);
@@ -116,7 +116,7 @@ fn ten_large_entries_cost_little_more_than_their_bytes() {
         payload_bytes += command.len();
         let put = cluster.propose(leader, &command);
         if round % 2 == 0 {
-            cluster.await_answer(put);
+            cluster.await_response(put);
         }
     }
     cluster.await_equal();
@@ -139,7 +139,7 @@ fn catching_up_costs_each_entry_once() {
         let command = format!("put x{round} {}", "v".repeat(1_000));
         payload_bytes += command.len();
         let put = cluster.propose(leader, &command);
-        cluster.await_answer(put);
+        cluster.await_response(put);
     }
     let mark = cluster.network.mark();
     cluster.network.heal();

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use tenure_raft::{Configuration, Learner, NodeId, Options, Voters};
 
-use crate::cluster::{Answer, Cluster, Dice, Image, World, linear, n};
+use crate::cluster::{ClientResponse, Cluster, Dice, Image, World, linear, n};
 
 /// Small bounds and short timeouts, so that a few entries reach every limit.
 fn tight_options() -> Options {
@@ -144,7 +144,7 @@ impl Schedule {
         cluster.run_for_ms(4_000);
         let leader = cluster.await_leader();
         let put = cluster.propose(leader, "put end 1");
-        assert_eq!(cluster.await_answer(put), Answer::Done("1".to_owned()));
+        assert_eq!(cluster.await_response(put), ClientResponse::Done("1".to_owned()));
         cluster.await_equal();
         let configuration = cluster.node(leader).configuration();
         let members = cluster.servers.iter().filter(|&(&id, _)| configuration.is_member(id));
@@ -163,12 +163,14 @@ impl Schedule {
             self.cluster.operations.iter().filter(|operation| operation.command.starts_with("put"))
         {
             let command = &operation.command;
-            match operation.answered.as_ref().map(|(_, answer)| answer) {
-                Some(Answer::Done(_)) => {
+            match operation.answered.as_ref().map(|(_, response)| response) {
+                Some(ClientResponse::Done(_)) => {
                     assert!(is_applied(command), "{command} was acknowledged and is lost");
                 }
-                Some(Answer::NotDone) => assert!(!is_applied(command), "{command} was denied and is done"),
-                Some(Answer::Unknown) | None => {}
+                Some(ClientResponse::NotDone) => {
+                    assert!(!is_applied(command), "{command} was denied and is done");
+                }
+                Some(ClientResponse::Unknown) | None => {}
             }
         }
         for key in 0..4 {

@@ -13,7 +13,7 @@ use crate::checkpoint::segments::Segment;
 #[derive(Clone, Default)]
 pub(crate) struct SegmentCheck {
     in_flight: BTreeMap<NodeId, Run>,
-    rotten: BTreeSet<EntryId>,
+    corrupt: BTreeSet<EntryId>,
 }
 
 /// How much of a segment has been read for a follower, from its first byte on.
@@ -26,8 +26,8 @@ struct Run {
 
 impl SegmentCheck {
     /// Whether the segment was found to be damaged.
-    pub(crate) fn is_rotten(&self, segment: &Segment) -> bool {
-        self.rotten.contains(&segment.last_included)
+    pub(crate) fn is_corrupt(&self, segment: &Segment) -> bool {
+        self.corrupt.contains(&segment.last_included)
     }
 
     /// A chunk of a segment was read for a follower. Returns whether it may be sent: the last chunk completes the
@@ -46,15 +46,15 @@ impl SegmentCheck {
             run.read_bytes = end;
         }
         if run.read_bytes == segment.len_bytes && run.crc != segment.crc {
-            self.rotten.insert(id);
+            self.corrupt.insert(id);
         }
-        !self.rotten.contains(&id)
+        !self.corrupt.contains(&id)
     }
 
     /// Forgets all other segments.
     pub(crate) fn retain(&mut self, is_left: impl Fn(EntryId) -> bool) {
         self.in_flight.retain(|_, run| is_left(run.segment));
-        self.rotten.retain(|&id| is_left(id));
+        self.corrupt.retain(|&id| is_left(id));
     }
 }
 
@@ -75,15 +75,15 @@ mod tests {
             let end = (within + 40).min(100);
             assert!(sending.on_read(to, &segment, within as u64, &content[within..end]));
         }
-        assert!(!sending.is_rotten(&segment));
-        let mut rotten = content.clone();
-        rotten[50] ^= 1;
-        assert!(sending.on_read(to, &segment, 60, &rotten[60..]), "it began earlier, at another leader's");
-        assert!(sending.on_read(to, &segment, 0, &rotten[..60]));
-        assert!(!sending.on_read(to, &segment, 60, &rotten[60..]));
-        assert!(sending.is_rotten(&segment));
+        assert!(!sending.is_corrupt(&segment));
+        let mut corrupt = content.clone();
+        corrupt[50] ^= 1;
+        assert!(sending.on_read(to, &segment, 60, &corrupt[60..]), "it began earlier, at another leader's");
+        assert!(sending.on_read(to, &segment, 0, &corrupt[..60]));
+        assert!(!sending.on_read(to, &segment, 60, &corrupt[60..]));
+        assert!(sending.is_corrupt(&segment));
         assert!(!sending.on_read(to, &segment, 0, &content[..60]), "once is enough");
         sending.retain(|_| false);
-        assert!(!sending.is_rotten(&segment));
+        assert!(!sending.is_corrupt(&segment));
     }
 }

@@ -59,7 +59,7 @@ pub struct CheckpointWorker<D: Disk> {
 
 /// A chunk of a checkpoint, or why there is none.
 enum Loaded {
-    Piece {
+    Chunk {
         snapshot: Snapshot,
         data: Bytes,
         done: bool,
@@ -141,7 +141,7 @@ impl<D: Disk> CheckpointWorker<D> {
 
     /// Gives up the space reserved for the next checkpoint, in a directory that is not open. Returns whether there was
     /// any.
-    pub fn give_up_reserve(disk: &D) -> Result<bool, CheckpointFault> {
+    pub fn remove_reserve(disk: &D) -> Result<bool, CheckpointFault> {
         remove_if_there(disk, RESERVE_FILE).map_err(fault("remove", disk.path_of(RESERVE_FILE)))
     }
 
@@ -177,7 +177,7 @@ impl<D: Disk> CheckpointWorker<D> {
             }
             &mut CheckpointJob::Load { to, last_included, above, offset, max_bytes } => {
                 Ok(match self.load(to, last_included, above, offset, max_bytes) {
-                    Loaded::Piece { snapshot, data, done } => {
+                    Loaded::Chunk { snapshot, data, done } => {
                         let chunk = SnapshotChunk { above, offset, data, done };
                         CheckpointDone::Loaded { to, snapshot, chunk }
                     }
@@ -191,14 +191,14 @@ impl<D: Disk> CheckpointWorker<D> {
             CheckpointJob::Store { snapshot, chunk } => {
                 let last_included = snapshot.last_included;
                 match self.keep(chunk.offset, &chunk.data) {
-                    Err(fault) if fault.lacks_space() => self.give_incoming_up(last_included, &fault),
+                    Err(fault) if fault.lacks_space() => self.discard_incoming(last_included, &fault),
                     kept => kept.map(|()| CheckpointDone::Stored { last_included }),
                 }
             }
             CheckpointJob::Install { snapshot, state } => match self.install(snapshot, state) {
                 Err(fault) if fault.lacks_space() => {
                     self.abandon()?;
-                    self.give_incoming_up(snapshot.last_included, &fault)
+                    self.discard_incoming(snapshot.last_included, &fault)
                 }
                 done => done,
             },
@@ -253,7 +253,7 @@ impl<D: Disk> CheckpointWorker<D> {
     fn write(&mut self, file: &mut D::File, offset: u64, data: &[u8]) -> io::Result<()> {
         loop {
             match file.write_at(offset, data) {
-                Err(error) if is_full(&error) && self.give_something_up()? => {}
+                Err(error) if is_full(&error) && self.free_space()? => {}
                 result => return result,
             }
         }
@@ -261,8 +261,8 @@ impl<D: Disk> CheckpointWorker<D> {
 
     /// Gives up the reserved space, or else all checkpoints but the newest. Returns whether there was anything to give
     /// up.
-    fn give_something_up(&mut self) -> io::Result<bool> {
-        if self.give_reserve_up()? {
+    fn free_space(&mut self) -> io::Result<bool> {
+        if self.release_reserve()? {
             return Ok(true);
         }
         let has_old = self.checkpoints.len() > 1;
@@ -296,7 +296,7 @@ impl<D: Disk> CheckpointWorker<D> {
         let bytes = manifest.encode();
         while let Err(error) = replace_file(&self.disk, &name, &bytes) {
             let io = fault("write", self.disk.path_of(&name));
-            if !is_full(&error) || !self.give_something_up().map_err(&io)? {
+            if !is_full(&error) || !self.free_space().map_err(&io)? {
                 return Err(io(error));
             }
         }
@@ -310,7 +310,7 @@ impl<D: Disk> CheckpointWorker<D> {
         self.remove_old(KEPT_CHECKPOINTS)
     }
 
-    fn give_incoming_up(
+    fn discard_incoming(
         &mut self,
         last_included: EntryId,
         why: &CheckpointFault,
@@ -337,7 +337,7 @@ impl<D: Disk> CheckpointWorker<D> {
             Err(error) if is_full(&error) => {
                 let kept_bytes = self.reserved_bytes;
                 // Some file systems have allocated a part of it.
-                self.give_reserve_up().and_then(|_| self.try_reserve(kept_bytes))
+                self.release_reserve().and_then(|_| self.try_reserve(kept_bytes))
             }
             result => result,
         };
@@ -352,7 +352,7 @@ impl<D: Disk> CheckpointWorker<D> {
 
     fn try_reserve(&mut self, bytes: u64) -> io::Result<()> {
         if bytes < self.reserved_bytes {
-            self.give_reserve_up()?;
+            self.release_reserve()?;
         }
         if bytes > 0 {
             // A directory that cannot be read now is read again later. Only a failed write stops a member.
@@ -370,7 +370,7 @@ impl<D: Disk> CheckpointWorker<D> {
     }
 
     /// Returns whether there was any reserved space.
-    fn give_reserve_up(&mut self) -> io::Result<bool> {
+    fn release_reserve(&mut self) -> io::Result<bool> {
         let was_there = remove_if_there(&self.disk, RESERVE_FILE)?;
         self.reserved_bytes = 0;
         Ok(was_there)
@@ -392,22 +392,22 @@ impl<D: Disk> CheckpointWorker<D> {
         let sent = manifest.segments_above(above);
         let sent_bytes: u64 = sent.iter().map(|segment| segment.len_bytes).sum();
         let Some((segment, within)) = segment_at(sent, offset) else {
-            return Loaded::Piece { snapshot, data: Bytes::new(), done: true };
+            return Loaded::Chunk { snapshot, data: Bytes::new(), done: true };
         };
         let len = (segment.len_bytes - within).min(max_bytes as u64);
         let name = segment_name(segment.last_included);
         let path = self.disk.path_of(&name);
-        let rotten = || Loaded::Unreadable(format!("{} is not what was written", path.display()));
-        if self.sending.is_rotten(segment) {
-            return rotten();
+        let corrupt = || Loaded::Unreadable(format!("{} is not what was written", path.display()));
+        if self.sending.is_corrupt(segment) {
+            return corrupt();
         }
         let read = self.disk.open(&name).and_then(|file| read_exact(&file, within, len as usize));
         match read {
             Ok(data) if self.sending.on_read(to, segment, within, &data) => {
                 let done = offset + len == sent_bytes;
-                Loaded::Piece { snapshot, data: data.into(), done }
+                Loaded::Chunk { snapshot, data: data.into(), done }
             }
-            Ok(_) => rotten(),
+            Ok(_) => corrupt(),
             Err(error) if lacks_space(&error) => Loaded::NotNow,
             Err(error) => Loaded::Unreadable(format!("cannot read {}: {error}", path.display())),
         }

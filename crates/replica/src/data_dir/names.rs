@@ -1,6 +1,6 @@
 //! The names of all files in a data directory.
 //!
-//! The log defines the names of its own files, and the disk those of the files that it uses itself (`lock`, `room`,
+//! The log defines the names of its own files, and the disk those of the files that it uses itself (`lock`, `headroom`,
 //! `*.new`).
 
 use tenure_disk::{SPACE_FILE, TEMPORARY_SUFFIX};

@@ -56,7 +56,7 @@ pub enum LogDone {
     /// The spare space was given up.
     GaveUpSpares,
     /// Sent without a request, when it changes: whether the disk has no space for the next segment.
-    Room {
+    Space {
         /// Whether space is lacking.
         is_lacking: bool,
     },

@@ -131,7 +131,7 @@ impl<D: Disk> LogWorker<D> {
                 Err(error) => Err(error),
             },
             LogJob::GiveUpSpares => {
-                self.wal.give_up_spares()?;
+                self.wal.release_spares()?;
                 begun(LogDone::GaveUpSpares, false)
             }
         }
@@ -168,7 +168,7 @@ impl<D: Disk> LogWorker<D> {
         self.wal.prepare(max_bytes)
     }
 
-    /// Whether there was no space for the next segment at the last attempt: the value for [`LogDone::Room`].
+    /// Whether there was no space for the next segment at the last attempt: the value for [`LogDone::Space`].
     pub fn lacks_space(&self) -> bool {
         self.is_waiting() || self.wal.lacks_space()
     }

@@ -50,7 +50,7 @@ pub(crate) struct ChangeRequests {
     pending: BTreeMap<RequestId, PendingChange>,
     tasks: BTreeMap<Requester, ChangeTask>,
     /// The responses of finished tasks, the oldest first.
-    answers: VecDeque<(Requester, ChangeResponse)>,
+    responses: VecDeque<(Requester, ChangeResponse)>,
     /// The term that the tasks and responses belong to.
     term: Term,
 }
@@ -100,17 +100,17 @@ impl ChangeRequests {
     }
 
     /// The leader of `term` has answered. Returns the reason if it refuses; then the request is finished.
-    pub(crate) fn on_answer(
+    pub(crate) fn on_response(
         &mut self,
         request: RequestId,
         term: Term,
-        answer: ChangeResponse,
+        response: ChangeResponse,
     ) -> Option<ChangeRefusal> {
         let pending = self.pending.get_mut(&request)?;
         if pending.last_sent.is_none_or(|(_, asked)| asked != term) {
             return None;
         }
-        match answer {
+        match response {
             ChangeResponse::Done(index) => {
                 pending.done_at = Some(index);
                 None
@@ -161,7 +161,7 @@ impl ChangeRequests {
     pub(crate) fn add_task(&mut self, term: Term, requester: Requester, task: ChangeTask) {
         if self.term != term {
             self.tasks.clear();
-            self.answers.clear();
+            self.responses.clear();
             self.term = term;
         }
         if self.tasks.len() < MAX_CHANGES {
@@ -170,17 +170,17 @@ impl ChangeRequests {
     }
 
     /// A task that was taken out is answered.
-    pub(crate) fn finish_task(&mut self, requester: Requester, answer: ChangeResponse) {
-        if self.answers.len() == MAX_RESPONSES {
-            self.answers.pop_front();
+    pub(crate) fn finish_task(&mut self, requester: Requester, response: ChangeResponse) {
+        if self.responses.len() == MAX_RESPONSES {
+            self.responses.pop_front();
         }
-        self.answers.push_back((requester, answer));
+        self.responses.push_back((requester, response));
     }
 
     /// The response that this request got from the leader of `term`, this member.
     pub(crate) fn answer_given(&self, term: Term, requester: Requester) -> Option<ChangeResponse> {
-        let (_, answer) = self.answers.iter().find(|(to, _)| *to == requester)?;
-        (self.term == term).then(|| answer.clone())
+        let (_, response) = self.responses.iter().find(|(to, _)| *to == requester)?;
+        (self.term == term).then(|| response.clone())
     }
 
     /// Takes the tasks of this term out, to look at each; those that are not finished must be added again.

@@ -155,7 +155,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Discards the part of the log that was kept for a follower, once that follower no longer needs it.
-    pub(super) fn let_go_of_log(&mut self) {
+    pub(super) fn release_held_log(&mut self) {
         let covered = self.node.log().snapshot().last_included.index.0;
         let usual = self.usual_start(covered);
         let is_needed = self.node.oldest_needed_index().is_some_and(|needed| needed.0 <= usual);

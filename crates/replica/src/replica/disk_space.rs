@@ -26,7 +26,7 @@ impl<M: StateMachine> Replica<M> {
         if let Some(is_short) = self.space.tell(self.now, is_news, &self.options) {
             let own_id = self.node.id();
             for to in self.node.configuration().members().filter(|&id| id != own_id) {
-                self.jobs.push_back(Job::Send { to, message: PeerMessage::Room { is_short } });
+                self.jobs.push_back(Job::Send { to, message: PeerMessage::DiskSpace { is_short } });
             }
         }
     }

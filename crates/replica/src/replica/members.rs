@@ -176,16 +176,16 @@ impl<M: StateMachine> Replica<M> {
     }
 
     pub(super) fn on_members_changed(&mut self, changed: MembersChanged) {
-        let MembersChanged { term, boot, number, answer } = changed;
+        let MembersChanged { term, boot, number, response } = changed;
         if boot != self.identity.boot {
             return;
         }
-        if let Some(why) = self.change_requests.on_answer(number, term, answer) {
+        if let Some(why) = self.change_requests.on_response(number, term, response) {
             self.end_change(number, Err(ChangeFailure::Refused(why)));
         }
     }
 
-    pub(super) fn answer_done_changes(&mut self) {
+    pub(super) fn respond_to_done_changes(&mut self) {
         let raft_term = self.node.current_term().0;
         let log = self.node.log();
         let (applied, own_id) = (log.last_applied(), self.identity.member_id);
@@ -222,7 +222,7 @@ impl<M: StateMachine> Replica<M> {
         }
         let requester = (from, boot, number);
         match self.change_requests.answer_given(term, requester) {
-            Some(answer) => self.answer_change(requester, answer),
+            Some(response) => self.respond_to_change(requester, response),
             None => self.change_requests.add_task(term, requester, ChangeTask { change, force, caller }),
         }
     }
@@ -234,9 +234,9 @@ impl<M: StateMachine> Replica<M> {
         let term = self.node.current_term();
         for (requester, task) in self.change_requests.take_tasks(term) {
             match self.advance(&task) {
-                Some(answer) => {
-                    self.change_requests.finish_task(requester, answer.clone());
-                    self.answer_change(requester, answer);
+                Some(response) => {
+                    self.change_requests.finish_task(requester, response.clone());
+                    self.respond_to_change(requester, response);
                 }
                 None => self.change_requests.add_task(term, requester, task),
             }
@@ -295,8 +295,8 @@ impl<M: StateMachine> Replica<M> {
         Some(ChangeResponse::Refused(refusal))
     }
 
-    fn answer_change(&mut self, (to, boot, number): Requester, answer: ChangeResponse) {
-        let changed = MembersChanged { term: self.node.current_term(), boot, number, answer };
+    fn respond_to_change(&mut self, (to, boot, number): Requester, response: ChangeResponse) {
+        let changed = MembersChanged { term: self.node.current_term(), boot, number, response };
         if to == self.identity.member_id {
             self.on_members_changed(changed);
         } else {

@@ -31,7 +31,7 @@ impl Directories {
         mut step: impl FnMut() -> Result<T, StartError>,
     ) -> Result<T, StartError> {
         let gives_up: [&dyn Fn() -> Result<bool, StartError>; 2] = [
-            &|| Ok(CheckpointWorker::give_up_reserve(&self.checkpoint_disk()?).map_err(RecoveryError::from)?),
+            &|| Ok(CheckpointWorker::remove_reserve(&self.checkpoint_disk()?).map_err(RecoveryError::from)?),
             &|| Ok(Wal::remove_spares(&self.log_disk()?)?),
         ];
         let mut result = step();

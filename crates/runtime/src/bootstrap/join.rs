@@ -55,7 +55,7 @@ pub(crate) async fn find_assignment(
     while Instant::now() < give_up {
         for url in &urls {
             match tokio::time::timeout(RESPONSE_TIMEOUT, ask(url, tls)).await {
-                Ok(Ok(answer)) => match assignment_in(answer, founders.own_urls(), advertised) {
+                Ok(Ok(response)) => match assignment_in(response, founders.own_urls(), advertised) {
                     Ok(place) => return Ok(place),
                     Err(unknown) => why = format!("{url}: {unknown}"),
                 },
@@ -92,19 +92,19 @@ pub(crate) async fn ask_on(mut stream: tls::Stream) -> io::Result<Members> {
 
 /// The member whose peer URLs are those that `--initial-cluster` lists for this server, as in etcd, or those that
 /// it advertises.
-fn assignment_in(answer: Members, own: &[Url], advertised: &[Url]) -> Result<Assignment, String> {
-    if answer.members.is_empty() {
+fn assignment_in(response: Members, own: &[Url], advertised: &[Url]) -> Result<Assignment, String> {
+    if response.members.is_empty() {
         return Err("that member has not bootstrapped or joined a cluster yet".to_owned());
     }
     let [own, advertised] = [own, advertised].map(|urls| sorted(urls.iter().map(Url::to_string)));
     let has = |urls: &[String]| {
-        answer.members.iter().find(|member| sorted(member.peer_urls.iter().cloned()) == urls)
+        response.members.iter().find(|member| sorted(member.peer_urls.iter().cloned()) == urls)
     };
     let Some(found) = has(&own).or_else(|| has(&advertised)) else {
         return Err(format!(
             "no member of cluster {:x} has the peer URLs {}: add it with `member add`, or check \
              --initial-advertise-peer-urls",
-            answer.cluster_id,
+            response.cluster_id,
             own.join(",")
         ));
     };
@@ -113,8 +113,13 @@ fn assignment_in(answer: Members, own: &[Url], advertised: &[Url]) -> Result<Ass
         let MemberAddress { id, name, peer_urls } = member;
         (id, MemberInfo { name, peer_urls, ..MemberInfo::default() })
     };
-    let members = answer.members.into_iter().map(member).collect();
-    Ok(Assignment { cluster_id: answer.cluster_id, initial_state: answer.initial_state, member_id, members })
+    let members = response.members.into_iter().map(member).collect();
+    Ok(Assignment {
+        cluster_id: response.cluster_id,
+        initial_state: response.initial_state,
+        member_id,
+        members,
+    })
 }
 
 fn sorted(urls: impl Iterator<Item = String>) -> Vec<String> {

@@ -168,7 +168,7 @@ impl LogThread {
             }
             if lacks_space != self.lacks_space {
                 self.lacks_space = lacks_space;
-                self.tell(LogDone::Room { is_lacking: lacks_space });
+                self.tell(LogDone::Space { is_lacking: lacks_space });
             }
             if !lacks_space {
                 return Ok(self.queue.recv().map(|job| self.given.push_back(job)).is_ok());

@@ -102,8 +102,8 @@ pub(crate) async fn shake_hands(
             return Err(invalid("no handshake"));
         }
     };
-    let (reply, recognition) = match verifier.answer(&handshake).await {
-        Ok(answer) => answer,
+    let (reply, recognition) = match verifier.respond(&handshake).await {
+        Ok(response) => response,
         Err(error) => return Err(not_let_in(error, inputs).await),
     };
     let mut out = BytesMut::new();

@@ -136,10 +136,10 @@ impl Identities {
             }
             return Ok(());
         }
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let ended = || PinError::Disk(io::Error::other("the thread that pins has ended"));
         self.jobs.send(Job::Pin { peer, directory_id, incarnation, reply }).map_err(|_| ended())?;
-        answer.await.map_err(|_| ended())?
+        response.await.map_err(|_| ended())?
     }
 
     /// Requests that the acknowledged indexes of others are written to the file, soon.

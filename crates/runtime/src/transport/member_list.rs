@@ -41,7 +41,7 @@ impl MemberList {
     /// The response to a server that is about to join. The server writes down which member it is, so a member whose addition
     /// may still be lost with its leader is left out. Before its first committed entry a member lists nobody: a wiped member could
     /// otherwise join a founder that has never run, and the two would be a second cluster.
-    pub(crate) fn answer(&self, cluster_id: u64, initial_state: u64) -> Members {
+    pub(crate) fn respond(&self, cluster_id: u64, initial_state: u64) -> Members {
         let address = |(&id, member): (&NodeId, &MemberInfo)| MemberAddress {
             id,
             name: member.name.clone(),

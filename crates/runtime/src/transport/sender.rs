@@ -175,7 +175,7 @@ fn is_missed(message: &PeerMessage) -> bool {
         | PeerMessage::ForwardMissing(_)
         | PeerMessage::ChangeMembers(_)
         | PeerMessage::MembersChanged(_)
-        | PeerMessage::Room { .. }
+        | PeerMessage::DiskSpace { .. }
         | PeerMessage::StateHash { .. }
         | PeerMessage::Acknowledged(_) => false,
     }

@@ -134,7 +134,7 @@ impl PeerVerifier {
 
     /// The response to a server that is about to join.
     pub(crate) fn members(&self) -> Members {
-        self.known().member_list.answer(self.identity.cluster_id, self.initial_state)
+        self.known().member_list.respond(self.identity.cluster_id, self.initial_state)
     }
 
     /// Our first message to a peer.
@@ -170,7 +170,7 @@ impl PeerVerifier {
 
     /// Our answer to this handshake, and what it shows of the peer's view of this member. An error means that our own disk
     /// failed.
-    pub(crate) async fn answer(
+    pub(crate) async fn respond(
         &self,
         handshake: &Handshake,
     ) -> Result<(HandshakeReply, Option<Recognition>), PinError> {

@@ -44,7 +44,7 @@ pub struct BlockingPool {
     reads: FairQueue,
     hashes: FairQueue,
     passwords: FairQueue,
-    answers: FairQueue,
+    responses: FairQueue,
     backups: FairQueue,
     /// What the state no longer needs, since the start.
     dropped_bytes: AtomicU64,
@@ -62,7 +62,7 @@ impl BlockingPool {
             reads: FairQueue::new(Policy::permits(Limit::Reads, readers, MAX_WAITING)),
             hashes: FairQueue::new(Policy::permits(Limit::Hashes, 1, MAX_WAITING_HASHES)),
             passwords: FairQueue::new(Policy::permits(Limit::Passwords, readers, MAX_WAITING)),
-            answers: FairQueue::new(
+            responses: FairQueue::new(
                 Policy::permits(Limit::Responses, MAX_RESPONSES, MAX_WAITING).long_lived(),
             ),
             backups: FairQueue::new(Policy::permits(Limit::Backups, MAX_BACKUPS, 0).long_lived()),
@@ -92,17 +92,17 @@ impl BlockingPool {
 
     /// Waits for a permit to send a large response.
     pub async fn response_permit(&self) -> Result<Permit, Error> {
-        self.answers.acquire(1).await
+        self.responses.acquire(1).await
     }
 
     /// The same, if a permit is free.
     pub fn try_response_permit(&self) -> Option<Permit> {
-        self.answers.try_acquire(1)
+        self.responses.try_acquire(1)
     }
 
     /// How many large responses are being sent.
     pub fn responses_in_flight(&self) -> usize {
-        self.answers.usage().used
+        self.responses.usage().used
     }
 
     /// A permit to send a snapshot of the whole state. Nobody waits for one.
@@ -111,14 +111,14 @@ impl BlockingPool {
     }
 
     pub(crate) fn queues(&self) -> [&FairQueue; 5] {
-        [&self.reads, &self.answers, &self.hashes, &self.passwords, &self.backups]
+        [&self.reads, &self.responses, &self.hashes, &self.passwords, &self.backups]
     }
 
     /// Waits for the permits to read and send the response of a request that was already executed, and so cannot be
     /// refused any more.
     pub async fn permits_for_executed(&self) -> Result<(Permit, Permit), Error> {
-        let answer = self.answers.acquire_unbounded().await?;
-        Ok((self.reads.acquire_unbounded().await?, answer))
+        let response = self.responses.acquire_unbounded().await?;
+        Ok((self.reads.acquire_unbounded().await?, response))
     }
 
     /// Runs `work` on one of the threads, unless the caller has given up. The permits that `work` owns are held until it
@@ -144,7 +144,7 @@ impl BlockingPool {
         run_on(&self.work, MAX_WORK, work)
     }
 
-    /// The state has dropped so much of what it contained. Answers that are being sent may still need it.
+    /// The state has dropped so much of what it contained. Responses that are being sent may still need it.
     pub fn on_dropped(&self, bytes: u64) {
         self.dropped_bytes.fetch_add(bytes, Ordering::Relaxed);
     }

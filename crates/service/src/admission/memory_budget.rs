@@ -426,7 +426,7 @@ pub(crate) mod tests {
         let all = Arc::new(MemoryBudget::default());
         let clients: Vec<_> = (0..MAX_FREE).map(|_| all.connect(None)).collect();
         let requests = clients.iter().map(|client| Reservation::begin(&client.0, []));
-        let requests: Vec<_> = requests.map(|request| request.expect("room")).collect();
+        let requests: Vec<_> = requests.map(|request| request.expect("within the limit")).collect();
         assert!(clients.iter().all(|client| !evicted(&client.0)));
         requests[0].take(MAX_BYTES / 4).expect("nothing is taken yet");
         drop((requests, clients));
@@ -438,7 +438,7 @@ pub(crate) mod tests {
         let all = Arc::new(MemoryBudget::default());
         let honest: Vec<_> = (0..10_000).map(|_| all.connect(Some([10, 0, 0, 1].into()))).collect();
         let requests = honest.iter().map(|client| Reservation::begin(&client.0, []));
-        let _requests: Vec<_> = requests.map(|request| request.expect("room")).collect();
+        let _requests: Vec<_> = requests.map(|request| request.expect("within the limit")).collect();
         let greedy: Vec<_> = (0..9).map(|_| all.connect(Some([10, 0, 0, 2].into()))).collect();
         let _held: Vec<_> = greedy.iter().map(|greedy| hold(&greedy.0, 60)).collect();
         assert!(greedy.iter().any(|greedy| evicted(&greedy.0)));

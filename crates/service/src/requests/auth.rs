@@ -57,7 +57,7 @@ impl Service {
             Token { changes: users.changes(), credential, issued: Issued::at(&now), name }
                 .sign(users.secret())
         };
-        Ok(Executed { answer: token, revision: now.state.revision() })
+        Ok(Executed { response: token, revision: now.state.revision() })
     }
 
     /// The caller that a token identifies now; none if authentication is disabled.

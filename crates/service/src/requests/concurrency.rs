@@ -55,7 +55,7 @@ impl Service {
     /// (0) the claim gets one of its own.
     pub async fn lock(&self, name: Bytes, lease: i64, value: Bytes) -> Result<Held, Error> {
         let has_own_lease = lease == 0;
-        let (answer, outcome) = oneshot::channel();
+        let (response, outcome) = oneshot::channel();
         let reserved = Reservation::for_current_client();
         if let Some(reserved) = &reserved {
             reserved.take(CLAIM_BYTES + name.len() + value.len())?;
@@ -64,9 +64,9 @@ impl Service {
         // In a task: if the caller gives up while the claim is being written, the claim must still be removed.
         memory_budget::spawn(async move {
             let _taken = reserved;
-            let mut answer = answer;
-            let outcome = waiter.hold(&mut answer).await;
-            if let Err(Ok(unheard)) = answer.send(outcome) {
+            let mut response = response;
+            let outcome = waiter.hold(&mut response).await;
+            if let Err(Ok(unheard)) = response.send(outcome) {
                 waiter.withdraw(&unheard.claim).await;
             }
         });
@@ -75,9 +75,9 @@ impl Service {
 }
 
 impl LockWaiter {
-    async fn hold(&mut self, answer: &mut oneshot::Sender<Result<Held, Error>>) -> Result<Held, Error> {
+    async fn hold(&mut self, response: &mut oneshot::Sender<Result<Held, Error>>) -> Result<Held, Error> {
         if self.has_own_lease {
-            (self.lease, _) = self.service.grant(0, OWN_LEASE_TTL_S, None).await?.answer;
+            (self.lease, _) = self.service.grant(0, OWN_LEASE_TTL_S, None).await?.response;
         }
         let mut claim = match self.claim_surely().await {
             Ok(claim) => claim,
@@ -90,7 +90,7 @@ impl LockWaiter {
         loop {
             let turn = tokio::select! {
                 turn = self.turn(&mut claim) => turn,
-                () = answer.closed() => Err(Error::Canceled),
+                () = response.closed() => Err(Error::Canceled),
                 never = self.renew() => match never {},
             };
             match turn {
@@ -119,7 +119,7 @@ impl LockWaiter {
         let written =
             self.service.execute_for_lock(lock::enqueue(&self.name, self.lease, self.value.clone())).await?;
         let revision = written.revision;
-        Ok(Held { claim: Claim::of(written.answer, revision), revision })
+        Ok(Held { claim: Claim::of(written.response, revision), revision })
     }
 
     /// Waits until no older claim is left, and makes sure that no other call can withdraw this one. Returns false if the claim
@@ -140,7 +140,7 @@ impl LockWaiter {
                 Step::Rewrite(request) => {
                     let written = self.patiently(|| self.service.execute_for_lock(request.clone())).await?;
                     claim.on_rewritten(written.revision);
-                    return Ok(written.answer.succeeded);
+                    return Ok(written.response.succeeded);
                 }
                 Step::WaitFor(key) => {
                     *revision = self.deletion([&claim.key, &key], after).await?.unwrap_or(after);

@@ -20,13 +20,13 @@ impl Service {
     ) -> Result<Executed<(i64, i64)>, Error> {
         let ttl_s = ttl_s.max(self.shared.min_lease_ttl_s);
         let id = if id == 0 { self.shared.lease_ids.next() } else { id };
-        let Executed { answer, revision } =
+        let Executed { response, revision } =
             self.execute_once(LeaseCommand::Grant { id, ttl_s }, 0, serial).await?;
         // A retry gets the id of the first attempt.
-        let LeaseResponse::Granted { id, ttl_s } = answer else {
+        let LeaseResponse::Granted { id, ttl_s } = response else {
             return Err(Rejection::InvalidSerial.into());
         };
-        Ok(Executed { answer: (id, ttl_s), revision })
+        Ok(Executed { response: (id, ttl_s), revision })
     }
 
     /// Queues the renewal of a lease; the result arrives later. The caller authorizes it. If the client's stream has other renewals

@@ -10,7 +10,7 @@ use tenure_replica::PeerMessage;
 use super::checker::{Checker, Moment, Verdict, require};
 use crate::observation::{MemberView, Observation};
 use crate::plan::Plan;
-use crate::workload::{Answer, Response};
+use crate::workload::{ClientResponse, Response};
 
 const CALM: &str = "calm";
 /// How many entries to one follower may be in flight when leadership is transferred.
@@ -70,7 +70,7 @@ impl Checker for Calm {
             {
                 self.reads += 1;
             }
-            Observation::Completed { answer: Answer::Unknown, .. } => self.unknown += 1,
+            Observation::Completed { response: ClientResponse::Unknown, .. } => self.unknown += 1,
             Observation::FaultsEnded { members } if moment.plan.is_calm() => {
                 return self.check(moment.at_us, moment.plan, members);
             }

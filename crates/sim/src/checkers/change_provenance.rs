@@ -147,12 +147,12 @@ impl ChangeProvenance {
         let timeout_us = moment.plan.replica.raft.election_timeout_us;
         let is_prompt = moment.plan.max_batching_us == 0;
         let lately_us = if is_prompt { timeout_us + timeout_us / 10 } else { moment.at_us };
-        let answers = |id: NodeId| {
+        let responds = |id: NodeId| {
             let heard_us = self.heard_us.get(&(node.id(), id));
             heard_us.is_some_and(|heard_us| heard_us + lately_us >= moment.at_us)
         };
         let begun = Begun { leader: node.id(), term: node.current_term(), before, next };
-        self.check_begun(moment.plan.replica.max_learners, &begun, answers)?;
+        self.check_begun(moment.plan.replica.max_learners, &begun, responds)?;
         // The last round of catching up took at most one election timeout, and no more time has passed since.
         self.check_caught_up(&begun, moment.at_us, 2 * lately_us, |id, index| {
             let entry = history.committed.id_at(index);
@@ -160,12 +160,12 @@ impl ChangeProvenance {
         })
     }
 
-    /// A leader begins a change; `answers` says which members have answered it lately.
+    /// A leader begins a change; `responds` says which members have answered it lately.
     fn check_begun(
         &self,
         max_learners: usize,
         begun: &Begun<'_>,
-        answers: impl Fn(NodeId) -> bool,
+        responds: impl Fn(NodeId) -> bool,
     ) -> Verdict {
         let &Begun { leader, term, before, next } = begun;
         let by_itself = promotes(before, next) || self.publishes(before, next);
@@ -179,7 +179,7 @@ impl ChangeProvenance {
         // Information about a member does not affect the quorums.
         let is_forced = fitting.any(|(_, force)| *force) || before.has_same_members(next);
         let target = Configuration { old_voters: None, ..next.clone() };
-        let is_reachable = can_decide(&target, |id| id == leader || answers(id));
+        let is_reachable = can_decide(&target, |id| id == leader || responds(id));
         require(REACHABLE, is_forced || is_reachable, || {
             format!("{leader} goes from {before} to {next} unforced, and no quorum of that has answered it")
         })

@@ -242,7 +242,7 @@ fn check_refusal(
         (&ChangeRefusal::WouldLoseQuorum { needed, of, reachable }, _) => {
             !force && reachable < needed && needed <= of
         }
-        // Answers about addresses are checked against the addresses in the log. And configured quorums must still
+        // Responses about addresses are checked against the addresses in the log. And configured quorums must still
         // intersect, whatever members are added or removed.
         (
             ChangeRefusal::PeerUrlExists

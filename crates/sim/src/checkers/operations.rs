@@ -21,8 +21,8 @@ use super::lease_model::Misplaced;
 use super::model::Model;
 use crate::observation::Observation;
 use crate::workload::{
-    Action, Answer, Change, Content, OperationId, Outcome, Response, change_of, is_of_lock, outcome_of,
-    view_of,
+    Action, Change, ClientResponse, Content, OperationId, Outcome, Response, change_of, is_of_lock,
+    outcome_of, view_of,
 };
 
 const ACKNOWLEDGED: &str = "acknowledged-writes-present";
@@ -104,7 +104,7 @@ impl Checker for Operations {
                 Response::Read { state, result } => self.on_read(*operation, state, result),
                 Response::Failed(failure) => self.on_failed(*operation, failure),
             },
-            Observation::Completed { operation, answer: Answer::Done { .. }, .. } => {
+            Observation::Completed { operation, response: ClientResponse::Done { .. }, .. } => {
                 self.on_completed(*operation);
                 Ok(())
             }
@@ -190,7 +190,7 @@ impl Operations {
         Ok(())
     }
 
-    // ---- Answers ------------------------------------------------------------------------------------
+    // ---- Responses ------------------------------------------------------------------------------------
 
     /// A member answers a write.
     fn on_written(

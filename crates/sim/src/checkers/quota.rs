@@ -75,7 +75,7 @@ impl Checker for Quota {
                 }
             }
             // What it knew of this disk was outdated, and it did not count on it when it took the puts.
-            Observation::Arrived { member, message: PeerMessage::Room { .. }, .. } => {
+            Observation::Arrived { member, message: PeerMessage::DiskSpace { .. }, .. } => {
                 if let Some(known) = self.members.get_mut(&member.id()) {
                     known.taken.clear();
                 }

@@ -104,10 +104,10 @@ mod tests {
         let mut send = |from, to, message, committed| {
             reads.on_send(&Envelope { from, to, term: Term(3), message }, Index(committed))
         };
-        let answer = |index| Message::ReadIndexReply { read: ReadId(7), index: Some(Index(index)) };
+        let response = |index| Message::ReadIndexReply { read: ReadId(7), index: Some(Index(index)) };
         send(follower, leader, Message::ReadIndex { read: ReadId(7) }, 5).unwrap();
-        send(leader, follower, answer(5), 9).unwrap();
-        assert_eq!(send(leader, follower, answer(4), 9).unwrap_err().checker, CHECKER);
+        send(leader, follower, response(5), 9).unwrap();
+        assert_eq!(send(leader, follower, response(4), 9).unwrap_err().checker, CHECKER);
         assert!(check_answered(follower, Index(5), Index(4)).is_err());
     }
 

@@ -44,8 +44,8 @@ impl fmt::Display for Observation<'_> {
             Observation::Invoked { client, operation, action, member, .. } => {
                 write!(f, "c{client} → {member} {operation} {action:?}")
             }
-            Observation::Completed { client, operation, action, answer } => {
-                write!(f, "c{client} {operation} {action:?}: {answer:?}")
+            Observation::Completed { client, operation, action, response } => {
+                write!(f, "c{client} {operation} {action:?}: {response:?}")
             }
             Observation::WatchBegun { watcher, member, keys: [first, last], next, .. } => {
                 write!(f, "w{watcher} → {member} watches keys {first} to {last} from revision {next} on")

@@ -9,7 +9,7 @@ use tenure_raft::{AppendReply, Message, SnapshotReply};
 use tenure_replica::{LogJob, PeerMessage};
 
 use super::{Fault, Observation};
-use crate::workload::Answer;
+use crate::workload::ClientResponse;
 
 impl Hash for Observation<'_> {
     #[expect(clippy::too_many_lines, reason = "it is a list")]
@@ -83,8 +83,8 @@ impl Hash for Observation<'_> {
             }
             Observation::LeaseAnswered { member, request, .. } => put(&[member.as_u64(), request.0]),
             Observation::Rejected { operation } => put(&[u64::from(operation.0)]),
-            Observation::Completed { client, operation, answer, .. } => {
-                put(&[client as u64, u64::from(operation.0), number_of(answer)]);
+            Observation::Completed { client, operation, response, .. } => {
+                put(&[client as u64, u64::from(operation.0), number_of(response)]);
             }
             Observation::Started { member, recovered, .. } => {
                 let last = recovered.last();
@@ -130,12 +130,12 @@ fn put_all<H: Hasher>(facts: &[u64], state: &mut H) {
     }
 }
 
-fn number_of(answer: Answer) -> u64 {
-    match answer {
-        Answer::Done { revision, .. } => revision as u64 + 2,
-        Answer::NotDone => 0,
-        Answer::Unknown => 1,
-        Answer::Refused => u64::MAX,
+fn number_of(response: ClientResponse) -> u64 {
+    match response {
+        ClientResponse::Done { revision, .. } => revision as u64 + 2,
+        ClientResponse::NotDone => 0,
+        ClientResponse::Unknown => 1,
+        ClientResponse::Refused => u64::MAX,
     }
 }
 
@@ -172,7 +172,7 @@ pub(crate) fn hash_message<H: Hasher>(message: &PeerMessage, state: &mut H) {
         PeerMessage::ForwardMissing(lacked) => [lacked.term.0, lacked.boot, lacked.attempts.len() as u64],
         PeerMessage::ChangeMembers(asked) => [asked.boot, asked.number.0, asked.change.id().as_u64()],
         PeerMessage::MembersChanged(changed) => [changed.boot, changed.number.0, 0],
-        PeerMessage::Room { is_short } => [u64::from(*is_short), 0, 0],
+        PeerMessage::DiskSpace { is_short } => [u64::from(*is_short), 0, 0],
         PeerMessage::StateHash { index, hash } => [*index, *hash, 0],
         PeerMessage::Acknowledged(said) => {
             [said.term.0, said.members.len() as u64, said.members.iter().map(|(_, index)| index.0).sum()]

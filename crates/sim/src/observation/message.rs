@@ -38,11 +38,11 @@ impl fmt::Display for ShownMessage<'_> {
                 write!(f, "{} → {} ChangeMembers {:?}", self.from, self.to, asked.change)
             }
             PeerMessage::MembersChanged(changed) => {
-                write!(f, "{} → {} MembersChanged {:?}", self.from, self.to, changed.answer)
+                write!(f, "{} → {} MembersChanged {:?}", self.from, self.to, changed.response)
             }
-            PeerMessage::Room { is_short } => {
-                let room = if *is_short { "is low on space" } else { "has space" };
-                write!(f, "{} → {} {room}", self.from, self.to)
+            PeerMessage::DiskSpace { is_short } => {
+                let space = if *is_short { "is low on space" } else { "has space" };
+                write!(f, "{} → {} {space}", self.from, self.to)
             }
             PeerMessage::Acknowledged(Acknowledged { term, members, .. }) => {
                 write!(f, "{}@{term} → {} Acknowledged", self.from, self.to)?;

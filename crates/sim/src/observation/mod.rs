@@ -22,7 +22,7 @@ use tenure_store::Caller;
 use tenure_store::watch::WatchResponse;
 
 use crate::plan::Disturbance;
-use crate::workload::{Action, Answer, Content, LeaseAction, OperationId, Response};
+use crate::workload::{Action, ClientResponse, Content, LeaseAction, OperationId, Response};
 
 pub(crate) use hash::hash_message;
 pub(crate) use message::ShownMessage;
@@ -235,7 +235,7 @@ pub enum Observation<'a> {
         /// The request.
         action: Action,
         /// The outcome, as the client knows it.
-        answer: Answer,
+        response: ClientResponse,
     },
 
     // ---- Clients that wait

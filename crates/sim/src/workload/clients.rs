@@ -8,11 +8,11 @@ use tenure_store::{Command, Relation};
 use tenure_testkit::{CERTAIN_PPM, Random};
 
 use super::action::Action;
-use super::answer::Answer;
 use super::callers::Badge;
 use super::expected::{Expected, Side};
 use super::keys::{MAX_KEYS, OperationId, Pair};
 use super::operations::Operations;
+use super::response::ClientResponse;
 use super::selection::Selection;
 use crate::plan::{ClientPlan, Plan, Weights};
 
@@ -29,7 +29,7 @@ pub(crate) enum Waiting {
     /// For its next operation.
     Idle,
     /// For a response.
-    Answer(OperationId),
+    ClientResponse(OperationId),
     /// To retry this operation.
     Again(OperationId),
 }
@@ -209,7 +209,7 @@ impl Clients {
     /// A client begins an operation, or retries one. `None` if it waits for a response, or is done.
     pub(crate) fn act(&mut self, client: usize) -> Option<Request> {
         let (operation, command) = match self.each[client].waiting {
-            Waiting::Answer(_) => return None,
+            Waiting::ClientResponse(_) => return None,
             Waiting::Again(operation) => (operation, self.operations.again(operation)),
             Waiting::Idle => {
                 let action = self.next_action(client)?;
@@ -222,7 +222,7 @@ impl Clients {
             }
         };
         let it = &mut self.each[client];
-        it.waiting = Waiting::Answer(operation);
+        it.waiting = Waiting::ClientResponse(operation);
         Some(Request { operation, action: self.operations.action(operation), command, member: it.member })
     }
 
@@ -302,7 +302,12 @@ impl Clients {
 
     /// A client receives the outcome of its operation. Returns the delay before its next action; `None` if
     /// it is done.
-    pub(crate) fn on_answer(&mut self, client: usize, id: OperationId, answer: Answer) -> Option<u64> {
+    pub(crate) fn on_response(
+        &mut self,
+        client: usize,
+        id: OperationId,
+        response: ClientResponse,
+    ) -> Option<u64> {
         if let Purpose::Errand(_) = self.each[client].purpose {
             self.each[client].waiting = Waiting::Idle;
             return None;
@@ -312,8 +317,8 @@ impl Clients {
         let again = self.random.chance(AGAIN_PPM);
         let it = &mut self.each[client];
         it.waiting = Waiting::Idle;
-        match answer {
-            Answer::Done { revision, pair } => {
+        match response {
+            ClientResponse::Done { revision, pair } => {
                 self.answered += 1;
                 it.seen_revision = it.seen_revision.max(revision);
                 if let Some(key) = action.key() {
@@ -333,18 +338,18 @@ impl Clients {
                 }
             }
             // Others have filled the quota again.
-            Answer::NotDone if self.has_quota && it.purpose == Purpose::ProbeWrite => {
+            ClientResponse::NotDone if self.has_quota && it.purpose == Purpose::ProbeWrite => {
                 it.purpose = Purpose::ProbeDelete;
             }
-            Answer::NotDone => {
+            ClientResponse::NotDone => {
                 if again && action.is_write() && !self.closed && it.purpose != Purpose::GivenUp {
                     it.waiting = Waiting::Again(id);
                     self.choose_member_for_again(client);
                 }
             }
-            Answer::Refused => it.badge.iter_mut().for_each(Badge::forget),
+            ClientResponse::Refused => it.badge.iter_mut().for_each(Badge::forget),
             // With a session there is no harm in it.
-            Answer::Unknown => {
+            ClientResponse::Unknown => {
                 if again && self.operations.is_repeatable(id) && !self.closed {
                     it.waiting = Waiting::Again(id);
                     self.choose_member_for_again(client);

@@ -2,7 +2,6 @@
 //! the responses.
 
 mod action;
-mod answer;
 pub(crate) mod auth_admins;
 mod callers;
 mod claims;
@@ -14,11 +13,11 @@ mod needs;
 mod operations;
 mod outcome;
 mod pace;
+mod response;
 mod selection;
 mod watchers;
 
 pub use action::Action;
-pub use answer::{Answer, Response};
 pub(crate) use auth_admins::AuthAdmins;
 pub(crate) use callers::root;
 pub use claims::LockStep;
@@ -34,5 +33,6 @@ pub use operations::Content;
 #[cfg(test)]
 pub(crate) use operations::Operations;
 pub(crate) use outcome::{Change, Outcome, Seen, View, change_of, outcome_of, view_of};
+pub use response::{ClientResponse, Response};
 pub use selection::{Filter, Selection};
 pub(crate) use watchers::{Watcher, Watchers, next_after};

@@ -5,7 +5,7 @@ use tenure_raft::NodeId;
 use tenure_replica::PeerMessage;
 
 use crate::intervention::Intervention;
-use crate::workload::{Answer, OperationId, Request};
+use crate::workload::{ClientResponse, OperationId, Request};
 use crate::world::faults::nemesis::FaultKind;
 use crate::world::network::{Cut, Way};
 
@@ -22,7 +22,7 @@ pub(super) enum Event {
     /// A client's request arrives.
     Request { client: usize, request: Request },
     /// A response, or the notice that there will be none, reaches a client.
-    Answer { client: usize, operation: OperationId, answer: Answer },
+    ClientResponse { client: usize, operation: OperationId, response: ClientResponse },
     /// A client's request times out.
     Timeout { client: usize, operation: OperationId },
     /// A client begins its next operation, or retries the last one.

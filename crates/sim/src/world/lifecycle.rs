@@ -8,7 +8,7 @@ use super::event::Event;
 use super::member::{ArmedCrash, Member};
 use super::process::Waiter;
 use crate::observation::{Fault, MemberError, Observation};
-use crate::workload::Answer;
+use crate::workload::ClientResponse;
 
 impl World {
     /// A disk returned an error: the member stops. If a planned crash caused the error, this counts as that crash.
@@ -44,7 +44,7 @@ impl World {
         self.watchers.forget(member);
         self.observers.observe(self.now_us, &Observation::Crashed { member: it.id, crash, is_in_job });
         for Waiter { client, operation } in process.requests.into_values() {
-            self.send_answer(client, operation, Answer::Unknown);
+            self.send_response(client, operation, ClientResponse::Unknown);
         }
         for peer in 0..self.members.len() {
             if peer != member && crash == Crash::Process && self.network.is_noticed() {

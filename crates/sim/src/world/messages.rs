@@ -154,7 +154,7 @@ fn is_question(message: &PeerMessage) -> bool {
         PeerMessage::ForwardRefused(_)
         | PeerMessage::ForwardMissing(_)
         | PeerMessage::MembersChanged(_)
-        | PeerMessage::Room { .. }
+        | PeerMessage::DiskSpace { .. }
         | PeerMessage::StateHash { .. }
         | PeerMessage::Acknowledged(_) => false,
     }

@@ -40,7 +40,7 @@ use self::network::Network;
 use crate::observation::MemberView;
 use crate::observers::Observers;
 use crate::plan::Plan;
-use crate::workload::{Answer, AuthAdmins, Clients, LeaseClients, Watchers};
+use crate::workload::{AuthAdmins, ClientResponse, Clients, LeaseClients, Watchers};
 
 /// The machine of a member, present or former, counted from 0.
 pub fn machine_of(member: NodeId) -> usize {
@@ -190,8 +190,12 @@ impl World {
             Event::Arrival { from, to, message } => self.on_arrival(from, to, message),
             Event::Wire(way) => self.depart(way),
             Event::Request { client, request } => self.on_request(client, request),
-            Event::Answer { client, operation, answer } => self.on_answer(client, operation, answer),
-            Event::Timeout { client, operation } => self.on_answer(client, operation, Answer::Unknown),
+            Event::ClientResponse { client, operation, response } => {
+                self.on_response(client, operation, response);
+            }
+            Event::Timeout { client, operation } => {
+                self.on_response(client, operation, ClientResponse::Unknown);
+            }
             Event::Act { client } => self.act(client),
             Event::LeaseClient { lease_client } => self.on_lease_client(lease_client),
             Event::AuthAdmin => self.on_auth_admin(),
@@ -214,7 +218,7 @@ impl World {
             Event::To { member, .. } => *member,
             Event::Request { request, .. } => request.member,
             Event::Arrival { to, .. } => number_of(*to),
-            Event::Answer { .. }
+            Event::ClientResponse { .. }
             | Event::Wire(_)
             | Event::Timeout { .. }
             | Event::Act { .. }
@@ -249,7 +253,7 @@ impl World {
             | Event::Arrival { .. }
             | Event::Wire(_)
             | Event::Request { .. }
-            | Event::Answer { .. }
+            | Event::ClientResponse { .. }
             | Event::Timeout { .. }
             | Event::Act { .. }
             | Event::LeaseClient { .. }

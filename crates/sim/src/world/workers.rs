@@ -82,7 +82,7 @@ impl World {
         let is_news = std::mem::replace(&mut space.is_reported, is_lacking) != is_lacking;
         if is_news {
             let now = it.clock.shows(self.now_us);
-            process.replica.on_log_done(now, LogDone::Room { is_lacking });
+            process.replica.on_log_done(now, LogDone::Space { is_lacking });
         }
         if sets_retry {
             let retry = Event::To { member, start: it.start, input: Input::LogRetry };

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use tenure_sim::{Action, Answer, Intervention, Observation, Plan, Run};
+use tenure_sim::{Action, ClientResponse, Intervention, Observation, Plan, Run};
 
 const HALF_US: u64 = 2_000_000;
 
@@ -54,7 +54,7 @@ fn a_machine_that_was_taken_down_stays_down_until_it_is_started() {
     let done = Rc::new(RefCell::new(0));
     let count = Rc::clone(&done);
     run.listen(Box::new(move |_, observation| {
-        if let Observation::Completed { answer: Answer::Done { .. }, .. } = observation {
+        if let Observation::Completed { response: ClientResponse::Done { .. }, .. } = observation {
             *count.borrow_mut() += 1;
         }
     }));
@@ -84,14 +84,14 @@ fn l2_what_is_sent_again_is_executed_once() {
     run.intervene(4_000_000, Intervention::SendAgain { machine: 2, client: 7 });
     run.intervene(4_000_000, Intervention::SendAgain { machine: 2, client: 8 });
     run.intervene(5_000_000, Intervention::Request { machine: 0, action: Action::Get { key: 0 } });
-    let answers = Rc::new(RefCell::new(Vec::new()));
-    let listener = Rc::clone(&answers);
+    let responses = Rc::new(RefCell::new(Vec::new()));
+    let listener = Rc::clone(&responses);
     run.listen(Box::new(move |_, observation| {
-        if let Observation::Completed { answer: Answer::Done { pair, .. }, .. } = observation {
+        if let Observation::Completed { response: ClientResponse::Done { pair, .. }, .. } = observation {
             listener.borrow_mut().push(pair.map(|pair| (pair.writer.0, pair.version)));
         }
     }));
     run.play_until(6_000_000).expect("nothing is wrong");
     // The response is that of the first time, and the later write is still there.
-    assert_eq!(answers.take(), [Some((0, 1)), Some((1, 2)), Some((0, 1)), Some((1, 2))]);
+    assert_eq!(responses.take(), [Some((0, 1)), Some((1, 2)), Some((0, 1)), Some((1, 2))]);
 }

@@ -70,8 +70,8 @@ mod tests {
         store.check_invariants();
         for (revision, version) in [(6, 3), (0, 4)] {
             let get = RangeRequest { key: "k".into(), revision, ..RangeRequest::default() };
-            let answer = store.snapshot().range(&get).expect("not compacted");
-            assert_eq!(answer.kvs[0].version, version, "at revision {revision}");
+            let response = store.snapshot().range(&get).expect("not compacted");
+            assert_eq!(response.kvs[0].version, version, "at revision {revision}");
         }
     }
 }

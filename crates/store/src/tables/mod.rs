@@ -35,7 +35,7 @@ use self::users::command::UserCommand;
 use self::users::rejection::UserRejection;
 use crate::Rejection;
 use crate::hash::Hasher;
-use crate::table::{Answers, Applying, Table};
+use crate::table::{Applying, Responses, Table};
 use crate::wire::{DecodeError, Reader, put_signed, put_varint};
 
 // A table's number is the prefix of its commands and of its items in a checkpoint.
@@ -157,21 +157,21 @@ impl Tables {
             return Err(Rejection::SerialTooOld);
         }
         let is_over_quota = applying.space_bytes.is_none();
-        if let Some((revision, answer)) = self.sessions.answer_to(*session, *serial, is_over_quota)? {
+        if let Some((revision, response)) = self.sessions.response_to(*session, *serial, is_over_quota)? {
             applying.done_at = Some(revision);
-            return answer;
+            return response;
         }
         self.cluster.alarms().admit(command)?;
         // A client that writes is alive.
         self.leases.renew(&[*session], applying.time_us);
         // All members keep the response, so all make it, whether a client waits or not.
-        let wanted = std::mem::replace(&mut applying.answers, Answers::Small);
+        let wanted = std::mem::replace(&mut applying.responses, Responses::Small);
         let result = self.apply(caller, command, applying);
         // It may have ended its own session. A write that found no space can be repeated when there is some.
         if self.leases.contains(*session) && !matches!(result, Err(Rejection::NoSpace)) {
             self.sessions.keep(*session, *serial, self.keys.revision(), &result);
         }
-        if wanted == Answers::All { result.map(Response::settled) } else { result }
+        if wanted == Responses::All { result.map(Response::settled) } else { result }
     }
 
     /// The end of a lease takes its keys with it, so this needs both tables.

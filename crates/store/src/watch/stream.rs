@@ -320,8 +320,8 @@ impl Stream {
         self.cursors == 0 && !self.watches.is_empty() && self.watches.values().all(is_there)
     }
 
-    /// Answers a request for progress, if that is possible now.
-    pub(super) fn answer_progress(&mut self, revision: i64) {
+    /// Responds to a request for progress, if that is possible now.
+    pub(super) fn respond_progress(&mut self, revision: i64) {
         if self.wants_progress && self.is_caught_up(revision) {
             self.wants_progress = false;
             self.say(Some(revision), ALL_WATCHES, WatchBody::Progress);

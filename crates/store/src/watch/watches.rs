@@ -124,7 +124,7 @@ impl Watches {
         self.announce(stream);
     }
 
-    /// Answers a request for a watch that the client may not have.
+    /// Responds to a request for a watch that the client may not have.
     pub fn refuse(&mut self, stream: StreamId, why: UserRejection) {
         let revision = Some(self.revision());
         let Some(it) = self.streams.get_mut(&stream) else { return };
@@ -149,7 +149,7 @@ impl Watches {
         let Some(watch) = it.remove(watch_id) else { return };
         self.interested.remove(&watch.range, (stream, watch_id));
         it.say(revision, watch_id, WatchBody::Canceled);
-        it.answer_progress(self.changes.revision());
+        it.respond_progress(self.changes.revision());
         self.announce(stream);
     }
 
@@ -158,7 +158,7 @@ impl Watches {
     pub fn request_progress(&mut self, stream: StreamId) {
         let Some(it) = self.streams.get_mut(&stream) else { return };
         it.wants_progress = !it.watches.is_empty();
-        it.answer_progress(self.changes.revision());
+        it.respond_progress(self.changes.revision());
         self.announce(stream);
     }
 
@@ -207,7 +207,7 @@ impl Watches {
             self.streams.iter().filter(|(_, it)| it.wants_progress).map(|(&id, _)| id).collect();
         for stream in asking {
             if let Some(it) = self.streams.get_mut(&stream) {
-                it.answer_progress(revision);
+                it.respond_progress(revision);
             }
             self.announce(stream);
         }
@@ -307,7 +307,7 @@ impl Watches {
             for (id, watch) in over {
                 self.interested.remove(&watch.range, (stream, id));
             }
-            it.answer_progress(self.changes.revision());
+            it.respond_progress(self.changes.revision());
         }
         let response = it.pop(&self.bounds);
         self.queued_bytes += it.queued_bytes();

@@ -25,7 +25,7 @@ fn apply_to_both(store: &mut Store, model: &mut Model, command: &Command) {
     };
     if let Err(Rejection::ResponseNotKept { revision }) = applied.result {
         assert!(
-            model.answers.iter().any(|answer| answer.2 == revision && answer.3 == expected),
+            model.responses.iter().any(|response| response.2 == revision && response.3 == expected),
             "{command:?}"
         );
     } else {

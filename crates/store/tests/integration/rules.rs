@@ -151,8 +151,8 @@ fn every_value_of_a_key_that_changed_a_thousand_times_is_found() {
     let check_from = |store: &Store, first: i64| {
         for revision in first..=store.revision() {
             let request = RangeRequest { key: "k".into(), revision, ..RangeRequest::default() };
-            let answer = store.snapshot().range(&request).expect("not compacted");
-            let value = answer.kvs.first().map(|kv| String::from_utf8_lossy(&kv.value).into_owned());
+            let response = store.snapshot().range(&request).expect("not compacted");
+            let value = response.kvs.first().map(|kv| String::from_utf8_lossy(&kv.value).into_owned());
             assert_eq!(value, expected[revision as usize], "at {revision}");
         }
     };

@@ -33,13 +33,13 @@ impl Script {
     fn operate(&mut self, line: &Line) -> String {
         let operation = parse::operation(&words(line));
         let before = self.machine.store.applied_index();
-        let answer = self.machine.run(&operation);
+        let response = self.machine.run(&operation);
         if let Operation::Command(command) = operation
             && self.machine.store.applied_index() > before
         {
             self.commands.push(command);
         }
-        answer
+        response
     }
 
     fn read_snapshot(&self, line: &Line, name: &str) -> Result<String, Box<dyn Error>> {

@@ -13,15 +13,15 @@ const LIMITS: Limits = Limits { max_txn_ops: 8 };
 fn replay(path: &Path) -> usize {
     let text = std::fs::read_to_string(path).expect("the file was just listed");
     let mut machine = Machine::new(LIMITS);
-    let mut answer = None;
+    let mut response = None;
     let mut compared = 0;
     for (number, line) in text.lines().enumerate() {
         if let Some(expected) = line.strip_prefix("> ") {
-            let answer: String = answer.take().expect("an operation stands before its response");
-            assert_eq!(answer, expected, "{}:{}", path.display(), number + 1);
+            let response: String = response.take().expect("an operation stands before its response");
+            assert_eq!(response, expected, "{}:{}", path.display(), number + 1);
             compared += 1;
         } else if !line.is_empty() && !line.starts_with('#') {
-            answer = Some(machine.run(&parse::operation(line)));
+            response = Some(machine.run(&parse::operation(line)));
         }
     }
     compared

@@ -59,13 +59,13 @@ impl Watcher {
             let mut client = client.clone();
             asking.spawn(async move { (position, client.status(StatusRequest {}).await.ok()) });
         }
-        let mut answers: Vec<Option<StatusResponse>> = vec![None; self.members.len()];
-        while let Some(answer) = asking.join_next().await {
-            let (position, answer) = answer.expect("asking does not panic");
-            answers[position] = answer.map(tonic::Response::into_inner);
+        let mut responses: Vec<Option<StatusResponse>> = vec![None; self.members.len()];
+        while let Some(response) = asking.join_next().await {
+            let (position, response) = response.expect("asking does not panic");
+            responses[position] = response.map(tonic::Response::into_inner);
         }
         let names: Vec<_> = self.members.iter().map(|(name, _)| *name).collect();
-        let mut seen = summarize(&names, &answers);
+        let mut seen = summarize(&names, &responses);
         self.has_leader = seen.leader.is_some();
         seen.writes_per_second = self.rate(seen.revision);
         seen
@@ -86,21 +86,22 @@ impl Watcher {
 }
 
 /// Combines the responses; the leader is taken from the member with the highest term.
-fn summarize(names: &[&'static str], answers: &[Option<StatusResponse>]) -> Seen {
-    let answered = || names.iter().zip(answers).filter_map(|(name, answer)| Some((*name, answer.as_ref()?)));
-    let header = |answer: &StatusResponse| answer.header.unwrap_or_default();
-    let raft_term = answered().map(|(_, answer)| answer.raft_term).max().unwrap_or(0);
+fn summarize(names: &[&'static str], responses: &[Option<StatusResponse>]) -> Seen {
+    let answered =
+        || names.iter().zip(responses).filter_map(|(name, response)| Some((*name, response.as_ref()?)));
+    let header = |response: &StatusResponse| response.header.unwrap_or_default();
+    let raft_term = answered().map(|(_, response)| response.raft_term).max().unwrap_or(0);
     let leader_id = answered()
-        .filter(|(_, answer)| answer.raft_term == raft_term && answer.leader != 0)
-        .map(|(_, answer)| answer.leader)
+        .filter(|(_, response)| response.raft_term == raft_term && response.leader != 0)
+        .map(|(_, response)| response.leader)
         .next();
-    let leader = answered().find(|(_, answer)| Some(header(answer).member_id) == leader_id);
-    let silent = names.iter().zip(answers).filter(|(_, answer)| answer.is_none());
+    let leader = answered().find(|(_, response)| Some(header(response).member_id) == leader_id);
+    let silent = names.iter().zip(responses).filter(|(_, response)| response.is_none());
     Seen {
         leader: leader.map(|(name, _)| name),
         raft_term,
-        commit_index: answered().map(|(_, answer)| answer.raft_index).max().unwrap_or(0),
-        revision: answered().map(|(_, answer)| header(answer).revision).max().unwrap_or(0),
+        commit_index: answered().map(|(_, response)| response.raft_index).max().unwrap_or(0),
+        revision: answered().map(|(_, response)| header(response).revision).max().unwrap_or(0),
         writes_per_second: 0.0,
         silent: silent.map(|(name, _)| *name).collect(),
     }
@@ -170,20 +171,20 @@ mod tests {
 
     const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 
-    fn answer(member_id: u64, leader: u64, raft_term: u64, revision: i64) -> StatusResponse {
+    fn respond(member_id: u64, leader: u64, raft_term: u64, revision: i64) -> StatusResponse {
         let header = Some(ResponseHeader { member_id, revision, raft_term, ..ResponseHeader::default() });
         let raft_index = revision as u64 + 3;
         StatusResponse { header, leader, raft_term, raft_index, ..StatusResponse::default() }
     }
 
-    fn seen_in(answers: &[Option<StatusResponse>]) -> Seen {
-        summarize(&NAMES, answers)
+    fn seen_in(responses: &[Option<StatusResponse>]) -> Seen {
+        summarize(&NAMES, responses)
     }
 
     #[test]
     fn the_line_says_who_leads_and_how_far_they_are() {
         let seen =
-            seen_in(&[Some(answer(1, 2, 5, 10)), Some(answer(2, 2, 5, 12)), Some(answer(3, 2, 5, 11))]);
+            seen_in(&[Some(respond(1, 2, 5, 10)), Some(respond(2, 2, 5, 12)), Some(respond(3, 2, 5, 11))]);
         let expected = "n2 leads term 5, commit 15, revision 12, 0 writes/s, all up";
         assert_eq!(seen.to_string(), expected);
     }
@@ -191,13 +192,13 @@ mod tests {
     #[test]
     fn an_old_leader_that_does_not_know_yet_is_not_believed() {
         let seen =
-            seen_in(&[Some(answer(1, 1, 5, 10)), Some(answer(2, 0, 6, 10)), Some(answer(3, 3, 6, 10))]);
+            seen_in(&[Some(respond(1, 1, 5, 10)), Some(respond(2, 0, 6, 10)), Some(respond(3, 3, 6, 10))]);
         assert_eq!((seen.leader, seen.raft_term), (Some("n3"), 6));
     }
 
     #[test]
     fn a_leader_that_does_not_answer_is_not_named() {
-        let seen = seen_in(&[Some(answer(1, 2, 5, 10)), None, Some(answer(3, 2, 5, 10))]);
+        let seen = seen_in(&[Some(respond(1, 2, 5, 10)), None, Some(respond(3, 2, 5, 10))]);
         assert!(seen.to_string().starts_with("no leader, term 5, "), "{seen}");
         assert!(seen.to_string().ends_with("no response: n2"), "{seen}");
         assert!(seen_in(&[None, None, None]).to_string().ends_with("no response: n1, n2, n3"));
@@ -206,7 +207,7 @@ mod tests {
     #[test]
     fn where_lines_stay_only_news_is_written() {
         let mut display = Display { is_terminal: false, shown: None };
-        let seen = summarize(&NAMES, &[Some(answer(1, 2, 5, 10)), Some(answer(2, 2, 5, 10)), None]);
+        let seen = summarize(&NAMES, &[Some(respond(1, 2, 5, 10)), Some(respond(2, 2, 5, 10)), None]);
         assert!(display.is_news(&seen));
         assert!(!display.is_news(&Seen::default()), "nothing to tell before there is a leader");
         display.shown = Some((Instant::now(), seen.clone()));

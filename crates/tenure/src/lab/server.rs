@@ -10,7 +10,7 @@ use axum::extract::{Path, Query, State};
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::Response;
 use axum::routing::get;
-use tenure_console::local_page::{OwnNames, TEXT, answer, refused};
+use tenure_console::local_page::{OwnNames, TEXT, refused, respond};
 use tenure_lab::{Question, catalogue, page_file};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
@@ -40,8 +40,8 @@ async fn file(State(lab): State<Arc<Lab>>, uri: Uri, headers: HeaderMap) -> Resp
         return refused();
     }
     match page_file(uri.path().trim_start_matches('/')) {
-        Some(file) => answer(StatusCode::OK, file.content_type, file.content),
-        None => answer(StatusCode::NOT_FOUND, TEXT, "there is no such page"),
+        Some(file) => respond(StatusCode::OK, file.content_type, file.content),
+        None => respond(StatusCode::NOT_FOUND, TEXT, "there is no such page"),
     }
 }
 
@@ -56,11 +56,11 @@ async fn ask(
     Query(fields): Query<Vec<(String, String)>>,
     headers: HeaderMap,
 ) -> Response {
-    lab.work(&headers, move || question.answer(&fields).map_err(|error| error.to_string())).await
+    lab.work(&headers, move || question.respond(&fields).map_err(|error| error.to_string())).await
 }
 
 impl Lab {
-    /// Answers with JSON that takes a while to make, or with the reason why there is none.
+    /// Responds with JSON that takes a while to make, or with the reason why there is none.
     async fn work(
         &self,
         headers: &HeaderMap,
@@ -71,9 +71,9 @@ impl Lab {
         }
         let Ok(_permit) = self.runs.acquire().await else { return refused() };
         match tokio::task::spawn_blocking(make).await {
-            Ok(Ok(json)) => answer(StatusCode::OK, "application/json", json),
-            Ok(Err(why)) => answer(StatusCode::BAD_REQUEST, TEXT, why),
-            Err(_) => answer(StatusCode::INTERNAL_SERVER_ERROR, TEXT, "the laboratory itself has failed"),
+            Ok(Ok(json)) => respond(StatusCode::OK, "application/json", json),
+            Ok(Err(why)) => respond(StatusCode::BAD_REQUEST, TEXT, why),
+            Err(_) => respond(StatusCode::INTERNAL_SERVER_ERROR, TEXT, "the laboratory itself has failed"),
         }
     }
 }

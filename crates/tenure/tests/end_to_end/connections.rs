@@ -43,10 +43,10 @@ async fn headers_without_end_are_refused_soon() {
     let mut connection = TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
     let headers = [b"GET /version HTTP/1.1\r\nX: ", &vec![b'x'; 64 << 10][..]].concat();
     let _ = connection.write_all(&headers).await;
-    let mut answer = [0; 12];
-    let answered = timeout(Duration::from_secs(10), connection.read_exact(&mut answer)).await;
+    let mut response = [0; 12];
+    let answered = timeout(Duration::from_secs(10), connection.read_exact(&mut response)).await;
     answered.expect("soon").expect("a response");
-    assert_eq!(&answer, b"HTTP/1.1 431");
+    assert_eq!(&response, b"HTTP/1.1 431");
 }
 
 #[tokio::test]

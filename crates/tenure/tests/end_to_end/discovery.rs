@@ -29,17 +29,17 @@ fn serve_dns(members: Vec<u16>, endpoints: Vec<u16>) -> String {
                 ENDPOINTS => &endpoints[..],
                 _ => &[],
             };
-            let mut answer = Packet::new_reply(question.id());
-            answer.questions.clone_from(&question.questions);
+            let mut response = Packet::new_reply(question.id());
+            response.questions.clone_from(&question.questions);
             if ports.is_empty() {
-                *answer.rcode_mut() = RCODE::NameError;
+                *response.rcode_mut() = RCODE::NameError;
             }
             for &port in ports {
                 let target = Name::new_unchecked("localhost");
                 let record = RData::SRV(SRV { priority: 0, weight: 0, port, target });
-                answer.answers.push(ResourceRecord::new(Name::new_unchecked(&name), CLASS::IN, 60, record));
+                response.answers.push(ResourceRecord::new(Name::new_unchecked(&name), CLASS::IN, 60, record));
             }
-            socket.send_to(&answer.build_bytes_vec().expect("a packet"), client).expect("it is open");
+            socket.send_to(&response.build_bytes_vec().expect("a packet"), client).expect("it is open");
         }
     });
     address

@@ -39,20 +39,20 @@ async fn send(port: u16, bytes: &[u8]) -> Vec<u8> {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
         // It may be closed before everything is sent.
         let _ = stream.write_all(bytes).await;
-        let mut answer = Vec::new();
+        let mut response = Vec::new();
         let mut chunk = [0; 4096];
-        while answer.len() < MAX_RESPONSE_BYTES {
+        while response.len() < MAX_RESPONSE_BYTES {
             match stream.read(&mut chunk).await {
                 Ok(0) => break,
-                Ok(count) => answer.extend_from_slice(&chunk[..count]),
+                Ok(count) => response.extend_from_slice(&chunk[..count]),
                 Err(error) if error.kind() == io::ErrorKind::ConnectionReset => break,
                 Err(error) => return Err(error),
             }
         }
-        Ok(answer)
+        Ok(response)
     };
-    let answer = tokio::time::timeout(PATIENCE, exchange).await.expect("the connection is closed");
-    answer.unwrap_or_else(|error: io::Error| panic!("port {port}: {error}"))
+    let response = tokio::time::timeout(PATIENCE, exchange).await.expect("the connection is closed");
+    response.unwrap_or_else(|error: io::Error| panic!("port {port}: {error}"))
 }
 
 /// The cluster is unaffected: the same leader, the same term, and it serves.
@@ -93,8 +93,8 @@ async fn garbage_at_the_client_port_does_no_harm() {
     for message in [[0, 0xff, 0xff, 0xff, 0xff], [9, 0, 0, 0, 0]] {
         send(port, &[&http(grpc)[..], &message].concat()).await;
     }
-    let answer = send(port, &http("GET /nothing HTTP/1.1\nConnection: close\n\n")).await;
-    assert!(answer.starts_with(b"HTTP/1.1 404"), "{}", String::from_utf8_lossy(&answer));
+    let response = send(port, &http("GET /nothing HTTP/1.1\nConnection: close\n\n")).await;
+    assert!(response.starts_with(b"HTTP/1.1 404"), "{}", String::from_utf8_lossy(&response));
     assert_unharmed(&cluster, term).await;
 }
 
@@ -167,9 +167,9 @@ async fn unknown_peers_at_the_peer_port_are_told_why_they_are_refused() {
     ] {
         let mut bytes = BytesMut::new();
         encode_handshake(&handshake, &mut bytes);
-        let answer = send(cluster.members[0].peer_port, &bytes).await;
+        let response = send(cluster.members[0].peer_port, &bytes).await;
         let mut decoder = FrameDecoder::new();
-        decoder.push(&answer);
+        decoder.push(&response);
         let frame = decoder.next_frame().expect("a frame").expect("a whole one");
         let Ok(Frame::HandshakeReply(HandshakeReply::Refused { reason, detail })) = decode_frame(frame)
         else {

@@ -24,9 +24,9 @@ async fn begin(port: u16, method: &str, path: &str, headers: &str, body: &str) -
 /// Returns the status and the body of the response.
 pub(crate) async fn send(port: u16, method: &str, path: &str, headers: &str, body: &str) -> (u16, String) {
     let mut stream = begin(port, method, path, headers, body).await;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.expect("it answers");
-    let (head, body) = answer.split_once("\r\n\r\n").expect("a head and a body");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.expect("it answers");
+    let (head, body) = response.split_once("\r\n\r\n").expect("a head and a body");
     let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
     assert!(head.to_ascii_lowercase().contains("access-control-allow-origin: *"), "{head}");
     (status, if head.contains("transfer-encoding: chunked") { join_chunks(body) } else { body.to_owned() })
@@ -70,9 +70,9 @@ async fn programs_that_speak_json_get_what_others_get_by_grpc() {
         "success": [{ "request_put": { "key": "aw==" } }],
         "failure": [{ "request_range": { "key": "aw==", "keys_only": true } }],
     });
-    let (_, answer) = post(port, "/v3/kv/txn", &txn).await;
-    assert_eq!(answer.get("succeeded"), None);
-    assert_eq!(answer["responses"][0]["response_range"]["kvs"][0]["version"], json!("1"));
+    let (_, response) = post(port, "/v3/kv/txn", &txn).await;
+    assert_eq!(response.get("succeeded"), None);
+    assert_eq!(response["responses"][0]["response_range"]["kvs"][0]["version"], json!("1"));
     let (_, members) = post(port, "/v3/cluster/member/list", &json!({})).await;
     let url = format!("http://127.0.0.1:{port}");
     assert_eq!(members["members"][0]["clientURLs"], json!([url]));
@@ -106,11 +106,11 @@ async fn only_listed_pages_read_answers_and_only_listed_names_get_them() {
         let head = format!("{method} {path} HTTP/1.1\r\nConnection: close\r\nContent-Length: 2\r\n");
         let request = format!("{head}Host: {host}\r\nOrigin: {origin}\r\n\r\n{{}}");
         stream.write_all(request.as_bytes()).await.expect("it reads");
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.expect("it answers");
-        let status: Option<u16> = answer.split(' ').nth(1).and_then(|status| status.parse().ok());
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.expect("it answers");
+        let status: Option<u16> = response.split(' ').nth(1).and_then(|status| status.parse().ok());
         let allows = format!("access-control-allow-origin: {origin}\r\n");
-        (status.expect("a status"), answer.to_ascii_lowercase().contains(&allows))
+        (status.expect("a status"), response.to_ascii_lowercase().contains(&allows))
     };
     for (method, path) in [("GET", "/health"), ("POST", "/v3/cluster/member/list"), ("OPTIONS", "/v3/kv/put")]
     {
@@ -128,9 +128,9 @@ async fn without_the_gateway_there_is_no_such_page() {
     let port = cluster.members[0].client_port;
     let request = json!({ "key": "aw==" }).to_string();
     let mut stream = begin(port, "POST", "/v3/kv/range", "", &request).await;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.expect("it answers");
-    assert!(answer.starts_with("HTTP/1.1 404"), "{answer}");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.expect("it answers");
+    assert!(response.starts_with("HTTP/1.1 404"), "{response}");
 }
 
 #[tokio::test]
@@ -146,10 +146,13 @@ async fn errors_have_etcds_codes_and_a_token_is_the_authorization() {
         ("/v3/lease/revoke", r#"{"ID":"9"}"#, 404, 5, "etcdserver: requested lease not found"),
         ("/v3/nope", "{}", 404, 5, "Not Found"),
     ] {
-        let (found, answer) = send(port, "POST", path, "", body).await;
-        let answer: Value = serde_json::from_str(&answer).expect("JSON");
-        assert_eq!((found, &answer["code"]), (status, &json!(code)), "{path} {body}: {answer}");
-        assert!(answer["message"].as_str().is_some_and(|it| it.contains(said)), "{path} {body}: {answer}");
+        let (found, response) = send(port, "POST", path, "", body).await;
+        let response: Value = serde_json::from_str(&response).expect("JSON");
+        assert_eq!((found, &response["code"]), (status, &json!(code)), "{path} {body}: {response}");
+        assert!(
+            response["message"].as_str().is_some_and(|it| it.contains(said)),
+            "{path} {body}: {response}"
+        );
     }
     assert_eq!(send(port, "GET", "/v3/kv/range", "", "").await.0, 501);
     assert_eq!(send(port, "OPTIONS", "/v3/kv/range", "", "").await.0, 200);

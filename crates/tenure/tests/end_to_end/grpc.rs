@@ -27,7 +27,7 @@ const RANGE_IN_GZIP: [u8; 23] = [
 ];
 
 /// The result of a call.
-struct Answer {
+struct ClientResponse {
     headers: HeaderMap,
     body: BytesMut,
     status: Status,
@@ -49,7 +49,7 @@ pub(crate) fn framed(message: &impl Message) -> Bytes {
 }
 
 /// Calls a method with one message, and awaits the whole response.
-async fn call(port: u16, path: &str, headers: &[(&str, &str)], message: &[u8]) -> Answer {
+async fn call(port: u16, path: &str, headers: &[(&str, &str)], message: &[u8]) -> ClientResponse {
     let response = begin(port, path, headers, message).await;
     finish(response).await
 }
@@ -75,7 +75,7 @@ async fn begin(port: u16, path: &str, headers: &[(&str, &str)], message: &[u8]) 
 }
 
 /// Reads the rest of a response.
-async fn finish(response: Response<RecvStream>) -> Answer {
+async fn finish(response: Response<RecvStream>) -> ClientResponse {
     let (head, mut incoming) = response.into_parts();
     let mut body = BytesMut::new();
     while let Some(data) = incoming.data().await {
@@ -85,7 +85,7 @@ async fn finish(response: Response<RecvStream>) -> Answer {
     }
     let trailers = incoming.trailers().await.expect("the end of the response").unwrap_or_default();
     let status = Status::from_header_map(&head.headers).or_else(|| Status::from_header_map(&trailers));
-    Answer { headers: head.headers, body, status: status.expect("a status") }
+    ClientResponse { headers: head.headers, body, status: status.expect("a status") }
 }
 
 #[tokio::test]
@@ -117,9 +117,9 @@ async fn a_request_without_grpcs_content_type_or_without_http2_is_no_call() {
     let request = "POST /etcdserverpb.KV/Range HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\
                    Content-Type: application/grpc\r\nContent-Length: 0\r\n\r\n";
     stream.write_all(request.as_bytes()).await.expect("it reads");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.expect("it answers");
-    assert!(answer.starts_with("HTTP/1.1 404 "), "{answer}");
+    let mut reply = String::new();
+    stream.read_to_string(&mut reply).await.expect("it answers");
+    assert!(reply.starts_with("HTTP/1.1 404 "), "{reply}");
 }
 
 #[tokio::test]
@@ -163,9 +163,9 @@ async fn a_request_waits_no_longer_than_its_client() {
     let port = cluster.members[0].client_port;
     crate::eventually("it listens", async || TcpStream::connect(("127.0.0.1", port)).await.ok()).await;
     let started = Instant::now();
-    let answer = call(port, "/etcdserverpb.KV/Range", &[("grpc-timeout", "100m")], &RANGE).await;
+    let response = call(port, "/etcdserverpb.KV/Range", &[("grpc-timeout", "100m")], &RANGE).await;
     let text = "context deadline exceeded";
-    assert_eq!((answer.status.code(), answer.status.message()), (Code::DeadlineExceeded, text));
+    assert_eq!((response.status.code(), response.status.message()), (Code::DeadlineExceeded, text));
     let without = call(port, "/etcdserverpb.KV/Range", &[], &RANGE).await;
     assert_eq!(without.status.code(), Code::Unavailable);
     assert!(started.elapsed().as_millis() >= 100);

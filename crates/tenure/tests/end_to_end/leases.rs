@@ -76,8 +76,8 @@ async fn a_lease_ends_on_time_though_its_leader_and_then_all_members_are_killed(
     .await;
     let lasted = asked.elapsed();
     assert!(lasted >= Duration::from_secs(TTL_S as u64), "it ended after {lasted:?}");
-    let answer = retried(|| async { client.lease.clone().lease_leases(LeaseLeasesRequest {}).await });
-    assert_eq!(answer.await.expect("a list").into_inner().leases, []);
+    let response = retried(|| async { client.lease.clone().lease_leases(LeaseLeasesRequest {}).await });
+    assert_eq!(response.await.expect("a list").into_inner().leases, []);
 }
 
 /// Renews a lease on one member after another, without end. A member that is stopping may not answer: its disk can keep its

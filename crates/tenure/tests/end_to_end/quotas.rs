@@ -84,8 +84,8 @@ async fn an_alarm_that_an_operator_raises_holds_on_all_members_until_it_is_disar
         (AlarmType::Corrupt, "etcdserver: corrupt cluster", Err("etcdserver: corrupt cluster")),
     ] {
         let raised = vec![AlarmMember { member_id: 7, alarm: alarm.into() }];
-        let answer = one.alarm(request(AlarmAction::Activate, alarm, 7)).await.expect("it is raised");
-        assert_eq!(answer, raised);
+        let response = one.alarm(request(AlarmAction::Activate, alarm, 7)).await.expect("it is raised");
+        assert_eq!(response, raised);
         assert_eq!(three.alarm(AlarmRequest::default()).await.expect("a list"), raised);
         let refused = two.put("key", "").await.expect_err("it is refused");
         assert_eq!(refused.message(), said);
@@ -98,8 +98,8 @@ async fn an_alarm_that_an_operator_raises_holds_on_all_members_until_it_is_disar
         // As in etcd, 0 does not stand for all members.
         assert_eq!(one.alarm(request(AlarmAction::Deactivate, alarm, 0)).await.expect("a response"), []);
         two.put("key", "").await.expect_err("it is still refused");
-        let answer = one.alarm(request(AlarmAction::Deactivate, alarm, 7)).await.expect("it is disarmed");
-        assert_eq!(answer, raised);
+        let response = one.alarm(request(AlarmAction::Deactivate, alarm, 7)).await.expect("it is disarmed");
+        assert_eq!(response, raised);
         two.put("key", "").await.expect("it is accepted again");
     }
 }

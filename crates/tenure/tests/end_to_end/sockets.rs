@@ -66,9 +66,9 @@ async fn get(socket: &Path, path: &str) -> String {
     let mut stream = UnixStream::connect(socket).await.expect("somebody listens");
     let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await.expect("it reads");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.expect("it answers");
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.expect("it answers");
+    response
 }
 
 #[tokio::test]
@@ -116,8 +116,12 @@ async fn http_and_probes_may_have_sockets_of_their_own() {
         (&metrics, "/health", 200),
         (&metrics, "/version", 404),
     ] {
-        let answer = get(socket, path).await;
-        assert!(answer.starts_with(&format!("HTTP/1.1 {status} ")), "{}{path}: {answer}", socket.display());
+        let response = get(socket, path).await;
+        assert!(
+            response.starts_with(&format!("HTTP/1.1 {status} ")),
+            "{}{path}: {response}",
+            socket.display()
+        );
     }
     let mut put = members.tenure();
     let Output { status, .. } =

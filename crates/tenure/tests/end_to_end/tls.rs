@@ -245,10 +245,10 @@ async fn a_cluster_can_make_up_its_certificates_and_who_speaks_plainly_gets_no_r
     assert!(error.contains("--cacert"), "{error}");
     let mut plain = TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
     tokio::io::AsyncWriteExt::write_all(&mut plain, b"GET /health HTTP/1.1\r\n\r\n").await.expect("it reads");
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     // A reset is an end, too.
-    let _ = plain.read_to_end(&mut answer).await;
-    assert!(!answer.starts_with(b"HTTP"), "{answer:?}");
+    let _ = plain.read_to_end(&mut response).await;
+    assert!(!response.starts_with(b"HTTP"), "{response:?}");
 }
 
 #[tokio::test]

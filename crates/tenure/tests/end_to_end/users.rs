@@ -250,11 +250,11 @@ async fn no_call_is_answered_without_a_token() {
     let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
     let requests = tokio_stream::StreamExt::chain(tokio_stream::once(create), tokio_stream::pending());
     let mut watch = WatchClient::new(stream_channel(port));
-    let mut answers = watch.watch(requests).await.expect("a stream").into_inner();
-    let answer = answers.message().await.expect("it goes on").expect("a response");
-    assert!(answer.created && answer.canceled);
+    let mut responses = watch.watch(requests).await.expect("a stream").into_inner();
+    let response = responses.message().await.expect("it goes on").expect("a response");
+    assert!(response.created && response.canceled);
     assert_eq!(
-        answer.cancel_reason,
+        response.cancel_reason,
         "rpc error: code = InvalidArgument desc = etcdserver: user name is empty"
     );
     let renewals = tokio_stream::once(pb::LeaseKeepAliveRequest { id: 7 });

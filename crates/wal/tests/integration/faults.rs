@@ -231,7 +231,7 @@ fn spares_are_given_up_but_the_next_segment_is_not() {
     pair.apply(&Op::Sync).expect("nothing fails");
     pair.apply(&Op::Compact { sixteenths: 16 }).expect("nothing fails");
     assert_eq!(disk.list().expect("nothing fails").len(), 3);
-    pair.wal.give_up_spares().expect("nothing fails");
+    pair.wal.release_spares().expect("nothing fails");
     assert_eq!(disk.list().expect("nothing fails").len(), 2);
     let (creations, allocations) = (disk.count(Operation::Create), disk.count(Operation::Allocate));
     pair.apply(&append(3000)).expect("nothing fails");
@@ -241,7 +241,7 @@ fn spares_are_given_up_but_the_next_segment_is_not() {
     pair.apply(&Op::Sync).expect("nothing fails");
     pair.apply(&Op::Compact { sixteenths: 16 }).expect("nothing fails");
     pair.apply(&append(1)).expect("nothing fails");
-    pair.wal.give_up_spares().expect("nothing fails");
+    pair.wal.release_spares().expect("nothing fails");
     let lengths: Vec<usize> = disk.names().iter().map(|name| disk.content(name).unwrap().len()).collect();
     assert_eq!(lengths, [SMALL.segment_bytes as usize; 2]);
 }

@@ -136,7 +136,7 @@ fn a_full_size_segment_is_left_when_the_lack_of_space_is_reported() {
                 log.append(0).expect("an append");
             }
             if gives_up_spares {
-                log.wal.give_up_spares().expect("no I/O error");
+                log.wal.release_spares().expect("no I/O error");
             }
             log.fill_disk();
             if restarts {
@@ -158,7 +158,7 @@ fn a_log_that_is_compacted_continues_on_a_full_disk_without_end() {
         }
         for _ in 0..20 {
             // Other programs also take what the log frees.
-            log.wal.give_up_spares().expect("no I/O error");
+            log.wal.release_spares().expect("no I/O error");
             log.fill_disk();
             for _ in 0..100 {
                 log.append(0).expect("a retired segment is reused");

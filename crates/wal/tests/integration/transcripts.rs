@@ -145,7 +145,7 @@ impl Story {
             Some("power") => Crash::Power,
             other => return Err(format!("crash process or power, not {other:?}").into()),
         };
-        let answers = args
+        let responses = args
             .take_key("keep")
             .unwrap_or("0")
             .split(',')
@@ -154,9 +154,9 @@ impl Story {
         let was_healthy = self.is_healthy();
         let mut questions = 0;
         self.disk.crash_choosing(crash, &mut |bound| {
-            let answer = answers.get(questions).or(answers.last()).copied().unwrap_or(0);
+            let response = responses.get(questions).or(responses.last()).copied().unwrap_or(0);
             questions += 1;
-            answer.min(bound - 1)
+            response.min(bound - 1)
         });
         self.nothing_is_lost = crash == Crash::Process && (was_healthy || self.nothing_is_lost);
         if let Some(pair) = self.pair.take() {

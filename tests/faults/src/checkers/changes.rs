@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included};
 
 use super::Violation;
-use crate::history::{Answer, Operation, Outcome, Pair};
+use crate::history::{ClientResponse, Operation, Outcome, Pair};
 
 const CHECKER: &str = "each revision is one change";
 
@@ -50,17 +50,17 @@ pub(super) fn verdict_of(operations: &[Operation]) -> Result<(), Violation> {
 impl<'h> Changes<'h> {
     /// Records the response to an operation.
     fn learn(&mut self, operation: &'h Operation) -> Result<(), String> {
-        let Outcome::Answered { answer, at_us } = &operation.outcome else { return Ok(()) };
-        if answer.wrote {
-            self.learn_writer(answer.revision, operation.id)?;
-            for seen in &answer.seen {
+        let Outcome::Answered { response, at_us } = &operation.outcome else { return Ok(()) };
+        if response.wrote {
+            self.learn_writer(response.revision, operation.id)?;
+            for seen in &response.seen {
                 // A range delete deletes the existing keys; the others stay absent.
                 if operation.ask.puts(seen.key) || seen.pair.is_some() {
-                    self.changed.entry((operation.group, seen.key)).or_default().insert(answer.revision);
+                    self.changed.entry((operation.group, seen.key)).or_default().insert(response.revision);
                 }
             }
         }
-        for seen in &answer.seen {
+        for seen in &response.seen {
             let Some(pair) = seen.pair else { continue };
             self.learn_pair((operation.group, seen.key), pair, *at_us)?;
         }
@@ -102,7 +102,7 @@ impl<'h> Changes<'h> {
 
     /// A response shows the newest known pair up to its revision.
     fn check_views(&self, operation: &Operation) -> Result<(), String> {
-        let Some(Answer { revision, wrote, seen }) = operation.answer() else { return Ok(()) };
+        let Some(ClientResponse { revision, wrote, seen }) = operation.response() else { return Ok(()) };
         // The response to a write shows the previous pair.
         let at = revision - i64::from(*wrote);
         for seen in seen {

@@ -16,15 +16,15 @@ pub(super) fn verdict_of(operations: &[Operation]) -> Result<(), Violation> {
     // A client uses a connection for one operation at a time, so their ids are in order.
     let mut shown: BTreeMap<u64, &Operation> = BTreeMap::new();
     for operation in operations {
-        let Some(answer) = operation.answer() else { continue };
-        let floor = operation.floor + i64::from(answer.wrote);
-        if operation.is_linearizable && answer.revision < floor {
+        let Some(response) = operation.response() else { continue };
+        let floor = operation.floor + i64::from(response.wrote);
+        if operation.is_linearizable && response.revision < floor {
             let what = format!("the revision must be {floor} or later: {operation}");
             return Err(Violation::new(CHECKER, what));
         }
         let before = shown.insert(operation.asker.connection, operation);
-        let shown_before = before.and_then(Operation::answer).map_or(0, |answer| answer.revision);
-        if answer.revision < shown_before {
+        let shown_before = before.and_then(Operation::response).map_or(0, |response| response.revision);
+        if response.revision < shown_before {
             let before = before.map(ToString::to_string).unwrap_or_default();
             let what = format!("one process went backwards:\n  {before}\n  {operation}");
             return Err(Violation::new(CHECKER, what));

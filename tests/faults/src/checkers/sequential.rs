@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use tenure_linear::{History, Model, Verdict, check, picture};
 
 use super::Violation;
-use crate::history::{Answer, Ask, Guard, KEYS, Operation, Outcome, Pair, Seen};
+use crate::history::{ClientResponse, Ask, Guard, KEYS, Operation, Outcome, Pair, Seen};
 
 const CHECKER: &str = "linearizability";
 /// Many times what a correct group needs.
@@ -46,39 +46,39 @@ struct Group;
 impl Model for Group {
     type State = State;
     type Input = Input;
-    type Output = Answer;
+    type Output = ClientResponse;
     type Key = u32;
 
     fn initial(&self) -> State {
         State::default()
     }
 
-    fn step(&self, state: &State, input: &Input, output: Option<&Answer>) -> Option<State> {
+    fn step(&self, state: &State, input: &Input, output: Option<&ClientResponse>) -> Option<State> {
         let writes = state.is_changed_by(input.ask);
-        let Some(answer) = output else {
+        let Some(response) = output else {
             return if writes { state.change(input, input.seen_at) } else { Some(*state) };
         };
-        let is_possible = answer.wrote == writes
-            && state.revision <= answer.revision
-            && answer.seen.iter().all(|seen| state.shows(*seen));
+        let is_possible = response.wrote == writes
+            && state.revision <= response.revision
+            && response.seen.iter().all(|seen| state.shows(*seen));
         match (is_possible, writes) {
             (false, _) => None,
             (true, false) => Some(*state),
-            (true, true) => state.change(input, Some(answer.revision)),
+            (true, true) => state.change(input, Some(response.revision)),
         }
     }
 
-    fn is_read_only(&self, input: &Input, output: Option<&Answer>) -> bool {
-        !input.ask.is_write() || output.is_some_and(|answer| !answer.wrote)
+    fn is_read_only(&self, input: &Input, output: Option<&ClientResponse>) -> bool {
+        !input.ask.is_write() || output.is_some_and(|response| !response.wrote)
     }
 
     fn partition(&self, input: &Input) -> Option<u32> {
         Some(input.group)
     }
 
-    fn describe(&self, input: &Input, output: Option<&Answer>) -> String {
+    fn describe(&self, input: &Input, output: Option<&ClientResponse>) -> String {
         let name = input.writer.map(|writer| format!("op {writer} ")).unwrap_or_default();
-        let Some(Answer { revision, wrote, seen }) = output else {
+        let Some(ClientResponse { revision, wrote, seen }) = output else {
             return format!("{name}{:?} → ?", input.ask);
         };
         let show = |seen: &Seen| {
@@ -149,11 +149,11 @@ impl State {
 
 /// The revision at which another client has seen the value of an operation.
 fn seen_writes(operations: &[Operation]) -> BTreeMap<u64, i64> {
-    let seen = operations.iter().filter_map(Operation::answer).flat_map(|answer| &answer.seen);
+    let seen = operations.iter().filter_map(Operation::response).flat_map(|response| &response.seen);
     seen.filter_map(|seen| seen.pair).map(|pair| (pair.writer, pair.mod_revision)).collect()
 }
 
-fn history(operations: &[Operation]) -> History<Input, Answer> {
+fn history(operations: &[Operation]) -> History<Input, ClientResponse> {
     let seen_writes = seen_writes(operations);
     let mut history = History::new();
     for operation in operations.iter().filter(|operation| operation.is_linearizable) {
@@ -168,9 +168,9 @@ fn history(operations: &[Operation]) -> History<Input, Answer> {
             Outcome::Unknown => {
                 history.invoke(asker.client, input, called_us);
             }
-            Outcome::Answered { answer, at_us } => {
+            Outcome::Answered { response, at_us } => {
                 let entry = history.invoke(asker.client, input, called_us);
-                history.complete(entry, answer.clone(), *at_us);
+                history.complete(entry, response.clone(), *at_us);
             }
         }
     }

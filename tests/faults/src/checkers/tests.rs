@@ -1,7 +1,7 @@
 //! Correct histories, and the violations that each checker must find in incorrect ones.
 
 use super::*;
-use crate::history::{Answer, Ask, Asker, Guard, Outcome, Pair, Scope, Seen};
+use crate::history::{ClientResponse, Ask, Asker, Guard, Outcome, Pair, Scope, Seen};
 
 /// A history under construction: time passes with each line.
 #[derive(Default)]
@@ -43,8 +43,8 @@ impl Books {
         if operation.is_linearizable {
             self.floor = self.floor.max(revision);
         }
-        let answer = Answer { revision, wrote, seen };
-        operation.outcome = Outcome::Answered { answer, at_us: self.now_us };
+        let response = ClientResponse { revision, wrote, seen };
+        operation.outcome = Outcome::Answered { response, at_us: self.now_us };
     }
 
     fn put(&mut self, key: u8, before: Option<Pair>, revision: i64) -> u64 {

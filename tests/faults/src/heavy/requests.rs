@@ -29,7 +29,7 @@ const FILLERS: u64 = 16;
 const VALUE_BYTES: usize = 100;
 /// The number of connections that many small requests share.
 const CONNECTIONS: usize = 16;
-/// Answers are large: with a small flow-control window the round trips would be measured.
+/// Responses are large: with a small flow-control window the round trips would be measured.
 const WINDOW_BYTES: u32 = 8 << 20;
 const MB: usize = 1_000_000;
 
@@ -66,24 +66,24 @@ impl Connection {
 /// The outcome of some requests: how many responses of each kind.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(super) struct Outcome {
-    answers: BTreeMap<String, u64>,
+    responses: BTreeMap<String, u64>,
 }
 
 impl Outcome {
-    fn count(&mut self, answer: Result<(), Status>) {
-        let answer = match answer {
+    fn count(&mut self, response: Result<(), Status>) {
+        let response = match response {
             Ok(()) => "ok".to_owned(),
             Err(status) => format!("{:?}: {}", status.code(), status.message()),
         };
-        *self.answers.entry(answer).or_default() += 1;
+        *self.responses.entry(response).or_default() += 1;
     }
 }
 
 impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let answers: Vec<String> =
-            self.answers.iter().map(|(answer, count)| format!("{count} {answer}")).collect();
-        write!(f, "{}", answers.join(", "))
+        let responses: Vec<String> =
+            self.responses.iter().map(|(response, count)| format!("{count} {response}")).collect();
+        write!(f, "{}", responses.join(", "))
     }
 }
 

@@ -158,9 +158,9 @@ impl Running {
             let request =
                 PutRequest { key: self.load.key(number), value: value.clone(), ..PutRequest::default() };
             let began = Instant::now();
-            let answer = with_deadline(self.options.command_timeout, client.put(request)).await;
+            let response = with_deadline(self.options.command_timeout, client.put(request)).await;
             let mut outcome = self.outcome.borrow_mut();
-            match answer {
+            match response {
                 Ok(_) => outcome.latencies_s.push(began.elapsed().as_secs_f64()),
                 Err(status) => *outcome.errors.entry(describe(&status)).or_default() += 1,
             }

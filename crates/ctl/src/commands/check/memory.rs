@@ -19,7 +19,7 @@ pub(super) async fn resident_bytes(options: &Options, when: &str) -> Result<f64,
     let found = match fetched {
         Err(_) => Err("no response in time".to_owned()),
         Ok(Err(error)) => Err(error.to_string()),
-        Ok(Ok(answer)) => value(&answer).ok_or_else(|| format!("could not find: {NAME}")),
+        Ok(Ok(response)) => value(&response).ok_or_else(|| format!("could not find: {NAME}")),
     };
     match found {
         Ok(bytes) => Ok(bytes),
@@ -39,13 +39,13 @@ async fn fetch(options: &Options, endpoint: &str) -> io::Result<String> {
 /// HTTP/1.0, whose responses have no chunks.
 async fn get(mut stream: impl AsyncRead + AsyncWrite + Unpin, host: &str) -> io::Result<String> {
     stream.write_all(format!("GET /metrics HTTP/1.0\r\nHost: {host}\r\n\r\n").as_bytes()).await?;
-    let mut answer = Vec::new();
-    stream.take(MAX_RESPONSE_BYTES).read_to_end(&mut answer).await?;
-    Ok(String::from_utf8_lossy(&answer).into_owned())
+    let mut response = Vec::new();
+    stream.take(MAX_RESPONSE_BYTES).read_to_end(&mut response).await?;
+    Ok(String::from_utf8_lossy(&response).into_owned())
 }
 
-fn value(answer: &str) -> Option<f64> {
-    answer.lines().find_map(|line| line.strip_prefix(NAME)?.trim().parse().ok())
+fn value(response: &str) -> Option<f64> {
+    response.lines().find_map(|line| line.strip_prefix(NAME)?.trim().parse().ok())
 }
 
 #[cfg(test)]
@@ -54,9 +54,9 @@ mod tests {
 
     #[test]
     fn the_value_is_found_among_others() {
-        let answer =
+        let response =
             format!("HTTP/1.0 200 OK\r\n\r\n# TYPE {NAME} gauge\n{NAME}_total 3\n{NAME} 2.5e+07\nother 1\n");
-        assert_eq!(value(&answer), Some(2.5e7));
+        assert_eq!(value(&response), Some(2.5e7));
         assert_eq!(value("HTTP/1.0 404 Not Found\r\n\r\n"), None);
     }
 }

@@ -123,7 +123,7 @@ impl Copier<'_> {
             }
             let txn = TxnRequest { success, ..TxnRequest::default() };
             let write = async |connection| client(self.new, connection).txn(txn.clone()).await;
-            match self.connection.answer(write).await? {
+            match self.connection.respond(write).await? {
                 Ok(_) => return Ok(()),
                 Err(status) if status.message() == ApiError::LeaseNotFound.message() => {
                     self.leases.forget(changes.iter().map(Change::lease)).await;

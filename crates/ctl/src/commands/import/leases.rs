@@ -114,7 +114,7 @@ impl Both<'_> {
         };
         let request = LeaseGrantRequest { id, ttl: ttl(remaining, granted) };
         let grant = async |connection| LeaseClient::new(connection).lease_grant(request).await;
-        let granted = self.new.answer(grant).await?.map(|response| response.get_ref().ttl);
+        let granted = self.new.respond(grant).await?.map(|response| response.get_ref().ttl);
         // The response to the first request was lost.
         let granted = unless(granted, ApiError::LeaseExist, request.ttl)?;
         self.known.insert(id, Lease::with(granted));
@@ -126,7 +126,7 @@ impl Both<'_> {
             self.known.remove(&id);
             let request = LeaseRevokeRequest { id };
             let revoke = async |connection| LeaseClient::new(connection).lease_revoke(request).await;
-            let revoked = self.new.answer(revoke).await?.map(Response::into_inner);
+            let revoked = self.new.respond(revoke).await?.map(Response::into_inner);
             return unless(revoked.map(drop), ApiError::LeaseNotFound, ());
         };
         let left = lease.ends.saturating_duration_since(Instant::now());
@@ -160,10 +160,10 @@ fn ttl(remaining: i64, granted: i64) -> i64 {
 }
 
 /// The response; or `value` if the server has refused with `expected`.
-fn unless<T>(answer: Result<T, Status>, expected: ApiError, value: T) -> Result<T, Failure> {
-    match answer {
+fn unless<T>(response: Result<T, Status>, expected: ApiError, value: T) -> Result<T, Failure> {
+    match response {
         Err(status) if status.message() == expected.message() => Ok(value),
-        answer => answer.map_err(|status| Failure::new(exit::ERROR, describe(&status))),
+        response => response.map_err(|status| Failure::new(exit::ERROR, describe(&status))),
     }
 }
 

@@ -3,11 +3,11 @@
 //! Nothing is implemented twice. The JSON is converted into the message of the gRPC call, the call is made within the process,
 //! with all the steps that surround it, and its response is converted back. The mapping follows from the .proto files.
 
-mod answer;
 mod conversion;
 mod input;
 mod object;
 mod paths;
+mod response;
 mod splitter;
 pub(crate) mod websocket;
 
@@ -39,7 +39,7 @@ fn find(path: &str) -> Option<MethodDescriptor> {
     DESCRIPTORS.get_service_by_name(service)?.methods().find(|it| it.name() == method)
 }
 
-/// Answers a request; `make_call` makes a gRPC call.
+/// Responds to a request; `make_call` makes a gRPC call.
 pub(crate) async fn serve<F>(
     pool: &Arc<BlockingPool>,
     reserved: &Arc<Reservation>,
@@ -64,7 +64,7 @@ where
     *call.method_mut() = Method::POST;
     *call.uri_mut() = path.parse::<Uri>().expect("names of services and methods are valid in a path");
     *call.headers_mut() = metadata(&parts.headers);
-    answer::convert(make_call(call).await, &method, converter()).await
+    response::convert(make_call(call).await, &method, converter()).await
 }
 
 /// The metadata of the call: the token, the time limit, and what begins with `Grpc-Metadata-`.

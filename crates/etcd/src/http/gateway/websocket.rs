@@ -73,7 +73,7 @@ pub(crate) fn forbidden() -> Response<Body> {
 }
 
 impl Upgrade {
-    /// Answers the opening handshake, and prepares the session.
+    /// Responds to the opening handshake, and prepares the session.
     pub(crate) fn accept(
         &self,
         mut request: Request<Incoming>,

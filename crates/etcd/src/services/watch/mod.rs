@@ -38,7 +38,7 @@ impl WatchServer {
         WatchServer { handle, max_request_bytes }
     }
 
-    /// Answers a gRPC call.
+    /// Responds to a gRPC call.
     pub(crate) async fn call<B>(self, request: http::Request<B>) -> http::Response<Body>
     where
         B: HttpBody + Send + 'static,

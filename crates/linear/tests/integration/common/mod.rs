@@ -53,8 +53,8 @@ impl Model for Numbers {
     }
 
     fn step(&self, state: &Self::State, input: &Input, output: Option<&Output>) -> Option<Self::State> {
-        let (answer, next) = apply(state, input);
-        output.is_none_or(|output| *output == answer).then_some(next)
+        let (response, next) = apply(state, input);
+        output.is_none_or(|output| *output == response).then_some(next)
     }
 
     fn is_read_only(&self, input: &Input, output: Option<&Output>) -> bool {
@@ -161,7 +161,7 @@ pub(crate) fn prove(model: &Numbers, history: &Numbered, orders: &[Vec<OpId>]) {
     let mut placed: Vec<OpId> = orders.concat();
     placed.sort();
     assert!(placed.windows(2).all(|pair| pair[0] < pair[1]), "twice in {orders:?}");
-    let answered = history.operations().filter(|(_, operation)| operation.answer.is_some());
+    let answered = history.operations().filter(|(_, operation)| operation.response.is_some());
     assert!(answered.map(|(id, _)| id).all(|id| placed.contains(&id)), "not all in {orders:?}");
     for order in orders {
         let mut state = model.initial();

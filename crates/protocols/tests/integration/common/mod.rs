@@ -44,6 +44,6 @@ pub(crate) fn told(run: &Trace, words: &str) -> u64 {
 }
 
 /// What clients were told, in the order in which they asked; nothing for those that never learned anything.
-pub(crate) fn answers(run: &Trace) -> Vec<&str> {
-    run.asked.iter().map(|asked| asked.answer.as_str()).collect()
+pub(crate) fn responses(run: &Trace) -> Vec<&str> {
+    run.asked.iter().map(|asked| asked.response.as_str()).collect()
 }

@@ -6,7 +6,7 @@ use tenure_raft::{
     RoleKind, Snapshot, SnapshotChunk, Time, invariants,
 };
 
-use super::{Answer, Cluster, Happening, Image, Machine, Operation, Write};
+use super::{ClientResponse, Cluster, Happening, Image, Machine, Operation, Write};
 
 impl Cluster {
     /// Processes an event. Events from before a server's crash are ignored.
@@ -94,7 +94,7 @@ impl Cluster {
             Effect::ReadReady { read, index } => self.on_read_ready(id, read, index),
             Effect::ReadFailed { read } => {
                 if let Some(read) = self.server_mut(id).reads.remove(&read) {
-                    self.answer(read.operation, Answer::NotDone);
+                    self.respond(read.operation, ClientResponse::NotDone);
                 }
             }
             Effect::LoadEntries { to, first, last, max_bytes } => {
@@ -184,7 +184,7 @@ impl Cluster {
         assert_eq!(server.machine, expected, "a snapshot is what the log up to it leads to");
         server.checked_commit = server.checked_commit.max(last_included.index);
         for operation in self.server_mut(id).proposals.on_snapshot_installed(last_included.index) {
-            self.answer(operation, Answer::Unknown);
+            self.respond(operation, ClientResponse::Unknown);
         }
         self.input(id, |node, now| node.on_snapshot_installed(now, last_included));
         self.serve_reads(id);
@@ -251,12 +251,12 @@ impl Cluster {
         let server = self.server_mut(id);
         let result = server.machine.apply(entry);
         for (fate, operation) in server.proposals.on_applied(entry.id) {
-            let answer = match fate {
-                Fate::Committed => Answer::Done(result.clone()),
-                Fate::NotCommitted => Answer::NotDone,
-                Fate::Unknown => Answer::Unknown,
+            let response = match fate {
+                Fate::Committed => ClientResponse::Done(result.clone()),
+                Fate::NotCommitted => ClientResponse::NotDone,
+                Fate::Unknown => ClientResponse::Unknown,
             };
-            self.answer(operation, answer);
+            self.respond(operation, response);
         }
     }
 
@@ -271,7 +271,7 @@ impl Cluster {
         for operation in self.server_mut(id).take_ready_reads() {
             let key = self.operations[operation].command.trim_start_matches("get ").to_owned();
             let value = self.machine(id).get(&key);
-            self.answer(operation, Answer::Done(value));
+            self.respond(operation, ClientResponse::Done(value));
         }
     }
 

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Answer, Moment, Operation};
+use super::{ClientResponse, Moment, Operation};
 
 /// A client's operation on the key.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -35,13 +35,13 @@ fn span(operation: &Operation, key: &str) -> Option<Span> {
     }
     let called = operation.called;
     match (words[0], &operation.answered) {
-        ("put", Some((at, Answer::Done(_)))) => {
+        ("put", Some((at, ClientResponse::Done(_)))) => {
             Some(Span { called, returned: Some(*at), action: Action::Put(words[2].to_owned()) })
         }
-        ("put", Some((_, Answer::Unknown)) | None) => {
+        ("put", Some((_, ClientResponse::Unknown)) | None) => {
             Some(Span { called, returned: None, action: Action::Put(words[2].to_owned()) })
         }
-        ("get", Some((at, Answer::Done(value)))) => {
+        ("get", Some((at, ClientResponse::Done(value)))) => {
             Some(Span { called, returned: Some(*at), action: Action::Get(value.clone()) })
         }
         _ => None,

@@ -24,7 +24,7 @@ pub(crate) use checkers::Checkers;
 pub(crate) use disk::{Disk, Image, Write, entries_of};
 pub(crate) use machine::Machine;
 pub(crate) use network::{Dice, Network, World};
-pub(crate) use server::{Answer, Moment, Operation, OperationId, Server, WaitingRead};
+pub(crate) use server::{ClientResponse, Moment, Operation, OperationId, Server, WaitingRead};
 
 /// The server with this number.
 pub(crate) fn n(id: u64) -> NodeId {
@@ -195,11 +195,11 @@ impl Cluster {
     }
 
     /// Waits for the response to an operation.
-    pub(crate) fn await_answer(&mut self, operation: OperationId) -> Answer {
+    pub(crate) fn await_response(&mut self, operation: OperationId) -> ClientResponse {
         self.await_that(5_000, "an operation is answered", |cluster| {
             cluster.operations[operation].answered.is_some()
         });
-        self.operations[operation].answer()
+        self.operations[operation].response()
     }
 }
 
@@ -333,11 +333,11 @@ impl Cluster {
         self.operations.len() - 1
     }
 
-    fn answer(&mut self, operation: OperationId, answer: Answer) {
+    fn respond(&mut self, operation: OperationId, response: ClientResponse) {
         let moment = self.moment();
         let operation = &mut self.operations[operation];
         assert!(operation.answered.is_none(), "{} is answered once", operation.command);
-        operation.answered = Some((moment, answer));
+        operation.answered = Some((moment, response));
     }
 
     /// The server loses power: unfinished writes are lost.
@@ -355,10 +355,10 @@ impl Cluster {
         let reads = std::mem::take(&mut server.reads);
         let mut proposals = std::mem::take(&mut server.proposals);
         for operation in proposals.on_snapshot_installed(Index(u64::MAX)) {
-            self.answer(operation, Answer::Unknown);
+            self.respond(operation, ClientResponse::Unknown);
         }
         for read in reads.into_values() {
-            self.answer(read.operation, Answer::NotDone);
+            self.respond(read.operation, ClientResponse::NotDone);
         }
         if self.connections_break {
             let peers: Vec<NodeId> = self.up().collect();

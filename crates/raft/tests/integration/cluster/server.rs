@@ -12,7 +12,7 @@ pub(crate) type OperationId = usize;
 
 /// The final answer to a client.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Answer {
+pub(crate) enum ClientResponse {
     /// It was executed, with this result.
     Done(String),
     /// It was not and will not be executed.
@@ -34,15 +34,17 @@ pub(crate) struct Operation {
     pub(crate) server: NodeId,
     pub(crate) command: String,
     pub(crate) called: Moment,
-    pub(crate) answered: Option<(Moment, Answer)>,
+    pub(crate) answered: Option<(Moment, ClientResponse)>,
     /// The server told the client that it no longer leads, while the outcome was open (behaviour M4).
     pub(crate) leadership_lost: bool,
 }
 
 impl Operation {
     /// The response, which must have come.
-    pub(crate) fn answer(&self) -> Answer {
-        self.answered.clone().map_or_else(|| panic!("{} has no response", self.command), |(_, answer)| answer)
+    pub(crate) fn response(&self) -> ClientResponse {
+        self.answered
+            .clone()
+            .map_or_else(|| panic!("{} has no response", self.command), |(_, response)| response)
     }
 }
 

@@ -3,7 +3,7 @@
 use tenure_raft::{Message, NodeId, ProposeError, ReadError, RoleKind, Round, StepDownReason};
 
 use crate::cluster::single::Single;
-use crate::cluster::{Answer, Cluster, Dice, World, linear, n};
+use crate::cluster::{ClientResponse, Cluster, Dice, World, linear, n};
 
 /// L1, §8: every operation appears to take effect once, at one instant between its call and its response.
 /// Clients write and read on all servers while leaders change.
@@ -31,7 +31,7 @@ fn l1_what_clients_see_is_linearizable() {
         }
         let (mut puts, mut gets) = (0, 0);
         for operation in &cluster.operations {
-            if matches!(operation.answered, Some((_, Answer::Done(_)))) {
+            if matches!(operation.answered, Some((_, ClientResponse::Done(_)))) {
                 if operation.command.starts_with("put") { puts += 1 } else { gets += 1 }
             }
         }
@@ -47,13 +47,13 @@ fn l1_a_stale_read_is_noticed() {
     let leader = cluster.await_leader();
     for value in ["put x 1", "put x 2"] {
         let put = cluster.propose(leader, value);
-        cluster.await_answer(put);
+        cluster.await_response(put);
     }
     let read = cluster.read(leader, "x").expect("it leads");
-    assert_eq!(cluster.await_answer(read), Answer::Done("2".to_owned()));
+    assert_eq!(cluster.await_response(read), ClientResponse::Done("2".to_owned()));
     assert!(linear::is_linearizable(&cluster.operations, "x"));
     let (at, _) = cluster.operations[read].answered.clone().expect("answered");
-    cluster.operations[read].answered = Some((at, Answer::Done("1".to_owned())));
+    cluster.operations[read].answered = Some((at, ClientResponse::Done("1".to_owned())));
     assert!(!linear::is_linearizable(&cluster.operations, "x"), "1 was overwritten before the read began");
 }
 
@@ -64,7 +64,7 @@ fn l3_a_leader_that_was_replaced_answers_no_read() {
     let mut cluster = Cluster::new(5, 1);
     let old = cluster.await_leader();
     let put = cluster.propose(old, "put x old");
-    cluster.await_answer(put);
+    cluster.await_response(put);
     cluster.await_equal();
     // The old leader's own timeouts are far away: it still receives replies, but its messages are lost.
     let companion = cluster.others(&[old])[0];
@@ -74,15 +74,19 @@ fn l3_a_leader_that_was_replaced_answers_no_read() {
     let forwarded = cluster.read(companion, "x").expect("it believes so as well");
     let new = cluster.await_leader_among(&majority);
     let put = cluster.propose(new, "put x new");
-    cluster.await_answer(put);
+    cluster.await_response(put);
     assert_eq!(cluster.machine(old).get("x"), "old", "read from its state at once it would be stale");
     cluster.run_for_ms(5_000);
     for read in [read, forwarded] {
-        assert_eq!(cluster.operations[read].answer(), Answer::NotDone, "it says that it cannot tell");
+        assert_eq!(
+            cluster.operations[read].response(),
+            ClientResponse::NotDone,
+            "it says that it cannot tell"
+        );
     }
     assert_eq!(cluster.read(old, "x"), Err(ReadError::NoLeader));
     let read = cluster.read(new, "x").expect("it leads");
-    assert_eq!(cluster.await_answer(read), Answer::Done("new".to_owned()));
+    assert_eq!(cluster.await_response(read), ClientResponse::Done("new".to_owned()));
 }
 
 /// L3, thesis §6.4: the heartbeats must be sent after the read arrived: replies to earlier ones prove
@@ -93,7 +97,7 @@ fn l3_answers_to_earlier_heartbeats_confirm_nothing() {
     let leader = cluster.await_leader();
     cluster.await_equal();
     let earlier = cluster.read(leader, "x").expect("it leads");
-    cluster.await_answer(earlier);
+    cluster.await_response(earlier);
     cluster.run_for_ms(500);
     // Replies to the current heartbeats are late.
     cluster.network.catch(|envelope| matches!(envelope.message, Message::HeartbeatReply { .. }));
@@ -112,7 +116,7 @@ fn l3_answers_to_earlier_heartbeats_confirm_nothing() {
     for envelope in fresh {
         cluster.deliver(envelope);
     }
-    assert_eq!(cluster.await_answer(read), Answer::Done(String::new()));
+    assert_eq!(cluster.await_response(read), ClientResponse::Done(String::new()));
     assert!(cluster.now.since_us(took_us) < 150_000);
 }
 
@@ -144,7 +148,7 @@ fn l3_no_read_before_the_blank_entry_of_the_term() {
         matches!(envelope.message, Message::CommitNotice { .. } | Message::Heartbeat { .. })
     });
     let put = cluster.propose(old, "put x 1");
-    assert_eq!(cluster.await_answer(put), Answer::Done("1".to_owned()));
+    assert_eq!(cluster.await_response(put), ClientResponse::Done("1".to_owned()));
     let last = cluster.node(old).log().last();
     cluster.crash(old);
     // The new leader wins, and its appends are lost for a while: it cannot commit its no-op entry.
@@ -156,7 +160,7 @@ fn l3_no_read_before_the_blank_entry_of_the_term() {
     cluster.run_for_ms(500);
     assert_eq!(cluster.operations[read].answered, None, "nothing would be wrong: x is 1");
     cluster.network.stop_catching();
-    assert_eq!(cluster.await_answer(read), Answer::Done("1".to_owned()));
+    assert_eq!(cluster.await_response(read), ClientResponse::Done("1".to_owned()));
 }
 
 /// L3: concurrent reads share a round, and a follower serves reads from its own state once it has applied the
@@ -166,20 +170,24 @@ fn l3_reads_share_rounds_and_followers_serve_them() {
     let mut cluster = Cluster::new(3, 1);
     let leader = cluster.await_leader();
     let put = cluster.propose(leader, "put x 1");
-    cluster.await_answer(put);
+    cluster.await_response(put);
     cluster.run_for_ms(50);
     let mark = cluster.network.mark();
     let reads: Vec<_> = (0..100).map(|_| cluster.read(leader, "x").expect("it leads")).collect();
     for read in reads {
-        assert_eq!(cluster.await_answer(read), Answer::Done("1".to_owned()));
+        assert_eq!(cluster.await_response(read), ClientResponse::Done("1".to_owned()));
     }
     let requests = cluster.network.requests_since(mark);
     assert!(requests <= 6, "{requests} heartbeats for 100 reads");
     for follower in cluster.others(&[leader]) {
         let put = cluster.propose(leader, &format!("put x {follower}"));
-        cluster.await_answer(put);
+        cluster.await_response(put);
         let read = cluster.read(follower, "x").expect("it follows");
-        assert_eq!(cluster.await_answer(read), Answer::Done(follower.to_string()), "not what it had before");
+        assert_eq!(
+            cluster.await_response(read),
+            ClientResponse::Done(follower.to_string()),
+            "not what it had before"
+        );
     }
 }
 
@@ -201,7 +209,7 @@ fn l4_leadership_moves_where_it_is_wanted() {
             cluster.await_that(1_000, "the target leads", |cluster| cluster.leader() == Some(target));
         assert!(took_us < 20_000, "in a few messages, not after a timeout: {took_us} µs");
         for operation in operations {
-            assert!(matches!(cluster.await_answer(operation), Answer::Done(_)));
+            assert!(matches!(cluster.await_response(operation), ClientResponse::Done(_)));
         }
         leader = cluster.await_leader();
         cluster.await_equal();
@@ -222,7 +230,7 @@ fn l4_a_transfer_that_fails_is_called_off() {
     assert_eq!(cluster.node(leader).role(), RoleKind::Leader);
     assert_eq!(cluster.seen["transfer aborted"], 1);
     let put = cluster.propose(leader, "put x 1");
-    assert_eq!(cluster.await_answer(put), Answer::Done("1".to_owned()));
+    assert_eq!(cluster.await_response(put), ClientResponse::Done("1".to_owned()));
 }
 
 /// A leader whose own disk has stalled makes no promises: it steps down (in addition to E9).

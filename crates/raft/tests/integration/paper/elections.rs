@@ -8,7 +8,7 @@ use tenure_raft::{
 };
 
 use crate::cluster::single::{Single, append, id, to};
-use crate::cluster::{Answer, Cluster, Image, World, n};
+use crate::cluster::{ClientResponse, Cluster, Image, World, n};
 
 fn pre_vote_granted(term: u64) -> Message {
     Message::PreVoteReply { proposed_term: Term(term + 1), granted: true }
@@ -179,10 +179,10 @@ fn e7_an_election_without_a_failure_is_harmless() {
     for round in 0..30 {
         let leader = cluster.await_leader();
         let append = cluster.propose(leader, &format!("append x {round},"));
-        let answer = cluster.await_answer(append);
+        let response = cluster.await_response(append);
         expected.push_str(&round.to_string());
         expected.push(',');
-        assert_eq!(answer, Answer::Done(expected.clone()));
+        assert_eq!(response, ClientResponse::Done(expected.clone()));
         cluster.world.delay_us = (500_000, 4_000_000);
         cluster.run_for_ms(4_000);
         cluster.world = calm.clone();
@@ -209,7 +209,7 @@ fn e8_an_old_leader_in_the_minority_gives_way() {
     assert_eq!(cluster.node(companion).log().last(), tail, "its companion holds the tail as well");
     let new = cluster.await_leader_among(&majority);
     let kept = cluster.propose_all(new, &["put x 4", "put y 5", "put z 6"]);
-    assert_eq!(cluster.await_answer(kept[0]), Answer::Done("4".to_owned()));
+    assert_eq!(cluster.await_response(kept[0]), ClientResponse::Done("4".to_owned()));
     assert!(lost.iter().all(|&operation| cluster.operations[operation].answered.is_none()));
     cluster.network.heal();
     cluster.await_equal();
@@ -217,7 +217,9 @@ fn e8_an_old_leader_in_the_minority_gives_way() {
         assert_eq!(cluster.node(id).leader_id(), Some(new));
         assert!(!cluster.node(id).log().matches(tail), "the tail is replaced");
     }
-    assert!(lost.iter().all(|&operation| cluster.operations[operation].answer() == Answer::NotDone));
+    assert!(
+        lost.iter().all(|&operation| cluster.operations[operation].response() == ClientResponse::NotDone)
+    );
 }
 
 /// E8, §5.1: an old leader that still believes that it leads steps down as soon as it hears the new term.
@@ -249,7 +251,7 @@ fn e9_a_leader_that_gets_no_answers_steps_down() {
     let others = cluster.others(&[deaf]);
     let new = cluster.await_leader_among(&others);
     let put = cluster.propose(new, "put x 1");
-    assert_eq!(cluster.await_answer(put), Answer::Done("1".to_owned()));
+    assert_eq!(cluster.await_response(put), ClientResponse::Done("1".to_owned()));
 }
 
 /// E10: with a leader, one round of messages commits a command; without one, an election comes first.
@@ -264,7 +266,7 @@ fn e10_one_round_of_messages_commits() {
     let commits =
         cluster.await_that(1_000, "committed", |cluster| cluster.node(leader).log().commit_index() == last);
     assert_eq!(commits, 20_000, "there and back");
-    cluster.await_answer(put);
+    cluster.await_response(put);
 
     // Without a leader: the vote takes one more round (and the pre-vote another).
     cluster.crash(leader);
@@ -308,7 +310,7 @@ fn e11_only_an_up_to_date_candidate_gets_a_vote() {
     let behind = cluster.others(&[leader])[0];
     cluster.isolate(behind);
     let put = cluster.propose(leader, "put x 1");
-    cluster.await_answer(put);
+    cluster.await_response(put);
     cluster.await_that(1_000, "the other has it too", |cluster| {
         let last = cluster.node(leader).log().last();
         cluster.up().filter(|&id| id != behind).all(|id| cluster.disk(id).holds(last))

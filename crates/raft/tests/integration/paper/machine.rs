@@ -3,7 +3,7 @@
 use tenure_raft::{ClusterTime, Event, Message, ProposeError, Round, Term};
 
 use crate::cluster::single::{Single, append, id};
-use crate::cluster::{Answer, Cluster, Machine, World, n};
+use crate::cluster::{ClientResponse, Cluster, Machine, World, n};
 
 /// M1, §2: replicas run the same commands in the same order from the same initial state, so the initial state
 /// and the log determine the state.
@@ -44,7 +44,7 @@ fn m2_any_replica_can_take_over() {
         let mut cluster = Cluster::new(3, successor);
         let first = cluster.await_leader();
         let put = cluster.propose(first, "put x 1");
-        cluster.await_answer(put);
+        cluster.await_response(put);
         if first != n(successor) {
             cluster.transfer(first, n(successor));
             cluster
@@ -56,7 +56,7 @@ fn m2_any_replica_can_take_over() {
         let third = cluster.await_leader();
         assert_ne!(third, n(successor));
         let get = cluster.propose(third, "get x");
-        assert_eq!(cluster.await_answer(get), Answer::Done("1".to_owned()));
+        assert_eq!(cluster.await_response(get), ClientResponse::Done("1".to_owned()));
     }
 }
 
@@ -84,7 +84,7 @@ fn m3_a_proposal_returns_at_once_and_is_answered_when_committed() {
     let leader = cluster.await_leader();
     let put = cluster.propose(leader, "put x 1");
     assert_eq!(cluster.operations[put].answered, None, "the entry may yet be lost");
-    assert_eq!(cluster.await_answer(put), Answer::Done("1".to_owned()));
+    assert_eq!(cluster.await_response(put), ClientResponse::Done("1".to_owned()));
     let refused = cluster.try_propose(cluster.others(&[leader])[0], "put x 2");
     assert_eq!(refused, Err(ProposeError::NotLeader { leader_id: Some(leader) }));
 }
@@ -102,9 +102,13 @@ fn m4_no_client_gets_the_result_of_another_entry() {
     assert_eq!(cluster.operations[lost].answered, None, "which proves nothing about the entry");
     let new = cluster.await_leader_among(&cluster.others(&[old]));
     let put = cluster.propose(new, "put x new");
-    assert_eq!(cluster.await_answer(put), Answer::Done("new".to_owned()));
+    assert_eq!(cluster.await_response(put), ClientResponse::Done("new".to_owned()));
     cluster.network.heal();
-    assert_eq!(cluster.await_answer(lost), Answer::NotDone, "another entry is committed at its index");
+    assert_eq!(
+        cluster.await_response(lost),
+        ClientResponse::NotDone,
+        "another entry is committed at its index"
+    );
     assert_ne!(cluster.checkers.committed[&place.index], place);
     assert_eq!(cluster.machine(old).get("x"), "new");
 }
@@ -124,7 +128,10 @@ fn m5_what_a_follower_missed_is_sent_again() {
     assert_eq!(log.last_index().0, log.commit_index().0 + 3, "uncommitted entries are kept");
     cluster.network.stop_catching();
     for operation in operations {
-        assert!(matches!(cluster.await_answer(operation), Answer::Done(_)), "sent again until it arrived");
+        assert!(
+            matches!(cluster.await_response(operation), ClientResponse::Done(_)),
+            "sent again until it arrived"
+        );
     }
     cluster.await_equal();
     assert_eq!(cluster.machine(n(1)).get("x"), "2");
@@ -183,10 +190,10 @@ fn m8_a_get_through_the_log_sees_what_stands_before_it() {
     let mut cluster = Cluster::new(3, 1);
     let leader = cluster.await_leader();
     let operations = cluster.propose_all(leader, &["put x 1", "get x", "put x 2", "get x", "put x 3"]);
-    let answers: Vec<Answer> =
-        operations.into_iter().map(|operation| cluster.await_answer(operation)).collect();
-    let expected = ["1", "1", "2", "2", "3"].map(|value| Answer::Done(value.to_owned()));
-    assert_eq!(answers, expected);
+    let responses: Vec<ClientResponse> =
+        operations.into_iter().map(|operation| cluster.await_response(operation)).collect();
+    let expected = ["1", "1", "2", "2", "3"].map(|value| ClientResponse::Done(value.to_owned()));
+    assert_eq!(responses, expected);
 }
 
 /// M9, §5.3: the leader tells how far it is safe to execute; two concurrent puts to one key are executed in

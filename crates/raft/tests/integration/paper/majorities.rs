@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use tenure_raft::{Configuration, NodeId, Quorum};
 
-use crate::cluster::{Answer, Cluster, World, n};
+use crate::cluster::{ClientResponse, Cluster, World, n};
 
 /// Q1: with 2f + 1 servers f may fail, and a majority is counted among all servers, not among the live ones.
 #[test]
@@ -18,7 +18,12 @@ fn q1_of_2f_plus_1_servers_f_may_fail_and_no_more() {
             cluster.crash(victim);
         }
         let put = cluster.propose(leader, "put x 1");
-        assert_eq!(cluster.await_answer(put), Answer::Done("1".to_owned()), "{f} of {} failed", 2 * f + 1);
+        assert_eq!(
+            cluster.await_response(put),
+            ClientResponse::Done("1".to_owned()),
+            "{f} of {} failed",
+            2 * f + 1
+        );
         cluster.crash(victims[f as usize]);
         let put = cluster.propose(leader, "put x 2");
         cluster.run_for_ms(20_000);
@@ -44,13 +49,17 @@ fn q2_any_two_majorities_share_a_server_that_knows() {
             cluster.partition(&[first]);
             let leader = cluster.await_leader();
             let put = cluster.propose(leader, "put x 1");
-            cluster.await_answer(put);
+            cluster.await_response(put);
             cluster.partition(&[second]);
             cluster.run_for_ms(2_500);
             let leader = cluster.await_leader();
             assert!(second.contains(&leader));
             let get = cluster.propose(leader, "get x");
-            assert_eq!(cluster.await_answer(get), Answer::Done("1".to_owned()), "{first:?} {second:?}");
+            assert_eq!(
+                cluster.await_response(get),
+                ClientResponse::Done("1".to_owned()),
+                "{first:?} {second:?}"
+            );
         }
     }
 }
@@ -68,7 +77,7 @@ fn q3_only_the_majority_side_makes_progress() {
     let commit = cluster.node(old).log().commit_index();
     let new = cluster.await_leader_among(&majority);
     let put = cluster.propose(new, "put x majority");
-    assert_eq!(cluster.await_answer(put), Answer::Done("majority".to_owned()));
+    assert_eq!(cluster.await_response(put), ClientResponse::Done("majority".to_owned()));
     cluster.run_for_ms(10_000);
     for id in minority {
         assert_eq!(cluster.node(id).log().commit_index(), commit, "{id} made progress alone");
@@ -83,7 +92,7 @@ fn q4_the_rest_keep_trying_and_service_resumes() {
     let mut cluster = Cluster::new(5, 1);
     let leader = cluster.await_leader();
     let put = cluster.propose(leader, "put x 1");
-    cluster.await_answer(put);
+    cluster.await_response(put);
     cluster.await_equal();
     let gone = [leader, cluster.others(&[leader])[0], cluster.others(&[leader])[1]];
     for id in gone {
@@ -97,7 +106,7 @@ fn q4_the_rest_keep_trying_and_service_resumes() {
     cluster.restart(gone[0]);
     let leader = cluster.await_leader();
     let get = cluster.propose(leader, "get x");
-    assert_eq!(cluster.await_answer(get), Answer::Done("1".to_owned()));
+    assert_eq!(cluster.await_response(get), ClientResponse::Done("1".to_owned()));
 }
 
 fn restart_all(cluster: &mut Cluster) {
@@ -137,7 +146,7 @@ fn f1_never_a_wrong_result_under_any_fault() {
     let done = cluster
         .operations
         .iter()
-        .filter(|operation| matches!(operation.answered, Some((_, Answer::Done(_)))));
+        .filter(|operation| matches!(operation.answered, Some((_, ClientResponse::Done(_)))));
     assert!(done.count() > 50, "the run did something");
     let states: BTreeSet<String> = cluster.up().map(|id| cluster.machine(id).get("x")).collect();
     assert_eq!(states.len(), 1, "all have executed the same");
@@ -160,7 +169,7 @@ fn f2_three_servers_survive_one_failure_and_two_do_not() {
         cluster.run_for_ms(2_500);
         let leader = cluster.await_leader();
         let put = cluster.propose(leader, "put x 1");
-        assert_eq!(cluster.await_answer(put), Answer::Done("1".to_owned()));
+        assert_eq!(cluster.await_response(put), ClientResponse::Done("1".to_owned()));
     }
     let mut cluster = Cluster::new(2, 1);
     let leader = cluster.await_leader();
@@ -202,7 +211,7 @@ fn f3_a_single_arbiter_is_a_single_point_of_failure() {
         cluster.run_for_ms(2_500);
         let leader = cluster.await_leader();
         let put = cluster.propose(leader, "put x 1");
-        assert_eq!(cluster.await_answer(put), Answer::Done("1".to_owned()));
+        assert_eq!(cluster.await_response(put), ClientResponse::Done("1".to_owned()));
     }
     assert_eq!(Configuration::of_voters((1..=5).map(n)).voters.quorum_votes(Quorum::Commit), 3);
 }

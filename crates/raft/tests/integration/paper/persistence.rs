@@ -6,7 +6,7 @@ use tenure_raft::{
 };
 
 use crate::cluster::single::{Single, append, id, to};
-use crate::cluster::{Answer, Cluster, Image, n};
+use crate::cluster::{ClientResponse, Cluster, Image, n};
 
 /// P1, figure 2: term, vote and log are on disk before any message that depends on them is sent. Only a leader's
 /// AppendEntries are sent in parallel with its disk write.
@@ -72,7 +72,7 @@ fn p1_term_vote_and_log_survive_a_crash() {
     let leader = cluster.await_leader();
     let operations = cluster.propose_all(leader, &["put x 1", "put x 2"]);
     for operation in operations {
-        cluster.await_answer(operation);
+        cluster.await_response(operation);
     }
     cluster.await_equal();
     let before: Vec<(HardState, u64)> = cluster
@@ -92,7 +92,7 @@ fn p1_term_vote_and_log_survive_a_crash() {
     assert_eq!(before, after);
     let leader = cluster.await_leader();
     let get = cluster.propose(leader, "get x");
-    assert_eq!(cluster.await_answer(get), Answer::Done("2".to_owned()));
+    assert_eq!(cluster.await_response(get), ClientResponse::Done("2".to_owned()));
 }
 
 /// P1: a write from before the log was rewritten must not count for the new entries at the same indexes: the append ABA
@@ -167,7 +167,7 @@ fn p2_a_crashed_server_catches_up_by_a_snapshot() {
         cluster.compact(id);
     }
     let after = cluster.propose(leader, "put after 1");
-    cluster.await_answer(after);
+    cluster.await_response(after);
     cluster.restart(late);
     cluster.await_equal();
     assert_eq!(cluster.seen["snapshot installed"], 1);
@@ -176,7 +176,7 @@ fn p2_a_crashed_server_catches_up_by_a_snapshot() {
     // It is a full member again: the leader commits with it alone.
     cluster.crash(cluster.others(&[leader, late])[0]);
     let put = cluster.propose(leader, "put last 1");
-    assert_eq!(cluster.await_answer(put), Answer::Done("1".to_owned()));
+    assert_eq!(cluster.await_response(put), ClientResponse::Done("1".to_owned()));
     // What it received survives the next crash.
     cluster.crash(late);
     cluster.restart(late);

@@ -8,7 +8,7 @@ use tenure_raft::{
 };
 
 use crate::cluster::single::{Single, append, id, to};
-use crate::cluster::{Answer, Cluster, Image, World, n};
+use crate::cluster::{ClientResponse, Cluster, Image, World, n};
 
 fn accepted(index: u64) -> Message {
     Message::AppendEntriesReply(AppendReply::Accepted { match_index: Index(index) })
@@ -198,7 +198,7 @@ fn r5_a_slow_minority_does_not_slow_the_rest() {
     for round in 0..50 {
         let put = cluster.propose(leader, &format!("put x {round}"));
         let called = cluster.now;
-        cluster.await_answer(put);
+        cluster.await_response(put);
         let took_us = cluster.now.since_us(called);
         assert!(took_us <= 3_100, "a round trip and a write, not {took_us} µs");
     }
@@ -376,13 +376,13 @@ fn after_a_leader_died(holder_takes_part: bool) -> (Cluster, EntryId, usize) {
 #[test]
 fn r10_a_half_sent_entry_commits_everywhere_or_vanishes_everywhere() {
     let (cluster, entry, put) = after_a_leader_died(true);
-    assert_eq!(cluster.operations[put].answer(), Answer::Unknown);
+    assert_eq!(cluster.operations[put].response(), ClientResponse::Unknown);
     for id in cluster.others(&[]) {
         assert!(cluster.disk(id).holds(entry), "{id}");
         assert_eq!(cluster.machine(id).get("x"), "1", "{id}");
     }
     let (cluster, entry, put) = after_a_leader_died(false);
-    assert_eq!(cluster.operations[put].answer(), Answer::Unknown);
+    assert_eq!(cluster.operations[put].response(), ClientResponse::Unknown);
     for id in cluster.others(&[]) {
         assert!(!cluster.disk(id).holds(entry), "{id}");
         assert_eq!(cluster.machine(id).get("x"), "", "{id}");

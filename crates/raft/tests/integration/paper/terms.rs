@@ -75,8 +75,8 @@ fn t2_a_message_of_an_old_term_has_no_effect() {
         let before = server.node.clone();
         let sent = server.receive(3, 5, message.clone());
         assert_eq!(server.node, before, "{message} of an old term changed something");
-        let expects_answer = message.is_request() && message != Message::TimeoutNow;
-        assert_eq!(sent.len(), usize::from(expects_answer), "{message}");
+        let expects_response = message.is_request() && message != Message::TimeoutNow;
+        assert_eq!(sent.len(), usize::from(expects_response), "{message}");
         assert!(sent.iter().all(|reply| reply.term == Term(6)), "it is answered with our term");
     }
 }

@@ -140,19 +140,19 @@ impl Rig {
 
     /// Gives a server an input, then executes its effects.
     pub(crate) fn input<T>(&mut self, id: NodeId, input: impl FnOnce(&mut Node, Time) -> T) -> T {
-        let answer = self.call(id, input);
+        let response = self.call(id, input);
         self.drain(id);
-        answer
+        response
     }
 
     fn call<T>(&mut self, id: NodeId, input: impl FnOnce(&mut Node, Time) -> T) -> T {
         let now = self.now;
         let node = self.server(id).node.as_mut().unwrap_or_else(|| panic!("{id} does not run"));
         let before = summary(node);
-        let answer = input(node, now);
+        let response = input(node, now);
         check(node);
         check_step(&before, node);
-        answer
+        response
     }
 
     /// Advances the time to a server's own next deadline. The other servers do not notice it.
@@ -184,8 +184,8 @@ impl Rig {
     /// Proposes commands together, and tracks their outcome.
     pub(crate) fn propose(&mut self, id: NodeId, commands: &[String]) -> Result<(), String> {
         for command in commands {
-            let answer = self.call(id, |node, now| node.propose(now, Bytes::from(command.clone())));
-            let entry = answer.map_err(|error| error.to_string())?;
+            let response = self.call(id, |node, now| node.propose(now, Bytes::from(command.clone())));
+            let entry = response.map_err(|error| error.to_string())?;
             self.server(id).pending.insert(entry, command.clone());
             self.say(LineKind::Event, id, format_args!("proposes {entry}={command}"));
         }
@@ -195,8 +195,8 @@ impl Rig {
 
     /// Asks for a read index.
     pub(crate) fn read(&mut self, id: NodeId) -> Result<(), String> {
-        let answer = self.call(id, Node::read_index);
-        self.reads.push(answer.map_err(|error| error.to_string())?);
+        let response = self.call(id, Node::read_index);
+        self.reads.push(response.map_err(|error| error.to_string())?);
         self.drain(id);
         Ok(())
     }

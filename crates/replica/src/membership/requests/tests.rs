@@ -29,9 +29,9 @@ fn a_request_is_repeated_until_it_is_answered_or_over() {
     assert_eq!(requests.take_due(Time(500), term, REPEAT_US).len(), 1);
     assert_eq!(requests.take_due(Time(501), Term(3), REPEAT_US).len(), 1, "another leader is asked at once");
     let refusal = ChangeResponse::Refused(ChangeRefusal::NotCaughtUp);
-    assert_eq!(requests.on_answer(number, term, refusal), None, "the other leader may do it");
+    assert_eq!(requests.on_response(number, term, refusal), None, "the other leader may do it");
     // The client is answered when this member has applied the change.
-    assert_eq!(requests.on_answer(number, Term(3), ChangeResponse::Done(Index(9))), None);
+    assert_eq!(requests.on_response(number, Term(3), ChangeResponse::Done(Index(9))), None);
     assert_eq!(requests.take_due(Time(5_000), term, REPEAT_US), []);
     assert_eq!(requests.take_done(Index(8), |_| false), []);
     assert_eq!(requests.clone().take_done(Index(9), |_| false), [number]);
@@ -41,7 +41,7 @@ fn a_request_is_repeated_until_it_is_answered_or_over() {
         "it is the last entry that this member receives"
     );
     assert_eq!(
-        requests.on_answer(number, Term(3), ChangeResponse::Refused(ChangeRefusal::MemberNotFound)),
+        requests.on_response(number, Term(3), ChangeResponse::Refused(ChangeRefusal::MemberNotFound)),
         None
     );
 }

@@ -69,7 +69,7 @@ fn handshake() -> Handshake {
 }
 
 async fn refusal(verifier: &PeerVerifier, handshake: &Handshake) -> HandshakeRefusal {
-    match verifier.answer(handshake).await.unwrap().0 {
+    match verifier.respond(handshake).await.unwrap().0 {
         HandshakeReply::Refused { reason, .. } => reason,
         HandshakeReply::Accepted { .. } => panic!("{handshake:?} was accepted"),
     }
@@ -80,7 +80,7 @@ async fn a_member_is_let_in_and_an_unknown_peer_is_told_why_not() {
     let dir_path = TempDir::new().unwrap();
     let verifier = verifier(&dir_path);
     let accepted = HandshakeReply::Accepted { directory_id: 10, incarnation: OWN_INCARNATION };
-    assert_eq!(verifier.answer(&handshake()).await.unwrap().0, accepted);
+    assert_eq!(verifier.respond(&handshake()).await.unwrap().0, accepted);
     for (wrong, reason) in [
         (Handshake { protocol_version: 2, ..handshake() }, HandshakeRefusal::ProtocolVersion),
         (Handshake { cluster_id: 8, ..handshake() }, HandshakeRefusal::Cluster),
@@ -89,14 +89,14 @@ async fn a_member_is_let_in_and_an_unknown_peer_is_told_why_not() {
     ] {
         assert_eq!(refusal(&verifier, &wrong).await, reason);
     }
-    assert_eq!(verifier.answer(&handshake()).await.unwrap().0, accepted, "nothing of that was remembered");
+    assert_eq!(verifier.respond(&handshake()).await.unwrap().0, accepted, "nothing of that was remembered");
 }
 
 #[tokio::test]
 async fn a_peer_is_known_again_after_a_restart_and_in_both_directions() {
     let dir_path = TempDir::new().unwrap();
     let (first, keeper) = verifier_and_writer(&dir_path);
-    first.answer(&handshake()).await.unwrap();
+    first.respond(&handshake()).await.unwrap();
     drop(first);
     // It uses the directory until it ends.
     keeper.join().unwrap().unwrap();
@@ -118,9 +118,9 @@ async fn both_sides_of_a_handshake_learn_that_they_are_disowned() {
     assert!(matches!(told, Some(Input::Handshake { recognition: Recognition::Disowned, .. })));
     // Also by a member that was added after the founders, which this one would never dial.
     let of_holder = Handshake { from: member(4), known_directory_id: Some(11), ..handshake() };
-    assert_eq!(verifier.answer(&of_holder).await.unwrap().1, Some(Recognition::Disowned));
+    assert_eq!(verifier.respond(&of_holder).await.unwrap().1, Some(Recognition::Disowned));
     assert_eq!(verifier.handshake(member(2), Lane::Urgent).known_directory_id, None);
-    verifier.answer(&handshake()).await.unwrap();
+    verifier.respond(&handshake()).await.unwrap();
     assert_eq!(verifier.handshake(member(2), Lane::Urgent).known_directory_id, Some(20));
 }
 
@@ -131,14 +131,14 @@ async fn only_who_was_removed_is_turned_away() {
     let verifier = verifier(&dir_path);
     let unknown_peer = Handshake { from: member(4), directory_id: 40, ..handshake() };
     let accepted = HandshakeReply::Accepted { directory_id: 10, incarnation: OWN_INCARNATION };
-    assert_eq!(verifier.answer(&unknown_peer).await.unwrap().0, accepted);
+    assert_eq!(verifier.respond(&unknown_peer).await.unwrap().0, accepted);
     // An unknown peer is not pinned: otherwise anybody could fill the file.
     assert_eq!(
-        verifier.answer(&Handshake { directory_id: 41, ..unknown_peer.clone() }).await.unwrap().0,
+        verifier.respond(&Handshake { directory_id: 41, ..unknown_peer.clone() }).await.unwrap().0,
         accepted
     );
     verifier.update(member_list(&[1, 2, 3, 4], &[]));
-    assert_eq!(verifier.answer(&unknown_peer).await.unwrap().0, accepted);
+    assert_eq!(verifier.respond(&unknown_peer).await.unwrap().0, accepted);
     assert_eq!(
         refusal(&verifier, &Handshake { directory_id: 41, ..unknown_peer.clone() }).await,
         HandshakeRefusal::Directory
@@ -156,11 +156,11 @@ async fn the_pins_of_the_removed_are_dropped() {
     let dir_path = TempDir::new().unwrap();
     let file = dir_path.path().join("peers");
     let (verifier, keeper) = verifier_and_writer(&dir_path);
-    verifier.answer(&handshake()).await.unwrap();
+    verifier.respond(&handshake()).await.unwrap();
     let pinned = std::fs::metadata(&file).unwrap().len();
     verifier.update(member_list(&[1, 3], &[2]));
     // The next pin is written after it.
-    verifier.answer(&Handshake { from: member(3), directory_id: 30, ..handshake() }).await.unwrap();
+    verifier.respond(&Handshake { from: member(3), directory_id: 30, ..handshake() }).await.unwrap();
     assert_eq!(std::fs::metadata(&file).unwrap().len(), pinned);
     drop(verifier);
     keeper.join().unwrap().unwrap();
@@ -195,7 +195,7 @@ async fn a_directory_that_was_put_back_to_an_older_copy_is_turned_away_and_its_m
     let dir_path = TempDir::new().unwrap();
     let at = |term, index| EntryId { term: Term(term), index: Index(index) };
     let (first, keeper) = verifier_and_writer(&dir_path);
-    first.answer(&handshake()).await.unwrap();
+    first.respond(&handshake()).await.unwrap();
     first.note(vec![(member(2), at(3, 70))]);
     drop(first);
     keeper.join().unwrap().unwrap();
@@ -208,7 +208,7 @@ async fn a_directory_that_was_put_back_to_an_older_copy_is_turned_away_and_its_m
         assert_eq!(refusal(&verifier, &older).await, HandshakeRefusal::RolledBack);
     }
     assert!(matches!(
-        verifier.answer(&comes(3, at(3, 70))).await.unwrap().0,
+        verifier.respond(&comes(3, at(3, 70))).await.unwrap().0,
         HandshakeReply::Accepted { .. }
     ));
     let stop =
@@ -221,13 +221,13 @@ async fn a_start_that_was_met_is_remembered() {
     let dir_path = TempDir::new().unwrap();
     let (first, keeper) = verifier_and_writer(&dir_path);
     let comes = |boot| Handshake { incarnation: Incarnation { boot, ..INCARNATION }, ..handshake() };
-    first.answer(&comes(2)).await.unwrap();
-    first.answer(&comes(5)).await.unwrap();
+    first.respond(&comes(2)).await.unwrap();
+    first.respond(&comes(5)).await.unwrap();
     drop(first);
     keeper.join().unwrap().unwrap();
     let verifier = verifier(&dir_path);
     assert_eq!(refusal(&verifier, &comes(4)).await, HandshakeRefusal::RolledBack);
-    assert!(matches!(verifier.answer(&comes(5)).await.unwrap().0, HandshakeReply::Accepted { .. }));
+    assert!(matches!(verifier.respond(&comes(5)).await.unwrap().0, HandshakeReply::Accepted { .. }));
 }
 
 #[tokio::test]
@@ -257,14 +257,17 @@ async fn a_member_of_another_history_is_refused_and_never_told_that_it_was_remov
     let of = |history_id| Handshake { history_id, ..handshake() };
     verifier.update(MemberList { history_id: Some(5), ..member_list(&[1, 2, 3], &[]) });
     for history_id in [None, Some(5)] {
-        assert!(matches!(verifier.answer(&of(history_id)).await.unwrap().0, HandshakeReply::Accepted { .. }));
+        assert!(matches!(
+            verifier.respond(&of(history_id)).await.unwrap().0,
+            HandshakeReply::Accepted { .. }
+        ));
     }
     assert_eq!(refusal(&verifier, &of(Some(6))).await, HandshakeRefusal::Cluster);
     verifier.update(member_list(&[1, 3], &[2]));
     assert_eq!(refusal(&verifier, &of(Some(5))).await, HandshakeRefusal::Removed);
     assert_eq!(refusal(&verifier, &of(Some(6))).await, HandshakeRefusal::Cluster);
     let of_holder = Handshake { known_directory_id: Some(11), ..handshake() };
-    let (reply, recognition) = verifier.answer(&of_holder).await.unwrap();
+    let (reply, recognition) = verifier.respond(&of_holder).await.unwrap();
     assert!(!matches!(reply, HandshakeReply::Refused { reason: HandshakeRefusal::Removed, .. }));
     assert!(matches!(recognition, Some(Recognition::Disowned | Recognition::Disputed)));
     drop(verifier);

@@ -64,8 +64,8 @@ fn rule(verdict: Verdict) -> &'static str {
 fn an_acknowledgement_of_what_is_not_committed_is_seen() {
     let mut fixture = Fixture::new();
     let (id, command) = fixture.put();
-    let answer = fixture.store.apply(1, &command);
-    assert_eq!(rule(fixture.checker.on_written(id, &answer.result, answer.revision)), ACKNOWLEDGED);
+    let response = fixture.store.apply(1, &command);
+    assert_eq!(rule(fixture.checker.on_written(id, &response.result, response.revision)), ACKNOWLEDGED);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use tenure_store::{Access, Response as StoreResponse};
 
 use crate::observation::Observation;
 use crate::observation::Reply;
-use crate::workload::{Action, Answer, OperationId, Request, Response, Waiting};
+use crate::workload::{Action, ClientResponse, OperationId, Request, Response, Waiting};
 use crate::world::World;
 use crate::world::clients::users::in_name_of;
 use crate::world::event::Event;
@@ -43,7 +43,10 @@ impl World {
         let Some(process) = it.process.as_mut().filter(|it| !is_local || it.replica.has_caught_up()) else {
             // No process runs there, or it does not serve yet: certainly nothing was done.
             self.observers.observe(self.now_us, &Observation::Rejected { operation });
-            self.add_in(REFUSED_US, Event::Answer { client, operation, answer: Answer::NotDone });
+            self.add_in(
+                REFUSED_US,
+                Event::ClientResponse { client, operation, response: ClientResponse::NotDone },
+            );
             return;
         };
         let badge = self.clients.each[client].badge.as_mut();
@@ -56,7 +59,7 @@ impl World {
             None if action.is_linearizable() => process.replica.read(now),
             None => {
                 let state = process.replica.store().snapshot();
-                return self.answer_read(member, client, operation, action, &state);
+                return self.respond_to_read(member, client, operation, action, &state);
             }
         };
         process.requests.insert(number, Waiter { client, operation });
@@ -105,19 +108,19 @@ impl World {
                 // As the server does before it answers.
                 let result = written.result.map(StoreResponse::settled);
                 let response = Response::Written { result: &result, revision: written.revision };
-                self.answer(member, client, operation, action, response);
+                self.respond(member, client, operation, action, response);
             }
             Reply::Read(Ok(ReadPoint { state, .. })) => {
-                self.answer_read(member, client, operation, action, &state);
+                self.respond_to_read(member, client, operation, action, &state);
             }
             Reply::Write(Err(failure)) | Reply::Read(Err(failure)) => {
-                self.answer(member, client, operation, action, Response::Failed(failure));
+                self.respond(member, client, operation, action, Response::Failed(failure));
             }
             Reply::Change(_) | Reply::KeepAlive(_) => panic!("that is no response to a client: {reply:?}"),
         }
     }
 
-    fn answer_read(
+    fn respond_to_read(
         &mut self,
         member: usize,
         client: usize,
@@ -129,10 +132,10 @@ impl World {
         let access = Access::Range { key: &range.key, range_end: &range.range_end };
         let permitted = state.permit(self.clients.operations.caller(operation), access);
         let result = permitted.and_then(|()| state.range(&range));
-        self.answer(member, client, operation, action, Response::Read { state, result: &result });
+        self.respond(member, client, operation, action, Response::Read { state, result: &result });
     }
 
-    fn answer(
+    fn respond(
         &mut self,
         member: usize,
         client: usize,
@@ -144,26 +147,26 @@ impl World {
         let caller = self.clients.operations.caller(operation);
         let answered = Observation::Answered { member, operation, action, caller, response };
         self.observers.observe(self.now_us, &answered);
-        self.send_answer(client, operation, Answer::of(operation, action, response));
+        self.send_response(client, operation, ClientResponse::of(operation, action, response));
     }
 
     /// A response is sent, and may be lost.
-    pub(crate) fn send_answer(&mut self, client: usize, operation: OperationId, answer: Answer) {
+    pub(crate) fn send_response(&mut self, client: usize, operation: OperationId, response: ClientResponse) {
         if !self.network.loses() {
             let delay_us = self.network.delay_us();
-            self.add_in(delay_us, Event::Answer { client, operation, answer });
+            self.add_in(delay_us, Event::ClientResponse { client, operation, response });
         }
     }
 
     /// A response, or the lack of one, reaches a client.
-    pub(crate) fn on_answer(&mut self, client: usize, operation: OperationId, answer: Answer) {
-        if self.clients.each[client].waiting != Waiting::Answer(operation) {
+    pub(crate) fn on_response(&mut self, client: usize, operation: OperationId, response: ClientResponse) {
+        if self.clients.each[client].waiting != Waiting::ClientResponse(operation) {
             return;
         }
         let action = self.clients.operations.action(operation);
-        let completed = Observation::Completed { client, operation, action, answer };
+        let completed = Observation::Completed { client, operation, action, response };
         self.observers.observe(self.now_us, &completed);
-        if let Some(think_us) = self.clients.on_answer(client, operation, answer) {
+        if let Some(think_us) = self.clients.on_response(client, operation, response) {
             self.add_in(think_us.max(RETRY_US), Event::Act { client });
         }
     }

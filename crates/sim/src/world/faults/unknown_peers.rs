@@ -90,8 +90,8 @@ fn lie(replica: &Replica, from: NodeId, random: &mut Random) -> PeerMessage {
         }
         3 => {
             let number = RequestId(random.below(NUMBERS));
-            let answer = ChangeResponse::Done(last.index);
-            PeerMessage::MembersChanged(MembersChanged { term, boot, number, answer })
+            let response = ChangeResponse::Done(last.index);
+            PeerMessage::MembersChanged(MembersChanged { term, boot, number, response })
         }
         _ => {
             let ahead = random.pick(&[0, 1, 2, 1 << 20, 1 << 32, 1 << 33, 1 << 62]);

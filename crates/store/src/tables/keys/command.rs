@@ -2,7 +2,7 @@
 
 use crate::Rejection;
 use crate::garbage::Garbage;
-use crate::table::{Answers, Applying};
+use crate::table::{Applying, Responses};
 use crate::tables::keys::check::{Limits, check_delete_range, check_put, check_txn};
 use crate::tables::keys::interval::Interval;
 use crate::tables::keys::record::Record;
@@ -95,13 +95,13 @@ impl Keys {
             KeyCommand::Put(request) => {
                 write::check_put(self, leases, request)?;
                 applying.admit_puts(write::copied_bytes(self, request))?;
-                let mut writer = Writer::new(self, applying.answers);
+                let mut writer = Writer::new(self, applying.responses);
                 let response = writer.put(request);
                 writer.finish(applying);
                 Ok(KeyResponse::Put(response))
             }
             KeyCommand::DeleteRange(request) => {
-                let mut writer = Writer::new(self, applying.answers);
+                let mut writer = Writer::new(self, applying.responses);
                 let response = writer.delete_range(request);
                 applying.garbage = writer.take_garbage();
                 writer.finish(applying);
@@ -111,7 +111,7 @@ impl Keys {
                 let mut left = MAX_COMPARED_KEYS;
                 let plan = Plan::new(self, leases, request, &mut left)?;
                 plan.copied_bytes(self).map_or(Ok(()), |bytes| applying.admit_puts(bytes))?;
-                let mut writer = Writer::new(self, applying.answers);
+                let mut writer = Writer::new(self, applying.responses);
                 let response = plan.execute(&mut writer);
                 applying.garbage = writer.take_garbage();
                 writer.finish(applying);
@@ -131,7 +131,7 @@ impl Keys {
 impl Keys {
     /// Deletes the keys that are attached to a lease: in one revision, or none if there are no keys.
     pub(crate) fn end_lease(&mut self, lease: i64, applying: &mut Applying) {
-        let mut writer = Writer::new(self, Answers::None);
+        let mut writer = Writer::new(self, Responses::None);
         writer.delete_leased(lease);
         applying.discard(writer.take_garbage());
         writer.finish(applying);

@@ -5,8 +5,8 @@ use std::any::Any;
 use bytes::Bytes;
 
 use crate::garbage::Garbage;
-use crate::table::Answers;
 use crate::table::Applying;
+use crate::table::Responses;
 use crate::tables::keys::interval::Interval;
 use crate::tables::keys::read::deferred_range::{End, Later};
 use crate::tables::keys::read::range::{self, Extent};
@@ -31,7 +31,7 @@ pub(crate) struct Writer<'a> {
     keys: &'a mut Keys,
     changes: u32,
     operations: OperationCounts,
-    answers: Answers,
+    responses: Responses,
     /// The rest of [`SMALL`].
     small: Budget,
     /// What the deferred reads wait for, if there are any.
@@ -40,12 +40,12 @@ pub(crate) struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    pub(crate) fn new(keys: &'a mut Keys, answers: Answers) -> Self {
+    pub(crate) fn new(keys: &'a mut Keys, responses: Responses) -> Self {
         Self {
             keys,
             changes: 0,
             operations: OperationCounts::default(),
-            answers,
+            responses,
             small: SMALL,
             end: None,
             garbage: Vec::new(),
@@ -76,10 +76,10 @@ impl<'a> Writer<'a> {
 
     pub(crate) fn range(&mut self, request: &RangeRequest) -> ResponseOp {
         self.operations.ranges += 1;
-        let budget = match self.answers {
-            Answers::All => Budget::UNLIMITED,
-            Answers::Small => self.small,
-            Answers::None => return ResponseOp::Range(RangeResponse::default()),
+        let budget = match self.responses {
+            Responses::All => Budget::UNLIMITED,
+            Responses::Small => self.small,
+            Responses::None => return ResponseOp::Range(RangeResponse::default()),
         };
         let selection = range::select(self.keys, self.revision(), request, Extent::Whole, budget);
         let selection = selection.expect("revisions were checked before any write");
@@ -138,7 +138,7 @@ impl<'a> Writer<'a> {
         let interval = Interval::parse(&request.key, &request.range_end);
         let doomed: Vec<_> = self.keys.iter_latest(&interval).cloned().collect();
         self.delete(&doomed);
-        let prev_kvs: Vec<KeyValue> = if request.prev_kv && self.answers != Answers::None {
+        let prev_kvs: Vec<KeyValue> = if request.prev_kv && self.responses != Responses::None {
             doomed.iter().filter_map(Record::key_value).collect()
         } else {
             Vec::new()

@@ -12,7 +12,7 @@
 //! item     = session serial revision answer      the response is empty if it was too long to be kept
 //! ```
 
-pub(crate) mod answer;
+pub(crate) mod response;
 
 use bytes::Bytes;
 use imbl::OrdMap;
@@ -26,7 +26,7 @@ use crate::{ClusterCommand, Command, KeyCommand, LeaseCommand, Rejection, Respon
 
 /// So many of its latest writes a session can repeat. Older serial numbers are refused.
 pub const SESSION_WINDOW: u64 = 32;
-/// Answers count toward the quota, but deletes are executed beyond it. Then no more answers are kept than this. (A limit
+/// Responses count toward the quota, but deletes are executed beyond it. Then no more responses are kept than this. (A limit
 /// that always held would let one client with many sessions lock out all others.)
 const MAX_RESPONSES: usize = 1 << 20;
 /// When all responses take this many bytes, only short ones are kept, as all refusals are: a write that was refused must not
@@ -65,8 +65,8 @@ impl SessionCommand {
 struct Kept {
     /// The store's revision after it.
     revision: i64,
-    /// See [`answer`]; empty if it was too long to be kept.
-    answer: Bytes,
+    /// See [`response`]; empty if it was too long to be kept.
+    response: Bytes,
 }
 
 /// The latest writes of all sessions.
@@ -81,21 +81,21 @@ pub(crate) struct Sessions {
 }
 
 /// What came of a write.
-type Answer = Result<Response, Rejection>;
+type Outcome = Result<Response, Rejection>;
 
 impl Sessions {
     /// The kept response to this write and the revision after it. `None`: the session has not made this write yet, and may make
     /// it now.
-    pub(crate) fn answer_to(
+    pub(crate) fn response_to(
         &self,
         session: i64,
         serial: u64,
         is_over_quota: bool,
-    ) -> Result<Option<(i64, Answer)>, Rejection> {
-        if let Some(Kept { revision, answer }) = self.kept.get(&(session, serial)) {
-            let answer =
-                answer::decode(answer).map_err(|_| Rejection::ResponseNotKept { revision: *revision });
-            return answer.map(|answer| Some((*revision, answer)));
+    ) -> Result<Option<(i64, Outcome)>, Rejection> {
+        if let Some(Kept { revision, response }) = self.kept.get(&(session, serial)) {
+            let response =
+                response::decode(response).map_err(|_| Rejection::ResponseNotKept { revision: *revision });
+            return response.map(|response| Some((*revision, response)));
         }
         let latest = self.kept.range((session, 0)..=(session, u64::MAX)).next_back();
         if latest.is_some_and(|((_, latest), _)| is_behind(serial, *latest)) {
@@ -111,18 +111,18 @@ impl Sessions {
     }
 
     /// Keeps what came of a write, and forgets what falls out of the session's window.
-    pub(crate) fn keep(&mut self, session: i64, serial: u64, revision: i64, result: &Answer) {
+    pub(crate) fn keep(&mut self, session: i64, serial: u64, revision: i64, result: &Outcome) {
         let old = self.kept.range((session, 0)..(session, serial)).map(|(key, _)| *key);
         let old: Vec<_> = old.take_while(|&(_, old)| is_behind(old, serial)).collect();
         for key in &old {
             self.forget(key);
         }
-        let mut answer = answer::encode(result);
-        if self.response_bytes >= MAX_RESPONSES_BYTES && answer.len() > SHORT_RESPONSE_BYTES {
-            answer.clear();
+        let mut response = response::encode(result);
+        if self.response_bytes >= MAX_RESPONSES_BYTES && response.len() > SHORT_RESPONSE_BYTES {
+            response.clear();
         }
-        let answer = answer.into();
-        self.insert((session, serial), Kept { revision, answer });
+        let response = response.into();
+        self.insert((session, serial), Kept { revision, response });
     }
 
     /// The session has ended.
@@ -135,7 +135,7 @@ impl Sessions {
 
     fn insert(&mut self, key: (i64, u64), kept: Kept) {
         self.hash = self.hash.wrapping_add(hash(key, &kept));
-        self.response_bytes += kept.answer.len() as u64;
+        self.response_bytes += kept.response.len() as u64;
         let before = self.kept.insert(key, kept);
         assert!(before.is_none(), "a write of a session is executed once");
     }
@@ -143,7 +143,7 @@ impl Sessions {
     fn forget(&mut self, key: &(i64, u64)) {
         let Some(kept) = self.kept.remove(key) else { return };
         self.hash = self.hash.wrapping_sub(hash(*key, &kept));
-        self.response_bytes -= kept.answer.len() as u64;
+        self.response_bytes -= kept.response.len() as u64;
     }
 }
 
@@ -157,19 +157,19 @@ const SESSIONS_DOMAIN: u64 = 10;
 
 fn hash((session, serial): (i64, u64), kept: &Kept) -> u64 {
     let hasher = Hasher::new(RESPONSE_DOMAIN).word(session as u64).word(serial).word(kept.revision as u64);
-    hasher.bytes(&kept.answer).finish()
+    hasher.bytes(&kept.response).finish()
 }
 
 fn put_item((session, serial): (i64, u64), kept: &Kept, out: &mut Vec<u8>) {
     put_signed(session, out);
     put_varint(serial, out);
     put_signed(kept.revision, out);
-    put_bytes(&kept.answer, out);
+    put_bytes(&kept.response, out);
 }
 
 fn take_item(reader: &mut Reader<'_>) -> Result<((i64, u64), Kept), DecodeError> {
     let key = (reader.signed()?, reader.varint()?);
-    Ok((key, Kept { revision: reader.signed()?, answer: reader.bytes()? }))
+    Ok((key, Kept { revision: reader.signed()?, response: reader.bytes()? }))
 }
 
 /// The items that are still to be written.
@@ -231,7 +231,7 @@ impl Table for Sessions {
         }
         let last = self.kept.get_max().map(|(last, _)| *last);
         require(last.is_none_or(|last| last < key), "answers to sessions are out of order")?;
-        let is_readable = kept.answer.is_empty() || answer::decode(&kept.answer).is_ok();
+        let is_readable = kept.response.is_empty() || response::decode(&kept.response).is_ok();
         require(key.1 > 0 && is_readable, "a response to a session is impossible")?;
         self.insert(key, kept);
         Ok(())
@@ -245,7 +245,7 @@ impl Table for Sessions {
     fn check_invariants(&self) {
         let sum = self.kept.iter().map(|(key, kept)| hash(*key, kept)).fold(0, u64::wrapping_add);
         assert!(sum == self.hash, "the hash of the sessions is the sum of their responses' hashes");
-        let bytes: usize = self.kept.values().map(|kept| kept.answer.len()).sum();
+        let bytes: usize = self.kept.values().map(|kept| kept.response.len()).sum();
         assert!(bytes as u64 == self.response_bytes, "the bytes of the responses are counted");
         let latest = |session| self.kept.range((session, 0)..=(session, u64::MAX)).next_back();
         let is_within = |&(session, serial): &(i64, u64)| {

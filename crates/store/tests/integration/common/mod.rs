@@ -34,7 +34,7 @@ impl Machine {
 
     /// Executes an operation and returns the response in the notation.
     pub(crate) fn run(&mut self, operation: &Operation) -> String {
-        let answer = match operation {
+        let response = match operation {
             Operation::Command(Command::Keys(KeyCommand::Txn(txn))) if txn.is_read_only() => {
                 self.read_txn(txn)
             }
@@ -49,7 +49,7 @@ impl Machine {
                 Ok("restart".to_owned())
             }
         };
-        answer.unwrap_or_else(render::rejection)
+        response.unwrap_or_else(render::rejection)
     }
 
     pub(crate) fn apply(&mut self, command: &Command) -> Result<String, Rejection> {

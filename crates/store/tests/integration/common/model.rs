@@ -21,7 +21,7 @@ pub(crate) struct Model {
     /// Id, duration and expiry, in seconds.
     pub(crate) leases: Vec<(i64, i64, i64)>,
     /// What came of the writes of sessions: session, serial number, revision, answer.
-    pub(crate) answers: Vec<(i64, u64, i64, Result<Response, Rejection>)>,
+    pub(crate) responses: Vec<(i64, u64, i64, Result<Response, Rejection>)>,
     /// The revision after the last command, or after the first time that it was applied.
     pub(crate) answered_revision: i64,
     /// When the next command is applied, in seconds.
@@ -35,7 +35,7 @@ impl Model {
             revision: 1,
             compact_revision: -1,
             leases: Vec::new(),
-            answers: Vec::new(),
+            responses: Vec::new(),
             answered_revision: 1,
             now_s: 0,
         }
@@ -109,21 +109,26 @@ impl Model {
         if self.leases.iter().all(|lease| lease.0 != *session) {
             return Err(Rejection::SessionNotFound);
         }
-        let its = |answer: &&(i64, u64, i64, _)| answer.0 == *session;
-        if let Some(kept) = self.answers.iter().filter(its).find(|answer| answer.1 == *serial) {
+        let its = |response: &&(i64, u64, i64, _)| response.0 == *session;
+        if let Some(kept) = self.responses.iter().filter(its).find(|response| response.1 == *serial) {
             self.answered_revision = kept.2;
             return kept.3.clone();
         }
-        if self.answers.iter().filter(its).any(|answer| answer.1 >= serial.saturating_add(SESSION_WINDOW)) {
+        if self
+            .responses
+            .iter()
+            .filter(its)
+            .any(|response| response.1 >= serial.saturating_add(SESSION_WINDOW))
+        {
             return Err(Rejection::SerialTooOld);
         }
         let _ = self.apply_to_leases(&LeaseCommand::Renew { ids: vec![*session] });
-        let answer = self.apply(command);
-        self.answers.retain(|kept| kept.0 != *session || kept.1.saturating_add(SESSION_WINDOW) > *serial);
+        let response = self.apply(command);
+        self.responses.retain(|kept| kept.0 != *session || kept.1.saturating_add(SESSION_WINDOW) > *serial);
         if self.leases.iter().any(|lease| lease.0 == *session) {
-            self.answers.push((*session, *serial, self.revision, answer.clone()));
+            self.responses.push((*session, *serial, self.revision, response.clone()));
         }
-        answer
+        response
     }
 
     fn apply_to_leases(&mut self, command: &LeaseCommand) -> Result<LeaseResponse, Rejection> {
@@ -164,7 +169,7 @@ impl Model {
 
     fn end_lease(&mut self, id: i64) {
         self.leases.retain(|lease| lease.0 != id);
-        self.answers.retain(|answer| answer.0 != id);
+        self.responses.retain(|response| response.0 != id);
         let before = self.latest();
         for key in self.keys() {
             if self.at(&key, i64::MAX).is_some_and(|pair| pair.lease == id) {

@@ -68,14 +68,14 @@ async fn hold_all(member: &Member) -> impl Sized + use<> {
         let mut connection = connection.expect("it listens");
         // Before its request was seen it would have to go for the next one. The last connection has no response: it waits.
         let _ = connection.write_all(&begin).await;
-        let _ = timeout(Duration::from_secs(1), answer(&mut connection)).await;
+        let _ = timeout(Duration::from_secs(1), respond(&mut connection)).await;
         idle.push(connection);
     }
     (idle, scraper)
 }
 
 /// Reads frames until a response begins.
-async fn answer(connection: &mut TcpStream) -> std::io::Result<()> {
+async fn respond(connection: &mut TcpStream) -> std::io::Result<()> {
     let mut head = [0; 9];
     while head[3] != HEADERS {
         connection.read_exact(&mut head).await?;
@@ -103,10 +103,10 @@ async fn a_host_that_holds_all_connections_has_to_let_others_in() {
         socket.bind(([127, 0, 0, 2], 0).into()).expect("all of this network is this machine");
         let mut other = socket.connect(([127, 0, 0, 1], port).into()).await.expect("it listens");
         other.write_all(b"GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n").await.expect("it is served");
-        let mut answer = [0; 12];
-        let answered = timeout(Duration::from_secs(10), other.read_exact(&mut answer)).await;
+        let mut response = [0; 12];
+        let answered = timeout(Duration::from_secs(10), other.read_exact(&mut response)).await;
         answered.expect("soon").expect("a response");
-        assert_eq!(&answer, b"HTTP/1.1 200");
+        assert_eq!(&response, b"HTTP/1.1 200");
     }
     first.put("k", "v").await.expect("who was there first stays");
 }

@@ -89,9 +89,9 @@ impl Greed {
         let request = http::Request::post(format!("http://localhost{}", self.path));
         let request = request.header("content-type", "application/grpc").header("te", "trailers");
         let mut sender = sender.clone().ready().await?;
-        let (answer, mut body) = sender.send_request(request.body(()).expect("a request"), false)?;
+        let (response, mut body) = sender.send_request(request.body(()).expect("a request"), false)?;
         body.send_data(self.data.clone(), self.is_whole)?;
-        Ok((answer, body))
+        Ok((response, body))
     }
 }
 
@@ -279,13 +279,13 @@ async fn a_large_write_that_could_not_wait_is_refused_before_it_has_arrived() {
     let (sender, connection) = h2::client::handshake(stream).await.expect("it speaks HTTP/2");
     tokio::spawn(connection);
     let mut waiting = Vec::new();
-    let answer = eventually("it is answered", async || {
+    let response = eventually("it is answered", async || {
         waiting.push(whole.request(&sender).await.expect("a request"));
-        let (answer, _rest) = begun.request(&sender).await.expect("a request");
-        timeout(Duration::from_millis(250), answer).await.ok()
+        let (response, _rest) = begun.request(&sender).await.expect("a request");
+        timeout(Duration::from_millis(250), response).await.ok()
     })
     .await;
-    let status = tonic::Status::from_header_map(answer.expect("a response").headers()).expect("a status");
+    let status = tonic::Status::from_header_map(response.expect("a response").headers()).expect("a status");
     assert_eq!(status.message(), "etcdserver: too many requests");
 }
 

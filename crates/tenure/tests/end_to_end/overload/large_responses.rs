@@ -46,18 +46,18 @@ async fn ask(port: u16) -> RecvStream {
     let request = request.header("content-type", "application/grpc").header("te", "trailers");
     let mut sender = sender.ready().await.expect("a connection");
     let request = request.body(()).expect("a request");
-    let (answer, mut body) = sender.send_request(request, false).expect("a connection");
+    let (response, mut body) = sender.send_request(request, false).expect("a connection");
     let all = RangeRequest { key: "0".into(), range_end: "1".into(), ..RangeRequest::default() };
     body.send_data(framed(&all), true).expect("a connection");
-    answer.await.expect("a response").into_body()
+    response.await.expect("a response").into_body()
 }
 
 /// Reads the response; after each tenth of it there is a pause. Returns its length.
-async fn read(mut answer: RecvStream, pause: Duration, mut take: impl FnMut(&[u8])) -> usize {
+async fn read(mut response: RecvStream, pause: Duration, mut take: impl FnMut(&[u8])) -> usize {
     let (mut bytes, mut next_pause) = (0, RESPONSE_BYTES / 10);
-    while let Some(data) = answer.data().await {
+    while let Some(data) = response.data().await {
         let data = data.expect("the rest of the response");
-        answer.flow_control().release_capacity(data.len()).expect("it was received");
+        response.flow_control().release_capacity(data.len()).expect("it was received");
         take(&data);
         bytes += data.len();
         if bytes > next_pause {
@@ -65,7 +65,7 @@ async fn read(mut answer: RecvStream, pause: Duration, mut take: impl FnMut(&[u8
             tokio::time::sleep(pause).await;
         }
     }
-    let trailers = answer.trailers().await.expect("an end").expect("a status");
+    let trailers = response.trailers().await.expect("an end").expect("a status");
     assert_eq!(trailers["grpc-status"], "0");
     bytes
 }
@@ -79,12 +79,12 @@ async fn a_large_response_takes_little_memory_of_the_member() {
     let (port, process) = (member.client_port, member.process().id());
     let before = resident_bytes(process);
     for pause in [Duration::ZERO, Duration::from_millis(50)] {
-        let mut answer = Vec::new();
-        read(ask(port).await, pause, |data| answer.extend_from_slice(data)).await;
-        let answer = RangeResponse::decode(&answer[5..]).expect("a message");
-        assert_eq!((answer.kvs.len(), answer.count, answer.more), (KEYS, KEYS as i64, false));
-        assert!(answer.kvs.iter().all(|pair| pair.value.len() == VALUE_BYTES));
-        assert!(answer.kvs.is_sorted_by(|one, other| one.key < other.key));
+        let mut response = Vec::new();
+        read(ask(port).await, pause, |data| response.extend_from_slice(data)).await;
+        let response = RangeResponse::decode(&response[5..]).expect("a message");
+        assert_eq!((response.kvs.len(), response.count, response.more), (KEYS, KEYS as i64, false));
+        assert!(response.kvs.iter().all(|pair| pair.value.len() == VALUE_BYTES));
+        assert!(response.kvs.is_sorted_by(|one, other| one.key < other.key));
     }
     let more = resident_bytes(process) - before;
     // Most of it is the allocator's, once and for all.

@@ -30,7 +30,7 @@ pub enum Response<'a> {
 
 /// The outcome, as the client knows it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Answer {
+pub enum ClientResponse {
     /// It was done.
     Done {
         /// The store's revision then.
@@ -46,24 +46,24 @@ pub enum Answer {
     Unknown,
 }
 
-impl Answer {
+impl ClientResponse {
     /// What the client of an operation learns from a member's response.
-    pub(crate) fn of(id: OperationId, action: Action, response: Response<'_>) -> Answer {
+    pub(crate) fn of(id: OperationId, action: Action, response: Response<'_>) -> ClientResponse {
         match response {
             Response::Written { result: Err(Rejection::User(_)), .. }
-            | Response::Read { result: Err(Rejection::User(_)), .. } => Answer::Refused,
-            Response::Written { result: Err(Rejection::NoSpace), .. } => Answer::NotDone,
+            | Response::Read { result: Err(Rejection::User(_)), .. } => ClientResponse::Refused,
+            Response::Written { result: Err(Rejection::NoSpace), .. } => ClientResponse::NotDone,
             Response::Written { result, revision } => {
                 let pair = outcome_of(action, result, revision).and_then(|outcome| outcome.pair(id));
-                Answer::Done { revision, pair }
+                ClientResponse::Done { revision, pair }
             }
             Response::Read { state, result } => {
                 let first = result.as_ref().ok().and_then(|range| range.kvs.first());
                 let pair = first.and_then(pair_of).map(|(_, pair)| pair);
-                Answer::Done { revision: state.revision(), pair }
+                ClientResponse::Done { revision: state.revision(), pair }
             }
-            Response::Failed(failure) if failure.is_certainly_not_done() => Answer::NotDone,
-            Response::Failed(_) => Answer::Unknown,
+            Response::Failed(failure) if failure.is_certainly_not_done() => ClientResponse::NotDone,
+            Response::Failed(_) => ClientResponse::Unknown,
         }
     }
 }
