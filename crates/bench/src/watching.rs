@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
+use fastrand::Rng;
 use prost::Message;
 use tenure_api::pb::etcdserverpb::{self as pb, watch_request::RequestUnion};
 use tokio::sync::Notify;
@@ -17,7 +18,7 @@ use super::pace::Pace;
 use super::report::Reported;
 use super::tally::Tally;
 use super::target::Target;
-use super::workload::{Random, key};
+use super::workload::key;
 
 /// Clients without a rate wait while more events than this are in flight, so that the latency is not that of a queue that
 /// only grows.
@@ -150,13 +151,13 @@ async fn receive(mut stream: ResponseStream, shared: Rc<Shared>) {
 
 /// One client that puts.
 async fn put(load: Watching, number: usize, connection: Rc<Connection>, shared: Rc<Shared>) {
-    let mut random = Random::new(number as u64);
+    let mut random = Rng::with_seed(number as u64);
     loop {
         while load.rate.is_none() && shared.in_flight.get() > MAX_IN_FLIGHT {
             shared.progress.notified().await;
         }
         let Some(due) = shared.pace.turn().await else { return };
-        let chosen = random.below(load.key_space);
+        let chosen = random.u32(..load.key_space);
         let after_us = due.saturating_duration_since(shared.began).as_micros() as u64;
         let mut value = BytesMut::from(&after_us.to_be_bytes()[..]);
         value.resize(load.value_bytes.max(value.len()), b'x');

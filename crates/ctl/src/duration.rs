@@ -1,29 +1,51 @@
-//! Durations in Go's notation, which etcdctl's options use: `5s`, `1m30s`, `1.5h`, `300ms`.
+//! Durations in Go's notation, which the options of etcd and etcdctl use: `5s`, `1m30s`, `1.5h`, `300ms`.
 
 use std::time::Duration;
 
-const UNITS_S: [(&str, f64); 7] =
-    [("ns", 1e-9), ("us", 1e-6), ("µs", 1e-6), ("ms", 1e-3), ("s", 1.0), ("m", 60.0), ("h", 3600.0)];
-
-/// Parses a duration that is not negative.
-pub(crate) fn parse(text: &str) -> Result<Duration, String> {
-    if text == "0" {
-        return Ok(Duration::ZERO);
+/// `time.ParseDuration`, in nanoseconds: `1h30m`, `1.5s`, `-5ms`, `0`.
+pub fn parse_ns(text: &str) -> Option<i64> {
+    const UNITS: [(&str, i128); 8] = [
+        ("ns", 1),
+        ("us", 1_000),
+        ("µs", 1_000),
+        ("μs", 1_000),
+        ("ms", 1_000_000),
+        ("s", 1_000_000_000),
+        ("m", 60_000_000_000),
+        ("h", 3_600_000_000_000),
+    ];
+    let unsigned_text = text.strip_prefix(['-', '+']).unwrap_or(text);
+    if unsigned_text == "0" {
+        return Some(0);
     }
-    let wrong = || format!("expected a duration such as 5s, 300ms or 1m30s, not {text:?}");
-    let mut rest = text;
-    let mut total_s = 0.0;
+    let mut rest = unsigned_text;
+    let mut total: i128 = 0;
     while !rest.is_empty() {
-        let number_end = rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(wrong)?;
+        let number_end = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
         let (number, after) = rest.split_at(number_end);
         let unit_end = after.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(after.len());
         let (unit, after) = after.split_at(unit_end);
-        let number: f64 = number.parse().map_err(|_| wrong())?;
-        let (_, unit_s) = UNITS_S.iter().find(|(name, _)| *name == unit).ok_or_else(wrong)?;
-        total_s += number * unit_s;
+        let (_, unit_ns) = UNITS.iter().find(|(name, _)| *name == unit)?;
+        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+        if whole.is_empty() && fraction.is_empty() || fraction.contains('.') {
+            return None;
+        }
+        let whole: i128 = if whole.is_empty() { 0 } else { whole.parse::<i64>().ok()?.into() };
+        // More digits than these are less than a nanosecond of an hour.
+        let digits = &fraction[..fraction.len().min(18)];
+        let part: i128 = if digits.is_empty() { 0 } else { digits.parse::<i64>().ok()?.into() };
+        total += whole * unit_ns + part * unit_ns / 10_i128.pow(digits.len() as u32);
         rest = after;
     }
-    if text.is_empty() { Err(wrong()) } else { Duration::try_from_secs_f64(total_s).map_err(|_| wrong()) }
+    let total = if text.starts_with('-') { -total } else { total };
+    if unsigned_text.is_empty() { None } else { i64::try_from(total).ok() }
+}
+
+/// Parses a duration that is not negative.
+pub(crate) fn parse(text: &str) -> Result<Duration, String> {
+    let ns = parse_ns(text).and_then(|ns| u64::try_from(ns).ok());
+    ns.map(Duration::from_nanos)
+        .ok_or_else(|| format!("expected a duration such as 5s, 300ms or 1m30s, not {text:?}"))
 }
 
 /// A duration in Go's notation: `1m30s`, `1.5s`, `2.345ms`, `12µs`.
@@ -75,19 +97,24 @@ mod tests {
     }
 
     #[test]
-    fn durations_are_read_as_go_reads_them() {
-        for (text, ms) in [
+    fn durations_have_units_but_for_zero() {
+        for (text, ns) in [
             ("0", 0),
-            ("5s", 5_000),
-            ("300ms", 300),
-            ("1m30s", 90_000),
-            ("1.5h", 5_400_000),
-            (".5s", 500),
-            ("2000us", 2),
-            ("2000µs", 2),
-            ("1h0m0s", 3_600_000),
+            ("-0", 0),
+            ("5s", 5_000_000_000),
+            ("-5ms", -5_000_000),
+            ("+1h0m30s", 3_630_000_000_000),
+            ("1.5h", 5_400_000_000_000),
+            (".5s", 500_000_000),
+            ("1.s", 1_000_000_000),
+            ("100µs", 100_000),
+            ("100μs", 100_000),
+            ("0.000000001s", 1),
         ] {
-            assert_eq!(parse(text), Ok(Duration::from_millis(ms)), "{text}");
+            assert_eq!(parse_ns(text), Some(ns), "{text}");
+        }
+        for text in ["", "5", "s", ".s", "5 s", "5d", "1.2.3s", "5s3", "-", "--5s", "99999999999h"] {
+            assert_eq!(parse_ns(text), None, "{text:?}");
         }
     }
 

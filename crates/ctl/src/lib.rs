@@ -15,7 +15,7 @@ mod connection;
 mod destination;
 pub mod dial;
 mod discovery;
-pub(crate) mod duration;
+pub mod duration;
 mod operations;
 pub mod options;
 mod output;

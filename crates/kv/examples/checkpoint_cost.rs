@@ -20,16 +20,6 @@ const VALUE_BYTES: usize = 100;
 const CHECKPOINTS: u64 = 150;
 const MIB: f64 = (1 << 20) as f64;
 
-/// The same sequence in every run.
-struct Random(u64);
-
-impl Random {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        self.0 >> 33
-    }
-}
-
 fn apply(store: &mut Store, command: &Command) {
     let applied = store.apply(store.applied_index() + 1, command);
     assert!(applied.result.is_ok());
@@ -73,11 +63,11 @@ fn open(directory: &Path) -> (CheckpointWorker<RealDisk>, Option<Store>) {
 fn measure(store: &mut Store, keys: u64, directory: &Path, compacts: bool) {
     let (mut worker, _) = open(directory);
     take(&mut worker, store);
-    let mut random = Random(1);
+    let mut random = fastrand::Rng::with_seed(1);
     let (mut all_bytes, mut all_time, mut wholes, mut most_files) = (0, Duration::ZERO, 0, 0);
     for number in 1..=CHECKPOINTS {
         for _ in 0..keys / 100 {
-            put(store, random.next() % keys);
+            put(store, random.u64(..keys));
         }
         if compacts {
             let revision = store.revision();

@@ -3,21 +3,18 @@
 //! | level | introduced |
 //! |---|---|
 //! | 1 | keys |
-//! | 2 | leases |
-//! | 3 | sessions: writes that are executed once |
-//! | 4 | users and roles |
-//! | 5 | announced downgrades |
-//! | 6 | alarms |
-//! | 7 | a quota that is part of the state |
+//! | 2 | everything else |
+//!
+//! No release had level 1 alone. It exists so that rolling upgrades are tested with real commands.
 
 use std::io;
 
 use bytes::Bytes;
 use tenure_replica::Codec;
-use tenure_store::{CallerCommand, ClusterCommand, Command, SessionCommand};
+use tenure_store::Command;
 
 /// The level that this version implements.
-pub(crate) const FEATURE_LEVEL: u8 = 7;
+pub(crate) const FEATURE_LEVEL: u8 = 2;
 
 /// A command of the store, as the state machine's.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -38,12 +35,10 @@ impl Codec for Proposal {
 pub(crate) fn feature_level(command: &Command) -> u8 {
     match command {
         Command::Keys(_) => 1,
-        Command::Leases(_) => 2,
-        Command::Sessions(SessionCommand { command, .. }) => feature_level(command).max(3),
-        Command::Users(_) => 4,
-        Command::AsUser(CallerCommand { command, .. }) => feature_level(command).max(4),
-        Command::Cluster(ClusterCommand::Downgrade(_)) => 5,
-        Command::Cluster(ClusterCommand::Raise(_) | ClusterCommand::Disarm(_) | ClusterCommand::NoSpace) => 6,
-        Command::Cluster(ClusterCommand::SetQuota(_)) => 7,
+        Command::Leases(_)
+        | Command::Sessions(_)
+        | Command::Users(_)
+        | Command::AsUser(_)
+        | Command::Cluster(_) => 2,
     }
 }

@@ -25,16 +25,6 @@ const BATCH: u64 = 100;
 const VALUE_BYTES: usize = 256;
 const RUN: Duration = Duration::from_secs(5);
 
-/// The same sequence in every run.
-struct Random(u64);
-
-impl Random {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        self.0 >> 33
-    }
-}
-
 fn key(number: u64) -> Bytes {
     Bytes::from(format!("/registry/item/{number:09}"))
 }
@@ -62,21 +52,21 @@ fn write_with_a_reader(store: &mut Store, keys: u64) {
     let reader = {
         let (published, stop, reads) = (published.clone(), stop.clone(), reads.clone());
         std::thread::spawn(move || {
-            let mut random = Random(2);
+            let mut random = fastrand::Rng::with_seed(2);
             while !stop.load(Relaxed) {
                 let snapshot = published.lock().expect("no panics").clone();
-                let key = key(random.next() % keys);
+                let key = key(random.u64(..keys));
                 let request = RangeRequest { key, ..RangeRequest::default() };
                 black_box(snapshot.range(&request).expect("the latest revision"));
                 reads.fetch_add(1, Relaxed);
             }
         })
     };
-    let mut random = Random(1);
+    let mut random = fastrand::Rng::with_seed(1);
     let mut batches = Vec::new();
     let begun = Instant::now();
     while begun.elapsed() < RUN {
-        let commands: Vec<Command> = (0..BATCH).map(|_| put(random.next() % keys)).collect();
+        let commands: Vec<Command> = (0..BATCH).map(|_| put(random.u64(..keys))).collect();
         let applied = Instant::now();
         for command in &commands {
             apply(store, command);
@@ -193,8 +183,8 @@ fn main() {
     let mut store = Store::new();
     timed(&format!("load of {keys} keys"), || (0..keys).for_each(|number| apply(&mut store, &put(number))));
     timed("1,000,000 puts of random keys, no snapshot", || {
-        let mut random = Random(3);
-        (0..1_000_000).for_each(|_| apply(&mut store, &put(random.next() % keys)));
+        let mut random = fastrand::Rng::with_seed(3);
+        (0..1_000_000).for_each(|_| apply(&mut store, &put(random.u64(..keys))));
     });
     write_with_a_reader(&mut store, keys);
     measure_reads_of_the_past(&mut store);

@@ -2,8 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use clap::ValueEnum;
-
-use super::random::Random;
+use fastrand::Rng;
 
 /// How the keys are chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -33,15 +32,15 @@ impl Keys {
     }
 
     /// The next key's number.
-    pub(crate) fn next(&mut self, random: &mut Random) -> u32 {
+    pub(crate) fn next(&mut self, random: &mut Rng) -> u32 {
         match self.distribution {
             Distribution::Sequential => {
                 let position = self.next;
                 self.next += self.clients;
                 (position % u64::from(self.space)) as u32
             }
-            Distribution::Uniform => random.below(self.space),
-            Distribution::Zipf => scattered(zipf(random.fraction(), self.space).into(), self.space),
+            Distribution::Uniform => random.u32(..self.space),
+            Distribution::Zipf => scattered(zipf(random.f64(), self.space).into(), self.space),
         }
     }
 }
@@ -85,7 +84,7 @@ mod tests {
     use super::*;
 
     fn drawn(distribution: Distribution, space: u32, count: usize) -> Vec<u32> {
-        let (mut keys, mut random) = (Keys::new(space, distribution, 0, 1), Random::new(3));
+        let (mut keys, mut random) = (Keys::new(space, distribution, 0, 1), Rng::with_seed(3));
         let mut drawn = vec![0; space as usize];
         for _ in 0..count {
             drawn[keys.next(&mut random) as usize] += 1;
@@ -102,7 +101,7 @@ mod tests {
 
     #[test]
     fn clients_share_a_sequence() {
-        let mut random = Random::new(0);
+        let mut random = Rng::with_seed(0);
         let mut clients = [0, 1, 2].map(|client| Keys::new(7, Distribution::Sequential, client, 3));
         let numbers: Vec<u32> =
             (0..9).map(|position: usize| clients[position % 3].next(&mut random)).collect();

@@ -1,7 +1,6 @@
 //! The requests of a load: what each client sends, and what its responses must be like.
 
 mod keys;
-mod random;
 mod values;
 
 use bytes::Bytes;
@@ -9,9 +8,9 @@ use prost::Message;
 use tenure_api::pb::etcdserverpb::{self as pb, compare, request_op};
 
 pub(crate) use self::keys::{Distribution, Keys, key, scattered};
-pub(crate) use self::random::Random;
 pub(crate) use self::values::{Sizes, Values};
 use super::connection::{Rpc, Skimmed, frame};
+use fastrand::Rng;
 
 /// The kind of request of a load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,12 +91,12 @@ pub(crate) struct Requests {
     operation: Operation,
     keys: Keys,
     values: Values,
-    random: Random,
+    random: Rng,
 }
 
 impl Requests {
     pub(crate) fn new(operation: Operation, keys: Keys, values: Values, seed: u64) -> Requests {
-        Requests { operation, keys, values, random: Random::new(seed) }
+        Requests { operation, keys, values, random: Rng::with_seed(seed) }
     }
 
     /// The next request.
@@ -110,7 +109,7 @@ impl Requests {
                 let keys = keys.min(self.keys.space);
                 self.range(number.min(self.keys.space - keys), keys, serializable)
             }
-            Operation::Mixed { puts } if self.random.below(100) < puts => self.put(number),
+            Operation::Mixed { puts } if self.random.u32(..100) < puts => self.put(number),
             Operation::Mixed { .. } => self.range(number, 1, false),
             Operation::Txn => self.txn(number),
         }

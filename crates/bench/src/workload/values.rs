@@ -4,8 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use bytes::Bytes;
-
-use super::random::Random;
+use fastrand::Rng;
 
 /// The largest value. Servers of the API refuse requests of more than 1.5 MiB.
 const MAX_BYTES: usize = 1_572_000;
@@ -60,16 +59,16 @@ pub(crate) struct Values {
 impl Values {
     pub(crate) fn new(sizes: Sizes) -> Values {
         // Incompressible, in case a server compresses.
-        let mut random = Random::new(0);
-        Values { sizes, longest: (0..sizes.most).map(|_| random.next() as u8).collect() }
+        let mut random = Rng::with_seed(0);
+        Values { sizes, longest: (0..sizes.most).map(|_| random.u8(..)).collect() }
     }
 
-    pub(crate) fn next(&self, random: &mut Random) -> Bytes {
+    pub(crate) fn next(&self, random: &mut Rng) -> Bytes {
         let Sizes { least, most } = self.sizes;
         if least == most {
             return self.longest.clone();
         }
-        self.longest.slice(..least + random.below((most - least + 1) as u32) as usize)
+        self.longest.slice(..random.usize(least..=most))
     }
 }
 
@@ -97,7 +96,7 @@ mod tests {
 
     #[test]
     fn values_have_all_sizes_of_the_range_and_no_others() {
-        let mut random = Random::new(0);
+        let mut random = Rng::with_seed(0);
         let values = Values::new(Sizes { least: 3, most: 6 });
         let sizes: BTreeSet<usize> = (0..200).map(|_| values.next(&mut random).len()).collect();
         assert_eq!(sizes, BTreeSet::from([3, 4, 5, 6]));

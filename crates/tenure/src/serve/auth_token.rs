@@ -6,8 +6,6 @@ use std::time::Duration;
 
 use tenure_server::{JwtSettings, SignMethod};
 
-use super::go;
-
 /// etcd's default.
 const DEFAULT_TTL: Duration = Duration::from_mins(5);
 
@@ -61,7 +59,8 @@ fn method(name: &str) -> Result<SignMethod, String> {
 
 /// A token that ends before it begins is one that ends at once.
 fn ttl(text: &str) -> Result<Duration, String> {
-    let ns = go::duration_ns(text).ok_or_else(|| format!("ttl={text}: expected a duration such as 10m"))?;
+    let ns = tenure_ctl::duration::parse_ns(text)
+        .ok_or_else(|| format!("ttl={text}: expected a duration such as 10m"))?;
     Ok(Duration::from_nanos(u64::try_from(ns).unwrap_or(0)))
 }
 

@@ -8,8 +8,6 @@ use tenure_ctl::registry::{Registration, Service};
 use tenure_discovery::{Domain, Resolver, initial_cluster};
 use tenure_server::{Config, ConfigError};
 
-use super::go;
-
 /// The flags for both ways.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Discovery")]
@@ -64,7 +62,7 @@ pub(super) struct DiscoveryArguments {
 
 /// A duration in Go's notation; zero or less is no limit.
 fn timeout(text: &str) -> Result<Duration, String> {
-    let ns = go::duration_ns(text).ok_or_else(|| format!("invalid duration {text:?}"))?;
+    let ns = tenure_ctl::duration::parse_ns(text).ok_or_else(|| format!("invalid duration {text:?}"))?;
     Ok(if ns > 0 { Duration::from_nanos(ns.unsigned_abs()) } else { Duration::from_hours(24 * 365) })
 }
 

@@ -261,9 +261,10 @@ impl EtcdFlag {
                 Some(number) => Ok(number.to_string()),
                 None => Err("expected a number".to_owned()),
             },
-            Kind::Duration => {
-                same(go::duration_ns(value).is_some(), "expected a duration such as 300ms, 1.5h or 2h45m")
-            }
+            Kind::Duration => same(
+                tenure_ctl::duration::parse_ns(value).is_some(),
+                "expected a duration such as 300ms, 1.5h or 2h45m",
+            ),
             Kind::Word(words) => same(words.contains(&value), &format!("expected one of {words:?}")),
             Kind::Words(words) => same(
                 value.split(',').all(|word| words.contains(&word)),
@@ -302,7 +303,7 @@ fn are_no_features(text: &str) -> bool {
 
 /// Checks combinations of values; `value_of` returns the value given for a flag.
 pub(crate) fn contradiction<'a>(value_of: impl Fn(&str) -> Option<&'a str>) -> Option<String> {
-    let is_positive = |value| go::duration_ns(value).is_none_or(|ns| ns > 0);
+    let is_positive = |value| tenure_ctl::duration::parse_ns(value).is_none_or(|ns| ns > 0);
     if let Some(value) = value_of("compact-hash-check-time").filter(|value| !is_positive(value)) {
         return Some(format!("--compact-hash-check-time must be >0 (set to {value})"));
     }

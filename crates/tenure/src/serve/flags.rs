@@ -10,7 +10,6 @@ use tenure_server::{AutoCompaction, Config, ConfigError, Url};
 
 use super::auth_token::AuthToken;
 use super::discovery::DiscoveryArguments;
-use super::go;
 use super::log_outputs::{self, DEFAULT_OUTPUTS, DEFAULT_ROTATION, Output};
 use super::tls::TlsArguments;
 
@@ -219,7 +218,7 @@ fn auto_compaction(mode: CompactionMode, retention: Retention) -> AutoCompaction
 
 /// A duration in Go's notation. Zero or less disables pings, as in etcd.
 fn keepalive(text: &str) -> Result<Duration, String> {
-    let ns = go::duration_ns(text).ok_or_else(|| format!("invalid duration {text:?}"))?;
+    let ns = tenure_ctl::duration::parse_ns(text).ok_or_else(|| format!("invalid duration {text:?}"))?;
     Ok(Duration::from_nanos(u64::try_from(ns).unwrap_or(0)))
 }
 

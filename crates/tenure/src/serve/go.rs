@@ -41,45 +41,6 @@ pub(crate) fn signed(text: &str) -> Option<i64> {
     i64::try_from(if is_negative { -value } else { value }).ok()
 }
 
-/// `time.ParseDuration`, in nanoseconds: `1h30m`, `1.5s`, `-5ms`, `0`.
-pub(crate) fn duration_ns(text: &str) -> Option<i64> {
-    const UNITS: [(&str, i128); 8] = [
-        ("ns", 1),
-        ("us", 1_000),
-        ("µs", 1_000),
-        ("μs", 1_000),
-        ("ms", 1_000_000),
-        ("s", 1_000_000_000),
-        ("m", 60_000_000_000),
-        ("h", 3_600_000_000_000),
-    ];
-    let unsigned_text = text.strip_prefix(['-', '+']).unwrap_or(text);
-    if unsigned_text == "0" {
-        return Some(0);
-    }
-    let mut rest = unsigned_text;
-    let mut total: i128 = 0;
-    while !rest.is_empty() {
-        let number_end = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let (number, after) = rest.split_at(number_end);
-        let unit_end = after.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(after.len());
-        let (unit, after) = after.split_at(unit_end);
-        let (_, unit_ns) = UNITS.iter().find(|(name, _)| *name == unit)?;
-        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-        if whole.is_empty() && fraction.is_empty() || fraction.contains('.') {
-            return None;
-        }
-        let whole: i128 = if whole.is_empty() { 0 } else { whole.parse::<i64>().ok()?.into() };
-        // More digits than these are less than a nanosecond of an hour.
-        let digits = &fraction[..fraction.len().min(18)];
-        let part: i128 = if digits.is_empty() { 0 } else { digits.parse::<i64>().ok()?.into() };
-        total += whole * unit_ns + part * unit_ns / 10_i128.pow(digits.len() as u32);
-        rest = after;
-    }
-    let total = if text.starts_with('-') { -total } else { total };
-    if unsigned_text.is_empty() { None } else { i64::try_from(total).ok() }
-}
-
 /// `strconv.FormatFloat` with the format `g` and the fewest digits that identify the number.
 pub(crate) fn shortest(number: f32) -> String {
     let scientific = format!("{number:e}");
@@ -148,28 +109,6 @@ mod tests {
         }
         for text in ["", "-", "--1", "9223372036854775808", "-9223372036854775809"] {
             assert_eq!(signed(text), None, "{text:?}");
-        }
-    }
-
-    #[test]
-    fn durations_have_units_but_for_zero() {
-        for (text, ns) in [
-            ("0", 0),
-            ("-0", 0),
-            ("5s", 5_000_000_000),
-            ("-5ms", -5_000_000),
-            ("+1h0m30s", 3_630_000_000_000),
-            ("1.5h", 5_400_000_000_000),
-            (".5s", 500_000_000),
-            ("1.s", 1_000_000_000),
-            ("100µs", 100_000),
-            ("100μs", 100_000),
-            ("0.000000001s", 1),
-        ] {
-            assert_eq!(duration_ns(text), Some(ns), "{text}");
-        }
-        for text in ["", "5", "s", ".s", "5 s", "5d", "1.2.3s", "5s3", "-", "--5s", "99999999999h"] {
-            assert_eq!(duration_ns(text), None, "{text:?}");
         }
     }
 }
