@@ -111,7 +111,7 @@ pub fn query(path: &Path, sql: &str) -> rusqlite::Result<Vec<String>> {
     let connection = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY)?;
     let mut statement = connection.prepare(sql)?;
     let columns = 0..statement.column_count();
-    let text = |value| match value {
+    let text = |value: ValueRef<'_>| match value {
         ValueRef::Null => "NULL".to_owned(),
         ValueRef::Integer(number) => number.to_string(),
         ValueRef::Real(number) => number.to_string(),

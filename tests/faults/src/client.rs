@@ -23,7 +23,7 @@ use tonic::Status;
 use tonic::transport::{Channel, Endpoint, Uri};
 
 use crate::address::{at, url};
-use crate::history::{ClientResponse, Ask, Guard, KEYS, Pair, Scope, Seen};
+use crate::history::{Ask, ClientResponse, Guard, KEYS, Pair, Scope, Seen};
 
 /// How long a connection may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);

@@ -10,7 +10,7 @@ use tokio::time::{Interval, MissedTickBehavior};
 
 use crate::checkers::Violation;
 use crate::client::{Client, Failure};
-use crate::history::{ClientResponse, Ask, Asker, Guard, KEYS, Recorder, Scope};
+use crate::history::{Ask, Asker, ClientResponse, Guard, KEYS, Recorder, Scope};
 use crate::random::Random;
 
 const CLIENTS: u64 = 12;

@@ -1,7 +1,7 @@
 //! Encryption of both ports: certificates, keys, CAs and revocation lists, which are read again when their files
 //! change.
 //!
-//! The handshake needs a certificate of a trusted CA that also passes the [`Rules`], which know the names that are allowed and
+//! The handshake needs a certificate of a trusted CA that also passes the `Rules`, which know the names that are allowed and
 //! the certificates that were revoked.
 
 mod address;

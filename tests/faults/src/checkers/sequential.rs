@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use tenure_linear::{History, Model, Verdict, check, picture};
 
 use super::Violation;
-use crate::history::{ClientResponse, Ask, Guard, KEYS, Operation, Outcome, Pair, Seen};
+use crate::history::{Ask, ClientResponse, Guard, KEYS, Operation, Outcome, Pair, Seen};
 
 const CHECKER: &str = "linearizability";
 /// Many times what a correct group needs.

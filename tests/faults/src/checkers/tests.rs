@@ -1,7 +1,7 @@
 //! Correct histories, and the violations that each checker must find in incorrect ones.
 
 use super::*;
-use crate::history::{ClientResponse, Ask, Asker, Guard, Outcome, Pair, Scope, Seen};
+use crate::history::{Ask, Asker, ClientResponse, Guard, Outcome, Pair, Scope, Seen};
 
 /// A history under construction: time passes with each line.
 #[derive(Default)]
