@@ -33,6 +33,7 @@ use crate::view::{ClusterMember, Leadership};
 /// How long shutdown waits for a disk. Acknowledged data is already safe on it.
 const DISK_TIMEOUT: Duration = Duration::from_secs(5);
 const EVENT_LOOP_THREAD: &str = "event-loop";
+const HANDSHAKE_THREAD: &str = "peer-handshakes";
 
 impl<M: StateMachine> Member<M> {
     /// Starts a member: bootstraps or joins a cluster the first time, and recovers from its data directory afterwards. `machine` is
@@ -93,12 +94,7 @@ impl<M: StateMachine> Recovered<M> {
             self;
         let Started { replica, log, checkpoints, .. } = started;
         // A thread of its own, whatever the number of cores: the application must never delay a heartbeat.
-        let runtime = Builder::new_multi_thread()
-            .worker_threads(1)
-            .thread_name(EVENT_LOOP_THREAD)
-            .enable_all()
-            .build()?;
-        let runtime = OwnRuntime(Some(runtime));
+        let runtime = one_thread(EVENT_LOOP_THREAD)?;
         let parts = Parts { options, replica, verifier, contacts, listeners, tls, observer, runtime };
         parts.launch(|inputs, ends, metrics| Workers::start(log, checkpoints, pins, inputs, ends, metrics))
     }
@@ -143,7 +139,16 @@ impl<M: StateMachine> Parts<M> {
         let mut tasks = JoinSet::new();
         for listener in listeners {
             let limits = (options.max_handshakes, options.max_unknown_peers);
-            tasks.spawn_on(accept(listener, limits, verifier.clone(), inputs.clone()), &executor);
+            // A TLS handshake takes milliseconds of CPU time, and anybody can begin one: it must not delay the event loop.
+            let own =
+                listener.tls.as_ref().map(|_| one_thread(HANDSHAKE_THREAD)).transpose()?.unwrap_or_default();
+            let handshakes = own.0.as_ref().map_or(&executor, Runtime::handle).clone();
+            let accepting = accept(listener, limits, handshakes, verifier.clone(), inputs.clone());
+            let task = async move {
+                let _own = own;
+                accepting.await;
+            };
+            tasks.spawn_on(task, &executor);
         }
         let (requests, callers) = Callers::start(&mut tasks);
         let (publish_leadership, leadership) = watch::channel(Leadership::default());
@@ -174,6 +179,11 @@ impl<M: StateMachine> Parts<M> {
 /// A runtime that may be dropped by a task of another one.
 #[derive(Default)]
 pub(crate) struct OwnRuntime(Option<Runtime>);
+
+fn one_thread(name: &str) -> io::Result<OwnRuntime> {
+    let runtime = Builder::new_multi_thread().worker_threads(1).thread_name(name).enable_all().build()?;
+    Ok(OwnRuntime(Some(runtime)))
+}
 
 impl Drop for OwnRuntime {
     fn drop(&mut self) {

@@ -9,6 +9,30 @@ use crate::certificate::Certificate;
 
 /// How many signatures are checked for one chain, as in Go. The other side chooses the intermediates.
 const MAX_SIGNATURES: usize = 100;
+/// How many possible issuers are tried. A step compares only names.
+const MAX_STEPS: usize = 1000;
+/// How often a name is compared with a constraint, as in Go.
+const MAX_COMPARISONS: usize = 250_000;
+
+/// The work that one search has done.
+#[derive(Default)]
+struct Work {
+    steps: usize,
+    signatures: usize,
+    comparisons: usize,
+}
+
+impl Work {
+    fn check(&self) -> Result<(), String> {
+        if self.steps > MAX_STEPS || self.signatures > MAX_SIGNATURES {
+            return Err("there are too many possible chains of certificates".to_owned());
+        }
+        if self.comparisons > MAX_COMPARISONS {
+            return Err("the certificates have too many names and name constraints".to_owned());
+        }
+        Ok(())
+    }
+}
 
 /// What a certificate is presented for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -33,11 +57,11 @@ impl<'a> Search<'a> {
         if self.trusted.iter().any(|trusted| trusted.der == leaf.der) {
             return Ok(());
         }
-        self.extend(&mut vec![leaf], &mut 0)
+        self.extend(&mut vec![leaf], &mut Work::default())
     }
 
-    /// Tries each possible issuer of the chain's last certificate.
-    fn extend(&self, chain: &mut Vec<&'a Certificate>, signatures: &mut usize) -> Result<(), String> {
+    /// Tries each possible issuer of the chain's last certificate, by its name alone.
+    fn extend(&self, chain: &mut Vec<&'a Certificate>, work: &mut Work) -> Result<(), String> {
         let child = *chain.last().expect("a chain begins with its leaf");
         let trusted = self.trusted.iter().map(|issuer| (issuer, true));
         let candidates = trusted.chain(self.intermediates.iter().map(|issuer| (issuer, false)));
@@ -46,24 +70,28 @@ impl<'a> Search<'a> {
             if chain.iter().any(|known| known.der == issuer.der) {
                 continue;
             }
-            *signatures += 1;
-            if *signatures > MAX_SIGNATURES {
-                return Err("there are too many possible chains of certificates".to_owned());
-            }
-            let mut result = self.check_issuer(issuer, is_trusted, chain);
-            if result.is_ok() && is_trusted {
-                result = check_policies(chain);
-            } else if result.is_ok() {
-                chain.push(issuer);
-                result = self.extend(chain, signatures);
-                chain.pop();
-            }
+            work.steps += 1;
+            work.check()?;
+            chain.push(issuer);
+            let result = if is_trusted { self.validate(chain, work) } else { self.extend(chain, work) };
+            chain.pop();
             match result {
                 Ok(()) => return Ok(()),
                 Err(why) => drop(first_error.get_or_insert(why)),
             }
+            work.check()?;
         }
         Err(first_error.unwrap_or_else(|| about(child, "is signed by an unknown authority")))
+    }
+
+    /// Validates a chain from its last, trusted certificate down. So the key and the constraints of an intermediate, which the other
+    /// side chooses, cause no work until its own signature has been verified.
+    fn validate(&self, chain: &[&Certificate], work: &mut Work) -> Result<(), String> {
+        let root = chain.len() - 1;
+        for at in (1..=root).rev() {
+            self.check_issuer(chain[at], at == root, &chain[..at], work)?;
+        }
+        check_policies(&chain[..root])
     }
 
     /// What holds for every certificate of a chain.
@@ -95,12 +123,15 @@ impl<'a> Search<'a> {
         issuer: &Certificate,
         is_trusted: bool,
         chain: &[&Certificate],
+        work: &mut Work,
     ) -> Result<(), String> {
         let (child, says) = (chain[chain.len() - 1], &issuer.extensions);
         let fail = |why: &str| Err(about(issuer, why));
         let algorithm =
             child.algorithm.as_ref().map_err(|name| about(child, &format!("is signed with {name}")))?;
         let key = issuer.key.as_ref().map_err(|why| about(issuer, &format!("cannot be used: {why}")))?;
+        work.signatures += 1;
+        work.check()?;
         if !key.has_signed(*algorithm, &child.signed, &child.signature) {
             return Err(about(child, "is signed by an unknown authority"));
         }
@@ -113,6 +144,8 @@ impl<'a> Search<'a> {
             return fail("allows fewer intermediate CAs than the chain has");
         }
         let mut names = chain.iter().flat_map(|below| &below.extensions.names);
+        work.comparisons += names.clone().count() * (says.permitted.len() + says.excluded.len());
+        work.check()?;
         if let Some(name) = names.find(|name| !name.is_allowed(&says.permitted, &says.excluded)) {
             return fail(&format!("has name constraints that forbid {name:?}"));
         }

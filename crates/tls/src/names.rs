@@ -93,14 +93,15 @@ fn is_host_name(name: &str) -> bool {
 
 /// Whether a name is a domain or below it. A domain that begins with a dot stands only for the names below it.
 fn is_under(name: &str, domain: &str) -> bool {
-    let (name, domain) = (name.to_ascii_lowercase(), domain.to_ascii_lowercase());
-    let Some(before) = name.trim_end_matches('.').strip_suffix(&domain) else { return false };
-    domain.is_empty()
-        || if domain.starts_with('.') {
-            !before.is_empty()
-        } else {
-            before.is_empty() || before.ends_with('.')
-        }
+    let name = name.trim_end_matches('.').as_bytes();
+    let Some(at) = name.len().checked_sub(domain.len()) else { return false };
+    let (before, suffix) = name.split_at(at);
+    let is_at_label = if domain.starts_with('.') {
+        !before.is_empty()
+    } else {
+        before.is_empty() || before.ends_with(b".")
+    };
+    domain.is_empty() || is_at_label && suffix.eq_ignore_ascii_case(domain.as_bytes())
 }
 
 /// The host name in a URI; none if it has none, or an IP address.

@@ -11,6 +11,7 @@ use tenure_net::{ConnectionLimiter, Listener, LogThrottle};
 use tenure_peer::{Frame, FrameDecoder, decode_frame};
 use tenure_raft::NodeId;
 use tokio::io::AsyncReadExt;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
 
@@ -35,6 +36,7 @@ const MAX_MEMBER_CONNECTIONS: usize = 2;
 pub(crate) async fn accept(
     Listener { socket, tls, .. }: Listener,
     (max_handshakes, max_unknown_peers): (usize, usize),
+    handshake_runtime: Handle,
     verifier: Arc<PeerVerifier>,
     inputs: mpsc::Sender<Input>,
 ) {
@@ -51,13 +53,14 @@ pub(crate) async fn accept(
                         tracing::warn!(times, "too many handshakes on the peer port; closed the oldest");
                     }
                     let shaking = handshake(stream, remote, tls.clone(), verifier.clone(), inputs.clone());
-                    handshakes.spawn(async move {
+                    let task = async move {
                         let _slot = slot;
                         tokio::select! {
                             connection = shaking => connection,
                             () = evicted => None,
                         }
-                    });
+                    };
+                    handshakes.spawn_on(task, &handshake_runtime);
                 }
                 // Probably out of file descriptors: some will be free again.
                 Err(error) => {

@@ -91,3 +91,28 @@ fn a_name_alone_links_nothing_and_any_certificate_can_be_trusted() {
     let many = vec![other[1].clone(); 2 * MAX_SIGNATURES];
     assert!(verify(&one[..1], &many, &one[2]).is_err_and(|why| why.contains("too many")));
 }
+
+#[test]
+fn constraints_cost_no_work_until_their_certificate_is_verified_and_then_a_bounded_amount() {
+    let chain = chain([
+        |_| (),
+        |it| {
+            let excluded_subtrees = (0..501).map(|n| GeneralSubtree::DnsName(format!("x{n}"))).collect();
+            it.name_constraints = Some(NameConstraints { permitted_subtrees: Vec::new(), excluded_subtrees });
+        },
+        |it| it.subject_alt_names = vec![it.subject_alt_names[0].clone(); 500],
+    ]);
+    let same_names = self::chain([|_| (); 3]);
+    let search = Search {
+        trusted: &same_names[..1],
+        intermediates: &chain[1..2],
+        purpose: Purpose::Client,
+        now_s: NOW_S,
+    };
+    let mut work = Work::default();
+    assert!(
+        search.extend(&mut vec![&chain[2]], &mut work).is_err_and(|why| why.contains("unknown authority"))
+    );
+    assert_eq!((work.signatures, work.comparisons), (1, 0));
+    assert!(verify(&chain[..1], &chain[1..2], &chain[2]).is_err_and(|why| why.contains("too many names")));
+}
