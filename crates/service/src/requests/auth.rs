@@ -12,12 +12,21 @@ use crate::service::{Executed, Service};
 /// The length of the secret that signs tokens.
 const SECRET_BYTES: usize = 32;
 
+fn random_secret() -> Result<Bytes, Error> {
+    let mut secret = [0; SECRET_BYTES];
+    getrandom::fill(&mut secret).map_err(|error| Error::Internal(error.to_string()))?;
+    Ok(Bytes::copy_from_slice(&secret))
+}
+
 impl Service {
     /// Enables authentication, with a new secret.
     pub async fn enable_auth(&self) -> Result<i64, Error> {
-        let mut secret = [0; SECRET_BYTES];
-        getrandom::fill(&mut secret).map_err(|error| Error::Internal(error.to_string()))?;
-        Ok(self.execute(UserCommand::Enable { secret: Bytes::copy_from_slice(&secret) }, 0).await?.revision)
+        Ok(self.execute(UserCommand::Enable { secret: random_secret()? }, 0).await?.revision)
+    }
+
+    /// Gives a restored cluster the secret that signs its tokens.
+    pub(crate) async fn set_secret(&self) -> Result<(), Error> {
+        self.execute(UserCommand::SetSecret { secret: random_secret()? }, 0).await.map(drop)
     }
 
     /// The hash to be stored for a password. It takes tens of milliseconds of CPU time: authorize the caller first.

@@ -16,7 +16,9 @@ pub(crate) async fn run(service: Service) {
     let needs_one = |users: &Users| users.is_enabled() && users.secret().is_empty();
     let (mut users, mut leadership) = (service.users().clone(), service.leadership().clone());
     while users.wait_for(needs_one).await.is_ok() && leadership.wait_for(|it| it.is_leader).await.is_ok() {
-        if service.as_member().enable_auth().await.is_err() {
+        // Another member may have set one, long before this one came to lead.
+        let is_needed = needs_one(&users.borrow());
+        if is_needed && service.as_member().set_secret().await.is_err() {
             sleep(RETRY).await;
         }
     }

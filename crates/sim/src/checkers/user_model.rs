@@ -117,6 +117,7 @@ impl UserModel {
                 let root = self.users.get(ROOT).ok_or(Impossible)?;
                 root.roles.contains(ROOT) && !std::mem::replace(&mut self.is_enabled, true)
             }
+            UserCommand::SetSecret { .. } => false,
             UserCommand::Disable => std::mem::replace(&mut self.is_enabled, false),
             UserCommand::AddUser { name, .. } => {
                 let is_new = !self.users.contains_key(name);

@@ -80,6 +80,16 @@ async fn a_cluster_begins_with_the_keys_history_and_users_of_a_snapshot() {
     let hashes = run(&[&["endpoint", "hashkv"][..], &at].concat()).await.expect("hashes");
     assert_eq!(hashes.matches(&format!(", {}", hash.0)).count(), 3, "{hashes}, not {hash:?}");
     assert_eq!(run(&[&["put", "key0", "new"][..], &at].concat()).await.as_deref(), Ok("OK\n"));
+
+    // A member that has waited to set the secret must not enable auth when it comes to lead.
+    run(&[&["auth", "disable"][..], &at].concat()).await.expect("it is disabled");
+    let leader = cluster.leader().await;
+    assert!(cluster.members[leader].terminate().await.success());
+    let survivor = cluster.members[(leader + 1) % 3].client();
+    eventually("a put needs no user", async || survivor.put("key0", "newer").await.ok()).await;
+    for _ in 0..10 {
+        survivor.put("key0", "newest").await.expect("auth stays disabled");
+    }
 }
 
 /// Members that were restored from two snapshots would have different data, although they agree on all that follows.

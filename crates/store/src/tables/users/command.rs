@@ -23,6 +23,11 @@ pub enum UserCommand {
         /// Random bytes, with which tokens are signed.
         secret: Bytes,
     },
+    /// Sets the secret if auth is enabled without one, as after a restore. Otherwise it does nothing.
+    SetSecret {
+        /// Random bytes, with which tokens are signed.
+        secret: Bytes,
+    },
     /// From now on no request needs a user.
     Disable,
     /// Adds a user without roles.
@@ -134,6 +139,7 @@ impl UserCommand {
         };
         match self {
             Self::Enable { secret } => put(ENABLE, &[secret]),
+            Self::SetSecret { secret } => put(SET_SECRET, &[secret]),
             Self::Disable => put(DISABLE, &[]),
             Self::AddUser { name, password } => {
                 put(ADD_USER, &[name.as_bytes()]);
@@ -158,6 +164,7 @@ impl UserCommand {
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(match reader.byte("command on users")? {
             ENABLE => Self::Enable { secret: reader.bytes()? },
+            SET_SECRET => Self::SetSecret { secret: reader.bytes()? },
             DISABLE => Self::Disable,
             ADD_USER => Self::AddUser { name: reader.text()?, password: take_password(reader)? },
             DELETE_USER => Self::DeleteUser { name: reader.text()? },
@@ -190,6 +197,7 @@ const ADD_ROLE: u8 = 8;
 const DELETE_ROLE: u8 = 9;
 const GRANT_PERMISSION: u8 = 10;
 const REVOKE_PERMISSION: u8 = 11;
+const SET_SECRET: u8 = 12;
 
 pub(super) fn put_password(password: Option<&Bytes>, out: &mut Vec<u8>) {
     out.push(u8::from(password.is_some()));

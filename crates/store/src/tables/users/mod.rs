@@ -192,6 +192,8 @@ impl Users {
         let before = self.changes;
         match command {
             UserCommand::Enable { secret } => self.enable(secret)?,
+            UserCommand::SetSecret { secret } if self.is_enabled => self.enable(secret)?,
+            UserCommand::SetSecret { .. } => {}
             UserCommand::Disable => self.disable(),
             UserCommand::AddUser { name, password } => self.add_user(name, password.as_ref())?,
             UserCommand::DeleteUser { name } => self.delete_user(name)?,
@@ -205,7 +207,7 @@ impl Users {
                 self.revoke_permission(role, key, range_end)?;
             }
         }
-        let is_enabling = matches!(command, UserCommand::Enable { .. });
+        let is_enabling = matches!(command, UserCommand::Enable { .. } | UserCommand::SetSecret { .. });
         if self.changes > before && !is_enabling {
             self.revision += 1;
         }

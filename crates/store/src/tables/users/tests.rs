@@ -125,6 +125,17 @@ fn the_revision_grows_with_each_change_but_not_when_users_are_enabled() {
 }
 
 #[test]
+fn a_late_secret_neither_replaces_one_nor_enables_auth() {
+    let mut cluster = Cluster::with_ann(&[]);
+    let late = || UserCommand::SetSecret { secret: "late".into() };
+    cluster.change(late()).unwrap();
+    assert_eq!(&cluster.store.snapshot().users().secret()[..], b"secret");
+    cluster.change(UserCommand::Disable).unwrap();
+    cluster.change(late()).unwrap();
+    assert!(!cluster.store.snapshot().users().is_enabled());
+}
+
+#[test]
 fn while_users_are_enabled_nothing_is_done_without_one() {
     let mut cluster = Cluster::with_ann(&[]);
     let refused = Err(Rejection::User(UserRejection::NoUser));
@@ -250,6 +261,7 @@ fn commands_on_users_are_read_as_they_were_written() {
     let (user, role) = ("ann".to_owned(), "some".to_owned());
     let commands = [
         UserCommand::Enable { secret: "secret".into() },
+        UserCommand::SetSecret { secret: "secret".into() },
         UserCommand::Disable,
         UserCommand::AddUser { name: user.clone(), password: Some("hash".into()) },
         UserCommand::AddUser { name: user.clone(), password: None },
