@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use tenure_raft::{EntryId, Index, Node, NodeId, Restored, Time};
+use tenure_raft::{EntryId, Index, Message, Node, NodeId, Restored, Time};
 
 use super::{Halt, Replica};
 use crate::bootstrap::{Bootstrap, Recognition, new_member_index};
 use crate::machine::StateMachine;
+use crate::message::PeerMessage;
 
 /// What is known of this start.
 #[derive(Clone, Debug)]
@@ -84,6 +85,32 @@ impl<M: StateMachine> Replica<M> {
         if is_conclusive || rejecting * 2 > others().count() {
             self.halt = Some(halt);
         }
+    }
+
+    /// A peer has shown that the cluster has run before. Returns whether this member, being new, now waits for a leader or for all
+    /// founders.
+    pub fn on_cluster_bootstrapped(&mut self) -> bool {
+        self.start.bootstrap.as_mut().is_some_and(Bootstrap::on_bootstrapped)
+    }
+
+    /// Notes a leader's message that arrives before this member takes part in Raft.
+    pub(super) fn watch_for_leader(&mut self, from: NodeId, message: &PeerMessage) {
+        if let (Some(bootstrap), PeerMessage::Raft(envelope)) = (&mut self.start.bootstrap, message)
+            && envelope.from == from
+            && envelope.message.is_from_leader()
+        {
+            bootstrap.on_leader();
+        }
+    }
+
+    /// Whether a server that joins is asked for its vote before it has any entry. It was added as a learner, so only a wiped member
+    /// is a voter by then, and its vote could elect a member that lacks the entries which it has forgotten.
+    pub(super) fn is_early_vote_request(&self, message: &PeerMessage) -> bool {
+        let PeerMessage::Raft(envelope) = message else { return false };
+        self.options.bootstrap_timeout_us > 0
+            && matches!(envelope.message, Message::PreVote { .. } | Message::RequestVote { .. })
+            && self.node.log().last_index() == Index(0)
+            && self.node.configuration().is_empty()
     }
 
     fn hear_founder(&mut self, peer: NodeId) {

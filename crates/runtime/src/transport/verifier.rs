@@ -168,7 +168,7 @@ impl PeerVerifier {
             .map_or_else(|| self.own_peer_urls.clone(), |own| own.peer_urls.clone())
     }
 
-    /// Our answer to this handshake, and what it shows of the peer's view of this member. An error means that our own disk
+    /// Our response to this handshake, and what it shows of the peer's view of this member. An error means that our own disk
     /// failed.
     pub(crate) async fn respond(
         &self,
@@ -204,6 +204,15 @@ impl PeerVerifier {
         if self.is_removed(from) && is_recognized && !has_other_history {
             let detail = format!("member {:x} was removed from the cluster", from.as_u64());
             return Ok((HandshakeReply::Refused { reason: HandshakeRefusal::Removed, detail }, None));
+        }
+        // Only now: a wiped founder that was replaced dials the ids of its first flags.
+        if handshake.to != self.identity.member_id {
+            let detail = format!(
+                "this is member {:x}, not {:x}",
+                self.identity.member_id.as_u64(),
+                handshake.to.as_u64()
+            );
+            return Ok((HandshakeReply::Refused { reason: HandshakeRefusal::Member, detail }, None));
         }
         let (reason, detail) = match peer.recognition_by(&own) {
             // Neither can tell which of the two clusters is the wanted one, so neither stops.
@@ -241,7 +250,7 @@ impl PeerVerifier {
 
     /// Why a handshake is not one between two members of this cluster.
     fn why_foreign(&self, handshake: &Handshake) -> Option<(HandshakeRefusal, String)> {
-        let Identity { cluster_id, member_id, .. } = self.identity;
+        let cluster_id = self.identity.cluster_id;
         if handshake.protocol_version != PROTOCOL_VERSION {
             let theirs = handshake.protocol_version;
             let detail = format!("peer protocol version {theirs}, this member speaks {PROTOCOL_VERSION}");
@@ -251,11 +260,6 @@ impl PeerVerifier {
             let theirs = handshake.cluster_id;
             let detail = format!("cluster ID mismatch: {theirs:x} instead of {cluster_id:x}");
             return Some((HandshakeRefusal::Cluster, detail));
-        }
-        if handshake.to != member_id {
-            let theirs = handshake.to.as_u64();
-            let detail = format!("this is member {:x}, not {theirs:x}", member_id.as_u64());
-            return Some((HandshakeRefusal::Member, detail));
         }
         None
     }
@@ -307,9 +311,9 @@ impl PeerVerifier {
             HandshakeRefusal::StateMachine => {
                 return Some(Input::OtherStateMachine { peer, detail: detail.to_owned() });
             }
-            HandshakeRefusal::ProtocolVersion | HandshakeRefusal::Cluster | HandshakeRefusal::Member => {
-                return None;
-            }
+            // Another member of this cluster has taken the founder's place.
+            HandshakeRefusal::Member => return Some(Input::Bootstrapped),
+            HandshakeRefusal::ProtocolVersion | HandshakeRefusal::Cluster => return None,
         };
         Some(Input::Handshake { peer, recognition })
     }

@@ -117,7 +117,6 @@ impl UserModel {
                 let root = self.users.get(ROOT).ok_or(Impossible)?;
                 root.roles.contains(ROOT) && !std::mem::replace(&mut self.is_enabled, true)
             }
-            UserCommand::SetSecret { .. } => false,
             UserCommand::Disable => std::mem::replace(&mut self.is_enabled, false),
             UserCommand::AddUser { name, .. } => {
                 let is_new = !self.users.contains_key(name);
@@ -163,8 +162,9 @@ impl UserModel {
                 permissions.retain(|other| !is_for(other, key, range_end));
                 permissions.len() < before
             }
-            // `root` would lose what it needs.
-            UserCommand::DeleteUser { .. }
+            // The model has no secret; and `root` would lose what it needs.
+            UserCommand::SetSecret { .. }
+            | UserCommand::DeleteUser { .. }
             | UserCommand::RevokeRole { .. }
             | UserCommand::DeleteRole { .. } => false,
         })

@@ -1,6 +1,7 @@
 //! Members whose data directories were emptied must not found a second cluster, however many they are.
 
 use std::fs;
+use std::time::Duration;
 
 use tenure_api::pb::etcdserverpb::MemberListRequest;
 use tenure_api::pb::etcdserverpb::cluster_client::ClusterClient;
@@ -135,4 +136,46 @@ async fn a_wiped_member_does_not_join_a_founder_that_has_never_run() {
     cluster.launch_joining(1);
     assert_eq!(cluster.members[1].ended().await.code(), Some(1));
     assert!(cluster.members[1].log().contains("has not bootstrapped"), "{}", cluster.members[1].log());
+}
+
+/// The first and the third founder have formed a cluster. Only the third runs, after a restart.
+async fn with_one_of_two_founders() -> Cluster {
+    let mut cluster = Cluster::of(3, &[DEFAULT_TIMEOUT]);
+    for position in [0, 2] {
+        cluster.launch(position);
+    }
+    let client = cluster.members[2].client();
+    eventually("a put", async || client.put("k", "v").await.ok()).await;
+    for position in [0, 2] {
+        cluster.members[position].kill();
+    }
+    cluster.launch(2);
+    cluster
+}
+
+/// The founder that runs has never met the empty member, so it cannot know what that member has acknowledged to the silent one.
+#[tokio::test]
+#[ignore = "slow"]
+async fn an_empty_member_does_not_elect_a_founder_that_may_be_stale() {
+    let mut cluster = with_one_of_two_founders().await;
+    cluster.launch(1);
+    cluster.members[1].await_log("waiting for a leader or for all founders").await;
+    // The wait for silent founders, and some election timeouts.
+    tokio::time::sleep(Duration::from_secs(7)).await;
+    assert!(cluster.members[2].client().get("k").await.is_err());
+    cluster.launch(0);
+    cluster.healthy().await;
+    assert_eq!(cluster.members[1].client().get("k").await.expect("a read").as_deref(), Some("v"));
+}
+
+/// The same with `--initial-cluster-state=existing`.
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_member_that_joins_does_not_vote_before_it_has_an_entry() {
+    let mut cluster = with_one_of_two_founders().await;
+    cluster.launch_joining(1);
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    assert!(cluster.members[2].client().get("k").await.is_err());
+    cluster.launch(0);
+    cluster.healthy().await;
 }

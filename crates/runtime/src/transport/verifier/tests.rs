@@ -275,3 +275,18 @@ async fn a_member_of_another_history_is_refused_and_never_told_that_it_was_remov
     let stored = tenure_replica::data_dir::history::load(&RealDisk::open(directory.path()).unwrap());
     assert_eq!(stored.unwrap(), Some(5));
 }
+
+#[tokio::test]
+async fn a_removed_founder_is_told_so_also_when_it_dials_a_replaced_one() {
+    let directory = TempDir::new().unwrap();
+    let verifier = verifier(&directory);
+    verifier.update(member_list(&[1, 4, 5], &[2, 3]));
+    assert_eq!(
+        refusal(&verifier, &Handshake { to: member(3), ..handshake() }).await,
+        HandshakeRefusal::Removed
+    );
+    assert!(matches!(
+        verifier.on_refused(member(4), HandshakeRefusal::Member, ""),
+        Some(Input::Bootstrapped)
+    ));
+}
