@@ -3,13 +3,13 @@
 //! Unlike on the public web, a certificate of version 1 is accepted, a CA may be a server or a client too, and a certificate
 //! that is itself trusted needs no issuer. A trusted certificate has to be valid like any other.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::certificate::Certificate;
 
 /// How many signatures are checked for one chain, as in Go. The other side chooses the intermediates.
 const MAX_SIGNATURES: usize = 100;
-/// How many possible issuers are tried. A step compares only names.
+/// How many links between certificates are followed.
 const MAX_STEPS: usize = 1000;
 /// How often a name is compared with a constraint, as in Go.
 const MAX_COMPARISONS: usize = 250_000;
@@ -18,13 +18,16 @@ const MAX_COMPARISONS: usize = 250_000;
 #[derive(Default)]
 struct Work {
     steps: usize,
-    signatures: usize,
+    /// Whether one certificate has signed another, by their positions among the trusted ones, the leaf and the intermediates.
+    signatures: BTreeMap<(usize, usize), bool>,
     comparisons: usize,
+    /// Why the first chain was given up, if more can be said than that a signature does not match.
+    error: Option<String>,
 }
 
 impl Work {
     fn check(&self) -> Result<(), String> {
-        if self.steps > MAX_STEPS || self.signatures > MAX_SIGNATURES {
+        if self.steps > MAX_STEPS || self.signatures.len() > MAX_SIGNATURES {
             return Err("there are too many possible chains of certificates".to_owned());
         }
         if self.comparisons > MAX_COMPARISONS {
@@ -57,38 +60,57 @@ impl<'a> Search<'a> {
         if self.trusted.iter().any(|trusted| trusted.der == leaf.der) {
             return Ok(());
         }
-        self.extend(&mut vec![leaf], &mut Work::default())
+        self.search(leaf, &mut Work::default())
     }
 
-    /// Tries each possible issuer of the chain's last certificate, by its name alone.
-    fn extend(&self, chain: &mut Vec<&'a Certificate>, work: &mut Work) -> Result<(), String> {
-        let child = *chain.last().expect("a chain begins with its leaf");
-        let trusted = self.trusted.iter().map(|issuer| (issuer, true));
-        let candidates = trusted.chain(self.intermediates.iter().map(|issuer| (issuer, false)));
-        let mut first_error = None;
-        for (issuer, is_trusted) in candidates.filter(|(issuer, _)| issuer.subject == child.issuer) {
-            if chain.iter().any(|known| known.der == issuer.der) {
+    /// Builds chains from the trusted certificates down. So the key, the names and the constraints of an intermediate, which the other
+    /// side chooses, cause no work until its own signature has been verified.
+    fn search(&self, leaf: &'a Certificate, work: &mut Work) -> Result<(), String> {
+        let all: Vec<&Certificate> = self.trusted.iter().chain([leaf]).chain(self.intermediates).collect();
+        for root in 0..self.trusted.len() {
+            if self.extend(&all, &mut vec![root], work)? {
+                return Ok(());
+            }
+        }
+        Err(work.error.take().unwrap_or_else(|| about(leaf, "is signed by an unknown authority")))
+    }
+
+    /// Whether a path of positions in `all` leads on to the leaf, in a valid chain. An error is too much work.
+    fn extend(&self, all: &[&Certificate], path: &mut Vec<usize>, work: &mut Work) -> Result<bool, String> {
+        let (at, leaf) = (*path.last().expect("a path begins with its root"), self.trusted.len());
+        if at == leaf {
+            let chain: Vec<&Certificate> = path.iter().rev().map(|&at| all[at]).collect();
+            let result = self.validate(&chain, work);
+            work.check()?;
+            let Err(why) = result else { return Ok(true) };
+            work.error.get_or_insert(why);
+            return Ok(false);
+        }
+        for next in (leaf..all.len()).filter(|&next| all[next].issuer == all[at].subject) {
+            if path.iter().any(|&known| all[known].der == all[next].der) {
                 continue;
             }
             work.steps += 1;
             work.check()?;
-            chain.push(issuer);
-            let result = if is_trusted { self.validate(chain, work) } else { self.extend(chain, work) };
-            chain.pop();
-            match result {
-                Ok(()) => return Ok(()),
-                Err(why) => drop(first_error.get_or_insert(why)),
+            let has_signed = *work.signatures.entry((at, next)).or_insert_with(|| {
+                has_signed(all[at], all[next]).unwrap_or_else(|why| {
+                    work.error.get_or_insert(why);
+                    false
+                })
+            });
+            path.push(next);
+            if has_signed && self.extend(all, path, work)? {
+                return Ok(true);
             }
-            work.check()?;
+            path.pop();
         }
-        Err(first_error.unwrap_or_else(|| about(child, "is signed by an unknown authority")))
+        Ok(false)
     }
 
-    /// Validates a chain from its last, trusted certificate down. So the key and the constraints of an intermediate, which the other
-    /// side chooses, cause no work until its own signature has been verified.
+    /// Checks all but the signatures of a chain from a leaf to a trusted certificate.
     fn validate(&self, chain: &[&Certificate], work: &mut Work) -> Result<(), String> {
         let root = chain.len() - 1;
-        for at in (1..=root).rev() {
+        for at in 1..=root {
             self.check_issuer(chain[at], at == root, &chain[..at], work)?;
         }
         check_policies(&chain[..root])
@@ -117,7 +139,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Whether a certificate has issued the last one of a chain, and may certify all of it.
+    /// Whether the issuer of the last certificate of a chain may certify all of it.
     fn check_issuer(
         &self,
         issuer: &Certificate,
@@ -125,16 +147,8 @@ impl<'a> Search<'a> {
         chain: &[&Certificate],
         work: &mut Work,
     ) -> Result<(), String> {
-        let (child, says) = (chain[chain.len() - 1], &issuer.extensions);
+        let says = &issuer.extensions;
         let fail = |why: &str| Err(about(issuer, why));
-        let algorithm =
-            child.algorithm.as_ref().map_err(|name| about(child, &format!("is signed with {name}")))?;
-        let key = issuer.key.as_ref().map_err(|why| about(issuer, &format!("cannot be used: {why}")))?;
-        work.signatures += 1;
-        work.check()?;
-        if !key.has_signed(*algorithm, &child.signed, &child.signature) {
-            return Err(about(child, "is signed by an unknown authority"));
-        }
         // Version 1 cannot say that it is a CA. Only the operator can, by trusting it.
         let is_ca = says.is_ca.unwrap_or(is_trusted && !issuer.is_version_3);
         if !is_ca || says.may_sign_certificates == Some(false) {
@@ -151,6 +165,13 @@ impl<'a> Search<'a> {
         }
         self.check(issuer)
     }
+}
+
+fn has_signed(issuer: &Certificate, child: &Certificate) -> Result<bool, String> {
+    let algorithm =
+        child.algorithm.as_ref().map_err(|name| about(child, &format!("is signed with {name}")))?;
+    let key = issuer.key.as_ref().map_err(|why| about(issuer, &format!("cannot be used: {why}")))?;
+    Ok(key.has_signed(*algorithm, &child.signed, &child.signature))
 }
 
 /// If a certificate below the trusted one requires a policy, one must be valid for the whole chain (RFC 5280 §6.1). No policy is

@@ -110,9 +110,27 @@ fn constraints_cost_no_work_until_their_certificate_is_verified_and_then_a_bound
         now_s: NOW_S,
     };
     let mut work = Work::default();
-    assert!(
-        search.extend(&mut vec![&chain[2]], &mut work).is_err_and(|why| why.contains("unknown authority"))
-    );
-    assert_eq!((work.signatures, work.comparisons), (1, 0));
+    assert!(search.search(&chain[2], &mut work).is_err_and(|why| why.contains("unknown authority")));
+    assert_eq!((work.signatures.len(), work.comparisons), (1, 0));
     assert!(verify(&chain[..1], &chain[1..2], &chain[2]).is_err_and(|why| why.contains("too many names")));
+}
+
+#[test]
+fn a_ca_may_change_its_key_many_times_under_one_name() {
+    let mut issuer: Option<Issuer<'_, KeyPair>> = None;
+    let mut chain = Vec::new();
+    for name in ["ca"; 9].into_iter().chain(["leaf"]) {
+        let mut parameters = CertificateParams::default();
+        parameters.distinguished_name.push(DnType::CommonName, name);
+        parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let key = KeyPair::generate().expect("a key");
+        let signed =
+            issuer.map_or_else(|| parameters.self_signed(&key), |issuer| parameters.signed_by(&key, &issuer));
+        chain.push(Certificate::parse(signed.expect("a certificate").der()).expect("it is valid"));
+        issuer = Some(Issuer::new(parameters, key));
+    }
+    for _ in 0..2 {
+        assert_eq!(verify(&chain[..1], &chain[1..9], &chain[9]), Ok(()));
+        chain[1..9].reverse();
+    }
 }
