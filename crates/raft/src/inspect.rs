@@ -47,6 +47,11 @@ impl Node {
         self.outbox.current_term()
     }
 
+    /// The candidate that this server has voted for in the current term.
+    pub fn voted_for(&self) -> Option<NodeId> {
+        self.outbox.hard_state().voted_for
+    }
+
     /// Its role.
     pub fn role(&self) -> RoleKind {
         match &self.role {

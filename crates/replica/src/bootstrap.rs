@@ -3,8 +3,7 @@
 //! To itself, such a member looks like one of a new cluster. Only the others know better: they have pinned its former
 //! directory ([`peers`](crate::data_dir::peer_identities)). So a new member takes no part in Raft until every other
 //! founder has accepted it, or has been silent for some seconds, and any member stops when a peer knows it with another
-//! directory. Silence is not enough if the cluster is known to have run before: the silent founder may be the only one that knows this
-//! member, and the only one with the entries that this member has acknowledged.
+//! directory.
 
 use std::collections::BTreeSet;
 
@@ -74,10 +73,6 @@ pub(crate) struct Bootstrap {
     silent: BTreeSet<NodeId>,
     earliest: Time,
     latest: Time,
-    /// A peer has shown that this is not the cluster's first start.
-    has_run_before: bool,
-    /// A leader was elected without this member, so it has all committed entries (paper §5.4.1).
-    has_leader: bool,
     /// What Raft is started with afterwards, and its seed.
     pub(crate) restored: Restored,
     pub(crate) seed: u64,
@@ -98,8 +93,6 @@ impl Bootstrap {
             silent: founders.members().filter(|&other| other != id).collect(),
             earliest: now.after(options.bootstrap_listen_us),
             latest: now.after(options.bootstrap_timeout_us),
-            has_run_before: false,
-            has_leader: false,
             restored: restored.clone(),
             seed,
         })
@@ -110,25 +103,9 @@ impl Bootstrap {
         self.silent.remove(&peer);
     }
 
-    /// A peer has shown that the cluster has run before. Returns whether that is news.
-    pub(crate) fn on_bootstrapped(&mut self) -> bool {
-        !std::mem::replace(&mut self.has_run_before, true)
-    }
-
-    /// A leader's message has arrived.
-    pub(crate) fn on_leader(&mut self) {
-        self.has_leader = true;
-    }
-
     /// When the wait is over, unless more peers answer.
     pub(crate) fn deadline(&self) -> Time {
-        if self.silent.is_empty() {
-            self.earliest
-        } else if self.has_run_before && !self.has_leader {
-            Time::NEVER
-        } else {
-            self.latest
-        }
+        if self.silent.is_empty() { self.earliest } else { self.latest }
     }
 }
 

@@ -234,7 +234,6 @@ impl<M: StateMachine> Replica<M> {
     /// A message from `from` has arrived.
     pub fn on_peer(&mut self, now: Time, from: NodeId, message: PeerMessage) {
         self.observe(now);
-        self.watch_for_leader(from, &message);
         if !self.listens_to(now, from, &message) {
             return;
         }
@@ -266,7 +265,7 @@ impl<M: StateMachine> Replica<M> {
     /// leader learns of new members from it. So an unknown server is accepted only after a long time without a leader,
     /// and only its Raft messages.
     pub fn listens_to(&self, now: Time, from: NodeId, message: &PeerMessage) -> bool {
-        if self.start.bootstrap.is_some() || self.is_early_vote_request(message) {
+        if self.start.bootstrap.is_some() || self.is_unsafe_vote_request(message) {
             return false;
         }
         if self.node.knows(from) {

@@ -17,8 +17,6 @@ pub(crate) enum Input {
     Handshake { peer: NodeId, recognition: Recognition },
     /// A peer has refused this member, because it runs another state machine.
     OtherStateMachine { peer: NodeId, detail: String },
-    /// A peer has shown that the cluster has run before.
-    Bootstrapped,
     /// A peer has reported its address.
     Heard { peer: NodeId, urls: Arc<[Url]> },
     /// Messages of a peer, the address that it reports, and the size of the messages on the wire.

@@ -21,6 +21,8 @@ pub(super) struct StartState {
     has_caught_up: bool,
     /// The peers that have rejected this member without proving that it is the one at fault.
     rejected_by: BTreeSet<NodeId>,
+    /// The members that have accepted this one in a handshake.
+    accepted_by: BTreeSet<NodeId>,
 }
 
 impl StartState {
@@ -33,6 +35,7 @@ impl StartState {
             // A new directory may have replaced one that had more.
             has_caught_up: restored.entries.is_empty() && new_at.is_none(),
             rejected_by: BTreeSet::new(),
+            accepted_by: BTreeSet::new(),
         }
     }
 
@@ -67,6 +70,9 @@ impl<M: StateMachine> Replica<M> {
         let (is_conclusive, halt) = match recognition {
             Recognition::Accepted => {
                 self.start.rejected_by.remove(&peer);
+                if self.node.configuration().is_member(peer) {
+                    self.start.accepted_by.insert(peer);
+                }
                 return self.hear_founder(peer);
             }
             Recognition::Disowned => (true, Halt::Disowned { by: peer }),
@@ -87,30 +93,21 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// A peer has shown that the cluster has run before. Returns whether this member, being new, now waits for a leader or for all
-    /// founders.
-    pub fn on_cluster_bootstrapped(&mut self) -> bool {
-        self.start.bootstrap.as_mut().is_some_and(Bootstrap::on_bootstrapped)
-    }
-
-    /// Notes a leader's message that arrives before this member takes part in Raft.
-    pub(super) fn watch_for_leader(&mut self, from: NodeId, message: &PeerMessage) {
-        if let (Some(bootstrap), PeerMessage::Raft(envelope)) = (&mut self.start.bootstrap, message)
-            && envelope.from == from
-            && envelope.message.is_from_leader()
-        {
-            bootstrap.on_leader();
-        }
-    }
-
-    /// Whether a server that joins is asked for its vote before it has any entry. It was added as a learner, so only a wiped member
-    /// is a voter by then, and its vote could elect a member that lacks the entries which it has forgotten.
-    pub(super) fn is_early_vote_request(&self, message: &PeerMessage) -> bool {
+    /// Whether an empty member is asked to vote for a candidate with entries, and may have been wiped. Its vote could then elect a
+    /// member that lacks entries which it had acknowledged (paper §5.4.1 needs every voter's log). A founder is known not to be wiped
+    /// once all others have accepted it. A server that joins begins as a learner, and is not asked before it has entries.
+    pub(super) fn is_unsafe_vote_request(&self, message: &PeerMessage) -> bool {
         let PeerMessage::Raft(envelope) = message else { return false };
-        self.options.bootstrap_timeout_us > 0
-            && matches!(envelope.message, Message::PreVote { .. } | Message::RequestVote { .. })
-            && self.node.log().last_index() == Index(0)
-            && self.node.configuration().is_empty()
+        let (Message::PreVote { last, .. } | Message::RequestVote { last, .. }) = envelope.message else {
+            return false;
+        };
+        let (log, founders) = (self.node.log(), self.node.configuration());
+        let initial = log.snapshot().last_included.index;
+        // One that has voted took part in the first election, whose winner may have failed after its first entry.
+        let is_empty = initial <= Index(1) && log.last_index() == initial && self.node.voted_for().is_none();
+        let is_accepted = |id| id == self.node.id() || self.start.accepted_by.contains(&id);
+        let is_new = !founders.is_empty() && founders.members().all(is_accepted);
+        self.options.bootstrap_timeout_us > 0 && is_empty && last.index > initial && !is_new
     }
 
     fn hear_founder(&mut self, peer: NodeId) {

@@ -133,7 +133,8 @@ pub(crate) async fn open<M: StateMachine>(
     let pins = PeerIdentities::load(&member_disk).map_err(file("read", directory.join(PEERS_FILE)))?;
     let history_id = history::load(&member_disk).map_err(file("read", directory.join(HISTORY_FILE)))?;
     let initial_state = markers::initial_state(&member_disk)?;
-    let is_restored = !first_configuration.is_empty() && initial_state != EMPTY_STATE;
+    let is_founder = !first_configuration.is_empty();
+    let is_restored = is_founder && initial_state != EMPTY_STATE;
     if is_restored
         && !CheckpointWorker::has_checkpoint(&directories.checkpoint_disk()?).map_err(RecoveryError::from)?
     {
@@ -162,15 +163,18 @@ pub(crate) async fn open<M: StateMachine>(
         began: started.replica.durable(),
     };
     let (known_pins, pins) = identities::keep(member_disk, identity, pins);
-    let verifier = Arc::new(PeerVerifier::new(
-        identity,
-        incarnation,
-        initial_state,
-        M::name(),
-        own_peer_urls,
-        member_list,
-        known_pins,
-    ));
+    let verifier = Arc::new(
+        PeerVerifier::new(
+            identity,
+            incarnation,
+            initial_state,
+            M::name(),
+            own_peer_urls,
+            member_list,
+            known_pins,
+        )
+        .with_founder(is_founder),
+    );
     if let Some(torn) = &started.torn_tail {
         tracing::warn!(segment = %torn.segment.display(), offset = torn.offset, "truncated a torn write at the end of the WAL");
     }

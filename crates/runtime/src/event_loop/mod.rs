@@ -329,13 +329,6 @@ impl<M: StateMachine> EventLoop<M> {
                 self.other_state_machine = detail;
                 self.replica.on_handshake(now, peer, Recognition::OtherStateMachine);
             }
-            Input::Bootstrapped => {
-                if self.replica.on_cluster_bootstrapped() {
-                    tracing::info!(
-                        "the cluster was bootstrapped earlier; waiting for a leader or for all founders"
-                    );
-                }
-            }
             Input::Heard { peer, urls } => self.context.peers.hear(peer, &urls),
             Input::Peer { from, urls, messages, .. } => {
                 for message in messages {

@@ -121,11 +121,8 @@ pub(crate) async fn shake_hands(
             let urls: Arc<[Url]> = urls.filter(|url: &Url| url.socket().is_none()).collect();
             let Handshake { from, lane, .. } = handshake;
             if verifier.is_member(from) {
-                // A member that is stopping does not need these any more.
+                // A member that is stopping does not need this any more.
                 let _ = inputs.send(Input::Heard { peer: from, urls: urls.clone() }).await;
-                if handshake.history_id.is_some() {
-                    let _ = inputs.send(Input::Bootstrapped).await;
-                }
             }
             Ok(Some(RemotePeer { from, lane, urls }))
         }

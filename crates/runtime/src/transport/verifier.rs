@@ -30,6 +30,8 @@ pub(crate) struct PeerVerifier {
     incarnation: Incarnation,
     /// See [`Introduction::initial_state`].
     initial_state: u64,
+    /// Whether its id comes from its own flags, and not from the cluster.
+    is_founder: bool,
     state_machine: String,
     /// The address of this member that peers are told, as long as the cluster's member list has none.
     own_peer_urls: Vec<String>,
@@ -61,12 +63,18 @@ impl PeerVerifier {
             identity,
             incarnation,
             initial_state,
+            is_founder: false,
             state_machine,
             own_peer_urls,
             known,
             pins,
             removed: watch::Sender::default(),
         }
+    }
+
+    /// Says whether the member is one of the first members of its cluster.
+    pub(crate) fn with_founder(self, is_founder: bool) -> PeerVerifier {
+        PeerVerifier { is_founder, ..self }
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
@@ -212,7 +220,8 @@ impl PeerVerifier {
                 self.identity.member_id.as_u64(),
                 handshake.to.as_u64()
             );
-            return Ok((HandshakeReply::Refused { reason: HandshakeRefusal::Member, detail }, None));
+            let recognition = self.shows_replacement(handshake).then_some(Recognition::Disowned);
+            return Ok((HandshakeReply::Refused { reason: HandshakeRefusal::Member, detail }, recognition));
         }
         let (reason, detail) = match peer.recognition_by(&own) {
             // Neither can tell which of the two clusters is the wanted one, so neither stops.
@@ -246,6 +255,17 @@ impl PeerVerifier {
             },
         };
         Ok((HandshakeReply::Refused { reason, detail }, own.recognition_by(&peer)))
+    }
+
+    /// Whether a handshake for another member shows that this founder was replaced, and then started with its first flags: a
+    /// cluster that began as this one did, but has a history that this member is no part of, expects that member at this address.
+    fn shows_replacement(&self, handshake: &Handshake) -> bool {
+        let known = &self.known().member_list;
+        self.is_founder
+            && handshake.initial_state == Some(self.initial_state)
+            && handshake.history_id.is_some_and(|its| known.history_id != Some(its))
+            && !known.members.contains_key(&handshake.to)
+            && !known.removed.contains(&handshake.to)
     }
 
     /// Why a handshake is not one between two members of this cluster.
@@ -311,9 +331,9 @@ impl PeerVerifier {
             HandshakeRefusal::StateMachine => {
                 return Some(Input::OtherStateMachine { peer, detail: detail.to_owned() });
             }
-            // Another member of this cluster has taken the founder's place.
-            HandshakeRefusal::Member => return Some(Input::Bootstrapped),
-            HandshakeRefusal::ProtocolVersion | HandshakeRefusal::Cluster => return None,
+            HandshakeRefusal::ProtocolVersion | HandshakeRefusal::Cluster | HandshakeRefusal::Member => {
+                return None;
+            }
         };
         Some(Input::Handshake { peer, recognition })
     }

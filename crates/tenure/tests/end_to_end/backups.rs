@@ -198,12 +198,13 @@ async fn a_member_that_joins_does_not_link_founders_of_different_snapshots() {
         source.members[0].client().put("k", file).await.expect("a put");
         run(&["snapshot", "save", file, "--endpoints", &source.endpoints()]).await.expect("a snapshot");
     }
-    let mut cluster = Cluster::of(3, &[crate::cluster::DEFAULT_TIMEOUT]);
-    restore(&cluster, &[&files[1], &files[0]]).await;
-    cluster.launch(0);
-    cluster.launch_joining(2);
+    let mut cluster = Cluster::of(5, &[crate::cluster::DEFAULT_TIMEOUT]);
+    restore(&cluster, &[&files[1], &files[1], &files[1], &files[0]]).await;
+    (0..3).for_each(|position| cluster.launch(position));
     cluster.healthy().await;
-    cluster.members[0].kill();
-    cluster.launch(1);
-    cluster.members[1].await_log("not restored from the same snapshot").await;
+    cluster.launch_joining(4);
+    cluster.healthy().await;
+    cluster.members[..3].iter_mut().for_each(crate::cluster::Member::kill);
+    cluster.launch(3);
+    cluster.members[3].await_log("not restored from the same snapshot").await;
 }

@@ -159,7 +159,6 @@ async fn with_one_of_two_founders() -> Cluster {
 async fn an_empty_member_does_not_elect_a_founder_that_may_be_stale() {
     let mut cluster = with_one_of_two_founders().await;
     cluster.launch(1);
-    cluster.members[1].await_log("waiting for a leader or for all founders").await;
     // The wait for silent founders, and some election timeouts.
     tokio::time::sleep(Duration::from_secs(7)).await;
     assert!(cluster.members[2].client().get("k").await.is_err());

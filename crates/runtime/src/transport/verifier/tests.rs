@@ -285,8 +285,28 @@ async fn a_removed_founder_is_told_so_also_when_it_dials_a_replaced_one() {
         refusal(&verifier, &Handshake { to: member(3), ..handshake() }).await,
         HandshakeRefusal::Removed
     );
-    assert!(matches!(
-        verifier.on_refused(member(4), HandshakeRefusal::Member, ""),
-        Some(Input::Bootstrapped)
-    ));
+}
+
+#[tokio::test]
+async fn a_founder_stops_when_its_cluster_expects_a_successor_at_its_address() {
+    let for_successor = Handshake { to: member(9), history_id: Some(5), ..handshake() };
+    for (is_founder, history_id, handshake, stops) in [
+        (true, None, for_successor.clone(), true),
+        (true, Some(6), for_successor.clone(), true),
+        (true, Some(5), for_successor.clone(), false),
+        (false, None, for_successor.clone(), false),
+        (true, None, Handshake { to: member(3), ..for_successor.clone() }, false),
+        (true, None, Handshake { history_id: None, ..for_successor.clone() }, false),
+        (true, None, Handshake { initial_state: Some(77), ..for_successor.clone() }, false),
+    ] {
+        let directory = TempDir::new().unwrap();
+        let verifier = verifier(&directory).with_founder(is_founder);
+        verifier.update(MemberList { history_id, ..member_list(&[1, 2, 3], &[]) });
+        let (_, recognition) = verifier.respond(&handshake).await.unwrap();
+        assert_eq!(
+            recognition,
+            stops.then_some(Recognition::Disowned),
+            "{is_founder} {history_id:?} {handshake:?}"
+        );
+    }
 }
