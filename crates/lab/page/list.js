@@ -49,7 +49,7 @@ export function list(scenes) {
   const search = html('input', { id: 'search', type: 'search', placeholder: 'split vote, PreVote, ReadIndex, joint consensus…', autocomplete: 'off' });
   search.addEventListener('input', () => {
     const words = search.value.split(/\s+/).map(searchable);
-    for (const { text, element } of cards) element.hidden = !words.every((word) => text.includes(word));
+    for (const { text, element } of cards) element.hidden = !words.every((/** @type {string} */ word) => text.includes(word));
     for (const { own, element } of chapters) element.hidden = own.every((card) => card.hidden);
     found.textContent = search.value ? `${cards.filter((card) => !card.element.hidden).length} of ${cards.length} scenes` : '';
   });

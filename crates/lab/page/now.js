@@ -28,7 +28,7 @@ export class Now {
   }
 
   /** Whether a rule was broken. */
-  get isCheckerd() {
+  get hasVerdict() {
     return this.run.verdict !== null && this.run.verdict.t <= this.t;
   }
 

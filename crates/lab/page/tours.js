@@ -236,7 +236,7 @@ export const TOURS = [
       {
         text: 'Let the highest number win, whatever its log contains.',
         task: 'Switch on “elect by number alone”, and play until a checker objects.',
-        done: (now) => now.isCheckerd,
+        done: (now) => now.hasVerdict,
         set: 'by-number:1',
       },
       { text: 'n5 leads with its old log, the others drop the write, and the client who was told “done” was told a lie. One rule made the difference.' },

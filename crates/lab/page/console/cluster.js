@@ -84,7 +84,7 @@ export class Cluster {
     this.members = endpoints.map((at) => ({ ...UNKNOWN, id: '', name: bare(at), peerURLs: [], places: [at], isLearner: false }));
     this.repeat(LIST_MS, () => this.list());
     this.repeat(METRICS_MS, () => this.each('metrics', (member) => this.measure(member)));
-    this.repeat(() => (this.rights ? RIGHTS_MS : STATUS_MS), () => this.verdict_of());
+    this.repeat(() => (this.rights ? RIGHTS_MS : STATUS_MS), () => this.readPermissions());
     this.repeat(() => (this.leader ? STATUS_MS : ELECTION_MS), () => {
       this.each('read', (member) => this.read(member));
       this.each('status', (member) => this.look(member));
@@ -241,7 +241,7 @@ export class Cluster {
     this.onchange();
   }
 
-  async checker() {
+  async readPermissions() {
     const { at } = this;
     this.rights = await rightsOf(at, this.user ?? null);
     const { value } = await timed(at, '/version');
