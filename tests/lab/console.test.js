@@ -200,7 +200,7 @@ test('a user sees what the user may see', async (t) => {
   await hers.locator('.value').filter({ hasText: 'blue' }).waitFor();
   await hers.getByText('You see only what the role reader may read').waitFor();
   // Nor does she see it among the keys of its lease.
-  await hers.waitForResponse((answer) => answer.url().includes('/lease/timetolive') && answer.status() === 403);
+  await hers.getByText('You lack the permission to list leases.').first().waitFor();
   assert.equal(await hers.getByText('secret/').count(), 0);
   for (const name of ['Edit…', 'Delete…', 'New key…', 'Add a member…']) assert.equal(await button(hers, name).isVisible(), false, name);
 

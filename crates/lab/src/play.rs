@@ -9,7 +9,7 @@ use crate::beside;
 use crate::order::{Order, Source};
 use crate::recorder::Recorder;
 use crate::recording::{Recording, Verdict};
-use crate::settings::NOT_CHECKERD;
+use crate::settings::UNCHECKED;
 
 /// The longest time that is recorded of a seed.
 const MAX_LENGTH_US: u64 = 120_000_000;
@@ -25,7 +25,7 @@ pub(crate) fn begin(order: &Order) -> (Run, Plan, u64) {
             // A recording has one history for each member.
             plan.faults.wipes_disks = false;
             if !order.added.is_empty() {
-                plan.rules_off.push(NOT_CHECKERD);
+                plan.rules_off.push(UNCHECKED);
             }
             (plan, MAX_LENGTH_US)
         }

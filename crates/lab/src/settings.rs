@@ -15,7 +15,7 @@ const MAX_MACHINES: u64 = 9;
 const BEYOND_US: u64 = 10_000_000;
 
 /// The rule that is off when a person intervenes: what a person does is no fault of the members.
-pub(crate) const NOT_CHECKERD: &str = "calm";
+pub(crate) const UNCHECKED: &str = "calm";
 
 /// The settings of a scene. Times are in milliseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -197,7 +197,7 @@ impl Settings {
         plan.max_clock_drift_ppm = 0;
         plan.mean_apply_us = 0;
         plan.publishes_names = false;
-        plan.rules_off = vec![NOT_CHECKERD];
+        plan.rules_off = vec![UNCHECKED];
         self.set_replica(&mut plan);
         plan
     }

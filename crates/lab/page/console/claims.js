@@ -54,6 +54,7 @@ export class Claims {
     /** @type {Claim[]} */
     this.claims = [];
     this.count = 0;
+    this.isDenied = false;
     this.locks = new Rows(html('ul', { class: 'claims' }), (/** @type {Claim} */ claim) => this.lock(claim));
     this.list = new Rows(html('ul', { class: 'claims' }), (/** @type {Lease} */ lease) => this.lease(lease));
     this.noLocks = html('p', { class: 'quiet' });
@@ -68,7 +69,12 @@ export class Claims {
   async look() {
     const { cluster } = this;
     if (!cluster.leader || !cluster.rights?.read.length) return;
-    const { leases = [] } = await call(cluster.at, '/v3/lease/leases');
+    // As in etcd, only a user who may read the keys of all leases may list them.
+    const { leases = [], isDenied = false } = await call(cluster.at, '/v3/lease/leases').catch((error) => {
+      if (error instanceof Refusal && error.isDenied) return { isDenied: true };
+      throw error;
+    });
+    this.isDenied = isDenied;
     this.count = leases.length;
     const found = await Promise.all(leases.slice(0, LEASES).map((/** @type {{ID: string}} */ { ID }) => leaseOf(cluster, ID)));
     this.leases = found.filter((lease) => lease !== null);
@@ -82,7 +88,7 @@ export class Claims {
     this.locks.draw(this.claims.map((claim) => [claim.name, claim]));
     this.list.draw(this.leases.map((lease) => [lease.id, lease]));
     this.noLocks.hidden = this.claims.length > 0;
-    const none = this.cluster.leader ? 'There are none.' : 'Nobody can tell without a leader.';
+    const none = this.isDenied ? 'You lack the permission to list leases.' : this.cluster.leader ? 'There are none.' : 'Nobody can tell without a leader.';
     const more = this.count - this.leases.length;
     set(this.noLocks, { text: none });
     set(this.noLeases, { text: !this.count ? none : this.count > LEASES ? `And ${of(more, 'other')}.` : '' });
