@@ -39,7 +39,11 @@ tokio.workspace = true
 
 /// The main function: `tenure sim` and `tenure lab`, and nothing else.
 const MAIN: &str = "
+// The laboratory needs one module of the console, which depends on the whole client.
+extern crate self as tenure_console;
+
 mod lab;
+#[path = \"../../console/src/local_page.rs\"]
 mod local_page;
 mod sim;
 #[path = \"../../ctl/src/stdout.rs\"]
@@ -205,7 +209,7 @@ fn locate(files: &BTreeMap<String, Vec<u8>>, edit: &Edit) -> Result<(String, Ran
 fn keep_simulator_only(files: &mut BTreeMap<String, Vec<u8>>) -> Result<(), String> {
     let manifest = files.get_mut("crates/tenure/Cargo.toml").ok_or("there is no binary")?;
     let text = String::from_utf8_lossy(manifest);
-    let (head, _) = text.split_once("[dependencies]").ok_or("the binary needs nothing")?;
+    let (head, _) = text.split_once("[features]").ok_or("the binary has no features")?;
     let head = head.replacen("[package]", "[package]\nautobins = false\nautotests = false", 1);
     *manifest =
         format!("{head}{DEPENDENCIES}\n[[bin]]\nname = \"{BINARY}\"\npath = \"src/main.rs\"\n").into();
