@@ -60,13 +60,13 @@ impl Sender {
             }
             match connected {
                 Ok(stream) => {
-                    tracing::debug!(peer = %self.peer, lane = ?self.lane, %url, "connected");
+                    tracing::debug!(peer = %format_args!("{:x}", self.peer.as_u64()), lane = ?self.lane, %url, "connected");
                     (retry, complaints) = (FIRST_RETRY, Vec::new());
                     self.show_connected(true);
                     let error = self.pump(stream).await;
                     self.show_connected(false);
                     let Some(error) = error else { return };
-                    tracing::debug!(peer = %self.peer, lane = ?self.lane, %error, "the connection broke");
+                    tracing::debug!(peer = %format_args!("{:x}", self.peer.as_u64()), lane = ?self.lane, %error, "the connection broke");
                     if self.inputs.send(Input::Unreachable { peer: self.peer }).await.is_err() {
                         return;
                     }
@@ -75,7 +75,7 @@ impl Sender {
                 Err(error) => {
                     let error = tenure_tls::in_words(error).to_string();
                     if !complaints.contains(&error) && complaints.len() < MAX_COMPLAINTS {
-                        tracing::info!(peer = %self.peer, %url, error, "cannot connect to a peer; retrying");
+                        tracing::info!(peer = %format_args!("{:x}", self.peer.as_u64()), %url, error, "cannot connect to a peer; retrying");
                         complaints.push(error);
                     }
                 }
