@@ -70,7 +70,7 @@ impl Membership {
         if !is_checked && check_in_force(history, member.node(), member.in_force)? {
             self.in_force.insert(member.id(), member.in_force.clone());
         }
-        Ok(())
+        check_stepped_down(member.node())
     }
 }
 
@@ -160,6 +160,17 @@ fn check_in_force(history: &History, node: &Node, configuration: &Configuration)
         format!("{} uses {configuration}, and in its log is {expected}", node.id())
     })?;
     Ok(true)
+}
+
+/// A leader without a vote steps down as soon as it has committed that configuration (paper §6).
+fn check_stepped_down(node: &Node) -> Verdict {
+    let (log, configuration) = (node.log(), node.configuration());
+    let is_done = node.role() == RoleKind::Leader
+        && !configuration.is_joint()
+        && log.configuration_index() <= log.commit_index();
+    require(VOTER, !is_done || configuration.is_voter(node.id()), || {
+        format!("{} has committed {configuration}, and still leads", node.id())
+    })
 }
 
 /// A leader that is no longer a voter steps down when its change is done (paper §6, behaviour C4).
