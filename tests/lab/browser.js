@@ -31,8 +31,8 @@ export async function open(browser, t, url, options = {}) {
   const page = await browser.newPage({ viewport: { width: 1280, height: 800 }, reducedMotion: 'reduce', ...options });
   const errors = [];
   page.on('pageerror', (error) => errors.push(error.stack));
-  // The console can only find out by asking whether its user may see the keys of a lease.
-  const isExpected = (message) => message.location().url.includes('/lease/timetolive') && message.text().includes('403');
+  // The console can only find out by asking whether its user may list leases, or see their keys.
+  const isExpected = (message) => /\/lease\/(leases|timetolive)/.test(message.location().url) && message.text().includes('403');
   page.on('console', (message) => message.type() === 'error' && !isExpected(message) && errors.push(message.text()));
   t.after(async () => {
     await page.close();
