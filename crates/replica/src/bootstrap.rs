@@ -35,6 +35,8 @@ pub enum Recognition {
     /// The same, but the peer may be the one that is out of date: this member knows it with another directory too, or
     /// was restored from a backup in its absence.
     Disputed,
+    /// The peer's cluster has replaced this member, but has another history: either may be the one with the data.
+    OtherHistory,
     /// The two were founded with different states.
     OtherInitialState,
     /// The two run state machines with different names.

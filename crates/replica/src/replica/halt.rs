@@ -49,6 +49,16 @@ pub enum Halt {
         /// The peer.
         by: NodeId,
     },
+    /// A second cluster with the same cluster id has replaced it.
+    #[error(
+        "member {:x} belongs to a second cluster with this cluster id, which expects another member at this address. One of the \
+         two was bootstrapped by wiped members. Keep all data directories, stop all members, and restart one that has the \
+         right data with --force-new-cluster", by.as_u64()
+    )]
+    OtherHistory {
+        /// The peer.
+        by: NodeId,
+    },
     /// It was founded with another state than the others.
     #[error(
         "the state of this member differs from the one that the others began with: all members of a restored cluster \

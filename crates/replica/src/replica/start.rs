@@ -76,6 +76,7 @@ impl<M: StateMachine> Replica<M> {
                 return self.hear_founder(peer);
             }
             Recognition::Disowned => (true, Halt::Disowned { by: peer }),
+            Recognition::OtherHistory => (true, Halt::OtherHistory { by: peer }),
             Recognition::Disputed => (is_new, Halt::Disowned { by: peer }),
             // A member that joins knows no others yet, and has nothing to lose.
             Recognition::OtherStateMachine => (self.node.configuration().is_empty(), Halt::OtherStateMachine),

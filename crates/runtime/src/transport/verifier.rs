@@ -8,9 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use tenure_net::Url;
 use tenure_peer::{Handshake, HandshakeRefusal, HandshakeReply, Lane, Members, PROTOCOL_VERSION};
 use tenure_raft::{EntryId, NodeId};
-use tenure_replica::bootstrap::{Introduction, Recognition};
+use tenure_replica::bootstrap::{EMPTY_STATE, Introduction, Recognition};
 use tenure_replica::data_dir::peer_identities::{Incarnation, NotTheSame};
 use tenure_replica::{Acknowledged, Identity, PeerMessage};
 use tokio::sync::watch;
@@ -129,6 +130,13 @@ impl PeerVerifier {
         self.known().member_list.members.contains_key(&id)
     }
 
+    /// The host names in the members' peer URLs.
+    pub(crate) fn member_hosts(&self) -> BTreeSet<String> {
+        let known = self.known();
+        let urls = known.member_list.members.values().flat_map(|member| &member.peer_urls);
+        urls.filter_map(|url| Some(url.parse::<Url>().ok()?.host().to_owned())).collect()
+    }
+
     /// Whether a member was removed.
     pub(crate) fn is_removed(&self, member: NodeId) -> bool {
         self.known().member_list.removed.contains(&member)
@@ -195,6 +203,8 @@ impl PeerVerifier {
             return Ok((HandshakeReply::Refused { reason: HandshakeRefusal::StateMachine, detail }, None));
         }
         let &Handshake { from, directory_id, known_directory_id, initial_state, incarnation, .. } = handshake;
+        // The directory that the peer expects of another member says nothing about this one.
+        let known_directory_id = known_directory_id.filter(|_| handshake.to == self.identity.member_id);
         let peer = Introduction { directory_id, known_directory_id, initial_state };
         let own = Introduction {
             directory_id: self.identity.directory_id,
@@ -208,7 +218,14 @@ impl PeerVerifier {
         let histories = self.known().member_list.history_id.zip(handshake.history_id);
         let has_other_history = histories.is_some_and(|(own, its)| own != its);
         // A member of another history, or one that has lost its data, has no say about who was removed.
-        let is_recognized = own.recognition_by(&peer).is_none_or(|seen| seen == Recognition::Accepted);
+        let is_recognized = match own.recognition_by(&peer) {
+            None | Some(Recognition::Accepted) => true,
+            // A wiped founder of a restored cluster has also forgotten the initial state.
+            Some(Recognition::OtherInitialState) => {
+                initial_state == Some(EMPTY_STATE) && handshake.history_id.is_none()
+            }
+            Some(_) => false,
+        };
         if self.is_removed(from) && is_recognized && !has_other_history {
             let detail = format!("member {:x} was removed from the cluster", from.as_u64());
             return Ok((HandshakeReply::Refused { reason: HandshakeRefusal::Removed, detail }, None));
@@ -220,7 +237,7 @@ impl PeerVerifier {
                 self.identity.member_id.as_u64(),
                 handshake.to.as_u64()
             );
-            let recognition = self.shows_replacement(handshake).then_some(Recognition::Disowned);
+            let recognition = self.replacement_shown_by(handshake);
             return Ok((HandshakeReply::Refused { reason: HandshakeRefusal::Member, detail }, recognition));
         }
         let (reason, detail) = match peer.recognition_by(&own) {
@@ -236,7 +253,7 @@ impl PeerVerifier {
                 HandshakeRefusal::InitialState,
                 "the two members were not restored from the same snapshot".to_owned(),
             ),
-            None | Some(Recognition::OtherStateMachine) => {
+            None | Some(Recognition::OtherStateMachine | Recognition::OtherHistory) => {
                 (HandshakeRefusal::Member, "this member has another data directory than it had".to_owned())
             }
             Some(Recognition::Accepted) => match self.meet(from, directory_id, incarnation).await {
@@ -258,14 +275,19 @@ impl PeerVerifier {
     }
 
     /// Whether a handshake for another member shows that this founder was replaced, and then started with its first flags: a
-    /// cluster that began as this one did, but has a history that this member is no part of, expects that member at this address.
-    fn shows_replacement(&self, handshake: &Handshake) -> bool {
+    /// cluster with a history that this member is no part of expects that member at this address.
+    fn replacement_shown_by(&self, handshake: &Handshake) -> Option<Recognition> {
+        let has_lost_its_data =
+            self.directory_of(handshake.from).is_some_and(|known| known != handshake.directory_id);
         let known = &self.known().member_list;
-        self.is_founder
-            && handshake.initial_state == Some(self.initial_state)
+        let is_replaced = self.is_founder
+            && !has_lost_its_data
+            && (self.initial_state == EMPTY_STATE || handshake.initial_state == Some(self.initial_state))
             && handshake.history_id.is_some_and(|its| known.history_id != Some(its))
             && !known.members.contains_key(&handshake.to)
-            && !known.removed.contains(&handshake.to)
+            && !known.removed.contains(&handshake.to);
+        // With a history of its own, this member may be the one that has the data.
+        is_replaced.then(|| known.history_id.map_or(Recognition::Disowned, |_| Recognition::OtherHistory))
     }
 
     /// Why a handshake is not one between two members of this cluster.

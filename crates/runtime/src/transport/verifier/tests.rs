@@ -279,34 +279,39 @@ async fn a_member_of_another_history_is_refused_and_never_told_that_it_was_remov
 #[tokio::test]
 async fn a_removed_founder_is_told_so_also_when_it_dials_a_replaced_one() {
     let directory = TempDir::new().unwrap();
-    let verifier = verifier(&directory);
+    let verifier = PeerVerifier { initial_state: 77, ..verifier(&directory) };
     verifier.update(member_list(&[1, 4, 5], &[2, 3]));
-    assert_eq!(
-        refusal(&verifier, &Handshake { to: member(3), ..handshake() }).await,
-        HandshakeRefusal::Removed
-    );
+    let for_predecessor = Handshake { to: member(3), initial_state: Some(77), ..handshake() };
+    let of_wiped = Handshake { initial_state: Some(EMPTY_STATE), ..for_predecessor.clone() };
+    for (handshake, reason) in [
+        (Handshake { known_directory_id: Some(30), ..for_predecessor.clone() }, HandshakeRefusal::Removed),
+        (for_predecessor, HandshakeRefusal::Removed),
+        (Handshake { history_id: Some(5), ..of_wiped.clone() }, HandshakeRefusal::Member),
+        (of_wiped, HandshakeRefusal::Removed),
+    ] {
+        assert_eq!(refusal(&verifier, &handshake).await, reason, "{handshake:?}");
+    }
 }
 
 #[tokio::test]
 async fn a_founder_stops_when_its_cluster_expects_a_successor_at_its_address() {
+    use Recognition::{Disowned, OtherHistory};
     let for_successor = Handshake { to: member(9), history_id: Some(5), ..handshake() };
-    for (is_founder, history_id, handshake, stops) in [
-        (true, None, for_successor.clone(), true),
-        (true, Some(6), for_successor.clone(), true),
-        (true, Some(5), for_successor.clone(), false),
-        (false, None, for_successor.clone(), false),
-        (true, None, Handshake { to: member(3), ..for_successor.clone() }, false),
-        (true, None, Handshake { history_id: None, ..for_successor.clone() }, false),
-        (true, None, Handshake { initial_state: Some(77), ..for_successor.clone() }, false),
+    for (is_founder, history_id, handshake, expected) in [
+        (true, None, for_successor.clone(), Some(Disowned)),
+        (true, None, Handshake { initial_state: Some(77), ..for_successor.clone() }, Some(Disowned)),
+        (true, Some(6), for_successor.clone(), Some(OtherHistory)),
+        (true, Some(6), Handshake { directory_id: 21, ..for_successor.clone() }, None),
+        (true, Some(5), for_successor.clone(), None),
+        (false, None, for_successor.clone(), None),
+        (true, None, Handshake { to: member(3), ..for_successor.clone() }, None),
+        (true, None, Handshake { history_id: None, ..for_successor.clone() }, None),
     ] {
         let directory = TempDir::new().unwrap();
         let verifier = verifier(&directory).with_founder(is_founder);
         verifier.update(MemberList { history_id, ..member_list(&[1, 2, 3], &[]) });
+        verifier.meet(member(2), 20, INCARNATION).await.unwrap();
         let (_, recognition) = verifier.respond(&handshake).await.unwrap();
-        assert_eq!(
-            recognition,
-            stops.then_some(Recognition::Disowned),
-            "{is_founder} {history_id:?} {handshake:?}"
-        );
+        assert_eq!(recognition, expected, "{is_founder} {history_id:?} {handshake:?}");
     }
 }
