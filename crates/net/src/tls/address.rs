@@ -6,7 +6,14 @@ use std::net::IpAddr;
 use tenure_tls::Certificate;
 
 /// Succeeds if the certificate has the address, a name that resolves to it, or one that it resolves to; or no names at all.
-pub(super) async fn check(certificate: &Certificate, address: IpAddr) -> io::Result<()> {
+///
+/// The system's resolver returns only the first name of an address, and a pod behind two services has several. So the
+/// `expected_hosts` that a wildcard covers are resolved too.
+pub(super) async fn check(
+    certificate: &Certificate,
+    address: IpAddr,
+    mut expected_hosts: Vec<String>,
+) -> io::Result<()> {
     let address = address.to_canonical();
     let names: Vec<String> = certificate.dns_names().map(str::to_ascii_lowercase).collect();
     let names_nothing = names.is_empty() && certificate.addresses().next().is_none();
@@ -15,7 +22,9 @@ pub(super) async fn check(certificate: &Certificate, address: IpAddr) -> io::Res
     }
     // The lookups run side by side: a certificate often has names that no resolver here answers for.
     let mut lookups = tokio::task::JoinSet::new();
-    for name in names.iter().filter(|name| !name.starts_with("*.")).cloned() {
+    let (wildcards, exact): (Vec<_>, Vec<_>) = names.iter().cloned().partition(|name| name.starts_with("*."));
+    expected_hosts.retain(|host| wildcards.iter().any(|name| covers(name, host)));
+    for name in exact.into_iter().chain(expected_hosts) {
         lookups.spawn(async move {
             let found = tokio::net::lookup_host((name, 0)).await;
             found.into_iter().flatten().any(|found| found.ip().to_canonical() == address)
@@ -60,12 +69,15 @@ mod tests {
             (&["192.0.2.1", "localhost"], true),
             (&["192.0.2.1"], false),
             (&["*.example.invalid"], false),
+            (&["*.0.0.1"], true),
         ] {
             let made =
                 rcgen::generate_simple_self_signed(names.iter().map(|&name| name.into()).collect::<Vec<_>>());
             let certificate =
                 Certificate::parse(made.expect("a certificate").cert.der()).expect("it is valid");
-            assert_eq!(check(&certificate, loopback).await.is_ok(), is_accepted, "{names:?}");
+            // It resolves without a name server, and is not what a reverse lookup returns.
+            let expected_hosts = vec!["127.0.0.1".to_owned()];
+            assert_eq!(check(&certificate, loopback, expected_hosts).await.is_ok(), is_accepted, "{names:?}");
         }
         assert!(covers("*.etcd.svc", "n1.peers.ETCD.svc.") && !covers("*.etcd.svc", "etcd.svc"));
     }

@@ -110,10 +110,16 @@ impl Tls {
     }
 
     /// Checks that an accepted connection comes from an address that its certificate names, if the settings ask for that.
-    pub async fn check_address(&self, stream: &Stream, remote: RemoteAddr) -> io::Result<()> {
+    /// `expected_hosts` are the names of the peers that may connect.
+    pub async fn check_address(
+        &self,
+        stream: &Stream,
+        remote: RemoteAddr,
+        expected_hosts: impl IntoIterator<Item = String>,
+    ) -> io::Result<()> {
         match (stream.certificate(), remote) {
             (Some(certificate), RemoteAddr::Address(from)) if self.settings.checks_address => {
-                address::check(&certificate, from.ip()).await
+                address::check(&certificate, from.ip(), expected_hosts.into_iter().collect()).await
             }
             _ => Ok(()),
         }

@@ -113,7 +113,7 @@ async fn handshake(
             None => Stream::Plain(stream),
             Some(tls) => {
                 let stream = tls.accept(stream).await?;
-                tls.check_address(&stream, remote).await?;
+                tls.check_address(&stream, remote, verifier.member_hosts()).await?;
                 stream
             }
         };
