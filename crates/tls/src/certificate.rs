@@ -166,7 +166,18 @@ impl Extensions {
                 self.may_sign_certificates = (it.flags != 0).then(|| it.key_cert_sign());
             }
             ParsedExtension::ExtendedKeyUsage(it) => {
-                self.purposes = Some((it.any || it.server_auth, it.any || it.client_auth));
+                let known = [
+                    it.any,
+                    it.server_auth,
+                    it.client_auth,
+                    it.code_signing,
+                    it.email_protection,
+                    it.time_stamping,
+                    it.ocsp_signing,
+                ];
+                // As in Go, an empty list restricts nothing.
+                let restricts = known.contains(&true) || !it.other.is_empty();
+                self.purposes = restricts.then_some((it.any || it.server_auth, it.any || it.client_auth));
             }
             ParsedExtension::SubjectAlternativeName(it) => {
                 for name in &it.general_names {

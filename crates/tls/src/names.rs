@@ -44,11 +44,24 @@ impl Name {
         }
     }
 
-    /// Whether a CA with these constraints may certify it. Constraints on other kinds of names do not concern it.
+    /// Whether a CA with these constraints may certify it. Constraints on other kinds of names do not concern it, except
+    /// that under any constraint all names must be well formed, as in Go.
     pub(crate) fn is_allowed(&self, permitted: &[Constraint], excluded: &[Constraint]) -> bool {
+        if permitted.len() + excluded.len() > 0 && !self.is_well_formed() {
+            return false;
+        }
         let mut permits = permitted.iter().filter_map(|it| self.is_in(it, false)).peekable();
         let is_permitted = permits.peek().is_none() || permits.any(|is_in| is_in);
         is_permitted && !excluded.iter().any(|it| self.is_in(it, true) == Some(true))
+    }
+
+    fn is_well_formed(&self) -> bool {
+        match self {
+            Name::Dns(name) => name.is_empty() || is_domain(name),
+            Name::Ip(_) => true,
+            Name::Email(name) => mailbox_of(name).is_some(),
+            Name::Uri(uri) => host_of(uri).is_some(),
+        }
     }
 
     /// None if the constraint is of another kind. A name that lies partly in it, or cannot be read, is in an exclusion and
@@ -57,12 +70,7 @@ impl Name {
         Some(match (self, constraint) {
             (Name::Dns(name), Constraint::Dns(domain)) => {
                 let is_partly_in = name.starts_with("*.") && self.matches(domain);
-                // Go cannot compare a name with a final dot, and refuses it.
-                if name.ends_with('.') {
-                    is_exclusion
-                } else {
-                    is_under(name, domain) || is_exclusion && is_partly_in
-                }
+                is_under(name, domain) || is_exclusion && is_partly_in
             }
             (Name::Ip(address), Constraint::Ip { network, mask }) => match (address, network, mask) {
                 (IpAddr::V4(it), IpAddr::V4(network), IpAddr::V4(mask)) => it & mask == network & mask,
@@ -70,12 +78,10 @@ impl Name {
                 _ => is_exclusion && address.to_canonical() != *address,
             },
             (Name::Email(name), Constraint::Email(mailbox)) if mailbox.contains('@') => {
-                let local_part =
-                    |address: &'_ str| address.rsplit_once('@').map(|(local, _)| local.to_owned());
-                name.eq_ignore_ascii_case(mailbox) && local_part(name) == local_part(mailbox)
+                mailbox_of(name).zip(mailbox_of(mailbox)).map_or(is_exclusion, |(one, other)| one == other)
             }
             (Name::Email(name), Constraint::Email(domain)) => {
-                name.rsplit_once('@').map_or(is_exclusion, |(_, host)| is_under(host, domain))
+                mailbox_of(name).map_or(is_exclusion, |(_, host)| is_under(&host, domain))
             }
             (Name::Uri(uri), Constraint::Uri(domain)) => {
                 host_of(uri).map_or(is_exclusion, |host| is_under(host, domain))
@@ -89,6 +95,29 @@ impl Name {
 fn is_host_name(name: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
     name.split('.').all(|label| !label.is_empty() && !label.starts_with('-') && label.bytes().all(is_allowed))
+}
+
+/// Whether a name has labels that can be compared: none is empty.
+fn is_domain(name: &str) -> bool {
+    name.split('.').all(|label| !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_graphic()))
+}
+
+/// The local part of an address, without its quotes and escapes, and the domain in lower case (RFC 2821, §4.1.2).
+fn mailbox_of(address: &str) -> Option<(String, String)> {
+    let (local, domain) = address.rsplit_once('@').filter(|(_, domain)| is_domain(domain))?;
+    let quoted = local.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+    let (mut characters, mut plain) = (quoted.unwrap_or(local).chars(), String::new());
+    while let Some(character) = characters.next() {
+        let is_special =
+            quoted.is_none() && (!character.is_ascii_graphic() || "()<>[]:;@,".contains(character));
+        match character {
+            '\\' => plain.push(characters.next()?),
+            _ if character == '"' || is_special => return None,
+            _ => plain.push(character),
+        }
+    }
+    (quoted.is_some() || plain.split('.').all(|atom| !atom.is_empty()))
+        .then(|| (plain, domain.to_ascii_lowercase()))
 }
 
 /// Whether a name is a domain or below it. A domain that begins with a dot stands only for the names below it.
@@ -139,6 +168,23 @@ mod tests {
         assert_eq!(
             ["127.0.0.1", "[::ffff:127.0.0.1]", "127.0.0.2"].map(|host| address.matches(host)),
             [true, true, false]
+        );
+    }
+
+    #[test]
+    fn a_constrained_ca_certifies_only_names_that_can_be_compared() {
+        let excluded = [Constraint::Email("ann@example.org".to_owned())];
+        let (email, uri) =
+            (|name: &str| Name::Email(name.to_owned()), |name: &str| Name::Uri(name.to_owned()));
+        for name in
+            [dns("a..b"), dns("a."), uri("urn:a"), uri("spiffe://10.0.0.1/a"), email("a"), email("a..b@c")]
+        {
+            assert!(name.is_allowed(&[], &[]) && !name.is_allowed(&[], &excluded), "{name:?}");
+        }
+        let is_allowed = |name| email(name).is_allowed(&[], &excluded);
+        assert_eq!(
+            ["\"ann\"@example.org", "a\\nn@EXAMPLE.org", "Ann@example.org"].map(is_allowed),
+            [false, false, true]
         );
     }
 
