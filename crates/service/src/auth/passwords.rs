@@ -42,8 +42,7 @@ impl Passwords {
         let is_somebody = hash.is_some();
         let hash = hash.unwrap_or_else(|| self.dummy_hash.clone());
         let is_equal = self.run(move || {
-            let hash = std::str::from_utf8(&hash).unwrap_or_default();
-            bcrypt::verify(password, hash).unwrap_or(false)
+            canonical(&hash).is_some_and(|hash| bcrypt::verify(password, &hash).unwrap_or(false))
         });
         Ok(is_equal.await? && is_somebody)
     }
@@ -58,9 +57,35 @@ impl Passwords {
     }
 }
 
+/// A hash in the form that the library reads. Clients may supply hashes, and etcd ignores their minor version, the four unused
+/// bits of the salt, and anything after the digest, such as a newline.
+fn canonical(hash: &[u8]) -> Option<String> {
+    const DIGITS: &[u8] = b"./ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
+    /// Positions in `cost$salt` and the digest.
+    const LAST_OF_SALT: usize = 24;
+    const END: usize = 56;
+    let ([b'$', b'2', b'$', rest @ ..] | [b'$', b'2', _, b'$', rest @ ..]) = hash else { return None };
+    let mut rest = rest.get(..END)?.to_vec();
+    rest[LAST_OF_SALT] = DIGITS[DIGITS.iter().position(|&digit| digit == rest[LAST_OF_SALT])? & 0x30];
+    Some(format!("$2b${}", str::from_utf8(&rest).ok()?))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_hash_is_read_as_leniently_as_by_etcd() {
+        let passwords = Passwords::new(BlockingPool::start().expect("threads"), 4);
+        let hash = bcrypt::hash_with_salt("secret", 4, [0; 16]).expect("a hash").to_string();
+        let with_salt_bits = format!("{}A{}", &hash[..28], &hash[29..]);
+        for hash in [format!("{hash}\n"), hash.replacen("2y", "2", 1), with_salt_bits] {
+            for (password, is_right) in [("secret", true), ("other", false)] {
+                let matches = passwords.matches(password.to_owned(), Some(hash.clone().into())).await;
+                assert_eq!(matches, Ok(is_right), "{hash}");
+            }
+        }
+    }
 
     #[tokio::test]
     async fn a_user_who_does_not_exist_has_no_password_and_it_is_checked_all_the_same() {

@@ -6,7 +6,7 @@
 //! before must be as young as that.
 //!
 //! ```text
-//! token    = base64(contents) "." base64(HMAC-SHA256(secret, contents))
+//! token    = base64(contents) "." base64(HMAC-SHA256(secret password-hash, contents))
 //! contents = CHANGES "." CREDENTIAL "." TERM "." CLUSTER_US "." UNIX_US "." NAME         the numbers in hexadecimal digits
 //! ```
 
@@ -18,7 +18,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use ring::hmac;
 use tenure_kv::ReadPoint;
-use tenure_store::{Caller, Proof};
+use tenure_store::{Caller, Proof, Users};
 use tokio::time::Instant;
 
 use super::cache::TokenCache;
@@ -93,6 +93,14 @@ impl Token {
     }
 }
 
+/// What a user's tokens are signed with; empty if there is no secret. The credential alone would not tie a token to its password:
+/// `--force-new-cluster` may roll back the counter that it is taken from.
+pub(crate) fn secret_of(users: &Users, name: &str) -> Vec<u8> {
+    let password = users.user(name).and_then(|user| user.password.as_deref());
+    let password = password.filter(|_| !users.secret().is_empty());
+    password.map(|password| [users.secret(), password].concat()).unwrap_or_default()
+}
+
 /// Whether a token was signed with this secret.
 pub(crate) fn is_signed(text: &str, secret: &[u8]) -> bool {
     let decode = |part: &str| URL_SAFE_NO_PAD.decode(part).ok();
@@ -149,6 +157,9 @@ impl AcceptedTokens {
 
 #[cfg(test)]
 mod tests {
+    use tenure_store::checkpoint::{Imported, import};
+    use tenure_store::{CallerCommand, Command, UserCommand};
+
     use super::*;
 
     fn token() -> Token {
@@ -184,6 +195,24 @@ mod tests {
         for odd in ["", ".", "YQ.YQ", "no token"] {
             assert_eq!(Token::parse(odd), None);
         }
+    }
+
+    #[test]
+    fn a_token_is_tied_to_its_password_even_if_the_credential_repeats() {
+        let secret_with = |password: &'static str| {
+            let users = [("ann".to_owned(), (Some(password.into()), Vec::new()))].into();
+            let imported = Imported { users, is_auth_enabled: true, ..Imported::default() };
+            let mut store = import(1, -1, [], imported).expect("a store");
+            assert!(secret_of(store.users(), "ann").is_empty());
+            let command = Box::new(Command::Users(UserCommand::SetSecret { secret: vec![7; 32].into() }));
+            store
+                .apply(2, &Command::AsUser(CallerCommand { caller: Caller::Member, command }))
+                .result
+                .expect("it is set");
+            secret_of(store.users(), "ann")
+        };
+        let text = token().sign(&secret_with("lost"));
+        assert!(is_signed(&text, &secret_with("lost")) && !is_signed(&text, &secret_with("new")));
     }
 
     #[test]

@@ -5,7 +5,7 @@ use tenure_replica::Failure;
 use tenure_store::{Caller, Proof, UserCommand};
 
 use crate::auth::jwt::Jwt;
-use crate::auth::tokens::{Issued, Token, is_signed};
+use crate::auth::tokens::{Issued, Token, is_signed, secret_of};
 use crate::error::{AuthError, Error};
 use crate::service::{Executed, Service};
 
@@ -63,8 +63,8 @@ impl Service {
             // A backup was restored, and the leader will generate one at once.
             return Err(Failure::LeaderChanged.into());
         } else {
-            Token { changes: users.changes(), credential, issued: Issued::at(&now), name }
-                .sign(users.secret())
+            let secret = secret_of(users, &name);
+            Token { changes: users.changes(), credential, issued: Issued::at(&now), name }.sign(&secret)
         };
         Ok(Executed { response: token, revision: now.state.revision() })
     }
@@ -122,8 +122,9 @@ async fn by_own_token(service: &Service, text: &str) -> Result<Option<Caller>, E
         return Ok(None);
     }
     let is_expired = token.issued.age(Issued::at(&now)) > service.shared.tokens.idle_time();
+    let secret = secret_of(users, &token.name);
     let caller = token.caller();
-    if !is_signed(text, users.secret()) || is_expired || users.permit(Some(&caller), false).is_err() {
+    if !is_signed(text, &secret) || is_expired || users.permit(Some(&caller), false).is_err() {
         return Err(Error::INVALID_TOKEN);
     }
     service.shared.tokens.accept(text, users.secret(), &caller);
