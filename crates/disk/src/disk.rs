@@ -4,8 +4,10 @@
 //! promise no more than POSIX does. Written data can be read back at once, but survives a power failure only after
 //! [`DiskFile::sync`]. A name that was created, renamed or removed is durable only after [`Disk::sync_directory`].
 
+use std::fmt::Debug;
 use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 /// Error numbers that are the same on every Unix; the simulated disk uses them too.
 pub(crate) mod errno {
@@ -29,6 +31,8 @@ pub trait Disk {
     fn list(&self) -> io::Result<Vec<String>>;
     /// Opens an existing file for reading and writing.
     fn open(&self, name: &str) -> io::Result<Self::File>;
+    /// Opens a file that no longer changes, for any thread to read. It stays readable after it is removed.
+    fn share(&self, name: &str) -> io::Result<Arc<dyn SharedFile>>;
     /// Creates an empty file; fails if there is one of that name.
     fn create(&self, name: &str) -> io::Result<Self::File>;
     /// Renames a file, replacing `to` if it exists.
@@ -59,6 +63,14 @@ pub trait DiskFile {
     fn reserve(&mut self, len_bytes: u64) -> io::Result<bool>;
     /// Makes the content, and the length, survive a power failure (`fdatasync`).
     fn sync(&mut self) -> io::Result<()>;
+}
+
+/// An immutable file that threads share.
+pub trait SharedFile: Debug + Send + Sync {
+    /// Fills `buffer` from `offset`, or fails with `UnexpectedEof`.
+    fn read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
+    /// The same if the bytes are in the page cache. Returns false instead of waiting for the disk, and on any error.
+    fn try_read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> bool;
 }
 
 /// A disk that can be copied with all its contents, like a simulated one. Code that has files open on it can then be

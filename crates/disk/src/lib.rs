@@ -14,7 +14,9 @@ mod replace;
 mod small_file;
 mod space;
 
-pub use disk::{Disk, DiskFile, ForkedDisk, exists, is_full, lacks_space, read_exact_at, remove_if_there};
+pub use disk::{
+    Disk, DiskFile, ForkedDisk, SharedFile, exists, is_full, lacks_space, read_exact_at, remove_if_there,
+};
 pub use error::DiskError;
 #[cfg(any(test, feature = "simulated"))]
 pub use memory_disk::{Crash, Fault, FaultKind, MemoryDisk, MemoryFile, Operation, SECTOR_BYTES};

@@ -15,17 +15,20 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
+use std::sync::Arc;
 
-use crate::disk::{Disk, ForkedDisk, errno};
+use crate::disk::{Disk, ForkedDisk, SharedFile, errno};
 
 mod file;
 mod inode;
 mod random;
+mod shared;
 
 pub use file::MemoryFile;
 use inode::Inode;
 pub use inode::SECTOR_BYTES;
 use random::SplitMix64;
+use shared::Frozen;
 
 /// What crashes: the process alone, or the machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,6 +101,7 @@ struct State {
     unsynced_names: Vec<NameChange>,
     faults: Vec<Fault>,
     capacity_bytes: Option<u64>,
+    bad_sectors_ppm: u32,
     counts: BTreeMap<Operation, u64>,
     read_bytes: u64,
     changes_until_power_fails: Option<u64>,
@@ -172,6 +176,12 @@ impl MemoryDisk {
     /// Whether the power has failed (see [`fail_power_after`](Self::fail_power_after)).
     pub fn has_power_failed(&self) -> bool {
         self.state.borrow().power_failed
+    }
+
+    /// Makes this share of the sectors bad, in millionths, in files that are [shared](Disk::share) from now on: each read of
+    /// such a sector fails, or has a flipped bit.
+    pub fn set_bad_sectors_ppm(&self, ppm: u32) {
+        self.state.borrow_mut().bad_sectors_ppm = ppm;
     }
 
     /// Limits the total size of all files.
@@ -411,6 +421,13 @@ impl Disk for MemoryDisk {
             *state.names.get(name).ok_or(io::ErrorKind::NotFound)?
         };
         Ok(self.file(inode))
+    }
+
+    fn share(&self, name: &str) -> io::Result<Arc<dyn SharedFile>> {
+        let mut state = self.state.borrow_mut();
+        state.enter(Operation::Read)?;
+        let inode = *state.names.get(name).ok_or(io::ErrorKind::NotFound)?;
+        Ok(Arc::new(Frozen::new(state.inodes[&inode].content.clone(), inode, state.bad_sectors_ppm)))
     }
 
     fn create(&self, name: &str) -> io::Result<MemoryFile> {

@@ -12,13 +12,14 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use rustix::fs::{FallocateFlags, FlockOperation, fallocate, flock, fstatvfs};
 #[cfg(target_os = "linux")]
 use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 use rustix::io::{Errno, retry_on_intr};
 
-use crate::disk::{Disk, DiskFile};
+use crate::disk::{Disk, DiskFile, SharedFile};
 use crate::error::DiskError;
 
 /// The file whose lock shows that a process is using the directory.
@@ -137,6 +138,10 @@ impl Disk for RealDisk {
         Ok(RealFile { file })
     }
 
+    fn share(&self, name: &str) -> io::Result<Arc<dyn SharedFile>> {
+        Ok(Arc::new(RealFile { file: File::open(self.path.join(name))? }))
+    }
+
     fn create(&self, name: &str) -> io::Result<RealFile> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create_new(true).mode(0o600);
@@ -171,6 +176,23 @@ impl RealFile {
     /// range without looking whether the file already has it.
     fn held_bytes(&self) -> io::Result<u64> {
         Ok(self.file.metadata()?.blocks().saturating_mul(STAT_BLOCK_BYTES))
+    }
+}
+
+impl SharedFile for RealFile {
+    fn read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        self.file.read_exact_at(buffer, offset)
+    }
+
+    #[cfg(target_os = "linux")]
+    fn try_read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> bool {
+        let (len, flags) = (buffer.len(), rustix::io::ReadWriteFlags::NOWAIT);
+        rustix::io::preadv2(&self.file, &mut [io::IoSliceMut::new(buffer)], offset, flags) == Ok(len)
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    fn try_read_exact_at(&self, _: u64, _: &mut [u8]) -> bool {
+        false
     }
 }
 

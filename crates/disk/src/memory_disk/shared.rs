@@ -1,0 +1,49 @@
+//! The shared files of the disk in memory. They have no mutable state, so copies of a simulation can share them.
+
+use std::io;
+
+use super::inode::SECTOR_BYTES;
+use super::random::SplitMix64;
+use crate::disk::{SharedFile, errno};
+
+/// A copy of a file, with its bad sectors.
+#[derive(Debug)]
+pub(super) struct Frozen {
+    content: Vec<u8>,
+    unreadable_sectors: Vec<usize>,
+}
+
+impl Frozen {
+    pub(super) fn new(mut content: Vec<u8>, seed: u64, bad_sectors_ppm: u32) -> Frozen {
+        let (mut random, mut unreadable_sectors) = (SplitMix64(seed), Vec::new());
+        for (number, sector) in content.chunks_mut(SECTOR_BYTES).enumerate() {
+            if random.below(1_000_000) >= u64::from(bad_sectors_ppm) {
+                continue;
+            }
+            if random.below(2) == 0 {
+                unreadable_sectors.push(number);
+            } else {
+                sector[random.below(sector.len() as u64) as usize] ^= 1 << random.below(8);
+            }
+        }
+        Frozen { content, unreadable_sectors }
+    }
+}
+
+impl SharedFile for Frozen {
+    fn read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        let start = usize::try_from(offset).unwrap_or(usize::MAX);
+        let end = start.saturating_add(buffer.len());
+        buffer.copy_from_slice(self.content.get(start..end).ok_or(io::ErrorKind::UnexpectedEof)?);
+        let sectors = start / SECTOR_BYTES..end.div_ceil(SECTOR_BYTES);
+        if self.unreadable_sectors.iter().any(|sector| sectors.contains(sector)) {
+            return Err(io::Error::from_raw_os_error(errno::EIO));
+        }
+        Ok(())
+    }
+
+    /// Nothing is cached.
+    fn try_read_exact_at(&self, _: u64, _: &mut [u8]) -> bool {
+        false
+    }
+}
