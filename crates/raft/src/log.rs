@@ -442,6 +442,16 @@ impl RaftLog {
         self.start = start;
     }
 
+    /// A snapshot replaces the entries that it covers, which are committed and durable.
+    pub(crate) fn skip_to(&mut self, snapshot: Snapshot) {
+        let last = snapshot.last_included.index;
+        assert!(last <= self.commit_index.min(self.persisted_index), "only what could be applied is skipped");
+        self.applying_index = last;
+        self.applied(last);
+        self.record_snapshot(snapshot);
+        self.compact(last);
+    }
+
     /// A snapshot replaces the whole log.
     pub(crate) fn reset_to(&mut self, snapshot: Snapshot) {
         let start = snapshot.last_included;

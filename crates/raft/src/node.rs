@@ -102,6 +102,8 @@ pub struct Node {
     pub(crate) outbox: Outbox,
     pub(crate) role: Role,
     pub(crate) incoming: Option<IncomingSnapshot>,
+    /// See [`Node::pause_apply`].
+    pub(crate) is_apply_paused: bool,
     /// When this server last heard a leader or last led; initially, when it started.
     pub(crate) leader_seen_at: Time,
     pub(crate) next_read: u64,
@@ -133,6 +135,7 @@ impl Node {
             outbox: Outbox::new(id, hard_state),
             role: Role::Follower(Follower::new(now, None)),
             incoming: None,
+            is_apply_paused: false,
             leader_seen_at: now,
             next_read,
         };
@@ -251,6 +254,20 @@ impl Node {
         if self.log.recent_bytes() > self.options.spare_recent_bytes() {
             self.shrink_log();
         }
+    }
+
+    /// The caller cannot apply the next entry, for example because its state is damaged, and drops all entries that it has not
+    /// applied. None are given out until [`Node::resume_apply`], or until a snapshot is installed: meanwhile one is accepted even
+    /// if the log has its entries (see [`Node::send_snapshot`]).
+    pub fn pause_apply(&mut self, now: Time) {
+        self.observe(now);
+        (self.is_apply_paused, self.log.applying_index) = (true, self.log.last_applied);
+    }
+
+    /// The entries that are not applied are given out again.
+    pub fn resume_apply(&mut self, now: Time) {
+        self.observe(now);
+        self.is_apply_paused = false;
     }
 
     /// Drops applied entries from memory, unless a follower is known to lack them. That saves a busy member 12 MiB.
@@ -457,7 +474,9 @@ impl Node {
         }
         self.outbox.persist(self.now, &mut self.log);
         self.begin_installing();
-        self.apply();
+        if !self.is_apply_paused {
+            self.apply();
+        }
     }
 
     /// One batch at a time: the next is returned when this one is applied.

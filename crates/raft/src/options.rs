@@ -37,6 +37,9 @@ pub struct Options {
     /// further behind, up to about as much is read ahead from the disk. Of entries that no follower is known to lack, a
     /// thirty-second of this stays.
     pub max_recent_bytes: usize,
+    /// A follower with more bytes of entries in memory takes no further ones while it has committed entries to apply: backpressure
+    /// from a slow state machine.
+    pub max_backlog_bytes: usize,
     /// How many bytes of out-of-order appends a follower keeps.
     pub max_out_of_order_bytes: usize,
     /// The size of a snapshot's chunks.
@@ -62,6 +65,7 @@ impl Default for Options {
             max_command_bytes: 2 << 20,
             max_apply_bytes: 4 << 20,
             max_recent_bytes: 32 << 20,
+            max_backlog_bytes: 128 << 20,
             max_out_of_order_bytes: 4 << 20,
             snapshot_chunk_bytes: 256 << 10,
             max_waiting_reads: 1 << 16,

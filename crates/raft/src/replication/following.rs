@@ -37,6 +37,14 @@ impl Following<'_> {
             // A leader has no entries of a later term than its own: this message is not from a leader.
             return;
         }
+        let is_behind = self.log.last_applied < self.log.commit_index;
+        if is_behind
+            && self.log.recent_bytes() > self.options.max_backlog_bytes
+            && slice.last() != slice.prev()
+        {
+            // Like a lost message: the leader asks after a while, and sends the entries again.
+            return;
+        }
         // Up to our commit index the leader's log agrees with ours (Leader Completeness, paper §5.4.3), even where
         // it is compacted here.
         let Some(slice) = slice.above(self.log.id_at(self.log.commit_index)) else { return };

@@ -26,6 +26,17 @@ impl Node {
         }
     }
 
+    /// As the leader, sends a follower the newest snapshot although it may have the entries, because it has
+    /// [paused](Node::pause_apply). A transfer that is in progress goes on.
+    pub fn send_snapshot(&mut self, now: Time, to: NodeId) {
+        self.observe(now);
+        if let Some(replication) = self.replication_to(to)
+            && replication.progress.snapshot_stream().is_none()
+        {
+            replication.progress.become_snapshot(replication.now, replication.log.snapshot.clone());
+        }
+    }
+
     /// Discards the log up to `through`, at most up to the newest snapshot.
     pub fn compact_log(&mut self, through: Index) {
         self.observe(self.now);
@@ -152,7 +163,7 @@ impl Node {
         if !is_possible {
             return;
         }
-        if !self.is_installing() && brings_nothing(&self.log, last_included) {
+        if !self.is_installing() && brings_nothing(&self.log, self.is_apply_paused, last_included) {
             self.decline_snapshot(leader_id, last_included);
             return;
         }
@@ -188,7 +199,7 @@ impl Node {
             // Meanwhile entries from another leader may have arrived: replacing them by the snapshot would discard
             // acknowledged entries. The transcript `a_snapshot_does_not_cut_off_what_the_log_has_since_received` shows
             // it.
-            Stored::Whole if brings_nothing(&self.log, last_included) => {
+            Stored::Whole if brings_nothing(&self.log, self.is_apply_paused, last_included) => {
                 self.incoming = None;
                 self.decline_snapshot(leader_id, last_included);
             }
@@ -233,16 +244,26 @@ impl Node {
 
     /// The snapshot of [`Effect::InstallSnapshot`] is durable and has replaced the state and the whole log (paper §7:
     /// "the follower discards its entire log").
+    ///
+    /// After [`Node::pause_apply`] the log may [match](RaftLog::matches) the snapshot's last entry. Then the caller makes all
+    /// writes durable and keeps the entries after it ("entries following the snapshot are still valid and must be retained").
     pub fn on_snapshot_installed(&mut self, now: Time, last_included: EntryId) {
         self.observe(now);
         let incoming = self.incoming.take().expect("only what was given out is installed");
         let leader_id = incoming.leader_id;
         let snapshot = incoming.finish();
         assert_eq!(snapshot.last_included, last_included, "the snapshot that was given out");
-        let is_reconfigured = snapshot.configuration != *self.configuration();
+        let keeps_log = self.log.matches(last_included);
+        let is_reconfigured = !keeps_log && snapshot.configuration != *self.configuration();
         self.clock.hear(self.current_term(), snapshot.time);
-        self.log.reset_to(snapshot);
-        self.outbox.cut_back(Index(0));
+        self.is_apply_paused = false;
+        if keeps_log {
+            follow_commit(&mut self.log, &mut self.outbox, last_included.index);
+            self.log.skip_to(snapshot);
+        } else {
+            self.log.reset_to(snapshot);
+            self.outbox.cut_back(Index(0));
+        }
         self.event(Event::SnapshotInstalled { last_included });
         if is_reconfigured {
             self.event(Event::ConfigurationChanged { configuration: Box::new(self.configuration().clone()) });
@@ -253,8 +274,11 @@ impl Node {
 }
 
 /// Whether a snapshot up to `last_included` brings nothing new. Its entries are committed. So if our log has the same
-/// last entry, all entries before that one are committed too.
-fn brings_nothing(log: &RaftLog, last_included: EntryId) -> bool {
+/// last entry, all entries before that one are committed too; but they are of no use if they cannot be applied.
+fn brings_nothing(log: &RaftLog, is_apply_paused: bool, last_included: EntryId) -> bool {
+    if is_apply_paused {
+        return last_included.index <= log.last_applied;
+    }
     last_included.index <= log.commit_index || log.matches(last_included)
 }
 
