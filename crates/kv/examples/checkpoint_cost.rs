@@ -39,6 +39,7 @@ fn take(worker: &mut CheckpointWorker<RealDisk>, store: &mut Store) -> (usize, u
         snapshot,
         state: Box::new(State::new(Kv::new(store.fork()), last_included.index)),
         sent: Vec::new(),
+        damaged: Vec::new(),
     };
     let begun = Instant::now();
     let done = worker.run(job).expect("the disk works").done;

@@ -28,7 +28,10 @@ pub(crate) fn of(message: &PeerMessage, names: &Names) -> Option<(&'static str, 
         PeerMessage::ForwardMissing(_) => ("Forward no", "I do not have them".to_owned()),
         PeerMessage::ChangeMembers(_) => ("ChangeMembers", "a change of the members".to_owned()),
         PeerMessage::MembersChanged(_) => ("ChangeMembers yes", "answered".to_owned()),
-        PeerMessage::DiskSpace { .. } | PeerMessage::Acknowledged(_) | PeerMessage::StateHash { .. } => {
+        PeerMessage::DiskSpace { .. }
+        | PeerMessage::Acknowledged(_)
+        | PeerMessage::Repair(_)
+        | PeerMessage::StateHash { .. } => {
             return None;
         }
     };

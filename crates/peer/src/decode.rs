@@ -12,7 +12,7 @@ use tenure_raft::{
 use tenure_replica::data_dir::peer_identities::Incarnation;
 use tenure_replica::record::{self, RecordError};
 use tenure_replica::{
-    Acknowledged, Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, PeerMessage,
+    Acknowledged, Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, PeerMessage, Repair,
 };
 
 use self::members::{parse_change_members, parse_members, parse_members_changed};
@@ -105,6 +105,16 @@ pub fn decode_frame(frame: Bytes) -> Result<Frame, DecodeError> {
         pb::frame::Body::StateHash(pb::StateHash { index, hash }) => {
             Frame::Message(PeerMessage::StateHash { index, hash })
         }
+        pb::frame::Body::Repair(repair) => Frame::Message(PeerMessage::Repair(parse_repair(repair)?)),
+    })
+}
+
+fn parse_repair(repair: pb::Repair) -> Result<Repair, DecodeError> {
+    Ok(match repair.body.ok_or(DecodeError::Missing("the body of a repair"))? {
+        pb::repair::Body::Request(data) => Repair::Request(data),
+        pb::repair::Body::Response(data) => Repair::Response(data),
+        pb::repair::Body::NeedsSnapshot(index) => Repair::NeedsSnapshot(Index(index)),
+        pb::repair::Body::NeedsEntry(index) => Repair::NeedsEntry(Index(index)),
     })
 }
 

@@ -10,7 +10,8 @@ use tenure_raft::{
 };
 use tenure_replica::data_dir::peer_identities::Incarnation;
 use tenure_replica::{
-    Acknowledged, Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, PeerMessage, record,
+    Acknowledged, Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, PeerMessage, Repair,
+    record,
 };
 
 use self::members::{change_members, members, members_changed};
@@ -37,8 +38,19 @@ pub fn encode_frame(message: &PeerMessage, out: &mut BytesMut) -> Result<(), Fra
         PeerMessage::StateHash { index, hash } => {
             pb::frame::Body::StateHash(pb::StateHash { index: *index, hash: *hash })
         }
+        PeerMessage::Repair(message) => pb::frame::Body::Repair(repair(message)),
     };
     put_frame(body, MAX_FRAME_BYTES, out)
+}
+
+fn repair(message: &Repair) -> pb::Repair {
+    let body = match message {
+        Repair::Request(data) => pb::repair::Body::Request(data.clone()),
+        Repair::Response(data) => pb::repair::Body::Response(data.clone()),
+        Repair::NeedsSnapshot(index) => pb::repair::Body::NeedsSnapshot(index.0),
+        Repair::NeedsEntry(index) => pb::repair::Body::NeedsEntry(index.0),
+    };
+    pb::Repair { body: Some(body) }
 }
 
 /// Appends the first frame of a connection. Addresses that exceed a limit are omitted.

@@ -12,7 +12,7 @@ use tenure_raft::{
 use tenure_replica::data_dir::peer_identities::Incarnation;
 use tenure_replica::{
     Acknowledged, ChangeMembers, ChangeRefusal, ChangeResponse, Forward, ForwardRefusal, ForwardRefused,
-    MemberChange, MemberInfo, MembersChanged, RequestId,
+    MemberChange, MemberInfo, MembersChanged, Repair, RequestId,
 };
 
 use super::*;
@@ -184,7 +184,13 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
     let state_hash =
         (any::<u64>(), any::<u64>()).prop_map(|(index, hash)| PeerMessage::StateHash { index, hash });
     let members = prop_oneof![any_change_members(), any_members_changed()];
-    let said = prop_oneof![space, acknowledged, state_hash];
+    let repair = prop_oneof![
+        vec(any::<u8>(), 0..9).prop_map(|data| Repair::Request(data.into())),
+        vec(any::<u8>(), 0..9).prop_map(|data| Repair::Response(data.into())),
+        any_index().prop_map(Repair::NeedsSnapshot),
+        any_index().prop_map(Repair::NeedsEntry),
+    ];
+    let said = prop_oneof![space, acknowledged, state_hash, repair.prop_map(PeerMessage::Repair)];
     prop_oneof![6 => raft, 1 => forward, 1 => refused, 3 => said, 2 => members]
 }
 

@@ -5,6 +5,7 @@
 //! applied.
 
 use std::collections::VecDeque;
+use std::convert::Infallible;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use tenure_raft::{Configuration, Entry, EntryId, NodeId, Payload};
@@ -79,7 +80,7 @@ pub(crate) struct Outcome<O> {
 }
 
 impl<M: StateMachine> State<M> {
-    /// Applies the next entry. The new state is a function of the old one and the entry alone (paper §2).
+    /// Applies the next entry in the event loop.
     pub(crate) fn apply(
         &mut self,
         committed: &Committed,
@@ -87,16 +88,31 @@ impl<M: StateMachine> State<M> {
         compare_entries: u64,
         effects: &mut Effects,
     ) -> Outcome<M::Output> {
+        let apply = |machine: &mut M, context: &mut Context<'_>, command: &M::Command| {
+            Ok::<_, Infallible>(machine.apply(context, command))
+        };
+        let Ok(outcome) = self.apply_with(committed, decoded, compare_entries, effects, apply);
+        outcome
+    }
+
+    /// The new state is a function of the old one and the entry alone (paper §2). After an error nothing has changed.
+    fn apply_with<E>(
+        &mut self,
+        committed: &Committed,
+        decoded: Decoded<M::Command>,
+        compare_entries: u64,
+        effects: &mut Effects,
+        apply: impl FnOnce(&mut M, &mut Context<'_>, &M::Command) -> Result<M::Output, E>,
+    ) -> Result<Outcome<M::Output>, E> {
         let &Committed { ref entry, ref removed, is_awaited, is_replay } = committed;
         let (id, index) = (entry.id, entry.id.index);
         assert_eq!(index, self.applied_index.next(), "entries are applied in order");
-        self.applied_index = index;
         let (proposal, body) = decoded.unzip();
         let changes_cluster =
             matches!(entry.payload, Payload::Configuration(_)) || matches!(body, Some(Body::Cluster(_)));
         let before_bytes = self.machine.size_bytes();
         let mut context = Context { index, time: entry.time, is_awaited, is_replay, effects };
-        let output = catch_unwind(AssertUnwindSafe(|| self.change(&mut context, body, removed)))
+        let output = catch_unwind(AssertUnwindSafe(|| self.change(&mut context, body, removed, apply)))
             .unwrap_or_else(|panic| {
                 let text = panic
                     .downcast_ref::<String>()
@@ -107,11 +123,12 @@ impl<M: StateMachine> State<M> {
                     index.0,
                     text.unwrap_or("?")
                 )))
-            });
+            })?;
+        self.applied_index = index;
         // More often at the beginning: members may have begun with different states.
         let is_compared =
             index.0.is_multiple_of(compare_entries) || index.0 < compare_entries && index.0.is_power_of_two();
-        Outcome {
+        Ok(Outcome {
             id,
             entry_bytes: entry.size_bytes(),
             state_bytes: (before_bytes, self.machine.size_bytes()),
@@ -121,18 +138,21 @@ impl<M: StateMachine> State<M> {
             proposal,
             output: output.filter(|_| is_awaited),
             changes_cluster,
-        }
+        })
     }
 
-    fn change(
+    fn change<E>(
         &mut self,
         context: &mut Context<'_>,
         body: Option<Body<M::Command>>,
         removed: &[NodeId],
-    ) -> Option<M::Output> {
+        apply: impl FnOnce(&mut M, &mut Context<'_>, &M::Command) -> Result<M::Output, E>,
+    ) -> Result<Option<M::Output>, E> {
         let is_new = !self.has_stored(context.index);
         let event = match body {
-            Some(Body::Machine(command)) => return is_new.then(|| self.machine.apply(context, &command)),
+            Some(Body::Machine(command)) => {
+                return is_new.then(|| apply(&mut self.machine, context, &command)).transpose();
+            }
             Some(Body::Cluster(ClusterCommand::RaiseLevel { level, history_id })) => {
                 if self.cluster.level == 0 {
                     self.cluster.history_id = history_id;
@@ -159,7 +179,7 @@ impl<M: StateMachine> State<M> {
         if is_new {
             self.machine.advance(context, event);
         }
-        None
+        Ok(None)
     }
 
     /// Applies the next committed entry without a replica: for tools and checkers. `before` is the configuration in force before it.
@@ -182,15 +202,8 @@ impl<M: StateMachine> State<M> {
         effects: &mut Effects,
     ) -> Result<Outcome<M::Output>, ApplyError> {
         let decoded = decode::<M>(&committed.entry, level)?;
-        if let Some((_, Body::Machine(command))) = &decoded
-            && !self.has_stored(committed.entry.id.index)
-        {
-            let id = committed.entry.id;
-            self.machine
-                .prefetch(command)
-                .map_err(|error| ApplyError::Prefetch { id, why: error.to_string() })?;
-        }
-        Ok(self.apply(committed, decoded, compare_entries, effects))
+        self.apply_with(committed, decoded, compare_entries, effects, M::try_apply)
+            .map_err(|error| ApplyError::Unreadable { id: committed.entry.id, why: error.to_string() })
     }
 }
 
@@ -200,9 +213,9 @@ pub enum ApplyError {
     /// The member must stop.
     #[error(transparent)]
     NotUnderstood(#[from] NotUnderstood),
-    /// [`StateMachine::prefetch`] failed; it is tried again.
+    /// [`StateMachine::try_apply`] failed; it is tried again.
     #[error("the state machine cannot read what it needs for entry {id}: {why}")]
-    Prefetch {
+    Unreadable {
         /// The entry.
         id: EntryId,
         /// Its error.

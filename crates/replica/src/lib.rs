@@ -41,8 +41,8 @@ pub use log::job::{LogDone, LogJob};
 pub use log::record;
 pub use log::worker::{Begun, LogWorker};
 pub use machine::{
-    ClusterEvent, Codec, Context, ExactlyOnce, Garbage, Notice, SessionCommand, SessionId, SessionOutput,
-    StateMachine,
+    ClusterEvent, Codec, Context, ExactlyOnce, FileId, FileInfo, Garbage, Notice, SessionCommand, SessionId,
+    SessionOutput, SnapshotFiles, StateMachine,
 };
 #[cfg(feature = "serde")]
 pub use machine::{load_with_serde, save_with_serde};
@@ -50,7 +50,7 @@ pub use membership::changes::{ChangeRefusal, ChangeResponse, MemberChange};
 pub use membership::info::MemberInfo;
 pub use message::{
     Acknowledged, ChangeMembers, Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused,
-    MembersChanged, PeerMessage,
+    MembersChanged, PeerMessage, Repair,
 };
 pub use options::Options;
 pub use proposal::command::{CommandError, ProposalId, command_bytes};
@@ -58,3 +58,4 @@ pub use recovery::{Recovery, RecoveryError, Start, Started, begin_with, prepare_
 pub use replica::{Halt, Lag, Loss, Replica, ReplicaStatus};
 pub use request::{ChangeFailure, Changed, Failure, Reply, RequestId};
 pub use state::State;
+pub use tenure_disk::SharedFile;

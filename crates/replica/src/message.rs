@@ -39,6 +39,21 @@ pub enum PeerMessage {
         /// The hash of the state.
         hash: u64,
     },
+    /// Help for a member with damaged or obsolete files.
+    Repair(Repair),
+}
+
+/// Help for a member with damaged or obsolete files. Each request is repeated as long as it is needed.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Repair {
+    /// From [`StateMachine::repair_request`](crate::StateMachine::repair_request), for all other members.
+    Request(Bytes),
+    /// From [`StateMachine::serve_repair`](crate::StateMachine::serve_repair).
+    Response(Bytes),
+    /// For the leader: the sender cannot apply the entry at this index, and needs a snapshot that covers it.
+    NeedsSnapshot(Index),
+    /// For the leader: the sender needs an entry after this index, to take a checkpoint at.
+    NeedsEntry(Index),
 }
 
 /// Sent by a leader to all members from time to time. A member that comes back with less was restored from an older
@@ -182,7 +197,9 @@ impl PeerMessage {
             PeerMessage::ChangeMembers(_)
             | PeerMessage::MembersChanged(_)
             | PeerMessage::DiskSpace { .. }
+            | PeerMessage::Repair(Repair::NeedsSnapshot(_) | Repair::NeedsEntry(_))
             | PeerMessage::StateHash { .. } => 0,
+            PeerMessage::Repair(Repair::Request(data) | Repair::Response(data)) => data.len(),
         };
         FRAME_BYTES + body_bytes
     }
@@ -198,7 +215,7 @@ impl PeerMessage {
         match self {
             PeerMessage::Raft(envelope) => envelope.message.is_bulk(),
             // A question that overtook the forward would find the writes missing.
-            PeerMessage::Forward(_) | PeerMessage::ForwardProbe(_) => true,
+            PeerMessage::Forward(_) | PeerMessage::ForwardProbe(_) | PeerMessage::Repair(_) => true,
             PeerMessage::ForwardRefused(_)
             | PeerMessage::ForwardMissing(_)
             | PeerMessage::ChangeMembers(_)

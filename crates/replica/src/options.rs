@@ -43,6 +43,12 @@ pub struct Options {
     pub checkpoint_entries: u64,
     /// …or this many bytes, whichever comes first. An entry counts with its size, or with what it adds to the state.
     pub checkpoint_bytes: u64,
+    /// A checkpoint is also taken, without delay, at this many [unsaved bytes](crate::StateMachine::unsaved_bytes). At three times
+    /// as many, apply waits for it.
+    pub max_unsaved_bytes: u64,
+    /// The time between two passes of the scrub, which verifies the checksums of the newest checkpoint's files; 0 for never. The
+    /// first pass begins soon after the start.
+    pub scrub_interval_us: u64,
     /// A checkpoint is written completely when the files of the last one hold more than twice the live data plus this
     /// many bytes.
     pub max_dead_checkpoint_bytes: u64,
@@ -116,6 +122,8 @@ impl Default for Options {
             max_write_bytes: 8 << 20,
             checkpoint_entries: 10_000,
             checkpoint_bytes: 64 << 20,
+            max_unsaved_bytes: 32 << 20,
+            scrub_interval_us: 0,
             max_dead_checkpoint_bytes: 1 << 20,
             max_checkpoint_delay: 8,
             reserve_bytes: 16 << 20,

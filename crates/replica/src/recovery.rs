@@ -183,7 +183,8 @@ pub(crate) fn take_checkpoint<M: StateMachine, D: Disk>(
     state: State<M>,
 ) -> Result<State<M>, RecoveryError> {
     let state = Box::new(state);
-    let outcome = checkpoints.run(CheckpointJob::Take { snapshot, state, sent: Vec::new() })?;
+    let outcome =
+        checkpoints.run(CheckpointJob::Take { snapshot, state, sent: Vec::new(), damaged: Vec::new() })?;
     match outcome.done {
         CheckpointDone::NotTaken { why, .. } => Err(RecoveryError::DiskFull { why }),
         _ => Ok(*outcome.state.expect("a state that is no fork comes back")),

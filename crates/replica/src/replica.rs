@@ -10,10 +10,12 @@ mod applying;
 mod checkpoints;
 mod consistency_check;
 mod disk_space;
+mod files;
 mod halt;
 mod levels;
 mod members;
 mod proposals;
+mod repair;
 mod start;
 mod status;
 mod timers;
@@ -30,8 +32,10 @@ use self::acknowledged::Acknowledgements;
 use self::applying::ApplyQueue;
 use self::checkpoints::Loads;
 use self::consistency_check::ConsistencyCheck;
+use self::files::Upkeep;
 pub use self::halt::{Halt, Loss};
 use self::members::Publication;
+use self::repair::Repairs;
 use self::start::StartState;
 pub use self::status::{Lag, ReplicaStatus};
 use self::timers::Timers;
@@ -82,6 +86,8 @@ pub struct Replica<M: StateMachine> {
     is_log_held: bool,
     loads: Loads<M>,
     install: Option<Install<M>>,
+    upkeep: Upkeep<M>,
+    repairs: Repairs,
     space: DiskSpace,
     acknowledgements: Acknowledgements,
     comparison: ConsistencyCheck,
@@ -147,6 +153,8 @@ impl<M: StateMachine> Replica<M> {
             writes: PendingProposals::new(identity.member_id, identity.boot),
             failure_detector: options.suspects_silent_leader.then(|| FailureDetector::new(&options.raft)),
             suspicions: 0,
+            upkeep: Upkeep::new(now, &options),
+            repairs: Repairs::default(),
             identity,
             options,
             node,
@@ -257,6 +265,7 @@ impl<M: StateMachine> Replica<M> {
             }
             PeerMessage::Acknowledged(acknowledged) => self.on_acknowledged(from, acknowledged),
             PeerMessage::StateHash { index, hash } => self.on_state_hash(from, index, hash),
+            PeerMessage::Repair(repair) => self.on_repair(from, repair),
         }
     }
 
@@ -306,6 +315,7 @@ impl<M: StateMachine> Replica<M> {
             | PeerMessage::MembersChanged(_)
             | PeerMessage::DiskSpace { .. }
             | PeerMessage::Acknowledged(_)
+            | PeerMessage::Repair(_)
             | PeerMessage::StateHash { .. } => {}
         }
     }
@@ -364,6 +374,8 @@ impl<M: StateMachine> Replica<M> {
             self.next_telling(),
             self.next_timer_deadline(),
             self.next_apply_deadline(),
+            self.upkeep.next_deadline(),
+            self.repairs.next_deadline(),
             self.failure_detector.as_ref().map_or(Time::NEVER, FailureDetector::deadline),
         ];
         deadlines.into_iter().min().unwrap_or(Time::NEVER)
@@ -488,7 +500,9 @@ impl<M: StateMachine> Replica<M> {
     /// Creates the jobs that follow from the inputs so far.
     fn work(&mut self) {
         self.publish_if_needed();
+        self.adopt_files();
         self.apply_fast_entries();
+        self.look_after_repairs();
         self.offer_writes();
         self.ask_for_reads();
         loop {
@@ -499,7 +513,7 @@ impl<M: StateMachine> Replica<M> {
             self.send_change_requests();
             // Applied entries may allow the next step.
             let has_raised = self.raise_level() | self.propose_leader_command();
-            let has_fired = self.run_timers();
+            let has_fired = self.run_timers() | self.look_after_files();
             if !self.run_change_tasks() && !has_raised && !has_fired {
                 break;
             }

@@ -77,6 +77,10 @@ impl<M: StateMachine> Slot<M> {
         }
     }
 
+    pub(crate) fn unsaved_bytes(&self) -> u64 {
+        self.machine().map_or(0, M::unsaved_bytes)
+    }
+
     /// The state for a worker: a fork if the machine has one, else the state itself. None if it is lent already.
     pub(crate) fn lend(&mut self) -> Option<Box<State<M>>> {
         let state = self.state()?;

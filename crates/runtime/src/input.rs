@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tenure_net::Url;
 use tenure_raft::NodeId;
 use tenure_replica::bootstrap::Recognition;
-use tenure_replica::{LogDone, PeerMessage};
+use tenure_replica::{FileId, LogDone, PeerMessage};
 
 /// How many inputs may be queued, and how many client requests.
 pub(crate) const MAX_WAITING: usize = 8192;
@@ -27,6 +27,8 @@ pub(crate) enum Input {
     NotSent { message: PeerMessage },
     /// The log's thread has done a job.
     LogDone(LogDone),
+    /// The application could not read a file of the state machine.
+    Damaged(FileId),
     /// An essential part has failed.
     Fatal(Stop),
     /// The last input: the member stops.

@@ -30,8 +30,9 @@ pub use tenure_net::Url;
 pub use tenure_net::tls::{TlsProtocol, TlsSettings};
 pub use tenure_raft::{ClusterTime, Index, NodeId, TransferError};
 pub use tenure_replica::{
-    ChangeFailure, ChangeRefusal, ClusterEvent, Codec, Context, ExactlyOnce, Failure, FeatureLevel,
-    MemberChange, Notice, Replica, ReplicaStatus, SessionCommand, SessionId, SessionOutput, StateMachine,
+    ChangeFailure, ChangeRefusal, ClusterEvent, Codec, Context, ExactlyOnce, Failure, FeatureLevel, FileId,
+    FileInfo, MemberChange, Notice, Replica, ReplicaStatus, SessionCommand, SessionId, SessionOutput,
+    SharedFile, SnapshotFiles, StateMachine,
 };
 #[cfg(feature = "serde")]
 pub use tenure_replica::{load_with_serde, save_with_serde, serde_snapshots};

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use tenure_net::Url;
 use tenure_raft::{Learner, NodeId, TransferError};
 use tenure_replica::{
-    ChangeFailure, ChangeRefusal, Failure, Identity, MemberChange, Replica, ReplicaStatus, StateMachine,
+    ChangeFailure, ChangeRefusal, Failure, FileId, Identity, MemberChange, Replica, ReplicaStatus,
+    StateMachine,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Duration, timeout};
@@ -106,6 +107,12 @@ impl<M: StateMachine> Member<M> {
         inspect: impl FnOnce(&Replica<M>) -> T + Send + 'static,
     ) -> Result<T, Failure> {
         self.query(Request::Inspect, inspect).await
+    }
+
+    /// Reports that a file of the state machine could not be read. A snapshot is taken soon, in which the machine finds it marked as
+    /// [damaged](crate::FileInfo::is_damaged). Under overload the report may be dropped.
+    pub fn report_damage(&self, id: FileId) {
+        let _ = self.shared.inputs.try_send(Input::Damaged(id));
     }
 
     // ---- The cluster --------------------------------------------------------------------------------

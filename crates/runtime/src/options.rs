@@ -72,6 +72,11 @@ pub struct Options {
     pub snapshot_entries: u64,
     /// How many entries before a snapshot are kept for followers that lag; 5,000 by default.
     pub catch_up_entries: u64,
+    /// A snapshot is also taken at this many [unsaved bytes](crate::StateMachine::unsaved_bytes). Default: 32 MiB.
+    pub max_unsaved_bytes: u64,
+    /// The time between two passes of the scrub, which verifies the files of the newest snapshot at up to 20 MiB/s; zero for never.
+    /// The first pass begins ten seconds after the start. Default: 6 hours.
+    pub scrub_interval: Duration,
     /// A limit on [`StateMachine::FEATURE_LEVEL`](crate::StateMachine::FEATURE_LEVEL), to keep a downgrade possible.
     pub max_feature_level: FeatureLevel,
     /// How many connections may be open from servers that are not known to be members.
@@ -106,6 +111,8 @@ impl Options {
             quota_bytes: None,
             snapshot_entries: 10_000,
             catch_up_entries: 5_000,
+            max_unsaved_bytes: 32 << 20,
+            scrub_interval: Duration::from_hours(6),
             max_feature_level: FeatureLevel::MAX,
             max_unknown_peers: 32,
             max_handshakes: 64,
@@ -128,8 +135,8 @@ impl Options {
         require(self.election_timeout.max(self.request_timeout) <= hour, "timeouts must be at most an hour")?;
         require(self.max_command_bytes <= MAX_COMMAND_BYTES, "max_command_bytes must be at most 48 MiB")?;
         require(
-            self.snapshot_entries > 0 && self.quota_bytes != Some(0),
-            "snapshot_entries and quota_bytes must not be 0",
+            self.snapshot_entries > 0 && self.max_unsaved_bytes > 0 && self.quota_bytes != Some(0),
+            "snapshot_entries, max_unsaved_bytes and quota_bytes must not be 0",
         )?;
         require(
             self.max_feature_level.0 > 0 && self.max_handshakes > 0,
@@ -190,6 +197,8 @@ impl Options {
         options.feature_level = self.max_feature_level;
         options.max_learners = self.max_learners;
         options.checkpoint_entries = staggered(self.snapshot_entries, id);
+        options.max_unsaved_bytes = self.max_unsaved_bytes;
+        options.scrub_interval_us = u64::try_from(self.scrub_interval.as_micros()).unwrap_or(0);
         options.quota_bytes = self.quota_bytes;
         options.catch_up_entries = self.catch_up_entries;
         options

@@ -463,6 +463,9 @@ fn replica_options(
         checkpoint_entries: random.pick(&[10, 50, 300, 100_000]),
         checkpoint_bytes: random.pick(&[2_000, 64 << 20]),
         max_dead_checkpoint_bytes: random.pick(&[0, 2_000, 1 << 20]),
+        // See `values_on_disk`.
+        max_unsaved_bytes: 32 << 20,
+        scrub_interval_us: 0,
         max_checkpoint_delay: random.pick(&[1, 8, 100]),
         // See `fill_disks`.
         reserve_bytes: 16 << 20,

@@ -29,6 +29,7 @@ fn capture(cluster: &mut Cluster, copies: usize) -> Captured {
         | PeerMessage::ChangeMembers(_)
         | PeerMessage::MembersChanged(_)
         | PeerMessage::DiskSpace { .. }
+        | PeerMessage::Repair(_)
         | PeerMessage::StateHash { .. }
         | PeerMessage::Acknowledged(_) => 1,
     });
@@ -81,6 +82,7 @@ fn a_second_copy_is_not_refused_when_the_first_is_in_a_log() {
         | PeerMessage::ChangeMembers(_)
         | PeerMessage::MembersChanged(_)
         | PeerMessage::DiskSpace { .. }
+        | PeerMessage::Repair(_)
         | PeerMessage::StateHash { .. }
         | PeerMessage::Acknowledged(_) => usize::from(from != old && to != old),
     });

@@ -55,6 +55,7 @@ impl Machine {
             snapshot: Snapshot { last_included, ..Snapshot::default() },
             state,
             sent: Vec::new(),
+            damaged: Vec::new(),
         };
         let CheckpointDone::Taken { base_cursor, segments, written_bytes, .. } =
             self.worker.run(job).unwrap().done

@@ -250,6 +250,7 @@ fn a_request_that_is_lost_on_the_way_is_made_again() {
         | PeerMessage::Forward(_)
         | PeerMessage::ForwardRefused(_)
         | PeerMessage::DiskSpace { .. }
+        | PeerMessage::Repair(_)
         | PeerMessage::StateHash { .. }
         | PeerMessage::Acknowledged(_)
         | PeerMessage::ForwardProbe(_)

@@ -3,7 +3,7 @@
 pub struct Frame {
     #[prost(
         oneof = "frame::Body",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15"
     )]
     pub body: ::core::option::Option<frame::Body>,
 }
@@ -44,6 +44,8 @@ pub mod frame {
         Acknowledged(super::Acknowledged),
         #[prost(message, tag = "14")]
         StateHash(super::StateHash),
+        #[prost(message, tag = "15")]
+        Repair(super::Repair),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -549,6 +551,29 @@ pub struct StateHash {
     pub index: u64,
     #[prost(fixed64, tag = "2")]
     pub hash: u64,
+}
+/// Help for a member with damaged or obsolete files.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Repair {
+    #[prost(oneof = "repair::Body", tags = "1, 2, 3, 4")]
+    pub body: ::core::option::Option<repair::Body>,
+}
+/// Nested message and enum types in `Repair`.
+pub mod repair {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Body {
+        /// Both in the state machine's own format.
+        #[prost(bytes, tag = "1")]
+        Request(::prost::bytes::Bytes),
+        #[prost(bytes, tag = "2")]
+        Response(::prost::bytes::Bytes),
+        /// The index of an entry that the sender cannot apply.
+        #[prost(uint64, tag = "3")]
+        NeedsSnapshot(u64),
+        /// The index of the sender's last checkpoint.
+        #[prost(uint64, tag = "4")]
+        NeedsEntry(u64),
+    }
 }
 /// Sent to all members when it changes, and repeated while the disk is low on space.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -5,7 +5,54 @@ use std::io;
 use tenure_disk::{DiskFile, read_exact_at};
 use tenure_raft::{EntryId, Index, Term};
 
-use crate::data_dir::names::{MANIFEST_SUFFIX, SEGMENT_SUFFIX};
+use crate::data_dir::names::{DATA_SUFFIX, MANIFEST_SUFFIX, SEGMENT_SUFFIX};
+use crate::machine::FileId;
+
+/// A file that a manifest lists.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum FileName {
+    Data(FileId),
+    Segment(EntryId),
+}
+
+impl FileName {
+    pub(crate) fn text(self) -> String {
+        match self {
+            FileName::Data(id) => id.to_string(),
+            FileName::Segment(id) => segment_name(id),
+        }
+    }
+}
+
+/// The same, with what it must contain.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Listed {
+    pub(crate) name: FileName,
+    pub(crate) len_bytes: u64,
+    pub(crate) crc: u32,
+}
+
+/// A file of the state machine.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct DataFile {
+    pub(crate) id: FileId,
+    /// See [`SnapshotFiles::create`](crate::SnapshotFiles::create).
+    pub(crate) cursor: u64,
+    pub(crate) len_bytes: u64,
+    pub(crate) crc: u32,
+}
+
+impl DataFile {
+    pub(crate) fn listed(&self) -> Listed {
+        Listed { name: FileName::Data(self.id), len_bytes: self.len_bytes, crc: self.crc }
+    }
+}
+
+/// The id in the name of a data file; none for other names.
+pub(crate) fn data_id_of(name: &str) -> Option<FileId> {
+    let id = FileId(u64::from_str_radix(name.strip_suffix(DATA_SUFFIX)?, 16).ok()?);
+    (id.to_string() == name).then_some(id)
+}
 
 /// `index-term`, in hexadecimal digits that sort like the numbers.
 pub(crate) fn name_of(id: EntryId) -> String {

@@ -1,7 +1,9 @@
 //! The jobs of the checkpoint worker, and their results.
 
+use bytes::Bytes;
 use tenure_raft::{EntryId, Index, NodeId, Snapshot, SnapshotChunk};
 
+use crate::machine::FileId;
 use crate::state::State;
 
 /// Work on checkpoints.
@@ -15,6 +17,8 @@ pub enum CheckpointJob<M> {
         state: Box<State<M>>,
         /// Checkpoints that are being sent to followers, and are to be kept.
         sent: Vec<EntryId>,
+        /// Data files that the application could not read.
+        damaged: Vec<FileId>,
     },
     /// Read a chunk of a checkpoint for a follower.
     Load {
@@ -49,6 +53,17 @@ pub enum CheckpointJob<M> {
         /// How much.
         bytes: u64,
     },
+    /// Verify the next bytes of the newest checkpoint.
+    Scrub,
+    /// Read what another member needs for a repair.
+    ServeRepair {
+        /// That member.
+        to: NodeId,
+        /// Its request.
+        request: Bytes,
+        /// The state to read from.
+        state: Box<State<M>>,
+    },
 }
 
 /// The result of a job.
@@ -56,7 +71,7 @@ pub enum CheckpointJob<M> {
 pub struct CheckpointOutcome<M> {
     /// What was done.
     pub done: CheckpointDone,
-    /// The state that was installed, or one that the replica has lent.
+    /// The state that was saved or installed, or one that the replica has lent.
     pub state: Option<Box<State<M>>>,
 }
 
@@ -72,8 +87,10 @@ pub enum CheckpointDone {
         base_cursor: u64,
         /// How many files it has; those before the last are shared with earlier checkpoints.
         segments: usize,
-        /// The length of the file that was written for it.
+        /// The length of the files that were written for it.
         written_bytes: u64,
+        /// Older checkpoints hold data files that this one has dropped: the next one frees their space.
+        holds_obsolete_files: bool,
     },
     /// There was no space for the checkpoint; none of its files is left.
     NotTaken {
@@ -131,5 +148,19 @@ pub enum CheckpointDone {
     Reserved {
         /// How much.
         bytes: u64,
+    },
+    /// A step of the scrub is done.
+    Scrubbed {
+        /// Whether it was the last of its pass.
+        is_complete: bool,
+        /// The damage that it has found.
+        damage: Option<String>,
+    },
+    /// A repair request was served.
+    RepairServed {
+        /// The member that has sent it.
+        to: NodeId,
+        /// The response, if there is one.
+        response: Option<Bytes>,
     },
 }

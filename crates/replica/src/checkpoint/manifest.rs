@@ -1,4 +1,4 @@
-//! The small file that lists the segments of a checkpoint, the entry that it includes, and the segments' checksums.
+//! The small file that lists the files of a checkpoint with their checksums, and the last entry that it includes.
 //!
 //! It is a [`SmallFile`]. Its body:
 //!
@@ -14,6 +14,8 @@
 //!          8  the cursor that it ends with
 //!          8  its length in bytes
 //!          4  CRC32C of it
+//!    4  number of data files
+//! 28 n  the data files, ascending by id: its id (8), cursor (8), length in bytes (8) and CRC32C (4)
 //!    …  the configuration in force there
 //! ```
 
@@ -21,10 +23,12 @@ use bytes::{Buf, BufMut, TryGetError};
 use tenure_disk::{FrameError, SmallFile};
 use tenure_raft::{ClusterTime, EntryId, Index, Snapshot, Term};
 
+use crate::checkpoint::files::{DataFile, Listed};
 use crate::checkpoint::segments::{MAX_SEGMENTS, Segment};
 use crate::log::record::{decode_configuration, encode_configuration};
+use crate::machine::FileId;
 
-const FORMAT: SmallFile = SmallFile { magic: b"TENUREMF", version: 5 };
+const FORMAT: SmallFile = SmallFile { magic: b"TENUREMF", version: 6 };
 
 /// What a manifest says.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -32,6 +36,8 @@ pub(crate) struct Manifest {
     pub(crate) snapshot: Snapshot,
     /// Never empty.
     pub(crate) segments: Vec<Segment>,
+    /// The state machine's files, ascending by id.
+    pub(crate) files: Vec<DataFile>,
 }
 
 /// Why the bytes are not a manifest.
@@ -53,6 +59,18 @@ impl Manifest {
         &self.segments[held.min(self.segments.len() - 1)..]
     }
 
+    /// The data files that such a member lacks.
+    pub(crate) fn files_above(&self, above: Index) -> impl Iterator<Item = &DataFile> + Clone {
+        let held = self.segments.len() - self.segments_above(above).len();
+        let cursor = held.checked_sub(1).map(|last| self.segments[last].cursor);
+        self.files.iter().filter(move |file| cursor.is_none_or(|cursor| file.cursor > cursor))
+    }
+
+    /// The data files and the segments, ascending by name.
+    pub(crate) fn listed(&self) -> impl Iterator<Item = Listed> {
+        self.files.iter().map(DataFile::listed).chain(self.segments.iter().map(Segment::listed))
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         put_entry_id(self.snapshot.last_included, &mut out);
@@ -64,6 +82,13 @@ impl Manifest {
             out.put_u64_le(segment.len_bytes);
             out.put_u32_le(segment.crc);
         }
+        out.put_u32_le(self.files.len() as u32);
+        for file in &self.files {
+            for number in [file.id.0, file.cursor, file.len_bytes] {
+                out.put_u64_le(number);
+            }
+            out.put_u32_le(file.crc);
+        }
         out.extend_from_slice(&encode_configuration(&self.snapshot.configuration));
         FORMAT.encode(&out)
     }
@@ -71,17 +96,21 @@ impl Manifest {
     pub(crate) fn decode(bytes: &[u8]) -> Result<Manifest, ManifestError> {
         let mut body = FORMAT.decode(bytes)?;
         let (last_included, time, segments) = parse(&mut body).map_err(|_| ManifestError::Invalid)?;
+        let files = parse_files(&mut body).map_err(|_| ManifestError::Invalid)?;
         let configuration = decode_configuration(body).map_err(|_| ManifestError::Invalid)?;
         let names_itself = segments.last().is_some_and(|last| last.last_included == last_included);
         let is_possible = names_itself && time <= ClusterTime::LIMIT && segments.len() <= MAX_SEGMENTS;
-        if !is_possible || !segments.is_sorted_by(follows) {
+        if !is_possible
+            || !segments.is_sorted_by(follows)
+            || !files.is_sorted_by(|one, next| one.id < next.id)
+        {
             return Err(ManifestError::Invalid);
         }
-        Ok(Manifest { snapshot: Snapshot { last_included, time, configuration }, segments })
+        Ok(Manifest { snapshot: Snapshot { last_included, time, configuration }, segments, files })
     }
 }
 
-/// The entry and its time, and the segments; the configuration is left in `body`.
+/// The entry and its time, and the segments.
 fn parse(body: &mut &[u8]) -> Result<(EntryId, ClusterTime, Vec<Segment>), TryGetError> {
     let last_included = take_entry_id(body)?;
     let time = ClusterTime(body.try_get_u64_le()?);
@@ -96,6 +125,19 @@ fn parse(body: &mut &[u8]) -> Result<(EntryId, ClusterTime, Vec<Segment>), TryGe
         });
     }
     Ok((last_included, time, segments))
+}
+
+fn parse_files(body: &mut &[u8]) -> Result<Vec<DataFile>, TryGetError> {
+    let mut files = Vec::new();
+    for _ in 0..body.try_get_u32_le()? {
+        files.push(DataFile {
+            id: FileId(body.try_get_u64_le()?),
+            cursor: body.try_get_u64_le()?,
+            len_bytes: body.try_get_u64_le()?,
+            crc: body.try_get_u32_le()?,
+        });
+    }
+    Ok(files)
 }
 
 fn follows(segment: &Segment, next: &Segment) -> bool {

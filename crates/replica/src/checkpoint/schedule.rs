@@ -19,6 +19,8 @@ pub(crate) struct Due {
     pub(crate) is_urgent: bool,
     /// The disk is short of space, and the next checkpoint frees some if the state has shrunk.
     pub(crate) is_short: bool,
+    /// See [`StateMachine::unsaved_bytes`](crate::StateMachine::unsaved_bytes).
+    pub(crate) unsaved_bytes: u64,
     pub(crate) now: Time,
 }
 
@@ -70,9 +72,19 @@ impl CheckpointSchedule {
         let is_wanted = due.is_urgent
             || due.is_short && self.state_bytes < self.peak_bytes - self.peak_bytes / 64
             || self.is_asked_for
+            || due.unsaved_bytes >= options.max_unsaved_bytes
             || entries >= options.checkpoint_entries.saturating_mul(delay)
             || self.bytes_since >= options.checkpoint_bytes.saturating_mul(delay);
         is_wanted && entries > 0 && !self.is_running && self.not_before <= due.now
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        self.is_running
+    }
+
+    /// Whether a checkpoint would cover no new entry. It is named after its last entry, so there cannot be one then.
+    pub(crate) fn covers(&self, applied: Index) -> bool {
+        applied.0 == self.covered_index
     }
 
     /// A checkpoint of the current state is being written.
@@ -122,7 +134,8 @@ impl CheckpointSchedule {
 mod tests {
     use super::*;
 
-    const NOW: Due = Due { is_held: false, is_urgent: false, is_short: false, now: Time(1) };
+    const NOW: Due =
+        Due { is_held: false, is_urgent: false, is_short: false, unsaved_bytes: 0, now: Time(1) };
     const HELD: Due = Due { is_held: true, ..NOW };
 
     const VALUE_BYTES: u64 = 100_000;

@@ -13,6 +13,7 @@
 
 use tenure_raft::EntryId;
 
+use crate::checkpoint::files::{FileName, Listed};
 use crate::machine::StateMachine;
 
 /// The maximum number of files of a checkpoint. It is reached only if small files could not be merged because the
@@ -33,6 +34,12 @@ pub(crate) struct Segment {
     pub(crate) cursor: u64,
     pub(crate) len_bytes: u64,
     pub(crate) crc: u32,
+}
+
+impl Segment {
+    pub(crate) fn listed(&self) -> Listed {
+        Listed { name: FileName::Segment(self.last_included), len_bytes: self.len_bytes, crc: self.crc }
+    }
 }
 
 /// How many of a checkpoint's `segments` the next checkpoint, of `state`, keeps. Zero: it is written completely.
@@ -59,17 +66,6 @@ pub(crate) fn kept_segments(segments: &[Segment], state: &impl StateMachine, max
     let live_bytes = Some(state.snapshot_bytes()).filter(|&bytes| bytes > 0).unwrap_or(segments[0].len_bytes);
     let max_bytes = (2 * live_bytes).saturating_add(max_dead_bytes);
     if kept_bytes + written_bytes > max_bytes { 0 } else { kept }
-}
-
-/// The segment that contains the byte at `offset` of the whole sequence, and the offset in it.
-pub(crate) fn segment_at(segments: &[Segment], mut offset: u64) -> Option<(&Segment, u64)> {
-    for segment in segments {
-        if offset < segment.len_bytes {
-            return Some((segment, offset));
-        }
-        offset -= segment.len_bytes;
-    }
-    None
 }
 
 #[cfg(test)]

@@ -3,39 +3,42 @@
 //!
 //! A checkpoint is one or more segments ([`part`]) and a manifest that
 //! names them. The manifest is renamed into place after the segments are durable, so a checkpoint is complete or does
-//! not exist. A new one shares segments with the one before it, as [`crate::checkpoint::segments`] decides. A follower receives the
-//! segments that it lacks as one sequence of bytes. It stores them as one segment after its own or, if it was sent all
-//! segments, in place of its own. The newest two checkpoints are kept, and
-//! those that are being sent to followers.
+//! not exist. A new one shares segments with the one before it, as [`crate::checkpoint::segments`] decides. The manifest also lists
+//! the state machine's own files ([`data_files`]). The newest two checkpoints are kept, and those that are being sent to followers
+//! ([`sending`], [`receiving`]).
 //!
 //! Space for the next checkpoint is reserved by a file. That file is removed when a checkpoint is written and there is
 //! no other space. A full disk is no reason to stop: the checkpoint is taken later.
 
+mod data_files;
+mod receiving;
+mod sending;
+
 use std::collections::BTreeSet;
 use std::io;
 
-use bytes::Bytes;
 use tenure_disk::{
     Disk, DiskFile, ForkedDisk, clear_leftovers, is_full, lacks_space, remove_if_there, replace_file, reserve,
 };
-use tenure_raft::{EntryId, Index, NodeId, Snapshot, SnapshotChunk};
+use tenure_raft::{EntryId, Snapshot};
 
+use self::receiving::Incoming;
 use crate::checkpoint::fault::{CheckpointFault, fault, not_loaded};
-use crate::checkpoint::files::{age, id_of, manifest_name, read_exact, segment_name};
+use crate::checkpoint::files::{FileName, age, data_id_of, id_of, manifest_name, read_exact, segment_name};
 use crate::checkpoint::job::{CheckpointDone, CheckpointJob, CheckpointOutcome};
 use crate::checkpoint::manifest::Manifest;
 use crate::checkpoint::part::{self, PartError, SegmentReader};
-use crate::checkpoint::segment_check::SegmentCheck;
-use crate::checkpoint::segments::{MAX_SEGMENTS, Segment, kept_segments, segment_at};
+use crate::checkpoint::read_check::ReadCheck;
+use crate::checkpoint::segments::{Segment, kept_segments};
 use crate::data_dir::names::{
     INCOMING_FILE, MANIFEST_SUFFIX, RESERVE_FILE, SEGMENT_SUFFIX, TEMPORARY_SEGMENT,
 };
-use crate::machine::StateMachine;
+use crate::machine::{FileId, StateMachine};
 use crate::state::State;
 
 const KEPT_CHECKPOINTS: usize = 2;
 /// The maximum size of a manifest.
-const MAX_MANIFEST_BYTES: u64 = 1 << 20;
+const MAX_MANIFEST_BYTES: u64 = 16 << 20;
 /// A long file is synced after every so many bytes. The log's syncs wait behind whatever the disk is given at once.
 const SYNC_BYTES: u64 = 4 << 20;
 
@@ -43,30 +46,40 @@ const SYNC_BYTES: u64 = 4 << 20;
 pub struct CheckpointWorker<D: Disk> {
     disk: D,
     max_dead_bytes: u64,
-    incoming: Option<D::File>,
+    incoming: Option<Incoming<D::File>>,
+    /// The data files that have arrived with it.
+    received: Vec<FileId>,
     /// Oldest first.
     checkpoints: Vec<Manifest>,
     /// Those that are being sent to followers.
     sent: Vec<EntryId>,
-    /// The segment that has its final name, while the manifest that lists it is being written.
-    unlisted: Option<String>,
-    sending: SegmentCheck,
+    /// The files of the checkpoint that is being written, which must not be removed as old ones when space is freed.
+    unlisted: Vec<FileName>,
+    next_file_id: FileId,
+    reads: ReadCheck,
+    /// Where the scrub continues.
+    scrub_at: Option<(FileName, u64)>,
+    /// The data files that could not be read since the last checkpoint.
+    damaged: BTreeSet<FileId>,
+    /// The last attempt at a checkpoint has failed for lack of space.
+    is_low_on_space: bool,
     /// A part of the newest checkpoint cannot be read any more: the next one shares nothing with it.
     is_suspect: bool,
     /// How much space the disk reserves.
     reserved_bytes: u64,
 }
 
-/// A chunk of a checkpoint, or why there is none.
-enum Loaded {
-    Chunk {
-        snapshot: Snapshot,
-        data: Bytes,
-        done: bool,
-    },
-    /// There is a newer checkpoint, or the request must wait.
-    NotNow,
-    Unreadable(String),
+/// A file that is being written from its beginning to its end.
+struct Output<F> {
+    file: F,
+    len_bytes: u64,
+    crc: u32,
+}
+
+impl<F> Output<F> {
+    fn new(file: F) -> Self {
+        Output { file, len_bytes: 0, crc: 0 }
+    }
 }
 
 impl<D: ForkedDisk> CheckpointWorker<D> {
@@ -74,13 +87,18 @@ impl<D: ForkedDisk> CheckpointWorker<D> {
     #[must_use]
     pub fn fork_onto(&self, disk: D) -> Self {
         CheckpointWorker {
-            incoming: self.incoming.as_ref().map(|file| disk.counterpart(file)),
+            incoming: self.incoming.as_ref().map(|incoming| incoming.fork_onto(&disk)),
+            received: self.received.clone(),
             disk,
             max_dead_bytes: self.max_dead_bytes,
             checkpoints: self.checkpoints.clone(),
             sent: self.sent.clone(),
             unlisted: self.unlisted.clone(),
-            sending: self.sending.clone(),
+            next_file_id: self.next_file_id,
+            reads: self.reads.clone(),
+            scrub_at: self.scrub_at,
+            damaged: self.damaged.clone(),
+            is_low_on_space: self.is_low_on_space,
             is_suspect: self.is_suspect,
             reserved_bytes: self.reserved_bytes,
         }
@@ -103,8 +121,13 @@ impl<D: Disk> CheckpointWorker<D> {
             incoming: None,
             checkpoints: Vec::new(),
             sent: Vec::new(),
-            unlisted: None,
-            sending: SegmentCheck::default(),
+            received: Vec::new(),
+            unlisted: Vec::new(),
+            next_file_id: FileId(1),
+            reads: ReadCheck::default(),
+            scrub_at: None,
+            damaged: BTreeSet::new(),
+            is_low_on_space: false,
             is_suspect: false,
             reserved_bytes: 0,
         };
@@ -112,17 +135,21 @@ impl<D: Disk> CheckpointWorker<D> {
         // relies on them.
         worker.sync_directory()?;
         Self::clear_leftovers(&worker.disk)?;
-        let newest =
-            match worker.names()?.iter().filter_map(|name| id_of(name, MANIFEST_SUFFIX)).max_by_key(age) {
-                Some(last_included) => {
-                    let manifest = worker.read_manifest(last_included)?;
-                    worker.read_checkpoint(&manifest, state)?;
-                    let snapshot = manifest.snapshot.clone();
-                    worker.checkpoints.push(manifest);
-                    Some(snapshot)
-                }
-                None => None,
-            };
+        let names = worker.names()?;
+        let newest = match names.iter().filter_map(|name| id_of(name, MANIFEST_SUFFIX)).max_by_key(age) {
+            Some(last_included) => {
+                let manifest = worker.read_manifest(last_included)?;
+                worker.open_files(&mut state.machine, &manifest.files)?;
+                worker.read_checkpoint(&manifest, state)?;
+                let snapshot = manifest.snapshot.clone();
+                worker.checkpoints.push(manifest);
+                Some(snapshot)
+            }
+            None => None,
+        };
+        let listed = worker.checkpoints.iter().flat_map(|manifest| &manifest.files).map(|file| file.id);
+        let last_id = names.iter().filter_map(|name| data_id_of(name)).chain(listed).max();
+        worker.next_file_id = FileId(last_id.map_or(1, |id| id.0 + 1));
         worker.remove_old(KEPT_CHECKPOINTS)?;
         Ok((worker, newest))
     }
@@ -152,10 +179,16 @@ impl<D: Disk> CheckpointWorker<D> {
     ) -> Result<CheckpointOutcome<M>, CheckpointFault> {
         let done = self.work(&mut job)?;
         let state = match job {
-            CheckpointJob::Take { state, .. } | CheckpointJob::Install { state, .. } => Some(state),
-            CheckpointJob::Load { .. } | CheckpointJob::Store { .. } | CheckpointJob::Reserve { .. } => None,
+            CheckpointJob::Take { state, .. }
+            | CheckpointJob::Install { state, .. }
+            | CheckpointJob::ServeRepair { state, .. } => Some(state),
+            CheckpointJob::Scrub
+            | CheckpointJob::Load { .. }
+            | CheckpointJob::Store { .. }
+            | CheckpointJob::Reserve { .. } => None,
         };
-        let state = state.filter(|state| !state.is_fork || matches!(done, CheckpointDone::Installed { .. }));
+        let is_needed = matches!(done, CheckpointDone::Taken { .. } | CheckpointDone::Installed { .. });
+        let state = state.filter(|state| !state.is_fork || is_needed);
         Ok(CheckpointOutcome { done, state })
     }
 
@@ -164,10 +197,13 @@ impl<D: Disk> CheckpointWorker<D> {
         job: &mut CheckpointJob<M>,
     ) -> Result<CheckpointDone, CheckpointFault> {
         match job {
-            CheckpointJob::Take { snapshot, state, sent } => {
+            CheckpointJob::Take { snapshot, state, sent, damaged } => {
                 self.sent = std::mem::take(sent);
+                self.damaged.extend(damaged.iter());
                 let last_included = snapshot.last_included;
-                match self.take(snapshot.clone(), state) {
+                let taken = self.take(snapshot.clone(), state);
+                self.is_low_on_space = taken.is_err();
+                match taken {
                     Err(fault) if fault.lacks_space() => {
                         self.abandon()?;
                         Ok(CheckpointDone::NotTaken { last_included, why: fault.to_string() })
@@ -176,21 +212,11 @@ impl<D: Disk> CheckpointWorker<D> {
                 }
             }
             &mut CheckpointJob::Load { to, last_included, above, offset, max_bytes } => {
-                Ok(match self.load(to, last_included, above, offset, max_bytes) {
-                    Loaded::Chunk { snapshot, data, done } => {
-                        let chunk = SnapshotChunk { above, offset, data, done };
-                        CheckpointDone::Loaded { to, snapshot, chunk }
-                    }
-                    Loaded::NotNow => CheckpointDone::Unavailable { to, last_included, unreadable: None },
-                    Loaded::Unreadable(why) => {
-                        self.is_suspect = true;
-                        CheckpointDone::Unavailable { to, last_included, unreadable: Some(why) }
-                    }
-                })
+                Ok(self.load(to, last_included, above, offset, max_bytes))
             }
             CheckpointJob::Store { snapshot, chunk } => {
                 let last_included = snapshot.last_included;
-                match self.keep(chunk.offset, &chunk.data) {
+                match self.store(chunk.offset, &chunk.data) {
                     Err(fault) if fault.lacks_space() => self.discard_incoming(last_included, &fault),
                     kept => kept.map(|()| CheckpointDone::Stored { last_included }),
                 }
@@ -203,50 +229,67 @@ impl<D: Disk> CheckpointWorker<D> {
                 done => done,
             },
             CheckpointJob::Reserve { bytes } => self.reserve(*bytes),
+            CheckpointJob::Scrub => Ok(self.scrub()),
+            CheckpointJob::ServeRepair { to, request, state } => {
+                Ok(CheckpointDone::RepairServed { to: *to, response: state.machine.serve_repair(request) })
+            }
         }
     }
 
     fn take<M: StateMachine>(
         &mut self,
         snapshot: Snapshot,
-        state: &State<M>,
+        state: &mut State<M>,
     ) -> Result<CheckpointDone, CheckpointFault> {
+        let first_id = self.next_file_id;
+        let files = self.save_files(&mut state.machine)?;
         let path = self.disk.path_of(TEMPORARY_SEGMENT);
         remove_if_there(&self.disk, TEMPORARY_SEGMENT).map_err(fault("remove", path.clone()))?;
-        let mut file = self.disk.create(TEMPORARY_SEGMENT).map_err(fault("create", path.clone()))?;
+        let mut file =
+            Output::new(self.disk.create(TEMPORARY_SEGMENT).map_err(fault("create", path.clone()))?);
         let newest = self.checkpoints.last().map_or(&[][..], |newest| &newest.segments);
         let kept =
             if self.is_suspect { 0 } else { kept_segments(newest, &state.machine, self.max_dead_bytes) };
         let mut segments = newest[..kept].to_vec();
-        let (mut offset, mut checksum) = (0, 0);
         let saved = part::save(state, segments.last().map(|last| last.cursor), &mut |block| {
-            self.write(&mut file, offset, block)?;
-            checksum = crc32c::crc32c_append(checksum, block);
-            offset += block.len() as u64;
-            if offset % SYNC_BYTES < block.len() as u64 { file.sync() } else { Ok(()) }
+            self.append(&mut file, block)
         });
         saved.map_err(|error| match error {
             PartError::Disk(error) => fault("write", path.clone())(error),
             PartError::Machine(error) => CheckpointFault::Save { why: error.to_string() },
             PartError::Damaged(_) => unreachable!("nothing is read"),
         })?;
+        let Output { mut file, len_bytes, crc } = file;
         file.sync().map_err(fault("sync", path))?;
-        let last_included = snapshot.last_included;
         segments.push(Segment {
-            last_included,
+            last_included: snapshot.last_included,
             cursor: state.machine.cursor(),
-            len_bytes: offset,
-            crc: checksum,
+            len_bytes,
+            crc,
         });
-        let done = CheckpointDone::Taken {
-            snapshot: snapshot.clone(),
-            base_cursor: segments[0].cursor,
-            segments: segments.len(),
-            written_bytes: offset,
-        };
-        self.publish(TEMPORARY_SEGMENT, Manifest { snapshot, segments })?;
+        let new_bytes: u64 = files.iter().filter(|file| file.id >= first_id).map(|file| file.len_bytes).sum();
+        let (base_cursor, count) = (segments[0].cursor, segments.len());
+        self.publish(
+            TEMPORARY_SEGMENT,
+            Manifest { snapshot: snapshot.clone(), segments, files: files.clone() },
+        )?;
         self.is_suspect = false;
-        Ok(done)
+        self.damaged.clear();
+        self.open_files(&mut state.machine, &files)?;
+        Ok(CheckpointDone::Taken {
+            snapshot,
+            base_cursor,
+            segments: count,
+            written_bytes: len_bytes + new_bytes,
+            holds_obsolete_files: self.holds_obsolete_files(),
+        })
+    }
+
+    fn append(&mut self, output: &mut Output<D::File>, data: &[u8]) -> io::Result<()> {
+        self.write(&mut output.file, output.len_bytes, data)?;
+        output.crc = crc32c::crc32c_append(output.crc, data);
+        output.len_bytes += data.len() as u64;
+        if output.len_bytes % SYNC_BYTES < data.len() as u64 { output.file.sync() } else { Ok(()) }
     }
 
     /// Writes to a file of a new checkpoint. If the disk is full, gives up what is not essential.
@@ -277,10 +320,9 @@ impl<D: Disk> CheckpointWorker<D> {
     fn publish(&mut self, temporary: &str, manifest: Manifest) -> Result<(), CheckpointFault> {
         let segment = segment_name(manifest.snapshot.last_included);
         self.disk.rename(temporary, &segment).map_err(fault("rename", self.disk.path_of(temporary)))?;
-        // When space is freed for the manifest, this segment must not be removed as an old one.
-        self.unlisted = Some(segment);
+        self.unlisted.push(FileName::Segment(manifest.snapshot.last_included));
         let listed = self.list_in(manifest);
-        self.unlisted = None;
+        self.unlisted.clear();
         listed?;
         match self.remove_old(KEPT_CHECKPOINTS) {
             // The old file stays until the next checkpoint.
@@ -306,19 +348,9 @@ impl<D: Disk> CheckpointWorker<D> {
 
     /// Removes the files of a checkpoint that failed: they would take the space that is missing.
     fn abandon(&mut self) -> Result<(), CheckpointFault> {
+        self.unlisted.clear();
         clear_leftovers(&self.disk).map_err(fault("clear", self.disk.path_of("")))?;
         self.remove_old(KEPT_CHECKPOINTS)
-    }
-
-    fn discard_incoming(
-        &mut self,
-        last_included: EntryId,
-        why: &CheckpointFault,
-    ) -> Result<CheckpointDone, CheckpointFault> {
-        self.incoming = None;
-        let path = self.disk.path_of(INCOMING_FILE);
-        remove_if_there(&self.disk, INCOMING_FILE).map_err(fault("remove", path))?;
-        Ok(CheckpointDone::NotKept { last_included, why: why.to_string() })
     }
 
     /// Reserves this much space on the disk. If that fails, the previous reservation stays.
@@ -376,104 +408,6 @@ impl<D: Disk> CheckpointWorker<D> {
         Ok(was_there)
     }
 
-    /// A chunk ends at the end of its segment, if not before. A read error affects only the follower that needs the
-    /// chunk: the next checkpoint is written completely, from memory.
-    fn load(
-        &mut self,
-        to: NodeId,
-        last_included: EntryId,
-        above: Index,
-        offset: u64,
-        max_bytes: usize,
-    ) -> Loaded {
-        let is_asked_for = |manifest: &&Manifest| manifest.snapshot.last_included == last_included;
-        let Some(manifest) = self.checkpoints.iter().find(is_asked_for) else { return Loaded::NotNow };
-        let snapshot = manifest.snapshot.clone();
-        let sent = manifest.segments_above(above);
-        let sent_bytes: u64 = sent.iter().map(|segment| segment.len_bytes).sum();
-        let Some((segment, within)) = segment_at(sent, offset) else {
-            return Loaded::Chunk { snapshot, data: Bytes::new(), done: true };
-        };
-        let len = (segment.len_bytes - within).min(max_bytes as u64);
-        let name = segment_name(segment.last_included);
-        let path = self.disk.path_of(&name);
-        let corrupt = || Loaded::Unreadable(format!("{} is not what was written", path.display()));
-        if self.sending.is_corrupt(segment) {
-            return corrupt();
-        }
-        let read = self.disk.open(&name).and_then(|file| read_exact(&file, within, len as usize));
-        match read {
-            Ok(data) if self.sending.on_read(to, segment, within, &data) => {
-                let done = offset + len == sent_bytes;
-                Loaded::Chunk { snapshot, data: data.into(), done }
-            }
-            Ok(_) => corrupt(),
-            Err(error) if lacks_space(&error) => Loaded::NotNow,
-            Err(error) => Loaded::Unreadable(format!("cannot read {}: {error}", path.display())),
-        }
-    }
-
-    fn keep(&mut self, offset: u64, data: &[u8]) -> Result<(), CheckpointFault> {
-        let path = self.disk.path_of(INCOMING_FILE);
-        if offset == 0 {
-            self.incoming = None;
-            remove_if_there(&self.disk, INCOMING_FILE).map_err(fault("remove", path.clone()))?;
-            self.incoming = Some(self.disk.create(INCOMING_FILE).map_err(fault("create", path.clone()))?);
-        }
-        // The first chunks may have been lost by a restart; the checksum will show it.
-        let Some(mut file) = self.incoming.take() else { return Ok(()) };
-        let written = self.write(&mut file, offset, data);
-        self.incoming = Some(file);
-        written.map_err(fault("write", path))
-    }
-
-    fn install<M: StateMachine>(
-        &mut self,
-        snapshot: &Snapshot,
-        state: &mut State<M>,
-    ) -> Result<CheckpointDone, CheckpointFault> {
-        let last_included = snapshot.last_included;
-        let path = self.disk.path_of(INCOMING_FILE);
-        let Some(mut file) = self.incoming.take() else {
-            return Ok(CheckpointDone::Damaged { last_included });
-        };
-        let len_bytes = file.len_bytes().map_err(fault("read", path.clone()))?;
-        let mut reader = SegmentReader::new(&file, len_bytes);
-        let (since, cursor, crc) = match reader.verify() {
-            Ok((since, last)) if last.applied_index == last_included.index => {
-                (since, last.cursor, reader.crc)
-            }
-            Ok(_) | Err(PartError::Damaged(_)) => return Ok(CheckpointDone::Damaged { last_included }),
-            Err(error) => return Err(not_loaded(error, &path)),
-        };
-        // A checkpoint that builds on our own is stored after it.
-        let own = self.checkpoints.last().filter(|_| since.is_some());
-        let mut segments = own.map(|newest| newest.segments.clone()).unwrap_or_default();
-        let follows = |since| segments.last().is_some_and(|last| last.cursor >= since) && !self.is_suspect;
-        if segments.len() == MAX_SEGMENTS || !since.is_none_or(follows) {
-            return Ok(CheckpointDone::CannotFollow { last_included });
-        }
-        // A fork is loaded first, so that a snapshot that fails to load replaces nothing. The machine itself is loaded last: it
-        // cannot be set back if the disk is full, and its own storage must not be ahead of the checkpoints after a crash.
-        if state.is_fork {
-            SegmentReader::new(&file, len_bytes).load(state).map_err(|error| not_loaded(error, &path))?;
-        }
-        file.sync().map_err(fault("sync", path))?;
-        segments.push(Segment { last_included, cursor, len_bytes, crc });
-        self.publish(INCOMING_FILE, Manifest { snapshot: snapshot.clone(), segments })?;
-        self.is_suspect = false;
-        if !state.is_fork {
-            let path = self.disk.path_of(&segment_name(last_included));
-            let loaded = SegmentReader::new(&file, len_bytes).load(state);
-            // Never a reason to try again later: the machine may be half loaded.
-            loaded.map_err(|error| match not_loaded(error, &path) {
-                CheckpointFault::Io { source, .. } => CheckpointFault::Load { path, why: source.to_string() },
-                fault => fault,
-            })?;
-        }
-        Ok(CheckpointDone::Installed { last_included })
-    }
-
     fn read_checkpoint<M: StateMachine>(
         &self,
         manifest: &Manifest,
@@ -513,7 +447,7 @@ impl<D: Disk> CheckpointWorker<D> {
     }
 
     /// Removes all but the newest checkpoints and (unless fewer than usual are to be kept) those that are being sent:
-    /// first manifests, then segments that no manifest lists.
+    /// first manifests, then the files that no manifest lists.
     fn remove_old(&mut self, kept_checkpoints: usize) -> Result<(), CheckpointFault> {
         let sent = if kept_checkpoints < KEPT_CHECKPOINTS { &[][..] } else { &self.sent[..] };
         let mut newer = self.checkpoints.len();
@@ -521,24 +455,28 @@ impl<D: Disk> CheckpointWorker<D> {
             newer -= 1;
             newer < kept_checkpoints || sent.contains(&manifest.snapshot.last_included)
         });
-        let listed = self.checkpoints.iter().flat_map(Manifest::file_names);
-        let kept: BTreeSet<String> = listed.chain(self.unlisted.clone()).collect();
-        self.sending.retain(|segment| kept.contains(&segment_name(segment)));
-        if self.remove_others(MANIFEST_SUFFIX, &kept)? {
+        let listed = self.checkpoints.iter().flat_map(Manifest::listed).map(|file| file.name);
+        let received = self.received.iter().copied().map(FileName::Data);
+        let kept: BTreeSet<FileName> = listed.chain(received).chain(self.unlisted.iter().copied()).collect();
+        self.reads.retain(|name| kept.contains(&name));
+        let is_gone = |id| self.checkpoints.iter().all(|manifest| manifest.snapshot.last_included != id);
+        if self.remove_all(|name| id_of(name, MANIFEST_SUFFIX).is_some_and(is_gone))? {
             self.sync_directory()?;
         }
-        self.remove_others(SEGMENT_SUFFIX, &kept)?;
-        Ok(())
+        let parse = |name: &str| {
+            id_of(name, SEGMENT_SUFFIX).map(FileName::Segment).or(data_id_of(name).map(FileName::Data))
+        };
+        self.remove_all(|name| parse(name).is_some_and(|name| !kept.contains(&name))).map(drop)
     }
 
-    /// Removes the files of a kind that are not `kept`. Returns whether there were any.
-    fn remove_others(&self, suffix: &str, kept: &BTreeSet<String>) -> Result<bool, CheckpointFault> {
-        let mut others = self.names()?;
-        others.retain(|name| id_of(name, suffix).is_some() && !kept.contains(name));
-        for name in &others {
+    /// Removes the obsolete files. Returns whether there were any.
+    fn remove_all(&self, is_obsolete: impl Fn(&str) -> bool) -> Result<bool, CheckpointFault> {
+        let mut obsolete = self.names()?;
+        obsolete.retain(|name| is_obsolete(name));
+        for name in &obsolete {
             self.disk.remove(name).map_err(fault("remove", self.disk.path_of(name)))?;
         }
-        Ok(!others.is_empty())
+        Ok(!obsolete.is_empty())
     }
 
     fn names(&self) -> Result<Vec<String>, CheckpointFault> {
@@ -547,14 +485,6 @@ impl<D: Disk> CheckpointWorker<D> {
 
     fn sync_directory(&self) -> Result<(), CheckpointFault> {
         self.disk.sync_directory().map_err(fault("sync the directory", self.disk.path_of("")))
-    }
-}
-
-impl Manifest {
-    /// The names of the manifest and its segments.
-    fn file_names(&self) -> impl Iterator<Item = String> {
-        let segments = self.segments.iter().map(|segment| segment_name(segment.last_included));
-        segments.chain([manifest_name(self.snapshot.last_included)])
     }
 }
 

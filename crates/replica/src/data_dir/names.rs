@@ -31,7 +31,9 @@ pub const DISOWNED_FILE: &str = "disowned";
 
 /// The part of a checkpoint that the one before it does not have.
 pub(crate) const SEGMENT_SUFFIX: &str = ".segment";
-/// Lists the segments of a checkpoint.
+/// A file of the state machine, which checkpoints share.
+pub(crate) const DATA_SUFFIX: &str = ".data";
+/// Lists the files of a checkpoint.
 pub(crate) const MANIFEST_SUFFIX: &str = ".manifest";
 /// A segment that is being written.
 pub(crate) const TEMPORARY_SEGMENT: &str = "segment.new";

@@ -1,6 +1,7 @@
 //! Client sessions, which make it safe to repeat a command whose outcome is unknown (thesis §6.3).
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
@@ -9,6 +10,7 @@ use tenure_raft::ClusterTime;
 
 use super::codec::Codec;
 use super::context::{ClusterEvent, Context};
+use super::files::SnapshotFiles;
 use super::state_machine::StateMachine;
 use crate::Options;
 
@@ -158,23 +160,22 @@ impl<C: Codec> Codec for SessionCommand<C> {
     }
 }
 
-impl<M: StateMachine<Output: Codec>> StateMachine for ExactlyOnce<M> {
-    type Command = SessionCommand<M::Command>;
-    type Output = SessionOutput<M::Output>;
-
-    const FEATURE_LEVEL: u8 = M::FEATURE_LEVEL;
-    const STOPS_ON_DISAGREEMENT: bool = M::STOPS_ON_DISAGREEMENT;
-
-    fn apply(&mut self, context: &mut Context<'_>, command: &Self::Command) -> Self::Output {
+impl<M: StateMachine<Output: Codec>> ExactlyOnce<M> {
+    fn apply_with<E>(
+        &mut self,
+        context: &mut Context<'_>,
+        command: &SessionCommand<M::Command>,
+        apply: impl FnOnce(&mut M, &mut Context<'_>, &M::Command) -> Result<M::Output, E>,
+    ) -> Result<SessionOutput<M::Output>, E> {
         let used_at = context.index.0;
         let (id, sequence, command) = match command {
             SessionCommand::Open => {
                 Arc::make_mut(&mut self.sessions).insert(used_at, Session { used_at, last: None });
                 self.inner.advance(context, ClusterEvent::NoOp);
-                return SessionOutput::Opened(SessionId(used_at));
+                return Ok(SessionOutput::Opened(SessionId(used_at)));
             }
             SessionCommand::Plain(command) => {
-                return SessionOutput::Applied(self.inner.apply(context, command));
+                return apply(&mut self.inner, context, command).map(SessionOutput::Applied);
             }
             SessionCommand::Once(session, sequence, command) => (session.0, *sequence, command),
         };
@@ -185,16 +186,35 @@ impl<M: StateMachine<Output: Codec>> StateMachine for ExactlyOnce<M> {
             Some(last) if last.as_ref().is_none_or(|(last, _)| *last < sequence) => {
                 // Every member keeps the output.
                 context.is_awaited = true;
-                let (output, mut bytes) = (self.inner.apply(context, command), Vec::new());
+                let (output, mut bytes) = (apply(&mut self.inner, context, command)?, Vec::new());
                 output.encode(&mut bytes).expect("an output can be encoded");
                 Arc::make_mut(&mut self.sessions)
                     .insert(id, Session { used_at, last: Some((sequence, bytes.into())) });
-                return SessionOutput::Applied(output);
+                return Ok(SessionOutput::Applied(output));
             }
             Some(_) | None => SessionOutput::Expired,
         };
         self.inner.advance(context, ClusterEvent::NoOp);
-        repeated
+        Ok(repeated)
+    }
+}
+
+impl<M: StateMachine<Output: Codec>> StateMachine for ExactlyOnce<M> {
+    type Command = SessionCommand<M::Command>;
+    type Output = SessionOutput<M::Output>;
+
+    const FEATURE_LEVEL: u8 = M::FEATURE_LEVEL;
+    const STOPS_ON_DISAGREEMENT: bool = M::STOPS_ON_DISAGREEMENT;
+
+    fn apply(&mut self, context: &mut Context<'_>, command: &Self::Command) -> Self::Output {
+        let Ok(output) = self.apply_with(context, command, |inner, context, command| {
+            Ok::<_, Infallible>(inner.apply(context, command))
+        });
+        output
+    }
+
+    fn try_apply(&mut self, context: &mut Context<'_>, command: &Self::Command) -> io::Result<Self::Output> {
+        self.apply_with(context, command, M::try_apply)
     }
 
     fn save(&self, out: &mut dyn Write) -> io::Result<()> {
@@ -233,10 +253,6 @@ impl<M: StateMachine<Output: Codec>> StateMachine for ExactlyOnce<M> {
 
     fn is_slow(&self, command: &Self::Command) -> bool {
         command.inner().is_some_and(|command| self.inner.is_slow(command))
-    }
-
-    fn prefetch(&mut self, command: &Self::Command) -> io::Result<()> {
-        command.inner().map_or(Ok(()), |command| self.inner.prefetch(command))
     }
 
     fn on_timer(&self, now: ClusterTime) -> Option<Self::Command> {
@@ -289,6 +305,38 @@ impl<M: StateMachine<Output: Codec>> StateMachine for ExactlyOnce<M> {
 
     fn forget_changes(&mut self, through: u64) {
         self.inner.forget_changes(through);
+    }
+
+    fn save_files(&mut self, files: &mut dyn SnapshotFiles) -> io::Result<()> {
+        self.inner.save_files(files)
+    }
+
+    fn open_files(&mut self, files: &dyn SnapshotFiles) -> io::Result<()> {
+        self.inner.open_files(files)
+    }
+
+    fn adopt_files(&mut self, saved: &Self) {
+        self.inner.adopt_files(&saved.inner);
+    }
+
+    fn unsaved_bytes(&self) -> u64 {
+        self.inner.unsaved_bytes()
+    }
+
+    fn needs_snapshot(&self) -> bool {
+        self.inner.needs_snapshot()
+    }
+
+    fn repair_request(&self, attempt: u64) -> Option<Bytes> {
+        self.inner.repair_request(attempt)
+    }
+
+    fn serve_repair(&self, request: &Bytes) -> Option<Bytes> {
+        self.inner.serve_repair(request)
+    }
+
+    fn repair(&mut self, response: &Bytes) -> bool {
+        self.inner.repair(response)
     }
 }
 

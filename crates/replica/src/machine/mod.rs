@@ -3,6 +3,7 @@
 mod codec;
 mod context;
 mod exactly_once;
+mod files;
 mod state_machine;
 
 pub use self::codec::Codec;
@@ -11,4 +12,5 @@ pub use self::codec::{load_with_serde, save_with_serde};
 pub(crate) use self::context::Effects;
 pub use self::context::{ClusterEvent, Context, Garbage, Notice};
 pub use self::exactly_once::{ExactlyOnce, SessionCommand, SessionId, SessionOutput};
+pub use self::files::{FileId, FileInfo, SnapshotFiles};
 pub use self::state_machine::StateMachine;

@@ -2,10 +2,12 @@
 
 use std::io::{self, Read, Write};
 
+use bytes::Bytes;
 use tenure_raft::{ClusterTime, Index};
 
 use super::codec::Codec;
 use super::context::{ClusterEvent, Context};
+use super::files::SnapshotFiles;
 use crate::Options;
 
 /// A deterministic state machine. Every member applies the same commands in the same order, so all have the same state.
@@ -25,6 +27,9 @@ use crate::Options;
 /// A machine with its own storage stores [`Context::index`] atomically with the effects of each command, and reports it
 /// by [`applied_index`](Self::applied_index). It does not have to sync: what it loses in a crash is applied again. It should
 /// return true from [`is_slow`](Self::is_slow), so that the event loop never waits for its disk.
+///
+/// A machine can also keep the bulk of its state in immutable files that are part of its snapshots, as a log-structured store
+/// does: see [`save_files`](Self::save_files).
 #[expect(unused_variables, reason = "the defaults ignore their arguments")]
 pub trait StateMachine: Send + Sized + 'static {
     /// A request to change the state, as stored in the log.
@@ -96,10 +101,11 @@ pub trait StateMachine: Send + Sized + 'static {
         false
     }
 
-    /// Reads from disk what a slow command needs; called on the background thread just before [`apply`](Self::apply). After
-    /// an error no command is applied until a later attempt succeeds. Raft goes on meanwhile.
-    fn prefetch(&mut self, command: &Self::Command) -> io::Result<()> {
-        Ok(())
+    /// Called instead of [`apply`](Self::apply) on the background thread, where it may wait for a disk. If a read fails, it must
+    /// return the error and leave the state unchanged. Apply then pauses while Raft goes on, until a later attempt succeeds or the
+    /// leader has sent a snapshot beyond the command.
+    fn try_apply(&mut self, context: &mut Context<'_>, command: &Self::Command) -> io::Result<Self::Output> {
+        Ok(self.apply(context, command))
     }
 
     /// For a machine with its own storage, the index of the last command that it contains, or 0. Snapshots and commands up to
@@ -189,4 +195,53 @@ pub trait StateMachine: Send + Sized + 'static {
 
     /// Changes up to this cursor will not be asked for again. This must not affect outputs or the hash.
     fn forget_changes(&mut self, through: u64) {}
+
+    // ---- Files in snapshots -------------------------------------------------------------------------
+
+    /// Creates and removes files, on the background thread, before a snapshot is saved. `files` are those of the previous snapshot.
+    /// The snapshot may still fail, so the machine must not rely on a new file before [`open_files`](Self::open_files).
+    fn save_files(&mut self, files: &mut dyn SnapshotFiles) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// From now on these are the machine's files. Called on the background thread when a snapshot has become durable, and before
+    /// one is loaded. An error stops the member.
+    fn open_files(&mut self, files: &dyn SnapshotFiles) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// If a [fork](Self::fork) was saved, takes over the files that it has opened. The machine may have applied more commands
+    /// since the fork.
+    fn adopt_files(&mut self, saved: &Self) {}
+
+    /// The memory that the next snapshot frees by moving data to files, in bytes: see [`Options::max_unsaved_bytes`].
+    fn unsaved_bytes(&self) -> u64 {
+        0
+    }
+
+    /// Whether a snapshot should be taken even if the cluster is idle, because [`save_files`](Self::save_files) has work to do,
+    /// such as reclaiming space. Called often.
+    fn needs_snapshot(&self) -> bool {
+        false
+    }
+
+    // ---- Repair -------------------------------------------------------------------------------------
+
+    /// A request to the other members for data that is damaged here, in the machine's own format. It is repeated until there is
+    /// none. `attempt` counts the requests, so that data that no member has need not hold up the rest. Called often.
+    fn repair_request(&self, attempt: u64) -> Option<Bytes> {
+        None
+    }
+
+    /// The response to another member's request, if this one has any of the data. Called on the background thread. Keep both
+    /// to about a megabyte.
+    fn serve_repair(&self, request: &Bytes) -> Option<Bytes> {
+        None
+    }
+
+    /// Takes a response, which may be late or repeated, and returns whether it has repaired anything. This must not affect outputs
+    /// or the hash.
+    fn repair(&mut self, response: &Bytes) -> bool {
+        false
+    }
 }

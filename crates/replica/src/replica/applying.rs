@@ -12,9 +12,6 @@ use crate::proposal::command::{self, Body};
 use crate::request::Reply;
 use crate::state::State;
 
-/// How long apply pauses after a failed read of the state machine.
-const PREFETCH_RETRY_US: u64 = 100_000;
-
 /// The committed entries that are not applied yet.
 #[derive(Clone, Default, Debug)]
 pub(super) struct ApplyQueue {
@@ -46,6 +43,9 @@ impl<M: StateMachine> Replica<M> {
 
     /// Applies entries until one would take long.
     pub(super) fn apply_fast_entries(&mut self) {
+        if self.awaits_checkpoint() {
+            return;
+        }
         let (mut last_applied, mut effects) = (None, Effects::default());
         while self.halt.is_none()
             && self.applying.slow_at.is_none()
@@ -85,7 +85,15 @@ impl<M: StateMachine> Replica<M> {
     }
 
     pub(super) fn next_apply_deadline(&self) -> Time {
-        self.applying.slow_at.filter(|_| self.slot.state().is_some()).unwrap_or(Time::NEVER)
+        self.applying
+            .slow_at
+            .filter(|_| self.slot.state().is_some() && !self.awaits_checkpoint())
+            .unwrap_or(Time::NEVER)
+    }
+
+    /// Backpressure: the state machine has too much in memory that the running checkpoint will free.
+    fn awaits_checkpoint(&self) -> bool {
+        self.checkpoint.is_running() && self.slot.unsaved_bytes() / 3 >= self.options.max_unsaved_bytes
     }
 
     /// The worker has applied its entries, or some of them.
@@ -108,8 +116,9 @@ impl<M: StateMachine> Replica<M> {
         self.applying.entries = remaining;
         match error {
             Some(ApplyError::NotUnderstood(error)) => self.halt = Some(Halt::NotUnderstood(error)),
-            Some(ApplyError::Prefetch { .. }) => {
-                self.applying.slow_at = Some(self.now.after(PREFETCH_RETRY_US));
+            Some(ApplyError::Unreadable { .. }) => {
+                self.applying.entries.clear();
+                self.pause_apply();
             }
             None => {}
         }

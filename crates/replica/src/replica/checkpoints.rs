@@ -58,12 +58,14 @@ impl<M: StateMachine> Replica<M> {
         self.observe(now);
         let CheckpointOutcome { done, mut state } = outcome;
         if !matches!(done, CheckpointDone::Installed { .. })
-            && let Some(lent) = state.take()
+            && let Some(lent) = state.take_if(|state| !state.is_fork)
         {
             self.replace_state(*lent);
         }
         match done {
-            CheckpointDone::Taken { snapshot, base_cursor, .. } => {
+            CheckpointDone::Taken { snapshot, base_cursor, holds_obsolete_files, .. } => {
+                self.upkeep.saved = state;
+                self.upkeep.needs_checkpoint |= holds_obsolete_files;
                 self.checkpoint.finish();
                 self.space.on_reserve_used();
                 self.forget_changes(base_cursor);
@@ -81,12 +83,11 @@ impl<M: StateMachine> Replica<M> {
             }
             CheckpointDone::Unavailable { to, last_included, unreadable } => {
                 self.jobs.extend(self.loads.end(to).map(Job::Checkpoint));
-                if unreadable.is_some() {
-                    self.checkpoint.ask();
-                }
+                self.upkeep.needs_checkpoint |= unreadable.is_some();
                 self.node.on_snapshot_unavailable(self.now, to, last_included);
             }
             CheckpointDone::Stored { last_included } => {
+                self.prolong_pause();
                 self.node.on_snapshot_chunk_stored(self.now, last_included);
             }
             CheckpointDone::Installed { last_included } => {
@@ -107,15 +108,22 @@ impl<M: StateMachine> Replica<M> {
                 self.node.on_snapshot_damaged(self.now, last_included);
             }
             CheckpointDone::Reserved { bytes } => self.on_reserved(bytes),
+            CheckpointDone::Scrubbed { is_complete, damage } => {
+                self.on_scrubbed(is_complete, damage.is_some());
+            }
+            CheckpointDone::RepairServed { to, response } => self.on_repair_served(to, response),
         }
     }
 
     pub(super) fn checkpoint_if_due(&mut self) {
-        let Some(state) = self.slot.state().filter(|_| self.install.is_none()) else { return };
+        let Some(state) = self.slot.state().filter(|_| self.install.is_none() && !self.is_saving()) else {
+            return;
+        };
         let due = Due {
             is_held: self.node.snapshots_sent().next().is_some() && !self.space.is_short(),
             is_urgent: self.space.is_urgent(self.now),
             is_short: self.space.is_short(),
+            unsaved_bytes: state.machine.unsaved_bytes(),
             now: self.now,
         };
         // After a restart, a machine with its own storage may be ahead of the log that has been replayed.
@@ -132,6 +140,7 @@ impl<M: StateMachine> Replica<M> {
     /// Has the worker load a snapshot that has arrived.
     pub(super) fn begin_install(&mut self) {
         if let Some(Install::Received { snapshot }) = &self.install
+            && !self.is_saving()
             && let Some(state) = self.slot.lend()
         {
             self.jobs
@@ -151,7 +160,9 @@ impl<M: StateMachine> Replica<M> {
         let Some(state) = self.slot.lend() else { return };
         self.checkpoint.begin(state.applied_index);
         let sent = self.node.snapshots_sent().collect();
-        self.jobs.push_back(Job::Checkpoint(CheckpointJob::Take { snapshot, state, sent }));
+        self.upkeep.needs_checkpoint = false;
+        let damaged = std::mem::take(&mut self.upkeep.damaged).into_iter().collect();
+        self.jobs.push_back(Job::Checkpoint(CheckpointJob::Take { snapshot, state, sent, damaged }));
     }
 
     /// Discards the part of the log that was kept for a follower, once that follower no longer needs it.
@@ -203,6 +214,11 @@ impl<M: StateMachine> Replica<M> {
         if self.log.is_idle() && matches!(self.install, Some(Install::WaitsForLog { .. })) {
             let Some(Install::WaitsForLog { snapshot, state }) = self.install.take() else { return };
             let start = snapshot.last_included;
+            if self.node.log().matches(start) {
+                // Apply was paused. The entries after the snapshot are acknowledged, and stay.
+                self.jobs.push_back(Job::Log(LogJob::Compact { through: start }));
+                return self.finish_install(&snapshot, *state);
+            }
             self.install = Some(Install::ResetsLog { snapshot, state });
             self.jobs.push_back(Job::Log(LogJob::Reset { start }));
         }

@@ -349,6 +349,7 @@ impl<M: StateMachine> EventLoop<M> {
             }
             Input::NotSent { message } => self.replica.on_not_sent(now, message),
             Input::LogDone(done) => self.replica.on_log_done(now, done),
+            Input::Damaged(id) => self.replica.report_damage(id),
             Input::Fatal(_) | Input::Stop => {}
         }
     }

@@ -225,7 +225,8 @@ fn complain(done: &CheckpointDone) {
         CheckpointDone::NotKept { why, .. } => {
             tracing::warn!("no disk space for the leader's snapshot: {why}");
         }
-        CheckpointDone::Unavailable { unreadable: Some(why), .. } => {
+        CheckpointDone::Unavailable { unreadable: Some(why), .. }
+        | CheckpointDone::Scrubbed { damage: Some(why), .. } => {
             tracing::warn!("cannot read a checkpoint; will rewrite it: {why}");
         }
         CheckpointDone::Taken { .. }
@@ -235,6 +236,8 @@ fn complain(done: &CheckpointDone) {
         | CheckpointDone::Installed { .. }
         | CheckpointDone::Damaged { .. }
         | CheckpointDone::CannotFollow { .. }
+        | CheckpointDone::Scrubbed { damage: None, .. }
+        | CheckpointDone::RepairServed { .. }
         | CheckpointDone::Reserved { .. } => {}
     }
 }

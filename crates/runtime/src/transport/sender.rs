@@ -176,6 +176,7 @@ fn is_missed(message: &PeerMessage) -> bool {
         | PeerMessage::ChangeMembers(_)
         | PeerMessage::MembersChanged(_)
         | PeerMessage::DiskSpace { .. }
+        | PeerMessage::Repair(_)
         | PeerMessage::StateHash { .. }
         | PeerMessage::Acknowledged(_) => false,
     }

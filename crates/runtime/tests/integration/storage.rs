@@ -52,12 +52,12 @@ impl StateMachine for Stored {
         true
     }
 
-    fn prefetch(&mut self, _: &u64) -> io::Result<()> {
+    fn try_apply(&mut self, context: &mut Context, amount: &u64) -> io::Result<u64> {
         if self.0.is_unreadable.load(SeqCst) {
             self.0.failed_reads.fetch_add(1, SeqCst);
             return Err(io::Error::other("the disk is away"));
         }
-        Ok(())
+        Ok(self.apply(context, amount))
     }
 }
 

@@ -76,6 +76,8 @@ impl Queued {
                 CheckpointJob::Take { .. }
                 | CheckpointJob::Load { .. }
                 | CheckpointJob::Install { .. }
+                | CheckpointJob::Scrub
+                | CheckpointJob::ServeRepair { .. }
                 | CheckpointJob::Reserve { .. } => queued.checkpoint_jobs += 1,
             }
         }
@@ -91,8 +93,8 @@ fn check(replica: &Replica, queued: Queued, options: &Options, machines: usize) 
         let bound = options.max_requests;
         format!("at {id} wait {pending_writes} writes and {pending_reads} reads, of {bound} that may")
     })?;
-    // A read for each follower, and one of each kind of job that exists only once.
-    let (log_jobs, checkpoint_jobs) = (machines + 4, machines + 4);
+    // A read and a repair for each other member, and one of each kind of job that exists only once.
+    let (log_jobs, checkpoint_jobs) = (machines + 4, 2 * machines + 4);
     let within = queued.log_jobs <= log_jobs
         && queued.compactions <= MAX_COMPACTIONS
         && queued.checkpoint_jobs <= checkpoint_jobs

@@ -239,6 +239,8 @@ impl fmt::Display for ShownCheckpointJob<'_> {
             }
             CheckpointJob::Install { snapshot, .. } => write!(f, "install {}", snapshot.last_included),
             CheckpointJob::Reserve { bytes } => write!(f, "reserve {bytes}"),
+            CheckpointJob::Scrub => write!(f, "scrub"),
+            CheckpointJob::ServeRepair { to, .. } => write!(f, "serve a repair for {to}"),
         }
     }
 }

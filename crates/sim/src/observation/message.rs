@@ -3,7 +3,9 @@
 use std::fmt;
 
 use tenure_raft::{Envelope, Message, NodeId};
-use tenure_replica::{Acknowledged, Forward, ForwardMissing, ForwardProbe, ForwardRefused, PeerMessage};
+use tenure_replica::{
+    Acknowledged, Forward, ForwardMissing, ForwardProbe, ForwardRefused, PeerMessage, Repair,
+};
 
 /// A message in the notation of traces.
 pub(crate) struct ShownMessage<'a> {
@@ -47,6 +49,15 @@ impl fmt::Display for ShownMessage<'_> {
             PeerMessage::Acknowledged(Acknowledged { term, members, .. }) => {
                 write!(f, "{}@{term} → {} Acknowledged", self.from, self.to)?;
                 members.iter().try_for_each(|(id, index)| write!(f, " {id} {index}"))
+            }
+            PeerMessage::Repair(repair) => {
+                write!(f, "{} → {} ", self.from, self.to)?;
+                match repair {
+                    Repair::Request(data) => write!(f, "RepairRequest of {} bytes", data.len()),
+                    Repair::Response(data) => write!(f, "RepairResponse of {} bytes", data.len()),
+                    Repair::NeedsSnapshot(index) => write!(f, "NeedsSnapshot {index}"),
+                    Repair::NeedsEntry(index) => write!(f, "NeedsEntry {index}"),
+                }
             }
             PeerMessage::StateHash { index, hash } => {
                 write!(f, "{} → {} state {hash:016x} after entry {index}", self.from, self.to)

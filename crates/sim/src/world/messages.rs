@@ -155,6 +155,7 @@ fn is_question(message: &PeerMessage) -> bool {
         | PeerMessage::ForwardMissing(_)
         | PeerMessage::MembersChanged(_)
         | PeerMessage::DiskSpace { .. }
+        | PeerMessage::Repair(_)
         | PeerMessage::StateHash { .. }
         | PeerMessage::Acknowledged(_) => false,
     }

@@ -214,7 +214,11 @@ impl World {
         let is_target = match job {
             CheckpointJob::Install { .. } => true,
             CheckpointJob::Store { .. } => self.nemesis.random.chance(CERTAIN_PPM / 16),
-            CheckpointJob::Take { .. } | CheckpointJob::Load { .. } | CheckpointJob::Reserve { .. } => false,
+            CheckpointJob::Take { .. }
+            | CheckpointJob::Load { .. }
+            | CheckpointJob::Reserve { .. }
+            | CheckpointJob::Scrub
+            | CheckpointJob::ServeRepair { .. } => false,
         };
         if is_target {
             // The source or the target of the snapshot.
@@ -226,9 +230,11 @@ impl World {
                 3 * sync_us(&self.plan.disks, &mut self.random)
             }
             CheckpointJob::Store { .. } if is_target => sync_us(&self.plan.disks, &mut self.random),
-            CheckpointJob::Load { .. } | CheckpointJob::Store { .. } | CheckpointJob::Reserve { .. } => {
-                self.random.below(MAX_CPU_US)
-            }
+            CheckpointJob::Load { .. }
+            | CheckpointJob::Store { .. }
+            | CheckpointJob::Reserve { .. }
+            | CheckpointJob::Scrub
+            | CheckpointJob::ServeRepair { .. } => self.random.below(MAX_CPU_US),
         }
     }
 }
@@ -252,6 +258,8 @@ fn handled_bytes(done: &CheckpointDone, installed: Option<&Kv>) -> u64 {
         | CheckpointDone::Damaged { .. }
         | CheckpointDone::Unavailable { .. }
         | CheckpointDone::CannotFollow { .. }
+        | CheckpointDone::Scrubbed { .. }
+        | CheckpointDone::RepairServed { .. }
         | CheckpointDone::Reserved { .. } => 0,
     }
 }

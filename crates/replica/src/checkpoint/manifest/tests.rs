@@ -27,12 +27,25 @@ fn manifest() -> Manifest {
         segment(EntryId::new(Index(60), Term(3)), 40),
         segment(last_included, 40),
     ];
-    Manifest { snapshot: Snapshot { last_included, time: ClusterTime(4_000_001), configuration }, segments }
+    let files = [(4, 40), (9, 17)]
+        .map(|(id, cursor)| DataFile { id: FileId(id), cursor, len_bytes: 99, crc: 1 })
+        .to_vec();
+    Manifest {
+        snapshot: Snapshot { last_included, time: ClusterTime(4_000_001), configuration },
+        segments,
+        files,
+    }
 }
 
 #[test]
 fn what_was_written_is_read() {
     assert_eq!(Manifest::decode(&manifest().encode()), Ok(manifest()));
+}
+
+#[test]
+fn a_member_is_sent_the_data_files_above_the_segments_that_it_has() {
+    let ids = |above| manifest().files_above(Index(above)).map(|file| file.id.0).collect::<Vec<_>>();
+    assert_eq!([29, 30, 60].map(ids), [vec![4, 9], vec![4], vec![]]);
 }
 
 #[test]
@@ -69,11 +82,11 @@ fn bytes_with_a_right_checksum_need_not_make_sense_either() {
 #[test]
 fn another_version_is_refused_by_its_number() {
     let bytes = manifest().encode();
-    for version in [1_u32, 4, 6] {
+    for version in [1_u32, 5, 7] {
         let mut body = bytes[..bytes.len() - 4].to_vec();
         body[8..12].copy_from_slice(&version.to_le_bytes());
         let refused = Manifest::decode(&with_checksum(&body));
-        assert_eq!(refused, Err(FrameError::UnknownVersion { found: version, supported: 5 }.into()));
+        assert_eq!(refused, Err(FrameError::UnknownVersion { found: version, supported: 6 }.into()));
     }
 }
 

@@ -18,7 +18,12 @@ fn put(state: &mut State<Text>, bytes: usize) {
 fn take(worker: &mut CheckpointWorker<MemoryDisk>, state: &State<Text>) -> CheckpointDone {
     let last_included = EntryId::new(state.applied_index, Term(1));
     let snapshot = Snapshot { last_included, time: ClusterTime(0), configuration: Configuration::default() };
-    let job = CheckpointJob::Take { snapshot, state: Box::new(state.clone()), sent: Vec::new() };
+    let job = CheckpointJob::Take {
+        snapshot,
+        state: Box::new(state.clone()),
+        sent: Vec::new(),
+        damaged: Vec::new(),
+    };
     worker.run(job).expect("no fault but a full disk").done
 }
 

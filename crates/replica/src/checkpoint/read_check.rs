@@ -1,0 +1,92 @@
+//! Verifies the checksums of files that are read chunk by chunk, in order: for a follower, or by the scrub.
+//!
+//! A follower that is sent damaged bytes notices it, but cannot tell whether they were damaged on the leader's disk.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tenure_raft::NodeId;
+
+use crate::checkpoint::files::{FileName, Listed};
+
+/// What a file is read for.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Reader {
+    Follower(NodeId),
+    Scrub,
+}
+
+/// The files that are being read.
+#[derive(Clone, Default)]
+pub(crate) struct ReadCheck {
+    in_flight: BTreeMap<Reader, Run>,
+    corrupt: BTreeSet<FileName>,
+}
+
+/// How much of a file has been read, from its first byte on.
+#[derive(Clone)]
+struct Run {
+    name: FileName,
+    read_bytes: u64,
+    crc: u32,
+}
+
+impl ReadCheck {
+    /// Whether the file was found to be damaged.
+    pub(crate) fn is_corrupt(&self, name: FileName) -> bool {
+        self.corrupt.contains(&name)
+    }
+
+    /// A chunk of a file was read. Returns false if the file is damaged: the last chunk completes the checksum.
+    pub(crate) fn on_read(&mut self, reader: Reader, file: Listed, within: u64, data: &[u8]) -> bool {
+        let name = file.name;
+        if within == 0 {
+            self.in_flight.insert(reader, Run { name, read_bytes: 0, crc: 0 });
+        }
+        // A follower that continues a transfer of an earlier leader is not sent the beginning.
+        let Some(run) = self.in_flight.get_mut(&reader).filter(|run| run.name == name) else { return true };
+        let end = within + data.len() as u64;
+        // A chunk may be requested twice.
+        if within <= run.read_bytes && run.read_bytes < end {
+            run.crc = crc32c::crc32c_append(run.crc, &data[(run.read_bytes - within) as usize..]);
+            run.read_bytes = end;
+        }
+        if run.read_bytes == file.len_bytes && run.crc != file.crc {
+            self.corrupt.insert(name);
+        }
+        !self.corrupt.contains(&name)
+    }
+
+    /// Forgets all other files.
+    pub(crate) fn retain(&mut self, is_left: impl Fn(FileName) -> bool) {
+        self.in_flight.retain(|_, run| is_left(run.name));
+        self.corrupt.retain(|&name| is_left(name));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::FileId;
+
+    #[test]
+    fn the_last_chunk_shows_whether_the_file_is_what_was_written() {
+        let content: Vec<u8> = (0..100).collect();
+        let file = Listed { name: FileName::Data(FileId(7)), len_bytes: 100, crc: crc32c::crc32c(&content) };
+        let to = Reader::Follower(NodeId::new(2).expect("not zero"));
+        let mut check = ReadCheck::default();
+        for within in [0, 30, 0, 30, 60, 60] {
+            let end = (within + 40).min(100);
+            assert!(check.on_read(to, file, within as u64, &content[within..end]));
+        }
+        assert!(!check.is_corrupt(file.name));
+        let mut corrupt = content.clone();
+        corrupt[50] ^= 1;
+        assert!(check.on_read(to, file, 60, &corrupt[60..]), "it began earlier, at another leader's");
+        assert!(check.on_read(to, file, 0, &corrupt[..60]));
+        assert!(!check.on_read(to, file, 60, &corrupt[60..]));
+        assert!(check.is_corrupt(file.name));
+        assert!(!check.on_read(to, file, 0, &content[..60]), "once is enough");
+        check.retain(|_| false);
+        assert!(!check.is_corrupt(file.name));
+    }
+}

@@ -1,0 +1,68 @@
+//! A checkpoint as it is sent: one sequence of bytes with the files that the follower lacks.
+//!
+//! ```text
+//! stream = (header data-file)… segment…                              numbers are little endian
+//! header = "TENUREDF" cursor:8 length:8 file_crc:4 header_crc:4      no segment begins like this
+//! ```
+
+use bytes::{Buf, BufMut};
+use tenure_raft::Index;
+
+use crate::checkpoint::files::{DataFile, Listed};
+use crate::checkpoint::manifest::Manifest;
+use crate::machine::FileId;
+
+const MAGIC: &[u8; 8] = b"TENUREDF";
+pub(crate) const HEADER_BYTES: usize = 32;
+
+/// A part of the stream.
+#[derive(Clone, Copy)]
+pub(crate) enum Section {
+    Header(DataFile),
+    File(Listed),
+}
+
+impl Section {
+    pub(crate) fn len_bytes(&self) -> u64 {
+        match self {
+            Section::Header(_) => HEADER_BYTES as u64,
+            Section::File(file) => file.len_bytes,
+        }
+    }
+}
+
+/// The section at `offset` for a follower that has a checkpoint up to `above`, the offset within it, and whether it is the last.
+pub(crate) fn section_at(manifest: &Manifest, above: Index, mut offset: u64) -> Option<(Section, u64, bool)> {
+    let files =
+        manifest.files_above(above).flat_map(|file| [Section::Header(*file), Section::File(file.listed())]);
+    let segments = manifest.segments_above(above).iter().map(|segment| Section::File(segment.listed()));
+    let mut sections = files.chain(segments);
+    while let Some(section) = sections.next() {
+        if offset < section.len_bytes() {
+            return Some((section, offset, sections.next().is_none()));
+        }
+        offset -= section.len_bytes();
+    }
+    None
+}
+
+pub(crate) fn encode_header(file: &DataFile) -> Vec<u8> {
+    let mut out = MAGIC.to_vec();
+    out.put_u64_le(file.cursor);
+    out.put_u64_le(file.len_bytes);
+    out.put_u32_le(file.crc);
+    out.put_u32_le(crc32c::crc32c(&out));
+    out
+}
+
+/// The file that follows these [`HEADER_BYTES`], without an id; none if they are not a header.
+pub(crate) fn decode_header(bytes: &[u8]) -> Option<DataFile> {
+    let mut rest = bytes.strip_prefix(MAGIC)?;
+    let file = DataFile {
+        id: FileId(0),
+        cursor: rest.get_u64_le(),
+        len_bytes: rest.get_u64_le(),
+        crc: rest.get_u32_le(),
+    };
+    (encode_header(&file) == bytes).then_some(file)
+}

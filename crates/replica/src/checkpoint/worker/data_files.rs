@@ -1,0 +1,133 @@
+//! The state machine's own files: the worker's side of [`SnapshotFiles`].
+//!
+//! A file has its final name from the beginning. Until a manifest lists it, it is removed at the next start.
+
+use std::io::{self, BufWriter, Write};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use tenure_disk::{Disk, DiskFile, SharedFile};
+
+use super::{CheckpointWorker, Output};
+use crate::checkpoint::fault::{CheckpointFault, fault};
+use crate::checkpoint::files::{DataFile, FileName};
+use crate::machine::{FileId, FileInfo, SnapshotFiles, StateMachine};
+
+const BUFFER_BYTES: usize = 256 << 10;
+
+impl<D: Disk> CheckpointWorker<D> {
+    /// Lets the machine write and drop files. Returns those of the next checkpoint.
+    pub(super) fn save_files(
+        &mut self,
+        machine: &mut impl StateMachine,
+    ) -> Result<Vec<DataFile>, CheckpointFault> {
+        let files = self.checkpoints.last().map(|newest| newest.files.clone()).unwrap_or_default();
+        let mut directory = Directory { worker: self, files, fault: None };
+        let saved = machine.save_files(&mut directory);
+        // The machine may have wrapped or ignored an error of the disk.
+        directory.fault.map_or(Ok(()), Err)?;
+        saved.map_err(|error| CheckpointFault::Save { why: error.to_string() })?;
+        Ok(directory.files)
+    }
+
+    pub(super) fn open_files(
+        &mut self,
+        machine: &mut impl StateMachine,
+        files: &[DataFile],
+    ) -> Result<(), CheckpointFault> {
+        let opened = machine.open_files(&Directory { worker: self, files: files.to_vec(), fault: None });
+        opened.map_err(|error| CheckpointFault::Load { path: self.disk.path_of(""), why: error.to_string() })
+    }
+
+    /// Creates the next data file.
+    pub(super) fn create_data_file(&mut self) -> Result<(FileId, Output<D::File>), CheckpointFault> {
+        let id = self.next_file_id;
+        self.next_file_id.0 += 1;
+        let name = id.to_string();
+        Ok((id, Output::new(self.disk.create(&name).map_err(fault("create", self.disk.path_of(&name)))?)))
+    }
+
+    /// Whether an older checkpoint that no follower needs has a data file that the newest has not.
+    pub(super) fn holds_obsolete_files(&self) -> bool {
+        let Some((newest, older)) = self.checkpoints.split_last() else { return false };
+        let unused = older.iter().filter(|manifest| !self.sent.contains(&manifest.snapshot.last_included));
+        let is_obsolete =
+            |old: &DataFile| newest.files.binary_search_by_key(&old.id, |file| file.id).is_err();
+        unused.flat_map(|manifest| &manifest.files).any(is_obsolete)
+    }
+}
+
+struct Directory<'a, D: Disk> {
+    worker: &'a mut CheckpointWorker<D>,
+    files: Vec<DataFile>,
+    /// The first error of the disk.
+    fault: Option<CheckpointFault>,
+}
+
+impl<D: Disk> Directory<'_, D> {
+    fn fail(&mut self, fault: CheckpointFault) -> io::Error {
+        io::Error::other(self.fault.get_or_insert(fault).to_string())
+    }
+}
+
+impl<D: Disk> SnapshotFiles for Directory<'_, D> {
+    fn list(&self) -> Vec<FileInfo> {
+        let info = |&DataFile { id, cursor, len_bytes, .. }| FileInfo {
+            id,
+            cursor,
+            len_bytes,
+            is_damaged: self.worker.damaged.contains(&id),
+        };
+        self.files.iter().map(info).collect()
+    }
+
+    fn open(&self, id: FileId) -> io::Result<Arc<dyn SharedFile>> {
+        self.worker.disk.share(&id.to_string())
+    }
+
+    fn path(&self, id: FileId) -> PathBuf {
+        self.worker.disk.path_of(&id.to_string())
+    }
+
+    fn create(
+        &mut self,
+        cursor: u64,
+        write: &mut dyn FnMut(&mut dyn Write) -> io::Result<()>,
+    ) -> io::Result<FileId> {
+        let (id, mut output) = self.worker.create_data_file().map_err(|fault| self.fail(fault))?;
+        self.worker.unlisted.push(FileName::Data(id));
+        let mut out =
+            BufWriter::with_capacity(BUFFER_BYTES, Appender { directory: self, id, output: &mut output });
+        write(&mut out).and_then(|()| out.flush())?;
+        drop(out);
+        output.file.sync().map_err(|error| self.fail(fault("sync", self.path(id))(error)))?;
+        self.files.push(DataFile { id, cursor, len_bytes: output.len_bytes, crc: output.crc });
+        Ok(id)
+    }
+
+    fn remove(&mut self, id: FileId) {
+        self.files.retain(|file| file.id != id);
+    }
+
+    fn is_low_on_space(&self) -> bool {
+        self.worker.is_low_on_space
+    }
+}
+
+struct Appender<'a, 'w, D: Disk> {
+    directory: &'a mut Directory<'w, D>,
+    id: FileId,
+    output: &'a mut Output<D::File>,
+}
+
+impl<D: Disk> Write for Appender<'_, '_, D> {
+    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
+        let appended = self.directory.worker.append(self.output, data);
+        appended.map_err(|error| self.directory.fail(fault("write", self.directory.path(self.id))(error)))?;
+        Ok(data.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,178 @@
+//! Stores a checkpoint that another member sends ([`stream`](crate::checkpoint::stream)), and installs it.
+//!
+//! Each data file is stored as a file of this member. The segments are stored as one: after this member's own or, if it was sent
+//! all segments, in place of them.
+
+use tenure_disk::{Disk, DiskFile, ForkedDisk, remove_if_there};
+use tenure_raft::{EntryId, Snapshot};
+
+use super::{CheckpointWorker, KEPT_CHECKPOINTS, Output};
+use crate::checkpoint::fault::{CheckpointFault, fault, not_loaded};
+use crate::checkpoint::files::{DataFile, segment_name};
+use crate::checkpoint::job::CheckpointDone;
+use crate::checkpoint::manifest::Manifest;
+use crate::checkpoint::part::{PartError, SegmentReader};
+use crate::checkpoint::segments::{MAX_SEGMENTS, Segment};
+use crate::checkpoint::stream::{HEADER_BYTES, decode_header};
+use crate::data_dir::names::INCOMING_FILE;
+use crate::machine::StateMachine;
+use crate::state::State;
+
+/// A checkpoint that is arriving.
+pub(super) struct Incoming<F> {
+    /// The data files that are complete and durable.
+    files: Vec<DataFile>,
+    next: Next<F>,
+}
+
+/// What the next bytes belong to.
+enum Next<F> {
+    /// The header of a data file, or else the beginning of the segments.
+    Header(Vec<u8>),
+    Data(DataFile, Output<F>),
+    Segments(Output<F>),
+}
+
+impl<F> Incoming<F> {
+    pub(super) fn fork_onto(&self, disk: &impl ForkedDisk<File = F>) -> Self {
+        let fork = |output: &Output<F>| Output { file: disk.counterpart(&output.file), ..*output };
+        let next = match &self.next {
+            Next::Header(bytes) => Next::Header(bytes.clone()),
+            Next::Data(file, output) => Next::Data(*file, fork(output)),
+            Next::Segments(output) => Next::Segments(fork(output)),
+        };
+        Incoming { files: self.files.clone(), next }
+    }
+}
+
+impl<D: Disk> CheckpointWorker<D> {
+    /// Stores the next chunk; offset 0 begins a new checkpoint. After damaged bytes the rest is ignored, and the installation
+    /// reports it.
+    pub(super) fn store(&mut self, offset: u64, mut data: &[u8]) -> Result<(), CheckpointFault> {
+        if offset == 0 {
+            self.forget_incoming()?;
+            self.incoming = Some(Incoming { files: Vec::new(), next: Next::Header(Vec::new()) });
+        }
+        // The first chunks may have been lost by a restart.
+        let Some(Incoming { mut files, mut next }) = self.incoming.take() else { return Ok(()) };
+        loop {
+            next = match next {
+                Next::Data(file, mut output) if output.len_bytes == file.len_bytes => {
+                    if output.crc != file.crc {
+                        return Ok(());
+                    }
+                    output.file.sync().map_err(fault("sync", self.disk.path_of(&file.id.to_string())))?;
+                    files.push(file);
+                    Next::Header(Vec::new())
+                }
+                Next::Header(bytes) if bytes.len() == HEADER_BYTES => self.begin_file(&bytes)?,
+                next if data.is_empty() => {
+                    self.incoming = Some(Incoming { files, next });
+                    return Ok(());
+                }
+                Next::Header(mut bytes) => {
+                    bytes.extend_from_slice(take(&mut data, (HEADER_BYTES - bytes.len()) as u64));
+                    Next::Header(bytes)
+                }
+                Next::Data(file, mut output) => {
+                    let bytes = take(&mut data, file.len_bytes - output.len_bytes);
+                    self.append(&mut output, bytes)
+                        .map_err(fault("write", self.disk.path_of(&file.id.to_string())))?;
+                    Next::Data(file, output)
+                }
+                Next::Segments(mut output) => {
+                    self.append(&mut output, take(&mut data, u64::MAX))
+                        .map_err(fault("write", self.disk.path_of(INCOMING_FILE)))?;
+                    Next::Segments(output)
+                }
+            };
+        }
+    }
+
+    fn begin_file(&mut self, first_bytes: &[u8]) -> Result<Next<D::File>, CheckpointFault> {
+        if let Some(file) = decode_header(first_bytes) {
+            let (id, output) = self.create_data_file()?;
+            self.received.push(id);
+            return Ok(Next::Data(DataFile { id, ..file }, output));
+        }
+        let path = self.disk.path_of(INCOMING_FILE);
+        let mut output = Output::new(self.disk.create(INCOMING_FILE).map_err(fault("create", path.clone()))?);
+        self.append(&mut output, first_bytes).map_err(fault("write", path))?;
+        Ok(Next::Segments(output))
+    }
+
+    /// Removes what has arrived of a checkpoint.
+    fn forget_incoming(&mut self) -> Result<(), CheckpointFault> {
+        self.incoming = None;
+        remove_if_there(&self.disk, INCOMING_FILE)
+            .map_err(fault("remove", self.disk.path_of(INCOMING_FILE)))?;
+        if std::mem::take(&mut self.received).is_empty() { Ok(()) } else { self.remove_old(KEPT_CHECKPOINTS) }
+    }
+
+    pub(super) fn discard_incoming(
+        &mut self,
+        last_included: EntryId,
+        why: &CheckpointFault,
+    ) -> Result<CheckpointDone, CheckpointFault> {
+        self.forget_incoming()?;
+        Ok(CheckpointDone::NotKept { last_included, why: why.to_string() })
+    }
+
+    pub(super) fn install<M: StateMachine>(
+        &mut self,
+        snapshot: &Snapshot,
+        state: &mut State<M>,
+    ) -> Result<CheckpointDone, CheckpointFault> {
+        let last_included = snapshot.last_included;
+        let path = self.disk.path_of(INCOMING_FILE);
+        let Some(Incoming { files: received, next: Next::Segments(Output { mut file, len_bytes, crc }) }) =
+            self.incoming.take()
+        else {
+            return Ok(CheckpointDone::Damaged { last_included });
+        };
+        let (since, cursor) = match SegmentReader::new(&file, len_bytes).verify() {
+            Ok((since, last)) if last.applied_index == last_included.index => (since, last.cursor),
+            Ok(_) | Err(PartError::Damaged(_)) => return Ok(CheckpointDone::Damaged { last_included }),
+            Err(error) => return Err(not_loaded(error, &path)),
+        };
+        // A checkpoint that builds on our own is stored after it.
+        let own = self.checkpoints.last().filter(|_| since.is_some());
+        let (mut segments, mut files) =
+            own.map(|newest| (newest.segments.clone(), newest.files.clone())).unwrap_or_default();
+        let follows = |since| segments.last().is_some_and(|last| last.cursor >= since) && !self.is_suspect;
+        if segments.len() == MAX_SEGMENTS || !since.is_none_or(follows) {
+            return Ok(CheckpointDone::CannotFollow { last_included });
+        }
+        files.extend(received);
+        files.sort_unstable_by_key(|file| file.id);
+        // A fork is loaded first, so that a snapshot that fails to load replaces nothing. The machine itself is loaded last: it
+        // cannot be set back if the disk is full, and its own storage must not be ahead of the checkpoints after a crash.
+        if state.is_fork {
+            self.open_files(&mut state.machine, &files)?;
+            SegmentReader::new(&file, len_bytes).load(state).map_err(|error| not_loaded(error, &path))?;
+        }
+        file.sync().map_err(fault("sync", path))?;
+        segments.push(Segment { last_included, cursor, len_bytes, crc });
+        self.publish(INCOMING_FILE, Manifest { snapshot: snapshot.clone(), segments, files: files.clone() })?;
+        self.received.clear();
+        self.is_suspect = false;
+        if !state.is_fork {
+            self.open_files(&mut state.machine, &files)?;
+            let path = self.disk.path_of(&segment_name(last_included));
+            let loaded = SegmentReader::new(&file, len_bytes).load(state);
+            // Never a reason to try again later: the machine may be half loaded.
+            loaded.map_err(|error| match not_loaded(error, &path) {
+                CheckpointFault::Io { source, .. } => CheckpointFault::Load { path, why: source.to_string() },
+                fault => fault,
+            })?;
+        }
+        Ok(CheckpointDone::Installed { last_included })
+    }
+}
+
+/// Takes at most `max_bytes` from the front.
+fn take<'a>(data: &mut &'a [u8], max_bytes: u64) -> &'a [u8] {
+    let taken;
+    (taken, *data) = data.split_at(max_bytes.min(data.len() as u64) as usize);
+    taken
+}

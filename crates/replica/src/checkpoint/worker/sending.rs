@@ -1,0 +1,89 @@
+//! Reads checkpoints back: for followers, and to find damage before a follower or a restart needs the file.
+//!
+//! A damaged segment is healed from memory: the next checkpoint is written completely. A damaged data file is reported to the state
+//! machine at that checkpoint.
+
+use bytes::Bytes;
+use tenure_disk::{Disk, lacks_space};
+use tenure_raft::{EntryId, Index, NodeId, SnapshotChunk};
+
+use super::CheckpointWorker;
+use crate::checkpoint::files::{FileName, Listed, read_exact};
+use crate::checkpoint::job::CheckpointDone;
+use crate::checkpoint::read_check::Reader;
+use crate::checkpoint::stream::{Section, encode_header, section_at};
+
+/// How much one step of the scrub reads.
+const SCRUB_BYTES: u64 = 1 << 20;
+
+impl<D: Disk> CheckpointWorker<D> {
+    /// A chunk ends at the end of its file, if not before. A read error affects only the follower that needs the chunk.
+    pub(super) fn load(
+        &mut self,
+        to: NodeId,
+        last_included: EntryId,
+        above: Index,
+        offset: u64,
+        max_bytes: usize,
+    ) -> CheckpointDone {
+        let unavailable = |unreadable| CheckpointDone::Unavailable { to, last_included, unreadable };
+        let manifest = self.checkpoints.iter().find(|it| it.snapshot.last_included == last_included);
+        let Some(manifest) = manifest else { return unavailable(None) };
+        let (snapshot, section) = (manifest.snapshot.clone(), section_at(manifest, above, offset));
+        let loaded = |data, done| CheckpointDone::Loaded {
+            to,
+            snapshot,
+            chunk: SnapshotChunk { above, offset, data, done },
+        };
+        let Some((section, within, is_last)) = section else { return loaded(Bytes::new(), true) };
+        let len = (section.len_bytes() - within).min(max_bytes as u64);
+        let data = match section {
+            Section::Header(file) => Ok(encode_header(&file)[within as usize..][..len as usize].to_vec()),
+            Section::File(file) => self.read(Reader::Follower(to), file, within, len),
+        };
+        data.map_or_else(unavailable, |data| {
+            loaded(data.into(), is_last && within + len == section.len_bytes())
+        })
+    }
+
+    /// Verifies the next bytes of the newest checkpoint.
+    pub(super) fn scrub(&mut self) -> CheckpointDone {
+        let at = self.scrub_at.take();
+        let is_left = |file: &Listed| {
+            at.is_none_or(|(name, offset)| file.name > name || file.name == name && offset < file.len_bytes)
+        };
+        let Some(file) = self.checkpoints.last().and_then(|newest| newest.listed().find(is_left)) else {
+            return CheckpointDone::Scrubbed { is_complete: true, damage: None };
+        };
+        let within = at.filter(|&(name, _)| name == file.name).map_or(0, |(_, offset)| offset);
+        let len = (file.len_bytes - within).min(SCRUB_BYTES);
+        let read = self.read(Reader::Scrub, file, within, len);
+        self.scrub_at = Some((file.name, if read.is_ok() { within + len } else { file.len_bytes }));
+        CheckpointDone::Scrubbed { is_complete: false, damage: read.err().flatten() }
+    }
+
+    /// The error says how the file is damaged; none if it only cannot be opened now.
+    fn read(
+        &mut self,
+        reader: Reader,
+        file: Listed,
+        within: u64,
+        len: u64,
+    ) -> Result<Vec<u8>, Option<String>> {
+        let name = file.name.text();
+        let path = self.disk.path_of(&name);
+        let read = (!self.reads.is_corrupt(file.name))
+            .then(|| self.disk.open(&name).and_then(|opened| read_exact(&opened, within, len as usize)));
+        let why = match read {
+            Some(Ok(data)) if self.reads.on_read(reader, file, within, &data) => return Ok(data),
+            Some(Ok(_)) | None => format!("{} is not what was written", path.display()),
+            Some(Err(error)) if lacks_space(&error) => return Err(None),
+            Some(Err(error)) => format!("cannot read {}: {error}", path.display()),
+        };
+        match file.name {
+            FileName::Segment(_) => self.is_suspect = true,
+            FileName::Data(id) => drop(self.damaged.insert(id)),
+        }
+        Err(Some(why))
+    }
+}

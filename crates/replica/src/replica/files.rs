@@ -1,0 +1,104 @@
+//! Upkeep of the files of checkpoints: the state machine adopts new ones, the scrub finds damaged ones, and checkpoints that are
+//! taken only for that purpose replace damaged and obsolete ones.
+
+use std::collections::BTreeSet;
+
+use tenure_raft::Time;
+
+use super::Replica;
+use crate::Options;
+use crate::checkpoint::job::CheckpointJob;
+use crate::job::Job;
+use crate::machine::{FileId, Garbage, StateMachine};
+use crate::message::Repair;
+use crate::state::State;
+
+/// The first pass of the scrub begins at most this long after the start: a start does not read the data files.
+const FIRST_SCRUB_US: u64 = 10_000_000;
+/// The pause between two steps of a mebibyte each.
+const SCRUB_PAUSE_US: u64 = 50_000;
+
+/// What is to be done about files.
+#[derive(Clone, Debug)]
+pub(super) struct Upkeep<M> {
+    /// The fork that the last checkpoint has saved, until the state machine has adopted its files.
+    pub(super) saved: Option<Box<State<M>>>,
+    /// The worker needs another checkpoint.
+    pub(super) needs_checkpoint: bool,
+    /// See [`Replica::report_damage`].
+    pub(super) damaged: BTreeSet<FileId>,
+    /// While a checkpoint waits for a new entry, when the leader is asked for one again.
+    ask_at: Option<Time>,
+    scrub_at: Time,
+}
+
+impl<M> Upkeep<M> {
+    pub(super) fn new(now: Time, options: &Options) -> Self {
+        let interval_us = options.scrub_interval_us;
+        let scrub_at =
+            if interval_us == 0 { Time::NEVER } else { now.after(interval_us.min(FIRST_SCRUB_US)) };
+        Upkeep { saved: None, needs_checkpoint: false, damaged: BTreeSet::new(), ask_at: None, scrub_at }
+    }
+
+    pub(super) fn next_deadline(&self) -> Time {
+        self.ask_at.unwrap_or(Time::NEVER).min(self.scrub_at)
+    }
+}
+
+impl<M: StateMachine> Replica<M> {
+    /// The application could not read a file of the state machine. The next checkpoint, which is taken soon, lists it as
+    /// [damaged](crate::FileInfo::is_damaged).
+    pub fn report_damage(&mut self, id: FileId) {
+        self.upkeep.damaged.insert(id);
+        self.upkeep.needs_checkpoint = true;
+    }
+
+    /// Whether a checkpoint is wanted for the sake of files.
+    pub fn needs_upkeep(&self) -> bool {
+        self.upkeep.needs_checkpoint || self.slot.machine().is_some_and(M::needs_snapshot)
+    }
+
+    /// Whether a checkpoint is being written, or its files are not adopted yet. A fork that is made meanwhile has the old files.
+    pub(super) fn is_saving(&self) -> bool {
+        self.checkpoint.is_running() || self.upkeep.saved.is_some()
+    }
+
+    /// Not while the apply worker has a fork, which is about to replace the state.
+    pub(super) fn adopt_files(&mut self) {
+        if !self.applying.is_running
+            && let Some(state) = self.slot.state_mut()
+            && let Some(saved) = self.upkeep.saved.take()
+        {
+            state.machine.adopt_files(&saved.machine);
+            self.jobs.push_back(Job::Discard(Garbage::new(saved)));
+        }
+    }
+
+    /// Returns whether it may have proposed an entry.
+    pub(super) fn look_after_files(&mut self) -> bool {
+        if self.upkeep.scrub_at <= self.now {
+            self.upkeep.scrub_at = Time::NEVER;
+            self.jobs.push_back(Job::Checkpoint(CheckpointJob::Scrub));
+        }
+        let applied = self.node.log().last_applied();
+        let is_wanted = !self.is_saving() && self.needs_upkeep();
+        if is_wanted {
+            self.checkpoint.ask();
+        }
+        if !is_wanted || !self.checkpoint.covers(applied) {
+            self.upkeep.ask_at = None;
+        } else if self.upkeep.ask_at.is_none_or(|at| at <= self.now) {
+            self.upkeep.ask_at = Some(self.now.after(self.options.forward_repeat_us));
+            self.ask_leader(Repair::NeedsEntry(applied));
+            return true;
+        }
+        false
+    }
+
+    pub(super) fn on_scrubbed(&mut self, is_complete: bool, is_damaged: bool) {
+        let interval_us = self.options.scrub_interval_us;
+        self.upkeep.scrub_at =
+            self.now.after(if is_complete { interval_us } else { SCRUB_PAUSE_US.min(interval_us) });
+        self.upkeep.needs_checkpoint |= is_damaged;
+    }
+}
