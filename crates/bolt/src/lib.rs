@@ -21,7 +21,7 @@
 mod reading;
 mod writing;
 
-pub use reading::{BoltError, len_bytes, read, read_all};
+pub use reading::{BoltError, Source, len_bytes, read, read_all, read_with_offsets};
 pub use writing::{Bucket, File, Pairs};
 
 const PAGE_BYTES: usize = 4096;

@@ -100,5 +100,5 @@ fn pairs_that_overlap_are_damage() {
         let value = element as u32 + position + 1;
         page[element + 12..element + 16].copy_from_slice(&(4096 - value).to_le_bytes());
     }
-    assert!(matches!(read(&file.into(), "first", |_, _| ()), Err(BoltError::Page(_))));
+    assert!(matches!(read(&Bytes::from(file), "first", |_, _| ()), Err(BoltError::Page(_))));
 }

@@ -8,9 +8,11 @@ mod command;
 pub mod lock;
 mod machine;
 mod renewals;
+mod values;
 mod view;
 
 pub use command::Proposal;
 pub use machine::{Compacted, Kv, Written};
 pub use renewals::{KeptAlive, Renewals};
+pub use values::{UnreadableValue, ValueCache, ValueOptions, ValueStatus};
 pub use view::{KvReplica, ReadPoint, Replica, Status};

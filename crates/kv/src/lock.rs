@@ -96,7 +96,8 @@ pub enum Step {
 impl Claim {
     /// The claim that [`enqueue`] has written at this revision.
     pub fn of(response: TxnResponse, revision: i64) -> Claim {
-        let Some(ResponseOp::Range(mut found)) = response.settled().responses.pop() else {
+        let mut response = response.settled().expect("it sorts by no value");
+        let Some(ResponseOp::Range(mut found)) = response.responses.pop() else {
             panic!("the last operation is a range");
         };
         let KeyValue { key, lease, create_revision, .. } = found.kvs.pop().expect("it was just written");

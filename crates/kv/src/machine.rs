@@ -1,17 +1,20 @@
 //! The store behind the interface of a state machine.
 
+use std::convert::Infallible;
 use std::io::{self, Read, Write};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use tenure_raft::ClusterTime;
-use tenure_replica::{ClusterEvent, Context, Options, StateMachine};
+use tenure_replica::{ClusterEvent, Context, Options, SnapshotFiles, StateMachine};
 use tenure_store::checkpoint::{Reader, Verifier, Writer};
 use tenure_store::{
     Alarm, AlarmKind, Applied, Caller, CallerCommand, ClusterCommand, Command, KeyCommand, LeaseCommand,
-    Limits, OperationCounts, Rejection, Response, Snapshot, Store,
+    Limits, OperationCounts, Rejection, Response, Snapshot, Store, ValueError, ValueFile,
 };
 
 use crate::command::{self, Proposal};
+use crate::values::{self, Storage, UnreadableValue, ValueOptions, ValueStatus};
 
 /// A command that touches more keys than this is slow.
 const MAX_INLINE_KEYS: usize = 256;
@@ -20,6 +23,7 @@ const MAX_INLINE_KEYS: usize = 256;
 #[derive(Clone, Debug)]
 pub struct Kv {
     store: Store,
+    storage: Storage,
     /// What this member has applied since its start. Not part of the state.
     operations: OperationCounts,
     max_inline_keys: usize,
@@ -55,7 +59,24 @@ impl Default for Kv {
 impl Kv {
     /// A state machine with this store.
     pub fn new(store: Store) -> Kv {
-        Kv { store, operations: OperationCounts::default(), max_inline_keys: MAX_INLINE_KEYS }
+        let (storage, operations) = Default::default();
+        Kv { store, storage, operations, max_inline_keys: MAX_INLINE_KEYS }
+            .with_values(ValueOptions::default())
+    }
+
+    /// The same for a store from a backup, whose values are in `source` until its first checkpoint.
+    pub fn restored(mut store: Store, source: Arc<dyn ValueFile>) -> Kv {
+        let storage = Storage::new(ValueOptions::default(), Some(source));
+        storage.attach(&mut store);
+        Kv { store, storage, ..Kv::default() }
+    }
+
+    /// The same, with other settings for large values. It must not have files yet.
+    #[must_use]
+    pub fn with_values(mut self, options: ValueOptions) -> Kv {
+        self.storage = Storage::new(options, None);
+        self.storage.attach(&mut self.store);
+        self
     }
 
     /// The same, but a command is slow if it touches more than `keys` keys.
@@ -72,6 +93,45 @@ impl Kv {
     /// The operations on keys that this member has applied since its start.
     pub fn operations(&self) -> OperationCounts {
         self.operations
+    }
+
+    /// The value files.
+    pub fn value_status(&self) -> ValueStatus {
+        self.storage.status(&self.store)
+    }
+
+    /// Applies a command with `execute`, and passes on what it has left.
+    fn apply_with<E>(
+        &mut self,
+        context: &mut Context<'_>,
+        command: &Command,
+        execute: impl FnOnce(&mut Kv, u64, bool) -> Result<Written, E>,
+    ) -> Result<Written, E> {
+        self.store.set_time(context.time.0);
+        let compaction = match command.without_caller() {
+            Command::Keys(KeyCommand::Compact { revision, .. }) => Some((self.store.snapshot(), *revision)),
+            _ => None,
+        };
+        let written = execute(self, context.index.0, context.is_awaited)?;
+        self.operations += self.store.take_operations();
+        if let Some(garbage) = self.store.take_garbage() {
+            context.drop_in_background(garbage);
+        }
+        if let Some((before, revision)) = compaction.filter(|_| written.result.is_ok()) {
+            self.storage.on_compacted(before.size_bytes() - self.store.size_bytes());
+            context.notify(Compacted { before, revision, is_replay: context.is_replay });
+        }
+        Ok(written)
+    }
+
+    fn try_execute(
+        &mut self,
+        index: u64,
+        command: &Command,
+        is_awaited: bool,
+    ) -> Result<Written, ValueError> {
+        let Applied { result, revision, .. } = self.store.try_apply(index, command, is_awaited)?;
+        Ok(Written { result, revision })
     }
 
     fn execute(&mut self, index: u64, command: &Command, is_awaited: bool) -> Written {
@@ -105,6 +165,7 @@ impl Kv {
             reader.push(&buffer[..count]).map_err(io::Error::other)?;
         }
         self.store = reader.finish().map_err(io::Error::other)?;
+        self.storage.on_loaded(&mut self.store);
         Ok(())
     }
 }
@@ -118,20 +179,24 @@ impl StateMachine for Kv {
     const STOPS_ON_DISAGREEMENT: bool = false;
 
     fn apply(&mut self, context: &mut Context<'_>, Proposal(command): &Proposal) -> Written {
-        self.store.set_time(context.time.0);
-        let compaction = match command.without_caller() {
-            Command::Keys(KeyCommand::Compact { revision, .. }) => Some((self.store.snapshot(), *revision)),
-            _ => None,
-        };
-        let written = self.execute(context.index.0, command, context.is_awaited);
-        self.operations += self.store.take_operations();
-        if let Some(garbage) = self.store.take_garbage() {
-            context.drop_in_background(garbage);
-        }
-        if let Some((before, revision)) = compaction.filter(|_| written.result.is_ok()) {
-            context.notify(Compacted { before, revision, is_replay: context.is_replay });
-        }
+        let execute =
+            |kv: &mut Kv, index, is_awaited| Ok::<_, Infallible>(kv.execute(index, command, is_awaited));
+        let Ok(written) = self.apply_with(context, command, execute);
         written
+    }
+
+    fn try_apply(&mut self, context: &mut Context<'_>, proposal: &Proposal) -> io::Result<Written> {
+        // Being able to undo a command costs a copy of the paths that it changes.
+        if !self.is_slow(proposal) {
+            return Ok(self.apply(context, proposal));
+        }
+        let Proposal(command) = proposal;
+        let written = self
+            .apply_with(context, command, |kv, index, is_awaited| kv.try_execute(index, command, is_awaited));
+        written.map_err(|error| {
+            self.storage.on_unreadable(error.value);
+            io::Error::other(UnreadableValue(error))
+        })
     }
 
     fn advance(&mut self, context: &mut Context<'_>, event: ClusterEvent<'_>) {
@@ -177,7 +242,7 @@ impl StateMachine for Kv {
     }
 
     fn fork(&self) -> Option<Kv> {
-        Some(Kv { store: self.store.fork(), ..*self })
+        Some(Kv { store: self.store.fork(), storage: self.storage.clone(), ..*self })
     }
 
     fn is_slow(&self, Proposal(command): &Proposal) -> bool {
@@ -210,7 +275,7 @@ impl StateMachine for Kv {
     }
 
     fn snapshot_bytes(&self) -> u64 {
-        self.store.checkpoint_bytes()
+        self.store.checkpoint_bytes() + self.storage.next_write_bytes(&self.store)
     }
 
     fn needs_space(Proposal(command): &Proposal) -> bool {
@@ -244,5 +309,40 @@ impl StateMachine for Kv {
 
     fn forget_changes(&mut self, through: u64) {
         self.store.forget_compacted_tombstones(through as i64);
+    }
+
+    fn save_files(&mut self, files: &mut dyn SnapshotFiles) -> io::Result<()> {
+        self.storage.save(&mut self.store, files)
+    }
+
+    /// A file that cannot be opened does not stop the member: its values are repaired from the others.
+    fn open_files(&mut self, files: &dyn SnapshotFiles) -> io::Result<()> {
+        self.storage.open(&mut self.store, files);
+        Ok(())
+    }
+
+    fn adopt_files(&mut self, saved: &Kv) {
+        self.storage.adopt(&saved.storage);
+        self.store.values_mut().adopt(saved.store.values(), saved.store.revision());
+    }
+
+    fn unsaved_bytes(&self) -> u64 {
+        self.store.values().unsaved_bytes()
+    }
+
+    fn needs_snapshot(&self) -> bool {
+        self.storage.needs_snapshot(&self.store)
+    }
+
+    fn repair_request(&self, attempt: u64) -> Option<Bytes> {
+        values::request(&self.storage, attempt)
+    }
+
+    fn serve_repair(&self, request: &Bytes) -> Option<Bytes> {
+        values::serve(&self.store, request)
+    }
+
+    fn repair(&mut self, response: &Bytes) -> bool {
+        values::repair(&mut self.storage, &mut self.store, response)
     }
 }

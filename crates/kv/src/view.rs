@@ -4,7 +4,7 @@ use tenure_raft::ClusterTime;
 use tenure_replica::ReplicaStatus;
 use tenure_store::{Alarm, AlarmKind, ApiVersion, OperationCounts, Snapshot, Store};
 
-use crate::Kv;
+use crate::{Kv, ValueStatus};
 
 /// A member of the key-value service.
 pub type Replica = tenure_replica::Replica<Kv>;
@@ -39,6 +39,14 @@ pub struct Status {
     pub downgrade: Option<ApiVersion>,
     /// The part of the store that a compaction would leave, in bytes.
     pub live_bytes: u64,
+    /// The part that has to be in memory, in bytes.
+    pub index_bytes: u64,
+    /// The size of that part beyond which puts are refused.
+    pub index_limit_bytes: Option<u64>,
+    /// What this member has of the store in memory, in bytes.
+    pub resident_bytes: u64,
+    /// The value files.
+    pub values: ValueStatus,
     /// The alarms in force.
     pub alarms: Vec<Alarm>,
     /// Whether puts are refused, for lack of space or by an alarm.
@@ -50,7 +58,10 @@ pub trait KvReplica {
     /// The store, as this member has applied it.
     fn store(&self) -> &Store;
 
-    /// A snapshot of it.
+    /// Its value files.
+    fn value_status(&self) -> ValueStatus;
+
+    /// A snapshot of the store.
     fn read_point(&self) -> ReadPoint;
 
     /// The status of the member and its store.
@@ -64,6 +75,10 @@ fn machine(replica: &Replica) -> &Kv {
 impl KvReplica for Replica {
     fn store(&self) -> &Store {
         machine(self).store()
+    }
+
+    fn value_status(&self) -> ValueStatus {
+        machine(self).value_status()
     }
 
     fn read_point(&self) -> ReadPoint {
@@ -84,8 +99,13 @@ impl KvReplica for Replica {
             operations: machine(self).operations(),
             downgrade: store.downgrade(),
             live_bytes: store.live_bytes(),
+            index_bytes: store.index_bytes(),
+            index_limit_bytes: store.index_limit_bytes(),
+            values: self.value_status(),
+            resident_bytes: store.resident_bytes(),
             alarms: store.alarms().collect(),
             refuses_puts: replica.refuses_puts
+                || store.index_limit_bytes().is_some_and(|limit_bytes| store.index_bytes() > limit_bytes)
                 || store.alarms().any(|alarm| alarm.kind == AlarmKind::NoSpace),
             replica,
         }

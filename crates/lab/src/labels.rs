@@ -185,7 +185,10 @@ impl Names {
 
     /// What a read of all keys shows.
     pub(crate) fn pairs(&self, range: &RangeResponse) -> String {
-        let pairs = range.kvs.iter().map(|kv| format!("{}={}", key_name(&kv.key), self.number(&kv.value)));
+        let pairs = range
+            .kvs
+            .iter()
+            .map(|kv| format!("{}={}", key_name(&kv.key), self.number(&kv.value.clone().into_bytes())));
         let pairs: Vec<String> = pairs.collect();
         if pairs.is_empty() { "nothing".to_owned() } else { pairs.join(" ") }
     }

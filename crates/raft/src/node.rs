@@ -264,6 +264,11 @@ impl Node {
         (self.is_apply_paused, self.log.applying_index) = (true, self.log.last_applied);
     }
 
+    /// Whether apply is [paused](Node::pause_apply).
+    pub fn is_apply_paused(&self) -> bool {
+        self.is_apply_paused
+    }
+
     /// The entries that are not applied are given out again.
     pub fn resume_apply(&mut self, now: Time) {
         self.observe(now);

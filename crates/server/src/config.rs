@@ -62,9 +62,11 @@ pub struct Config {
     pub max_txn_ops: usize,
     /// How much the state may take; more puts are refused then. None for no limit.
     pub quota_bytes: Option<u64>,
+    /// The memory that this member may use, in bytes; none for no limit.
+    pub memory_budget_bytes: Option<u64>,
     /// How much history is kept when the leader compacts it from time to time.
     pub auto_compaction: AutoCompaction,
-    /// How often the whole state is checked for damaged memory; never if it is zero.
+    /// How often the whole state is checked for damaged memory and files. If it is zero, only the files are, every six hours.
     pub corrupt_check_interval: Duration,
     /// The cost of hashing a password (bcrypt); each step doubles the time.
     pub bcrypt_cost: u32,
@@ -275,6 +277,7 @@ impl Config {
         tenure_service::Options {
             max_request_bytes: self.max_request_bytes,
             max_txn_ops: self.max_txn_ops,
+            memory_budget_bytes: self.memory_budget_bytes,
             auto_compaction: self.auto_compaction,
             corrupt_check_interval: self.corrupt_check_interval,
             bcrypt_cost: self.bcrypt_cost,
@@ -312,7 +315,14 @@ impl Config {
     pub(crate) fn member_options(&self) -> Options {
         // A flag that is not given is no difference to the first start.
         let default_urls = || (!self.has_begun()).then(|| self.advertised_peer_urls());
+        let defaults = Options::new(&self.name, &self.data_dir, "");
         Options {
+            max_unsaved_bytes: defaults
+                .max_unsaved_bytes
+                .min(self.memory_budget_bytes.unwrap_or(u64::MAX) / 32),
+            scrub_interval: Some(self.corrupt_check_interval)
+                .filter(|interval| !interval.is_zero())
+                .unwrap_or(defaults.scrub_interval),
             initial_cluster: self.initial_cluster.clone(),
             initial_cluster_token: self.initial_cluster_token.clone(),
             initial_advertise_peer_urls: self.initial_advertise_peer_urls.clone().or_else(default_urls),
@@ -333,7 +343,7 @@ impl Config {
             snapshot_entries: self.snapshot_count,
             catch_up_entries: self.snapshot_catchup_entries,
             max_feature_level: pretended_level().unwrap_or(FeatureLevel::MAX),
-            ..Options::new(&self.name, &self.data_dir, "")
+            ..defaults
         }
     }
 }

@@ -9,11 +9,13 @@ mod config;
 mod error;
 mod listeners;
 mod markers;
+mod memory;
 mod serve;
 
 pub use config::{Config, ConfigError};
 pub use error::ServeError;
 pub use listeners::ListenError;
+pub use memory::available_memory_bytes;
 pub use serve::{restore, serve};
 pub use tenure_etcd::{API_VERSION, OnLogLevel, RestoreError, RestoreOptions, VERSION};
 pub use tenure_net::tls::{TlsError, TlsProtocol, TlsSettings};

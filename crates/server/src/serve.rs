@@ -1,5 +1,6 @@
 //! Starts a member, runs it, and stops it cleanly.
 
+use std::fs::File;
 use std::future::Future;
 use std::pin::Pin;
 use std::time::Duration;
@@ -71,6 +72,7 @@ async fn run(
         member = format!("{:x}", identity.member_id.as_u64()),
         cluster = format!("{:x}", identity.cluster_id),
         data_dir = %config.data_dir.display(),
+        memory_budget_bytes = config.memory_budget_bytes,
         "snapshot-catchup-entries" = config.snapshot_catchup_entries,
         "started"
     );
@@ -112,16 +114,16 @@ async fn supervise(
 /// must be restored from the same file, with the same options.
 pub fn restore(
     config: &Config,
-    file: Vec<u8>,
+    file: File,
     options: RestoreOptions,
 ) -> Pin<Box<dyn Future<Output = Result<(), ServeError>> + '_>> {
     // Boxed for the same reason as `serve`.
     Box::pin(async move {
-        let store = tenure_etcd::read_snapshot(file, options)?;
+        let machine = tenure_etcd::read_snapshot(file, options)?;
         if !markers::is_empty(&config.data_dir) {
             return Err(StartError::NotEmpty { data_dir: config.data_dir.clone() }.into());
         }
-        tenure_runtime::restore(&config.member_options(), Kv::new(store)).await?;
+        tenure_runtime::restore(&config.member_options(), machine).await?;
         markers::keep_etcd_out(&config.data_dir)
     })
 }

@@ -21,6 +21,7 @@ pub mod watch;
 pub use auth::jwt::{Jwt, JwtSettings, SignMethod};
 pub use error::{AuthError, Error, Limit};
 pub use member::no_space_alarm::NoSpaceAlarm;
+pub use member::value_reader::ValueReader;
 pub use metrics::{Metrics, WatchGauges};
 pub use requests::concurrency::Held;
 pub use requests::reads::AT_ONCE;

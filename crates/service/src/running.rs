@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 
 use crate::admission::blocking_pool::BlockingPool;
 use crate::admission::fair_queue::{FairQueue, Policy};
+use crate::admission::memory_budget::MemoryBudget;
 use crate::admission::write_admission::WriteAdmission;
 use crate::auth::jwt::Jwt;
 use crate::auth::passwords::Passwords;
@@ -23,15 +24,19 @@ use crate::member::no_space_alarm::NoSpaceAlarm;
 use crate::member::published_state::PublishedState;
 use crate::member::publisher::Publisher;
 use crate::member::renewals;
+use crate::member::value_reader::ValueReader;
 use crate::metrics::Metrics;
 use crate::service::{AuthReadiness, Service, Shared};
 use crate::tasks::auto_compaction::{self, AutoCompaction};
 use crate::tasks::readiness::{self, OnPhase};
-use crate::tasks::{auth_ready, scrub, secret};
+use crate::tasks::{auth_ready, memory_budget, scrub, secret};
 use crate::watch::dispatcher::Dispatcher;
 
 /// How many renewals may be in flight, besides the first of each stream.
 const MAX_PIPELINED_RENEWALS: usize = 16 << 10;
+
+/// The page cache is behind the cache of values, which only saves system calls and decompression.
+const MAX_CACHE_BYTES: usize = 64 << 20;
 
 /// The settings of the service. The defaults are etcd's.
 pub struct Options {
@@ -41,6 +46,9 @@ pub struct Options {
     pub max_txn_ops: usize,
     /// The member's election timeout. The shortest lease follows from it.
     pub election_timeout: Duration,
+    /// The memory that this member may use, in bytes; none for no limit. Half of it is for the index, at most a quarter for clients,
+    /// and a thirty-second for the cache of values.
+    pub memory_budget_bytes: Option<u64>,
     /// How much history the leader keeps when it compacts by itself.
     pub auto_compaction: AutoCompaction,
     /// How often the whole state is checked for damaged memory; never if it is zero.
@@ -61,6 +69,7 @@ impl Default for Options {
             max_request_bytes: 3 << 19,
             max_txn_ops: 128,
             election_timeout: Duration::from_secs(1),
+            memory_budget_bytes: None,
             auto_compaction: AutoCompaction::Off,
             corrupt_check_interval: Duration::ZERO,
             bcrypt_cost: 10,
@@ -119,7 +128,10 @@ impl Running {
         let publisher =
             Publisher::new(state.clone(), slot, publish_users, compaction_hashes.clone(), pool.clone());
         let member = start(publisher, dispatcher, report_fault.clone())?;
+        let budget_bytes =
+            options.memory_budget_bytes.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(usize::MAX);
         let service = Service::new(Shared {
+            values: ValueReader::new(member.clone(), (budget_bytes / 32).min(MAX_CACHE_BYTES)),
             limits: Limits { max_txn_ops: options.max_txn_ops },
             max_request_bytes: options.max_request_bytes,
             leadership: member.leadership(),
@@ -141,7 +153,7 @@ impl Running {
             writes: WriteAdmission::new(),
             refused_proposals: 0.into(),
             no_space: NoSpaceAlarm::default(),
-            memory: Arc::default(),
+            memory: Arc::new(MemoryBudget::within(budget_bytes / 4)),
             compaction_hashes,
             watches,
             lease_ids: LeaseIds::start().map_err(|error| thread_error(error.into()))?,
@@ -152,6 +164,7 @@ impl Running {
         let alone_after = 2 * options.election_timeout;
         tasks.spawn(auth_ready::run(service.clone(), publish_readiness, has_all_users, alone_after));
         tasks.spawn(scrub::run(service.clone(), report_fault, options.corrupt_check_interval));
+        tasks.spawn(memory_budget::run(service.clone(), options.memory_budget_bytes.unwrap_or(0)));
         tasks.spawn(secret::run(service.clone()));
         tasks.spawn(auto_compaction::run(service.clone(), options.auto_compaction));
         Ok(Running { service, faults, tasks, stopping })

@@ -25,6 +25,7 @@ use crate::member::lease_ids::LeaseIds;
 use crate::member::no_space_alarm::NoSpaceAlarm;
 use crate::member::published_state::PublishedState;
 use crate::member::renewals::Renewal;
+use crate::member::value_reader::ValueReader;
 use crate::metrics::Metrics;
 use crate::watch::Hub;
 
@@ -48,6 +49,7 @@ pub(crate) struct Shared {
     pub(crate) renewal_permits: FairQueue,
     pub(crate) metrics: Metrics,
     pub(crate) pool: Arc<BlockingPool>,
+    pub(crate) values: ValueReader,
     pub(crate) writes: WriteAdmission,
     pub(crate) refused_proposals: AtomicU64,
     pub(crate) no_space: NoSpaceAlarm,
@@ -278,6 +280,11 @@ impl Service {
     /// The threads for large reads.
     pub fn pool(&self) -> &Arc<BlockingPool> {
         &self.shared.pool
+    }
+
+    /// Loads the values of responses.
+    pub fn values(&self) -> &ValueReader {
+        &self.shared.values
     }
 
     /// The writes in flight.

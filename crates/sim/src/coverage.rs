@@ -6,7 +6,7 @@ use std::fmt;
 use tenure_disk::Crash;
 use tenure_raft::{ChangeError, Event, Message, StepDownReason};
 use tenure_replica::{
-    ChangeFailure, ChangeRefusal, CheckpointDone, CheckpointJob, Failure, LogJob, PeerMessage,
+    ChangeFailure, ChangeRefusal, CheckpointDone, CheckpointJob, Failure, LogJob, PeerMessage, Repair,
 };
 use tenure_store::watch::WatchBody;
 
@@ -121,9 +121,15 @@ pub enum Mark {
     PermissionUsed,
     /// A put was refused for lack of space, or of quota.
     PutRefused,
+    /// A checkpoint dropped a value file.
+    ValueFileDropped,
+    /// A member sent another one values for a repair.
+    RepairServed,
+    /// A member that could not apply an entry asked for a snapshot.
+    SnapshotRequested,
 }
 
-const MARKS: [Mark; 52] = [
+const MARKS: [Mark; 55] = [
     Mark::Elected,
     Mark::LostQuorum,
     Mark::DiskStalled,
@@ -176,6 +182,9 @@ const MARKS: [Mark; 52] = [
     Mark::PermissionDenied,
     Mark::PermissionUsed,
     Mark::PutRefused,
+    Mark::ValueFileDropped,
+    Mark::RepairServed,
+    Mark::SnapshotRequested,
 ];
 
 /// How often each mark was reached.
@@ -280,12 +289,17 @@ fn mark_of(observation: &Observation<'_>) -> Option<Mark> {
         {
             Mark::ReadDuringTransfer
         }
+        Observation::Arrived { message: PeerMessage::Repair(Repair::NeedsSnapshot(_)), .. } => {
+            Mark::SnapshotRequested
+        }
         Observation::LogJobBegun { job: LogJob::Read { .. }, .. } => Mark::EntriesLoaded,
         Observation::LogJobWaits { .. } => Mark::LogWaited,
         Observation::ApplyBegun { .. } => Mark::AppliedBeside,
         Observation::CheckpointJobBegun { job: CheckpointJob::Take { .. }, .. } => Mark::CheckpointTaken,
         Observation::CheckpointJobDone { is_misread: true, .. } => Mark::Misread,
         Observation::CheckpointJobDone { done, .. } => match done {
+            CheckpointDone::Taken { holds_obsolete_files: true, .. } => Mark::ValueFileDropped,
+            CheckpointDone::RepairServed { response: Some(_), .. } => Mark::RepairServed,
             CheckpointDone::Taken { segments, .. } if *segments > 1 => Mark::CheckpointExtended,
             CheckpointDone::NotTaken { .. } | CheckpointDone::NotKept { .. } => Mark::NoCheckpoint,
             _ => return None,

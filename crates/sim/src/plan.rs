@@ -48,6 +48,8 @@ pub struct Plan {
     pub replica: tenure_replica::Options,
     /// A command that touches more keys than this is applied by a worker.
     pub max_inline_keys: usize,
+    /// Whether members keep values in files. At each start a member then draws its own threshold, file size and cache size.
+    pub has_value_files: bool,
     /// On every second machine, how many entries before a checkpoint stay in the log: a leader may still have
     /// entries that another one has compacted.
     pub other_catch_up_entries: u64,
@@ -90,6 +92,9 @@ impl Plan {
         let mut kinds: Vec<String> = kinds.into_iter().flatten().collect();
         if faults.wipes_disks {
             kinds.push("wiped disks at the end".to_owned());
+        }
+        if faults.bad_sectors_ppm > 0 {
+            kinds.push("damaged value files".to_owned());
         }
         if faults.targeted_ppm > 0 {
             kinds.push(format!("{} ppm of targeted faults", faults.targeted_ppm));
@@ -257,6 +262,9 @@ pub struct FaultPlan {
     pub disk_loss_us: Option<u64>,
     /// A bit is flipped on a disk, or a file is lost, while its member is down.
     pub rot_us: Option<u64>,
+    /// The share of bad sectors in the value files of member 1, in millionths. With any, its value files also have flipped
+    /// bits or are lost.
+    pub bad_sectors_ppm: u32,
     /// A member's disk is filled by other programs…
     pub full_disk_us: Option<u64>,
     /// …for this long, on average.

@@ -83,6 +83,8 @@ impl Plan {
             disks,
             faults,
             max_inline_keys,
+            // See `values_on_disk`.
+            has_value_files: false,
             mean_apply_us: random.pick(&[0, 1_000, election_timeout_us / 4, 2 * election_timeout_us]),
             max_batching_us: random.pick(&[0, 0, 0, 50, 500]),
             max_clock_drift_ppm: random.pick(&[0, 200, 50_000]),
@@ -142,6 +144,7 @@ impl Plan {
         };
         // Their speed is measured with that of the builds before there were any.
         (plan.watchers, plan.lease_clients, plan.sessions, plan.users) = (0, 0, 0, 0);
+        plan.has_value_files = false;
         plan.max_batching_us = 0;
         plan.mean_apply_us = 1_000;
         plan.log.segment_bytes = 64 << 10;
@@ -215,7 +218,7 @@ impl FaultPlan {
             self.unknown_peer_us,
         ];
         let is_rare = self.transfer_us.is_none_or(|interval_us| interval_us >= RARE_US);
-        kinds.iter().all(Option::is_none) && is_rare && self.targeted_ppm == 0
+        kinds.iter().all(Option::is_none) && is_rare && self.targeted_ppm == 0 && self.bad_sectors_ppm == 0
     }
 }
 
@@ -252,6 +255,7 @@ fn quiet_network() -> NetworkPlan {
 /// What is drawn separately, so that the runs of earlier seeds do not change.
 fn draw_apart(plan: &mut Plan) {
     fill_disks(plan);
+    values_on_disk(plan);
     plan.faults.wipes_disks = Random::new(plan.seed.rotate_left(40)).split().chance(CERTAIN_PPM / 4);
     let (mut random, timeout_us) =
         (Random::new(plan.seed.rotate_left(52)).split(), plan.replica.raft.election_timeout_us);
@@ -287,6 +291,24 @@ fn fill_disks(plan: &mut Plan) {
     let timeout_us = plan.replica.raft.election_timeout_us;
     plan.faults.full_disk_us = rate(random, 700_000, 2 * timeout_us, 30 * timeout_us);
     plan.faults.mean_full_disk_us = random.pick(&[timeout_us / 2, 4 * timeout_us, 20 * timeout_us]);
+}
+
+/// Value files and their damage. Drawn apart, too.
+fn values_on_disk(plan: &mut Plan) {
+    let mut random = Random::new(plan.seed.rotate_left(28)).split();
+    plan.has_value_files = random.chance(400_000);
+    if !plan.has_value_files {
+        return;
+    }
+    plan.replica.max_unsaved_bytes = random.pick(&[2_000, 20_000, 32 << 20]);
+    plan.replica.scrub_interval_us = random.pick(&[0, 3 * SECOND_US]);
+    plan.replica.raft.max_backlog_bytes = random.pick(&[10_000, 128 << 20]);
+    // Every value must have an intact copy: so only one machine is damaged, and no other is lost.
+    if plan.members >= 3 && plan.first_commit_votes.is_none() && random.chance(CERTAIN_PPM / 2) {
+        plan.faults.bad_sectors_ppm = random.pick(&[1, 20_000, 200_000]);
+        (plan.faults.member_change_us, plan.faults.disk_loss_us, plan.faults.rot_us, plan.spares) =
+            (None, None, None, 0);
+    }
 }
 
 /// How many clients watch, how many hold leases, and how many have a session. Drawn apart, like what follows.
@@ -384,6 +406,8 @@ fn fault_plan(random: &mut Random, election_timeout_us: u64) -> FaultPlan {
         asks_any_member,
         disk_loss_us: rate(random, never_lost_ppm, 10 * timeout_us, 60 * timeout_us),
         rot_us: rate(random, never_lost_ppm, 4 * timeout_us, 60 * timeout_us),
+        // See `values_on_disk`.
+        bad_sectors_ppm: 0,
         // See `fill_disks`.
         full_disk_us: None,
         mean_full_disk_us: 0,

@@ -9,7 +9,7 @@
 //! a reader waits rather than after every batch. A compaction is done at once, in one pass over the history;
 //! [`Store::take_garbage`] returns the memory to be freed, which can be dropped on another thread.
 //!
-//! What it does *not* know: Raft, disks, clocks, threads, protobuf, the network. It is in memory only; the log and
+//! What it does *not* know: Raft, disks, clocks, threads, protobuf, the network. It is in memory, except for large [`Value`]s; the log and
 //! [`checkpoint`]s make it durable. It writes and reads the bytes of checkpoints; their files are up to the caller.
 //!
 //! The state is a list of tables, each in its own directory: see `tables`, which also explains how to add one.
@@ -20,10 +20,12 @@
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
+mod crc;
 mod garbage;
 mod hash;
 mod rejection;
 mod revision;
+mod value;
 mod wire;
 
 mod table;
@@ -63,6 +65,7 @@ pub use tables::keys::response::{
 };
 pub use tables::keys::txn::execute::MAX_COMPARED_KEYS;
 pub use tables::keys::txn::response::{ResponseOp, TxnResponse};
+pub use tables::keys::values::Values;
 pub use tables::leases::{Lease, LeaseCommand, LeaseResponse, MAX_LEASES_IN_ENTRY, MAX_TTL_S};
 pub use tables::sessions::{SESSION_WINDOW, SessionCommand};
 pub use tables::users::caller::{Caller, CallerCommand, Proof};
@@ -70,4 +73,7 @@ pub use tables::users::command::{Permission, UserCommand};
 pub use tables::users::rejection::UserRejection;
 pub use tables::users::{ROOT, User, Users};
 pub use tables::{Command, Response, check};
+pub use value::{
+    HasValues, LARGE_VALUE_BYTES, StoredValue, Value, ValueError, ValueFile, ValueFiles, ValueRef, ValueView,
+};
 pub use wire::DecodeError;

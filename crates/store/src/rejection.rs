@@ -5,7 +5,7 @@
 
 use thiserror::Error;
 
-use crate::UserRejection;
+use crate::{UserRejection, ValueError};
 
 /// Why a request is rejected. Nothing has changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
@@ -73,4 +73,14 @@ pub enum Rejection {
     /// So many responses are kept for all sessions that there is no space for another.
     #[error("too many responses are kept for sessions")]
     TooManyResponses,
+    /// This member cannot read a value that it needs. Unlike the others this is never the result of a command: see
+    /// [`Store::try_apply`](crate::Store::try_apply).
+    #[error("cannot read the value of revision {}: {}", .0.value.revision.main, .0)]
+    Unreadable(ValueError),
+}
+
+impl From<ValueError> for Rejection {
+    fn from(error: ValueError) -> Rejection {
+        Rejection::Unreadable(error)
+    }
 }

@@ -7,16 +7,16 @@ use bytes::Bytes;
 use crate::state::State;
 use crate::table::Responses;
 use crate::tables::keys::checkpoint::items::records;
-use crate::tables::keys::hash_kv;
 use crate::tables::keys::read::range::{self, Extent};
 use crate::tables::keys::record::Record;
 use crate::tables::keys::state::Keys;
 use crate::tables::keys::txn::execute::Plan;
 use crate::tables::keys::write::Writer;
+use crate::tables::keys::{command, hash_kv};
 use crate::watch::Changes;
 use crate::{
     Access, Alarm, ApiVersion, Budget, Caller, Event, EventKind, HashKv, KeyValue, Lease, RangeRequest,
-    RangeResponse, Rejection, Revision, Selection, StateHash, TxnRequest, TxnResponse, Users,
+    RangeResponse, Rejection, Revision, Selection, StateHash, TxnRequest, TxnResponse, Users, Values,
 };
 
 /// The state at one moment. Cheap to take and to clone, and may be sent to another thread; later changes of the store
@@ -53,7 +53,8 @@ impl Snapshot {
         self.state.keys()
     }
 
-    /// Reads a range. The request must have passed [`crate::check_range`].
+    /// Reads a range. The request must have passed [`crate::check_range`]. Values stay in their files, and no read waits for a disk
+    /// unless it sorts by value.
     pub fn range(&self, request: &RangeRequest) -> Result<RangeResponse, Rejection> {
         range::range(self.keys(), self.keys().revision(), request, Extent::Whole)
     }
@@ -86,7 +87,7 @@ impl Snapshot {
         let mut unlimited = usize::MAX;
         let plan = Plan::new(self.keys(), self.state.leases(), request, &mut unlimited)?;
         let mut scratch = self.keys().clone();
-        Ok(plan.execute(&mut Writer::new(&mut scratch, Responses::All)))
+        Ok(plan.execute(&mut Writer::new(&mut scratch, Responses::All))?)
     }
 
     /// The same, with its large reads deferred as [`crate::Store::apply_lazily`] does. None if the comparisons of the
@@ -104,7 +105,18 @@ impl Snapshot {
             Err(rejection) => return Err(rejection),
         };
         let mut scratch = self.keys().clone();
-        Ok(Some(plan.execute(&mut Writer::new(&mut scratch, Responses::Small))))
+        Ok(Some(plan.execute(&mut Writer::new(&mut scratch, Responses::Small))?))
+    }
+
+    /// Whether [`Snapshot::read_txn_lazily`] may wait for a disk, because it compares or sorts by values. Takes time in proportion
+    /// to `keys` at most.
+    pub fn reads_from_disk(&self, request: &TxnRequest, keys: usize) -> bool {
+        command::reads_from_disk(self.keys(), request, keys)
+    }
+
+    /// Where the values are that records have by reference.
+    pub fn values(&self) -> &Values {
+        &self.keys().values
     }
 
     /// The hash that etcd would return for the same history; see [`HashKv`]. Takes time proportional to the state. A
@@ -129,7 +141,7 @@ impl Snapshot {
         if revision < self.keys().compact_revision() {
             return Err(Rejection::Compacted);
         }
-        Ok(self.keys().changes_from(revision).map(event))
+        Ok(self.keys().changes_from(revision).map(|record| event(record, self.values())))
     }
 
     /// The history of changes, for watches: see [`Store::changes`](crate::Store::changes).
@@ -140,7 +152,8 @@ impl Snapshot {
     /// Everything that clients can read, oldest first: the changes since the compact revision, and before them the puts that it
     /// has left. With each change its revision.
     pub fn records(&self) -> impl Iterator<Item = (Revision, Event)> + use<> {
-        records(self.keys().clone()).map(|record| (record.revision(), event(&record)))
+        let values = self.values().clone();
+        records(self.keys().clone()).map(move |record| (record.revision(), event(&record, &values)))
     }
 
     /// The revision of a record whose bytes are not those that were written, if memory has damaged one. Takes time proportional
@@ -211,7 +224,7 @@ impl Snapshot {
         self.keys().key_count()
     }
 
-    /// The approximate size of the present pairs and the history in memory.
+    /// The approximate size of the present pairs and the history.
     pub fn size_bytes(&self) -> u64 {
         self.state.size_bytes()
     }
@@ -240,7 +253,7 @@ impl Snapshot {
     }
 }
 
-fn event(record: &Record) -> Event {
+fn event(record: &Record, values: &Values) -> Event {
     let kind = if record.is_tombstone() { EventKind::Delete } else { EventKind::Put };
-    Event { kind, kv: record.into() }
+    Event { kind, kv: record.changed_pair(values) }
 }

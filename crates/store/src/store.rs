@@ -1,12 +1,17 @@
 //! The state machine: it applies entries and returns answers.
 
+use std::collections::BTreeMap;
+
 use crate::garbage::Garbage;
 use crate::snapshot::Snapshot;
 use crate::state::State;
 use crate::table::{Applying, Responses};
 use crate::tables::leases::MAX_LEASES_IN_ENTRY;
 use crate::watch::Changes;
-use crate::{Alarm, ApiVersion, Applied, Command, Limits, OperationCounts, StateHash, Unheard, Users, check};
+use crate::{
+    Alarm, ApiVersion, Applied, Command, Limits, OperationCounts, Rejection, Revision, StateHash, Unheard,
+    Users, ValueError, ValueView, Values, check,
+};
 
 /// The replicated state, changed by one entry after another.
 ///
@@ -22,7 +27,7 @@ use crate::{Alarm, ApiVersion, Applied, Command, Limits, OperationCounts, StateH
 ///
 /// let snapshot = store.snapshot();
 /// let answer = snapshot.range(&RangeRequest { key, ..RangeRequest::default() }).unwrap();
-/// assert_eq!(answer.kvs[0].value, "red");
+/// assert_eq!(answer.kvs[0].value.read().unwrap(), "red");
 /// ```
 #[derive(Clone, Debug)]
 pub struct Store {
@@ -62,6 +67,8 @@ impl Store {
     /// A function of the state and the command alone, so that members that apply the same entries stay
     /// equal (behaviour M1). A rejected command changes only the applied index; so does a command that should not be in
     /// the log at all (see [`check()`](crate::check())).
+    ///
+    /// It never reads from a disk. If values are in files, [heavy](Self::is_heavy) commands need [`Self::try_apply`].
     pub fn apply(&mut self, index: u64, command: &Command) -> Applied {
         self.run(index, command, Responses::All)
     }
@@ -79,7 +86,30 @@ impl Store {
         Unheard { result: result.map(drop), revision, changes }
     }
 
+    /// Like [`Self::apply_lazily`] if the response `is_awaited`; otherwise it is incomplete. It may wait for a disk. If a value
+    /// cannot be read, nothing has changed: another member would have had another result.
+    pub fn try_apply(
+        &mut self,
+        index: u64,
+        command: &Command,
+        is_awaited: bool,
+    ) -> Result<Applied, ValueError> {
+        let (before, operations) = (self.state.clone(), self.operations);
+        let applied =
+            self.execute(index, command, if is_awaited { Responses::Small } else { Responses::None });
+        let Err(Rejection::Unreadable(error)) = applied.result else { return Ok(applied) };
+        (self.state, self.operations) = (before, operations);
+        Err(error)
+    }
+
     fn run(&mut self, index: u64, command: &Command, responses: Responses) -> Applied {
+        self.values_mut().forbids_reads = true;
+        let applied = self.execute(index, command, responses);
+        self.values_mut().forbids_reads = false;
+        applied
+    }
+
+    fn execute(&mut self, index: u64, command: &Command, responses: Responses) -> Applied {
         self.state.advance_applied_index(index);
         let mut applying = Applying::new(responses, self.time_us);
         let checked = check(command, &Limits::NONE);
@@ -124,9 +154,10 @@ impl Store {
         Garbage::new(vec![Box::new(self.state)])
     }
 
-    /// Whether applying the command may take more work than `keys` small keys do, besides that for its own bytes.
+    /// Whether applying the command may take more work than `keys` small keys do, besides that for its own bytes, or may read
+    /// from a disk.
     pub fn is_heavy(&self, command: &Command, keys: usize) -> bool {
-        self.state.tables.is_heavy(command, keys)
+        self.state.tables.is_heavy(command, keys, false)
     }
 
     /// Memory to be freed after the last entry, if it is much: a compaction leaves some hundred megabytes. The caller
@@ -224,12 +255,50 @@ impl Store {
         self.state.keys().key_count()
     }
 
-    /// The approximate size of the present pairs and the history in memory; the same on all members.
+    /// Where the values are that records have by reference.
+    pub fn values(&self) -> &Values {
+        &self.state.keys().values
+    }
+
+    /// The same, to move them. Each must stay in memory or in a file as long as [`Self::puts`] has it.
+    pub fn values_mut(&mut self) -> &mut Values {
+        &mut self.state.tables.keys.values
+    }
+
+    /// The revision and the value of every put that can still be read, in no order.
+    pub fn puts(&self) -> impl Iterator<Item = (Revision, ValueView<'_>)> {
+        let keys = self.state.keys();
+        let records = keys.records_below_compaction(0).chain(keys.changes_from(0));
+        records.filter(|record| !record.is_tombstone()).map(|record| (record.revision(), record.value()))
+    }
+
+    /// The size without the values of at least [`LARGE_VALUE_BYTES`](crate::LARGE_VALUE_BYTES): about what has to be in memory. The
+    /// same on all members.
+    pub fn index_bytes(&self) -> u64 {
+        self.state.tables.index_bytes()
+    }
+
+    /// The size of the index beyond which puts are refused; none if no member has a memory budget.
+    pub fn index_limit_bytes(&self) -> Option<u64> {
+        self.state.cluster().index_limit_bytes()
+    }
+
+    /// The memory budgets in bytes, by member id.
+    pub fn memory_budgets(&self) -> &BTreeMap<u64, u64> {
+        self.state.cluster().budgets()
+    }
+
+    /// The approximate size of what this member has in memory.
+    pub fn resident_bytes(&self) -> u64 {
+        self.size_bytes() - self.state.keys().stored_value_bytes() + self.values().unsaved_bytes()
+    }
+
+    /// The approximate size of the present pairs and the history; the same on all members.
     pub fn size_bytes(&self) -> u64 {
         self.state.size_bytes()
     }
 
-    /// The approximate size of a checkpoint of one part, in bytes; an overestimate rather than an underestimate.
+    /// The approximate size of a checkpoint of one part without the values in files, in bytes; an overestimate rather than an underestimate.
     pub fn checkpoint_bytes(&self) -> u64 {
         self.state.checkpoint_bytes()
     }

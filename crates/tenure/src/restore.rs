@@ -1,7 +1,7 @@
 //! `snapshot restore`: makes the data directory of a new member from a snapshot.
 
 use std::ffi::OsString;
-use std::fs;
+use std::fs::File;
 
 use clap::{Args, Command, FromArgMatches};
 use tenure_ctl::RestoreArguments;
@@ -23,7 +23,8 @@ pub(crate) async fn restore(arguments: RestoreArguments) -> Result<(), String> {
     let matches = command.try_get_matches_from(words.flatten()).map_err(|error| error.to_string())?;
     let config = ServeArguments::from_arg_matches(&matches).map_err(|error| error.to_string())?.config();
     let config = config.map_err(|error| error.to_string())?;
-    let file = fs::read(&arguments.file).map_err(|error| format!("{}: {error}", arguments.file.display()))?;
+    let file =
+        File::open(&arguments.file).map_err(|error| format!("{}: {error}", arguments.file.display()))?;
     let options = RestoreOptions {
         skips_hash_check: arguments.skip_hash_check,
         bump_revision: arguments.bump_revision,

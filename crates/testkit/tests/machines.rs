@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::io::{self, Read, Write};
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 use tenure_raft::{ClusterTime, Index};
 use tenure_replica::{
-    Context, ExactlyOnce, SessionCommand, SessionId, StateMachine, load_with_serde, save_with_serde,
-    serde_snapshots,
+    Context, ExactlyOnce, SessionCommand, SessionId, SharedFile, SnapshotFiles, StateMachine,
+    load_with_serde, save_with_serde, serde_snapshots,
 };
 use tenure_testkit::{Random, Report, Simulation, Violation};
 
@@ -223,4 +224,75 @@ fn the_optional_methods_work_with_and_without_a_fork() {
     Simulation::new(Journal::<false>::default, |random, _| Some(random.below(1_000)))
         .check(0..15)
         .expect("without");
+}
+
+/// An append-only list in files, each of which ends at the position that is its cursor. A snapshot has only the length.
+#[derive(Clone, Default)]
+struct Ledger {
+    len: u64,
+    unsaved: BTreeMap<u64, u64>,
+    /// By first position.
+    files: BTreeMap<u64, Arc<dyn SharedFile>>,
+    saved_len: u64,
+}
+
+impl Ledger {
+    fn get(&self, position: u64) -> io::Result<u64> {
+        if let Some(&number) = self.unsaved.get(&position) {
+            return Ok(number);
+        }
+        let (first, file) = self.files.range(..=position).next_back().ok_or(io::ErrorKind::NotFound)?;
+        let mut bytes = [0; 8];
+        file.read_exact_at(8 * (position - first), &mut bytes).map(|()| u64::from_le_bytes(bytes))
+    }
+}
+
+impl StateMachine for Ledger {
+    type Command = u64;
+    type Output = u64;
+
+    /// Appends a number, and returns an earlier one.
+    fn apply(&mut self, _: &mut Context<'_>, &number: &u64) -> u64 {
+        self.unsaved.insert(self.len, number);
+        self.len += 1;
+        self.get(number % self.len).expect("the member has kept or sent every file")
+    }
+
+    fn save(&self, out: &mut dyn Write) -> io::Result<()> {
+        save_with_serde(&self.len, out)
+    }
+
+    fn load(&mut self, input: &mut dyn Read) -> io::Result<()> {
+        load_with_serde(input).map(|len| self.len = len)
+    }
+
+    fn fork(&self) -> Option<Ledger> {
+        Some(self.clone())
+    }
+
+    fn save_files(&mut self, files: &mut dyn SnapshotFiles) -> io::Result<()> {
+        let mut write =
+            |out: &mut dyn Write| self.unsaved.values().try_for_each(|it| out.write_all(&it.to_le_bytes()));
+        if self.unsaved.is_empty() { Ok(()) } else { files.create(self.len, &mut write).map(drop) }
+    }
+
+    fn open_files(&mut self, files: &dyn SnapshotFiles) -> io::Result<()> {
+        let open =
+            |info: &tenure_replica::FileInfo| Ok((info.cursor - info.len_bytes / 8, files.open(info.id)?));
+        self.files = files.list().iter().map(open).collect::<io::Result<_>>()?;
+        self.saved_len = files.list().last().map_or(0, |info| info.cursor);
+        self.unsaved = self.unsaved.split_off(&self.saved_len);
+        Ok(())
+    }
+
+    fn adopt_files(&mut self, saved: &Ledger) {
+        self.files.clone_from(&saved.files);
+        self.unsaved = self.unsaved.split_off(&saved.saved_len);
+    }
+}
+
+#[test]
+fn a_machine_finds_its_files_after_crashes_and_snapshots() {
+    let report = Simulation::with_view(Ledger::default, number, |ledger| ledger.len).run(0..15);
+    assert!(report.snapshots_installed >= 5 && report.power_losses >= 5, "{report:?}");
 }

@@ -81,12 +81,12 @@ pub(crate) fn status(options: &Options, arguments: &StatusArguments) -> Result<(
     };
     let printer = SnapshotPrinter::new(options)?;
     let cannot = |why: String| Failure::new(exit::ERROR, format!("{}: {why}", path.display()));
-    let file = fs::read(path).map_err(|error| cannot(error.to_string()))?;
-    print(&printer.status(&status_of(&file.into()).map_err(cannot)?))
+    let file = File::open(path).map_err(|error| cannot(error.to_string()))?;
+    print(&printer.status(&status_of(&file).map_err(cannot)?))
 }
 
 /// Examines the file of a database. An error is a sentence.
-fn status_of(file: &Bytes) -> Result<SnapshotStatus, String> {
+fn status_of(file: &dyn tenure_bolt::Source) -> Result<SnapshotStatus, String> {
     let size_bytes = tenure_bolt::len_bytes(file).map_err(|error| error.to_string())?;
     let mut status = SnapshotStatus { size_bytes, ..SnapshotStatus::default() };
     let (mut keys, mut is_valid) = (BTreeSet::new(), true);
@@ -126,7 +126,7 @@ fn count(revision: &[u8], record: Bytes, keys: &mut BTreeSet<Bytes>) -> Option<i
     if is_deletion {
         keys.remove(&key)
     } else {
-        keys.insert(key)
+        keys.insert(Bytes::copy_from_slice(&key))
     };
     i64::try_from(u64::from_be_bytes(*main)).ok()
 }
@@ -174,7 +174,7 @@ mod tests {
             version: "3.7.0".to_owned(),
         };
         // A checksum follows.
-        assert_eq!(status_of(&[&database[..], &[0; 32]].concat().into()), Ok(expected));
+        assert_eq!(status_of(&Bytes::from([&database[..], &[0; 32]].concat())), Ok(expected));
     }
 
     #[test]

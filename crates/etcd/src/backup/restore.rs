@@ -1,15 +1,24 @@
 //! Reads a snapshot: a file of etcd's database, from etcd or from Tenure.
+//!
+//! It may be larger than the memory. Large values stay in the file until the member's first checkpoint copies them.
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
-use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
+use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use tenure_api::pb::authpb::{self, permission::Type};
 use tenure_api::pb::mvccpb::KeyValue;
-use tenure_bolt::{BoltError, read};
+use tenure_bolt::{BoltError, read, read_with_offsets};
+use tenure_kv::Kv;
 use tenure_store::checkpoint::{CheckpointError, Imported, import};
-use tenure_store::{Event, EventKind, Permission, Revision, Store};
+use tenure_store::{
+    Event, EventKind, LARGE_VALUE_BYTES, Permission, Revision, StoredValue, Value, ValueFile, ValueRef,
+};
 
 use crate::backup::save::{Lease, Role, User};
 
@@ -33,6 +42,9 @@ pub enum RestoreError {
     /// There is no checksum.
     #[error("snapshot missing hash but --skip-hash-check=false: was the file copied from a data directory?")]
     NoChecksum,
+    /// The disk has failed.
+    #[error(transparent)]
+    Io(#[from] io::Error),
     /// The file is no database.
     #[error(transparent)]
     File(#[from] BoltError),
@@ -47,9 +59,40 @@ pub enum RestoreError {
     Keys(CheckpointError),
 }
 
-/// The store in a snapshot file.
-pub fn read_snapshot(file: Vec<u8>, options: RestoreOptions) -> Result<Store, RestoreError> {
-    let file = checked(Bytes::from(file), options)?;
+/// The large values in a snapshot file.
+#[derive(Debug)]
+struct LargeValues {
+    file: File,
+    /// The offset and the length of each one's pair, ascending by revision.
+    pairs: Vec<(Revision, u64, usize)>,
+}
+
+impl ValueFile for LargeValues {
+    fn id(&self) -> u64 {
+        0
+    }
+
+    fn read(&self, value: ValueRef) -> io::Result<Bytes> {
+        let at = self
+            .pairs
+            .binary_search_by_key(&value.revision, |pair| pair.0)
+            .map_err(|_| io::ErrorKind::NotFound)?;
+        let (_, offset, len) = self.pairs[at];
+        let mut pair = vec![0; len];
+        self.file.read_exact_at(&mut pair, offset)?;
+        Ok(KeyValue::decode(Bytes::from(pair))?.value)
+    }
+
+    fn try_read(&self, _: ValueRef) -> Option<Bytes> {
+        None
+    }
+}
+
+/// The state in a snapshot file.
+pub fn read_snapshot(file: File, options: RestoreOptions) -> Result<Kv, RestoreError> {
+    if !options.skips_hash_check {
+        verify_checksum(&file)?;
+    }
     let mut compact_revision = -1;
     read(&file, "meta", |key, value| {
         if [&b"finishedCompactRev"[..], b"scheduledCompactRev"].contains(&&*key) {
@@ -57,10 +100,16 @@ pub fn read_snapshot(file: Vec<u8>, options: RestoreOptions) -> Result<Store, Re
                 compact_revision.max(revision(&value).map_or(-1, |(revision, _)| revision.main));
         }
     })?;
-    let mut records = Vec::new();
-    let mut is_valid = true;
-    read(&file, "key", |key, value| match record(&key, value) {
-        Some(record) => records.push(record),
+    let (mut records, mut pairs, mut is_valid) = (Vec::new(), Vec::new(), true);
+    read_with_offsets(&file, "key", |key, pair, offset| match record(&key, pair.clone()) {
+        Some((revision, event)) => {
+            pairs.extend(matches!(event.kv.value, Value::Stored(_)).then_some((
+                revision,
+                offset,
+                pair.len(),
+            )));
+            records.push((revision, event));
+        }
         None => is_valid = false,
     })?;
     if !is_valid {
@@ -72,19 +121,29 @@ pub fn read_snapshot(file: Vec<u8>, options: RestoreOptions) -> Result<Store, Re
         compact_revision = now;
     }
     let records = compacted(records, compact_revision);
-    import(now, compact_revision, records, leases_and_users(&file)?).map_err(RestoreError::Keys)
+    let store =
+        import(now, compact_revision, records, leases_and_users(&file)?).map_err(RestoreError::Keys)?;
+    Ok(Kv::restored(store, Arc::new(LargeValues { file, pairs })))
 }
 
-/// The database without the checksum that follows it.
-fn checked(file: Bytes, options: RestoreOptions) -> Result<Bytes, RestoreError> {
+/// Verifies the checksum that follows the database.
+fn verify_checksum(file: &File) -> Result<(), RestoreError> {
     // Databases consist of pages, so their length alone tells whether something follows.
-    const SECTOR_BYTES: usize = 512;
-    if file.len() % SECTOR_BYTES != SHA256_OUTPUT_LEN {
-        return if options.skips_hash_check { Ok(file) } else { Err(RestoreError::NoChecksum) };
+    const SECTOR_BYTES: u64 = 512;
+    let len = file.metadata()?.len();
+    if len % SECTOR_BYTES != SHA256_OUTPUT_LEN as u64 {
+        return Err(RestoreError::NoChecksum);
     }
-    let database = file.slice(..file.len() - SHA256_OUTPUT_LEN);
-    let is_right = digest(&SHA256, &database).as_ref() == &file[database.len()..];
-    if is_right || options.skips_hash_check { Ok(database) } else { Err(RestoreError::Checksum) }
+    let (end, mut digest, mut buffer) =
+        (len - SHA256_OUTPUT_LEN as u64, Context::new(&SHA256), vec![0; 1 << 20]);
+    for offset in (0..end).step_by(buffer.len()) {
+        let len = (end - offset).min(buffer.len() as u64) as usize;
+        file.read_exact_at(&mut buffer[..len], offset)?;
+        digest.update(&buffer[..len]);
+    }
+    let mut checksum = [0; SHA256_OUTPUT_LEN];
+    file.read_exact_at(&mut checksum, end)?;
+    if digest.finish().as_ref() == checksum { Ok(()) } else { Err(RestoreError::Checksum) }
 }
 
 /// A revision as etcd's keys have it, and whether it is that of a deletion.
@@ -103,12 +162,21 @@ fn record(key: &[u8], value: Bytes) -> Option<(Revision, Event)> {
     let KeyValue { key, create_revision, version, value, lease, .. } = KeyValue::decode(value).ok()?;
     let kind = if is_deletion { EventKind::Delete } else { EventKind::Put };
     let mod_revision = revision.main;
+    // Copies: as slices they would keep their whole page in memory.
+    let (key, value) = (
+        Bytes::copy_from_slice(&key),
+        if value.len() < LARGE_VALUE_BYTES {
+            value.to_vec().into()
+        } else {
+            Value::Stored(StoredValue { reference: ValueRef::of(revision, &value), file: None })
+        },
+    );
     let kv = tenure_store::KeyValue { key, create_revision, mod_revision, version, value, lease };
     Some((revision, Event { kind, kv }))
 }
 
 /// What a compaction leaves. etcd may not have finished the last one when the snapshot was made.
-fn compacted(records: Vec<(Revision, Event)>, compact_revision: i64) -> Vec<(Revision, Event)> {
+fn compacted(mut records: Vec<(Revision, Event)>, compact_revision: i64) -> Vec<(Revision, Event)> {
     let mut newest = BTreeMap::new();
     for (revision, event) in records.iter().take_while(|(revision, _)| revision.main <= compact_revision) {
         newest.insert(event.kv.key.clone(), *revision);
@@ -118,11 +186,12 @@ fn compacted(records: Vec<(Revision, Event)>, compact_revision: i64) -> Vec<(Rev
         let is_seen = event.kind == EventKind::Put || revision.main == compact_revision;
         revision.main > compact_revision || is_newest() && is_seen
     };
-    records.into_iter().filter(is_left).collect()
+    records.retain(is_left);
+    records
 }
 
 /// The leases, roles and users.
-fn leases_and_users(file: &Bytes) -> Result<Imported, RestoreError> {
+fn leases_and_users(file: &File) -> Result<Imported, RestoreError> {
     let mut imported = Imported::default();
     for Lease { id, ttl_s, remaining_s } in all(file, "lease")? {
         let remaining_s = if remaining_s > 0 { remaining_s } else { ttl_s };
@@ -155,7 +224,7 @@ fn permission(authpb::Permission { perm_type, key, range_end }: authpb::Permissi
 }
 
 /// The messages in a bucket.
-fn all<M: Message + Default>(file: &Bytes, bucket: &'static str) -> Result<Vec<M>, RestoreError> {
+fn all<M: Message + Default>(file: &File, bucket: &'static str) -> Result<Vec<M>, RestoreError> {
     let mut messages = Vec::new();
     read(file, bucket, |_, value| messages.push(M::decode(value)))?;
     messages.into_iter().collect::<Result<_, _>>().map_err(|_| RestoreError::Record { bucket })

@@ -3,6 +3,9 @@
 //! The file is written while it is sent, from a state that nothing changes, so it takes little memory, however slowly the client
 //! reads.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+
 use bytes::{Bytes, BytesMut};
 use prost::Message;
 use ring::digest::{Context, SHA256};
@@ -13,14 +16,14 @@ use tenure_service::admission::blocking_pool::{BlockingPool, run_alone};
 use tenure_service::admission::memory_budget::Reservation;
 use tenure_service::admission::stall_timeout::{MAX_STALL, StallTimeout};
 use tenure_service::{Error, Limit};
-use tenure_store::{Event, EventKind, Revision, Snapshot};
+use tenure_store::{Event, EventKind, Revision, Snapshot, Value};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 
-use crate::convert::{key_value, permission, to_status};
+use crate::convert::{ReadValue, key_value, permission, to_status};
 use crate::version::STORAGE_VERSION;
 
 /// The length of a piece of the file, as in etcd.
@@ -31,7 +34,12 @@ pub(crate) type SnapshotStream = ReceiverStream<Result<SnapshotResponse, Status>
 
 /// Begins to send a state. Until it is sent it keeps everything that was overwritten or deleted since, so the client must keep up a
 /// minimum rate.
-pub(crate) fn stream(pool: &BlockingPool, state: Snapshot, raft_term: u64) -> Result<SnapshotStream, Error> {
+pub(crate) fn stream(
+    pool: &BlockingPool,
+    state: Snapshot,
+    raft_term: u64,
+    read: ReadValue,
+) -> Result<SnapshotStream, Error> {
     let permit = pool.backup_permit()?;
     let (pieces, stream) = mpsc::channel(5);
     let final_status = pieces.clone().try_reserve_owned().map_err(|_| Error::STOPPED)?;
@@ -45,14 +53,14 @@ pub(crate) fn stream(pool: &BlockingPool, state: Snapshot, raft_term: u64) -> Re
             let Ok(sent) = sent else {
                 client.iter().for_each(Reservation::on_stall);
                 tracing::warn!("aborted a snapshot: the client reads too slowly");
-                return Err(());
+                return Err(Error::Stalled);
             };
             timeout.on_progress(Instant::now(), bytes);
-            sent.map_err(drop)
+            sent.map_err(|_| Error::Canceled)
         };
-        if write(&state, raft_term, send).is_err() {
+        if let Err(error) = write(&state, raft_term, read, send) {
             // If the client is still there, it must not take what it has for everything.
-            final_status.send(Err(to_status(Error::Stalled)));
+            final_status.send(Err(to_status(error)));
         }
         drop(permit);
     });
@@ -64,9 +72,13 @@ pub(crate) fn stream(pool: &BlockingPool, state: Snapshot, raft_term: u64) -> Re
 pub(crate) fn write(
     state: &Snapshot,
     raft_term: u64,
-    mut send: impl FnMut(SnapshotResponse) -> Result<(), ()>,
-) -> Result<(), ()> {
-    let file = File::new(buckets(state, raft_term));
+    read: ReadValue,
+    mut send: impl FnMut(SnapshotResponse) -> Result<(), Error>,
+) -> Result<(), Error> {
+    let values =
+        Arc::new(ValueSource { read, is_laid_out: AtomicBool::new(false), failure: OnceLock::new() });
+    let file = File::new(buckets(state, raft_term, values.clone()));
+    values.is_laid_out.store(true, Ordering::Relaxed);
     let mut remaining_bytes = file.len_bytes();
     let (mut digest, mut piece) = (Context::new(&SHA256), BytesMut::new());
     let mut send = |blob: Bytes, remaining_bytes| {
@@ -74,18 +86,37 @@ pub(crate) fn write(
         send(SnapshotResponse { header: None, remaining_bytes, blob, version })
     };
     file.write(|pages| {
+        values.failure.get().cloned().map_or(Ok(()), Err)?;
         digest.update(pages);
         piece.extend_from_slice(pages);
         while piece.len() >= PIECE_BYTES {
             remaining_bytes -= PIECE_BYTES as u64;
             send(piece.split_to(PIECE_BYTES).freeze(), remaining_bytes)?;
         }
-        Ok(())
+        Ok::<_, Error>(())
     })?;
     if !piece.is_empty() {
         send(piece.freeze(), 0)?;
     }
     send(Bytes::copy_from_slice(digest.finish().as_ref()), 0)
+}
+
+/// The values for both passes over the records.
+struct ValueSource {
+    read: ReadValue,
+    /// The first pass needs only their lengths, and gets zeros.
+    is_laid_out: AtomicBool,
+    /// A read has failed. That value is zeros too, so its page must not be sent.
+    failure: OnceLock<Error>,
+}
+
+impl ValueSource {
+    fn load(&self, value: Value) -> Value {
+        let Value::Stored(stored) = &value else { return value };
+        let read = || (self.read)(stored).map_err(|error| self.failure.set(error)).ok();
+        let bytes = self.is_laid_out.load(Ordering::Relaxed).then(read).flatten();
+        bytes.unwrap_or_else(|| vec![0; value.len()].into()).into()
+    }
 }
 
 /// `leasepb.Lease`.
@@ -128,10 +159,12 @@ fn revision_key(revision: Revision) -> Vec<u8> {
 }
 
 /// The key and the value of a change. A deleted key is marked with a `t`, for tombstone.
-fn change((revision, event): (Revision, Event)) -> (Bytes, Bytes) {
+fn change((revision, event): (Revision, Event), values: &ValueSource) -> (Bytes, Bytes) {
     let mut key = revision_key(revision);
     let pair = match event.kind {
-        EventKind::Put => key_value(event.kv),
+        EventKind::Put => {
+            key_value(tenure_store::KeyValue { value: values.load(event.kv.value), ..event.kv })
+        }
         EventKind::Delete => {
             key.push(b't');
             tenure_api::pb::mvccpb::KeyValue { key: event.kv.key, ..Default::default() }
@@ -151,7 +184,7 @@ fn big_endian(number: u64) -> Bytes {
 }
 
 /// All buckets that etcd expects. Those of the members are empty: a restored cluster has new ones.
-fn buckets(state: &Snapshot, raft_term: u64) -> Vec<Bucket> {
+fn buckets(state: &Snapshot, raft_term: u64, values: Arc<ValueSource>) -> Vec<Bucket> {
     let mut meta: Vec<(Bytes, Bytes)> = vec![
         ("consistent_index".into(), big_endian(state.applied_index())),
         ("term".into(), big_endian(raft_term)),
@@ -188,8 +221,12 @@ fn buckets(state: &Snapshot, raft_term: u64) -> Vec<Bucket> {
     };
     let (users, roles) = (users.users().map(user).collect(), users.roles().map(role).collect());
     let state = state.clone();
+    let changes = move || -> Pairs {
+        let values = values.clone();
+        Box::new(state.records().map(move |record| change(record, &values)))
+    };
     vec![
-        Bucket { name: "key", pairs: Box::new(move || Box::new(state.records().map(change))) },
+        Bucket { name: "key", pairs: Box::new(changes) },
         Bucket { name: "meta", pairs: few(meta) },
         Bucket { name: "lease", pairs: few(leases) },
         Bucket { name: "auth", pairs: few(auth) },
@@ -204,8 +241,6 @@ fn buckets(state: &Snapshot, raft_term: u64) -> Vec<Bucket> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use tenure_service::admission::memory_budget::MemoryBudget;
     use tenure_store::{Command, PutRequest, Store};
 
@@ -217,8 +252,10 @@ mod tests {
         let put = PutRequest { key: "k".into(), value: vec![7; 1_000_000].into(), ..PutRequest::default() };
         assert!(store.apply(1, &Command::put(put)).result.is_ok());
         let (pool, all) = (BlockingPool::start().expect("threads"), Arc::new(MemoryBudget::default()));
-        let begin =
-            |host: u8| all.client(Some([10, 0, 0, host].into())).serve(|| stream(&pool, store.snapshot(), 1));
+        let begin = |host: u8| {
+            all.client(Some([10, 0, 0, host].into()))
+                .serve(|| stream(&pool, store.snapshot(), 1, Box::new(|_| unreachable!("it is in memory"))))
+        };
         let held: Vec<_> = std::iter::from_fn(|| begin(1).ok()).collect();
         assert!(held.len() > 1);
         assert!(begin(2).is_ok());

@@ -10,7 +10,8 @@ use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_api::pb::mvccpb;
-use tenure_store as store;
+use tenure_service::Error;
+use tenure_store::{self as store, HasValues, StoredValue, ValueError};
 
 use crate::convert::key_value;
 use crate::convert::response::Responder;
@@ -24,6 +25,7 @@ const FEW_PAIRS: usize = 256;
 
 /// Numbers of fields.
 const RANGE_KVS: u32 = 2;
+const PUT_PREV_KV: u32 = 2;
 const DELETE_PREV_KVS: u32 = 3;
 const TXN_RESPONSES: u32 = 3;
 const OP_RANGE: u32 = 1;
@@ -43,7 +45,13 @@ pub(crate) enum EncodeError {
     /// Its reads take too long, or nobody waits for them any more.
     #[error("the reads of this transaction take too long")]
     TooMuchWork,
+    /// A value that a read sorts by cannot be read.
+    #[error("{0}")]
+    Unreadable(ValueError),
 }
+
+/// Reads a value from its file. It may block.
+pub(crate) type ReadValue = Box<dyn Fn(&StoredValue) -> Result<Bytes, Error> + Send + Sync>;
 
 /// A message that is still to be encoded.
 #[derive(Debug, Default)]
@@ -103,8 +111,8 @@ impl Pieces {
     }
 
     /// The next piece, of at most `at_most` bytes; a single pair may be longer.
-    pub(crate) fn next_piece(&mut self, at_most: usize) -> Option<Bytes> {
-        let mut piece = Vec::with_capacity(at_most.min(self.len));
+    pub(crate) fn next_piece(&mut self, at_most: usize, read: &ReadValue) -> Result<Option<Bytes>, Error> {
+        let mut piece = Vec::with_capacity(at_most.saturating_add(LONG_VALUE_BYTES).min(self.len));
         while piece.len() < at_most
             && let Some(segment) = self.segments.front_mut()
         {
@@ -114,7 +122,7 @@ impl Pieces {
                     let bytes = bytes.split_to(bytes.len().min(at_most));
                     self.drop_empty();
                     self.len -= bytes.len();
-                    return Some(bytes);
+                    return Ok(Some(bytes));
                 }
                 Segment::Encoded(bytes) => {
                     piece.extend_from_slice(bytes);
@@ -125,15 +133,20 @@ impl Pieces {
                     encode_short(field, pairs, at_most, &mut piece);
                     match pairs.peek() {
                         None => drop(self.segments.pop_front()),
-                        Some(next) if next.value.len() < LONG_VALUE_BYTES => break,
+                        Some(next) if is_short(next) => break,
                         Some(_) => {
-                            let long = pairs.next().expect("it is there");
-                            self.push_long(field, long);
+                            let mut pair = pairs.next().expect("it is there");
+                            pair.load_with(read)?;
+                            if pair.value.len() < LONG_VALUE_BYTES {
+                                key_value::encode(field, (&pair).into(), &mut piece);
+                            } else {
+                                self.push_long(field, pair);
+                            }
                         }
                     }
                 }
                 Segment::Later { later, len } => {
-                    let range = Pieces::of_later(later);
+                    let range = Pieces::of_later(later).map_err(store::Rejection::from)?;
                     assert_eq!(range.len, *len, "a state that is kept shows the same again");
                     self.segments.pop_front();
                     range.segments.into_iter().rev().for_each(|segment| self.segments.push_front(segment));
@@ -143,7 +156,7 @@ impl Pieces {
         self.len -= piece.len();
         // What comes next may be a long value, before much was encoded.
         piece.shrink_to_fit();
-        (!piece.is_empty()).then(|| piece.into())
+        Ok((!piece.is_empty()).then(|| piece.into()))
     }
 
     fn drop_empty(&mut self) {
@@ -161,22 +174,22 @@ impl Pieces {
         }
     }
 
-    fn of_later(later: &store::Later) -> Pieces {
-        let selection = later.select();
+    fn of_later(later: &store::Later) -> Result<Pieces, ValueError> {
+        let selection = later.select()?;
         let header = pb::ResponseHeader { revision: selection.revision, ..Default::default() };
-        Pieces::of_selection(header, selection)
+        Ok(Pieces::of_selection(header, selection))
     }
 
     /// The pairs themselves if they are few: to find them may have taken a look at many.
-    fn of_later_or_few(later: store::Later) -> Pieces {
-        let pieces = Pieces::of_later(&later);
+    fn of_later_or_few(later: store::Later) -> Result<Pieces, ValueError> {
+        let pieces = Pieces::of_later(&later)?;
         let is_many =
             |segment: &Segment| matches!(segment, Segment::Pairs { pairs, .. } if pairs.len() > FEW_PAIRS);
         if !pieces.segments.iter().any(is_many) {
-            return pieces;
+            return Ok(pieces);
         }
         let len = pieces.len;
-        Pieces { segments: VecDeque::from([Segment::Later { later, len }]), len }
+        Ok(Pieces { segments: VecDeque::from([Segment::Later { later, len }]), len })
     }
 
     fn of_selection(header: pb::ResponseHeader, selection: store::Selection) -> Pieces {
@@ -207,7 +220,8 @@ impl Pieces {
 
     fn of_put(header: pb::ResponseHeader, response: store::PutResponse) -> Pieces {
         let mut pieces = Pieces::default();
-        pieces.push(&pb::PutResponse { header: Some(header), prev_kv: response.prev_kv.map(key_value) });
+        pieces.push(&pb::PutResponse { header: Some(header), prev_kv: None });
+        pieces.push_pairs(PUT_PREV_KV, Vec::from_iter(response.prev_kv).into());
         pieces
     }
 
@@ -235,7 +249,9 @@ impl Pieces {
                 Pieces::of_range(header(response.revision), response).within(OP_RANGE)
             }
             store::ResponseOp::Later(_) if is_over() => return Err(EncodeError::TooMuchWork),
-            store::ResponseOp::Later(later) => Pieces::of_later_or_few(later).within(OP_RANGE),
+            store::ResponseOp::Later(later) => {
+                Pieces::of_later_or_few(later).map_err(EncodeError::Unreadable)?.within(OP_RANGE)
+            }
             store::ResponseOp::Put(response) => {
                 Pieces::of_put(header(response.revision), response).within(OP_PUT)
             }
@@ -281,10 +297,15 @@ impl Pieces {
     }
 }
 
-/// Encodes pairs until the piece is full, or the next pair has a long value.
+/// Whether a value is in memory, and copied into a piece.
+fn is_short(pair: store::KeyValueRef<'_>) -> bool {
+    pair.value.bytes().is_some_and(|value| value.len() < LONG_VALUE_BYTES)
+}
+
+/// Encodes pairs until the piece is full, or the next value is not short.
 fn encode_short(field: u32, pairs: &mut store::Pairs, at_most: usize, piece: &mut Vec<u8>) {
     while let Some(pair) = pairs.peek()
-        && pair.value.len() < LONG_VALUE_BYTES
+        && is_short(pair)
         && (piece.is_empty() || piece.len() + key_value::encoded_len(field, pair) <= at_most)
     {
         key_value::encode(field, pair, piece);
@@ -325,9 +346,10 @@ mod tests {
         store.apply_lazily(store.applied_index() + 1, command).result.expect("it is applied")
     }
 
-    /// Values of all lengths, some of them long.
+    /// Values of all lengths, some of them long, and some by reference.
     fn store() -> Store {
         let mut store = Store::new();
+        store.values_mut().set_threshold(200);
         for number in 0..1_000 {
             let value_bytes = if number % 97 == 0 { LONG_VALUE_BYTES + number } else { number % 300 };
             apply(&mut store, &Command::put(put(format!("{number:04}"), value_bytes)));
@@ -341,7 +363,8 @@ mod tests {
 
     fn put_together(mut pieces: Pieces, at_most: usize) -> Vec<u8> {
         let (len, mut whole) = (pieces.len(), Vec::new());
-        while let Some(piece) = pieces.next_piece(at_most) {
+        let read: ReadValue = Box::new(|_| unreachable!("all values are in memory"));
+        while let Some(piece) = pieces.next_piece(at_most, &read).expect("nothing is read") {
             assert!(piece.len() <= at_most + LONG_VALUE_BYTES + 64, "{} of {at_most}", piece.len());
             whole.extend_from_slice(&piece);
             assert_eq!(whole.len() + pieces.len(), len);
@@ -391,7 +414,7 @@ mod tests {
             panic!("of a transaction")
         };
         assert!(matches!(response.responses[1], store::ResponseOp::Later(_)));
-        let whole = RESPONDER.txn(response.clone()).encode_to_vec();
+        let whole = RESPONDER.txn(response.clone().settled().expect("nothing is read")).encode_to_vec();
         let over = Pieces::txn(RESPONDER, response.clone(), &|| true).map(drop);
         assert_eq!(over, Err(EncodeError::TooMuchWork));
         let pieces = Pieces::txn(RESPONDER, response, &|| false).expect("it is short enough");

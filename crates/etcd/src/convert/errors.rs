@@ -3,6 +3,7 @@
 use tenure_api::ApiError;
 use tenure_api::error::REASON;
 use tenure_api::session::{REVISION, SessionError};
+use tenure_kv::UnreadableValue;
 use tenure_replica::{ChangeRefusal, Failure};
 use tenure_service::{AuthError, Error};
 use tenure_store::{Rejection, UserRejection};
@@ -74,6 +75,10 @@ pub(crate) fn rejected(rejection: Rejection) -> Status {
         Rejection::InvalidSerial => return SessionError::Invalid.into(),
         Rejection::SerialTooOld => return SessionError::TooOld.into(),
         Rejection::User(why) => user_error(why),
+        // Another member can serve it.
+        Rejection::Unreadable(error) => {
+            return Status::unavailable(format!("tenure: {}", UnreadableValue(error)));
+        }
         Rejection::NoSpace => ApiError::NoSpace,
         Rejection::Corrupt => ApiError::Corrupt,
         Rejection::TooManyResponses => return SessionError::TooManyResponses.into(),

@@ -20,7 +20,7 @@ pub(crate) fn encoded_len(field: u32, pair: KeyValueRef<'_>) -> usize {
     key_len(field) + encoded_len_varint(len as u64) + len
 }
 
-/// Appends a pair as a field of a message.
+/// Appends a pair as a field of a message. Its value must be loaded.
 pub(crate) fn encode(field: u32, pair: KeyValueRef<'_>, out: &mut Vec<u8>) {
     encode_key(field, WireType::LengthDelimited, out);
     encode_varint(message_len(pair) as u64, out);
@@ -28,20 +28,20 @@ pub(crate) fn encode(field: u32, pair: KeyValueRef<'_>, out: &mut Vec<u8>) {
     put_number(CREATE_REVISION, pair.create_revision, out);
     put_number(MOD_REVISION, pair.mod_revision, out);
     put_number(VERSION, pair.version, out);
-    put_bytes(VALUE, pair.value, out);
+    put_bytes(VALUE, pair.value.bytes().expect("a value is loaded before it is encoded"), out);
     put_number(LEASE, pair.lease, out);
 }
 
 fn message_len(pair: KeyValueRef<'_>) -> usize {
     let KeyValueRef { key, create_revision, mod_revision, version, value, lease } = pair;
-    let bytes = [key, value].map(bytes_len);
+    let bytes = [key.len(), value.len()].map(bytes_len);
     let numbers = [create_revision, mod_revision, version, lease].map(number_len);
     bytes.into_iter().chain(numbers).sum()
 }
 
 /// The keys of all fields above take one byte.
-fn bytes_len(bytes: &[u8]) -> usize {
-    if bytes.is_empty() { 0 } else { 1 + encoded_len_varint(bytes.len() as u64) + bytes.len() }
+fn bytes_len(len: usize) -> usize {
+    if len == 0 { 0 } else { 1 + encoded_len_varint(len as u64) + len }
 }
 
 fn number_len(number: i64) -> usize {

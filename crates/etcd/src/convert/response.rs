@@ -1,6 +1,7 @@
 //! Translates responses of the store into responses to clients.
 //!
-//! The store knows the revision of a response; the member, its cluster and its term are added here.
+//! The store knows the revision of a response; the member, its cluster and its term are added here. Its values must be
+//! loaded.
 
 use pb::response_op::Response;
 use tenure_api::pb::authpb::{self, permission::Type};
@@ -36,13 +37,6 @@ impl Responder {
     /// The response to a range.
     pub(crate) fn range(self, response: store::RangeResponse) -> pb::RangeResponse {
         range(self.header(response.revision), response)
-    }
-
-    /// The same, with the pairs still to be added.
-    pub(crate) fn selection(self, selection: store::Selection) -> pb::RangeResponse {
-        let store::Selection { revision, more, count, pairs } = selection;
-        let kvs = pairs.map(key_value).collect();
-        pb::RangeResponse { header: Some(self.header(revision)), kvs, more, count }
     }
 
     /// The response to a put.
@@ -104,10 +98,7 @@ fn response_op(response: store::ResponseOp) -> pb::ResponseOp {
         store::ResponseOp::Range(response) => {
             Response::ResponseRange(range(header(response.revision), response))
         }
-        store::ResponseOp::Later(later) => {
-            let response = later.select().into_response();
-            Response::ResponseRange(range(header(response.revision), response))
-        }
+        store::ResponseOp::Later(_) => unreachable!("a response with deferred reads is sent in pieces"),
         store::ResponseOp::Put(response) => Response::ResponsePut(put(header(response.revision), response)),
         store::ResponseOp::DeleteRange(response) => {
             Response::ResponseDeleteRange(delete_range(header(response.revision), response))
@@ -121,10 +112,10 @@ fn key_values(pairs: Vec<store::KeyValue>) -> Vec<mvccpb::KeyValue> {
     pairs.into_iter().map(key_value).collect()
 }
 
-/// A pair as clients see it.
+/// A pair as clients see it. Its value must be loaded.
 pub(crate) fn key_value(pair: store::KeyValue) -> mvccpb::KeyValue {
     let store::KeyValue { key, create_revision, mod_revision, version, value, lease } = pair;
-    mvccpb::KeyValue { key, create_revision, mod_revision, version, value, lease }
+    mvccpb::KeyValue { key, create_revision, mod_revision, version, value: value.into_bytes(), lease }
 }
 
 /// A member as clients see it; the configuration says whether it is a learner.

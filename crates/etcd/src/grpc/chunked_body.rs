@@ -12,15 +12,15 @@ use std::time::Duration;
 use axum::http::Response;
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
-use tenure_service::Error;
 use tenure_service::admission::blocking_pool::BlockingPool;
 use tenure_service::admission::fair_queue::Permit;
 use tenure_service::admission::response_stream::{self, ResponseStream, Source};
 use tenure_service::admission::stall_timeout::MAX_STALL;
+use tenure_service::{Error, Service};
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::convert::{Pieces, to_status};
+use crate::convert::{Pieces, ReadValue, to_status};
 use crate::grpc::unary::{ok_trailers, put_prefix};
 
 /// The size of a piece: much more than a packet, but little memory.
@@ -31,9 +31,11 @@ const PIECE_BYTES: usize = 128 << 10;
 pub(crate) struct LargeResponse(Arc<Mutex<Option<LargeBody>>>);
 
 impl LargeResponse {
-    /// To be sent by `pool`, with the permit of the request.
-    pub(crate) fn new(pool: &Arc<BlockingPool>, pieces: Pieces, permit: Permit) -> LargeResponse {
-        let body = LargeBody::new(pool, pieces, permit, MAX_STALL);
+    /// To be sent by the blocking pool, with the permit of the request.
+    pub(crate) fn new(service: &Service, pieces: Pieces, permit: Permit) -> LargeResponse {
+        let values = service.values().clone();
+        let message = Message { pieces, read: Box::new(move |value| values.read(value)) };
+        let body = LargeBody::new(service.pool(), message, permit, MAX_STALL);
         LargeResponse(Arc::new(Mutex::new(Some(body))))
     }
 
@@ -55,15 +57,21 @@ pub(crate) fn unfold(mut response: Response<Body>) -> Response<Body> {
     response
 }
 
-impl Source for Pieces {
+/// The rest of a message, and how its values are read.
+struct Message {
+    pieces: Pieces,
+    read: ReadValue,
+}
+
+impl Source for Message {
     type Piece = Bytes;
 
-    fn next_piece(&mut self) -> Option<Bytes> {
-        Pieces::next_piece(self, PIECE_BYTES)
+    fn next_piece(&mut self) -> Result<Option<Bytes>, Error> {
+        self.pieces.next_piece(PIECE_BYTES, &self.read)
     }
 
     fn left_bytes(&self) -> usize {
-        self.len()
+        self.pieces.len()
     }
 }
 
@@ -84,9 +92,9 @@ struct LargeBody {
 }
 
 impl LargeBody {
-    fn new(pool: &Arc<BlockingPool>, pieces: Pieces, permit: Permit, stall_timeout: Duration) -> LargeBody {
-        let left_bytes = pieces.len();
-        let pieces = response_stream::send(pieces, pool, Some(permit), stall_timeout);
+    fn new(pool: &Arc<BlockingPool>, message: Message, permit: Permit, stall_timeout: Duration) -> LargeBody {
+        let left_bytes = message.left_bytes();
+        let pieces = response_stream::send(message, pool, Some(permit), stall_timeout);
         LargeBody { pieces, next: Next::Prefix, left_bytes }
     }
 
@@ -138,7 +146,7 @@ mod tests {
     use std::future::poll_fn;
 
     use http_body::Body as _;
-    use prost::Message;
+    use prost::Message as _;
     use tenure_store::{Command, PutRequest, RangeRequest, Selection, Store};
 
     use super::*;
@@ -162,7 +170,8 @@ mod tests {
     async fn body(pool: &Arc<BlockingPool>, stall_timeout: Duration) -> LargeBody {
         let permit = pool.response_permit().await.expect("it is free");
         let pieces = Pieces::range(RESPONDER, selection()).expect("it is short enough");
-        LargeBody::new(pool, pieces, permit, stall_timeout)
+        let read = Box::new(|_: &_| unreachable!("all values are in memory"));
+        LargeBody::new(pool, Message { pieces, read }, permit, stall_timeout)
     }
 
     async fn frame(body: &mut LargeBody) -> Option<Result<Frame<Bytes>, Status>> {

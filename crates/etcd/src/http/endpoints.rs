@@ -107,7 +107,15 @@ async fn metrics(State(handle): State<Handle>) -> Response {
             let auth_revision = service.users().borrow().revision();
             let (writes, clients, refusals) =
                 (service.writes().usage(), service.memory().usage(), service.refusals());
-            let text = handle.metrics.text(&Moment { status, auth_revision, writes, clients, refusals });
+            let cached_bytes = service.values().cached_bytes();
+            let text = handle.metrics.text(&Moment {
+                cached_bytes,
+                status,
+                auth_revision,
+                writes,
+                clients,
+                refusals,
+            });
             ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], text).into_response()
         }
         Err(error) => (StatusCode::SERVICE_UNAVAILABLE, error.message().to_owned()).into_response(),

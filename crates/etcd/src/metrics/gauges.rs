@@ -13,6 +13,8 @@ use crate::version::{API_VERSION, CLUSTER_VERSION, VERSION};
 
 /// What the gauges are made of.
 pub(crate) struct Moment {
+    /// The size of the cache of values.
+    pub(crate) cached_bytes: usize,
     pub(crate) status: tenure_kv::Status,
     pub(crate) auth_revision: u64,
     /// The writes that are in flight.
@@ -31,6 +33,7 @@ pub(super) fn of(moment: &Moment, watches: &WatchGauges, local_ranges: u64) -> R
     gauges.identity(&moment.status);
     gauges.consensus(&moment.status);
     gauges.state(moment);
+    gauges.storage(&moment.status);
     gauges.operations(moment.status.operations, local_ranges);
     gauges.load(moment, watches);
     gauges.refusals(&moment.refusals);
@@ -96,7 +99,11 @@ impl Gauges {
 
     fn state(&mut self, Moment { status, auth_revision, .. }: &Moment) {
         let (bytes, quota) = (status.replica.state_bytes, status.replica.quota_bytes.unwrap_or(0));
-        self.one("etcd_mvcc_db_total_size_in_bytes", bytes, "What the store takes in memory, about");
+        self.one(
+            "etcd_mvcc_db_total_size_in_bytes",
+            bytes,
+            "The size of keys and values with their history, before compression",
+        );
         self.one("etcd_mvcc_db_total_size_in_use_in_bytes", bytes, "All of it: nothing is fragmented");
         self.one("etcd_server_quota_backend_bytes", quota, "How much the store may take; 0 for any amount");
         self.one("etcd_debugging_mvcc_current_revision", status.revision, "The store's revision");
@@ -110,6 +117,29 @@ impl Gauges {
             "tenure_members_low_on_space",
             status.replica.short.len(),
             "Members with a full disk or quota",
+        );
+    }
+
+    fn storage(&mut self, status: &tenure_kv::Status) {
+        let values = status.values;
+        self.one(
+            "tenure_live_bytes",
+            status.live_bytes,
+            "The part of the store that a compaction would leave",
+        );
+        self.one("tenure_index_bytes", status.index_bytes, "The size of the store without its large values");
+        self.one(
+            "tenure_index_limit_bytes",
+            status.index_limit_bytes.unwrap_or(0),
+            "Half of the smallest memory budget",
+        );
+        self.one("tenure_value_files", values.files, "Files with large values");
+        self.one("tenure_value_file_bytes", values.file_bytes, "Their size on the disk");
+        self.one("tenure_damaged_values", values.damaged, "Values that wait for a repair");
+        self.0.register(
+            "tenure_repaired_values",
+            "Values that were repaired from other members",
+            ConstCounter::new(values.repaired),
         );
     }
 
@@ -136,7 +166,7 @@ impl Gauges {
         );
     }
 
-    fn load(&mut self, Moment { status, writes, clients, .. }: &Moment, gauges: &WatchGauges) {
+    fn load(&mut self, Moment { status, writes, clients, cached_bytes, .. }: &Moment, gauges: &WatchGauges) {
         let WatchGauges { watches, streams, cursors, queued_bytes } = gauges;
         self.one(
             "etcd_server_proposals_pending",
@@ -157,8 +187,9 @@ impl Gauges {
         let limits = queues.map(|(name, queue)| (name, queue.limit as u64));
         self.by("tenure_queue_limit_bytes", "queue", limits, "The limits of these");
         let parts = [
-            ("present", status.live_bytes),
-            ("history", status.replica.state_bytes.saturating_sub(status.live_bytes)),
+            ("index", status.resident_bytes - status.values.unsaved_bytes),
+            ("unsaved", status.values.unsaved_bytes),
+            ("cache", *cached_bytes as u64),
             ("log", status.replica.recent_log_bytes as u64),
             ("events", queued_bytes.get() as u64),
             ("clients", clients.used as u64),

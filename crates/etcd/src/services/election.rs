@@ -70,6 +70,7 @@ impl Election for ElectionService {
         let leader = holder(&self.handle.of(&request), &state, &request.get_ref().name).await?;
         let leader = leader.ok_or_else(|| Status::unknown("election: no leader"))?;
         let header = Some(self.handle.responder(raft_term).header(state.revision()));
+        let leader = self.handle.service.values().load(leader).await.map_err(to_status)?;
         Ok(Response::new(pb::LeaderResponse { header, kv: Some(key_value(leader)) }))
     }
 
@@ -182,6 +183,7 @@ impl Observer {
 
     async fn tell(&self, revision: i64, leader: KeyValue) -> Result<(), Status> {
         let header = Some(self.handle.responder_now().header(revision));
+        let leader = self.handle.service.values().load(leader).await.map_err(to_status)?;
         let response = pb::LeaderResponse { header, kv: Some(key_value(leader)) };
         self.responses.send(Ok(response)).await.map_err(|_| ApiError::Canceled.into())
     }

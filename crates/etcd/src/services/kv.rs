@@ -7,10 +7,12 @@ use tenure_api::pb::etcdserverpb::kv_server::Kv;
 use tenure_kv::ReadPoint;
 use tenure_service::AT_ONCE;
 use tenure_service::admission::fair_queue::Permit;
-use tenure_store::{Access, RangeRequest, Rejection, Snapshot, TxnRequest};
+use tenure_store::{Access, HasValues, RangeRequest, Rejection, Selection, Snapshot, SortTarget, TxnRequest};
 use tonic::{Request, Response, Status};
 
-use crate::convert::{EncodeError, IntoStore, Pieces, Responder, check_range_stream, rejected, to_status};
+use crate::convert::{
+    EncodeError, IntoStore, Pieces, ReadValue, Responder, check_range_stream, rejected, to_status,
+};
 use crate::grpc::chunked_body::LargeResponse;
 use crate::grpc::session;
 use crate::handle::{Executed, Handle};
@@ -29,6 +31,19 @@ impl KvService {
     /// The service in the name of the caller of a request.
     fn of<T>(&self, request: &Request<T>) -> KvService {
         KvService { handle: self.handle.of(request) }
+    }
+
+    /// Loads the values of a small response.
+    async fn load<T: HasValues + Send + 'static>(&self, response: T) -> Result<T, Status> {
+        self.handle.service.values().load(response).await.map_err(to_status)
+    }
+
+    /// The error of a read that may have compared values from files.
+    fn rejected(&self, rejection: Rejection) -> Status {
+        match rejection {
+            Rejection::Unreadable(error) => to_status(self.handle.service.values().on_unreadable(error)),
+            rejection => rejected(rejection),
+        }
     }
 
     /// The state that a read may be done on, if the caller may do it.
@@ -63,8 +78,9 @@ impl Kv for KvService {
         tenure_store::check_range(&request).map_err(rejected)?;
         let (state, responder) = service.state(is_serializable, access(&request)).await?;
         self.handle.service.metrics().local_ranges.inc();
-        if let Some(selection) = state.select_within(&request, AT_ONCE).map_err(rejected)? {
-            return Ok(Response::new(responder.selection(selection)));
+        if let Some(selection) = select_at_once(&state, &request)? {
+            drop(state);
+            return Ok(Response::new(responder.range(service.load(selection.into_response()).await?)));
         }
         // Boxed: there are many small ones at a time, which should not need space for this.
         Box::pin(service.range_at_length(request, is_serializable, state, responder)).await
@@ -87,18 +103,22 @@ impl Kv for KvService {
         let (state, responder) = service.state(is_serializable, access(&request)).await?;
         self.handle.service.metrics().local_ranges.inc();
         // An invalid request fails at once, as an error of the call.
-        if let Some(selection) = state.select_within(&request, AT_ONCE).map_err(rejected)? {
-            let chunks = RangeChunks::new(selection, responder, max_chunk_bytes);
+        let values = self.handle.service.values().clone();
+        let read_value: ReadValue = Box::new(move |value| values.read(value));
+        if let Some(selection) = select_at_once(&state, &request)? {
+            let pairs = service.load(selection.pairs.collect::<Vec<_>>()).await?.into();
+            let chunks =
+                RangeChunks::new(Selection { pairs, ..selection }, responder, read_value, max_chunk_bytes);
             return Ok(Response::new(chunks.send(pool, None)));
         }
         let Admitted { read, response, state, responder } =
             service.admit_large_read(is_serializable, access(&request), state, responder).await?;
         let selection = pool.run(move || {
             let (_read, state) = (read, state);
-            state.select(&request).map_err(rejected)
+            state.select(&request)
         });
-        let selection = selection.await.map_err(|_| ApiError::Stopped)??;
-        let chunks = RangeChunks::new(selection, responder, max_chunk_bytes);
+        let selection = selection.await.map_err(|_| ApiError::Stopped)?.map_err(|why| self.rejected(why))?;
+        let chunks = RangeChunks::new(selection, responder, read_value, max_chunk_bytes);
         Ok(Response::new(chunks.send(pool, Some(response))))
     }
 
@@ -109,7 +129,7 @@ impl Kv for KvService {
         let size_bytes = request.encoded_len();
         let Executed { response, responder, .. } =
             service.handle.execute_once(request.into_store(), size_bytes, serial).await?;
-        Ok(Response::new(responder.put(response)))
+        Ok(Response::new(responder.put(self.load(response).await?)))
     }
 
     async fn delete_range(
@@ -123,7 +143,7 @@ impl Kv for KvService {
         let Executed { response, responder, .. } =
             service.handle.execute_once(request.into_store(), size_bytes, serial).await?;
         if response.size_bytes() <= AT_ONCE.bytes {
-            return Ok(Response::new(responder.delete_range(response)));
+            return Ok(Response::new(responder.delete_range(self.load(response).await?)));
         }
         Box::pin(self.respond_in_chunks(move |_| Pieces::delete_range(responder, response))).await
     }
@@ -140,7 +160,7 @@ impl Kv for KvService {
         let Executed { response, responder, .. } =
             service.handle.execute_once(request, size_bytes, serial).await?;
         if response.size_bytes() <= AT_ONCE.bytes {
-            return Ok(Response::new(responder.txn(response)));
+            return Ok(Response::new(responder.txn(self.load(response).await?)));
         }
         Box::pin(self.respond_in_chunks(move |is_over| Pieces::txn(responder, response, is_over))).await
     }
@@ -167,9 +187,13 @@ impl KvService {
             .metrics()
             .local_ranges
             .inc_by(request.success.len().max(request.failure.len()) as u64);
-        let response = state.read_txn_lazily(&request, AT_ONCE.keys).map_err(rejected)?;
+        let response = if state.reads_from_disk(&request, AT_ONCE.keys) {
+            None
+        } else {
+            state.read_txn_lazily(&request, AT_ONCE.keys).map_err(rejected)?
+        };
         if let Some(response) = response.filter(|response| response.size_bytes() <= AT_ONCE.bytes) {
-            return Ok(Response::new(responder.txn(response)));
+            return Ok(Response::new(responder.txn(self.load(response).await?)));
         }
         Box::pin(self.read_txn_at_length(request, state, responder)).await
     }
@@ -185,12 +209,13 @@ impl KvService {
         let pool = self.handle.service.pool();
         let Admitted { read, response, state, responder } =
             self.admit_large_read(is_serializable, access(&request), state, responder).await?;
+        let this = self.clone();
         let pieces = pool.run(move || {
-            let (_read, selection) = (read, state.select(&request).map_err(rejected)?);
+            let (_read, selection) = (read, state.select(&request).map_err(|why| this.rejected(why))?);
             Pieces::range(responder, selection).map_err(encode_error)
         });
         let pieces = pieces.await.map_err(|_| ApiError::Stopped)??;
-        Ok(LargeResponse::new(pool, pieces, response).respond())
+        Ok(LargeResponse::new(&self.handle.service, pieces, response).respond())
     }
 
     /// A read-only transaction with large comparisons or results.
@@ -204,14 +229,15 @@ impl KvService {
         let is_serializable = request.is_serializable();
         let Admitted { read, response: permit, state, responder } =
             self.admit_large_read(is_serializable, Access::Txn(&request), state, responder).await?;
+        let this = self.clone();
         let pieces = pool.run_in_steps(move |is_over| {
             let (_read, response) =
-                (read, state.read_txn_lazily(&request, MAX_COMPARED_KEYS).map_err(rejected)?);
+                (read, state.read_txn_lazily(&request, MAX_COMPARED_KEYS).map_err(|why| this.rejected(why))?);
             let response = response.ok_or_else(|| rejected(Rejection::TooManyOps))?;
             Pieces::txn(responder, response, is_over).map_err(encode_error)
         });
         let pieces = pieces.await.map_err(|_| ApiError::Stopped)??;
-        Ok(LargeResponse::new(pool, pieces, permit).respond())
+        Ok(LargeResponse::new(&self.handle.service, pieces, permit).respond())
     }
 
     /// Waits for the permits to read much and to send a large response. A queued request holds no state: it takes a new
@@ -248,7 +274,16 @@ impl KvService {
             pieces
         });
         let pieces = pieces.await.map_err(|_| ApiError::Stopped)?.map_err(encode_error)?;
-        Ok(LargeResponse::new(pool, pieces, response).respond())
+        Ok(LargeResponse::new(&self.handle.service, pieces, response).respond())
+    }
+}
+
+/// The result of a read that is small, and needs no disk to select its pairs.
+fn select_at_once(state: &Snapshot, request: &RangeRequest) -> Result<Option<Selection>, Status> {
+    if request.sort_target == SortTarget::Value {
+        Ok(None)
+    } else {
+        state.select_within(request, AT_ONCE).map_err(rejected)
     }
 }
 
@@ -267,5 +302,10 @@ struct Admitted {
 
 /// gRPC's own error, as in etcd, which does not send longer messages either.
 pub(crate) fn encode_error(error: EncodeError) -> Status {
-    Status::resource_exhausted(format!("grpc: {error}"))
+    match error {
+        EncodeError::Unreadable(error) => rejected(error.into()),
+        EncodeError::TooLong { .. } | EncodeError::TooMuchWork => {
+            Status::resource_exhausted(format!("grpc: {error}"))
+        }
+    }
 }

@@ -52,5 +52,5 @@ pub(crate) async fn respond<T: Message + Default>(
         Pieces::whole(&list(latest)).map_err(encode_error)
     });
     let pieces = pieces.await.map_err(|_| ApiError::Stopped)??;
-    Ok(LargeResponse::new(pool, pieces, permit).respond())
+    Ok(LargeResponse::new(&handle.service, pieces, permit).respond())
 }

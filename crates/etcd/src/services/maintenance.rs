@@ -149,8 +149,10 @@ impl Maintenance for MaintenanceService {
     ) -> Result<Response<SnapshotStream>, Status> {
         self.handle.admit_at_learner(&request)?;
         let (state, responder) = self.handle.of(&request).state_for_root().await?;
+        let values = self.handle.service.values().clone();
+        let read = Box::new(move |value: &_| values.read(value));
         Ok(Response::new(
-            save::stream(self.handle.service.pool(), state, responder.raft_term).map_err(to_status)?,
+            save::stream(self.handle.service.pool(), state, responder.raft_term, read).map_err(to_status)?,
         ))
     }
 

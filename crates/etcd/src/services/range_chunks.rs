@@ -7,15 +7,16 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use tenure_api::pb::etcdserverpb as pb;
+use tenure_service::Error;
 use tenure_service::admission::blocking_pool::BlockingPool;
 use tenure_service::admission::fair_queue::Permit;
 use tenure_service::admission::response_stream::{self, ResponseStream, Source};
 use tenure_service::admission::stall_timeout::MAX_STALL;
-use tenure_store::{KeyValue, RangeResponse, Selection};
+use tenure_store::{HasValues, KeyValue, RangeResponse, Selection};
 use tonic::Status;
 use tonic::codegen::tokio_stream::Stream;
 
-use crate::convert::{Responder, to_status};
+use crate::convert::{ReadValue, Responder, to_status};
 
 /// As etcd: ten keys first, then as many as make a chunk of about the largest request.
 const FIRST_CHUNK_KEYS: usize = 10;
@@ -26,6 +27,7 @@ const MAX_CHUNK_BYTES: usize = 2 << 20;
 pub(crate) struct RangeChunks {
     left: Selection,
     responder: Responder,
+    read: ReadValue,
     chunk_keys: usize,
     max_chunk_bytes: usize,
     /// The mean size of a pair in the last chunk.
@@ -35,10 +37,16 @@ pub(crate) struct RangeChunks {
 
 impl RangeChunks {
     /// The selected pairs, in chunks.
-    pub(crate) fn new(selection: Selection, responder: Responder, max_chunk_bytes: usize) -> RangeChunks {
+    pub(crate) fn new(
+        selection: Selection,
+        responder: Responder,
+        read: ReadValue,
+        max_chunk_bytes: usize,
+    ) -> RangeChunks {
         RangeChunks {
             left: selection,
             responder,
+            read,
             chunk_keys: FIRST_CHUNK_KEYS,
             max_chunk_bytes: max_chunk_bytes.min(MAX_CHUNK_BYTES),
             pair_bytes: 0,
@@ -47,11 +55,20 @@ impl RangeChunks {
     }
 
     /// The next chunk. The last one has the header, the count and `more`.
-    pub(crate) fn next_chunk(&mut self) -> Option<pb::RangeStreamResponse> {
+    pub(crate) fn next_chunk(&mut self) -> Result<Option<pb::RangeStreamResponse>, Error> {
         if self.is_over {
-            return None;
+            return Ok(None);
         }
-        let kvs: Vec<KeyValue> = self.left.pairs.by_ref().take(self.chunk_keys).collect();
+        // After many small pairs the count is high, and large values would be loaded by the thousand.
+        let (mut kvs, mut bytes) = (Vec::new(), 0);
+        while kvs.len() < self.chunk_keys
+            && bytes <= 2 * MAX_CHUNK_BYTES
+            && let Some(pair) = self.left.pairs.next()
+        {
+            bytes += pair.key.len() + pair.value.len();
+            kvs.push(pair);
+        }
+        kvs.load_with(&self.read)?;
         self.adapt(&kvs);
         self.is_over = self.left.pairs.len() == 0;
         let more = self.is_over && self.left.more;
@@ -61,7 +78,7 @@ impl RangeChunks {
         if !self.is_over {
             response.header = None;
         }
-        Some(pb::RangeStreamResponse { range_response: Some(response) })
+        Ok(Some(pb::RangeStreamResponse { range_response: Some(response) }))
     }
 
     fn adapt(&mut self, kvs: &[KeyValue]) {
@@ -83,7 +100,7 @@ impl RangeChunks {
 impl Source for RangeChunks {
     type Piece = pb::RangeStreamResponse;
 
-    fn next_piece(&mut self) -> Option<pb::RangeStreamResponse> {
+    fn next_piece(&mut self) -> Result<Option<pb::RangeStreamResponse>, Error> {
         self.next_chunk()
     }
 
@@ -130,12 +147,15 @@ mod tests {
     }
 
     fn chunks_of(state: &Snapshot, request: &RangeRequest) -> RangeChunks {
-        RangeChunks::new(state.select(request).expect("the revision is there"), RESPONDER, 10_000)
+        let read = Box::new(|_: &_| unreachable!("all values are in memory"));
+        RangeChunks::new(state.select(request).expect("the revision is there"), RESPONDER, read, 10_000)
     }
 
     fn chunks(state: &Snapshot, request: &RangeRequest) -> Vec<pb::RangeResponse> {
         let mut chunks = chunks_of(state, request);
-        std::iter::from_fn(|| chunks.next_chunk()).filter_map(|chunk| chunk.range_response).collect()
+        std::iter::from_fn(|| chunks.next_chunk().expect("nothing is read"))
+            .filter_map(|chunk| chunk.range_response)
+            .collect()
     }
 
     #[test]

@@ -113,7 +113,7 @@ fn a_checkpoint_without_space_is_removed_and_taken_when_there_is_some() {
     // Other files take all the space, including the reserve.
     let disk = cluster.members[&1].disks.snap.clone();
     disk.remove("reserve").expect("space is kept");
-    disk.set_capacity_bytes(Some(4096));
+    disk.set_capacity_bytes(Some(512));
     (0..15).for_each(|key| assert_eq!(delete(&mut cluster, 1, key), Ok(())));
     wait(&mut cluster, 2_000);
     assert_eq!(disk.names(), Vec::<String>::new(), "nothing half written is left");

@@ -350,7 +350,10 @@ impl Cluster {
         let state = self.members[&at].replica.store().snapshot();
         let range = RangeRequest { key: key.to_owned().into(), ..RangeRequest::default() };
         let response = state.range(&range).unwrap();
-        response.kvs.first().map(|pair| (String::from_utf8(pair.value.to_vec()).unwrap(), pair.version))
+        response
+            .kvs
+            .first()
+            .map(|pair| (String::from_utf8(pair.value.read().unwrap().to_vec()).unwrap(), pair.version))
     }
 
     pub(crate) fn get(&mut self, at: u64, key: &str) -> Option<String> {

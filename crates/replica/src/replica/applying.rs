@@ -91,9 +91,10 @@ impl<M: StateMachine> Replica<M> {
             .unwrap_or(Time::NEVER)
     }
 
-    /// Backpressure: the state machine has too much in memory that the running checkpoint will free.
+    /// Backpressure: the state machine has too much in memory that a checkpoint is about to free.
     fn awaits_checkpoint(&self) -> bool {
-        self.checkpoint.is_running() && self.slot.unsaved_bytes() / 3 >= self.options.max_unsaved_bytes
+        self.slot.unsaved_bytes() / 3 >= self.options.max_unsaved_bytes
+            && (self.is_saving() || self.is_checkpoint_due())
     }
 
     /// The worker has applied its entries, or some of them.

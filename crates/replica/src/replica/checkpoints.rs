@@ -116,8 +116,17 @@ impl<M: StateMachine> Replica<M> {
     }
 
     pub(super) fn checkpoint_if_due(&mut self) {
+        if self.is_checkpoint_due() {
+            if self.space.is_urgent(self.now) {
+                self.space.on_urgent(self.now, &self.options);
+            }
+            self.take_checkpoint();
+        }
+    }
+
+    pub(super) fn is_checkpoint_due(&self) -> bool {
         let Some(state) = self.slot.state().filter(|_| self.install.is_none() && !self.is_saving()) else {
-            return;
+            return false;
         };
         let due = Due {
             is_held: self.node.snapshots_sent().next().is_some() && !self.space.is_short(),
@@ -127,14 +136,8 @@ impl<M: StateMachine> Replica<M> {
             now: self.now,
         };
         // After a restart, a machine with its own storage may be ahead of the log that has been replayed.
-        if self.checkpoint.is_due(state.applied_index, due, &self.options)
+        self.checkpoint.is_due(state.applied_index, due, &self.options)
             && !state.has_stored(state.applied_index.next())
-        {
-            if due.is_urgent {
-                self.space.on_urgent(self.now, &self.options);
-            }
-            self.take_checkpoint();
-        }
     }
 
     /// Has the worker load a snapshot that has arrived.

@@ -69,8 +69,10 @@ impl<M: StateMachine> Replica<M> {
             && let Some(state) = self.slot.state_mut()
             && let Some(saved) = self.upkeep.saved.take()
         {
+            // What the machine lets go of is freed with this fork, in the background.
+            let before = state.machine.fork();
             state.machine.adopt_files(&saved.machine);
-            self.jobs.push_back(Job::Discard(Garbage::new(saved)));
+            self.jobs.push_back(Job::Discard(Garbage::new((before, saved))));
         }
     }
 

@@ -7,8 +7,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// For checkpoints, the directory, listeners, the runtime, standard streams, name lookups, clients that wait for a place.
 const OWN: u64 = 64;
-/// For the segments of the log, each of which is open as long as it is needed: 256 GiB of log.
-const MOST_SEGMENTS: u64 = 4096;
+/// For value files and the segments of the log, which are all open: several hundred gibibytes.
+const MOST_DATA_FILES: u64 = 16_384;
 /// With fewer than this nothing is left for clients.
 const LEAST: u64 = 192;
 /// Twice as many as members ever need: two lanes from every member to every other.
@@ -62,8 +62,8 @@ impl FdBudget {
         let peers = (limit / 8).min(MOST_PEERS);
         let unknown_peers = (limit / 16).min(MOST_UNKNOWN_PEERS);
         let outgoing = (limit / 16).min(MOST_OUTGOING);
-        let segments = (limit / 8).min(MOST_SEGMENTS);
-        let clients = limit - OWN - segments - peers - unknown_peers - outgoing;
+        let data_files = (limit / 8).min(MOST_DATA_FILES);
+        let clients = limit - OWN - data_files - peers - unknown_peers - outgoing;
         // The largest number that a semaphore can count.
         let clients = clients.min(ENOUGH);
         Ok(FdBudget {

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 
 use crate::error::{Error, Limit};
 
-/// The memory for all clients together, besides [`FREE_BYTES`] for each connection.
+/// The most memory for all clients together, besides [`FREE_BYTES`] for each connection.
 const MAX_BYTES: usize = 512 << 20;
 /// Enough for a connection with a small request.
 const FREE_BYTES: usize = 64 << 10;
@@ -92,8 +92,8 @@ pub struct Usage {
 }
 
 /// All clients.
-#[derive(Default)]
 pub struct MemoryBudget {
+    max_bytes: usize,
     /// What connections have taken beyond their [`FREE_BYTES`].
     reserved_bytes: AtomicUsize,
     connected: Mutex<Connected>,
@@ -120,14 +120,32 @@ pub struct Client {
     evicted: Notify,
 }
 
+impl Default for MemoryBudget {
+    fn default() -> MemoryBudget {
+        MemoryBudget::within(MAX_BYTES)
+    }
+}
+
 impl MemoryBudget {
+    /// A budget of at most this size, unless that is too small for the largest requests.
+    pub fn within(bytes: usize) -> MemoryBudget {
+        let (reserved_bytes, connected, refusals, stalls) = Default::default();
+        MemoryBudget {
+            max_bytes: bytes.clamp(RESERVED_BYTES, MAX_BYTES),
+            reserved_bytes,
+            connected,
+            refusals,
+            stalls,
+        }
+    }
+
     fn lock(&self) -> MutexGuard<'_, Connected> {
         self.connected.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The memory that all of them take.
     pub fn usage(&self) -> Usage {
-        Usage { used: self.reserved_bytes.load(Ordering::Relaxed), limit: MAX_BYTES }
+        Usage { used: self.reserved_bytes.load(Ordering::Relaxed), limit: self.max_bytes }
     }
 
     /// How many reservations were refused, and how many stalled transfers were ended.
@@ -172,7 +190,7 @@ impl MemoryBudget {
         });
         connected.clients.insert(number, client.clone());
         drop(connected);
-        if client.count(CONNECTION_BYTES).1 > MAX_BYTES && client.free_bytes == 0 {
+        if client.count(CONNECTION_BYTES).1 > self.max_bytes && client.free_bytes == 0 {
             self.evict(Instant::now());
         }
         Connection(client)
@@ -239,11 +257,12 @@ impl Client {
     /// Takes this many more bytes, if there are enough, or will be in a moment.
     fn take(&self, bytes: usize) -> Result<(), Error> {
         let (own, all) = self.count(bytes);
+        let max_bytes = self.all.max_bytes;
         // A client with much may have no more than it leaves to others.
-        if own + all <= MAX_BYTES || own <= RESERVED_BYTES && all <= MAX_BYTES {
+        if own + all <= max_bytes || own <= RESERVED_BYTES && all <= max_bytes {
             return Ok(());
         }
-        if own <= RESERVED_BYTES && all <= MAX_BYTES + RESERVED_BYTES {
+        if own <= RESERVED_BYTES && all <= max_bytes + RESERVED_BYTES {
             self.all.evict(Instant::now());
             return Ok(());
         }

@@ -24,7 +24,7 @@ pub trait Source: Send + 'static {
     type Piece: Send + 'static;
 
     /// The next piece; none at the end.
-    fn next_piece(&mut self) -> Option<Self::Piece>;
+    fn next_piece(&mut self) -> Result<Option<Self::Piece>, Error>;
 
     /// The approximate size of the rest.
     fn left_bytes(&self) -> usize;
@@ -34,7 +34,7 @@ pub trait Source: Send + 'static {
 pub type ResponseStream<P> = mpsc::Receiver<Result<P, Error>>;
 
 /// Makes the pieces for the client that is served. With a permit to send a large response they are made by the threads for heavy
-/// reads.
+/// reads; without one, `source` must not block.
 pub fn send<S: Source>(
     source: S,
     pool: &Arc<BlockingPool>,
@@ -115,8 +115,14 @@ async fn deliver<S: Source>(
             piece = rest.source.next_piece();
         }
         // What it kept of an old state may take a while to be freed.
-        let Some(piece) = piece else { return pool.discard(rest) };
-        slot.send(Ok(piece));
+        match piece {
+            Ok(Some(piece)) => slot.send(Ok(piece)),
+            Ok(None) => return pool.discard(rest),
+            Err(error) => {
+                slot.send(Err(error));
+                return pool.discard(rest);
+            }
+        }
     }
 }
 
@@ -158,9 +164,8 @@ mod tests {
     impl Source for Mebibytes {
         type Piece = usize;
 
-        fn next_piece(&mut self) -> Option<usize> {
-            self.0 = self.0.checked_sub(1)?;
-            Some(self.0)
+        fn next_piece(&mut self) -> Result<Option<usize>, Error> {
+            Ok(self.0.checked_sub(1).inspect(|&left| self.0 = left))
         }
 
         fn left_bytes(&self) -> usize {

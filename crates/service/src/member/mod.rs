@@ -6,3 +6,4 @@ pub(crate) mod no_space_alarm;
 pub(crate) mod published_state;
 pub(crate) mod publisher;
 pub(crate) mod renewals;
+pub(crate) mod value_reader;

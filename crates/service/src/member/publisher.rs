@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tenure_kv::{Compacted, Kv, KvReplica, Replica};
+use tenure_kv::{Compacted, Kv, KvReplica, Replica, ValueStatus};
 use tenure_runtime::{Dropper, Notice, Observer};
 use tenure_store::{Store, Users};
 use tokio::sync::watch;
@@ -21,9 +21,13 @@ pub(crate) struct Publisher {
     pool: Arc<BlockingPool>,
     /// What was last logged about the quota.
     last_quota: QuotaUse,
-    /// The revision and the compact revision that the watches were last given.
-    last_changes: (i64, i64),
-    /// The size of the state at that time.
+    /// What was last logged about the index.
+    is_over_budget: bool,
+    /// The value files as they were last logged.
+    last_values: ValueStatus,
+    /// The revision, the compact revision and the version of the value files that the watches were last given.
+    last_changes: (i64, i64, u64),
+    /// The size of the index at that time.
     last_bytes: u64,
 }
 
@@ -53,7 +57,9 @@ impl Observer<Kv> for Publisher {
     }
 
     fn after_batch(&mut self, replica: &Replica, dropper: &Dropper) {
-        self.publish_changes(replica.store(), dropper);
+        let values = replica.value_status();
+        self.publish_changes(replica.store(), values.version, dropper);
+        self.log_storage(replica.store(), values);
         self.publish_users(replica.store().users());
         if let Some(percent) = replica.quota_percent() {
             self.publish_quota(percent);
@@ -83,22 +89,25 @@ impl Publisher {
             compaction_hashes,
             pool,
             last_quota: QuotaUse::Low,
-            last_changes: (0, 0),
+            is_over_budget: false,
+            last_values: ValueStatus::default(),
+            last_changes: (0, 0, 0),
             last_bytes: 0,
         }
     }
 
     /// Passes the latest changes to the watches.
-    fn publish_changes(&mut self, store: &Store, dropper: &Dropper) {
-        let latest = (store.revision(), store.compact_revision());
-        if std::mem::replace(&mut self.last_changes, latest) == latest {
+    fn publish_changes(&mut self, store: &Store, version: u64, dropper: &Dropper) {
+        let latest = (store.revision(), store.compact_revision(), version);
+        let last = std::mem::replace(&mut self.last_changes, latest);
+        if last == latest {
             return;
         }
-        let before_bytes = std::mem::replace(&mut self.last_bytes, store.size_bytes());
+        let before_bytes = std::mem::replace(&mut self.last_bytes, store.index_bytes());
         self.pool.on_dropped(before_bytes.saturating_sub(self.last_bytes));
         let before = self.changes.publish(store.changes());
-        // Freeing the data dropped by a compaction, or the history of a replaced state, takes a while.
-        if before.compact_revision() != latest.1 {
+        // Freeing what a compaction has dropped, values that were saved, or the history of a replaced state takes a while.
+        if (last.1, last.2) != (latest.1, latest.2) {
             dropper.drop_in_background(before.into_garbage());
         }
     }
@@ -112,6 +121,28 @@ impl Publisher {
             }
             changed
         });
+    }
+
+    fn log_storage(&mut self, store: &Store, values: ValueStatus) {
+        let last = std::mem::replace(&mut self.last_values, values);
+        if last.damaged == 0 && values.damaged > 0 {
+            tracing::warn!(
+                values = values.damaged,
+                "values are damaged or missing; requesting them from the other members"
+            );
+        } else if last.damaged > 0 && values.damaged == 0 {
+            tracing::info!(repaired = values.repaired, "no damaged values are left");
+        }
+        let limit_bytes = store.index_limit_bytes().unwrap_or(u64::MAX);
+        // Not again for each little change around the limit.
+        let is_over =
+            store.index_bytes() > limit_bytes - if self.is_over_budget { limit_bytes / 16 } else { 0 };
+        if !std::mem::replace(&mut self.is_over_budget, is_over) && is_over {
+            tracing::warn!(
+                limit_bytes,
+                "the index has reached its memory limit; refusing puts. Compact, delete keys, or raise --memory-budget-bytes"
+            );
+        }
     }
 
     /// Warns long before puts are refused.

@@ -55,8 +55,10 @@ impl ChangesSlot {
         self.published.send_if_modified(|published| {
             let changes = &mut published.get_mut().expect("nobody panics with the lock").latest;
             std::mem::swap(changes, &mut latest);
-            // If there are no watches, the thread is only woken to let go of what was compacted.
-            self.is_watched.load(Ordering::Acquire) || changes.compact_revision() > latest.compact_revision()
+            // If there are no watches, the thread is only woken to let go of what was compacted, and of old files.
+            self.is_watched.load(Ordering::Acquire)
+                || changes.compact_revision() > latest.compact_revision()
+                || !changes.has_same_files(&latest)
         });
         latest
     }

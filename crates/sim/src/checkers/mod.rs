@@ -35,6 +35,7 @@ mod transfers;
 mod truncation;
 mod unknown_peers;
 mod user_model;
+mod values;
 mod votes;
 mod watches;
 mod wipes;
@@ -100,6 +101,7 @@ checkers! {
     watches: watches::Watches,
     leases: leases::Leases,
     state_machine: state_machine::StateMachines,
+    values: values::Values,
     invariants: invariants::Invariants,
     resources: resources::Resources,
     quota: quota::Quota,

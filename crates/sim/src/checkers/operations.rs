@@ -13,7 +13,8 @@ use tenure_kv::KvReplica;
 use tenure_raft::NodeId;
 use tenure_replica::Failure;
 use tenure_store::{
-    Caller, Event, KeyResponse, RangeResponse, Rejection, Response as StoreResponse, Snapshot,
+    Caller, Event, HasValues, KeyResponse, RangeResponse, Rejection, Response as StoreResponse, Snapshot,
+    StoredValue,
 };
 
 use super::checker::{Checker, Moment, Verdict, Violation, require};
@@ -295,13 +296,21 @@ impl Operations {
     /// Compares all keys of a member's state, and all changes in its history, with the model.
     fn check_state(&self, member: NodeId, state: &Snapshot) -> Verdict {
         let range = Action::GetAll.to_range().expect("reads have a range");
-        let told = state.range(&range).map(|response| view_of(&response));
+        let since = state.compact_revision().max(1);
+        let mut all = state.range(&range);
+        let mut changes: Option<Vec<_>> = state.changes(since + 1).ok().map(Iterator::collect);
+        // Which members may have damaged values is up to the checker `values`.
+        let is_loaded = all.iter_mut().all(|all| all.load_with(StoredValue::read).is_ok())
+            && changes.iter_mut().flatten().all(|change| change.kv.load_with(StoredValue::read).is_ok());
+        if !is_loaded {
+            return Ok(());
+        }
+        let told = all.map(|response| view_of(&response));
         let expected = self.model.view(Action::GetAll, state.applied_index()).map(Some);
         require(ACKNOWLEDGED, told == expected, || {
             format!("{member} holds {told:?} at {}, not {expected:?}", state.applied_index())
         })?;
-        let since = state.compact_revision().max(1);
-        let told = state.changes(since + 1).ok().and_then(changes_of);
+        let told = changes.and_then(|changes| changes_of(changes.into_iter()));
         let foreign = || format!("the history of {member} since {since} has a change that no client made");
         require(ACKNOWLEDGED, told.is_some(), foreign)?;
         let told = told.unwrap_or_default();

@@ -55,9 +55,9 @@ impl Checker for Truncation {
 }
 
 /// Checks that a snapshot which is to replace a member's log contains entries that the log lacks: otherwise the log is
-/// kept, including the entries after the snapshot (paper §7).
+/// kept, including the entries after the snapshot (paper §7). A member that cannot apply them keeps the log, and takes the state.
 fn check_needed(node: &Node, last_included: EntryId) -> Verdict {
-    require(CHECKER, !node.log().matches(last_included), || {
+    require(CHECKER, !node.log().matches(last_included) || node.is_apply_paused(), || {
         format!("{} has {last_included} in its log, and installs a snapshot that ends there", node.id())
     })
 }

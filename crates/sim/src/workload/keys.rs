@@ -41,7 +41,7 @@ pub struct Pair {
 
 /// Parses a pair; `None` if no client wrote it.
 pub(crate) fn pair_of(kv: &KeyValue) -> Option<(u8, Pair)> {
-    let (key, writer) = (key_of(&kv.key)?, writer_of(&kv.value)?);
+    let (key, writer) = (key_of(&kv.key)?, writer_of(kv.value.view().bytes()?)?);
     let KeyValue { create_revision, mod_revision, version, .. } = *kv;
     Some((key, Pair { writer, create_revision, mod_revision, version }))
 }

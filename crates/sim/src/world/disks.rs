@@ -77,7 +77,9 @@ impl Disks {
     /// 4).
     pub(super) fn rot(&self, vouched_bytes: u64, random: &mut Random) -> Option<String> {
         let disk = random.pick(&[&self.log, &self.log, &self.checkpoints, &self.checkpoints, &self.identity]);
-        let names = disk.names();
+        let mut names = disk.names();
+        // See `damage_values`.
+        names.retain(|name| !is_value_file(name));
         let newest = names.iter().filter(|name| name.starts_with("segment-")).max();
         let rots = |name: &String| {
             let bytes = disk.content(name)?.len() as u64;
@@ -107,9 +109,29 @@ impl Disks {
         Some(format!("bit {bit} of {name} has turned over"))
     }
 
+    /// Flips a bit in a value file, or removes the file if the member is down.
+    pub(super) fn damage_values(&self, is_down: bool, random: &mut Random) {
+        let mut names = self.checkpoints.names();
+        names.retain(|name| is_value_file(name));
+        if names.is_empty() {
+            return;
+        }
+        let name = &names[random.below(names.len() as u64) as usize];
+        let bytes = self.checkpoints.content(name).map_or(0, |content| content.len() as u64);
+        if is_down && random.chance(CERTAIN_PPM / 3) {
+            self.checkpoints.lose(name);
+        } else if bytes > 0 {
+            self.checkpoints.rot(name, random.below(8 * bytes));
+        }
+    }
+
     pub(super) fn crash(&self, crash: Crash, random: &mut Random) {
         for disk in self.all() {
             disk.crash(crash, random.next_u64());
         }
     }
+}
+
+fn is_value_file(name: &str) -> bool {
+    name.rsplit_once('.').is_some_and(|(_, extension)| extension == "data")
 }

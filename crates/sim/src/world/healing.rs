@@ -77,6 +77,7 @@ impl World {
     }
 
     fn mend_member(&mut self, member: usize) {
+        self.members[member].disks.checkpoints.set_bad_sectors_ppm(0);
         if self.members[member].disks.has_power_failed() {
             self.crash(member, Crash::Power);
         }

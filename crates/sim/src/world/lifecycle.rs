@@ -72,11 +72,22 @@ impl World {
         if is_interrupted {
             it.disks.arm_recovery_crash(&mut self.nemesis.random);
         }
+        let bad_sectors_ppm = self.plan.faults.bad_sectors_ppm;
+        let is_damaged = it.id.as_u64() == 1 && bad_sectors_ppm > 0 && !self.nemesis.is_over;
+        it.disks.checkpoints.set_bad_sectors_ppm(if is_damaged { bad_sectors_ppm } else { 0 });
+        if is_damaged {
+            it.disks.damage_values(true, &mut self.nemesis.random);
+        }
         let start = it.start;
         // The first start has no reserve yet, and a start that lost its power may have used it.
         let had_space = std::mem::replace(&mut it.has_kept_space, false);
         match it.boot(&self.plan, self.now_us, &mut self.random) {
-            Ok(is_torn) => self.on_booted(member, is_torn),
+            Ok(is_torn) => {
+                if is_damaged {
+                    it.disks.damage_values(false, &mut self.nemesis.random);
+                }
+                self.on_booted(member, is_torn);
+            }
             Err(error) => {
                 let id = it.id;
                 let why = if it.disks.has_power_failed() {

@@ -47,8 +47,9 @@ impl World {
                 in_question.extend(last);
             }
         }
-        if self.operators.open_changes > 0 {
-            // A requested change may still be made, and the members that it needs must then be there.
+        if self.operators.open_changes > 0 || self.plan.faults.bad_sectors_ppm > 0 {
+            // A requested change may still be made, and the members that it needs must then be there. So must the
+            // member with the only intact copy of a value.
             return machines;
         }
         for without in self.who_goes_first(&machines) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use tenure_disk::{Crash, clear_leftovers, keep_space};
-use tenure_kv::Kv;
+use tenure_kv::{Kv, ValueCache, ValueOptions};
 use tenure_raft::{Configuration, NodeId, Quorums};
 use tenure_replica::data_dir::identity;
 use tenure_replica::{MemberInfo, Start};
@@ -215,7 +215,18 @@ impl Member {
             seed: random.next_u64(),
         };
         let now = self.clock.shows(now_us);
-        let machine = Kv::default().with_max_inline_keys(plan.max_inline_keys);
+        // The hashes of the states must not depend on any of this.
+        let (threshold_bytes, file_bytes, cache_bytes) = if plan.has_value_files {
+            (
+                random.pick(&[0, 0, 16, usize::MAX]),
+                random.pick(&[500, 10_000, 64 << 20]),
+                random.pick(&[0, 2_000, 1 << 20]),
+            )
+        } else {
+            (usize::MAX, 0, 0)
+        };
+        let values = ValueOptions { threshold_bytes, file_bytes, compresses: false };
+        let machine = Kv::default().with_max_inline_keys(plan.max_inline_keys).with_values(values);
         let mut started =
             tenure_replica::start(how, machine, log_disk.clone(), checkpoint_disk.clone(), now)?;
         let is_torn = started.torn_tail.is_some();
@@ -226,7 +237,7 @@ impl Member {
                 ..MemberInfo::default()
             });
         }
-        self.process = Some(Box::new(Process::new(started)));
+        self.process = Some(Box::new(Process::new(started, ValueCache::new(cache_bytes))));
         Ok(is_torn)
     }
 }

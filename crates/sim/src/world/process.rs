@@ -6,14 +6,15 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use tenure_disk::MemoryDisk;
-use tenure_kv::{Kv, Renewals, Replica};
+use tenure_kv::{Kv, Renewals, Replica, ValueCache};
 use tenure_raft::{Configuration, EntryId, Event, HardState, Index, NodeId, Term, Time};
 use tenure_replica::record::from_record;
 use tenure_replica::{
-    ApplyDone, Begun, CheckpointJob, CheckpointOutcome, CheckpointWorker, LogJob, LogWorker, MemberChange,
-    MemberInfo, RequestId, Started,
+    ApplyDone, Begun, CheckpointJob, CheckpointOutcome, CheckpointWorker, FileId, LogJob, LogWorker,
+    MemberChange, MemberInfo, RequestId, Started,
 };
 use tenure_store::watch::{Changes, Watches};
+use tenure_store::{HasValues, ValueError};
 
 use super::disks::Disks;
 use crate::observation::{MemberView, Recovered};
@@ -111,6 +112,7 @@ impl Workers {
 pub(super) struct Process {
     pub(super) replica: Replica,
     pub(super) workers: Workers,
+    pub(super) cache: ValueCache,
     /// The clients that wait for responses.
     pub(super) requests: BTreeMap<RequestId, Waiter>,
     /// The clients that wait for a response about a lease.
@@ -139,11 +141,12 @@ pub(super) struct Process {
 }
 
 impl Process {
-    pub(super) fn new(started: Started<Kv, MemoryDisk>) -> Process {
+    pub(super) fn new(started: Started<Kv, MemoryDisk>, cache: ValueCache) -> Process {
         let Started { replica, log, checkpoints, .. } = started;
         Process {
             in_force: replica.node().configuration().clone(),
             replica,
+            cache,
             workers: Workers {
                 log,
                 log_jobs: VecDeque::new(),
@@ -174,6 +177,7 @@ impl Process {
         Process {
             replica: self.replica.clone(),
             workers: self.workers.fork_onto(disks),
+            cache: self.cache.clone(),
             requests: self.requests.clone(),
             leases: self.leases.clone(),
             renewals: self.renewals.clone(),
@@ -243,4 +247,22 @@ impl Process {
         let known = MemberInfo::of(self.replica.applied_configuration(), id);
         self.replica.is_removed() || known.name == id.to_string()
     }
+}
+
+/// Loads the values of a response, as the service does. A damaged one is reported to the member.
+pub(super) fn load_values(
+    response: &mut impl HasValues,
+    cache: &mut ValueCache,
+    replica: &mut Replica,
+) -> Result<(), ValueError> {
+    let loaded = response.load_with(|stored| {
+        let read = |cache: &mut ValueCache| {
+            stored.read().inspect(|value| cache.insert(stored.reference, value.clone()))
+        };
+        cache.get(stored.reference).map_or_else(|| read(cache), Ok)
+    });
+    if let Err(ValueError { file: Some(id), .. }) = loaded {
+        replica.report_damage(FileId(id));
+    }
+    loaded
 }

@@ -89,6 +89,8 @@ impl World {
                         && status.pending_writes == 0
                         && status.pending_reads == 0
                         && !process.workers.are_busy()
+                        && !process.replica.needs_upkeep()
+                        && process.replica.value_status().damaged == 0
                         // Its disk may have free space again that it has not noticed yet.
                         && !process.replica.is_low_on_space()
                         // The same holds for a state that has become small enough.
@@ -166,6 +168,7 @@ fn describe_member(member: &Member) -> String {
     let Status { role, hard_state, last, commit_index, last_applied, .. } = raft;
     format!(
         "{id} is {role} in {hard_state}, last {last}, commit {commit_index}, applied {last_applied}, \
-         {pending_writes} writes and {pending_reads} reads wait"
+         {pending_writes} writes and {pending_reads} reads wait, {} values are damaged",
+        process.replica.value_status().damaged
     )
 }

@@ -12,7 +12,7 @@ use crate::{Revision, StateHash};
 pub(super) const MAGIC: &[u8; 8] = b"TENURECP";
 
 /// The version of the format.
-pub(super) const FORMAT_VERSION: u8 = 6;
+pub(super) const FORMAT_VERSION: u8 = 7;
 
 /// The maximum of all revisions, versions and indexes in a checkpoint, so that one may be added to any of them.
 pub(crate) const MAX_COUNT: i64 = i64::MAX >> 1;

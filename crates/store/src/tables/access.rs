@@ -68,7 +68,7 @@ impl Tables {
     pub(crate) fn permit_command(&self, caller: Option<&Caller>, command: &Command) -> Result<(), Rejection> {
         let is_of_members = matches!(
             command,
-            Command::Cluster(ClusterCommand::SetQuota(_))
+            Command::Cluster(ClusterCommand::SetQuota(_) | ClusterCommand::SetMemoryBudget { .. })
                 | Command::Leases(LeaseCommand::Renew { .. } | LeaseCommand::Expire { .. })
         );
         if is_of_members {

@@ -1,14 +1,18 @@
 //! The table of the cluster: settings and conditions that concern all members.
 //!
-//! The version that an operator wants to downgrade the cluster to, the quota, and the alarms.
+//! The version that an operator wants to downgrade the cluster to, the quota, the members' memory budgets, and the alarms.
 //!
 //! ```text
 //! command  = kind:u8 body                        2 downgrade: major:u8 minor:u8    3 no downgrade any more
 //!                                                4 raise an alarm    5 disarm an alarm    6 no space
 //!                                                7 set the quota: bytes, 0 for none
+//!                                                8 set a memory budget: member bytes, 0 for none
 //! item     = kind:u8 body                        3 the target of a downgrade: major:u8 minor:u8
-//!                                                4 an alarm    5 the quota: bytes
+//!                                                4 an alarm    5 the quota: bytes    6 a memory budget: member bytes
 //! ```
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::alarms::{Alarm, Alarms, MAX_ALARMS};
 use crate::checkpoint::error::{CheckpointError, require};
@@ -30,6 +34,14 @@ pub enum ClusterCommand {
     NoSpace,
     /// From here on puts are refused while the state takes more than this many bytes, which are not 0.
     SetQuota(Option<u64>),
+    /// From here on puts and lease grants are refused while the [index](crate::Store::index_bytes) takes more than half of the
+    /// smallest budget.
+    SetMemoryBudget {
+        /// The id of the member.
+        member: u64,
+        /// The memory that it may use; 0 withdraws its budget.
+        bytes: u64,
+    },
 }
 
 /// A version of etcd, whose API clients see.
@@ -47,6 +59,8 @@ pub(crate) struct Cluster {
     /// What the cluster is to be downgraded to.
     downgrade: Option<ApiVersion>,
     quota_bytes: Option<u64>,
+    /// By member.
+    budgets: Arc<BTreeMap<u64, u64>>,
     alarms: Alarms,
 }
 
@@ -66,6 +80,25 @@ impl Cluster {
         self.quota_bytes
     }
 
+    pub(crate) fn budgets(&self) -> &BTreeMap<u64, u64> {
+        &self.budgets
+    }
+
+    /// The size of the index beyond which puts are refused. The other half is for the tombstones of a delete of everything, and for
+    /// buffers and caches.
+    pub(crate) fn index_limit_bytes(&self) -> Option<u64> {
+        self.budgets.values().min().map(|bytes| bytes / 2)
+    }
+
+    fn set_budget(&mut self, member: u64, bytes: u64) {
+        let budgets = Arc::make_mut(&mut self.budgets);
+        if bytes == 0 {
+            budgets.remove(&member)
+        } else {
+            budgets.insert(member, bytes)
+        };
+    }
+
     pub(crate) fn apply(&mut self, command: &ClusterCommand) {
         match command {
             ClusterCommand::Downgrade(target) => self.downgrade = *target,
@@ -73,12 +106,14 @@ impl Cluster {
             ClusterCommand::Disarm(alarm) => self.alarms.disarm(*alarm),
             ClusterCommand::NoSpace => {}
             ClusterCommand::SetQuota(bytes) => self.quota_bytes = *bytes,
+            ClusterCommand::SetMemoryBudget { member, bytes } => self.set_budget(*member, *bytes),
         }
     }
 
-    /// A removed member has no alarms.
+    /// A removed member has no alarms and no budget.
     pub(crate) fn remove(&mut self, id: u64) {
         self.alarms.forget(id);
+        self.set_budget(id, 0);
     }
 }
 
@@ -88,6 +123,7 @@ const RAISE_ALARM: u8 = 4;
 const DISARM_ALARM: u8 = 5;
 const NO_SPACE: u8 = 6;
 const SET_QUOTA: u8 = 7;
+const SET_BUDGET: u8 = 8;
 
 impl ClusterCommand {
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
@@ -107,6 +143,11 @@ impl ClusterCommand {
                 out.push(SET_QUOTA);
                 put_varint(bytes.unwrap_or(0), out);
             }
+            Self::SetMemoryBudget { member, bytes } => {
+                out.push(SET_BUDGET);
+                put_varint(*member, out);
+                put_varint(*bytes, out);
+            }
         }
     }
 
@@ -118,6 +159,7 @@ impl ClusterCommand {
             DISARM_ALARM => Alarm::decode(reader).map(Self::Disarm),
             NO_SPACE => Ok(Self::NoSpace),
             SET_QUOTA => Ok(Self::SetQuota(Some(reader.varint()?).filter(|&bytes| bytes > 0))),
+            SET_BUDGET => Ok(Self::SetMemoryBudget { member: reader.varint()?, bytes: reader.varint()? }),
             other => Err(DecodeError::UnknownTag("command on the cluster", other)),
         }
     }
@@ -128,29 +170,37 @@ fn take_version(reader: &mut Reader<'_>) -> Result<ApiVersion, DecodeError> {
 }
 
 /// The items of the table in a checkpoint: the target of a downgrade, if there is one, then the alarms, then the quota, if there
-/// is one.
+/// is one, then the budgets.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Item {
     Downgrade(ApiVersion),
     Alarm(Alarm),
     Quota(u64),
+    Budget(u64, u64),
 }
 
 const DOWNGRADE_ITEM: u8 = 3;
 const ALARM_ITEM: u8 = 4;
 const QUOTA_ITEM: u8 = 5;
+const BUDGET_ITEM: u8 = 6;
 
 impl Cluster {
     fn item(&self, position: usize) -> Option<Item> {
         let downgrade = self.downgrade.map(Item::Downgrade);
         let alarms = self.alarms.iter().map(Item::Alarm);
-        downgrade.into_iter().chain(alarms).chain(self.quota_bytes.map(Item::Quota)).nth(position)
+        let budgets = self.budgets.iter().map(|(&member, &bytes)| Item::Budget(member, bytes));
+        downgrade
+            .into_iter()
+            .chain(alarms)
+            .chain(self.quota_bytes.map(Item::Quota))
+            .chain(budgets)
+            .nth(position)
     }
 
     /// How many there are.
     fn len(&self) -> u64 {
         let optional = u64::from(self.downgrade.is_some()) + u64::from(self.quota_bytes.is_some());
-        self.alarms.iter().len() as u64 + optional
+        (self.alarms.iter().len() + self.budgets.len()) as u64 + optional
     }
 }
 
@@ -159,6 +209,7 @@ fn take_item(reader: &mut Reader<'_>) -> Result<Item, DecodeError> {
         DOWNGRADE_ITEM => take_version(reader).map(Item::Downgrade),
         ALARM_ITEM => Alarm::decode(reader).map(Item::Alarm),
         QUOTA_ITEM => reader.varint().map(Item::Quota),
+        BUDGET_ITEM => Ok(Item::Budget(reader.varint()?, reader.varint()?)),
         other => Err(DecodeError::UnknownTag("item of the cluster", other)),
     }
 }
@@ -181,6 +232,11 @@ impl Items for ClusterItems {
                 out.push(QUOTA_ITEM);
                 put_varint(bytes, out);
             }
+            Some(Item::Budget(member, bytes)) => {
+                out.push(BUDGET_ITEM);
+                put_varint(member, out);
+                put_varint(bytes, out);
+            }
             None => return false,
         }
         self.next += 1;
@@ -198,7 +254,9 @@ impl Table for Cluster {
         let alarms =
             self.alarms.iter().flat_map(|alarm| [0, ALARM_ITEM.into(), alarm.kind as u64, alarm.member]);
         let quota = self.quota_bytes.into_iter().flat_map(|bytes| [0, QUOTA_ITEM.into(), bytes]);
-        alarms.chain(quota).fold(hasher, Hasher::word).finish()
+        let budgets =
+            self.budgets.iter().flat_map(|(&member, &bytes)| [0, BUDGET_ITEM.into(), member, bytes]);
+        alarms.chain(quota).chain(budgets).fold(hasher, Hasher::word).finish()
     }
 
     /// Zero: clients are told the size of the keys, as in etcd, and this table is tiny.
@@ -212,7 +270,7 @@ impl Table for Cluster {
     }
 
     fn checkpoint_bytes(&self) -> u64 {
-        const ITEM_BYTES: u64 = 12;
+        const ITEM_BYTES: u64 = 22;
         ITEM_BYTES * self.len()
     }
 
@@ -235,6 +293,7 @@ impl Table for Cluster {
         }
         match item {
             Item::Quota(bytes) => self.quota_bytes = Some(bytes),
+            Item::Budget(member, bytes) => self.set_budget(member, bytes),
             Item::Downgrade(target) => self.downgrade = Some(target),
             Item::Alarm(alarm) => {
                 require(self.alarms.iter().len() < MAX_ALARMS, "more alarms than there can be")?;
@@ -246,7 +305,7 @@ impl Table for Cluster {
 
     fn verify(&self, item: &mut Reader<'_>, progress: &mut Progress) -> Result<(), CheckpointError> {
         let expected = self.item(progress.position());
-        require(Some(take_item(item)?) == expected, "a downgrade, an alarm or the quota is not the state's")
+        require(Some(take_item(item)?) == expected, "an item of the cluster is not the state's")
     }
 
     fn check_invariants(&self) {

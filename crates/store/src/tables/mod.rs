@@ -33,10 +33,10 @@ use self::users::Users;
 use self::users::caller::{Caller, CallerCommand};
 use self::users::command::UserCommand;
 use self::users::rejection::UserRejection;
-use crate::Rejection;
 use crate::hash::Hasher;
 use crate::table::{Applying, Responses, Table};
 use crate::wire::{DecodeError, Reader, put_signed, put_varint};
+use crate::{HasValues, Rejection, Value, ValueError};
 
 // A table's number is the prefix of its commands and of its items in a checkpoint.
 const CLUSTER: u8 = 1;
@@ -87,9 +87,19 @@ impl Tables {
         self.all_mut().into_iter().find_map(|(other, table)| (other == number).then_some(table))
     }
 
-    /// The approximate size of all tables in memory.
+    /// The approximate size of all tables.
     pub(crate) fn size_bytes(&self) -> u64 {
         self.all().into_iter().map(|(_, table)| table.size_bytes()).sum()
+    }
+
+    /// The same without the large values.
+    pub(crate) fn index_bytes(&self) -> u64 {
+        self.size_bytes() - self.keys.large_value_bytes()
+    }
+
+    /// Whether the index has outgrown the smallest memory budget.
+    pub(crate) fn is_over_budget(&self) -> bool {
+        self.cluster.index_limit_bytes().is_some_and(|limit_bytes| self.index_bytes() > limit_bytes)
     }
 
     /// While a table of a later version is empty, it does not count: members of both versions have the same state then, and
@@ -116,6 +126,11 @@ impl Tables {
         self.permit_command(caller, command)?;
         if let Some(quota_bytes) = self.cluster.quota_bytes() {
             applying.space_bytes = quota_bytes.checked_sub(self.size_bytes());
+        }
+        if let Some(limit_bytes) = self.cluster.index_limit_bytes() {
+            // Copies count in full: they are in memory until the next checkpoint.
+            let left_bytes = limit_bytes.checked_sub(self.index_bytes());
+            applying.space_bytes = applying.space_bytes.min(left_bytes);
         }
         // A session's write may have been executed before, when there was no alarm.
         if !matches!(command, Command::Sessions(_)) {
@@ -166,12 +181,17 @@ impl Tables {
         self.leases.renew(&[*session], applying.time_us);
         // All members keep the response, so all make it, whether a client waits or not.
         let wanted = std::mem::replace(&mut applying.responses, Responses::Small);
-        let result = self.apply(caller, command, applying);
+        let mut result = self.apply(caller, command, applying);
+        match &mut result {
+            Ok(response) => sessions::response::load(response, &self.keys.values)?,
+            Err(Rejection::Unreadable(_)) => return result,
+            Err(_) => {}
+        }
         // It may have ended its own session. A write that found no space can be repeated when there is some.
         if self.leases.contains(*session) && !matches!(result, Err(Rejection::NoSpace)) {
             self.sessions.keep(*session, *serial, self.keys.revision(), &result);
         }
-        if wanted == Responses::All { result.map(Response::settled) } else { result }
+        if wanted == Responses::All { Ok(result?.settled()?) } else { result }
     }
 
     /// The end of a lease takes its keys with it, so this needs both tables.
@@ -182,6 +202,7 @@ impl Tables {
         applying: &mut Applying,
     ) -> Result<LeaseResponse, Rejection> {
         match command {
+            LeaseCommand::Grant { .. } if self.is_over_budget() => Err(Rejection::NoSpace),
             LeaseCommand::Grant { id, ttl_s } => {
                 self.leases.grant(*id, *ttl_s, applying.time_us, owner_of(caller))?;
                 Ok(LeaseResponse::Granted { id: *id, ttl_s: *ttl_s })
@@ -221,17 +242,17 @@ impl Tables {
             })
     }
 
-    /// Whether applying the command may take more work than `keys` small keys do.
-    pub(crate) fn is_heavy(&self, command: &Command, keys: usize) -> bool {
+    /// Whether applying the command may take more work than `keys` small keys do, or read from a disk.
+    pub(crate) fn is_heavy(&self, command: &Command, keys: usize, keeps_response: bool) -> bool {
         match command {
-            Command::Keys(command) => command.is_heavy(&self.keys, keys),
+            Command::Keys(command) => command.is_heavy(&self.keys, keys, keeps_response),
             Command::Leases(LeaseCommand::Revoke { id }) => self.hangs_more(std::slice::from_ref(id), keys),
             Command::Leases(LeaseCommand::Expire { ids }) => self.hangs_more(ids, keys),
             Command::Leases(LeaseCommand::Grant { .. } | LeaseCommand::Renew { .. })
             | Command::Cluster(_)
             | Command::Users(_) => false,
-            Command::Sessions(SessionCommand { command, .. })
-            | Command::AsUser(CallerCommand { command, .. }) => self.is_heavy(command, keys),
+            Command::Sessions(SessionCommand { command, .. }) => self.is_heavy(command, keys, true),
+            Command::AsUser(CallerCommand { command, .. }) => self.is_heavy(command, keys, keeps_response),
         }
     }
 }
@@ -268,11 +289,18 @@ pub enum Response {
 
 impl Response {
     /// The response with all deferred reads done.
-    #[must_use]
-    pub fn settled(self) -> Response {
+    pub fn settled(self) -> Result<Response, ValueError> {
         match self {
-            Response::Cluster | Response::Leases(_) | Response::Users => self,
-            Response::Keys(response) => Response::Keys(response.settled()),
+            Response::Cluster | Response::Leases(_) | Response::Users => Ok(self),
+            Response::Keys(response) => response.settled().map(Response::Keys),
+        }
+    }
+}
+
+impl HasValues for Response {
+    fn for_each_value(&mut self, visit: &mut dyn FnMut(&mut Value)) {
+        if let Response::Keys(response) = self {
+            response.for_each_value(visit);
         }
     }
 }

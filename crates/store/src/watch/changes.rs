@@ -2,10 +2,10 @@
 
 use imbl::OrdMap;
 
-use crate::Revision;
 use crate::garbage::Garbage;
 use crate::tables::keys::history::History;
 use crate::tables::keys::record::Record;
+use crate::{Revision, Values};
 
 /// The changes of keys in a state. A clone only costs a few counters. It keeps records that are compacted later, but
 /// does not make writes more expensive: the map of the present keys is not part of it.
@@ -14,6 +14,7 @@ pub struct Changes {
     history: History,
     /// The records before the oldest change of each key.
     bases: OrdMap<Revision, Record>,
+    pub(super) values: Values,
     revision: i64,
     compact_revision: i64,
 }
@@ -22,15 +23,21 @@ impl Changes {
     pub(crate) fn new(
         history: History,
         bases: OrdMap<Revision, Record>,
+        values: Values,
         revision: i64,
         compact_revision: i64,
     ) -> Changes {
-        Changes { history, bases, revision, compact_revision }
+        Changes { history, bases, values, revision, compact_revision }
     }
 
     /// Discards it; the garbage can be dropped in the background.
     pub fn into_garbage(self) -> Garbage {
         Garbage::new(vec![Box::new(self)])
+    }
+
+    /// Whether both read values from the same files.
+    pub fn has_same_files(&self, other: &Changes) -> bool {
+        self.values.has_same_files(&other.values)
     }
 
     /// The latest revision.

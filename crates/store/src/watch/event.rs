@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::tables::keys::record::Record;
-use crate::{KeyValue, KeyValueRef};
+use crate::{HasValues, KeyValue, KeyValueRef, Value, Values};
 
 /// One change of a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -17,14 +17,21 @@ pub struct WatchEvent {
 }
 
 impl WatchEvent {
-    pub(super) fn new(record: &Record, previous: Option<&Record>) -> WatchEvent {
-        let prev_kv = previous.and_then(Record::key_value);
-        WatchEvent { kv: record.into(), is_delete: record.is_tombstone(), prev_kv }
+    pub(super) fn new(record: &Record, previous: Option<&Record>, values: &Values) -> WatchEvent {
+        let prev_kv = previous.and_then(|previous| previous.key_value(values));
+        WatchEvent { kv: record.changed_pair(values), is_delete: record.is_tombstone(), prev_kv }
     }
 
     /// The approximate size.
     pub(super) fn bytes(&self) -> usize {
         EventRef::from(self).bytes()
+    }
+}
+
+impl HasValues for WatchEvent {
+    fn for_each_value(&mut self, visit: &mut dyn FnMut(&mut Value)) {
+        self.kv.for_each_value(visit);
+        self.prev_kv.for_each_value(visit);
     }
 }
 
@@ -40,6 +47,10 @@ pub struct EventRef<'a> {
 impl<'a> EventRef<'a> {
     pub(super) fn new(record: &'a Record, previous: Option<&'a Record>) -> Self {
         EventRef { kv: record.into(), is_delete: record.is_tombstone(), prev_kv: previous.map(Into::into) }
+    }
+
+    pub(super) fn is_loaded(&self) -> bool {
+        std::iter::once(&self.kv).chain(&self.prev_kv).all(|pair| pair.value.bytes().is_some())
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -66,8 +77,8 @@ pub(super) struct Found {
 }
 
 impl Found {
-    pub(super) fn new(record: &Record, previous: Option<&Record>) -> Found {
-        let share = |previous| Arc::new(WatchEvent::new(record, previous));
+    pub(super) fn new(record: &Record, previous: Option<&Record>, values: &Values) -> Found {
+        let share = |previous| Arc::new(WatchEvent::new(record, previous, values));
         Found {
             record: record.clone(),
             plain: share(None),

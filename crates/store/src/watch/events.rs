@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::event::{EventRef, WatchEvent};
 use super::large::View;
+use crate::{HasValues, Value};
 
 /// The events of one response, in order. There is at least one.
 #[derive(Clone, Debug)]
@@ -19,8 +20,9 @@ impl Events {
     /// Copies of the events. Keys and values are shared.
     pub fn iter(&self) -> impl Iterator<Item = WatchEvent> + Send {
         let (list, view) = self.parts();
-        let of_view = view.into_iter().flat_map(View::iter);
-        let of_view = of_view.map(|(_, record, previous)| WatchEvent::new(record, previous));
+        let of_view = view.into_iter().flat_map(|view| {
+            view.iter().map(|(_, record, previous)| WatchEvent::new(record, previous, view.values()))
+        });
         list.iter().map(|event| WatchEvent::clone(event)).chain(of_view)
     }
 
@@ -30,6 +32,11 @@ impl Events {
         let of_view = view.into_iter().flat_map(View::iter);
         let of_view = of_view.map(|(_, record, previous)| EventRef::new(record, previous));
         list.iter().map(|event| EventRef::from(&**event)).chain(of_view)
+    }
+
+    /// Whether [`Self::iter_borrowed`] has the bytes of all values.
+    pub fn is_loaded(&self) -> bool {
+        self.iter_borrowed().all(|event| event.is_loaded())
     }
 
     fn parts(&self) -> (&[Arc<WatchEvent>], Option<&View>) {
@@ -67,6 +74,19 @@ impl Events {
     /// If they are part of a large revision, their share of its memory among all responses that have it now, in bytes.
     pub fn share_of_large_revision(&self) -> Option<usize> {
         self.parts().1.map(|view| view.kept_bytes() / view.holders())
+    }
+}
+
+/// Events with stored values are no longer shared with other watches afterwards. [Split](Events::split_off) large ones first.
+impl HasValues for Events {
+    fn for_each_value(&mut self, visit: &mut dyn FnMut(&mut Value)) {
+        if matches!(self.0, Source::Large(_)) && !self.is_loaded() {
+            self.0 = Source::List(self.iter().map(Arc::new).collect());
+        }
+        let Source::List(list) = &mut self.0 else { return };
+        for event in list.iter_mut().filter(|event| !EventRef::from(&***event).is_loaded()) {
+            Arc::make_mut(event).for_each_value(visit);
+        }
     }
 }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use super::intervals::KeyRange;
 use super::{Changes, WatchFilter};
+use crate::Values;
 use crate::tables::keys::record::Record;
 
 /// The changes of one revision.
@@ -21,6 +22,8 @@ pub(super) struct LargeRevision {
     by_key: [Vec<u32>; 2],
     /// Whether that is the order of the changes too, as after a delete of a range.
     is_sorted: bool,
+    /// Empty unless a record needs them: they keep memory and files.
+    values: Values,
     bytes: usize,
 }
 
@@ -39,9 +42,11 @@ impl LargeRevision {
             }
             positions
         });
-        let bytes =
-            records.iter().chain(previous.iter().flatten()).map(Record::size_bytes).sum::<u64>() as usize;
-        LargeRevision { records, previous, by_key, is_sorted, bytes }
+        let all = || records.iter().chain(previous.iter().flatten());
+        let needs_values = all().any(|record| record.reference().is_some());
+        let values = if needs_values { changes.values.clone() } else { Values::default() };
+        let bytes = (all().map(Record::resident_bytes).sum::<u64>() + values.unsaved_bytes()) as usize;
+        LargeRevision { records, previous, by_key, is_sorted, values, bytes }
     }
 
     pub(super) fn has_previous(&self) -> bool {
@@ -90,6 +95,10 @@ impl View {
                 (position, record, previous.get(position).filter(|_| self.prev_kv).and_then(Option::as_ref))
             },
         )
+    }
+
+    pub(super) fn values(&self) -> &Values {
+        &self.revision.values
     }
 
     /// Removes the changes from a position on, and returns them.

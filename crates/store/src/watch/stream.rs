@@ -425,8 +425,11 @@ impl Stream {
             for pairs in pairs.chunk_by(|one, next| one.1 == next.1) {
                 let record = records[pairs[0].1];
                 let is_wanted = pairs.iter().any(|((id, _), _)| self.watches[id].wants_previous());
-                let change =
-                    Found::new(record, is_wanted.then(|| changes.previous(record)).flatten().as_ref());
+                let change = Found::new(
+                    record,
+                    is_wanted.then(|| changes.previous(record)).flatten().as_ref(),
+                    &changes.values,
+                );
                 for ((id, _), _) in pairs {
                     let event = change.event(self.watches[id].wants_previous());
                     bytes += event.bytes();

@@ -234,7 +234,11 @@ impl Watches {
                 });
                 // Looked up once, however many watches need it.
                 let record = matches.records[pairs[0].1];
-                Found::new(record, is_wanted.then(|| changes.previous(record)).flatten().as_ref())
+                Found::new(
+                    record,
+                    is_wanted.then(|| changes.previous(record)).flatten().as_ref(),
+                    &changes.values,
+                )
             }));
             self.tell(&mut matches.pairs, &mut found);
         }

@@ -155,7 +155,7 @@ fn block(kind: u8, number: u64, payload: &[u8]) -> Vec<u8> {
 
 #[test]
 fn another_format_is_refused_by_name() {
-    for version in [5, 7] {
+    for version in [6, 8] {
         let header = block(1, 0, &[b"TENURECP", &[version][..]].concat());
         assert_eq!(restore(&header).err(), Some(CheckpointError::UnknownVersion(version)));
     }
@@ -167,7 +167,7 @@ fn numbers_that_leave_no_space_for_one_more_are_refused() {
     let (max, max_signed) = ([0xff; 9], [[0xfe].as_slice(), &[0xff; 8]].concat());
     let (max, max_signed) = ([&max[..], &[1]].concat(), [&max_signed[..], &[1]].concat());
     let header = |index: &[u8], revision: &[u8], compact_revision: &[u8]| {
-        block(1, 0, &[b"TENURECP\x06\x00", index, revision, compact_revision].concat())
+        block(1, 0, &[b"TENURECP\x07\x00", index, revision, compact_revision].concat())
     };
     let refusal = |header: Vec<u8>, put: &[u8]| {
         let mut reader = Reader::new();
@@ -201,7 +201,7 @@ fn numbers_that_leave_no_space_for_one_more_are_refused() {
 fn what_a_compaction_drops_is_not_in_the_first_part() {
     // Index 9, revision 5, compacted there; as a signed, revision 2 is 4. A put: table, kind, main, sub, key, create
     // revision, version, lease, value.
-    let header = block(1, 0, &[&b"TENURECP\x06\x00"[..], &[9, 10, 10]].concat());
+    let header = block(1, 0, &[&b"TENURECP\x07\x00"[..], &[9, 10, 10]].concat());
     let put = |main: u8| [2, 1, main, 0, 1, b'k', 4, 2, 0, 0];
     let delete = [2, 2, 6, 0, 1, b'k'];
     for (count, items, why) in [
@@ -220,7 +220,7 @@ fn what_a_compaction_drops_is_not_in_the_first_part() {
 /// The reader rejects items of wrong tables before any table sees them.
 #[test]
 fn items_of_tables_out_of_order_or_unknown_are_refused() {
-    let header = block(1, 0, &[&b"TENURECP\x06\x00"[..], &[9, 4, 1]].concat());
+    let header = block(1, 0, &[&b"TENURECP\x07\x00"[..], &[9, 4, 1]].concat());
     // A put at revision 2, a quota of 7, an item of an unknown table.
     let put = &[2, 1, 4, 0, 1, b'k', 4, 2, 0, 0][..];
     let quota = &[1, 5, 7][..];

@@ -137,7 +137,7 @@ fn a_deferred_read_sees_the_writes_before_it_and_none_after() {
     let command = txn(vec![all(), touch(20), all(), create, all(), RequestOp::DeleteRange(delete), all()]);
     let (mut lazy, mut eager) = (filled(), filled());
     let expected = eager.apply(eager.applied_index() + 1, &command).result;
-    assert!(apply(&mut lazy, &command).map(Response::settled) == expected);
+    assert!(apply(&mut lazy, &command).map(Response::settled) == expected.map(Ok));
 }
 
 #[test]

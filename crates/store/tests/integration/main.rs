@@ -9,4 +9,5 @@ mod parts;
 mod properties;
 mod rules;
 mod transcripts;
+mod values;
 mod vectors;

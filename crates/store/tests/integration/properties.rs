@@ -65,7 +65,7 @@ proptest! {
         for (index, command) in (1..).zip(&commands) {
             let heard = all.apply(index, command);
             let later = lazy.apply_lazily(index, command);
-            prop_assert_eq!(later.result.map(Response::settled), heard.result.clone());
+            prop_assert_eq!(later.result.map(Response::settled), heard.result.clone().map(Ok));
             let Unheard { result, revision, changes } = unheard.apply_without_response(index, command);
             prop_assert_eq!((result, revision, changes), (heard.result.map(drop), heard.revision, heard.changes));
             prop_assert_eq!(lazy.state_hash(), all.state_hash());

@@ -101,13 +101,17 @@ pub(crate) struct ServeArguments {
     /// Space quota in bytes; above it, puts are refused with NOSPACE. 0 for 2 GiB, -1 for no limit
     #[arg(long, value_name = "BYTES", default_value_t = 0, allow_negative_numbers = true)]
     quota_backend_bytes: i64,
+    /// Memory for this member, in bytes; puts are refused with NOSPACE before it runs out. 0 for the limit of its cgroup or the
+    /// machine's memory, -1 for no limit
+    #[arg(long, value_name = "BYTES", default_value_t = 0, allow_negative_numbers = true, value_parser = memory_budget)]
+    memory_budget_bytes: i64,
     /// What --auto-compaction-retention counts
     #[arg(long, value_name = "MODE", default_value = "periodic")]
     auto_compaction_mode: CompactionMode,
     /// How much history to keep: a duration (a plain number is hours), or how many revisions; 0 for all
     #[arg(long, value_name = "RETENTION", default_value = "0", value_parser = retention)]
     auto_compaction_retention: Retention,
-    /// How often to check the whole state for damaged memory; 0 for never
+    /// How often to check the state for damaged memory and files; with 0, only files, every 6 hours
     #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = keepalive)]
     corrupt_check_time: Duration,
     /// The cost of hashing a password with bcrypt; each step doubles the time
@@ -285,6 +289,10 @@ impl ServeArguments {
             suspects_silent_leader: self.suspect_silent_leader,
             max_request_bytes: self.max_request_bytes,
             max_txn_ops: self.max_txn_ops,
+            memory_budget_bytes: match self.memory_budget_bytes {
+                0 => tenure_server::available_memory_bytes(),
+                bytes => u64::try_from(bytes).ok(),
+            },
             quota_bytes: match self.quota_backend_bytes {
                 0 => Some(DEFAULT_QUOTA_BYTES),
                 bytes => u64::try_from(bytes).ok(),
@@ -390,6 +398,17 @@ impl ValueEnum for LogLevel {
             // etcd has three levels above; here "error" is the highest.
             LogLevel::Error => PossibleValue::new("error").aliases(["dpanic", "panic", "fatal"]),
         })
+    }
+}
+
+/// A smaller budget is a mistake of units, and would stop the puts of the whole cluster.
+fn memory_budget(text: &str) -> Result<i64, String> {
+    const MIN_BYTES: i64 = 16 << 20;
+    let bytes = text.parse().map_err(|_| "it must be a number of bytes".to_owned())?;
+    if (1..MIN_BYTES).contains(&bytes) {
+        Err(format!("it must be at least {MIN_BYTES} bytes"))
+    } else {
+        Ok(bytes)
     }
 }
 

@@ -12,7 +12,7 @@ use crate::http;
 use crate::process::tenure;
 
 /// Runs a command; returns its output, or its error.
-async fn run(words: &[&str]) -> Result<String, String> {
+pub(crate) async fn run(words: &[&str]) -> Result<String, String> {
     let mut command = tenure();
     command.args(words);
     let output = tokio::task::spawn_blocking(move || command.output()).await.expect("no panic");
@@ -22,7 +22,7 @@ async fn run(words: &[&str]) -> Result<String, String> {
 }
 
 /// Makes the data directories of all members of a new cluster from a snapshot for each.
-async fn restore(cluster: &Cluster, files: &[&str]) {
+pub(crate) async fn restore(cluster: &Cluster, files: &[&str]) {
     let all = cluster.members.iter().map(|member| format!("{}={}", member.name, member.peer_url()));
     let all = all.collect::<Vec<_>>().join(",");
     for (member, file) in cluster.members.iter().zip(files) {

@@ -59,6 +59,7 @@ mod tutorials;
 mod unknown_peers;
 mod upgrades;
 mod users;
+mod values;
 mod watches;
 mod websockets;
 mod wiped_members;

@@ -35,7 +35,7 @@ pub(crate) async fn id_of(cluster: &Cluster, position: usize) -> String {
 
 /// Adds a member at the next free addresses, with a request to the one at `at`; returns its
 /// position and its id.
-async fn add(cluster: &mut Cluster, at: usize, flags: &[&str]) -> (usize, String) {
+pub(crate) async fn add(cluster: &mut Cluster, at: usize, flags: &[&str]) -> (usize, String) {
     let position = cluster.push_member();
     let member = &cluster.members[position];
     let (name, urls) = (member.name.clone(), format!("--peer-urls={}", member.peer_url()));

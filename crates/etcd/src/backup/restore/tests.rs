@@ -1,20 +1,21 @@
 //! A restored state is the one that was saved, also where today's requests could not produce it.
 
 use tenure_store::{
-    Access, Caller, Command, LeaseCommand, Proof, PutRequest, Rejection, SessionCommand, UserCommand,
+    Access, Caller, Command, LeaseCommand, Proof, PutRequest, Rejection, SessionCommand, Store, UserCommand,
 };
 
 use super::*;
 use crate::backup::save::write;
 
 fn saved_and_restored(store: &Store) -> Store {
-    let mut file = Vec::new();
+    let mut file = tempfile::tempfile().expect("a file");
     let append = |piece: tenure_api::pb::etcdserverpb::SnapshotResponse| {
-        file.extend_from_slice(&piece.blob);
+        io::Write::write_all(&mut file, &piece.blob).expect("it is written");
         Ok(())
     };
-    write(&store.snapshot(), 1, append).expect("it is written");
-    read_snapshot(file, RestoreOptions::default()).expect("it is restored")
+    write(&store.snapshot(), 1, Box::new(|_| unreachable!("all values are in memory")), append)
+        .expect("it is written");
+    read_snapshot(file, RestoreOptions::default()).expect("it is restored").store().clone()
 }
 
 fn apply(store: &mut Store, command: &Command) -> Result<(), Rejection> {

@@ -21,7 +21,7 @@ const PREV_KV: u32 = 3;
 /// The approximate size of a piece.
 pub(super) const PIECE_BYTES: usize = 64 << 10;
 
-/// Appends gRPC's prefix and the first piece of a response. Returns the events that have to follow.
+/// Appends gRPC's prefix and a response, except for the events that it returns: they are many, or their values must be loaded.
 pub(super) fn begin(responder: Responder, response: WatchResponse, out: &mut Vec<u8>) -> Option<Events> {
     let head = head(responder, &response);
     let events = if let WatchBody::Events { events, .. } = response.body { Some(events) } else { None };
@@ -30,19 +30,13 @@ pub(super) fn begin(responder: Responder, response: WatchResponse, out: &mut Vec
     // No client accepts a message of 4 GiB: it ends the stream when it sees that length.
     put_prefix((head.encoded_len() + events_bytes).min(u32::MAX as usize), out);
     head.encode(out).expect("the buffer grows");
-    if events_bytes > PIECE_BYTES {
-        return next_piece(events?, out);
+    let events = events?;
+    if events_bytes > PIECE_BYTES || !events.is_loaded() {
+        return Some(events);
     }
     out.reserve(events_bytes);
-    put_events(&events?, out);
-    None
-}
-
-/// Appends the first of these events, and returns the others.
-pub(super) fn next_piece(mut events: Events, out: &mut Vec<u8>) -> Option<Events> {
-    let rest = events.split_off(PIECE_BYTES);
     put_events(&events, out);
-    rest
+    None
 }
 
 fn event_len(event: EventRef<'_>) -> usize {
@@ -52,7 +46,8 @@ fn event_len(event: EventRef<'_>) -> usize {
         + event.prev_kv.map_or(0, |kv| key_value::encoded_len(PREV_KV, kv))
 }
 
-fn put_events(events: &Events, out: &mut Vec<u8>) {
+/// Appends events whose values are loaded.
+pub(super) fn put_events(events: &Events, out: &mut Vec<u8>) {
     for event in events.iter_borrowed() {
         encode_key(EVENTS, WireType::LengthDelimited, out);
         encode_varint(event_len(event) as u64, out);
@@ -129,8 +124,9 @@ mod tests {
             let response = watches.next_response(StreamId(1)).expect("there are changes");
             let mut bytes = Vec::new();
             let mut rest = begin(responder, response, &mut bytes);
-            while let Some(events) = rest {
-                rest = next_piece(events, &mut bytes);
+            while let Some(mut events) = rest {
+                rest = events.split_off(PIECE_BYTES);
+                put_events(&events, &mut bytes);
             }
             let bytes = bytes.split_off(crate::grpc::request_body::PREFIX_BYTES);
             let read = pb::WatchResponse::decode(&bytes[..]).expect("it is a response");

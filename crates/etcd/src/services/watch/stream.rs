@@ -9,6 +9,7 @@ use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use http_body::Frame;
+use tenure_service::Error;
 use tenure_service::admission::memory_budget::Reservation;
 use tenure_service::watch::{Outgoing, Responses};
 use tenure_store::watch::Events;
@@ -36,6 +37,8 @@ enum Next {
     Response,
     /// The rest of a large response, which counts as memory of the client until then.
     Piece(Events, Option<Reservation>),
+    /// A piece whose values are being read, and what follows it.
+    Loading(Pin<Box<dyn Future<Output = Result<Events, Error>> + Send>>, Box<Next>),
     Trailers(Status),
     Nothing,
 }
@@ -67,6 +70,18 @@ impl WatchStream {
         }
         Next::Response
     }
+
+    /// Appends the first of these events, or begins to load them.
+    fn next_piece(&self, mut events: Events, reserved: Option<Reservation>, out: &mut Vec<u8>) -> Next {
+        let next = events.split_off(PIECE_BYTES).map_or(Next::Response, |rest| Next::Piece(rest, reserved));
+        let values = self.handle.service.values();
+        if values.try_load(&mut events) {
+            codec::put_events(&events, out);
+            return next;
+        }
+        let values = values.clone();
+        Next::Loading(Box::pin(async move { values.load(events).await }), Box::new(next))
+    }
 }
 
 impl http_body::Body for WatchStream {
@@ -86,8 +101,22 @@ impl http_body::Body for WatchStream {
                     Poll::Pending if out.is_empty() => return Poll::Pending,
                     Poll::Pending => break,
                 },
-                Next::Piece(events, reserved) => codec::next_piece(events, &mut out)
-                    .map_or(Next::Response, |rest| Next::Piece(rest, reserved)),
+                Next::Piece(events, reserved) => self.next_piece(events, reserved, &mut out),
+                Next::Loading(mut events, next) => match events.as_mut().poll(context) {
+                    Poll::Ready(Ok(events)) => {
+                        codec::put_events(&events, &mut out);
+                        *next
+                    }
+                    // In the middle of a message there can be no trailers: the stream is reset, and the client resumes the watch.
+                    Poll::Ready(Err(error)) => return Poll::Ready(Some(Err(to_status(error)))),
+                    Poll::Pending => {
+                        self.next = Next::Loading(events, next);
+                        if out.is_empty() {
+                            return Poll::Pending;
+                        }
+                        break;
+                    }
+                },
                 Next::Trailers(status) if out.is_empty() => {
                     self.next = Next::Nothing;
                     let mut trailers = HeaderMap::new();

@@ -1,16 +1,16 @@
 //! Requests of clients, and the members' answers.
 
 use tenure_kv::{KvReplica, ReadPoint, Written};
-use tenure_replica::RequestId;
-use tenure_store::{Access, Response as StoreResponse};
+use tenure_replica::{Failure, FileId, RequestId};
+use tenure_store::{Access, HasValues, Rejection};
 
 use crate::observation::Observation;
 use crate::observation::Reply;
 use crate::workload::{Action, ClientResponse, OperationId, Request, Response, Waiting};
 use crate::world::World;
 use crate::world::clients::users::in_name_of;
-use crate::world::event::Event;
-use crate::world::process::Waiter;
+use crate::world::event::{Event, Input};
+use crate::world::process::{Process, Waiter, load_values};
 
 /// How long a client waits before it tries another member.
 const RETRY_US: u64 = 200;
@@ -106,7 +106,16 @@ impl World {
         match reply {
             Reply::Write(Ok(written)) => {
                 // As the server does before it answers.
-                let result = written.result.map(StoreResponse::settled);
+                let mut result = written.result.and_then(|response| Ok(response.settled()?));
+                if !self.load(member, &mut result) {
+                    return self.respond(
+                        member,
+                        client,
+                        operation,
+                        action,
+                        Response::Failed(Failure::TimedOut),
+                    );
+                }
                 let response = Response::Written { result: &result, revision: written.revision };
                 self.respond(member, client, operation, action, response);
             }
@@ -131,8 +140,29 @@ impl World {
         let range = action.to_range().expect("reads have a range");
         let access = Access::Range { key: &range.key, range_end: &range.range_end };
         let permitted = state.permit(self.clients.operations.caller(operation), access);
-        let result = permitted.and_then(|()| state.range(&range));
+        let mut result = permitted.and_then(|()| state.range(&range));
+        if !self.load(member, &mut result) {
+            return self.respond(member, client, operation, action, Response::Failed(Failure::TimedOut));
+        }
         self.respond(member, client, operation, action, Response::Read { state, result: &result });
+    }
+
+    /// Loads the values of a response. Returns false if one is damaged.
+    fn load(&mut self, member: usize, result: &mut Result<impl HasValues, Rejection>) -> bool {
+        let Process { cache, replica, .. } = self.process(member);
+        let is_loaded = match result {
+            Ok(response) => load_values(response, cache, replica).is_ok(),
+            // A range that is sorted by value reads while it is evaluated.
+            Err(Rejection::Unreadable(error)) => {
+                error.file.into_iter().for_each(|id| replica.report_damage(FileId(id)));
+                false
+            }
+            Err(_) => true,
+        };
+        if !is_loaded {
+            self.add_in(0, Event::To { member, start: self.members[member].start, input: Input::Batch });
+        }
+        is_loaded
     }
 
     fn respond(

@@ -2,7 +2,7 @@
 
 use tenure_kv::{KeptAlive, KvReplica, ReadPoint, Written};
 use tenure_replica::RequestId;
-use tenure_store::watch::{StreamId, WatchBody, WatchBounds, Watches};
+use tenure_store::watch::{Events, StreamId, WatchBody, WatchBounds, Watches};
 use tenure_store::{Command, Lease, LeaseCommand, Rejection};
 use tenure_testkit::{CERTAIN_PPM, Random};
 
@@ -14,7 +14,7 @@ use crate::workload::{
 use crate::world::World;
 use crate::world::clients::users::in_name_of;
 use crate::world::event::Event;
-use crate::world::process::LeaseWaiter;
+use crate::world::process::{LeaseWaiter, Process, load_values};
 
 /// The probability that a watcher changes members whenever there is an event at its member.
 const MOVES_PPM: u32 = CERTAIN_PPM / 64;
@@ -142,13 +142,18 @@ impl World {
         let store = process.replica.store();
         let (changes, revision, compact_revision) =
             (store.changes(), store.revision(), store.compact_revision());
-        let watches = process.watches.get_or_insert_with(|| Watches::new(bounds(random), changes.clone()));
+        let Process { watches, compacted, cache, replica, .. } = &mut **process;
+        let has_caught_up = replica.has_caught_up();
+        let mut load = |events: &mut Events| load_values(events, cache, replica).is_ok();
+        let watches = watches.get_or_insert_with(|| Watches::new(bounds(random), changes.clone()));
         if *is_over || random.chance(PROMPT_PPM) {
-            for changes in process.compacted.drain(..).chain([changes]) {
+            for changes in compacted.drain(..).chain([changes]) {
                 watches.on_applied(changes);
                 let quick = each.iter_mut().enumerate().filter(|(_, watcher)| watcher.is_quick);
                 for (number, watcher) in quick.filter(|(_, watcher)| watcher.at == Some(member)) {
-                    read(watches, number, watcher, u64::MAX, |told| observers.observe(*now_us, &told));
+                    read(watches, number, watcher, u64::MAX, &mut load, |told| {
+                        observers.observe(*now_us, &told);
+                    });
                 }
             }
         }
@@ -162,7 +167,7 @@ impl World {
                     continue;
                 }
                 Some(_) => {}
-                None if random.chance(CERTAIN_PPM / 2) && process.replica.has_caught_up() => {
+                None if random.chance(CERTAIN_PPM / 2) && has_caught_up => {
                     watches.open(stream);
                     watches.create(stream, &watcher.request());
                     watcher.at = Some(member);
@@ -179,7 +184,7 @@ impl World {
             }
             let reads_all = *is_over || watcher.is_quick;
             let most = if reads_all { u64::MAX } else { random.below(MAX_READ + 1) };
-            read(watches, number, watcher, most, |told| observers.observe(*now_us, &told));
+            read(watches, number, watcher, most, &mut load, |told| observers.observe(*now_us, &told));
         }
     }
 
@@ -217,17 +222,26 @@ fn read(
     number: usize,
     client: &mut Watcher,
     most: u64,
+    load: &mut impl FnMut(&mut Events) -> bool,
     mut show: impl FnMut(Observation<'_>),
 ) {
     let stream = StreamId(number as u64);
     for _ in 0..most {
-        let Some(response) = watches.next_response(stream) else {
+        let Some(mut response) = watches.next_response(stream) else {
             // A pass over the history may find nothing, and another one more.
             if most == u64::MAX && watches.has_more(stream) {
                 continue;
             }
             return;
         };
+        if let WatchBody::Events { events, .. } = &mut response.body
+            && !load(events)
+        {
+            // The stream is reset, and the client resumes the watch.
+            watches.close(stream);
+            client.at = None;
+            return;
+        }
         show(Observation::WatchTold { watcher: number, response: &response });
         client.next = next_after(client.next, &response);
         if let WatchBody::Compacted { .. } = response.body {

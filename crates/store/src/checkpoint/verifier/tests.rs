@@ -27,7 +27,8 @@ fn verify(
 /// A state with a single record, as a bug could create it.
 fn state_of(revision: Revision, key: &'static [u8], create_revision: i64, version: i64) -> Snapshot {
     let mut state = State::default();
-    let change = Change::Put { create_revision, version, lease: 0, value: b"value" };
+    let change =
+        Change::Put { create_revision, version, lease: 0, value: crate::ValueView::Loaded(b"value") };
     state.tables.keys.append(Record::new(revision, key, change, None));
     state.tables.keys.advance_revision();
     state.advance_applied_index(1);

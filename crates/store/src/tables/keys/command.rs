@@ -1,18 +1,20 @@
 //! The commands on keys: what each does when it is applied, and how many keys it touches.
 
-use crate::Rejection;
 use crate::garbage::Garbage;
 use crate::table::{Applying, Responses};
 use crate::tables::keys::check::{Limits, check_delete_range, check_put, check_txn};
 use crate::tables::keys::interval::Interval;
 use crate::tables::keys::record::Record;
-use crate::tables::keys::request::{Compare, DeleteRangeRequest, Operand, PutRequest, RequestOp, TxnRequest};
+use crate::tables::keys::request::{
+    Compare, DeleteRangeRequest, Operand, PutRequest, RangeRequest, RequestOp, TxnRequest,
+};
 use crate::tables::keys::response::{DeleteRangeResponse, PutResponse};
 use crate::tables::keys::state::Keys;
 use crate::tables::keys::txn::execute::{MAX_COMPARED_KEYS, Plan};
 use crate::tables::keys::txn::response::TxnResponse;
 use crate::tables::keys::write::{self, Writer};
 use crate::tables::leases::Leases;
+use crate::{HasValues, Rejection, SortTarget, Value, ValueError};
 
 /// A command that changes keys, or compacts their history.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,10 +60,10 @@ impl KeyCommand {
         }
     }
 
-    /// Whether applying the command may take more work than `count` small keys do. Takes time in proportion to `count`
-    /// at most. (Changes within the transaction itself are not considered.)
-    pub(crate) fn is_heavy(&self, keys: &Keys, count: usize) -> bool {
-        let mut allowance = Allowance { keys, left: count };
+    /// Whether applying the command may take more work than `count` small keys do, or read from a disk. Takes time in
+    /// proportion to `count` at most. (Changes within the transaction itself are not considered.)
+    pub(crate) fn is_heavy(&self, keys: &Keys, count: usize, keeps_response: bool) -> bool {
+        let mut allowance = Allowance { keys, left: count, keeps_response };
         match self {
             Self::Put(request) => !allowance.takes_put(request),
             Self::DeleteRange(request) => !allowance.takes_delete(request),
@@ -74,13 +76,38 @@ impl KeyCommand {
 
 impl KeyResponse {
     /// The response with all deferred reads done.
-    #[must_use]
-    pub fn settled(self) -> Self {
+    pub fn settled(self) -> Result<Self, ValueError> {
         match self {
-            Self::Txn(response) => Self::Txn(response.settled()),
-            Self::Put(_) | Self::DeleteRange(_) | Self::Compact => self,
+            Self::Txn(response) => response.settled().map(Self::Txn),
+            Self::Put(_) | Self::DeleteRange(_) | Self::Compact => Ok(self),
         }
     }
+}
+
+impl HasValues for KeyResponse {
+    fn for_each_value(&mut self, visit: &mut dyn FnMut(&mut Value)) {
+        match self {
+            Self::Put(response) => response.for_each_value(visit),
+            Self::DeleteRange(response) => response.for_each_value(visit),
+            Self::Txn(response) => response.for_each_value(visit),
+            Self::Compact => {}
+        }
+    }
+}
+
+/// Whether a transaction that only reads may wait for a disk, before its response is loaded.
+pub(crate) fn reads_from_disk(keys: &Keys, request: &TxnRequest, count: usize) -> bool {
+    fn needs_values(request: &TxnRequest) -> bool {
+        request.compare.iter().any(|compare| matches!(compare.operand, Operand::Value(_)))
+            || request.success.iter().chain(&request.failure).any(|op| match op {
+                RequestOp::Range(request) => request.sort_target == SortTarget::Value,
+                RequestOp::Txn(request) => needs_values(request),
+                RequestOp::Put(_) | RequestOp::DeleteRange(_) | RequestOp::Unset => false,
+            })
+    }
+    keys.stored_value_bytes() > 0
+        && needs_values(request)
+        && !Allowance { keys, left: count, keeps_response: false }.takes_txn(request)
 }
 
 impl Keys {
@@ -96,7 +123,7 @@ impl Keys {
                 write::check_put(self, leases, request)?;
                 applying.admit_puts(write::copied_bytes(self, request))?;
                 let mut writer = Writer::new(self, applying.responses);
-                let response = writer.put(request);
+                let response = writer.put(request)?;
                 writer.finish(applying);
                 Ok(KeyResponse::Put(response))
             }
@@ -112,7 +139,7 @@ impl Keys {
                 let plan = Plan::new(self, leases, request, &mut left)?;
                 plan.copied_bytes(self).map_or(Ok(()), |bytes| applying.admit_puts(bytes))?;
                 let mut writer = Writer::new(self, applying.responses);
-                let response = plan.execute(&mut writer);
+                let response = plan.execute(&mut writer)?;
                 applying.garbage = writer.take_garbage();
                 writer.finish(applying);
                 Ok(KeyResponse::Txn(response))
@@ -145,6 +172,8 @@ pub(crate) const BYTES_PER_KEY: usize = 4096;
 struct Allowance<'a> {
     keys: &'a Keys,
     left: usize,
+    /// A session keeps the response, with its values.
+    keeps_response: bool,
 }
 
 impl Allowance<'_> {
@@ -164,18 +193,46 @@ impl Allowance<'_> {
         self.takes(records.len()) && self.takes(records.map(bytes).sum::<usize>() / BYTES_PER_KEY)
     }
 
+    /// False if the values of a range `are_read`, and one of them is on disk. The range must have been taken.
+    fn is_in_memory(&self, are_read: bool, key: &[u8], range_end: &[u8]) -> bool {
+        !are_read
+            || !self
+                .keys
+                .iter_latest(&Interval::parse(key, range_end))
+                .any(|record| record.is_on_disk(&self.keys.values))
+    }
+
     fn takes_put(&mut self, request: &PutRequest) -> bool {
         self.takes(write::copied_bytes(self.keys, request) as usize / BYTES_PER_KEY)
+            && self.is_in_memory(
+                request.ignore_value || request.prev_kv && self.keeps_response,
+                &request.key,
+                b"",
+            )
+    }
+
+    fn takes_read(&mut self, request: &RangeRequest) -> bool {
+        let are_read = self.keeps_response || request.sort_target == SortTarget::Value;
+        self.takes_range(&request.key, &request.range_end, |_| 0)
+            && self.is_in_memory(are_read, &request.key, &request.range_end)
+            // To look at an old revision may take as long as the read itself.
+            && !(are_read && request.revision > 0)
     }
 
     /// A tombstone has a copy of its key.
     fn takes_delete(&mut self, request: &DeleteRangeRequest) -> bool {
         self.takes_range(&request.key, &request.range_end, |record| record.key().len())
+            && self.is_in_memory(request.prev_kv && self.keeps_response, &request.key, &request.range_end)
     }
 
     fn takes_compare(&mut self, compare: &Compare) -> bool {
         let bytes = if let Operand::Value(value) = &compare.operand { value.len() } else { 0 };
         self.takes_range(&compare.key, &compare.range_end, |_| bytes)
+            && self.is_in_memory(
+                matches!(compare.operand, Operand::Value(_)),
+                &compare.key,
+                &compare.range_end,
+            )
     }
 
     /// Each operation after the first counts as a key: nested transactions may have a hundred thousand of them.
@@ -184,7 +241,7 @@ impl Allowance<'_> {
         self.takes((compare.len() + success.len() + failure.len()).saturating_sub(1))
             && compare.iter().all(|compare| self.takes_compare(compare))
             && success.iter().chain(failure).all(|op| match op {
-                RequestOp::Range(request) => self.takes_range(&request.key, &request.range_end, |_| 0),
+                RequestOp::Range(request) => self.takes_read(request),
                 RequestOp::Put(request) => self.takes_put(request),
                 RequestOp::DeleteRange(request) => self.takes_delete(request),
                 RequestOp::Txn(request) => self.takes_txn(request),

@@ -87,5 +87,6 @@ impl Keys {
         assert!(old.revision().main < self.compact_revision, "history is kept from the compact revision on");
         self.totals.live_hash = self.totals.live_hash.wrapping_sub(old.hash());
         self.totals.live_bytes -= old.size_bytes();
+        self.totals.values.subtract(old.value_bytes());
     }
 }

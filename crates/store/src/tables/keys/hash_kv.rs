@@ -5,6 +5,8 @@
 //! finished all its compactions. There is one difference: a pair that was deleted and put again in the compact revision
 //! itself is included here, while etcd loses it.
 //!
+//! No value is read from a file: its record has its checksum.
+//!
 //! While running, etcd also computes a hash at each compaction, before it removes anything. For the exact revisions of
 //! the last ten compactions it returns that hash: see [`at_compaction`]. Such a hash is not part of the state; this
 //! module does not store it.
@@ -14,7 +16,8 @@ use std::collections::BTreeSet;
 use super::interval::Interval;
 use super::record::{Change, Record};
 use super::state::Keys;
-use crate::{Rejection, Revision};
+use crate::crc::concatenate;
+use crate::{Rejection, Revision, ValueView};
 
 /// The response to a HashKV request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,8 +79,7 @@ fn hash_records(keys: &Keys, revision: i64, finds_one: bool) -> u32 {
         if record.revision().main <= compact_revision && superseded.contains(&record.revision()) {
             continue;
         }
-        encode_record(record, &mut buffer);
-        crc = crc32c::crc32c_append(crc, &buffer);
+        crc = append_record(crc, record, &mut buffer);
     }
     crc
 }
@@ -113,8 +115,8 @@ fn is_found(record: &Record, revision: i64) -> bool {
     record.revision().main < revision || !follows_a_delete_in(revision)
 }
 
-/// What etcd stores for a record: the revision as key, the pair as value.
-fn encode_record(record: &Record, out: &mut Vec<u8>) {
+/// Continues a checksum with what etcd stores for a record: the revision as key, the pair as value.
+fn append_record(mut crc: u32, record: &Record, out: &mut Vec<u8>) -> u32 {
     out.clear();
     out.extend_from_slice(&record.revision().main.to_be_bytes());
     out.push(b'_');
@@ -126,7 +128,14 @@ fn encode_record(record: &Record, out: &mut Vec<u8>) {
             encode_int_field(2, create_revision, out);
             encode_int_field(3, record.revision().main, out);
             encode_int_field(4, version, out);
-            encode_bytes_field(5, value, out);
+            match value {
+                ValueView::Loaded(bytes) => encode_bytes_field(5, bytes, out),
+                ValueView::Stored { len, crc: of_value } => {
+                    encode_length(5, len as usize, out);
+                    crc = concatenate(crc32c::crc32c_append(crc, out), of_value, len);
+                    out.clear();
+                }
+            }
             encode_int_field(6, lease, out);
         }
         Change::Delete => {
@@ -134,6 +143,7 @@ fn encode_record(record: &Record, out: &mut Vec<u8>) {
             encode_bytes_field(1, record.key(), out);
         }
     }
+    crc32c::crc32c_append(crc, out)
 }
 
 const WIRE_VARINT: u8 = 0;
@@ -147,9 +157,13 @@ fn encode_int_field(number: u8, value: i64, out: &mut Vec<u8>) {
 }
 
 fn encode_bytes_field(number: u8, value: &[u8], out: &mut Vec<u8>) {
-    if !value.is_empty() {
+    encode_length(number, value.len(), out);
+    out.extend_from_slice(value);
+}
+
+fn encode_length(number: u8, len: usize, out: &mut Vec<u8>) {
+    if len > 0 {
         out.push(number << 3 | WIRE_LENGTH_DELIMITED);
-        crate::wire::put_varint(value.len() as u64, out);
-        out.extend_from_slice(value);
+        crate::wire::put_varint(len as u64, out);
     }
 }

@@ -39,7 +39,7 @@ fn check_live(keys: &Keys) {
     for record in keys.iter_latest(&Interval::From(b"")) {
         assert!(!record.is_tombstone(), "a present key's newest record is a put");
         assert!(record.revision().main <= keys.revision(), "no record lies above the latest revision");
-        let kv = record.key_value().expect("a put has a pair");
+        let kv = record.key_value(&keys.values).expect("a put has a pair");
         assert!((2..=kv.mod_revision).contains(&kv.create_revision), "1 < create revision ≤ mod revision");
         assert!(kv.version >= 1, "a version counts the put that created the key");
     }

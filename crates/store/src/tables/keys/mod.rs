@@ -1,7 +1,7 @@
 //! The keys, with their revisions and their history.
 //!
 //! Reading order: `request`, `response` and `check` (requests and responses), `record`, `history`, `tree`,
-//! `totals` and `state` (the data), `read`, `write`, `txn`, `compaction` and `command` (the operations),
+//! `totals`, `values` and `state` (the data), `read`, `write`, `txn`, `compaction` and `command` (the operations),
 //! `codec`, `checkpoint` and `hash_kv` (encodings), `invariants`, and `table` (the common interface of all tables).
 
 pub(crate) mod check;
@@ -23,4 +23,5 @@ pub(crate) mod table;
 pub(crate) mod totals;
 pub(crate) mod tree;
 pub(crate) mod txn;
+pub(crate) mod values;
 pub(crate) mod write;

@@ -1,16 +1,17 @@
 //! One change of one key. Records are immutable.
 //!
 //! The map of present keys, the history and any number of snapshots share a record; only a compaction removes
-//! it. There are as many as changes, so a record is a single allocation: its numbers, the key, and the value.
+//! it. There are as many as changes, so a record is a single allocation: its numbers, the key, and the value or a reference to it.
 
 use std::fmt;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use triomphe::{Arc, ThinArc};
 
 use super::numbers::{Number, Numbers};
+use super::values::Values;
 use crate::hash::Hasher;
-use crate::{KeyValue, Revision};
+use crate::{KeyValue, LARGE_VALUE_BYTES, Revision, Value, ValueRef, ValueView};
 
 /// A put, or the tombstone that a delete leaves. A clone is the same record.
 #[derive(Clone)]
@@ -18,13 +19,17 @@ pub(crate) struct Record(ThinArc<Head, u8>);
 
 /// Each byte here is there a million times.
 ///
-/// The bytes after it are: the length of the record's [`Numbers`], these numbers, the key, and the value.
+/// The bytes after it are: the length of the record's [`Numbers`], these numbers, the key, and the value. If the first byte has
+/// the bit [`IS_STORED`], there are only the value's length and checksum.
 #[derive(Clone, Copy)]
 struct Head {
     main: i64,
     /// Covers the revision, the key and the change; see [`crate::StateHash`].
     hash: u64,
 }
+
+const IS_STORED: u8 = 0x80;
+const _: () = assert!(Numbers::MAX_BYTES + PREVIOUS_BYTES < IS_STORED as usize);
 
 /// What the numbers of a [`Previous`] seldom exceed.
 const PREVIOUS_BYTES: usize = 11;
@@ -37,6 +42,8 @@ pub(crate) struct Previous {
     /// The length of its key and value; 0 for a tombstone. Stored here so that a compaction can subtract its size without a
     /// lookup.
     data_bytes: u32,
+    /// Whether it has its value by reference.
+    is_stored: bool,
     /// How many changes of the key came before it.
     changes_before: u32,
     /// The newest of them, or it itself, whose own count is a multiple of [`MILESTONE_CHANGES`]: a way to skip many at once.
@@ -50,7 +57,7 @@ const MILESTONE_CHANGES: u32 = 128;
 /// What happened to the key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Change<'a> {
-    Put { create_revision: i64, version: i64, lease: i64, value: &'a [u8] },
+    Put { create_revision: i64, version: i64, lease: i64, value: ValueView<'a> },
     Delete,
 }
 
@@ -81,13 +88,18 @@ impl Previous {
         if self.data_bytes == 0 { 0 } else { u64::from(self.data_bytes) + RECORD_OVERHEAD_BYTES }
     }
 
+    /// The size of its value, if its key has this length.
+    pub(super) fn value_bytes(&self, key_bytes: usize) -> ValueBytes {
+        ValueBytes::of((self.data_bytes as usize).saturating_sub(key_bytes), self.is_stored)
+    }
+
     /// Enters it among the numbers of a record of the revision `main`.
     fn enter(&self, main: i64, numbers: &mut Numbers) {
-        let Previous { revision, data_bytes, changes_before, milestone } = *self;
+        let Previous { revision, data_bytes, is_stored, changes_before, milestone } = *self;
         assert!(milestone <= revision && revision.main <= main, "previous changes come before");
         numbers.set(Number::SincePrevious, (main - revision.main) as u64 + 1);
         numbers.set(Number::PreviousSub, revision.sub.into());
-        numbers.set(Number::PreviousBytes, data_bytes.into());
+        numbers.set(Number::PreviousBytes, u64::from(data_bytes) << 1 | u64::from(is_stored));
         numbers.set(Number::ChangesBefore, changes_before.into());
         numbers.set(Number::SinceMilestone, (revision.main - milestone.main) as u64);
         numbers.set(Number::MilestoneSub, milestone.sub.into());
@@ -122,7 +134,7 @@ impl Record {
                 assert!(version > 0, "the versions of a key begin with 1");
                 (create_revision, version, lease, value)
             }
-            Change::Delete => (0, 0, 0, &[][..]),
+            Change::Delete => (0, 0, 0, ValueView::Loaded(&[])),
         };
         let is_short = u32::try_from(key.len() + value.len()).is_ok();
         assert!(is_short, "no message is long enough for a pair of 4 GiB");
@@ -138,12 +150,20 @@ impl Record {
         if let Some(previous) = previous {
             previous.enter(main, &mut numbers);
         }
+        let reference;
+        let (value, flag) = match value {
+            ValueView::Loaded(value) => (value, 0),
+            ValueView::Stored { len, crc } => {
+                reference = [len.to_le_bytes(), crc.to_le_bytes()];
+                (reference.as_flattened(), IS_STORED)
+            }
+        };
         // The library takes one slice, so there is a copy for a moment.
         let mut bytes = Vec::with_capacity(1 + Numbers::MAX_BYTES + key.len() + value.len());
         bytes.push(0);
         numbers.encode(&mut bytes);
         bytes.resize(bytes.len() + space_bytes, 0);
-        bytes[0] = (bytes.len() - 1) as u8;
+        bytes[0] = (bytes.len() - 1) as u8 | flag;
         bytes.extend_from_slice(key);
         bytes.extend_from_slice(value);
         Self(ThinArc::from_header_and_slice(head, &bytes))
@@ -156,7 +176,7 @@ impl Record {
     /// The numbers; and the key with the value.
     fn parts(&self) -> (&[u8], &[u8]) {
         let bytes = &self.0.slice;
-        bytes[1..].split_at(usize::from(bytes[0]))
+        bytes[1..].split_at(usize::from(bytes[0] & !IS_STORED))
     }
 
     #[inline]
@@ -182,8 +202,42 @@ impl Record {
     }
 
     /// The value; empty for a tombstone.
-    pub(crate) fn value(&self) -> &[u8] {
-        &self.data()[self.number(Number::KeyBytes) as usize..]
+    pub(crate) fn value(&self) -> ValueView<'_> {
+        match self.reference() {
+            Some(reference) => reference.into(),
+            None => ValueView::Loaded(&self.data()[self.number(Number::KeyBytes) as usize..]),
+        }
+    }
+
+    fn is_stored(&self) -> bool {
+        self.0.slice[0] & IS_STORED != 0
+    }
+
+    /// The reference to its value, if it has only that.
+    #[inline]
+    pub(crate) fn reference(&self) -> Option<ValueRef> {
+        let mut bytes = self.is_stored().then(|| &self.data()[self.key().len()..])?;
+        Some(ValueRef { revision: self.revision(), len: bytes.get_u32_le(), crc: bytes.get_u32_le() })
+    }
+
+    /// The value for a response. It does no I/O.
+    pub(crate) fn find_value(&self, values: &Values) -> Value {
+        let own = || Bytes::from_owner(Data(self.clone())).slice(self.key().len()..).into();
+        self.reference().map_or_else(own, |reference| values.get(reference))
+    }
+
+    /// Whether reading its value may wait for a disk.
+    pub(crate) fn is_on_disk(&self, values: &Values) -> bool {
+        self.reference().is_some_and(|reference| !values.is_unsaved(reference))
+    }
+
+    /// The length of its key and value, wherever that is.
+    fn data_bytes(&self) -> usize {
+        self.reference().map_or(self.data().len(), |reference| self.key().len() + reference.len as usize)
+    }
+
+    pub(super) fn value_bytes(&self) -> ValueBytes {
+        ValueBytes::of(self.value().len(), self.is_stored())
     }
 
     pub(crate) fn hash(&self) -> u64 {
@@ -205,7 +259,8 @@ impl Record {
         let milestone_main = main - numbers.get(Number::SinceMilestone) as i64;
         Some(Previous {
             revision: Revision { main, sub: small(Number::PreviousSub) },
-            data_bytes: small(Number::PreviousBytes),
+            data_bytes: (numbers.get(Number::PreviousBytes) >> 1) as u32,
+            is_stored: numbers.get(Number::PreviousBytes) & 1 == 1,
             changes_before: small(Number::ChangesBefore),
             milestone: Revision { main: milestone_main, sub: small(Number::MilestoneSub) },
         })
@@ -217,8 +272,8 @@ impl Record {
         let changes_before = previous.map_or(0, |previous| previous.changes_before.wrapping_add(1));
         let is_milestone = changes_before.is_multiple_of(MILESTONE_CHANGES);
         let milestone = previous.filter(|_| !is_milestone).map_or(revision, |previous| previous.milestone);
-        let data_bytes = if self.is_tombstone() { 0 } else { self.data().len() as u32 };
-        Previous { revision, data_bytes, changes_before, milestone }
+        let data_bytes = if self.is_tombstone() { 0 } else { self.data_bytes() as u32 };
+        Previous { revision, data_bytes, is_stored: self.is_stored(), changes_before, milestone }
     }
 
     /// Says which change of its key came before. Nobody else may have the record yet.
@@ -267,34 +322,67 @@ impl Record {
         Some(self.number(Number::Lease) as i64).filter(|&lease| lease != 0)
     }
 
-    /// The approximate size of the record in memory.
+    /// The approximate size of the record with its value; the same on all members.
     pub(crate) fn size_bytes(&self) -> u64 {
+        self.data_bytes() as u64 + RECORD_OVERHEAD_BYTES
+    }
+
+    /// Its approximate size in memory.
+    pub(crate) fn resident_bytes(&self) -> u64 {
         self.data().len() as u64 + RECORD_OVERHEAD_BYTES
     }
 
     /// The size of its key and value in a response.
     pub(crate) fn pair_bytes(&self, keys_only: bool) -> usize {
-        if keys_only { self.key().len() } else { self.data().len() }
+        if keys_only { self.key().len() } else { self.data_bytes() }
     }
 
     /// The pair that a put created, whose key and value are not copied; `None` for a tombstone.
-    pub(crate) fn key_value(&self) -> Option<KeyValue> {
+    pub(crate) fn key_value(&self, values: &Values) -> Option<KeyValue> {
+        self.key_value_with(|reference| values.get(reference))
+    }
+
+    /// The same; `find` provides a value that the record has by reference.
+    pub(crate) fn key_value_with(&self, find: impl FnOnce(ValueRef) -> Value) -> Option<KeyValue> {
         let Change::Put { create_revision, version, lease, .. } = self.change() else { return None };
         let mod_revision = self.head().main;
         let mut key = Bytes::from_owner(Data(self.clone()));
-        let value = key.split_off(self.key().len());
+        let own = key.split_off(self.key().len());
+        let value = self.reference().map_or(own.into(), find);
         Some(KeyValue { key, create_revision, mod_revision, version, value, lease })
+    }
+
+    /// The pair in an event; after a delete only its key and the revision.
+    pub(crate) fn changed_pair(&self, values: &Values) -> KeyValue {
+        self.key_value(values).unwrap_or_else(|| KeyValue {
+            key: Bytes::copy_from_slice(self.key()),
+            mod_revision: self.revision().main,
+            ..KeyValue::default()
+        })
     }
 }
 
-impl From<&Record> for KeyValue {
-    /// The pair as it is told of a change; after a delete only its key and the revision.
-    fn from(record: &Record) -> KeyValue {
-        record.key_value().unwrap_or_else(|| KeyValue {
-            key: Bytes::copy_from_slice(record.key()),
-            mod_revision: record.revision().main,
-            ..KeyValue::default()
-        })
+/// The size of some values.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct ValueBytes {
+    /// Those that do not count toward the index; the same on all members.
+    pub(super) large: u64,
+    /// Those that this member has by reference.
+    pub(super) stored: u64,
+}
+
+impl ValueBytes {
+    fn of(len: usize, is_stored: bool) -> ValueBytes {
+        let len_if = |counts| if counts { len as u64 } else { 0 };
+        ValueBytes { large: len_if(len >= LARGE_VALUE_BYTES), stored: len_if(is_stored) }
+    }
+
+    pub(super) fn add(&mut self, other: ValueBytes) {
+        (self.large, self.stored) = (self.large + other.large, self.stored + other.stored);
+    }
+
+    pub(super) fn subtract(&mut self, other: ValueBytes) {
+        (self.large, self.stored) = (self.large - other.large, self.stored - other.stored);
     }
 }
 
@@ -325,92 +413,16 @@ fn hash(revision: Revision, key: &[u8], change: Change<'_>) -> u64 {
     let place =
         |domain| Hasher::new(domain).word(revision.main as u64).word(u64::from(revision.sub)).bytes(key);
     match change {
-        Change::Put { create_revision, version, lease, value } => place(PUT_DOMAIN)
-            .word(create_revision as u64)
-            .word(version as u64)
-            .word(lease as u64)
-            .bytes(value)
-            .finish(),
+        Change::Put { create_revision, version, lease, value } => {
+            // By its checksum, so that it does not matter where the value is.
+            let ValueRef { len, crc, .. } = value.reference(revision);
+            let numbers =
+                [create_revision as u64, version as u64, lease as u64, u64::from(len) << 32 | u64::from(crc)];
+            numbers.into_iter().fold(place(PUT_DOMAIN), Hasher::word).finish()
+        }
         Change::Delete => place(DELETE_DOMAIN).finish(),
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-
-    const FIRST: Revision = Revision { main: 2, sub: 0 };
-
-    fn put(revision: Revision, version: i64, previous: Option<Previous>) -> Record {
-        let change = Change::Put { create_revision: 2, version, lease: 7, value: b"value" };
-        Record::new(revision, b"key", change, previous)
-    }
-
-    #[test]
-    fn a_record_whose_bytes_have_changed_is_not_intact() {
-        let record = put(FIRST, 1, None);
-        assert!(record.is_intact());
-        for at in [1 + Number::Lease as usize, 2 + Number::Lease as usize] {
-            let mut bytes = record.0.slice.to_vec();
-            bytes[at] ^= 1;
-            assert!(!Record(ThinArc::from_header_and_slice(*record.head(), &bytes)).is_intact());
-        }
-    }
-
-    #[test]
-    fn a_record_gives_back_what_it_was_made_of() {
-        let first = put(FIRST, 1, None);
-        assert_eq!(first.previous(), None);
-        let second = put(Revision { main: 3, sub: 1 }, 2, Some(first.as_previous()));
-        assert_eq!(second.previous(), Some(first.as_previous()));
-        assert_eq!(second.previous().map(|first| first.superseded_bytes()), Some(first.size_bytes()));
-        let pair = second.key_value().expect("a put has a pair");
-        assert_eq!((&pair.key[..], &pair.value[..]), (&b"key"[..], &b"value"[..]));
-        assert_eq!((pair.create_revision, pair.mod_revision, pair.version, pair.lease), (2, 3, 2, 7));
-        let tombstone =
-            Record::new(Revision { main: 4, sub: 0 }, b"key", Change::Delete, Some(second.as_previous()));
-        assert_eq!((tombstone.change(), tombstone.key_value()), (Change::Delete, None));
-        assert_eq!(tombstone.as_previous().superseded_bytes(), 0);
-    }
-
-    /// Of all lengths.
-    fn number() -> impl Strategy<Value = i64> {
-        (0..i64::MAX / 2, 0..64).prop_map(|(number, shift)| number >> shift)
-    }
-
-    proptest! {
-        #[test]
-        fn numbers_of_any_size_come_back(
-            [first, step, create_revision, version, lease, sub] in proptest::array::uniform6(number()),
-            sign in -1..=1_i64,
-            key_bytes in 1..300_usize,
-        ) {
-            let (key, sub) = (vec![b'k'; key_bytes], sub as u32);
-            let before = Record::new(Revision { main: first, sub: sub / 2 }, &key, Change::Delete, None);
-            let revision = Revision { main: first + step, sub };
-            let change = Change::Put { create_revision, version: version + 1, lease: sign * lease, value: b"v" };
-            let mut restored = Record::unlinked(revision, &key, change);
-            prop_assert_eq!(restored.previous(), None);
-            restored.follow(&before);
-            for record in [restored, Record::new(revision, &key, change, Some(before.as_previous()))] {
-                prop_assert_eq!((record.revision(), record.key(), record.change()), (revision, &key[..], change));
-                prop_assert_eq!(record.previous(), Some(before.as_previous()));
-            }
-        }
-    }
-
-    #[test]
-    fn a_first_put_is_small_and_can_still_be_told_what_came_before() {
-        let before = Record::new(Revision { main: 1, sub: u32::MAX }, b"key", Change::Delete, None);
-        for (lease, bytes) in [(0, 18), (7, 28)] {
-            let change = Change::Put { create_revision: 2, version: 1, lease, value: b"value" };
-            let mut record = Record::new(FIRST, b"key", change, None);
-            assert_eq!(size_of::<Head>() + record.0.slice.len() - record.data().len(), bytes);
-            assert_eq!((record.change(), record.previous()), (change, None));
-            record.follow(&before);
-            assert_eq!((record.change(), record.previous()), (change, Some(before.as_previous())));
-        }
-    }
-}
+mod tests;

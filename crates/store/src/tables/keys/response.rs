@@ -3,6 +3,8 @@
 
 use bytes::Bytes;
 
+use crate::{HasValues, Value};
+
 /// A key, its value and its revisions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KeyValue {
@@ -15,7 +17,7 @@ pub struct KeyValue {
     /// The number of puts since the key was created, including the first.
     pub version: i64,
     /// The value.
-    pub value: Bytes,
+    pub value: Value,
     /// The lease that it is attached to; 0 is none.
     pub lease: i64,
 }
@@ -53,8 +55,35 @@ pub struct RangeResponse {
     pub count: i64,
 }
 
+impl HasValues for KeyValue {
+    fn for_each_value(&mut self, visit: &mut dyn FnMut(&mut Value)) {
+        visit(&mut self.value);
+    }
+}
+
+impl HasValues for PutResponse {
+    fn for_each_value(&mut self, visit: &mut dyn FnMut(&mut Value)) {
+        self.prev_kv.for_each_value(visit);
+    }
+}
+
+impl HasValues for DeleteRangeResponse {
+    fn for_each_value(&mut self, visit: &mut dyn FnMut(&mut Value)) {
+        self.prev_kvs.for_each_value(visit);
+    }
+}
+
+impl HasValues for RangeResponse {
+    fn for_each_value(&mut self, visit: &mut dyn FnMut(&mut Value)) {
+        self.kvs.for_each_value(visit);
+    }
+}
+
+/// What a pair takes besides its key and value. It decides which responses sessions keep, so it must not depend on the build.
+const PAIR_BYTES: usize = 96;
+
 fn pairs_bytes(pairs: &[KeyValue]) -> usize {
-    pairs.iter().map(|pair| pair.key.len() + pair.value.len() + size_of::<KeyValue>()).sum()
+    pairs.iter().map(|pair| pair.key.len() + pair.value.len() + PAIR_BYTES).sum()
 }
 
 impl PutResponse {

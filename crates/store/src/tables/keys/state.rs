@@ -32,6 +32,7 @@ use crate::tables::keys::interval::Interval;
 use crate::tables::keys::record::Record;
 use crate::tables::keys::totals::Totals;
 use crate::tables::keys::tree::{self, Tree};
+use crate::tables::keys::values::Values;
 use crate::watch::Changes;
 
 /// The revision of an empty store, as in etcd.
@@ -64,6 +65,7 @@ pub(crate) struct Keys {
     pub(super) revision: i64,
     pub(super) compact_revision: i64,
     pub(super) totals: Totals,
+    pub(crate) values: Values,
 }
 
 impl Default for Keys {
@@ -90,6 +92,7 @@ impl Keys {
             revision,
             compact_revision,
             totals: Totals::default(),
+            values: Values::default(),
         }
     }
 
@@ -112,6 +115,16 @@ impl Keys {
 
     pub(crate) fn size_bytes(&self) -> u64 {
         self.totals.live_bytes + self.totals.superseded_bytes
+    }
+
+    /// The part of the size that is not in the index.
+    pub(crate) fn large_value_bytes(&self) -> u64 {
+        self.totals.values.large
+    }
+
+    /// The part of the size that this member has by reference.
+    pub(crate) fn stored_value_bytes(&self) -> u64 {
+        self.totals.values.stored
     }
 
     pub(crate) fn live_bytes(&self) -> u64 {
@@ -235,7 +248,13 @@ impl Keys {
 
     /// The history of changes, for watches.
     pub(crate) fn changes(&self) -> Changes {
-        Changes::new(self.history.clone(), self.bases.clone(), self.revision, self.compact_revision)
+        Changes::new(
+            self.history.clone(),
+            self.bases.clone(),
+            self.values.clone(),
+            self.revision,
+            self.compact_revision,
+        )
     }
 
     /// Every change from `main` on, in order. `main` must not be below the compact revision.

@@ -2,7 +2,7 @@
 
 use imbl::OrdMap;
 
-use super::record::Record;
+use super::record::{Record, ValueBytes};
 use super::tree::Tree;
 use crate::Revision;
 
@@ -16,11 +16,14 @@ pub(crate) struct Totals {
     pub(super) live_bytes: u64,
     /// The size of the records that are not, or no longer, the newest put of their key.
     pub(super) superseded_bytes: u64,
+    /// The values of all records.
+    pub(super) values: ValueBytes,
 }
 
 impl Totals {
     pub(super) fn add_live(&mut self, record: &Record) {
         self.live_bytes += record.size_bytes();
+        self.values.add(record.value_bytes());
         self.live_hash = self.live_hash.wrapping_add(record.hash());
     }
 
@@ -36,12 +39,14 @@ impl Totals {
         // At the compact revision itself, earlier records are dropped already.
         if record.revision().main > compact_revision || previous.revision.main >= compact_revision {
             self.superseded_bytes -= previous.superseded_bytes();
+            self.values.subtract(previous.value_bytes(record.key().len()));
         }
     }
 
     pub(super) fn set_bases(&mut self, bases: &OrdMap<Revision, Record>) {
         self.bases_hash = bases.values().fold(0, |sum, base| sum.wrapping_add(base.hash()));
         self.superseded_bytes += bases.values().map(Record::size_bytes).sum::<u64>();
+        bases.values().for_each(|base| self.values.add(base.value_bytes()));
     }
 }
 
@@ -53,12 +58,16 @@ impl Totals {
         history: impl Iterator<Item = &'a Record>,
         superseded: impl Iterator<Item = &'a Record>,
     ) -> Self {
+        let superseded: Vec<_> = superseded.collect();
+        let mut values = ValueBytes::default();
+        live.iter().chain(superseded.iter().copied()).for_each(|record| values.add(record.value_bytes()));
         Self {
+            values,
             live_hash: hash_sum(live.iter()),
             bases_hash: hash_sum(bases),
             history_hash: hash_sum(history),
             live_bytes: live.iter().map(Record::size_bytes).sum(),
-            superseded_bytes: superseded.map(Record::size_bytes).sum(),
+            superseded_bytes: superseded.into_iter().map(Record::size_bytes).sum(),
         }
     }
 }

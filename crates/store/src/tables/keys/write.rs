@@ -9,13 +9,13 @@ use crate::table::Applying;
 use crate::table::Responses;
 use crate::tables::keys::interval::Interval;
 use crate::tables::keys::read::deferred_range::{End, Later};
-use crate::tables::keys::read::range::{self, Extent};
+use crate::tables::keys::read::range;
 use crate::tables::keys::record::{Change, Record};
 use crate::tables::keys::state::Keys;
 use crate::tables::leases::Leases;
 use crate::{
     Budget, DeleteRangeRequest, DeleteRangeResponse, KeyValue, OperationCounts, PutRequest, PutResponse,
-    RangeRequest, RangeResponse, Rejection, ResponseOp, Revision,
+    RangeRequest, RangeResponse, Rejection, ResponseOp, Revision, ValueError,
 };
 
 /// The limit of all immediate reads together in a transaction whose large reads are deferred.
@@ -26,7 +26,8 @@ const SMALL: Budget = Budget { keys: 1024, bytes: 256 << 10 };
 const DELETED_TOGETHER: usize = 64;
 
 /// The changes of one command, all in the revision after the current one. They are visible in the state immediately, so
-/// everything that could fail must be checked before a writer is created.
+/// everything that could fail must be checked before a writer is created. Only a value may turn out to be unreadable; then the
+/// state must be discarded.
 pub(crate) struct Writer<'a> {
     keys: &'a mut Keys,
     changes: u32,
@@ -74,25 +75,23 @@ impl<'a> Writer<'a> {
         (!garbage.is_empty()).then(|| Garbage::new(garbage))
     }
 
-    pub(crate) fn range(&mut self, request: &RangeRequest) -> ResponseOp {
+    pub(crate) fn range(&mut self, request: &RangeRequest) -> Result<ResponseOp, ValueError> {
         self.operations.ranges += 1;
         let budget = match self.responses {
             Responses::All => Budget::UNLIMITED,
             Responses::Small => self.small,
-            Responses::None => return ResponseOp::Range(RangeResponse::default()),
+            Responses::None => return Ok(ResponseOp::Range(RangeResponse::default())),
         };
-        let selection = range::select(self.keys, self.revision(), request, Extent::Whole, budget);
-        let selection = selection.expect("revisions were checked before any write");
-        let Some(selection) = selection else {
+        let Some(selection) = range::select_checked(self.keys, self.revision(), request, budget)? else {
             // A transaction with one large read probably has more, and each attempt would use up the rest of the
             // budget.
             self.small = Budget { keys: 0, bytes: 0 };
-            return ResponseOp::Later(self.later(request));
+            return Ok(ResponseOp::Later(self.later(request)));
         };
         let response = selection.into_response();
         self.small.keys = self.small.keys.saturating_sub(response.count as usize);
         self.small.bytes = self.small.bytes.saturating_sub(response.size_bytes());
-        ResponseOp::Range(response)
+        Ok(ResponseOp::Range(response))
     }
 
     fn later(&mut self, request: &RangeRequest) -> Later {
@@ -102,35 +101,42 @@ impl<'a> Writer<'a> {
     /// The transaction has made all its changes: its deferred reads can be done from now on.
     pub(crate) fn release_reads(&mut self) {
         if let Some(end) = self.end.take() {
-            end.get_or_init(|| (self.keys.clone(), self.next_revision()));
+            let mut keys = self.keys.clone();
+            keys.values.forbids_reads = false;
+            end.get_or_init(|| (keys, self.next_revision()));
         }
     }
 
     /// The request must have passed [`check_put`].
-    pub(crate) fn put(&mut self, request: &PutRequest) -> PutResponse {
+    pub(crate) fn put(&mut self, request: &PutRequest) -> Result<PutResponse, ValueError> {
         self.operations.puts += 1;
         let next = self.next_revision();
         let newest = self.keys.newest(&request.key).cloned();
+        let values = &mut self.keys.values;
+        let kept = newest
+            .as_ref()
+            .filter(|_| request.ignore_value)
+            .map(|old| values.read(&old.find_value(values)))
+            .transpose()?;
+        let value = values.put(next, kept.as_ref().unwrap_or(&request.value));
         let old = newest.as_ref().map(Record::change);
         let change = match old {
-            Some(Change::Put { create_revision, version, lease, value }) => Change::Put {
+            Some(Change::Put { create_revision, version, lease, .. }) => Change::Put {
                 create_revision,
                 version: version + 1,
                 lease: if request.ignore_lease { lease } else { request.lease },
-                value: if request.ignore_value { value } else { &request.value },
+                value,
             },
-            Some(Change::Delete) | None => Change::Put {
-                create_revision: next.main,
-                version: 1,
-                lease: request.lease,
-                value: &request.value,
-            },
+            Some(Change::Delete) | None => {
+                Change::Put { create_revision: next.main, version: 1, lease: request.lease, value }
+            }
         };
         let previous = newest.as_ref().map(Record::as_previous);
         self.keys.append(Record::new(next, &request.key, change, previous));
         self.changes += 1;
-        let prev_kv = newest.as_ref().filter(|_| request.prev_kv).and_then(Record::key_value);
-        PutResponse { revision: self.revision(), prev_kv }
+        let prev_kv =
+            newest.as_ref().filter(|_| request.prev_kv).and_then(|old| old.key_value(&self.keys.values));
+        Ok(PutResponse { revision: self.revision(), prev_kv })
     }
 
     pub(crate) fn delete_range(&mut self, request: &DeleteRangeRequest) -> DeleteRangeResponse {
@@ -139,7 +145,7 @@ impl<'a> Writer<'a> {
         let doomed: Vec<_> = self.keys.iter_latest(&interval).cloned().collect();
         self.delete(&doomed);
         let prev_kvs: Vec<KeyValue> = if request.prev_kv && self.responses != Responses::None {
-            doomed.iter().filter_map(Record::key_value).collect()
+            doomed.iter().filter_map(|old| old.key_value(&self.keys.values)).collect()
         } else {
             Vec::new()
         };

@@ -16,8 +16,8 @@ use bytes::Bytes;
 use crate::tables::keys::command::KeyResponse;
 use crate::wire::{DecodeError, Reader, put_bytes, put_list, put_signed, take_list};
 use crate::{
-    DeleteRangeResponse, KeyValue, LeaseResponse, MAX_TXN_DEPTH, PutResponse, RangeResponse, Rejection,
-    Response, ResponseOp, TxnResponse,
+    DeleteRangeResponse, HasValues, KeyValue, LeaseResponse, MAX_TXN_DEPTH, PutResponse, RangeResponse,
+    Rejection, Response, ResponseOp, TxnResponse, ValueError, Values,
 };
 
 /// A response that takes more is not kept: the session is told that its write was done, and when.
@@ -47,7 +47,19 @@ const GRANTED: u8 = 4;
 const DONE: u8 = 5;
 const RANGE: u8 = 6;
 
-/// The bytes of a response; none if it is too long to be kept.
+/// Loads the values of a response, unless they are too long to be kept.
+pub(crate) fn load(response: &mut Response, values: &Values) -> Result<(), ValueError> {
+    let (mut bytes, mut result) = (0, Ok(()));
+    response.for_each_value(&mut |value| {
+        bytes += value.len();
+        if bytes <= MAX_RESPONSE_BYTES && result.is_ok() {
+            result = values.read(value).map(|bytes| *value = bytes.into());
+        }
+    });
+    result
+}
+
+/// The bytes of a response that has passed [`load`]; none if it is too long to be kept.
 pub(super) fn encode(result: &Result<Response, Rejection>) -> Vec<u8> {
     let mut out = Vec::new();
     match result {
@@ -177,9 +189,8 @@ fn take_operation(reader: &mut Reader<'_>, depth: usize) -> Result<ResponseOp, D
 
 fn pair(pair: &KeyValue, out: &mut Vec<u8>) {
     let KeyValue { key, create_revision, mod_revision, version, value, lease } = pair;
-    if is_full(out) || key.len() + value.len() > MAX_RESPONSE_BYTES {
-        return fill(out);
-    }
+    let fits = |value: &&[u8]| !is_full(out) && key.len() + value.len() <= MAX_RESPONSE_BYTES;
+    let Some(value) = value.view().bytes().filter(fits) else { return fill(out) };
     put_bytes(key, out);
     for number in [create_revision, mod_revision, version] {
         put_signed(*number, out);
@@ -194,7 +205,7 @@ fn take_pair(reader: &mut Reader<'_>) -> Result<KeyValue, DecodeError> {
         create_revision: reader.signed()?,
         mod_revision: reader.signed()?,
         version: reader.signed()?,
-        value: reader.bytes()?,
+        value: reader.bytes()?.into(),
         lease: reader.signed()?,
     })
 }

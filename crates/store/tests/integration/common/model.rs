@@ -191,7 +191,7 @@ impl Model {
             create_revision: old.as_ref().map_or(before + 1, |old| old.create_revision),
             mod_revision: before + 1,
             version: old.as_ref().map_or(0, |old| old.version) + 1,
-            value: kept(request.ignore_value).map_or(request.value.clone(), |old| old.value),
+            value: kept(request.ignore_value).map_or(request.value.clone().into(), |old| old.value),
             lease: kept(request.ignore_lease).map_or(request.lease, |old| old.lease),
         });
         PutResponse { revision: before + 1, prev_kv: old.filter(|_| request.prev_kv) }
@@ -232,7 +232,7 @@ impl Model {
                 Operand::Version(given) => pair.version.cmp(given),
                 Operand::CreateRevision(given) => pair.create_revision.cmp(given),
                 Operand::ModRevision(given) => pair.mod_revision.cmp(given),
-                Operand::Value(given) => pair.value.cmp(given),
+                Operand::Value(given) => pair.value.clone().into_bytes().cmp(given),
                 Operand::Lease(given) => pair.lease.cmp(given),
                 Operand::Unknown => 0.cmp(&0),
             } as i8;
@@ -327,7 +327,7 @@ impl Model {
             SortTarget::Version => a.version.cmp(&b.version),
             SortTarget::Create => a.create_revision.cmp(&b.create_revision),
             SortTarget::Mod => a.mod_revision.cmp(&b.mod_revision),
-            SortTarget::Value => a.value.cmp(&b.value),
+            SortTarget::Value => a.value.view().bytes().cmp(&b.value.view().bytes()),
         };
         let descends = request.sort_order == SortOrder::Descend;
         kvs.sort_by(|a, b| if descends { ascending(b, a) } else { ascending(a, b) });
@@ -335,7 +335,7 @@ impl Model {
         kvs.truncate(limit);
         if request.keys_only {
             for kv in &mut kvs {
-                kv.value = Bytes::new();
+                kv.value = Bytes::new().into();
             }
         }
         Ok(RangeResponse { revision: latest, kvs, more, count })

@@ -11,6 +11,7 @@ use tenure_store::{
 pub(crate) fn rejection(rejection: Rejection) -> String {
     let message = match rejection {
         Rejection::EmptyKey => "key is not provided",
+        Rejection::Unreadable(_) => unreachable!("nothing is on disk"),
         Rejection::KeyNotFound => "key not found",
         Rejection::ValueProvided => "value is provided",
         Rejection::LeaseProvided => "lease is provided",
@@ -60,7 +61,11 @@ pub(crate) fn escape(bytes: &[u8]) -> String {
 /// Key, value, and the create revision, mod revision, version and lease.
 fn kv(kv: &KeyValue) -> String {
     let KeyValue { key, create_revision, mod_revision, version, value, lease } = kv;
-    format!("[{}={} c{create_revision} m{mod_revision} v{version} l{lease}]", escape(key), escape(value))
+    format!(
+        "[{}={} c{create_revision} m{mod_revision} v{version} l{lease}]",
+        escape(key),
+        escape(&value.clone().into_bytes())
+    )
 }
 
 /// Puts a space before each.
@@ -94,7 +99,7 @@ pub(crate) fn txn(response: &TxnResponse) -> String {
 fn op(response: &ResponseOp) -> String {
     match response {
         ResponseOp::Range(response) => range(response),
-        ResponseOp::Later(later) => range(&later.select().into_response()),
+        ResponseOp::Later(later) => range(&later.select().expect("nothing is on disk").into_response()),
         ResponseOp::Put(response) => put(response),
         ResponseOp::DeleteRange(response) => delete_range(response),
         ResponseOp::Txn(response) => txn(response),

@@ -13,10 +13,12 @@ use crate::tables::keys::history::Run;
 use crate::tables::keys::record::{Change, RECORD_OVERHEAD_BYTES, Record};
 use crate::tables::keys::state::Keys;
 use crate::wire::{DecodeError, Reader, put_bytes, put_signed, put_varint};
-use crate::{Event, EventKind, KeyValue, Revision};
+use crate::{Event, EventKind, KeyValue, Revision, ValueView};
 
 /// The approximate size of a record in a part besides its key and value.
 const RECORD_BYTES: u64 = 17;
+/// The size of a reference to a value.
+const REFERENCE_BYTES: u64 = 8;
 
 /// The records of a part after `since` that are below the compact revision, in order: puts that are still visible, and
 /// invisible deletes of keys that an earlier part may contain.
@@ -42,19 +44,16 @@ fn history_start(keys: &Keys, since: i64) -> Revision {
 pub(crate) fn part_bytes(keys: &Keys, since: i64) -> u64 {
     let history = keys.changes_from(history_start(keys, since).main);
     let records = keys.records_below_compaction(since).chain(history);
-    let records = records.map(|record| encoded_bytes(record.key(), record.value()));
-    let deletes = deletes_below_compaction(keys, since).map(|(_, key)| encoded_bytes(key, b""));
+    let records = records.map(|record| record.resident_bytes() - RECORD_OVERHEAD_BYTES + RECORD_BYTES);
+    let deletes = deletes_below_compaction(keys, since).map(|(_, key)| key.len() as u64 + RECORD_BYTES);
     records.chain(deletes).sum()
 }
 
 /// The approximate size of a checkpoint of one part, in bytes; an overestimate rather than an underestimate.
 pub(crate) fn checkpoint_bytes(keys: &Keys) -> u64 {
-    let needless_bytes = RECORD_OVERHEAD_BYTES - RECORD_BYTES;
-    keys.size_bytes() - needless_bytes * keys.key_count() as u64
-}
-
-fn encoded_bytes(key: &[u8], value: &[u8]) -> u64 {
-    (key.len() + value.len()) as u64 + RECORD_BYTES
+    let reference_bytes = if keys.stored_value_bytes() > 0 { REFERENCE_BYTES } else { 0 };
+    let needless_bytes = RECORD_OVERHEAD_BYTES - RECORD_BYTES - reference_bytes;
+    keys.size_bytes() - keys.stored_value_bytes() - needless_bytes * keys.key_count() as u64
 }
 
 /// The items that are still to be written. It has pointers to the records below the compact revision, and a clone of
@@ -115,13 +114,18 @@ impl Items for KeyItems {
 
 const PUT: u8 = 1;
 const DELETE: u8 = 2;
+const PUT_BY_REFERENCE: u8 = 3;
 
 fn encode_record(record: &Record, out: &mut Vec<u8>) {
     put_item(record.revision(), record.key(), record.change(), out);
 }
 
 fn put_item(revision: Revision, key: &[u8], change: Change<'_>, out: &mut Vec<u8>) {
-    out.push(if change == Change::Delete { DELETE } else { PUT });
+    out.push(match change {
+        Change::Put { value: ValueView::Loaded(_), .. } => PUT,
+        Change::Put { value: ValueView::Stored { .. }, .. } => PUT_BY_REFERENCE,
+        Change::Delete => DELETE,
+    });
     put_signed(revision.main, out);
     put_varint(u64::from(revision.sub), out);
     put_bytes(key, out);
@@ -130,7 +134,12 @@ fn put_item(revision: Revision, key: &[u8], change: Change<'_>, out: &mut Vec<u8
             put_signed(create_revision, out);
             put_signed(version, out);
             put_signed(lease, out);
-            put_bytes(value, out);
+            match value {
+                ValueView::Loaded(bytes) => put_bytes(bytes, out),
+                ValueView::Stored { len, crc } => {
+                    out.extend([len, crc].into_iter().flat_map(u32::to_le_bytes));
+                }
+            }
         }
         Change::Delete => {}
     }
@@ -140,7 +149,7 @@ fn put_item(revision: Revision, key: &[u8], change: Change<'_>, out: &mut Vec<u8
 pub(crate) fn put_record(revision: Revision, event: &Event, out: &mut Vec<u8>) {
     let KeyValue { ref key, create_revision, version, lease, ref value, .. } = event.kv;
     let change = match event.kind {
-        EventKind::Put => Change::Put { create_revision, version, lease, value },
+        EventKind::Put => Change::Put { create_revision, version, lease, value: value.view() },
         EventKind::Delete => Change::Delete,
     };
     put_item(revision, key, change, out);
@@ -155,7 +164,7 @@ pub(crate) struct Item<'a> {
 
 pub(crate) fn take_item<'a>(reader: &mut Reader<'a>) -> Result<Item<'a>, DecodeError> {
     let kind = reader.byte("item of the keys")?;
-    if kind != PUT && kind != DELETE {
+    if ![PUT, DELETE, PUT_BY_REFERENCE].contains(&kind) {
         return Err(DecodeError::UnknownTag("item of the keys", kind));
     }
     let (revision, key) = (take_revision(reader)?, reader.slice()?);
@@ -163,7 +172,14 @@ pub(crate) fn take_item<'a>(reader: &mut Reader<'a>) -> Result<Item<'a>, DecodeE
         return Ok(Item { revision, key, change: Change::Delete });
     }
     let (create_revision, version, lease) = (reader.signed()?, reader.signed()?, reader.signed()?);
-    let value = reader.slice()?;
+    let value = if kind == PUT {
+        ValueView::Loaded(reader.slice()?)
+    } else {
+        let (len, crc) =
+            (u32::from_le_bytes(reader.array("length")?), u32::from_le_bytes(reader.array("checksum")?));
+        u32::try_from(key.len() as u64 + u64::from(len)).map_err(|_| DecodeError::NumberTooLarge)?;
+        ValueView::Stored { len, crc }
+    };
     Ok(Item { revision, key, change: Change::Put { create_revision, version, lease, value } })
 }
 

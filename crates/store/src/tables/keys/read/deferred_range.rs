@@ -10,9 +10,9 @@
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
-use crate::tables::keys::read::range::{self, Extent};
+use crate::tables::keys::read::range;
 use crate::tables::keys::state::Keys;
-use crate::{Budget, RangeRequest, Revision, Selection};
+use crate::{Budget, RangeRequest, Revision, Selection, ValueError};
 
 /// The keys at the end of a transaction, and the revision that its next change would have had.
 pub(crate) type End = Arc<OnceLock<(Keys, Revision)>>;
@@ -37,17 +37,16 @@ impl Later {
         self.position.main - i64::from(self.position.sub == 0)
     }
 
-    /// Does the read.
-    pub fn select(&self) -> Selection {
+    /// Does the read. To sort by value, it reads the values.
+    pub fn select(&self) -> Result<Selection, ValueError> {
         let (keys, end) = self.end.get().expect("a transaction ends before its response is read");
         let (request, revision) = (&self.request, self.revision());
         let is_of_latest = request.revision <= 0 || request.revision == revision;
         if is_of_latest && self.position < *end {
             return range::select_before(keys, self.position, revision, request);
         }
-        let selection = range::select(keys, revision, request, Extent::Whole, Budget::UNLIMITED);
-        let selection = selection.expect("revisions were checked before any write");
-        selection.expect("without a limit nothing is given up")
+        Ok(range::select_checked(keys, revision, request, Budget::UNLIMITED)?
+            .expect("without a limit nothing is given up"))
     }
 }
 
@@ -61,7 +60,7 @@ impl fmt::Debug for Later {
 /// Equal if they have the same response.
 impl PartialEq for Later {
     fn eq(&self, other: &Self) -> bool {
-        self.select().into_response() == other.select().into_response()
+        self.select().map(Selection::into_response) == other.select().map(Selection::into_response)
     }
 }
 

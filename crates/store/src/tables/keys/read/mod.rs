@@ -1,5 +1,6 @@
 //! Range reads.
 
+mod by_value;
 pub(crate) mod deferred_range;
 pub(crate) mod range;
 pub(crate) mod selection;

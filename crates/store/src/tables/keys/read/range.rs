@@ -1,11 +1,15 @@
 //! Reading a range: at a revision, filtered, sorted, limited.
 
 use crate::tables::keys::interval::Interval;
+use crate::tables::keys::read::by_value::by_value;
 use crate::tables::keys::read::selection::Pairs;
 use crate::tables::keys::record::{Change, Record};
 use crate::tables::keys::state::Keys;
 use crate::tables::keys::tree::{Order, Walk};
-use crate::{Budget, RangeRequest, RangeResponse, Rejection, Revision, Selection, SortOrder, SortTarget};
+use crate::{
+    Budget, RangeRequest, RangeResponse, Rejection, Revision, Selection, SortOrder, SortTarget, ValueError,
+    Values,
+};
 
 /// How far a range of an old revision is read. (The keys of the latest one need not be looked at to be counted.)
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,18 +47,19 @@ pub(crate) fn select(
         return Err(Rejection::FutureRevision);
     }
     let interval = Interval::parse(&request.key, &request.range_end);
-    let mut reading = Reading { request, revision, budget, cap: fetch_cap(request), count: None };
+    let mut reading =
+        Reading { values: &keys.values, request, revision, budget, cap: fetch_cap(request), count: None };
     if request.revision <= 0 || request.revision == revision {
         let present = keys.iter_latest(&interval);
         reading.count = Some(present.len());
         if budget == Budget::UNLIMITED && present.len() > MANY_KEYS && is_in_place(request) {
             return Ok(Some(reading.select_in_place(keys.walk_latest(&interval))));
         }
-        let Some(order) = creation_order(request) else { return Ok(reading.select(present)) };
+        let Some(order) = creation_order(request) else { return Ok(reading.select(present)?) };
         reading.cap = limit(request).saturating_add(1);
         let max = if request.max_create_revision == 0 { i64::MAX } else { request.max_create_revision };
         let created = request.min_create_revision..=max;
-        return Ok(reading.select(keys.iter_by_creation(&interval, order, created)));
+        return Ok(reading.select(keys.iter_by_creation(&interval, order, created))?);
     }
     if request.revision < keys.compact_revision() {
         return Err(Rejection::Compacted);
@@ -64,7 +69,20 @@ pub(crate) fn select(
         return Ok(None);
     }
     reading.count = (extent == Extent::Limit).then_some(0);
-    Ok(reading.select(keys.iter_at(&interval, request.revision)))
+    Ok(reading.select(keys.iter_at(&interval, request.revision))?)
+}
+
+/// The same within a transaction, whose revisions have passed [`check_revision`].
+pub(crate) fn select_checked(
+    keys: &Keys,
+    revision: i64,
+    request: &RangeRequest,
+    budget: Budget,
+) -> Result<Option<Selection>, ValueError> {
+    select(keys, revision, request, Extent::Whole, budget).map_err(|rejection| match rejection {
+        Rejection::Unreadable(error) => error,
+        _ => panic!("revisions were checked before any write"),
+    })
 }
 
 /// Reads the keys as they were before a change in the middle of a transaction, when `revision` was the latest.
@@ -73,11 +91,17 @@ pub(crate) fn select_before(
     change: Revision,
     revision: i64,
     request: &RangeRequest,
-) -> Selection {
+) -> Result<Selection, ValueError> {
     let interval = Interval::parse(&request.key, &request.range_end);
-    let reading =
-        Reading { request, revision, budget: Budget::UNLIMITED, cap: fetch_cap(request), count: None };
-    reading.select(keys.iter_before(&interval, change)).expect("without a limit nothing is given up")
+    let reading = Reading {
+        values: &keys.values,
+        request,
+        revision,
+        budget: Budget::UNLIMITED,
+        cap: fetch_cap(request),
+        count: None,
+    };
+    Ok(reading.select(keys.iter_before(&interval, change))?.expect("without a limit nothing is given up"))
 }
 
 /// Whether the response consists of the first keys of the range, in their order.
@@ -110,6 +134,7 @@ pub(crate) fn check_revision(keys: &Keys, request: &RangeRequest) -> Result<(), 
 
 /// How a request is answered from the records of its range.
 struct Reading<'a> {
+    values: &'a Values,
     request: &'a RangeRequest,
     /// The latest revision.
     revision: i64,
@@ -127,39 +152,44 @@ impl Reading<'_> {
             present.truncate(limit(request));
         }
         let more = present.len() < count;
-        Selection::new(self.revision, count as i64, more, Pairs::in_place(present, request.keys_only))
+        Selection::new(
+            self.revision,
+            count as i64,
+            more,
+            Pairs::in_place(present, request.keys_only, self.values),
+        )
     }
 
     /// None if it takes more than the budget.
-    fn select<'a>(&self, present: impl Iterator<Item = &'a Record>) -> Option<Selection> {
-        let Self { request, revision, budget, cap, .. } = *self;
+    fn select<'a>(&self, present: impl Iterator<Item = &'a Record>) -> Result<Option<Selection>, ValueError> {
+        let Self { values, request, revision, budget, cap, .. } = *self;
         if request.count_only {
             let count = || present.take(budget.keys.saturating_add(1)).count();
-            let count = self.count.or_else(|| Some(count()).filter(|count| *count <= budget.keys))?;
-            return Some(Selection::new(revision, count as i64, false, Pairs::default()));
+            let count = self.count.or_else(|| Some(count()).filter(|count| *count <= budget.keys));
+            return Ok(count.map(|count| Selection::new(revision, count as i64, false, Pairs::default())));
         }
         let (mut keys, mut bytes) = (0, 0);
         let mut records: Vec<Record> = Vec::new();
         for record in present {
             keys += 1;
             if records.len() < cap && passes_filters(record, request) {
-                bytes += record.pair_bytes(request.keys_only);
+                bytes += record.pair_bytes(request.keys_only && request.sort_target != SortTarget::Value);
                 records.push(record.clone());
             }
             if keys > budget.keys || bytes > budget.bytes {
-                return None;
+                return Ok(None);
             }
             if self.count.is_some() && records.len() == cap {
                 break;
             }
         }
-        sort(&mut records, request);
+        sort(&mut records, request, values)?;
         let more = request.limit > 0 && records.len() > limit(request);
         if more {
             records.truncate(limit(request));
         }
         let count = self.count.unwrap_or(keys);
-        Some(Selection::new(revision, count as i64, more, Pairs::new(records, request.keys_only)))
+        Ok(Some(Selection::new(revision, count as i64, more, Pairs::new(records, request.keys_only, values))))
     }
 }
 
@@ -190,18 +220,17 @@ fn has_filters(request: &RangeRequest) -> bool {
 }
 
 /// The sort and filter fields of a record that is a put.
-struct Put<'a> {
+struct Put {
     create_revision: i64,
     version: i64,
-    value: &'a [u8],
 }
 
-impl<'a> Put<'a> {
-    fn of(record: &'a Record) -> Put<'a> {
-        let Change::Put { create_revision, version, value, .. } = record.change() else {
+impl Put {
+    fn of(record: &Record) -> Put {
+        let Change::Put { create_revision, version, .. } = record.change() else {
             unreachable!("a pair that is present was put");
         };
-        Put { create_revision, version, value }
+        Put { create_revision, version }
     }
 }
 
@@ -213,19 +242,24 @@ fn passes_filters(record: &Record, request: &RangeRequest) -> bool {
 }
 
 /// Pairs with equal targets stay in the order of their keys (etcd does not define an order).
-fn sort(records: &mut [Record], request: &RangeRequest) {
+fn sort(records: &mut Vec<Record>, request: &RangeRequest, values: &Values) -> Result<(), ValueError> {
+    if request.sort_target == SortTarget::Value {
+        *records = by_value(records, request.sort_order == SortOrder::Descend, values)?;
+        return Ok(());
+    }
     let by_target = |a: &Record, b: &Record| match request.sort_target {
         SortTarget::Key | SortTarget::Unknown => a.key().cmp(b.key()),
         SortTarget::Version => Put::of(a).version.cmp(&Put::of(b).version),
         SortTarget::Create => Put::of(a).create_revision.cmp(&Put::of(b).create_revision),
         SortTarget::Mod => a.revision().main.cmp(&b.revision().main),
-        SortTarget::Value => Put::of(a).value.cmp(Put::of(b).value),
+        SortTarget::Value => unreachable!("it is sorted above"),
     };
     match request.sort_order {
         _ if is_in_order(request) => {}
         SortOrder::Descend => records.sort_by(|a, b| by_target(b, a)),
         SortOrder::None | SortOrder::Ascend | SortOrder::Unknown => records.sort_by(by_target),
     }
+    Ok(())
 }
 
 /// Whether the response has the order of the keys, in which they are read.

@@ -8,7 +8,7 @@ use std::vec;
 
 use crate::tables::keys::record::{Change, Record};
 use crate::tables::keys::tree::Walk;
-use crate::{KeyValue, RangeResponse};
+use crate::{KeyValue, RangeResponse, Value, ValueView, Values};
 
 /// The limits of a read that must not take long. A read that exceeds them is aborted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,6 +54,8 @@ impl Selection {
 pub struct Pairs {
     source: Source,
     keys_only: bool,
+    /// None if no record needs them.
+    values: Option<Values>,
 }
 
 #[derive(Debug, Clone)]
@@ -68,13 +70,14 @@ enum Source {
 
 impl Pairs {
     /// `records` must contain no tombstones.
-    pub(crate) fn new(records: Vec<Record>, keys_only: bool) -> Self {
-        Self { source: Source::Listed(records.into_iter()), keys_only }
+    pub(crate) fn new(records: Vec<Record>, keys_only: bool, values: &Values) -> Self {
+        let values = records.iter().any(|record| record.reference().is_some()).then(|| values.clone());
+        Self { source: Source::Listed(records.into_iter()), keys_only, values }
     }
 
     /// The same for many records in the order of their keys.
-    pub(crate) fn in_place(records: Walk, keys_only: bool) -> Self {
-        Self { source: Source::InPlace(records), keys_only }
+    pub(crate) fn in_place(records: Walk, keys_only: bool, values: &Values) -> Self {
+        Self { source: Source::InPlace(records), keys_only, values: Some(values.clone()) }
     }
 
     /// Looks at the remaining pairs without removing them.
@@ -117,13 +120,13 @@ impl Pairs {
 
 impl Default for Pairs {
     fn default() -> Self {
-        Self::new(Vec::new(), false)
+        Vec::new().into()
     }
 }
 
 impl From<Vec<KeyValue>> for Pairs {
     fn from(pairs: Vec<KeyValue>) -> Self {
-        Self { source: Source::Created(pairs.into_iter()), keys_only: false }
+        Self { source: Source::Created(pairs.into_iter()), keys_only: false, values: None }
     }
 }
 
@@ -132,9 +135,11 @@ impl Iterator for Pairs {
 
     fn next(&mut self) -> Option<KeyValue> {
         match &mut self.source {
-            Source::Listed(records) => records.next().map(|record| pair(&record, self.keys_only)),
+            Source::Listed(records) => {
+                records.next().map(|record| pair(&record, self.keys_only, self.values.as_ref()))
+            }
             Source::InPlace(records) => {
-                let pair = pair(records.peek()?, self.keys_only);
+                let pair = pair(records.peek()?, self.keys_only, self.values.as_ref());
                 records.pass();
                 Some(pair)
             }
@@ -154,12 +159,11 @@ impl Iterator for Pairs {
 
 impl ExactSizeIterator for Pairs {}
 
-fn pair(record: &Record, keys_only: bool) -> KeyValue {
-    let mut pair = record.key_value().expect("only puts are selected");
-    if keys_only {
-        pair.value.clear();
-    }
-    pair
+fn pair(record: &Record, keys_only: bool, values: Option<&Values>) -> KeyValue {
+    let find =
+        |reference| values.filter(|_| !keys_only).map(|values| values.get(reference)).unwrap_or_default();
+    let pair = record.key_value_with(find).expect("only puts are selected");
+    if keys_only { KeyValue { value: Value::default(), ..pair } } else { pair }
 }
 
 /// A [`KeyValue`] where it is in memory.
@@ -170,14 +174,14 @@ pub struct KeyValueRef<'a> {
     pub create_revision: i64,
     pub mod_revision: i64,
     pub version: i64,
-    pub value: &'a [u8],
+    pub value: ValueView<'a>,
     pub lease: i64,
 }
 
 impl<'a> KeyValueRef<'a> {
     fn of(record: &'a Record, keys_only: bool) -> Self {
         let pair = Self::from(record);
-        if keys_only { Self { value: &[], ..pair } } else { pair }
+        if keys_only { Self { value: ValueView::Loaded(&[]), ..pair } } else { pair }
     }
 }
 
@@ -189,9 +193,14 @@ impl<'a> From<&'a Record> for KeyValueRef<'a> {
             Change::Put { create_revision, version, lease, value } => {
                 Self { key, create_revision, mod_revision, version, value, lease }
             }
-            Change::Delete => {
-                Self { key, create_revision: 0, mod_revision, version: 0, value: &[], lease: 0 }
-            }
+            Change::Delete => Self {
+                key,
+                create_revision: 0,
+                mod_revision,
+                version: 0,
+                value: ValueView::Loaded(&[]),
+                lease: 0,
+            },
         }
     }
 }
@@ -200,6 +209,6 @@ impl<'a> From<&'a KeyValue> for KeyValueRef<'a> {
     fn from(pair: &'a KeyValue) -> Self {
         let KeyValue { key, create_revision, mod_revision, version, value, lease } = pair;
         let (create_revision, mod_revision, version) = (*create_revision, *mod_revision, *version);
-        Self { key, create_revision, mod_revision, version, value, lease: *lease }
+        Self { key, create_revision, mod_revision, version, value: value.view(), lease: *lease }
     }
 }

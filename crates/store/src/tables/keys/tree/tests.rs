@@ -23,7 +23,8 @@ fn key(number: u16) -> Bytes {
 }
 
 fn record(number: u16, created: i64) -> Record {
-    let change = Change::Put { create_revision: created, version: 1, lease: 0, value: b"" };
+    let change =
+        Change::Put { create_revision: created, version: 1, lease: 0, value: crate::ValueView::Loaded(b"") };
     Record::new(Revision { main: created, sub: 0 }, &key(number), change, None)
 }
 

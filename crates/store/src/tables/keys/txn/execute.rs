@@ -11,13 +11,13 @@ use crate::tables::keys::state::Keys;
 use crate::tables::keys::write::{Writer, check_put, copied_bytes};
 use crate::tables::leases::Leases;
 use crate::{
-    Compare, DeleteRangeRequest, Operand, PutRequest, RangeRequest, Rejection, Relation, RequestOp,
-    ResponseOp, TxnRequest, TxnResponse,
+    Compare, DeleteRangeRequest, LARGE_VALUE_BYTES, Operand, PutRequest, RangeRequest, Rejection, Relation,
+    RequestOp, ResponseOp, TxnRequest, TxnResponse, ValueError, ValueView,
 };
 
 /// The maximum number of keys that all comparisons of a writing transaction together may look at. All members execute
 /// them in the apply loop, where they delay everything else (`docs/internals/adr/0014-answers-of-transactions.md`). A comparison
-/// ends with the first key for which it does not hold.
+/// ends with the first key for which it does not hold. A comparison of values counts each [`LARGE_VALUE_BYTES`] as another key.
 pub const MAX_COMPARED_KEYS: usize = 1 << 20;
 
 /// The branch that a transaction takes, including those of nested transactions.
@@ -80,13 +80,13 @@ impl<'a> Plan<'a> {
     }
 
     /// Executes the steps; the response has the writer's revision.
-    pub(crate) fn execute(&self, writer: &mut Writer<'_>) -> TxnResponse {
-        let responses = self.run_steps(writer);
+    pub(crate) fn execute(&self, writer: &mut Writer<'_>) -> Result<TxnResponse, ValueError> {
+        let responses = self.run_steps(writer)?;
         writer.release_reads();
-        TxnResponse { revision: writer.revision(), succeeded: self.succeeded, responses }
+        Ok(TxnResponse { revision: writer.revision(), succeeded: self.succeeded, responses })
     }
 
-    fn run_steps(&self, writer: &mut Writer<'_>) -> Vec<ResponseOp> {
+    fn run_steps(&self, writer: &mut Writer<'_>) -> Result<Vec<ResponseOp>, ValueError> {
         self.steps.iter().map(|step| step.run(writer)).collect()
     }
 }
@@ -102,16 +102,16 @@ impl<'a> Step<'a> {
         })
     }
 
-    fn run(&self, writer: &mut Writer<'_>) -> ResponseOp {
-        match self {
-            Step::Range(request) => writer.range(request),
-            Step::Put(request) => ResponseOp::Put(writer.put(request)),
+    fn run(&self, writer: &mut Writer<'_>) -> Result<ResponseOp, ValueError> {
+        Ok(match self {
+            Step::Range(request) => writer.range(request)?,
+            Step::Put(request) => ResponseOp::Put(writer.put(request)?),
             Step::DeleteRange(request) => ResponseOp::DeleteRange(writer.delete_range(request)),
             Step::Txn(plan) => {
-                let responses = plan.run_steps(writer);
+                let responses = plan.run_steps(writer)?;
                 ResponseOp::Txn(TxnResponse { revision: 0, succeeded: plan.succeeded, responses })
             }
-        }
+        })
     }
 }
 
@@ -123,14 +123,18 @@ fn holds(keys: &Keys, compare: &Compare, left: &mut usize) -> Result<bool, Rejec
     if records.peek().is_none() {
         return Ok(holds_for_missing(compare));
     }
-    let mut compared = 0;
-    let mut records = records.take(left.saturating_add(1)).inspect(|_| compared += 1);
-    let holds = records.all(|record| holds_for(record, compare));
-    *left = left.checked_sub(compared).ok_or(Rejection::TooManyOps)?;
-    Ok(holds)
+    let is_of_values = matches!(compare.operand, Operand::Value(_));
+    for record in records {
+        let more = if is_of_values { record.value().len() / LARGE_VALUE_BYTES } else { 0 };
+        *left = left.checked_sub(1 + more).ok_or(Rejection::TooManyOps)?;
+        if !holds_for(keys, record, compare)? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
-fn holds_for(record: &Record, compare: &Compare) -> bool {
+fn holds_for(keys: &Keys, record: &Record, compare: &Compare) -> Result<bool, ValueError> {
     let Change::Put { create_revision, version, lease, value } = record.change() else {
         unreachable!("a present key's newest record is a put");
     };
@@ -138,11 +142,14 @@ fn holds_for(record: &Record, compare: &Compare) -> bool {
         Operand::Version(given) => version.cmp(given),
         Operand::CreateRevision(given) => create_revision.cmp(given),
         Operand::ModRevision(given) => record.revision().main.cmp(given),
-        Operand::Value(given) => value.cmp(&**given),
+        Operand::Value(given) => match value {
+            ValueView::Loaded(value) => value.cmp(given),
+            ValueView::Stored { .. } => keys.values.read(&record.find_value(&keys.values))?.cmp(given),
+        },
         Operand::Lease(given) => lease.cmp(given),
         Operand::Unknown => std::cmp::Ordering::Equal,
     };
-    relates(ordering, compare.relation)
+    Ok(relates(ordering, compare.relation))
 }
 
 fn holds_for_missing(compare: &Compare) -> bool {

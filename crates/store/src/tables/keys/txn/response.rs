@@ -2,6 +2,7 @@
 
 use crate::tables::keys::read::deferred_range::Later;
 use crate::tables::keys::response::{DeleteRangeResponse, PutResponse, RangeResponse};
+use crate::{HasValues, Value, ValueError};
 
 /// The response to a transaction.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -31,10 +32,9 @@ pub enum ResponseOp {
 
 impl TxnResponse {
     /// The response with all deferred reads done.
-    #[must_use]
-    pub fn settled(mut self) -> TxnResponse {
-        self.responses = self.responses.into_iter().map(ResponseOp::settled).collect();
-        self
+    pub fn settled(mut self) -> Result<TxnResponse, ValueError> {
+        self.responses = self.responses.into_iter().map(ResponseOp::settled).collect::<Result<_, _>>()?;
+        Ok(self)
     }
 
     /// Its approximate size in memory; the maximum, if there are deferred reads.
@@ -43,13 +43,27 @@ impl TxnResponse {
     }
 }
 
-impl ResponseOp {
-    fn settled(self) -> ResponseOp {
-        match self {
-            ResponseOp::Later(later) => ResponseOp::Range(later.select().into_response()),
-            ResponseOp::Txn(response) => ResponseOp::Txn(response.settled()),
-            ResponseOp::Range(_) | ResponseOp::Put(_) | ResponseOp::DeleteRange(_) => self,
+impl HasValues for TxnResponse {
+    fn for_each_value(&mut self, visit: &mut dyn FnMut(&mut Value)) {
+        for response in &mut self.responses {
+            match response {
+                ResponseOp::Range(response) => response.for_each_value(visit),
+                ResponseOp::Later(_) => {}
+                ResponseOp::Put(response) => response.for_each_value(visit),
+                ResponseOp::DeleteRange(response) => response.for_each_value(visit),
+                ResponseOp::Txn(response) => response.for_each_value(visit),
+            }
         }
+    }
+}
+
+impl ResponseOp {
+    fn settled(self) -> Result<ResponseOp, ValueError> {
+        Ok(match self {
+            ResponseOp::Later(later) => ResponseOp::Range(later.select()?.into_response()),
+            ResponseOp::Txn(response) => ResponseOp::Txn(response.settled()?),
+            ResponseOp::Range(_) | ResponseOp::Put(_) | ResponseOp::DeleteRange(_) => self,
+        })
     }
 
     fn size_bytes(&self) -> usize {

@@ -1,0 +1,79 @@
+//! The values that were read recently.
+//!
+//! There are two generations. When the young one is full, the old one is dropped; a hit in the old one moves the value to the young
+//! one. That approximates LRU without a list.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use tenure_store::ValueRef;
+
+/// What an entry takes besides its value.
+const ENTRY_BYTES: usize = 128;
+
+/// A bounded cache of values. Values never change, so nothing is invalidated.
+#[derive(Clone, Debug, Default)]
+pub struct ValueCache {
+    max_bytes: usize,
+    young: BTreeMap<ValueRef, Bytes>,
+    old: BTreeMap<ValueRef, Bytes>,
+    young_bytes: usize,
+    old_bytes: usize,
+}
+
+impl ValueCache {
+    /// An empty cache of at most this size.
+    pub fn new(max_bytes: usize) -> ValueCache {
+        ValueCache { max_bytes, ..ValueCache::default() }
+    }
+
+    /// Its size in bytes.
+    pub fn size_bytes(&self) -> usize {
+        self.young_bytes + self.old_bytes
+    }
+
+    /// A value, if it is cached.
+    pub fn get(&mut self, reference: ValueRef) -> Option<Bytes> {
+        if let Some(value) = self.young.get(&reference) {
+            return Some(value.clone());
+        }
+        let value = self.old.remove(&reference)?;
+        self.old_bytes -= ENTRY_BYTES + value.len();
+        self.insert(reference, value.clone());
+        Some(value)
+    }
+
+    /// Adds a value, unless it would take more than half of the cache.
+    pub fn insert(&mut self, reference: ValueRef, value: Bytes) {
+        let (bytes, max_bytes) = (ENTRY_BYTES + value.len(), self.max_bytes / 2);
+        if bytes > max_bytes {
+            return;
+        }
+        if self.young_bytes + bytes > max_bytes {
+            (self.old, self.old_bytes) =
+                (std::mem::take(&mut self.young), std::mem::take(&mut self.young_bytes));
+        }
+        if self.young.insert(reference, value).is_none() {
+            self.young_bytes += bytes;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_store::Revision;
+
+    use super::*;
+
+    #[test]
+    fn a_value_in_use_stays_while_others_pass_through() {
+        let value = Bytes::from(vec![7; 1_000]);
+        let reference = |main| ValueRef::of(Revision { main, sub: 0 }, &value);
+        let mut cache = ValueCache::new(10_000);
+        for main in 0..100 {
+            cache.insert(reference(main), value.clone());
+            assert!(cache.get(reference(0)).is_some() && cache.size_bytes() <= 10_000);
+        }
+        assert!(cache.get(reference(1)).is_none());
+    }
+}

@@ -1,0 +1,76 @@
+//! Compresses each value by itself with zstd, so that it can be read by itself. What the values of a file have in common is in a
+//! dictionary, which is simply a sample of them: training one would take longer than compressing the file.
+
+#[cfg(not(target_family = "wasm"))]
+pub(super) use self::zstd::{Compressor, decompress};
+
+/// The size of a dictionary. Each file keeps its own in memory.
+pub(super) const DICTIONARY_BYTES: usize = 64 << 10;
+
+#[cfg(not(target_family = "wasm"))]
+mod zstd {
+    use std::cell::RefCell;
+
+    use zstd_safe::{CCtx, CDict, DCtx};
+
+    const LEVEL: i32 = 1;
+
+    thread_local! {
+        /// A context takes longer to make than a value to decompress.
+        static CONTEXT: RefCell<DCtx<'static>> = RefCell::new(DCtx::create());
+    }
+
+    /// Compresses the values of one file.
+    pub(crate) struct Compressor {
+        context: CCtx<'static>,
+        dictionary: CDict<'static>,
+        output: Vec<u8>,
+    }
+
+    impl Compressor {
+        pub(crate) fn new(dictionary: &[u8]) -> Option<Compressor> {
+            Some(Compressor {
+                context: CCtx::try_create()?,
+                dictionary: CDict::try_create(dictionary, LEVEL)?,
+                output: Vec::new(),
+            })
+        }
+
+        /// The compressed value if that is shorter; else the value.
+        pub(crate) fn compress<'a>(&'a mut self, value: &'a [u8]) -> &'a [u8] {
+            self.output.clear();
+            self.output.reserve(value.len());
+            let len = self.context.compress_using_cdict(&mut self.output, value, &self.dictionary);
+            if len.is_ok_and(|len| len < value.len()) { &self.output } else { value }
+        }
+    }
+
+    /// A value of `len` bytes; none if the input is damaged.
+    pub(crate) fn decompress(input: &[u8], dictionary: &[u8], len: usize) -> Option<Vec<u8>> {
+        let mut value = Vec::with_capacity(len);
+        CONTEXT
+            .with_borrow_mut(|context| context.decompress_using_dict(&mut value, input, dictionary))
+            .ok()?;
+        Some(value)
+    }
+}
+
+/// zstd needs a C library, which the laboratory's engine for browsers does not have. The simulator compresses nothing.
+#[cfg(target_family = "wasm")]
+pub(super) enum Compressor {}
+
+#[cfg(target_family = "wasm")]
+impl Compressor {
+    pub(super) fn new(_: &[u8]) -> Option<Compressor> {
+        None
+    }
+
+    pub(super) fn compress<'a>(&'a mut self, _: &'a [u8]) -> &'a [u8] {
+        match *self {}
+    }
+}
+
+#[cfg(target_family = "wasm")]
+pub(super) fn decompress(_: &[u8], _: &[u8], _: usize) -> Option<Vec<u8>> {
+    None
+}

@@ -1,0 +1,263 @@
+//! One file of values.
+//!
+//! ```text
+//! file   = value… dictionary entry… footer                   numbers are little endian
+//! entry  = main:8 sub:4 length:4 crc:4 offset:4              ascending by revision; the length and CRC32C of the plain value
+//! footer = dictionary_offset:4 table_offset:4 crc:4 magic:8  CRC32C of everything from the dictionary up to it
+//! ```
+//!
+//! A value ends where the next one begins. If it is shorter than its length, it is compressed.
+
+use std::io::{self, Write};
+use std::sync::Arc;
+
+use bytes::{Buf, BufMut, Bytes};
+use tenure_replica::{FileId, FileInfo, SharedFile};
+use tenure_store::{Revision, ValueFile, ValueRef};
+
+use super::compression::{Compressor, DICTIONARY_BYTES, decompress};
+
+const MAGIC: &[u8; 8] = b"TENUREV1";
+const ENTRY_BYTES: usize = 24;
+const FOOTER_BYTES: usize = 20;
+/// A dictionary is made of this many values at most, and takes at most this much of each.
+const MAX_SAMPLES: usize = 128;
+const SAMPLE_BYTES: usize = 16 << 10;
+/// So many values decide whether a file is compressed.
+const PROBES: usize = 16;
+
+/// A value in a file. There are millions of these in memory, so it has no padding.
+#[derive(Clone, Copy, Debug)]
+struct Entry {
+    main: i64,
+    sub: u32,
+    len: u32,
+    crc: u32,
+    offset: u32,
+}
+
+impl Entry {
+    fn reference(self) -> ValueRef {
+        ValueRef { revision: Revision { main: self.main, sub: self.sub }, len: self.len, crc: self.crc }
+    }
+}
+
+/// An open file, with its table in memory.
+#[derive(Debug)]
+pub(super) struct File {
+    pub(super) id: FileId,
+    reader: Arc<dyn SharedFile>,
+    entries: Box<[Entry]>,
+    /// Where the last value ends.
+    end: u32,
+    dictionary: Box<[u8]>,
+}
+
+impl File {
+    /// Reads the table and the dictionary.
+    pub(super) fn open(info: FileInfo, reader: Arc<dyn SharedFile>) -> io::Result<File> {
+        let damaged = || io::Error::from(io::ErrorKind::InvalidData);
+        let footer_offset = info.len_bytes.checked_sub(FOOTER_BYTES as u64).ok_or_else(damaged)?;
+        let mut footer = [0; FOOTER_BYTES];
+        reader.read_exact_at(footer_offset, &mut footer)?;
+        let mut rest = &footer[..];
+        let (end, table_offset, crc) = (rest.get_u32_le(), rest.get_u32_le(), rest.get_u32_le());
+        if rest != MAGIC || end > table_offset || u64::from(table_offset) > footer_offset {
+            return Err(damaged());
+        }
+        let mut tail = vec![0; (footer_offset - u64::from(end)) as usize];
+        reader.read_exact_at(end.into(), &mut tail)?;
+        let (dictionary, table) = tail.split_at((table_offset - end) as usize);
+        let parse = |mut bytes: &[u8]| Entry {
+            main: bytes.get_i64_le(),
+            sub: bytes.get_u32_le(),
+            len: bytes.get_u32_le(),
+            crc: bytes.get_u32_le(),
+            offset: bytes.get_u32_le(),
+        };
+        let entries: Box<[Entry]> = table.chunks_exact(ENTRY_BYTES).map(parse).collect();
+        let is_in_order = entries.iter().map(|entry| entry.offset).chain([end]).is_sorted();
+        if crc32c::crc32c_append(crc32c::crc32c(&tail), &footer[..8]) != crc || !is_in_order {
+            return Err(damaged());
+        }
+        Ok(File { id: info.id, reader, entries, end, dictionary: dictionary.into() })
+    }
+
+    /// Its values, ascending.
+    pub(super) fn values(&self) -> impl ExactSizeIterator<Item = ValueRef> + DoubleEndedIterator {
+        self.entries.iter().map(|entry| entry.reference())
+    }
+
+    /// Where a revision is among them.
+    pub(super) fn position(&self, revision: Revision) -> Option<usize> {
+        self.entries
+            .binary_search_by_key(&(revision.main, revision.sub), |entry| (entry.main, entry.sub))
+            .ok()
+    }
+
+    fn read_with(
+        &self,
+        value: ValueRef,
+        read: impl FnOnce(u64, &mut [u8]) -> io::Result<()>,
+    ) -> io::Result<Bytes> {
+        let position = self.position(value.revision).ok_or(io::ErrorKind::NotFound)?;
+        let Entry { offset, len, .. } = self.entries[position];
+        let stored_len = self.entries.get(position + 1).map_or(self.end, |next| next.offset) - offset;
+        let mut stored = vec![0; stored_len as usize];
+        read(offset.into(), &mut stored)?;
+        if stored_len == len {
+            return Ok(stored.into());
+        }
+        Ok(decompress(&stored, &self.dictionary, len as usize).ok_or(io::ErrorKind::InvalidData)?.into())
+    }
+}
+
+impl ValueFile for File {
+    fn id(&self) -> u64 {
+        self.id.0
+    }
+
+    fn read(&self, value: ValueRef) -> io::Result<Bytes> {
+        self.read_with(value, |offset, buffer| self.reader.read_exact_at(offset, buffer))
+    }
+
+    fn try_read(&self, value: ValueRef) -> Option<Bytes> {
+        let read = |offset, buffer: &mut [u8]| {
+            self.reader
+                .try_read_exact_at(offset, buffer)
+                .then_some(())
+                .ok_or(io::ErrorKind::WouldBlock.into())
+        };
+        self.read_with(value, read).ok()
+    }
+}
+
+/// Writes a file with these values, which are ascending. Those that `get` does not return are left out. Returns how many were
+/// written.
+pub(super) fn write(
+    out: &mut dyn Write,
+    values: &[ValueRef],
+    compresses: bool,
+    get: &mut dyn FnMut(ValueRef) -> Option<Bytes>,
+) -> io::Result<usize> {
+    let (mut compressor, dictionary) = compresses.then(|| compressor_for(values, get)).flatten().unzip();
+    let (mut tail, mut offset, mut count) = (dictionary.unwrap_or_default(), 0_u32, 0);
+    let dictionary_len = tail.len() as u32;
+    for &reference in values {
+        let Some(value) = get(reference) else { continue };
+        let stored = compressor.as_mut().map_or(&value[..], |compressor| compressor.compress(&value));
+        out.write_all(stored)?;
+        tail.put_i64_le(reference.revision.main);
+        for number in [reference.revision.sub, reference.len, reference.crc, offset] {
+            tail.put_u32_le(number);
+        }
+        offset = offset.checked_add(stored.len() as u32).expect("a file is far smaller than 4 GiB");
+        count += 1;
+    }
+    tail.put_u32_le(offset);
+    tail.put_u32_le(offset + dictionary_len);
+    tail.put_u32_le(crc32c::crc32c(&tail));
+    tail.extend_from_slice(MAGIC);
+    out.write_all(&tail).map(|()| count)
+}
+
+/// A compressor with its dictionary; none if values that are not in the dictionary hardly shrink, like encrypted ones.
+fn compressor_for(
+    values: &[ValueRef],
+    get: &mut dyn FnMut(ValueRef) -> Option<Bytes>,
+) -> Option<(Compressor, Vec<u8>)> {
+    let total_bytes: usize = values.iter().map(|value| value.len as usize).sum();
+    let max_bytes = DICTIONARY_BYTES.min(total_bytes / 64);
+    // With its magic number at the beginning, zstd would take it for a trained dictionary.
+    let mut dictionary = vec![0];
+    // Samples and probes are spread over the whole file, and at even and odd positions.
+    let spread = |number: usize| {
+        2 * ((number.reverse_bits() as u128 * values.len().div_ceil(2) as u128) >> usize::BITS) as usize
+    };
+    for number in 0..MAX_SAMPLES.min(values.len() / 2) {
+        let sample = get(values[spread(number)]).unwrap_or_default();
+        let taken = sample.len().min(SAMPLE_BYTES).min((max_bytes + 1).saturating_sub(dictionary.len()));
+        dictionary.extend_from_slice(&sample[..taken]);
+        if dictionary.len() > max_bytes {
+            break;
+        }
+    }
+    let mut compressor = Compressor::new(&dictionary)?;
+    let (mut plain_bytes, mut compressed_bytes) = (0, 0);
+    for number in 0..PROBES.min(values.len()) {
+        let probe = get(values[(spread(number) + 1).min(values.len() - 1)]).unwrap_or_default();
+        plain_bytes += probe.len();
+        compressed_bytes += compressor.compress(&probe).len();
+    }
+    (compressed_bytes < plain_bytes - plain_bytes / 16).then_some((compressor, dictionary))
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_disk::{Disk, MemoryDisk};
+
+    use super::*;
+
+    fn reference(position: usize, value: &[u8]) -> ValueRef {
+        ValueRef::of(Revision { main: position as i64 + 2, sub: 0 }, value)
+    }
+
+    fn encode(values: &[Bytes]) -> Vec<u8> {
+        let references: Vec<_> = values.iter().enumerate().map(|(at, value)| reference(at, value)).collect();
+        let (mut out, mut get) =
+            (Vec::new(), |it: ValueRef| values.get(it.revision.main as usize - 2).cloned());
+        assert_eq!(write(&mut out, &references, true, &mut get).expect("it is memory"), values.len());
+        out
+    }
+
+    fn open(content: &[u8]) -> io::Result<File> {
+        let disk = MemoryDisk::new();
+        disk.place("file", content);
+        let info = FileInfo { id: FileId(1), cursor: 0, len_bytes: content.len() as u64, is_damaged: false };
+        File::open(info, disk.share("file")?)
+    }
+
+    /// Values of 1,000 random bytes, of which so many are the same in all.
+    fn values(count: usize, common_bytes: usize) -> Vec<Bytes> {
+        let (mut random, mut value) = (fastrand::Rng::with_seed(1), [0; 1000]);
+        random.fill(&mut value);
+        let next = |_| {
+            random.fill(&mut value[common_bytes..]);
+            Bytes::copy_from_slice(&value)
+        };
+        (0..count).map(next).collect()
+    }
+
+    #[test]
+    fn what_values_have_in_common_is_stored_once() {
+        for (common_bytes, max_bytes) in [(900, 90_000), (0, 500 * (1000 + ENTRY_BYTES) + FOOTER_BYTES)] {
+            let values = values(500, common_bytes);
+            let content = encode(&values);
+            assert!(content.len() <= max_bytes, "{} bytes", content.len());
+            let file = open(&content).expect("it is intact");
+            assert!(
+                values
+                    .iter()
+                    .enumerate()
+                    .all(|(at, it)| file.read(reference(at, it)).is_ok_and(|read| read == it))
+            );
+        }
+    }
+
+    #[test]
+    fn damage_is_an_error_or_has_no_effect() {
+        let values = [vec![b'a'; 700].into(), "abc".repeat(300).into(), values(1, 0).remove(0)];
+        let content = encode(&values);
+        let truncated = (0..content.len()).map(|len| content[..len].to_vec());
+        let flipped = (0..content.len())
+            .map(|at| [&content[..at], &[content[at] ^ 1 << (at % 8)], &content[at + 1..]].concat());
+        for file in truncated.chain(flipped).filter_map(|content| open(&content).ok()) {
+            let file: Arc<dyn ValueFile> = Arc::new(file);
+            for (at, value) in values.iter().enumerate() {
+                let stored =
+                    tenure_store::StoredValue { reference: reference(at, value), file: Some(file.clone()) };
+                assert!(stored.read().ok().is_none_or(|read| read == value));
+            }
+        }
+    }
+}

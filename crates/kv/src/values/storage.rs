@@ -1,0 +1,355 @@
+//! What each checkpoint does with the files: it writes the unsaved values, removes files that are no longer needed, and rewrites
+//! those that are sparse, small or damaged.
+//!
+//! What is needed is decided by the state of that checkpoint, never by a later one: a replay of the log may need a value that a
+//! later compaction has dropped.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+
+use imbl::OrdSet;
+use tenure_replica::{FileId, SnapshotFiles};
+use tenure_store::{
+    LARGE_VALUE_BYTES, Store, StoredValue, Value, ValueError, ValueFile, ValueRef, ValueView,
+};
+
+use super::file::{self, File};
+use super::file_set::{FileSet, Listed, Lost};
+
+/// The records are scanned when compactions have dropped this part of the state. So a scan costs little for each record that was
+/// dropped, and at most this part is not reclaimed.
+const SCAN_FRACTION: u64 = 16;
+/// A file with less than this part of a full one is small, and so many small ones are merged.
+const SMALL_FRACTION: u64 = 8;
+const MAX_SMALL_FILES: usize = 8;
+
+/// How a member stores values. Members may differ in all of this.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ValueOptions {
+    /// Values of at least this size go to files. Above [`LARGE_VALUE_BYTES`] the index takes more memory than is accounted for.
+    pub threshold_bytes: usize,
+    /// The size of the values in a full file, before compression. A checkpoint rewrites about as much at most.
+    pub file_bytes: u64,
+    /// Whether values are compressed.
+    pub compresses: bool,
+}
+
+impl Default for ValueOptions {
+    fn default() -> ValueOptions {
+        ValueOptions { threshold_bytes: LARGE_VALUE_BYTES, file_bytes: 64 << 20, compresses: true }
+    }
+}
+
+/// A member's value files, for display.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct ValueStatus {
+    /// How many there are.
+    pub files: usize,
+    /// Their size on the disk.
+    pub file_bytes: u64,
+    /// The size of the values that are in no file yet.
+    pub unsaved_bytes: u64,
+    /// How many values are known to be damaged or missing.
+    pub damaged: usize,
+    /// How many were repaired since the start.
+    pub repaired: u64,
+    /// Changes whenever values have moved.
+    pub version: u64,
+}
+
+/// A value that this member cannot read, as an error that names its file and its revision.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct UnreadableValue(pub ValueError);
+
+impl std::fmt::Display for UnreadableValue {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "cannot read the value of revision {}", self.0.value.revision.main)?;
+        self.0.file.map_or(Ok(()), |id| write!(f, " from {}", FileId(id)))?;
+        write!(f, ": {}", self.0)
+    }
+}
+
+impl std::error::Error for UnreadableValue {}
+
+/// The value files of a store. A clone only costs a few counters.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Storage {
+    options: ValueOptions,
+    files: Arc<FileSet>,
+    /// Sums over `files`, which would take too long to compute for each batch.
+    totals: Totals,
+    /// The values to be requested from the other members.
+    pub(super) damaged: OrdSet<ValueRef>,
+    /// Where a restored store has its values until its first checkpoint.
+    import: Option<Arc<dyn ValueFile>>,
+    /// How much compactions have dropped since the start.
+    dropped_bytes: u64,
+    /// The same at the last scan; none if there must be one.
+    scanned_at: Option<u64>,
+    repaired: u64,
+    /// The same at the last checkpoint.
+    saved_repairs: u64,
+    version: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Totals {
+    file_bytes: u64,
+    plain_bytes: u64,
+    /// Some file is to be rewritten.
+    has_rewrites: bool,
+}
+
+impl Storage {
+    pub(crate) fn new(options: ValueOptions, import: Option<Arc<dyn ValueFile>>) -> Storage {
+        Storage { options, import, ..Storage::default() }
+    }
+
+    /// Tells a store where its values are.
+    pub(crate) fn attach(&self, store: &mut Store) {
+        store.values_mut().set_threshold(self.options.threshold_bytes);
+        store.values_mut().set_files(self.files.clone());
+    }
+
+    /// The store was replaced, or extended by a snapshot.
+    pub(crate) fn on_loaded(&mut self, store: &mut Store) {
+        self.scanned_at = None;
+        self.damaged.clear();
+        self.attach(store);
+    }
+
+    pub(crate) fn on_compacted(&mut self, dropped_bytes: u64) {
+        self.dropped_bytes += dropped_bytes;
+    }
+
+    pub(super) fn on_repaired(&mut self) {
+        (self.repaired, self.version) = (self.repaired + 1, self.version + 1);
+    }
+
+    /// A command could not read a value.
+    pub(crate) fn on_unreadable(&mut self, reference: ValueRef) {
+        if self.damaged.insert(reference).is_none()
+            && let Some((at, _)) = self.files.find(reference.revision)
+        {
+            Arc::make_mut(&mut self.files).open[at].is_damaged = true;
+            self.totals.has_rewrites = true;
+        }
+    }
+
+    pub(crate) fn status(&self, store: &Store) -> ValueStatus {
+        ValueStatus {
+            files: self.files.open.len() + self.files.lost.len(),
+            file_bytes: self.totals.file_bytes,
+            unsaved_bytes: store.values().unsaved_bytes(),
+            damaged: self.damaged.len(),
+            repaired: self.repaired,
+            version: self.version,
+        }
+    }
+
+    /// The most that the next checkpoint writes to files.
+    pub(crate) fn next_write_bytes(&self, store: &Store) -> u64 {
+        let plain_bytes =
+            store.values().unsaved_bytes() + self.totals.plain_bytes.min(self.options.file_bytes);
+        // With the tables.
+        plain_bytes + plain_bytes / 16
+    }
+
+    pub(crate) fn needs_snapshot(&self, store: &Store) -> bool {
+        let has_files = !self.files.open.is_empty() || !self.files.lost.is_empty();
+        let is_repaired = self.repaired > self.saved_repairs && self.damaged.is_empty();
+        self.totals.has_rewrites || is_repaired || has_files && self.needs_scan(store)
+    }
+
+    fn needs_scan(&self, store: &Store) -> bool {
+        let Some(dropped_bytes) = self.scanned_at.map(|at| self.dropped_bytes - at) else { return true };
+        // A compaction may have dropped a value that no member can repair.
+        dropped_bytes > 0 && (!self.damaged.is_empty() || dropped_bytes >= store.size_bytes() / SCAN_FRACTION)
+    }
+
+    /// See [`StateMachine::save_files`](tenure_replica::StateMachine::save_files).
+    pub(crate) fn save(&mut self, store: &mut Store, files: &mut dyn SnapshotFiles) -> io::Result<()> {
+        let (listed, has_repairs) = (files.list(), self.repaired > self.saved_repairs);
+        if listed.is_empty() && store.values().unsaved().next().is_none() && self.import.is_none() {
+            return Ok(());
+        }
+        self.saved_repairs = self.repaired;
+        let is_scanned = self.needs_scan(store) || has_repairs;
+        let missing = if is_scanned { self.scan(store) } else { Vec::new() };
+        let set = Arc::make_mut(&mut self.files);
+        for it in &mut set.open {
+            let is_reported = listed
+                .binary_search_by_key(&it.file.id, |info| info.id)
+                .is_ok_and(|at| listed[at].is_damaged);
+            it.is_damaged |= is_reported;
+            it.is_stuck &= !is_scanned && !is_reported;
+        }
+        if is_scanned && missing.is_empty() {
+            set.lost.iter().for_each(|lost| files.remove(lost.info.id));
+        }
+        set.open.iter().filter(|it| !it.is_live()).for_each(|it| files.remove(it.file.id));
+        let mut values: Vec<_> = store.values().unsaved().map(|(reference, _)| *reference).collect();
+        if self.import.is_some() {
+            values.extend(missing);
+        } else {
+            self.damaged.extend(missing);
+        }
+        let rewritten = if files.is_low_on_space() { Vec::new() } else { self.next_rewrites() };
+        for &at in &rewritten {
+            // A newer file may have another copy.
+            let is_current =
+                |value: &ValueRef| self.files.find(value.revision).is_some_and(|(found, _)| found == at);
+            values.extend(self.files.open[at].live_values().filter(is_current));
+        }
+        values.sort_unstable();
+        values.dedup();
+        let unreadable = self.write(store, &values, files)?;
+        let set = Arc::make_mut(&mut self.files);
+        let stuck: BTreeSet<_> =
+            unreadable.iter().filter_map(|value| Some(set.find(value.revision)?.0)).collect();
+        for at in rewritten {
+            if stuck.contains(&at) {
+                (set.open[at].is_damaged, set.open[at].is_stuck) = (true, true);
+            } else {
+                files.remove(set.open[at].file.id);
+            }
+        }
+        // A read that has failed once may have succeeded now.
+        self.damaged = self
+            .damaged
+            .iter()
+            .filter(|value| values.binary_search(value).is_err())
+            .copied()
+            .chain(unreadable)
+            .collect();
+        Ok(())
+    }
+
+    /// Finds out which values are needed, and forgets the others. Returns those that this member lacks.
+    fn scan(&mut self, store: &mut Store) -> Vec<ValueRef> {
+        let (mut unsaved, mut damaged, mut missing) = (BTreeSet::new(), OrdSet::new(), Vec::new());
+        let set = Arc::make_mut(&mut self.files);
+        // A repaired value replaces the copy in a file.
+        for (at, _) in
+            store.values().unsaved().filter_map(|(value, _)| set.find(value.revision)).collect::<Vec<_>>()
+        {
+            set.open[at].is_damaged = true;
+        }
+        // A value that is in its record counts too: in a segment from another member, that record may have it by reference.
+        let needed = store.puts().filter(|&(revision, value)| {
+            let ValueView::Stored { .. } = value else { return true };
+            let reference = value.reference(revision);
+            if self.damaged.contains(&reference) {
+                damaged.insert(reference);
+            }
+            !(store.values().is_unsaved(reference) && unsaved.insert(reference))
+        });
+        set.mark(needed, |revision, value| {
+            missing.extend(value.bytes().is_none().then(|| value.reference(revision)));
+        });
+        store.values_mut().retain_unsaved(|value| unsaved.contains(value));
+        (self.damaged, self.scanned_at) = (damaged, Some(self.dropped_bytes));
+        missing
+    }
+
+    /// The positions of the files that the next checkpoint rewrites.
+    fn next_rewrites(&self) -> Vec<usize> {
+        let candidates = || self.files.open.iter().enumerate().filter(|(_, it)| !it.is_stuck && it.is_live());
+        let is_small = |it: &Listed| it.live_bytes < self.options.file_bytes / SMALL_FRACTION;
+        let merges = candidates().filter(|(_, it)| is_small(it)).count() >= MAX_SMALL_FILES;
+        let is_sparse = |it: &Listed| it.live_bytes < it.plain_bytes - it.plain_bytes / 3;
+        let mut due: Vec<_> =
+            candidates().filter(|(_, it)| it.is_damaged || is_sparse(it) || merges && is_small(it)).collect();
+        // Then the oldest, so that neighbours end up in one file.
+        due.sort_by_key(|(_, it)| (!it.is_damaged, it.file.id));
+        let (mut rewritten, mut bytes) = (Vec::new(), 0);
+        for (at, it) in due {
+            bytes += it.live_bytes;
+            if bytes > self.options.file_bytes && !rewritten.is_empty() {
+                break;
+            }
+            rewritten.push(at);
+        }
+        rewritten
+    }
+
+    /// Writes ascending values to new files. Returns those that could not be read.
+    fn write(
+        &self,
+        store: &Store,
+        mut values: &[ValueRef],
+        files: &mut dyn SnapshotFiles,
+    ) -> io::Result<BTreeSet<ValueRef>> {
+        let mut unreadable = BTreeMap::new();
+        while !values.is_empty() {
+            let mut bytes = 0;
+            let fits = |value: &&ValueRef| {
+                bytes += u64::from(value.len);
+                bytes <= self.options.file_bytes
+            };
+            let some;
+            (some, values) = values.split_at(values.iter().take_while(fits).count().max(1));
+            let mut get = |reference| {
+                let value = match store.values().get(reference) {
+                    Value::Stored(StoredValue { file: None, .. }) => {
+                        Value::Stored(StoredValue { reference, file: self.import.clone() })
+                    }
+                    value => value,
+                };
+                value.read().map_err(|error| unreadable.insert(reference, error)).ok()
+            };
+            let (cursor, mut count) = (some[some.len() - 1].revision.main as u64, 0);
+            let id = files.create(cursor, &mut |out| {
+                file::write(out, some, self.options.compresses, &mut get).map(|written| count = written)
+            })?;
+            if count == 0 {
+                files.remove(id);
+            }
+        }
+        match unreadable.first_key_value().filter(|_| self.import.is_some()) {
+            Some((_, &error)) => Err(io::Error::other(UnreadableValue(ValueError { file: None, ..error }))),
+            None => Ok(unreadable.into_keys().collect()),
+        }
+    }
+
+    /// See [`StateMachine::open_files`](tenure_replica::StateMachine::open_files).
+    pub(crate) fn open(&mut self, store: &mut Store, files: &dyn SnapshotFiles) {
+        let known: BTreeMap<_, _> = self.files.open.iter().map(|it| (it.file.id, it)).collect();
+        let (mut set, mut new) = (FileSet::default(), BTreeSet::new());
+        for info in files.list().into_iter().rev() {
+            if let Some(&listed) = known.get(&info.id) {
+                set.open.push(listed.clone());
+                continue;
+            }
+            let was_lost = self.files.lost.iter().any(|lost| lost.info.id == info.id);
+            let opened = files.open(info.id).and_then(|reader| File::open(info, reader));
+            if opened.is_ok() == was_lost {
+                self.scanned_at = None;
+            }
+            match opened {
+                Ok(file) => {
+                    new.extend((!was_lost).then_some(set.open.len()));
+                    set.open.push(Listed::new(file, info.len_bytes));
+                }
+                Err(error) => set.lost.push(Lost::new(info, &error)),
+            }
+        }
+        if !new.is_empty() {
+            store
+                .values_mut()
+                .retain_unsaved(|value| !set.find(value.revision).is_some_and(|(at, _)| new.contains(&at)));
+        }
+        let file_bytes =
+            set.open.iter().map(|it| it.len_bytes).chain(set.lost.iter().map(|it| it.info.len_bytes)).sum();
+        let plain_bytes = set.open.iter().map(|it| it.plain_bytes).sum();
+        (self.files, self.import, self.version) = (Arc::new(set), None, self.version + 1);
+        self.totals = Totals { file_bytes, plain_bytes, has_rewrites: !self.next_rewrites().is_empty() };
+        self.attach(store);
+    }
+
+    /// See [`StateMachine::adopt_files`](tenure_replica::StateMachine::adopt_files).
+    pub(crate) fn adopt(&mut self, saved: &Storage) {
+        *self = Storage { dropped_bytes: self.dropped_bytes, ..saved.clone() };
+    }
+}

@@ -1,0 +1,60 @@
+//! How much memory this process may use: the default of its memory budget.
+
+use std::fs;
+use std::path::Path;
+
+use rustix::process::{Resource, getrlimit};
+
+/// The least of the machine's memory, the limits of its cgroup and those above it, and `ulimit -d`; none if none is known.
+pub fn available_memory_bytes() -> Option<u64> {
+    let read = |path: &Path| fs::read_to_string(path).ok();
+    let machine = read(Path::new("/proc/meminfo")).and_then(|text| total_bytes(&text));
+    let cgroups = read(Path::new("/proc/self/cgroup")).and_then(|text| cgroup_limit(&text, read));
+    [machine, cgroups, getrlimit(Resource::Data).current].into_iter().flatten().min()
+}
+
+fn total_bytes(meminfo: &str) -> Option<u64> {
+    let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    line.trim().strip_suffix(" kB")?.parse::<u64>().ok()?.checked_mul(1024)
+}
+
+/// A container may see its own cgroup as the root, whatever its path is said to be. So every ancestor is tried.
+fn cgroup_limit(membership: &str, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    let limit_of = |line: &str| {
+        let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
+        let (root, file) = match controllers {
+            "" => ("/sys/fs/cgroup", "memory.max"),
+            _ if controllers.split(',').any(|name| name == "memory") => {
+                ("/sys/fs/cgroup/memory", "memory.limit_in_bytes")
+            }
+            _ => return None,
+        };
+        let limits = Path::new(path.trim_start_matches('/'))
+            .ancestors()
+            .filter_map(|group| read(&Path::new(root).join(group).join(file)));
+        limits.filter_map(|text| text.trim().parse::<u64>().ok()).min()
+    };
+    membership.lines().filter_map(limit_of).min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lowest_limit_above_the_process_counts() {
+        let read = |path: &Path| {
+            let text = match path.to_str()? {
+                "/sys/fs/cgroup/pods/a/memory.max" => "max\n",
+                "/sys/fs/cgroup/pods/memory.max" => "1000\n",
+                "/sys/fs/cgroup/memory/memory.limit_in_bytes" => "500\n",
+                _ => return None,
+            };
+            Some(text.to_owned())
+        };
+        assert_eq!(cgroup_limit("0::/pods/a\n", read), Some(1000));
+        assert_eq!(cgroup_limit("5:cpu,cpuacct:/x\n4:memory:/docker/abc\n", read), Some(500));
+        assert_eq!(cgroup_limit("0::/\n", read), None);
+        assert_eq!(total_bytes("MemTotal:        2048 kB\nMemFree: 1 kB\n"), Some(2 << 20));
+    }
+}

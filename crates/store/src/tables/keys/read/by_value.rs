@@ -1,0 +1,54 @@
+//! Sorts records by values that may not fit into memory together.
+
+use std::cmp::Ordering;
+
+use crate::tables::keys::record::Record;
+use crate::{Value, ValueError, Values};
+
+/// This much is read once. Further values are read for each comparison.
+const MAX_LOADED_BYTES: usize = 64 << 20;
+
+/// The records in the order of their values; equal ones stay in their order.
+pub(super) fn by_value(
+    records: &[Record],
+    is_descending: bool,
+    values: &Values,
+) -> Result<Vec<Record>, ValueError> {
+    let (mut found, mut loaded_bytes) = (Vec::with_capacity(records.len()), 0);
+    for record in records {
+        let mut value = record.find_value(values);
+        if matches!(value, Value::Stored(_)) && loaded_bytes < MAX_LOADED_BYTES {
+            loaded_bytes += value.len();
+            value = values.read(&value)?.into();
+        }
+        found.push(value);
+    }
+    let compare = |one: usize, other: usize| {
+        let ordering = match (&found[one], &found[other]) {
+            (Value::Loaded(one), Value::Loaded(other)) => one.cmp(other),
+            (one, other) => values.read(one)?.cmp(&values.read(other)?),
+        };
+        Ok(if is_descending { ordering.reverse() } else { ordering })
+    };
+    let positions: Vec<usize> = (0..records.len()).collect();
+    Ok(merge_sort(&positions, &compare)?.into_iter().map(|at| records[at].clone()).collect())
+}
+
+/// The standard library's sorts take no comparison that can fail.
+fn merge_sort(
+    items: &[usize],
+    compare: &impl Fn(usize, usize) -> Result<Ordering, ValueError>,
+) -> Result<Vec<usize>, ValueError> {
+    if items.len() < 2 {
+        return Ok(items.to_vec());
+    }
+    let (left, right) = items.split_at(items.len() / 2);
+    let (left, right) = (merge_sort(left, compare)?, merge_sort(right, compare)?);
+    let (mut left, mut right, mut sorted) = (&left[..], &right[..], Vec::with_capacity(items.len()));
+    while let (Some(&one), Some(&other)) = (left.first(), right.first()) {
+        let next = if compare(one, other)?.is_le() { &mut left } else { &mut right };
+        sorted.extend(next.split_off_first());
+    }
+    sorted.extend(left.iter().chain(right));
+    Ok(sorted)
+}

@@ -1,0 +1,79 @@
+//! A record gives back what it was made of.
+
+use proptest::prelude::*;
+
+use super::*;
+
+const FIRST: Revision = Revision { main: 2, sub: 0 };
+
+fn put(revision: Revision, version: i64, previous: Option<Previous>) -> Record {
+    let change = Change::Put { create_revision: 2, version, lease: 7, value: ValueView::Loaded(b"value") };
+    Record::new(revision, b"key", change, previous)
+}
+
+#[test]
+fn a_record_whose_bytes_have_changed_is_not_intact() {
+    let record = put(FIRST, 1, None);
+    assert!(record.is_intact());
+    for at in [1 + Number::Lease as usize, 2 + Number::Lease as usize] {
+        let mut bytes = record.0.slice.to_vec();
+        bytes[at] ^= 1;
+        assert!(!Record(ThinArc::from_header_and_slice(*record.head(), &bytes)).is_intact());
+    }
+}
+
+#[test]
+fn a_record_gives_back_what_it_was_made_of() {
+    let first = put(FIRST, 1, None);
+    assert_eq!(first.previous(), None);
+    let second = put(Revision { main: 3, sub: 1 }, 2, Some(first.as_previous()));
+    assert_eq!(second.previous(), Some(first.as_previous()));
+    assert_eq!(second.previous().map(|first| first.superseded_bytes()), Some(first.size_bytes()));
+    let pair = second.key_value(&Values::default()).expect("a put has a pair");
+    assert_eq!((&pair.key[..], &pair.value.clone().into_bytes()[..]), (&b"key"[..], &b"value"[..]));
+    assert_eq!((pair.create_revision, pair.mod_revision, pair.version, pair.lease), (2, 3, 2, 7));
+    let tombstone =
+        Record::new(Revision { main: 4, sub: 0 }, b"key", Change::Delete, Some(second.as_previous()));
+    assert_eq!((tombstone.change(), tombstone.key_value(&Values::default())), (Change::Delete, None));
+    assert_eq!(tombstone.as_previous().superseded_bytes(), 0);
+}
+
+/// Of all lengths.
+fn number() -> impl Strategy<Value = i64> {
+    (0..i64::MAX / 2, 0..64).prop_map(|(number, shift)| number >> shift)
+}
+
+proptest! {
+    #[test]
+    fn numbers_of_any_size_come_back(
+        [first, step, create_revision, version, lease, sub] in proptest::array::uniform6(number()),
+        sign in -1..=1_i64,
+        key_bytes in 1..300_usize,
+    ) {
+        let (key, sub) = (vec![b'k'; key_bytes], sub as u32);
+        let before = Record::new(Revision { main: first, sub: sub / 2 }, &key, Change::Delete, None);
+        let revision = Revision { main: first + step, sub };
+        let change = Change::Put { create_revision, version: version + 1, lease: sign * lease, value: ValueView::Loaded(b"v") };
+        let mut restored = Record::unlinked(revision, &key, change);
+        prop_assert_eq!(restored.previous(), None);
+        restored.follow(&before);
+        for record in [restored, Record::new(revision, &key, change, Some(before.as_previous()))] {
+            prop_assert_eq!((record.revision(), record.key(), record.change()), (revision, &key[..], change));
+            prop_assert_eq!(record.previous(), Some(before.as_previous()));
+        }
+    }
+}
+
+#[test]
+fn a_first_put_is_small_and_can_still_be_told_what_came_before() {
+    let before = Record::new(Revision { main: 1, sub: u32::MAX }, b"key", Change::Delete, None);
+    for (lease, bytes) in [(0, 18), (7, 28)] {
+        let change =
+            Change::Put { create_revision: 2, version: 1, lease, value: ValueView::Loaded(b"value") };
+        let mut record = Record::new(FIRST, b"key", change, None);
+        assert_eq!(size_of::<Head>() + record.0.slice.len() - record.data().len(), bytes);
+        assert_eq!((record.change(), record.previous()), (change, None));
+        record.follow(&before);
+        assert_eq!((record.change(), record.previous()), (change, Some(before.as_previous())));
+    }
+}

@@ -1,0 +1,171 @@
+//! Where a store keeps its values changes nothing that members compare or clients see.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use proptest::collection::vec;
+use proptest::prelude::*;
+use tenure_store::{
+    ClusterCommand, Command, Compare, DeleteRangeRequest, HasValues, LeaseCommand, Operand, PutRequest,
+    RangeRequest, Rejection, Relation, Response, Revision, SortOrder, SortTarget, Store, StoredValue,
+    TxnRequest, ValueFile, ValueFiles, ValueRef,
+};
+
+use crate::common::arbitrary::{range, usual_command};
+use crate::common::{checkpoint, restore};
+
+/// One file with all values. While it `is_damaged`, each has an extra byte.
+#[derive(Clone, Debug, Default)]
+struct File {
+    values: BTreeMap<Revision, Bytes>,
+    is_damaged: Arc<AtomicBool>,
+}
+
+impl ValueFiles for File {
+    fn locate(&self, _: Revision) -> Option<Arc<dyn ValueFile>> {
+        Some(Arc::new(self.clone()))
+    }
+}
+
+impl ValueFile for File {
+    fn id(&self) -> u64 {
+        1
+    }
+
+    fn read(&self, value: ValueRef) -> io::Result<Bytes> {
+        let extra = vec![0; self.is_damaged.load(Ordering::Relaxed).into()];
+        Ok([&self.values[&value.revision][..], &extra].concat().into())
+    }
+
+    fn try_read(&self, _: ValueRef) -> Option<Bytes> {
+        None
+    }
+}
+
+impl File {
+    fn save(&mut self, store: &mut Store) {
+        self.values
+            .extend(store.values().unsaved().map(|(reference, value)| (reference.revision, value.clone())));
+        store.values_mut().retain_unsaved(|_| false);
+        store.values_mut().set_files(Arc::new(self.clone()));
+    }
+}
+
+fn loaded<T: HasValues>(mut response: T) -> T {
+    response.load_with(StoredValue::read).expect("the file is intact");
+    response
+}
+
+fn settled(response: Response) -> Response {
+    loaded(response.settled().expect("the file is intact"))
+}
+
+fn put(store: &mut Store, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Option<Rejection> {
+    apply(store, &Command::put(PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() }))
+}
+
+fn apply(store: &mut Store, command: &Command) -> Option<Rejection> {
+    store.apply(store.applied_index() + 1, command).result.err()
+}
+
+proptest! {
+    #[test]
+    fn a_store_with_values_in_a_flaky_file_equals_one_without(
+        steps in vec((usual_command(), any::<bool>(), any::<bool>()), 0..60),
+        ranges in vec(range(), 0..10),
+        threshold in 0..3_usize,
+    ) {
+        let (mut plain, mut store, mut file) = (Store::new(), Store::new(), File::default());
+        store.values_mut().set_threshold(threshold);
+        for (index, (command, saves, is_awaited)) in (1..).zip(&steps) {
+            if *saves {
+                file.save(&mut store);
+            }
+            let (before, expected) = (store.state_hash(), plain.apply_lazily(index, command));
+            // It panics if a command that is not heavy reads the file.
+            let applied = if store.is_heavy(command, 256) {
+                file.is_damaged.store(true, Ordering::Relaxed);
+                let first = store.try_apply(index, command, *is_awaited);
+                file.is_damaged.store(false, Ordering::Relaxed);
+                prop_assert!(first.is_ok() || store.state_hash() == before);
+                first.or_else(|_| store.try_apply(index, command, *is_awaited)).expect("the file is intact")
+            } else {
+                store.apply_lazily(index, command)
+            };
+            prop_assert_eq!((store.state_hash(), store.index_bytes()), (plain.state_hash(), plain.index_bytes()));
+            if *is_awaited {
+                prop_assert_eq!(applied.result.map(settled), expected.result.map(settled));
+            }
+            store.check_invariants();
+        }
+        file.save(&mut store);
+        let mut store = restore(&checkpoint(&store)).expect("a checkpoint can be read");
+        store.check_invariants();
+        file.save(&mut store);
+        let (ours, theirs) = (store.snapshot(), plain.snapshot());
+        for revision in 0..=store.revision() {
+            prop_assert_eq!(ours.hash_kv(revision), theirs.hash_kv(revision));
+        }
+        for range in &ranges {
+            prop_assert_eq!(ours.range(range).map(loaded), theirs.range(range));
+        }
+    }
+}
+
+#[test]
+fn more_values_are_sorted_than_are_loaded_at_once() {
+    let (mut store, mut file) = (Store::new(), File::default());
+    store.values_mut().set_threshold(0);
+    let digits: Bytes = (0..12 << 20).map(|at: usize| (at * 7 % 10) as u8).collect();
+    for key in 0..10_u8 {
+        assert_eq!(put(&mut store, vec![b'0' + key], digits.slice(usize::from(key)..)), None);
+    }
+    file.save(&mut store);
+    let (sort_target, sort_order) = (SortTarget::Value, SortOrder::Descend);
+    let request = RangeRequest {
+        key: "0".into(),
+        range_end: "a".into(),
+        sort_target,
+        sort_order,
+        ..RangeRequest::default()
+    };
+    let keys: Vec<u8> =
+        store.snapshot().range(&request).expect("it is read").kvs.iter().map(|kv| kv.key[0]).collect();
+    assert_eq!(keys, b"7418529630");
+}
+
+#[test]
+fn a_transaction_may_compare_only_so_many_bytes() {
+    let mut store = Store::new();
+    assert_eq!(put(&mut store, "k", vec![7; 8 << 20]), None);
+    let compare = Compare {
+        key: "k".into(),
+        range_end: "".into(),
+        relation: Relation::Greater,
+        operand: Operand::Value("".into()),
+    };
+    let txn =
+        |count| Command::txn(TxnRequest { compare: vec![compare.clone(); count], ..TxnRequest::default() });
+    assert_eq!([63, 64].map(|count| apply(&mut store, &txn(count))), [None, Some(Rejection::TooManyOps)]);
+}
+
+#[test]
+fn the_smallest_memory_budget_limits_the_index_and_not_the_large_values() {
+    let mut store = Store::new();
+    for (member, bytes) in [(1, 1 << 30), (2, 20_000)] {
+        apply(&mut store, &Command::Cluster(ClusterCommand::SetMemoryBudget { member, bytes }));
+    }
+    let accepted =
+        (0..1_000).take_while(|number| put(&mut store, format!("{number:040}"), vec![7; 10_000]).is_none());
+    assert_eq!(accepted.count(), 51, "200 bytes each, and the last one crosses the limit");
+    let mut store = restore(&checkpoint(&store)).expect("a checkpoint can be read");
+    let grant = Command::Leases(LeaseCommand::Grant { id: 1, ttl_s: 9 });
+    assert_eq!([put(&mut store, "k", ""), apply(&mut store, &grant)], [Some(Rejection::NoSpace); 2]);
+    let delete = DeleteRangeRequest { key: format!("{:040}", 0).into(), ..DeleteRangeRequest::default() };
+    assert_eq!(apply(&mut store, &Command::delete_range(delete)), None);
+    store.apply_removal(store.applied_index() + 1, &[2]);
+    assert_eq!(put(&mut store, "k", ""), None);
+}
