@@ -49,26 +49,25 @@ impl fmt::Display for Sizes {
     }
 }
 
-/// Values of these sizes. They share their bytes, also among clients, so that there may be many clients and large values.
+/// Values of these sizes. They are slices of one buffer, also among clients, so that there may be many clients and large values.
 #[derive(Clone, Debug)]
 pub(crate) struct Values {
     pub(crate) sizes: Sizes,
-    longest: Bytes,
+    buffer: Bytes,
 }
 
 impl Values {
     pub(crate) fn new(sizes: Sizes) -> Values {
-        // Incompressible, in case a server compresses.
-        let mut random = Rng::with_seed(0);
-        Values { sizes, longest: (0..sizes.most).map(|_| random.u8(..)).collect() }
+        // Incompressible, even with a dictionary of other values.
+        let mut buffer = vec![0; (1024 * sizes.most).min(16 << 20)];
+        Rng::with_seed(0).fill(&mut buffer);
+        Values { sizes, buffer: buffer.into() }
     }
 
     pub(crate) fn next(&self, random: &mut Rng) -> Bytes {
-        let Sizes { least, most } = self.sizes;
-        if least == most {
-            return self.longest.clone();
-        }
-        self.longest.slice(..random.usize(least..=most))
+        let len = random.usize(self.sizes.least..=self.sizes.most);
+        let start = random.usize(..=self.buffer.len() - len);
+        self.buffer.slice(start..start + len)
     }
 }
 

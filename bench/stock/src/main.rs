@@ -1,0 +1,63 @@
+//! Loads for any server of the etcd v3 API, with the `etcd-client` crate on eight connections.
+//!
+//! ```text
+//! stock ENDPOINTS load KIND CLIENTS VALUE_BYTES SECONDS PIDS    prints: ops/s, p50, p99, CPU and event-loop CPU per op, in µs
+//! stock ENDPOINTS fill KEYS VALUE_BYTES|FILE                    puts random values, or variants of captured ones
+//! stock ENDPOINTS list                                          reads all of those in pages; prints keys and bytes
+//! stock ENDPOINTS capture FILE                                  saves every put of the history
+//! stock ENDPOINTS replay FILE                                   repeats them
+//! ```
+
+#![forbid(unsafe_code)]
+
+mod bulk;
+mod load;
+
+use etcd_client::Client;
+
+const CONNECTIONS: usize = 8;
+
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+fn key(number: usize) -> String {
+    format!("/registry/pods/namespace-{:04}/pod-{number:09}", number / 1000)
+}
+
+/// The prefix of all keys.
+const PREFIX: &str = "/registry/pods/namespace-";
+
+fn random_value(bytes: usize) -> Vec<u8> {
+    let mut value = vec![0; bytes];
+    fastrand::fill(&mut value);
+    value
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> Result<()> {
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+    let (endpoints, command) = arguments.split_first().ok_or("usage: see bench/stock/src/main.rs")?;
+    let mut clients = Vec::new();
+    for endpoint in endpoints.split(',').cycle().take(CONNECTIONS) {
+        clients.push(Client::connect([endpoint], None).await?);
+    }
+    match *command {
+        ["load", kind, count, value_bytes, seconds, pids] => {
+            let load = load::Load {
+                kind: kind.parse()?,
+                clients: count.parse()?,
+                value_bytes: value_bytes.parse()?,
+                seconds: seconds.parse()?,
+            };
+            load.run(&clients, pids).await
+        }
+        ["fill", keys, values] => match values.parse() {
+            Ok(bytes) => bulk::fill(&clients, keys.parse()?, || random_value(bytes)).await,
+            Err(_) => bulk::fill(&clients, keys.parse()?, bulk::variants(values)?).await,
+        },
+        ["list"] => bulk::list(&clients[0], None).await.map(|(keys, bytes)| println!("{keys} {bytes}")),
+        ["capture", file] => bulk::capture(&clients[0], file).await,
+        ["replay", file] => bulk::put_all(&clients, bulk::captured(file)?).await,
+        _ => Err("usage: see bench/stock/src/main.rs".into()),
+    }
+}
