@@ -11,6 +11,7 @@
 use tenure_disk::Disk;
 use tenure_raft::{Configuration, Entry, EntryId, NodeId, Payload, Snapshot, Term};
 
+use crate::data_dir::history;
 use crate::machine::StateMachine;
 use crate::recovery::{Recovery, take_checkpoint};
 use crate::state::State;
@@ -68,6 +69,9 @@ impl<D: Disk> Recovery<D> {
             }
         }
         state.cluster.disagrees = false;
+        if state.cluster.history_id != 0 {
+            state.cluster.history_id = history::forced(state.cluster.history_id, start.identity.directory_id);
+        }
         take_checkpoint(&mut self.checkpoints, Snapshot { last_included, time, configuration }, state)
     }
 }

@@ -38,7 +38,7 @@ impl<M: StateMachine> Replica<M> {
             return false;
         }
         // A data directory has one log, so its random id names one history.
-        let history_id = self.identity.directory_id.max(1);
+        let history_id = crate::data_dir::history::first(self.identity.directory_id);
         let Some(entry) = self.propose_for_cluster(ClusterCommand::RaiseLevel { level: level.0, history_id })
         else {
             return false;

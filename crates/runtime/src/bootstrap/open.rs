@@ -156,6 +156,7 @@ pub(crate) async fn open<M: StateMachine>(
         Ok(recover(&start, &mut state, directories.log_disk()?, directories.checkpoint_disk()?)?)
     })?;
     let started = recovery.start(start, state, Time(0));
+    let history_id = started.replica.history_id().or(history_id);
     let member_list = MemberList { history_id, ..MemberList::of(&started.replica, &contacts) };
     let incarnation = Incarnation {
         boot: identity.boot,

@@ -248,6 +248,7 @@ impl<M: StateMachine> EventLoop<M> {
                 self.context.callers.batch.push(response);
             }
             Job::Event(event) => {
+                verifier.set_leader(self.replica.node().leader_id());
                 if let Event::BecameLeader { .. } = event {
                     verifier.look();
                 } else if let Event::SnapshotInstalled { .. } = event {

@@ -22,8 +22,7 @@ use crate::transport::verifier::{PeerVerifier, REMOVAL_GRACE_PERIOD};
 
 /// How many bytes are read from the socket at a time, at least.
 const READ_BYTES: usize = 64 << 10;
-/// The longest message from a process that is not a member here: enough for an append from a member that this one does
-/// not know yet, if the request limit is the default.
+/// The longest message from a process that is neither a member nor the leader here.
 const MAX_UNKNOWN_PEER_FRAME_BYTES: usize = 2 << 20;
 /// The wait before a listener that failed is tried again.
 const ACCEPT_RETRY: Duration = Duration::from_millis(10);
@@ -179,12 +178,12 @@ async fn read_messages(
     verifier: &PeerVerifier,
     inputs: &mpsc::Sender<Input>,
 ) -> io::Result<()> {
-    let mut is_member = false;
+    let mut is_trusted = false;
     decoder.accept_up_to(MAX_UNKNOWN_PEER_FRAME_BYTES);
     loop {
-        // This member may have been behind, and learns of the other one only now.
-        if !is_member && verifier.is_member(peer.from) {
-            is_member = true;
+        // This member may have been behind, and learns of the other one only now, or from the entries that it is about to send.
+        if !is_trusted && (verifier.is_member(peer.from) || verifier.is_leader(peer.from)) {
+            is_trusted = true;
             decoder.accept_messages();
         }
         let (mut messages, read_bytes) = (Vec::new(), decoder.buffer().len());

@@ -12,6 +12,7 @@ use tenure_net::Url;
 use tenure_peer::{Handshake, HandshakeRefusal, HandshakeReply, Lane, Members, PROTOCOL_VERSION};
 use tenure_raft::{EntryId, NodeId};
 use tenure_replica::bootstrap::{EMPTY_STATE, Introduction, Recognition};
+use tenure_replica::data_dir::history;
 use tenure_replica::data_dir::peer_identities::{Incarnation, NotTheSame};
 use tenure_replica::{Acknowledged, Identity, PeerMessage};
 use tokio::sync::watch;
@@ -46,6 +47,7 @@ struct Known {
     member_list: MemberList,
     /// The latest start of each member that was let in. The pins learn it a moment later.
     boots: BTreeMap<NodeId, u64>,
+    leader: Option<NodeId>,
 }
 
 impl PeerVerifier {
@@ -59,7 +61,7 @@ impl PeerVerifier {
         member_list: MemberList,
         pins: Identities,
     ) -> PeerVerifier {
-        let known = Mutex::new(Known { member_list, boots: BTreeMap::new() });
+        let known = Mutex::new(Known { member_list, boots: BTreeMap::new(), leader: None });
         PeerVerifier {
             identity,
             incarnation,
@@ -128,6 +130,16 @@ impl PeerVerifier {
     /// Whether an id is a member, as far as this member knows.
     pub(crate) fn is_member(&self, id: NodeId) -> bool {
         self.known().member_list.members.contains_key(&id)
+    }
+
+    /// Records the leader that this member follows.
+    pub(crate) fn set_leader(&self, leader: Option<NodeId>) {
+        self.known().leader = leader;
+    }
+
+    /// Whether this member follows a peer, which it may not know as a member yet.
+    pub(crate) fn is_leader(&self, id: NodeId) -> bool {
+        self.known().leader == Some(id)
     }
 
     /// The host names in the members' peer URLs.
@@ -226,7 +238,8 @@ impl PeerVerifier {
             }
             Some(_) => false,
         };
-        if self.is_removed(from) && is_recognized && !has_other_history {
+        let is_left_behind = histories.is_some_and(|(own, its)| history::supersedes(own, its));
+        if is_recognized && (is_left_behind || self.is_removed(from) && !has_other_history) {
             let detail = format!("member {:x} was removed from the cluster", from.as_u64());
             return Ok((HandshakeReply::Refused { reason: HandshakeRefusal::Removed, detail }, None));
         }

@@ -73,8 +73,9 @@ impl UserModel {
 
     /// The user of a request, if its proof is valid.
     fn user(&self, caller: Option<&Caller>, is_on_keys: bool) -> Option<&User> {
+        static WITHOUT_ROLES: User = User { credential: 0, roles: BTreeSet::new() };
         let Some(Caller::User { name, proof }) = caller else { return None };
-        let user = self.users.get(name)?;
+        let user = self.users.get(name).or((*proof == Proof::Certificate).then_some(&WITHOUT_ROLES))?;
         let is_valid = match *proof {
             Proof::Credential(credential) => credential == user.credential,
             Proof::AuthRevision(revision) => !is_on_keys || revision >= 1 + self.changes - self.enabled,

@@ -2,9 +2,10 @@
 
 use std::fs;
 
-use crate::cluster::{Cluster, DEFAULT_TIMEOUT};
+use crate::cluster::{Cluster, DEFAULT_TIMEOUT, Member};
+use crate::eventually;
 use crate::load::Load;
-use crate::members::{REMOVED, ask, await_voter, endpoint, id_of};
+use crate::members::{REMOVED, add, ask, await_voter, endpoint, id_of};
 
 /// How much is written between two faults.
 const WRITES: u64 = 50;
@@ -112,4 +113,38 @@ async fn a_member_does_not_leave_others_that_run() {
     }
     cluster.start().await;
     cluster.assert_equal().await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_lost_member_that_the_survivor_never_knew_is_turned_away() {
+    let mut cluster = Cluster::with_flags(3, &[DEFAULT_TIMEOUT]).await;
+    assert!(cluster.members[2].terminate().await.success());
+    let (added, _) = add(&mut cluster, 0, &["--learner"]).await;
+    cluster.launch_joining(added);
+    let (at, put) = (endpoint(&cluster, added), cluster.members[0].client().put("key", "value").await);
+    put.expect("a put");
+    let read = async || {
+        ask(&at, &["get", "key", "--consistency=s"]).await.ok().filter(|said| said.contains("value"))
+    };
+    eventually("it has caught up", read).await;
+    for position in [0, 1, added] {
+        cluster.members[position].kill();
+    }
+    launch_forced(&mut cluster, 2);
+    cluster.members[2].healthy().await;
+    assert_turned_away(&mut cluster, added).await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_survivor_may_move_to_the_address_of_a_lost_member() {
+    let mut cluster = Cluster::with_flags(2, &[]).await;
+    cluster.members[1].client().put("key", "value").await.expect("a put");
+    cluster.members.iter_mut().for_each(Member::kill);
+    fs::remove_dir_all(&cluster.members[0].data_dir).expect("its data");
+    fs::rename(&cluster.members[1].data_dir, &cluster.members[0].data_dir).expect("it moves");
+    launch_forced(&mut cluster, 0);
+    cluster.members[0].healthy().await;
+    assert_eq!(cluster.members[0].client().get("key").await.expect("a read").as_deref(), Some("value"));
 }

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::cluster::{Cluster, Member};
+use crate::cluster::{Cluster, DEFAULT_TIMEOUT, Member};
 use crate::eventually;
 use crate::load::Load;
 use crate::process::tenure;
@@ -208,4 +208,19 @@ async fn a_server_that_nobody_has_added_does_not_join() {
     assert!(!cluster.members[position].ended().await.success());
     let said = cluster.members[position].log();
     assert!(said.contains("add it with `member add`"), "{said}");
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_large_entry_reaches_a_member_that_does_not_know_its_leader_yet() {
+    let mut cluster = Cluster::with_flags(3, &["--max-request-bytes=4000000", DEFAULT_TIMEOUT]).await;
+    assert!(cluster.members[2].terminate().await.success());
+    cluster.members[0].client().put("large", &"v".repeat(3_000_000)).await.expect("a put");
+    let (added, id) = add(&mut cluster, 0, &["--learner"]).await;
+    cluster.launch_joining(added);
+    let at = format!("{},{}", endpoint(&cluster, 0), endpoint(&cluster, 1));
+    eventually("it votes", async || ask(&at, &["member", "promote", &id]).await.ok()).await;
+    eventually("it leads", async || ask(&at, &["move-leader", &id]).await.ok()).await;
+    cluster.launch(2);
+    cluster.members[2].healthy().await;
 }

@@ -272,7 +272,7 @@ async fn a_member_of_another_history_is_refused_and_never_told_that_it_was_remov
     assert!(matches!(recognition, Some(Recognition::Disowned | Recognition::Disputed)));
     drop(verifier);
     writer.join().unwrap().unwrap();
-    let stored = tenure_replica::data_dir::history::load(&RealDisk::open(directory.path()).unwrap());
+    let stored = history::load(&RealDisk::open(directory.path()).unwrap());
     assert_eq!(stored.unwrap(), Some(5));
 }
 

@@ -17,7 +17,7 @@ pub(crate) mod permissions;
 pub(crate) mod rejection;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use imbl::OrdMap;
@@ -167,6 +167,7 @@ impl Users {
         caller: &Caller,
         is_on_keys: bool,
     ) -> Result<Option<&Permissions>, UserRejection> {
+        static NONE: LazyLock<Permissions> = LazyLock::new(Permissions::default);
         let Caller::User { name, proof } = caller else { return Ok(None) };
         let user = self.by_name.get(name.as_str());
         match *proof {
@@ -178,8 +179,12 @@ impl Users {
             }
             Proof::Credential(_) | Proof::AuthRevision(_) | Proof::Certificate => {}
         }
-        // A name that others have confirmed need not be a user's.
-        let user = user.ok_or(UserRejection::PermissionDenied)?;
+        // A name that others have confirmed need not be a user's. Health checks often have such a certificate.
+        let Some(user) = user else {
+            return (*proof == Proof::Certificate)
+                .then(|| Some(&*NONE))
+                .ok_or(UserRejection::PermissionDenied);
+        };
         let is_root = user.roles.iter().any(|role| role == ROOT);
         Ok((!is_root).then_some(&*user.rights))
     }

@@ -359,3 +359,12 @@ fn a_token_of_an_earlier_auth_revision_does_nothing_with_a_lease_that_has_keys()
     assert_eq!(cluster.run(old.clone(), revoke(1)), Err(UserRejection::OldRevision));
     assert_eq!(cluster.run(old.clone(), revoke(2)), ALLOWED);
 }
+
+#[test]
+fn a_certificate_of_no_user_is_a_user_without_roles() {
+    let mut cluster = Cluster::with_ann(&[("rw", "b", "d")]);
+    let probe = || Caller::User { name: "probe".into(), proof: Proof::Certificate };
+    assert_eq!(cluster.store.users().permit(Some(&probe()), false), Ok(()));
+    assert_eq!(cluster.run(probe(), Command::put(put("b"))), DENIED);
+    assert_eq!(cluster.run(probe(), Command::Users(UserCommand::Disable)), DENIED);
+}
