@@ -230,6 +230,8 @@ pub struct ApplyJob<M> {
     pub(crate) entries: VecDeque<Committed>,
     pub(crate) level: FeatureLevel,
     pub(crate) compare_entries: u64,
+    /// The job ends early at this many [unsaved bytes](StateMachine::unsaved_bytes): a small entry may add many.
+    pub(crate) max_unsaved_bytes: u64,
 }
 
 /// Their results.
@@ -248,7 +250,7 @@ impl<M: StateMachine> ApplyJob<M> {
     /// Applies the entries, one after the other.
     #[must_use]
     pub fn run(self) -> ApplyDone<M> {
-        let ApplyJob { state, entries, level, compare_entries } = self;
+        let ApplyJob { state, entries, level, compare_entries, max_unsaved_bytes } = self;
         let outcomes = Vec::with_capacity(entries.len());
         let mut done =
             ApplyDone { state, outcomes, effects: Effects::default(), remaining: entries, error: None };
@@ -258,6 +260,9 @@ impl<M: StateMachine> ApplyJob<M> {
                 Err(error) => return ApplyDone { error: Some(error), ..done },
             }
             done.remaining.pop_front();
+            if done.state.machine.unsaved_bytes() >= max_unsaved_bytes {
+                break;
+            }
         }
         done
     }

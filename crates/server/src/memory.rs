@@ -5,12 +5,17 @@ use std::path::Path;
 
 use rustix::process::{Resource, getrlimit};
 
+/// `ulimit -d` also counts memory that is mapped and not used: stacks, and the allocator's arenas.
+const IDLE_DATA_BYTES: u64 = 160 << 20;
+
 /// The least of the machine's memory, the limits of its cgroup and those above it, and `ulimit -d`; none if none is known.
 pub fn available_memory_bytes() -> Option<u64> {
     let read = |path: &Path| fs::read_to_string(path).ok();
     let machine = read(Path::new("/proc/meminfo")).and_then(|text| total_bytes(&text));
     let cgroups = read(Path::new("/proc/self/cgroup")).and_then(|text| cgroup_limit(&text, read));
-    [machine, cgroups, getrlimit(Resource::Data).current].into_iter().flatten().min()
+    let data =
+        getrlimit(Resource::Data).current.map(|bytes| bytes.saturating_sub(IDLE_DATA_BYTES).max(bytes / 8));
+    [machine, cgroups, data].into_iter().flatten().min()
 }
 
 fn total_bytes(meminfo: &str) -> Option<u64> {

@@ -46,7 +46,7 @@ pub struct Options {
     pub max_txn_ops: usize,
     /// The member's election timeout. The shortest lease follows from it.
     pub election_timeout: Duration,
-    /// The memory that this member may use, in bytes; none for no limit. Half of it is for the index, at most a quarter for clients,
+    /// The memory that this member may use, in bytes; none for no limit. Two thirds are for the index, at most an eighth for clients,
     /// and a thirty-second for the cache of values.
     pub memory_budget_bytes: Option<u64>,
     /// How much history the leader keeps when it compacts by itself.
@@ -153,7 +153,7 @@ impl Running {
             writes: WriteAdmission::new(),
             refused_proposals: 0.into(),
             no_space: NoSpaceAlarm::default(),
-            memory: Arc::new(MemoryBudget::within(budget_bytes / 4)),
+            memory: Arc::new(MemoryBudget::within(budget_bytes / 8)),
             compaction_hashes,
             watches,
             lease_ids: LeaseIds::start().map_err(|error| thread_error(error.into()))?,

@@ -127,11 +127,15 @@ impl Gauges {
             status.live_bytes,
             "The part of the store that a compaction would leave",
         );
-        self.one("tenure_index_bytes", status.index_bytes, "The size of the store without its large values");
+        self.one(
+            "tenure_index_bytes",
+            status.index_bytes,
+            "The size of the store without its large values, with room to delete all keys",
+        );
         self.one(
             "tenure_index_limit_bytes",
             status.index_limit_bytes.unwrap_or(0),
-            "Half of the smallest memory budget",
+            "Two thirds of the smallest memory budget",
         );
         self.one("tenure_value_files", values.files, "Files with large values");
         self.one("tenure_value_file_bytes", values.file_bytes, "Their size on the disk");

@@ -46,6 +46,13 @@ impl KvService {
         }
     }
 
+    fn not_encoded(&self, error: EncodeError) -> Status {
+        match error {
+            EncodeError::Unreadable(error) => self.rejected(error.into()),
+            error => encode_error(error),
+        }
+    }
+
     /// The state that a read may be done on, if the caller may do it.
     async fn state(
         &self,
@@ -212,7 +219,7 @@ impl KvService {
         let this = self.clone();
         let pieces = pool.run(move || {
             let (_read, selection) = (read, state.select(&request).map_err(|why| this.rejected(why))?);
-            Pieces::range(responder, selection).map_err(encode_error)
+            Pieces::range(responder, selection).map_err(|why| this.not_encoded(why))
         });
         let pieces = pieces.await.map_err(|_| ApiError::Stopped)??;
         Ok(LargeResponse::new(&self.handle.service, pieces, response).respond())
@@ -234,7 +241,7 @@ impl KvService {
             let (_read, response) =
                 (read, state.read_txn_lazily(&request, MAX_COMPARED_KEYS).map_err(|why| this.rejected(why))?);
             let response = response.ok_or_else(|| rejected(Rejection::TooManyOps))?;
-            Pieces::txn(responder, response, is_over).map_err(encode_error)
+            Pieces::txn(responder, response, is_over).map_err(|why| this.not_encoded(why))
         });
         let pieces = pieces.await.map_err(|_| ApiError::Stopped)??;
         Ok(LargeResponse::new(&self.handle.service, pieces, permit).respond())
@@ -273,7 +280,7 @@ impl KvService {
             let (_read, pieces) = (read, pieces(is_over));
             pieces
         });
-        let pieces = pieces.await.map_err(|_| ApiError::Stopped)?.map_err(encode_error)?;
+        let pieces = pieces.await.map_err(|_| ApiError::Stopped)?.map_err(|why| self.not_encoded(why))?;
         Ok(LargeResponse::new(&self.handle.service, pieces, response).respond())
     }
 }

@@ -195,7 +195,17 @@ impl Storage {
         } else {
             self.damaged.extend(missing);
         }
-        let rewritten = if files.is_low_on_space() { Vec::new() } else { self.next_rewrites() };
+        let rewritten = match files.failed_attempts() {
+            0 => self.next_rewrites(),
+            // This makes room for the next one.
+            1 => self
+                .next_rewrites()
+                .into_iter()
+                .min_by_key(|&at| self.files.open[at].live_bytes)
+                .into_iter()
+                .collect(),
+            _ => Vec::new(),
+        };
         for &at in &rewritten {
             // A newer file may have another copy.
             let is_current =

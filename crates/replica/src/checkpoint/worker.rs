@@ -61,8 +61,8 @@ pub struct CheckpointWorker<D: Disk> {
     scrub_at: Option<(FileName, u64)>,
     /// The data files that could not be read since the last checkpoint.
     damaged: BTreeSet<FileId>,
-    /// The last attempt at a checkpoint has failed for lack of space.
-    is_low_on_space: bool,
+    /// How many attempts at a checkpoint have failed in a row.
+    failed_attempts: u32,
     /// A part of the newest checkpoint cannot be read any more: the next one shares nothing with it.
     is_suspect: bool,
     /// How much space the disk reserves.
@@ -98,7 +98,7 @@ impl<D: ForkedDisk> CheckpointWorker<D> {
             reads: self.reads.clone(),
             scrub_at: self.scrub_at,
             damaged: self.damaged.clone(),
-            is_low_on_space: self.is_low_on_space,
+            failed_attempts: self.failed_attempts,
             is_suspect: self.is_suspect,
             reserved_bytes: self.reserved_bytes,
         }
@@ -127,7 +127,7 @@ impl<D: Disk> CheckpointWorker<D> {
             reads: ReadCheck::default(),
             scrub_at: None,
             damaged: BTreeSet::new(),
-            is_low_on_space: false,
+            failed_attempts: 0,
             is_suspect: false,
             reserved_bytes: 0,
         };
@@ -202,7 +202,7 @@ impl<D: Disk> CheckpointWorker<D> {
                 self.damaged.extend(damaged.iter());
                 let last_included = snapshot.last_included;
                 let taken = self.take(snapshot.clone(), state);
-                self.is_low_on_space = taken.is_err();
+                self.failed_attempts = if taken.is_ok() { 0 } else { self.failed_attempts.saturating_add(1) };
                 match taken {
                     Err(fault) if fault.lacks_space() => {
                         self.abandon()?;
@@ -353,7 +353,8 @@ impl<D: Disk> CheckpointWorker<D> {
         self.remove_old(KEPT_CHECKPOINTS)
     }
 
-    /// Reserves this much space on the disk. If that fails, the previous reservation stays.
+    /// Reserves this much space on the disk. If that fails, the previous reservation stays, or most of what is free: a
+    /// checkpoint may have used the reservation up.
     fn reserve(&mut self, bytes: u64) -> Result<CheckpointDone, CheckpointFault> {
         let mut result = self.try_reserve(bytes);
         let is_refused = matches!(&result, Err(error) if is_full(error));
@@ -369,7 +370,17 @@ impl<D: Disk> CheckpointWorker<D> {
             Err(error) if is_full(&error) => {
                 let kept_bytes = self.reserved_bytes;
                 // Some file systems have allocated a part of it.
-                self.release_reserve().and_then(|_| self.try_reserve(kept_bytes))
+                self.release_reserve().and_then(|_| {
+                    let smaller =
+                        (1..8).rev().map(|eighths| bytes / 8 * eighths).filter(|&it| it > kept_bytes);
+                    for bytes in smaller {
+                        match self.try_reserve(bytes) {
+                            Err(error) if is_full(&error) => drop(self.release_reserve()?),
+                            result => return result,
+                        }
+                    }
+                    self.try_reserve(kept_bytes)
+                })
             }
             result => result,
         };

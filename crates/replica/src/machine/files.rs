@@ -57,6 +57,6 @@ pub trait SnapshotFiles {
     /// Leaves a file out of this snapshot.
     fn remove(&mut self, id: FileId);
 
-    /// Whether the previous attempt failed for lack of disk space. Only what is necessary should be written then.
-    fn is_low_on_space(&self) -> bool;
+    /// How many attempts have failed for lack of disk space since the last snapshot. Each should write less than the one before.
+    fn failed_attempts(&self) -> u32;
 }

@@ -43,13 +43,11 @@ impl<M: StateMachine> Replica<M> {
 
     /// Applies entries until one would take long.
     pub(super) fn apply_fast_entries(&mut self) {
-        if self.awaits_checkpoint() {
-            return;
-        }
         let (mut last_applied, mut effects) = (None, Effects::default());
         while self.halt.is_none()
             && self.applying.slow_at.is_none()
             && !self.applying.is_running
+            && !self.awaits_checkpoint()
             && let Some(state) = self.slot.state_mut()
             && let Some(committed) = self.applying.entries.front()
         {
@@ -80,7 +78,14 @@ impl<M: StateMachine> Replica<M> {
             let entries = std::mem::take(&mut self.applying.entries);
             (self.applying.slow_at, self.applying.is_running) = (None, true);
             let (level, compare_entries) = (self.options.feature_level, self.options.compare_entries);
-            self.jobs.push_back(Job::Apply(ApplyJob { state, entries, level, compare_entries }));
+            let max_unsaved_bytes = self.unsaved_limit_bytes();
+            self.jobs.push_back(Job::Apply(ApplyJob {
+                state,
+                entries,
+                level,
+                compare_entries,
+                max_unsaved_bytes,
+            }));
         }
     }
 
@@ -93,8 +98,12 @@ impl<M: StateMachine> Replica<M> {
 
     /// Backpressure: the state machine has too much in memory that a checkpoint is about to free.
     fn awaits_checkpoint(&self) -> bool {
-        self.slot.unsaved_bytes() / 3 >= self.options.max_unsaved_bytes
+        self.slot.unsaved_bytes() >= self.unsaved_limit_bytes()
             && (self.is_saving() || self.is_checkpoint_due())
+    }
+
+    fn unsaved_limit_bytes(&self) -> u64 {
+        self.options.max_unsaved_bytes.saturating_mul(3)
     }
 
     /// The worker has applied its entries, or some of them.

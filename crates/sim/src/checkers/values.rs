@@ -63,10 +63,10 @@ fn check_bounded(plan: &Plan, member: NodeId, store: &Store) -> Verdict {
     let can_save = plan.faults.full_disk_us.is_none()
         && plan.faults.disk_error_us.is_none()
         && !is_damaged(plan, member);
-    // The last batch may cross the bound. An entry has up to two values, and may copy a third.
-    let batch_bytes = 2 * plan.replica.raft.max_apply_bytes + 3 * plan.clients.value_bytes;
+    // The last entry may cross the bound. It has up to two values, and may copy a third.
+    let entry_bytes = 3 * plan.clients.value_bytes;
     let (bytes, bound) =
-        (store.values().unsaved_bytes(), 3 * plan.replica.max_unsaved_bytes + batch_bytes as u64);
+        (store.values().unsaved_bytes(), 3 * plan.replica.max_unsaved_bytes + entry_bytes as u64);
     require(BOUNDED, !can_save || bytes <= bound, || {
         format!("{member} has {bytes} bytes of unsaved values, of {bound} that it may")
     })

@@ -34,7 +34,7 @@ pub enum ClusterCommand {
     NoSpace,
     /// From here on puts are refused while the state takes more than this many bytes, which are not 0.
     SetQuota(Option<u64>),
-    /// From here on puts and lease grants are refused while the [index](crate::Store::index_bytes) takes more than half of the
+    /// From here on puts and lease grants are refused while the [index](crate::Store::index_bytes) takes more than two thirds of the
     /// smallest budget.
     SetMemoryBudget {
         /// The id of the member.
@@ -84,10 +84,9 @@ impl Cluster {
         &self.budgets
     }
 
-    /// The size of the index beyond which puts are refused. The other half is for the tombstones of a delete of everything, and for
-    /// buffers and caches.
+    /// The size of the index beyond which puts are refused. The rest is for buffers and caches.
     pub(crate) fn index_limit_bytes(&self) -> Option<u64> {
-        self.budgets.values().min().map(|bytes| bytes / 2)
+        self.budgets.values().min().map(|bytes| bytes / 3 * 2)
     }
 
     fn set_budget(&mut self, member: u64, bytes: u64) {

@@ -92,9 +92,9 @@ impl Tables {
         self.all().into_iter().map(|(_, table)| table.size_bytes()).sum()
     }
 
-    /// The same without the large values.
+    /// The same without the large values. Deletes are never refused, so their tombstones count in advance.
     pub(crate) fn index_bytes(&self) -> u64 {
-        self.size_bytes() - self.keys.large_value_bytes()
+        self.size_bytes() - self.keys.large_value_bytes() + self.keys.future_tombstone_bytes()
     }
 
     /// Whether the index has outgrown the smallest memory budget.

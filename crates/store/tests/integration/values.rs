@@ -160,7 +160,7 @@ fn the_smallest_memory_budget_limits_the_index_and_not_the_large_values() {
     }
     let accepted =
         (0..1_000).take_while(|number| put(&mut store, format!("{number:040}"), vec![7; 10_000]).is_none());
-    assert_eq!(accepted.count(), 51, "200 bytes each, and the last one crosses the limit");
+    assert_eq!(accepted.count(), 42, "320 bytes each, and the last one crosses the limit");
     let mut store = restore(&checkpoint(&store)).expect("a checkpoint can be read");
     let grant = Command::Leases(LeaseCommand::Grant { id: 1, ttl_s: 9 });
     assert_eq!([put(&mut store, "k", ""), apply(&mut store, &grant)], [Some(Rejection::NoSpace); 2]);
@@ -168,4 +168,19 @@ fn the_smallest_memory_budget_limits_the_index_and_not_the_large_values() {
     assert_eq!(apply(&mut store, &Command::delete_range(delete)), None);
     store.apply_removal(store.applied_index() + 1, &[2]);
     assert_eq!(put(&mut store, "k", ""), None);
+}
+
+#[test]
+fn deleting_and_compacting_everything_ends_the_refusals() {
+    for key_bytes in [4, 1_000] {
+        let mut store = Store::new();
+        apply(&mut store, &Command::Cluster(ClusterCommand::SetMemoryBudget { member: 1, bytes: 300_000 }));
+        assert!((0..1_000).any(|number| put(&mut store, format!("{number:0key_bytes$}"), "").is_some()));
+        let all = DeleteRangeRequest { key: "0".into(), range_end: "a".into(), prev_kv: false };
+        assert_eq!(apply(&mut store, &Command::delete_range(all)), None);
+        assert!(store.index_bytes() < 300_000, "{}", store.index_bytes());
+        let compact = tenure_store::KeyCommand::Compact { revision: store.revision(), physical: false };
+        assert_eq!(apply(&mut store, &Command::Keys(compact)), None);
+        assert_eq!(put(&mut store, "k", ""), None);
+    }
 }

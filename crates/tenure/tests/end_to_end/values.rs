@@ -244,8 +244,8 @@ async fn the_smallest_memory_budget_limits_the_index_on_all_members() {
     cluster.members[2].launch(command);
     let (member, client) = (&cluster.members[0], cluster.members[0].client());
     let limit = async || member.metric("tenure_index_limit_bytes", "").await;
-    eventually("the budget is published", async || (limit().await == 8 << 20).then_some(())).await;
-    // Large values do not count, and keys do.
+    eventually("the budget is published", async || (limit().await == (16 << 20) / 3 * 2).then_some(())).await;
+    // Large values do not count, and keys do, twice.
     for number in 0..10 {
         client.put(&key(number), &"v".repeat(1 << 20)).await.expect("a put");
     }
@@ -256,7 +256,7 @@ async fn the_smallest_memory_budget_limits_the_index_on_all_members() {
     })
     .await;
     assert_eq!(error.message(), "etcdserver: mvcc: database space exceeded");
-    assert!((8..=10).contains(&count), "after {count} puts");
+    assert!((6..=8).contains(&count), "after {count} puts");
     client.get(&key(0)).await.expect("a read");
     let delete = DeleteRangeRequest { key: "long/".into(), range_end: "long0".into(), prev_kv: false };
     client.kv.clone().delete_range(delete).await.expect("a delete");

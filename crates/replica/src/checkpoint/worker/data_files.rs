@@ -109,8 +109,8 @@ impl<D: Disk> SnapshotFiles for Directory<'_, D> {
         self.files.retain(|file| file.id != id);
     }
 
-    fn is_low_on_space(&self) -> bool {
-        self.worker.is_low_on_space
+    fn failed_attempts(&self) -> u32 {
+        self.worker.failed_attempts
     }
 }
 

@@ -71,6 +71,7 @@ impl Keys {
             self.totals.forget_predecessor(record, self.compact_revision);
             if record.is_tombstone() {
                 self.compacted_tombstones.insert(record.revision(), record.key());
+                self.compacted_tombstones.limit(self.live.len(), revision);
                 let is_newest = |newest: &Record| newest.revision() == record.revision();
                 if self.dead.get(record.key()).is_some_and(is_newest) {
                     self.dead.remove(record.key());
@@ -85,8 +86,7 @@ impl Keys {
         let Some(old) = self.live.remove(key) else { return };
         self.detach(&old);
         assert!(old.revision().main < self.compact_revision, "history is kept from the compact revision on");
-        self.totals.live_hash = self.totals.live_hash.wrapping_sub(old.hash());
-        self.totals.live_bytes -= old.size_bytes();
+        self.totals.remove_live(&old);
         self.totals.values.subtract(old.value_bytes());
     }
 }

@@ -113,6 +113,12 @@ impl Keys {
         self.live.len()
     }
 
+    /// The memory that a delete of all keys would take.
+    pub(crate) fn future_tombstone_bytes(&self) -> u64 {
+        const TOMBSTONE_BYTES: u64 = 80;
+        self.totals.live_key_bytes + TOMBSTONE_BYTES * self.live.len() as u64
+    }
+
     pub(crate) fn size_bytes(&self) -> u64 {
         self.totals.live_bytes + self.totals.superseded_bytes
     }
@@ -426,8 +432,7 @@ impl Keys {
 
     fn supersede(&mut self, old: &Record) {
         self.detach(old);
-        self.totals.live_hash = self.totals.live_hash.wrapping_sub(old.hash());
-        self.totals.live_bytes -= old.size_bytes();
+        self.totals.remove_live(old);
         self.totals.superseded_bytes += old.size_bytes();
         if old.revision().main < self.compact_revision {
             self.totals.bases_hash = self.totals.bases_hash.wrapping_add(old.hash());

@@ -14,6 +14,7 @@ pub(crate) struct Totals {
     /// The hash of the records from the compact revision on.
     pub(super) history_hash: u64,
     pub(super) live_bytes: u64,
+    pub(super) live_key_bytes: u64,
     /// The size of the records that are not, or no longer, the newest put of their key.
     pub(super) superseded_bytes: u64,
     /// The values of all records.
@@ -23,8 +24,16 @@ pub(crate) struct Totals {
 impl Totals {
     pub(super) fn add_live(&mut self, record: &Record) {
         self.live_bytes += record.size_bytes();
+        self.live_key_bytes += record.key().len() as u64;
         self.values.add(record.value_bytes());
         self.live_hash = self.live_hash.wrapping_add(record.hash());
+    }
+
+    /// Its value still counts.
+    pub(super) fn remove_live(&mut self, record: &Record) {
+        self.live_bytes -= record.size_bytes();
+        self.live_key_bytes -= record.key().len() as u64;
+        self.live_hash = self.live_hash.wrapping_sub(record.hash());
     }
 
     pub(super) fn forget(&mut self, record: &Record) {
@@ -67,6 +76,7 @@ impl Totals {
             bases_hash: hash_sum(bases),
             history_hash: hash_sum(history),
             live_bytes: live.iter().map(Record::size_bytes).sum(),
+            live_key_bytes: live.iter().map(|record| record.key().len() as u64).sum(),
             superseded_bytes: superseded.into_iter().map(Record::size_bytes).sum(),
         }
     }

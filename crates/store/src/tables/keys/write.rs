@@ -79,6 +79,10 @@ impl<'a> Writer<'a> {
         self.operations.ranges += 1;
         let budget = match self.responses {
             Responses::All => Budget::UNLIMITED,
+            // A value that cannot be read must not pause apply for the sake of a response.
+            Responses::Small if request.sort_target == crate::SortTarget::Value => {
+                return Ok(ResponseOp::Later(self.later(request)));
+            }
             Responses::Small => self.small,
             Responses::None => return Ok(ResponseOp::Range(RangeResponse::default())),
         };
