@@ -275,7 +275,11 @@ impl StateMachine for Kv {
     }
 
     fn snapshot_bytes(&self) -> u64 {
-        self.store.checkpoint_bytes() + self.storage.next_write_bytes(&self.store)
+        self.store.checkpoint_bytes()
+    }
+
+    fn new_files_bytes(&self) -> u64 {
+        self.storage.next_write_bytes(&self.store)
     }
 
     fn needs_space(Proposal(command): &Proposal) -> bool {

@@ -72,7 +72,7 @@ impl<M: StateMachine> Slot<M> {
 
     pub(crate) fn snapshot_bytes(&self) -> u64 {
         match self {
-            Slot::Present(state) => state.machine.snapshot_bytes(),
+            Slot::Present(state) => state.machine.snapshot_bytes() + state.machine.new_files_bytes(),
             Slot::Lent { snapshot_bytes, .. } => *snapshot_bytes,
         }
     }

@@ -148,12 +148,14 @@ impl Storage {
         }
     }
 
-    /// The most that the next checkpoint writes to files.
+    /// What the next checkpoint writes to files, if rewritten values shrink as they did before.
     pub(crate) fn next_write_bytes(&self, store: &Store) -> u64 {
-        let plain_bytes =
-            store.values().unsaved_bytes() + self.totals.plain_bytes.min(self.options.file_bytes);
-        // With the tables.
-        plain_bytes + plain_bytes / 16
+        let Totals { file_bytes, plain_bytes, .. } = self.totals;
+        let percent = (100 * file_bytes).div_ceil(plain_bytes.max(1));
+        let rewritten_bytes = plain_bytes.min(self.options.file_bytes) * percent / 100;
+        let unsaved_bytes = store.values().unsaved_bytes();
+        // With their table.
+        rewritten_bytes + unsaved_bytes + unsaved_bytes / 16
     }
 
     pub(crate) fn needs_snapshot(&self, store: &Store) -> bool {

@@ -104,7 +104,7 @@ impl Member {
             pins.pin(&disks.member, id(peer), peer, Incarnation::default())?;
         }
         let started =
-            start(how(size, options, identity), Kv::default(), disks.log.clone(), disks.snap.clone(), now)?;
+            start(how(size, options, identity), machine(), disks.log.clone(), disks.snap.clone(), now)?;
         let (replica, log, checkpoints) = (started.replica, started.log, started.checkpoints);
         let (log_jobs, replies) = (VecDeque::new(), BTreeMap::new());
         Ok(Member { replica, log, log_jobs, lacks_space: false, checkpoints, disks, replies, failed: None })
@@ -207,7 +207,7 @@ impl Cluster {
     /// Makes the member of these disks, which does not run, the only one of its cluster, as a server does.
     pub(crate) fn go_on_alone(&self, disks: &Disks) -> Result<(), Box<dyn Error>> {
         let how = how(self.size, &self.options, identity::read(&disks.member)?);
-        let mut state = State::new(Kv::default(), Index(0));
+        let mut state = State::new(machine(), Index(0));
         recover(&how, &mut state, disks.log.clone(), disks.snap.clone())?.force_new_cluster(&how, state)?;
         Ok(())
     }
@@ -376,4 +376,9 @@ impl Cluster {
             self.members.values().map(|member| member.replica.store().state_hash()).collect();
         assert!(hashes.iter().all(|&hash| hash == hashes[0]), "equal states at an equal index: {hashes:?}");
     }
+}
+
+/// Without compression, so that tests can fill a disk with simple values.
+fn machine() -> Kv {
+    Kv::default().with_values(tenure_kv::ValueOptions { compresses: false, ..Default::default() })
 }

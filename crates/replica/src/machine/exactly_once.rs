@@ -319,6 +319,10 @@ impl<M: StateMachine<Output: Codec>> StateMachine for ExactlyOnce<M> {
         self.inner.adopt_files(&saved.inner);
     }
 
+    fn new_files_bytes(&self) -> u64 {
+        self.inner.new_files_bytes()
+    }
+
     fn unsaved_bytes(&self) -> u64 {
         self.inner.unsaved_bytes()
     }

@@ -219,6 +219,11 @@ pub trait StateMachine: Send + Sized + 'static {
         0
     }
 
+    /// About how much the next [`save_files`](Self::save_files) writes, in bytes. The member reserves this much disk space too.
+    fn new_files_bytes(&self) -> u64 {
+        self.unsaved_bytes()
+    }
+
     /// Whether a snapshot should be taken even if the cluster is idle, because [`save_files`](Self::save_files) has work to do,
     /// such as reclaiming space. Called often.
     fn needs_snapshot(&self) -> bool {
