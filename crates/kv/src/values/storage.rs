@@ -10,9 +10,7 @@ use std::sync::Arc;
 
 use imbl::OrdSet;
 use tenure_replica::{FileId, SnapshotFiles};
-use tenure_store::{
-    LARGE_VALUE_BYTES, Store, StoredValue, Value, ValueError, ValueFile, ValueRef, ValueView,
-};
+use tenure_store::{LARGE_VALUE_BYTES, Store, StoredValue, Value, ValueError, ValueFile, ValueRef};
 
 use super::file::{self, File};
 use super::file_set::{FileSet, Listed, Lost};
@@ -248,9 +246,14 @@ impl Storage {
         {
             set.open[at].is_damaged = true;
         }
+        let unsaved_revisions: BTreeSet<_> =
+            store.values().unsaved().map(|(value, _)| value.revision).collect();
         // A value that is in its record counts too: in a segment from another member, that record may have it by reference.
         let needed = store.puts().filter(|&(revision, value)| {
-            let ValueView::Stored { .. } = value else { return true };
+            // Its checksum is computed only if a repair has brought a copy.
+            if value.bytes().is_some() && !unsaved_revisions.contains(&revision) {
+                return true;
+            }
             let reference = value.reference(revision);
             if self.damaged.contains(&reference) {
                 damaged.insert(reference);
