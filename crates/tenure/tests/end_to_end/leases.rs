@@ -47,7 +47,8 @@ impl KeepAlive {
 
     /// Renews a lease; returns its new TTL, 0 if it is gone.
     async fn renew(&mut self, id: i64) -> Result<i64, Status> {
-        self.requests.send(LeaseKeepAliveRequest { id }).expect("the stream is open");
+        // If the member has stopped, the next response says so.
+        let _ = self.requests.send(LeaseKeepAliveRequest { id });
         let response = tokio::time::timeout(PATIENCE, self.responses.message()).await.expect("in time")?;
         Ok(response.expect("a response to each").ttl)
     }

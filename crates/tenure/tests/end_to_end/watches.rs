@@ -30,7 +30,8 @@ impl Watcher {
     }
 
     fn ask(&self, request: RequestUnion) {
-        self.requests.send(WatchRequest { request_union: Some(request) }).expect("the stream is open");
+        // If the member has stopped, the next response says so.
+        let _ = self.requests.send(WatchRequest { request_union: Some(request) });
     }
 
     pub(crate) fn create(&self, request: WatchCreateRequest) {
