@@ -4,42 +4,10 @@
 //! member believes, because it acts on it. All are incremental: a few comparisons for each observation, no scan of logs.
 //! To add a checker, write its file and add it to the list below.
 
-mod addresses;
-mod agreement;
-mod calm;
-mod causality;
-mod change_provenance;
-mod change_responses;
 mod checker;
-mod committed;
-mod convergence;
-mod durability;
-mod elections;
-mod invariants;
-mod leader_completeness;
-mod lease_model;
-mod leases;
-mod log_matching;
-mod membership;
-mod model;
-mod operations;
-mod permissions;
-mod quorum;
-mod quota;
-mod reads;
-mod recovery;
-mod resources;
-mod state_machine;
-mod stickiness;
-mod transfers;
-mod truncation;
-mod unknown_peers;
-mod user_model;
-mod values;
-mod votes;
-mod watches;
-mod wipes;
-mod write_before_send;
+mod cluster;
+mod kv;
+mod raft;
 
 use checker::Checker;
 pub use checker::Violation;
@@ -53,11 +21,11 @@ macro_rules! checkers {
         #[derive(Clone, Default, Debug)]
         pub(crate) struct Checkers {
             $($name: $checker,)*
-            wipes: wipes::Wipes,
+            wipes: cluster::wipes::Wipes,
         }
 
         /// The short names of all rules, by checker.
-        const RULES: &[&[&str]] = &[$(<$checker>::RULES,)* wipes::Wipes::RULES];
+        const RULES: &[&[&str]] = &[$(<$checker>::RULES,)* cluster::wipes::Wipes::RULES];
 
         impl Checkers {
             /// Shows an observation to all checkers, one after the other, until one reports a violation.
@@ -78,37 +46,37 @@ macro_rules! checkers {
 }
 
 checkers! {
-    elections: elections::Elections,
-    votes: votes::Votes,
-    log_matching: log_matching::LogMatching,
-    leader_completeness: leader_completeness::LeaderCompleteness,
-    committed: committed::CommittedStay,
-    quorum: quorum::CommittedOnQuorum,
-    durability: durability::Durability,
-    write_before_send: write_before_send::WriteBeforeSend,
-    agreement: agreement::Agreement,
-    truncation: truncation::Truncation,
-    membership: membership::Membership,
-    change_provenance: change_provenance::ChangeProvenance,
-    change_responses: change_responses::ChangeResponses,
-    addresses: addresses::AddressesUnique,
-    stickiness: stickiness::Stickiness,
-    transfers: transfers::Transfers,
-    causality: causality::Causality,
-    reads: reads::Reads,
-    permissions: permissions::Permissions,
-    operations: operations::Operations,
-    watches: watches::Watches,
-    leases: leases::Leases,
-    state_machine: state_machine::StateMachines,
-    values: values::Values,
-    invariants: invariants::Invariants,
-    resources: resources::Resources,
-    quota: quota::Quota,
-    unknown_peers: unknown_peers::UnknownPeers,
-    recovery: recovery::Recovery,
-    calm: calm::Calm,
-    convergence: convergence::Convergence,
+    elections: raft::elections::Elections,
+    votes: raft::votes::Votes,
+    log_matching: raft::log_matching::LogMatching,
+    leader_completeness: raft::leader_completeness::LeaderCompleteness,
+    committed: raft::committed::CommittedStay,
+    quorum: raft::quorum::CommittedOnQuorum,
+    durability: raft::durability::Durability,
+    write_before_send: raft::write_before_send::WriteBeforeSend,
+    agreement: raft::agreement::Agreement,
+    truncation: raft::truncation::Truncation,
+    membership: cluster::membership::Membership,
+    change_provenance: cluster::change_provenance::ChangeProvenance,
+    change_responses: cluster::change_responses::ChangeResponses,
+    addresses: cluster::addresses::AddressesUnique,
+    stickiness: raft::stickiness::Stickiness,
+    transfers: raft::transfers::Transfers,
+    causality: raft::causality::Causality,
+    reads: raft::reads::Reads,
+    permissions: kv::permissions::Permissions,
+    operations: kv::operations::Operations,
+    watches: kv::watches::Watches,
+    leases: kv::leases::Leases,
+    state_machine: raft::state_machine::StateMachines,
+    values: kv::values::Values,
+    invariants: raft::invariants::Invariants,
+    resources: cluster::resources::Resources,
+    quota: kv::quota::Quota,
+    unknown_peers: cluster::unknown_peers::UnknownPeers,
+    recovery: cluster::recovery::Recovery,
+    calm: cluster::calm::Calm,
+    convergence: cluster::convergence::Convergence,
 }
 
 impl Checkers {

@@ -7,7 +7,7 @@ use crate::{code_lines, root, rust_files_below};
 
 const MAX_FILES: usize = 21;
 /// Lists of like things.
-const LISTS: [&str; 2] = ["crates/lab/src/scenes", "crates/sim/src/checkers"];
+const LISTS: [&str; 1] = ["crates/lab/src/scenes"];
 
 /// The path of a module or an item within its crate.
 type Path = Vec<String>;

@@ -1,0 +1,80 @@
+//! The members' addresses (behaviour C5): no two members share one.
+
+use std::collections::BTreeSet;
+
+use tenure_raft::{Configuration, Index, NodeId};
+use tenure_replica::MemberInfo;
+
+use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::observation::Observation;
+use crate::workload::Content;
+
+const UNIQUE: &str = "addresses-unique";
+
+/// Checks the addresses.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct AddressesUnique;
+
+impl Checker for AddressesUnique {
+    const RULES: &'static [&'static str] = &[UNIQUE];
+
+    #[inline]
+    fn observe(&mut self, _: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+        match observation {
+            Observation::Committed { content: Content::Configuration(members), .. } => check_unique(members),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Checks the new members: no two may share an address.
+fn check_unique(configuration: &Configuration) -> Verdict {
+    let mut seen = BTreeSet::new();
+    let mut urls = configuration.members().flat_map(|id| MemberInfo::of(configuration, id).peer_urls);
+    let twice = urls.find(|url| !seen.insert(url.clone()));
+    require(UNIQUE, twice.is_none(), || format!("two of {configuration} are reached at {twice:?}"))
+}
+
+/// Whether another member has ever had one of these addresses, in the configurations `past`.
+pub(crate) fn were_taken(past: &[(Index, Configuration)], urls: &[String], by_others_than: NodeId) -> bool {
+    past.iter().any(|(_, then)| {
+        let mut others = then.members().filter(|&id| id != by_others_than);
+        others.any(|id| MemberInfo::of(then, id).peer_urls.iter().any(|url| urls.contains(url)))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn node(number: u64) -> NodeId {
+        NodeId::new(number).unwrap()
+    }
+
+    fn urls(port: u64) -> Vec<String> {
+        vec![format!("http://2.example:{port}")]
+    }
+
+    /// The members, each with the port of its address.
+    fn reached_at(members: &[(u64, u64)]) -> Configuration {
+        let context = members.iter().map(|&(id, port)| {
+            (node(id), MemberInfo { peer_urls: urls(port), ..MemberInfo::default() }.encode())
+        });
+        let voters = members.iter().map(|&(id, _)| node(id));
+        Configuration { context: context.collect(), ..Configuration::of_voters(voters) }
+    }
+
+    #[test]
+    fn two_at_one_address_are_seen() {
+        check_unique(&reached_at(&[(1, 1), (2, 2)])).unwrap();
+        assert_eq!(check_unique(&reached_at(&[(1, 1), (2, 1)])).unwrap_err().checker, UNIQUE);
+    }
+
+    #[test]
+    fn an_address_that_another_member_has_had_was_taken() {
+        let past = [(Index(0), reached_at(&[(1, 1), (2, 2)])), (Index(5), reached_at(&[(2, 2)]))];
+        assert!(were_taken(&past, &urls(1), node(2)));
+        assert!(!were_taken(&past, &urls(1), node(1)));
+        assert!(!were_taken(&past, &urls(3), node(2)));
+    }
+}

@@ -1,0 +1,198 @@
+//! Without faults there is one election (behaviours E7, E10), plus one for each transfer of leadership (L4), every client
+//! is answered, and there are no unnecessary messages (a message budget, like the test "RPC byte count" of the MIT 6.824
+//! course).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tenure_raft::{Envelope, Event, Message, Node, NodeId, RoleKind, Term};
+use tenure_replica::PeerMessage;
+
+use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::observation::{MemberView, Observation};
+use crate::plan::Plan;
+use crate::workload::{ClientResponse, Response};
+
+const CALM: &str = "calm";
+/// How many entries to one follower may be in flight when leadership is transferred.
+const MAX_HANDED_OVER: u64 = 8;
+
+/// Counts events until the phase of faults is over.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Calm {
+    elections: u64,
+    transfers: u64,
+    /// Operations with an outcome that is unknown to their clients.
+    unknown: u64,
+    /// A member that started late has got a snapshot. It cannot know whether its clients' writes are in it.
+    has_snapshot: bool,
+    said: Said,
+    reads: u64,
+    first_leader: Option<Term>,
+    /// The candidates of each term, up to that of the first leader.
+    first_candidates: BTreeMap<Term, BTreeSet<NodeId>>,
+}
+
+/// The messages between the members of a run.
+#[derive(Clone, Copy, Default, Debug)]
+struct Said {
+    messages: u64,
+    /// Entries in appends, each time that one is sent.
+    entries: u64,
+}
+
+/// The work that justifies messages.
+#[derive(Clone, Copy, Debug)]
+struct ToSay {
+    members: u64,
+    heartbeats: u64,
+    entries: u64,
+    reads: u64,
+    elections: u64,
+}
+
+impl Checker for Calm {
+    const RULES: &'static [&'static str] = &[CALM];
+
+    #[inline]
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+        match observation {
+            Observation::Sent { message, .. } => {
+                self.said.messages += 1;
+                if let PeerMessage::Raft(envelope) = message {
+                    self.on_send(envelope);
+                }
+            }
+            Observation::Raft { event: Event::BecameLeader { term, .. }, .. } => self.on_leader(*term),
+            Observation::Raft { event: Event::SnapshotInstalled { .. }, .. } => self.has_snapshot = true,
+            Observation::Raft { event: Event::TransferStarted { .. }, .. } => self.transfers += 1,
+            Observation::Answered { response: Response::Read { .. }, action, .. }
+                if action.is_linearizable() =>
+            {
+                self.reads += 1;
+            }
+            Observation::Completed { response: ClientResponse::Unknown, .. } => self.unknown += 1,
+            Observation::FaultsEnded { members } if moment.plan.is_calm() => {
+                return self.check(moment.at_us, moment.plan, members);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+impl Calm {
+    fn on_send(&mut self, envelope: &Envelope) {
+        match &envelope.message {
+            Message::AppendEntries { slice, .. } => self.said.entries += slice.entries().len() as u64,
+            Message::RequestVote { .. } if self.first_leader.is_none_or(|first| envelope.term <= first) => {
+                self.first_candidates.entry(envelope.term).or_default().insert(envelope.from);
+            }
+            _ => {}
+        }
+    }
+
+    fn on_leader(&mut self, term: Term) {
+        self.elections += 1;
+        self.first_leader = Some(self.first_leader.map_or(term, |first| first.min(term)));
+    }
+
+    /// Whether the first leader had rivals in its term: they may have started an election for the next term, and deposed
+    /// it, before they heard of it (paper §5.2, split votes).
+    fn is_first_contested(&self) -> bool {
+        let candidates = self.first_leader.and_then(|term| self.first_candidates.get(&term));
+        candidates.is_some_and(|candidates| candidates.len() > 1)
+    }
+
+    fn check(&self, now_us: u64, plan: &Plan, members: &[MemberView<'_>]) -> Verdict {
+        let Calm { elections, transfers, unknown, .. } = *self;
+        // The last transfer may not be over: the leader may not have heard of it yet, or its successor may not have
+        // received the votes.
+        let hands_over = members.iter().any(|member| member.hands_over) || !has_leader(members);
+        let is_deposed = self.is_first_contested() && elections == 2 + transfers;
+        let is_in_time = elections == 1 + transfers || (hands_over && elections == transfers);
+        require(CALM, is_in_time || is_deposed, || {
+            format!("nothing went wrong, and there were {elections} elections and {transfers} transfers")
+        })?;
+        require(CALM, unknown == 0 || is_deposed || self.has_snapshot, || {
+            format!("nothing went wrong, and {unknown} operations were not answered")
+        })?;
+        let longest_log = members.iter().map(|member| member.node().log().last_index().0).max();
+        let to_say = ToSay {
+            members: plan.members as u64,
+            heartbeats: now_us / plan.replica.raft.heartbeat_interval_us,
+            entries: longest_log.unwrap_or(0),
+            reads: self.reads,
+            elections,
+        };
+        check_budget(self.said, to_say)
+    }
+}
+
+/// Whether the highest term that any member is in has a leader.
+fn has_leader(members: &[MemberView<'_>]) -> bool {
+    let latest = members.iter().map(|member| member.node().current_term()).max();
+    let leads = |node: &Node| node.role() == RoleKind::Leader && Some(node.current_term()) == latest;
+    members.iter().any(|member| leads(member.node()))
+}
+
+/// Checks a run without lost messages and failures.
+fn check_budget(said: Said, to_say: ToSay) -> Verdict {
+    let ToSay { members, heartbeats, entries, reads, elections } = to_say;
+    let followers = members - 1;
+    // Each entry is sent once to each follower. Entries in flight during a transfer of leadership are sent by both leaders,
+    // and once more if the second leader's arrived first.
+    let handed_over = MAX_HANDED_OVER * (elections - 1);
+    require(CALM, said.entries <= followers * (entries + handed_over), || {
+        format!(
+            "nothing was lost, and {} entries were sent for {entries} and {followers} followers",
+            said.entries
+        )
+    })?;
+    // A heartbeat or a read round is a message and its response; an entry is an append, its response and a notice of the
+    // commit. A follower forwards a client's request, and may get a response. An election is two votes.
+    let to_each = 2 * heartbeats + 3 * entries + 2 * reads + 8 * elections;
+    let budget = followers * to_each + 2 * (entries + reads);
+    require(CALM, said.messages <= budget, || {
+        format!(
+            "nothing was lost, and {} messages were sent, where {budget} are enough: {to_say:?}",
+            said.messages
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_raft::EntryId;
+
+    use super::*;
+
+    #[test]
+    fn what_is_said_twice_is_seen() {
+        let to_say = ToSay { members: 3, heartbeats: 10, entries: 5, reads: 2, elections: 1 };
+        check_budget(Said { messages: 100, entries: 10 }, to_say).unwrap();
+        assert_eq!(check_budget(Said { messages: 100, entries: 11 }, to_say).unwrap_err().checker, CALM);
+        check_budget(Said { messages: 100, entries: 11 }, ToSay { elections: 2, ..to_say }).unwrap();
+        assert!(check_budget(Said { messages: 200, entries: 10 }, to_say).is_err());
+    }
+
+    #[test]
+    fn rivals_of_the_first_leader_are_seen_and_later_ones_do_not_count() {
+        let id = |number| NodeId::new(number).unwrap();
+        let asks = |from, term| Envelope {
+            from: id(from),
+            to: id(3),
+            term: Term(term),
+            message: Message::RequestVote { last: EntryId::default(), leadership_transfer: false },
+        };
+        let mut calm = Calm::default();
+        calm.on_send(&asks(1, 1));
+        calm.on_send(&asks(2, 2));
+        calm.on_leader(Term(2));
+        assert!(!calm.is_first_contested());
+        calm.on_send(&asks(1, 3));
+        calm.on_send(&asks(3, 3));
+        assert!(!calm.is_first_contested());
+        calm.on_send(&asks(3, 2));
+        assert!(calm.is_first_contested(), "its disk was slow");
+    }
+}

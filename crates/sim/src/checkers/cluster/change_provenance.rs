@@ -1,0 +1,446 @@
+//! Every membership change was requested. The only exception is the promotion of learners that are to become voters
+//! and have caught up (thesis §4.2.1). A leader does not carry out a request that it received in another term. Unless
+//! a change is forced, the reachable members form a quorum after it.
+//!
+//! The checker computes the result of a request by itself.
+
+use std::collections::BTreeMap;
+
+use tenure_raft::{Configuration, Event, Index, Learner, NodeId, RoleKind, Term, Voters};
+use tenure_replica::{MemberChange, MemberInfo, PeerMessage, RequestId};
+
+use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::observation::{MemberView, Observation};
+use crate::quorum::can_decide;
+
+const CHECKER: &str = "change-was-requested";
+const REACHABLE: &str = "quorum-stays-reachable";
+const CAUGHT_UP: &str = "new-voter-caught-up";
+
+/// The changes that operators request.
+#[derive(Clone, Debug)]
+enum Wanted {
+    /// One change, as requested by clients of the service.
+    Change(MemberChange),
+    /// Exactly these members.
+    Exactly(Configuration),
+}
+
+/// A leader's first step from one configuration to another.
+struct Begun<'a> {
+    leader: NodeId,
+    term: Term,
+    before: &'a Configuration,
+    next: &'a Configuration,
+}
+
+/// All requested changes.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct ChangeProvenance {
+    /// By the term of the leader that was asked, and whether the request is forced.
+    in_term: BTreeMap<Term, Vec<(Wanted, bool)>>,
+    /// Requests that members have received and not answered yet: a member that is elected makes these changes itself.
+    pending: BTreeMap<(NodeId, RequestId), (MemberChange, bool)>,
+    /// The commit index over time.
+    committed: Vec<(u64, Index)>,
+    /// When each member last heard from which other one.
+    heard_us: BTreeMap<(NodeId, NodeId), u64>,
+    /// The information that each member publishes about itself at every start.
+    said: BTreeMap<NodeId, MemberInfo>,
+}
+
+impl Checker for ChangeProvenance {
+    const RULES: &'static [&'static str] = &[CHECKER, REACHABLE, CAUGHT_UP];
+
+    #[inline]
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+        match observation {
+            Observation::Arrived { member, from, message, is_heard: true } => {
+                self.heard_us.insert((member.id(), *from), moment.at_us);
+                if let PeerMessage::ChangeMembers(asked) = message {
+                    self.on_asked_member(member, &asked.change, asked.force);
+                }
+            }
+            Observation::ChangeAsked { member, request, change, force } => {
+                self.pending.insert((member.id(), *request), ((*change).clone(), *force));
+                self.on_asked_member(member, change, *force);
+            }
+            Observation::ChangeAnswered { member, request, .. } => {
+                self.pending.remove(&(member.id(), *request));
+            }
+            Observation::MembersProposed { target, force, result: Ok(id), .. } => {
+                self.on_asked(id.term, Wanted::Exactly((*target).clone()), *force);
+            }
+            Observation::Started { member, .. } => {
+                let id = member.id();
+                self.pending.retain(|(asked, _), _| *asked != id);
+                self.heard_us.retain(|(hearer, _), _| *hearer != id);
+                self.said.extend(member.replica.own_info().map(|info| (id, info.clone())));
+            }
+            Observation::Raft { member, event } => return self.on_event(moment, member, event),
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+impl ChangeProvenance {
+    /// The leader of `term` receives a request.
+    fn on_asked(&mut self, term: Term, wanted: Wanted, force: bool) {
+        self.in_term.entry(term).or_default().push((wanted, force));
+    }
+
+    /// A member receives a request for a change. It makes the change if it leads.
+    fn on_asked_member(&mut self, member: &MemberView<'_>, change: &MemberChange, force: bool) {
+        if member.node().role() == RoleKind::Leader {
+            self.on_asked(member.node().current_term(), Wanted::Change(change.clone()), force);
+        }
+    }
+
+    fn asked_in(&self, term: Term) -> &[(Wanted, bool)] {
+        self.in_term.get(&term).map_or(&[], Vec::as_slice)
+    }
+
+    /// The commit index at that time.
+    fn committed_at(&self, at_us: u64) -> Index {
+        let later = self.committed.partition_point(|&(us, _)| us <= at_us);
+        later.checked_sub(1).map_or(Index(0), |last| self.committed[last].1)
+    }
+
+    fn on_event(&mut self, moment: &Moment<'_>, member: &MemberView<'_>, event: &Event) -> Verdict {
+        let (node, id) = (member.node(), member.id());
+        match event {
+            Event::BecameLeader { term, .. } => {
+                let pending = self.pending.range((id, RequestId(0))..=(id, RequestId(u64::MAX)));
+                let pending: Vec<_> = pending.map(|(_, asked)| asked.clone()).collect();
+                for (change, force) in pending {
+                    self.on_asked(*term, Wanted::Change(change), force);
+                }
+            }
+            Event::CommitAdvanced { commit } if moment.history.committed.is_news(*commit) => {
+                self.committed.push((moment.at_us, commit.index));
+            }
+            Event::ConfigurationChanged { configuration } if node.role() == RoleKind::Leader => {
+                let log = node.log();
+                let is_own = log.term_at(log.configuration_index()) == Some(node.current_term());
+                if is_own && **configuration == *node.configuration() {
+                    return self.on_begun(moment, member);
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// A leader uses a configuration that it created itself.
+    fn on_begun(&self, moment: &Moment<'_>, member: &MemberView<'_>) -> Verdict {
+        let (node, history) = (member.node(), moment.history);
+        let log = node.log();
+        let (before, next) =
+            (log.configuration_at(log.configuration_index().previous()), node.configuration());
+        if before.is_joint() {
+            // That change was checked when it began.
+            return Ok(());
+        }
+        // A clock may be slow by a twentieth. If events are handled in batches, an event may have happened before a
+        // pause.
+        let timeout_us = moment.plan.replica.raft.election_timeout_us;
+        let is_prompt = moment.plan.max_batching_us == 0;
+        let lately_us = if is_prompt { timeout_us + timeout_us / 10 } else { moment.at_us };
+        let responds = |id: NodeId| {
+            let heard_us = self.heard_us.get(&(node.id(), id));
+            heard_us.is_some_and(|heard_us| heard_us + lately_us >= moment.at_us)
+        };
+        let begun = Begun { leader: node.id(), term: node.current_term(), before, next };
+        self.check_begun(moment.plan.replica.max_learners, &begun, responds)?;
+        // The last round of catching up took at most one election timeout, and no more time has passed since.
+        self.check_caught_up(&begun, moment.at_us, 2 * lately_us, |id, index| {
+            let entry = history.committed.id_at(index);
+            if id == node.id() { log.matches(entry) } else { history.disks.of(id).holds(entry) }
+        })
+    }
+
+    /// A leader begins a change; `responds` says which members have answered it lately.
+    fn check_begun(
+        &self,
+        max_learners: usize,
+        begun: &Begun<'_>,
+        responds: impl Fn(NodeId) -> bool,
+    ) -> Verdict {
+        let &Begun { leader, term, before, next } = begun;
+        let by_itself = promotes(before, next) || self.publishes(before, next);
+        let asked = self.asked_in(term).iter();
+        let is_full = waiting(before) >= max_learners;
+        let fits = |wanted: &Wanted| wanted.makes(before, next) && !(is_full && wanted.adds_one_that_waits());
+        let mut fitting = asked.filter(|(wanted, _)| fits(wanted)).peekable();
+        require(CHECKER, by_itself || fitting.peek().is_some(), || {
+            format!("{leader} makes {next} of {before}, which nobody has asked it for in term {term}")
+        })?;
+        // Information about a member does not affect the quorums.
+        let is_forced = fitting.any(|(_, force)| *force) || before.has_same_members(next);
+        let target = Configuration { old_voters: None, ..next.clone() };
+        let is_reachable = can_decide(&target, |id| id == leader || responds(id));
+        require(REACHABLE, is_forced || is_reachable, || {
+            format!("{leader} goes from {before} to {next} unforced, and no quorum of that has answered it")
+        })
+    }
+
+    /// At `now_us` a leader begins a change. Its new voters must have everything that was committed before the last
+    /// `lag_us`, except for voters that the operator has chosen without asking whether they are ready. `has` says
+    /// whether it is on a voter's disk; if the leader lacks it too, the leader has been deposed, and it does not
+    /// matter.
+    fn check_caught_up(
+        &self,
+        begun: &Begun<'_>,
+        now_us: u64,
+        lag_us: u64,
+        has: impl Fn(NodeId, Index) -> bool,
+    ) -> Verdict {
+        let &Begun { leader, term, before, next } = begun;
+        let is_chosen =
+            |(wanted, _): &(Wanted, bool)| matches!(wanted, Wanted::Exactly(_)) && wanted.makes(before, next);
+        let then = self.committed_at(now_us.saturating_sub(lag_us));
+        if self.asked_in(term).iter().any(is_chosen) || !has(leader, then) {
+            return Ok(());
+        }
+        let mut promoted = next.voters.iter().map(|(id, _)| id).filter(|&id| !before.is_voter(id));
+        let behind = promoted.find(|&id| !has(id, then));
+        require(CAUGHT_UP, behind.is_none(), || {
+            format!("{leader} makes {behind:?} a voter by {next}, which lacks {then}, long committed")
+        })
+    }
+
+    /// Whether the only difference is the information that members publish about themselves. Their peer addresses stay
+    /// the same, and so do their directories.
+    fn publishes(&self, before: &Configuration, next: &Configuration) -> bool {
+        let known = infos(before);
+        let is_told = |(id, info): (&NodeId, &MemberInfo)| {
+            let MemberInfo { peer_urls, directory_id, .. } = known[id].clone();
+            let told = self.said.get(id).map(|said| {
+                let directory_id = directory_id.or(said.directory_id);
+                MemberInfo { peer_urls, directory_id, ..said.clone() }
+            });
+            *info == known[id] || Some(info) == told.as_ref()
+        };
+        before.has_same_members(next) && infos(next).iter().all(is_told)
+    }
+}
+
+/// How many learners wait to be promoted.
+pub(crate) fn waiting(configuration: &Configuration) -> usize {
+    configuration.learners.values().filter(|learner| **learner == Learner::Waits).count()
+}
+
+impl Wanted {
+    fn adds_one_that_waits(&self) -> bool {
+        matches!(self, Wanted::Change(MemberChange::Add { learner: Learner::Waits, .. }))
+    }
+
+    /// Whether this is a valid step from `before` to `next`.
+    fn makes(&self, before: &Configuration, next: &Configuration) -> bool {
+        let (mut votes, mut learners) = (votes_of(&before.voters), before.learners.clone());
+        let mut known = infos(before);
+        match self {
+            Wanted::Exactly(target) => {
+                let is_kept = |(id, info): (&NodeId, &MemberInfo)| match known.get(id) {
+                    Some(known) => info == known,
+                    None => *info == MemberInfo::default(),
+                };
+                return (&target.voters, &target.learners) == (&next.voters, &next.learners)
+                    && infos(next).iter().all(is_kept);
+            }
+            Wanted::Change(MemberChange::Add { id, learner, peer_urls }) => {
+                learners.insert(*id, *learner);
+                known.insert(*id, MemberInfo { peer_urls: peer_urls.clone(), ..MemberInfo::default() });
+            }
+            Wanted::Change(MemberChange::Remove { id }) => {
+                votes.remove(id);
+                learners.remove(id);
+                known.remove(id);
+            }
+            Wanted::Change(MemberChange::Promote { id, votes: wanted, replaces }) => {
+                learners.remove(id);
+                let inherited = replaces.and_then(|old| {
+                    known.remove(&old);
+                    votes.remove(&old)
+                });
+                votes.insert(*id, wanted.or(inherited).unwrap_or(1));
+            }
+            Wanted::Change(MemberChange::Update { id, peer_urls }) => {
+                let Some(info) = known.get_mut(id) else { return false };
+                info.peer_urls.clone_from(peer_urls);
+            }
+            // Every leader publishes the members' information about themselves: no request is needed.
+            Wanted::Change(MemberChange::Publish { .. }) => return false,
+        }
+        (votes, learners, known) == (votes_of(&next.voters), next.learners.clone(), infos(next))
+    }
+}
+
+fn votes_of(voters: &Voters) -> BTreeMap<NodeId, u32> {
+    voters.iter().collect()
+}
+
+/// The information about the members that remain when the change is over.
+fn infos(configuration: &Configuration) -> BTreeMap<NodeId, MemberInfo> {
+    let voters = configuration.voters.iter().map(|(id, _)| id);
+    let members = voters.chain(configuration.learners.keys().copied());
+    members.map(|id| (id, MemberInfo::of(configuration, id))).collect()
+}
+
+/// Whether the only difference is that learners become the voters that they were added as.
+fn promotes(before: &Configuration, next: &Configuration) -> bool {
+    let mut votes = votes_of(&before.voters);
+    let mut learners = before.learners.clone();
+    for (&id, &learner) in &before.learners {
+        if let (Learner::Joins { votes: joins_with }, true) = (learner, next.voters.contains(id)) {
+            learners.remove(&id);
+            votes.insert(id, joins_with);
+        }
+    }
+    learners != before.learners
+        && (votes, learners) == (votes_of(&next.voters), next.learners.clone())
+        && infos(before) == infos(next)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn node(id: u64) -> NodeId {
+        NodeId::new(id).unwrap()
+    }
+
+    fn of(voters: &[(u64, u32)], learners: &[(u64, Learner)]) -> Configuration {
+        Configuration {
+            voters: Voters::weighted(voters.iter().map(|&(id, votes)| (node(id), votes))),
+            old_voters: None,
+            learners: learners.iter().map(|&(id, learner)| (node(id), learner)).collect(),
+            context: BTreeMap::new(),
+        }
+    }
+
+    fn provenance(change: MemberChange, force: bool) -> ChangeProvenance {
+        let mut provenance = ChangeProvenance::default();
+        provenance.on_asked(Term(3), Wanted::Change(change), force);
+        provenance
+    }
+
+    fn begun<'a>(before: &'a Configuration, next: &'a Configuration) -> Begun<'a> {
+        Begun { leader: node(1), term: Term(3), before, next }
+    }
+
+    const JOINS: Learner = Learner::Joins { votes: 2 };
+
+    #[test]
+    fn what_nobody_asked_for_is_seen() {
+        let replaced = MemberChange::Promote { id: node(4), votes: None, replaces: Some(node(3)) };
+        let before = of(&[(1, 1), (2, 1), (3, 2)], &[(4, Learner::Waits)]);
+        let checker = |next: &Configuration, term: u64| {
+            let begun = Begun { term: Term(term), ..begun(&before, next) };
+            provenance(replaced.clone(), false)
+                .check_begun(1, &begun, |_| true)
+                .map_err(|broken| broken.checker)
+        };
+        checker(&of(&[(1, 1), (2, 1), (4, 2)], &[]), 3).unwrap();
+        assert_eq!(
+            checker(&of(&[(1, 1), (2, 1), (4, 2)], &[]), 4),
+            Err(CHECKER),
+            "asked for in another term"
+        );
+        assert_eq!(checker(&of(&[(1, 1), (2, 1), (4, 1)], &[]), 3), Err(CHECKER), "one vote too few");
+        assert_eq!(
+            checker(&of(&[(1, 1), (2, 1), (3, 2), (4, 2)], &[]), 3),
+            Err(CHECKER),
+            "nobody is replaced"
+        );
+    }
+
+    #[test]
+    fn learners_that_join_become_voters_by_themselves_and_others_do_not() {
+        let before = of(&[(1, 1)], &[(2, JOINS), (3, Learner::Waits)]);
+        let checker = |next: Configuration| {
+            ChangeProvenance::default().check_begun(1, &begun(&before, &next), |_| true)
+        };
+        checker(of(&[(1, 1), (2, 2)], &[(3, Learner::Waits)])).unwrap();
+        assert_eq!(checker(of(&[(1, 1), (2, 1)], &[(3, Learner::Waits)])).unwrap_err().checker, CHECKER);
+        assert_eq!(checker(of(&[(1, 1), (3, 1)], &[(2, JOINS)])).unwrap_err().checker, CHECKER);
+    }
+
+    #[test]
+    fn a_learner_too_many_is_seen() {
+        let one = of(&[(1, 1)], &[(2, Learner::Waits)]);
+        let two = of(&[(1, 1)], &[(2, Learner::Waits), (3, Learner::Waits)]);
+        let none = of(&[(1, 1)], &[]);
+        let add = |id| MemberChange::Add { id: node(id), peer_urls: Vec::new(), learner: Learner::Waits };
+        provenance(add(2), false).check_begun(1, &begun(&none, &one), |_| true).unwrap();
+        let seen = provenance(add(3), false).check_begun(1, &begun(&one, &two), |_| true).unwrap_err();
+        assert_eq!(seen.checker, CHECKER);
+    }
+
+    #[test]
+    fn a_change_that_leaves_no_quorum_in_reach_is_seen_unless_it_is_forced() {
+        let (before, next) = (of(&[(1, 1), (2, 1), (3, 1)], &[]), of(&[(1, 1), (2, 1)], &[]));
+        let removal = || MemberChange::Remove { id: node(3) };
+        let checker = |force, there: u64| {
+            provenance(removal(), force).check_begun(1, &begun(&before, &next), |id| id == node(there))
+        };
+        checker(false, 2).unwrap();
+        checker(true, 3).unwrap();
+        assert_eq!(checker(false, 3).unwrap_err().checker, REACHABLE);
+    }
+
+    #[test]
+    fn a_voter_that_lacks_what_was_long_committed_is_seen() {
+        let (before, next) = (of(&[(1, 1)], &[(2, JOINS)]), of(&[(1, 1), (2, 2)], &[]));
+        let committed = vec![(100, Index(5)), (200, Index(9))];
+        let mut provenance = ChangeProvenance { committed, ..ChangeProvenance::default() };
+        let checker = |provenance: &ChangeProvenance, holds: u64| {
+            let has = |id, index| id == node(1) || index <= Index(holds);
+            provenance.check_caught_up(&begun(&before, &next), 250, 100, has)
+        };
+        checker(&provenance, 5).unwrap();
+        assert_eq!(checker(&provenance, 4).unwrap_err().checker, CAUGHT_UP);
+        provenance.on_asked(Term(3), Wanted::Exactly(next.clone()), false);
+        checker(&provenance, 4).unwrap();
+    }
+
+    fn with_info(configuration: &Configuration, id: u64, info: &MemberInfo) -> Configuration {
+        let mut context = configuration.context.clone();
+        context.insert(node(id), info.encode());
+        Configuration { context, ..configuration.clone() }
+    }
+
+    #[test]
+    fn addresses_that_nobody_asked_for_in_this_term_are_seen() {
+        let peer_urls = vec!["http://2.example:1".to_owned()];
+        let provenance =
+            provenance(MemberChange::Update { id: node(2), peer_urls: peer_urls.clone() }, false);
+        let before = of(&[(1, 1), (2, 1)], &[]);
+        let next = with_info(&before, 2, &MemberInfo { peer_urls, ..MemberInfo::default() });
+        let checker = |term| {
+            let begun = Begun { term: Term(term), ..begun(&before, &next) };
+            provenance.check_begun(1, &begun, |_| true)
+        };
+        checker(3).unwrap();
+        assert_eq!(checker(4).unwrap_err().checker, CHECKER);
+    }
+
+    #[test]
+    fn what_a_member_has_not_said_of_itself_is_seen() {
+        let said = MemberInfo { name: "m2".into(), directory_id: Some(7), ..MemberInfo::default() };
+        let peer_urls = vec!["http://2.example:1".to_owned()];
+        let known = MemberInfo { peer_urls, ..MemberInfo::default() };
+        let before = with_info(&of(&[(1, 1), (2, 1)], &[]), 2, &known);
+        let mut provenance = ChangeProvenance::default();
+        provenance.said.insert(node(2), said.clone());
+        let checker = |info: MemberInfo| {
+            let next = with_info(&before, 2, &info);
+            provenance.check_begun(1, &begun(&before, &next), |_| true).map_err(|broken| broken.checker)
+        };
+        let told = MemberInfo { peer_urls: known.peer_urls.clone(), ..said.clone() };
+        checker(told.clone()).unwrap();
+        assert_eq!(checker(said), Err(CHECKER), "its address for members is forgotten");
+        assert_eq!(checker(MemberInfo { name: "m3".into(), ..told }), Err(CHECKER));
+    }
+}

@@ -1,0 +1,312 @@
+//! The responses to operators' requests for membership changes are true. A change that is reported as done was made, and
+//! the reason of a refusal was true at some time since the request. "Certainly not made" is only reported if no other
+//! member was asked to make the change. A request from one start of a member is not answered by the reply to a request
+//! from another start.
+
+use std::collections::BTreeMap;
+
+use tenure_kv::KvReplica;
+use tenure_raft::{Configuration, Event, Index, Learner, NodeId, RoleKind};
+use tenure_replica::{
+    ChangeFailure, ChangeMembers, ChangeRefusal, Changed, MemberChange, MemberInfo, PeerMessage, RequestId,
+};
+
+use super::addresses::were_taken;
+use super::change_provenance::waiting;
+use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::history::History;
+use crate::observation::{MemberView, Observation};
+
+const PASSED_ON: &str = "change-forwarded-verbatim";
+const NOT_DONE: &str = "definite-failure-is-definite";
+const ANSWERED: &str = "no-cross-incarnation-reply";
+const IN_VAIN: &str = "no-stale-change";
+const DONE: &str = "done-change-was-made";
+const REFUSAL: &str = "refusal-is-true";
+
+/// The reported outcome of a change.
+type Outcome = Result<Changed, ChangeFailure>;
+
+/// A change that was requested from a member.
+#[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
+struct Asked {
+    change: MemberChange,
+    force: bool,
+    /// The request was forwarded to another member.
+    is_sent: bool,
+    /// A leader has answered the request of this start, or may do so without a message, as it is the member itself.
+    is_answered: bool,
+    /// The requested result was already there at the time of the request.
+    is_stale_noop: bool,
+    /// The commit index at the time of the request.
+    committed: Index,
+}
+
+/// The changes that were requested and are not answered yet.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct ChangeResponses {
+    asked: BTreeMap<(NodeId, RequestId), Asked>,
+}
+
+impl Checker for ChangeResponses {
+    const RULES: &'static [&'static str] = &[PASSED_ON, NOT_DONE, ANSWERED, IN_VAIN, DONE, REFUSAL];
+
+    #[inline]
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+        match observation {
+            Observation::ChangeAsked { member, request, change, force } => {
+                let asked = Asked::new(moment.history, member, change, *force);
+                self.asked.insert((member.id(), *request), asked);
+            }
+            Observation::Sent { member, message: PeerMessage::ChangeMembers(message), .. } => {
+                if let Some(asked) = self.asked.get_mut(&(member.id(), message.number)) {
+                    return asked.on_sent(message);
+                }
+            }
+            Observation::Arrived {
+                member,
+                message: PeerMessage::MembersChanged(changed),
+                is_heard: true,
+                ..
+            } => {
+                let asked = self.asked.get_mut(&(member.id(), changed.number));
+                if let Some(asked) = asked.filter(|_| changed.boot == member.replica.identity().boot) {
+                    asked.is_answered = true;
+                }
+            }
+            Observation::Raft { member, event: Event::BecameLeader { .. } } => {
+                let its = self.asked.iter_mut().filter(|((id, _), _)| *id == member.id());
+                its.for_each(|(_, asked)| asked.is_answered = true);
+            }
+            Observation::Started { member, .. } => self.asked.retain(|(id, _), _| *id != member.id()),
+            Observation::ChangeAnswered { member, request, outcome, .. } => {
+                if let Some(asked) = self.asked.remove(&(member.id(), *request)) {
+                    asked.check_outcome(member.id(), outcome)?;
+                    return check_true(moment, member, &asked, outcome);
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+impl Asked {
+    fn new(history: &History, member: &MemberView<'_>, change: &MemberChange, force: bool) -> Asked {
+        let is_stale_noop = is_noop(change, history.configuration(), |id| history.was_member(id));
+        Asked {
+            change: change.clone(),
+            force,
+            is_sent: false,
+            is_answered: member.node().role() == RoleKind::Leader,
+            is_stale_noop,
+            committed: history.committed.last_index(),
+        }
+    }
+
+    /// A leader is asked to make the change.
+    fn on_sent(&mut self, message: &ChangeMembers) -> Verdict {
+        self.is_sent = true;
+        require(PASSED_ON, message.change == self.change && message.force == self.force, || {
+            format!("{self:?} is passed on as {message:?}")
+        })
+    }
+
+    /// Checks the outcome that `id` reports against the messages that it has sent and received.
+    fn check_outcome(&self, id: NodeId, outcome: &Outcome) -> Verdict {
+        // A member may know without asking another that nothing is left to do.
+        let is_explained = match outcome {
+            Ok(_) => self.is_answered,
+            Err(ChangeFailure::Refused(_)) => self.is_answered || !self.is_sent,
+            Err(ChangeFailure::Failed(_)) => true,
+        };
+        require(ANSWERED, is_explained, || {
+            format!("{id} says what became of {:?}, and no leader has told it: {outcome:?}", self.change)
+        })?;
+        require(IN_VAIN, !(outcome.is_ok() && self.is_stale_noop), || {
+            format!("{id} says that it has done what was done long ago")
+        })?;
+        let is_certain =
+            matches!(outcome, Err(ChangeFailure::Failed(failure)) if failure.is_certainly_not_done());
+        require(NOT_DONE, !(is_certain && self.is_sent), || {
+            let change = &self.change;
+            format!("{id} has asked for {change:?} and says that it is certainly not made: {outcome:?}")
+        })
+    }
+}
+
+/// Whether nothing is left to do for a change. A member that is about to lose its vote can be promoted again.
+fn is_noop(change: &MemberChange, current: &Configuration, was_member: impl Fn(NodeId) -> bool) -> bool {
+    match change {
+        MemberChange::Remove { id } => was_member(*id) && !current.is_member(*id),
+        MemberChange::Promote { id, .. } => current.voters.contains(*id),
+        MemberChange::Add { .. } | MemberChange::Update { .. } | MemberChange::Publish { .. } => false,
+    }
+}
+
+/// Checks that the reported state of the members was true at some time since the request.
+fn check_true(moment: &Moment<'_>, member: &MemberView<'_>, asked: &Asked, outcome: &Outcome) -> Verdict {
+    let Asked { change, force, committed, .. } = asked;
+    let past = &moment.history.configurations;
+    match outcome {
+        Ok(_) => {
+            let applied = Index(member.replica.store().applied_index());
+            check_done(past, member.id(), *committed, applied, &holds(change))
+        }
+        Err(ChangeFailure::Refused(ChangeRefusal::PeerUrlExists)) if is_taken(past, change) => Ok(()),
+        Err(ChangeFailure::Refused(why)) => {
+            check_refusal(past, *committed, moment.plan.replica.max_learners, change, *force, why)
+        }
+        Err(ChangeFailure::Failed(_)) => Ok(()),
+    }
+}
+
+/// Whether another member has, or had, the new address of this one.
+fn is_taken(past: &[(Index, Configuration)], change: &MemberChange) -> bool {
+    match change {
+        MemberChange::Add { id, peer_urls, .. } | MemberChange::Update { id, peer_urls } => {
+            were_taken(past, peer_urls, *id)
+        }
+        MemberChange::Remove { .. } | MemberChange::Promote { .. } | MemberChange::Publish { .. } => false,
+    }
+}
+
+/// The condition that must have been true at some time if the response is "done".
+fn holds(change: &MemberChange) -> impl Fn(&Configuration) -> bool + '_ {
+    move |configuration| match change {
+        MemberChange::Add { id, .. } => configuration.is_member(*id),
+        MemberChange::Remove { id } => !configuration.is_member(*id),
+        MemberChange::Promote { id, replaces, .. } => {
+            configuration.is_voter(*id) && replaces.is_none_or(|old| !configuration.is_member(old))
+        }
+        MemberChange::Update { id, peer_urls } => MemberInfo::of(configuration, *id).peer_urls == *peer_urls,
+        // No operator asks for it.
+        MemberChange::Publish { .. } => false,
+    }
+}
+
+/// A member that has applied the log up to `applied` reports that a change is done, which was requested when the log was
+/// committed up to `asked`: the result must have been in force at some time in between. `past` are all configurations
+/// until now.
+fn check_done(
+    past: &[(Index, Configuration)],
+    member: NodeId,
+    asked: Index,
+    applied: Index,
+    holds: &dyn Fn(&Configuration) -> bool,
+) -> Verdict {
+    let in_force_then = past.iter().rposition(|(index, _)| *index <= asked).unwrap_or(0);
+    let mut since = past[in_force_then..].iter().take_while(|(index, _)| *index <= applied);
+    let was_so = since.any(|(_, configuration)| holds(configuration));
+    require(DONE, was_so, || {
+        let newest = past.last().map(|(_, configuration)| configuration.to_string()).unwrap_or_default();
+        format!("{member} says that a change is done, and since it was asked for it was not: {newest}")
+    })
+}
+
+/// Checks that the reason of a refusal was true at some time since the request: `past` are all configurations until now,
+/// `asked` is the commit index at the time of the request.
+fn check_refusal(
+    past: &[(Index, Configuration)],
+    asked: Index,
+    max_learners: usize,
+    change: &MemberChange,
+    force: bool,
+    refusal: &ChangeRefusal,
+) -> Verdict {
+    let in_force_then = past.iter().rposition(|(index, _)| *index <= asked).unwrap_or(0);
+    let was =
+        |holds: &dyn Fn(&Configuration) -> bool| past[in_force_then..].iter().any(|(_, then)| holds(then));
+    let is_true = match (refusal, change) {
+        (ChangeRefusal::MemberNotFound, MemberChange::Add { id, .. }) => {
+            past.iter().any(|(_, then)| then.is_member(*id)) && was(&|then| !then.is_member(*id))
+        }
+        (ChangeRefusal::MemberNotFound, MemberChange::Promote { id, replaces, .. }) => {
+            was(&|then| !then.is_member(*id) || replaces.is_some_and(|old| !then.is_voter(old)))
+        }
+        (
+            ChangeRefusal::MemberNotFound,
+            MemberChange::Remove { id } | MemberChange::Update { id, .. } | MemberChange::Publish { id, .. },
+        ) => was(&|then| !then.is_member(*id)),
+        (ChangeRefusal::NotALearner, MemberChange::Promote { id, .. }) => was(&|then| then.is_voter(*id)),
+        (ChangeRefusal::NotCaughtUp, MemberChange::Promote { id, .. }) => {
+            was(&|then| then.learners.contains_key(id))
+        }
+        (ChangeRefusal::TooManyLearners, MemberChange::Add { learner: Learner::Waits, .. }) => {
+            was(&|then| waiting(then) >= max_learners)
+        }
+        (ChangeRefusal::NoVoters, MemberChange::Remove { id }) => {
+            was(&|then| then.voters.iter().all(|(voter, _)| voter == *id))
+        }
+        (&ChangeRefusal::WouldLoseQuorum { needed, of, reachable }, _) => {
+            !force && reachable < needed && needed <= of
+        }
+        // Responses about addresses are checked against the addresses in the log. And configured quorums must still
+        // intersect, whatever members are added or removed.
+        (
+            ChangeRefusal::PeerUrlExists
+            | ChangeRefusal::Unsafe { .. }
+            | ChangeRefusal::NotALearner
+            | ChangeRefusal::NotCaughtUp
+            | ChangeRefusal::TooManyLearners
+            | ChangeRefusal::NoVoters
+            | ChangeRefusal::PermissionDenied,
+            _,
+        ) => false,
+    };
+    require(REFUSAL, is_true, || format!("{change:?} is refused: {refusal}, which was not so since"))
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_raft::Voters;
+
+    use super::*;
+
+    fn node(id: u64) -> NodeId {
+        NodeId::new(id).unwrap()
+    }
+
+    fn of(ids: &[u64]) -> Configuration {
+        Configuration { voters: Voters::of(ids.iter().map(|&id| node(id))), ..Configuration::default() }
+    }
+
+    #[test]
+    fn a_change_that_is_called_done_and_was_not_made_is_seen() {
+        let past = [(Index(0), of(&[1, 2, 3])), (Index(5), of(&[1, 2]))];
+        let done = |asked, applied, gone: u64| {
+            let is_gone = |then: &Configuration| !then.is_member(node(gone));
+            check_done(&past, node(1), Index(asked), Index(applied), &is_gone)
+        };
+        done(3, 9, 3).unwrap();
+        done(9, 9, 3).unwrap();
+        assert_eq!(done(3, 4, 3).unwrap_err().checker, DONE);
+        assert_eq!(done(3, 9, 1).unwrap_err().checker, DONE);
+    }
+
+    /// Seed 1500004712.
+    #[test]
+    fn a_member_that_is_about_to_lose_its_vote_can_be_promoted() {
+        let promote = MemberChange::Promote { id: node(2), votes: None, replaces: None };
+        let joint = Configuration { old_voters: Some(Voters::of([node(1), node(2)])), ..of(&[1]) };
+        assert!(!is_noop(&promote, &joint, |_| true));
+        assert!(is_noop(&promote, &of(&[1, 2]), |_| true));
+    }
+
+    #[test]
+    fn a_refusal_without_a_reason_is_seen() {
+        let past = [(Index(0), of(&[1])), (Index(5), of(&[1, 2]))];
+        let assess_since = |asked, id, refusal| {
+            let change = MemberChange::Remove { id: node(id) };
+            check_refusal(&past, Index(asked), 1, &change, false, &refusal)
+        };
+        let checker = |id, refusal| assess_since(5, id, refusal);
+        checker(3, ChangeRefusal::MemberNotFound).unwrap();
+        assess_since(4, 2, ChangeRefusal::MemberNotFound).unwrap();
+        assert_eq!(checker(2, ChangeRefusal::MemberNotFound).unwrap_err().checker, REFUSAL);
+        assert_eq!(checker(2, ChangeRefusal::NoVoters).unwrap_err().checker, REFUSAL);
+        let lost = ChangeRefusal::WouldLoseQuorum { needed: 1, of: 1, reachable: 1 };
+        assert_eq!(checker(2, lost).unwrap_err().checker, REFUSAL);
+    }
+}

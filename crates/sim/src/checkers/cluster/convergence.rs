@@ -1,0 +1,53 @@
+//! What a healed cluster must reach (behaviours F2, Q3): the majority answers a write, a membership change is made, and
+//! at the end all members are equal.
+
+use tenure_kv::KvReplica;
+
+use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::observation::{Goal, MemberView, Observation};
+
+const PROGRESS: &str = "progress";
+const CONVERGENCE: &str = "convergence";
+const CHANGE: &str = "change-completes";
+const WAITING: &str = "waiting-ends";
+
+/// Checks the end of a run.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Convergence;
+
+impl Checker for Convergence {
+    const RULES: &'static [&'static str] = &[PROGRESS, CONVERGENCE, CHANGE, WAITING];
+
+    #[inline]
+    fn observe(&mut self, _: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+        match observation {
+            Observation::Stuck { goal, .. } => {
+                let rule = match goal {
+                    Goal::Progress => PROGRESS,
+                    Goal::Convergence => CONVERGENCE,
+                    Goal::Change => CHANGE,
+                    Goal::NobodyWaits => WAITING,
+                };
+                require(rule, false, || observation.to_string())
+            }
+            Observation::AtRest { members } => check_equal(members),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn check_equal(members: &[MemberView<'_>]) -> Verdict {
+    let mut first = None;
+    for member in members {
+        let its = member.replica.store().snapshot().hash_kv(0);
+        let expected = first.get_or_insert(its);
+        require(CONVERGENCE, *expected == its, || {
+            format!(
+                "the keys of {} have another hash than those of others: {its:?}, not {expected:?}",
+                member.id()
+            )
+        })?;
+        member.replica.store().check_invariants();
+    }
+    Ok(())
+}

@@ -1,0 +1,244 @@
+//! Membership changes (paper §6; behaviours C1–C4): one at a time, each through the joint configuration, and every
+//! member uses the newest configuration in its log, committed or not.
+//!
+//! The committed log alone shows that the majorities of consecutive configurations intersect: C-old, C-old,new with
+//! exactly the same old voters, C-new with exactly the same new ones.
+
+use std::collections::BTreeMap;
+
+use tenure_raft::{
+    Configuration, Entry, EntryId, Envelope, Event, Index, Message, Node, NodeId, Payload, RoleKind,
+    Snapshot, Voters,
+};
+use tenure_replica::{CheckpointJob, PeerMessage};
+
+use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::history::History;
+use crate::observation::{MemberView, Observation};
+use crate::workload::Content;
+
+const CHECKER: &str = "one-change-at-a-time";
+const QUORUMS: &str = "quorums-intersect";
+const SNAPSHOT: &str = "snapshot-configuration";
+const ONCE: &str = "member-id-unique";
+const IN_FORCE: &str = "newest-configuration-in-force";
+const VOTER: &str = "leader-is-voter";
+
+/// Checks the configurations.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Membership {
+    /// The configuration of each member that was last compared with its log.
+    in_force: BTreeMap<NodeId, Configuration>,
+}
+
+impl Checker for Membership {
+    const RULES: &'static [&'static str] = &[CHECKER, QUORUMS, SNAPSHOT, ONCE, IN_FORCE, VOTER];
+
+    #[inline]
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+        let history = moment.history;
+        match observation {
+            Observation::Sent { message: PeerMessage::Raft(envelope), .. } => check_in_time(
+                envelope,
+                history.leaders.first_of(envelope.term),
+                history.committed.last_index(),
+            ),
+            Observation::Committed { entry, content: Content::Configuration(next), .. } => {
+                // Through the service, a removed member never comes back under its id.
+                check_committed(&history.configurations, *entry, next, moment.plan.faults.asks_any_member)
+            }
+            Observation::Started { member, .. } => {
+                self.in_force.remove(&member.id());
+                check_snapshot(history, member.id(), member.node().log().snapshot())
+            }
+            Observation::Raft { member, event: Event::SnapshotInstalled { .. } } => {
+                check_snapshot(history, member.id(), member.node().log().snapshot())
+            }
+            Observation::CheckpointJobBegun { member, job: CheckpointJob::Take { snapshot, .. }, .. } => {
+                check_snapshot(history, member.id(), snapshot)
+            }
+            Observation::Settled { member, .. } => self.on_settled(history, member),
+            Observation::AtRest { members } => check_leader(history, members),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Membership {
+    fn on_settled(&mut self, history: &History, member: &MemberView<'_>) -> Verdict {
+        let is_checked = self.in_force.get(&member.id()) == Some(member.in_force);
+        if !is_checked && check_in_force(history, member.node(), member.in_force)? {
+            self.in_force.insert(member.id(), member.in_force.clone());
+        }
+        check_stepped_down(member.node())
+    }
+}
+
+/// A leader begins a change only when it has committed an entry of its own term, `first_of_term` or a later one
+/// (Ongaro, raft-dev, 10 July 2015, "bug in single-server membership changes"; behaviour C1). Completing a change
+/// whose joint configuration is committed does not count as beginning one.
+fn check_in_time(envelope: &Envelope, first_of_term: Option<Index>, committed: Index) -> Verdict {
+    let Message::AppendEntries { slice, .. } = &envelope.message else { return Ok(()) };
+    let begins = |entry: &&Entry| {
+        let is_joint =
+            matches!(&entry.payload, Payload::Configuration(configuration) if configuration.is_joint());
+        is_joint && entry.id.term == envelope.term
+    };
+    let is_in_time = first_of_term.is_some_and(|first| first <= committed);
+    let early = slice.entries().iter().find(begins).filter(|_| !is_in_time);
+    require(CHECKER, early.is_none(), || {
+        let id = early.map(|entry| entry.id).unwrap_or_default();
+        format!("{} begins a change at {id}, and no entry of its term is committed", envelope.from)
+    })
+}
+
+/// A configuration is committed; `history` has all earlier ones.
+fn check_committed(
+    history: &[(Index, Configuration)],
+    id: EntryId,
+    next: &Configuration,
+    are_ids_used_once: bool,
+) -> Verdict {
+    let (_, newest) = history.last().expect("there is a first one");
+    let follows = match (&newest.old_voters, &next.old_voters) {
+        // A change begins, from the current voters.
+        (None, Some(old_voters)) => *old_voters == newest.voters,
+        // Only learners are added or removed, or a change is completed with the voters of its joint configuration.
+        (None | Some(_), None) => next.voters == newest.voters,
+        (Some(_), Some(_)) => false,
+    };
+    require(CHECKER, follows, || format!("{newest} is followed by {next} at {id}"))?;
+    let meets = next.halves().all(quorums_meet);
+    require(QUORUMS, meets, || format!("two quorums of {next} at {id} can decide apart"))?;
+    let was_member = |id: NodeId| history.iter().any(|(_, configuration)| configuration.is_member(id));
+    let is_back = |id: NodeId| !newest.is_member(id) && was_member(id);
+    let back = next.members().find(|&id| are_ids_used_once && is_back(id));
+    require(ONCE, back.is_none(), || format!("{back:?} has been a member before, and is one again at {id}"))
+}
+
+/// Any two election quorums have a voter in common, and so has each of them with any commit quorum (behaviour Q5).
+fn quorums_meet(voters: &Voters) -> bool {
+    let all: u64 = voters.iter().map(|(_, votes)| u64::from(votes)).sum();
+    let apart = |one: u64, other: u64| one + other <= all;
+    voters.quorums().is_none_or(|quorums| {
+        !apart(quorums.election_votes, quorums.election_votes)
+            && !apart(quorums.election_votes, quorums.commit_votes)
+    })
+}
+
+/// A snapshot contains the configuration at its last entry.
+fn check_snapshot(history: &History, member: NodeId, snapshot: &Snapshot) -> Verdict {
+    let at = snapshot.last_included.index;
+    let Some((since, then)) = history.configurations.iter().rfind(|(index, _)| *index <= at) else {
+        return Ok(());
+    };
+    // The first configuration is not an entry: a member that joins later knows no members until it receives a
+    // configuration.
+    let has_not_heard = *since == Index(0) && snapshot.configuration.voters.is_empty();
+    require(SNAPSHOT, has_not_heard || *then == snapshot.configuration, || {
+        format!("{member} has a snapshot at {at} with {}, not {then}", snapshot.configuration)
+    })
+}
+
+/// A member uses `configuration`: it must be the newest in its log. Returns whether this could be checked: a
+/// configuration that a leader has just created is unknown before it is sent or written.
+fn check_in_force(history: &History, node: &Node, configuration: &Configuration) -> Verdict<bool> {
+    let log = node.log();
+    let mut expected = &log.snapshot().configuration;
+    for index in (log.snapshot().last_included.index.0 + 1..=log.last_index().0).rev().map(Index) {
+        let term = log.term_at(index).unwrap_or_default();
+        match history.payload_of(EntryId::new(index, term)) {
+            None => return Ok(false),
+            Some(Payload::Empty | Payload::Command(_)) => {}
+            Some(Payload::Configuration(found)) => {
+                expected = found;
+                break;
+            }
+        }
+    }
+    require(IN_FORCE, configuration == expected, || {
+        format!("{} uses {configuration}, and in its log is {expected}", node.id())
+    })?;
+    Ok(true)
+}
+
+/// A leader without a vote steps down as soon as it has committed that configuration (paper §6).
+fn check_stepped_down(node: &Node) -> Verdict {
+    let (log, configuration) = (node.log(), node.configuration());
+    let is_done = node.role() == RoleKind::Leader
+        && !configuration.is_joint()
+        && log.configuration_index() <= log.commit_index();
+    require(VOTER, !is_done || configuration.is_voter(node.id()), || {
+        format!("{} has committed {configuration}, and still leads", node.id())
+    })
+}
+
+/// A leader that is no longer a voter steps down when its change is done (paper §6, behaviour C4).
+fn check_leader(history: &History, members: &[MemberView<'_>]) -> Verdict {
+    let leaders = members.iter().map(MemberView::node).filter(|node| node.role() == RoleKind::Leader);
+    let Some(leader) = leaders.max_by_key(|node| node.current_term()) else { return Ok(()) };
+    let configuration = history.configuration();
+    require(VOTER, configuration.is_voter(leader.id()), || {
+        format!("at rest {} leads {configuration}, and has no vote", leader.id())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_raft::{ClusterTime, LogSlice, Term};
+
+    use super::*;
+
+    fn voters(ids: &[u64]) -> Voters {
+        Voters::of(ids.iter().filter_map(|&id| NodeId::new(id)))
+    }
+
+    fn joint(new: &[u64], old: &[u64]) -> Configuration {
+        Configuration { old_voters: Some(voters(old)), ..plain(new) }
+    }
+
+    fn plain(ids: &[u64]) -> Configuration {
+        Configuration { voters: voters(ids), ..Configuration::default() }
+    }
+
+    fn committed(configurations: &[Configuration]) -> Verdict {
+        let mut history = vec![(Index(0), plain(&[1, 2, 3]))];
+        configurations.iter().zip(1..).try_for_each(|(configuration, index)| {
+            check_committed(&history, EntryId::new(Index(index), Term(1)), configuration, true)?;
+            history.push((Index(index), configuration.clone()));
+            Ok(())
+        })
+    }
+
+    #[test]
+    fn a_change_without_its_joint_configuration_is_seen() {
+        committed(&[joint(&[1, 4], &[1, 2, 3]), plain(&[1, 4]), joint(&[4], &[1, 4]), plain(&[4])]).unwrap();
+        for wrong in [
+            vec![plain(&[1, 4])],
+            vec![joint(&[1, 4], &[1, 2])],
+            vec![joint(&[1, 4], &[1, 2, 3]), plain(&[1, 2, 3])],
+            vec![joint(&[1, 4], &[1, 2, 3]), joint(&[4], &[1, 4])],
+        ] {
+            assert_eq!(committed(&wrong).unwrap_err().checker, CHECKER);
+        }
+        let back = [joint(&[1], &[1, 2, 3]), plain(&[1]), joint(&[1, 2], &[1])];
+        assert_eq!(committed(&back).unwrap_err().checker, ONCE);
+    }
+
+    #[test]
+    fn a_change_before_its_time_is_seen() {
+        let [leader, follower] = [1, 2].map(|id| NodeId::new(id).unwrap());
+        let sent = |configuration: Configuration, committed: u64| {
+            let id = EntryId::new(Index(7), Term(3));
+            let entry =
+                Entry { id, time: ClusterTime(0), payload: Payload::Configuration(Box::new(configuration)) };
+            let slice = LogSlice::parse(EntryId::new(Index(6), Term(3)), vec![entry]).unwrap();
+            let message = Message::AppendEntries { slice, leader_commit: Index(committed) };
+            let envelope = Envelope { from: leader, to: follower, term: Term(3), message };
+            check_in_time(&envelope, Some(Index(5)), Index(committed))
+        };
+        sent(joint(&[1], &[1, 2]), 5).unwrap();
+        assert_eq!(sent(joint(&[1], &[1, 2]), 4).unwrap_err().checker, CHECKER);
+        sent(plain(&[1]), 4).unwrap();
+    }
+}

@@ -1,0 +1,12 @@
+//! The cluster as a whole: membership, recovery, bounded resources, and liveness.
+
+pub(super) mod addresses;
+pub(super) mod calm;
+pub(super) mod change_provenance;
+pub(super) mod change_responses;
+pub(super) mod convergence;
+pub(super) mod membership;
+pub(super) mod recovery;
+pub(super) mod resources;
+pub(super) mod unknown_peers;
+pub(super) mod wipes;

@@ -1,0 +1,74 @@
+//! A member stops, or fails to start, only for a reason: an injected fault of its disk. A full disk is not a reason:
+//! members tolerate it, and serve reads (`docs/internals/adr/0012-a-full-disk.md`).
+
+use tenure_replica::{CheckpointDone, RecoveryError};
+use tenure_wal::WalError;
+
+use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::observation::{MemberError, Observation};
+
+const CHECKER: &str = "recovery";
+const FULL: &str = "full-disk-is-borne";
+const EIO: i32 = 5;
+const ENOSPC: i32 = 28;
+
+/// Checks why members stop.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Recovery {
+    /// A chunk of a checkpoint was read with a flipped bit.
+    has_misread: bool,
+}
+
+impl Checker for Recovery {
+    const RULES: &'static [&'static str] = &[CHECKER, FULL];
+
+    #[inline]
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+        match observation {
+            Observation::Stopped { member, error, has_reserve, .. } => {
+                require(CHECKER, is_planned(error), || format!("{member} stops without cause: {error}"))?;
+                // A write into allocated space may fail for lack of space: then the disk has failed.
+                let may_be_a_fault = moment.plan.faults.disk_error_us.is_some();
+                require(FULL, may_be_a_fault || is_for_a_segment(error) || !has_reserve, || {
+                    format!("{member} stops because its disk is full: {error}")
+                })
+            }
+            Observation::CheckpointJobDone { member, done, is_misread, .. } => {
+                self.has_misread |= *is_misread;
+                let CheckpointDone::Damaged { last_included } = done else { return Ok(()) };
+                // The network flips no bits: a chunk arrives as the member has read it.
+                require(CHECKER, self.has_misread, || {
+                    format!("what {member} is sent as {last_included} is no checkpoint")
+                })
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Whether the error is one that the simulated disks were told to return.
+fn is_planned(error: &MemberError) -> bool {
+    error.io_error().is_some_and(|error| matches!(error.raw_os_error(), Some(EIO | ENOSPC)))
+}
+
+/// A member that starts writes to its log, and no other space can be released for a segment that this might need.
+fn is_for_a_segment(error: &MemberError) -> bool {
+    matches!(error, MemberError::Data(RecoveryError::Log(WalError::NoSpace { .. })))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use super::*;
+
+    #[test]
+    fn only_what_a_simulated_disk_says_is_a_cause() {
+        let error = |code| MemberError::Directory(io::Error::from_raw_os_error(code));
+        assert!(is_planned(&error(EIO)) && is_planned(&error(ENOSPC)));
+        assert!(
+            !is_planned(&error(13)) && !is_planned(&MemberError::Directory(io::Error::other("os error 5")))
+        );
+        assert!(!is_planned(&MemberError::Data(RecoveryError::Mismatch("os error 5".to_owned()))));
+    }
+}

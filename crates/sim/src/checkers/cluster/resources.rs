@@ -1,0 +1,124 @@
+//! Resources: every queue is bounded, at every moment; a member with idle workers waits for nothing from them; and in
+//! the quiet phase the log is short.
+//!
+//! The invariants of `tenure-raft` bound the queues inside the core.
+
+use std::collections::VecDeque;
+
+use tenure_kv::{Kv, Replica};
+use tenure_raft::{Node, invariants};
+use tenure_replica::{CheckpointJob, LogJob, Options};
+
+use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::observation::Observation;
+
+const CHECKER: &str = "bounded-queues";
+const KEPT: &str = "acknowledged-is-kept";
+/// How many checkpoints may be taken from the durable entries when a disk begins to stall.
+const MAX_COMPACTIONS: usize = 32;
+
+/// Checks the queues.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Resources;
+
+impl Checker for Resources {
+    const RULES: &'static [&'static str] = &[CHECKER, KEPT];
+
+    #[inline]
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+        let options = &moment.plan.replica;
+        match observation {
+            Observation::Settled { member, log_jobs, checkpoint_jobs, is_busy } => {
+                let queued = Queued::new(log_jobs, checkpoint_jobs);
+                check(member.replica, queued, options, moment.plan.machines())?;
+                let halt = member.replica.halt();
+                require(KEPT, halt.is_none(), || format!("{}: {halt:?}", member.id()))?;
+                if *is_busy { Ok(()) } else { check_idle(member.node()) }
+            }
+            Observation::AtRest { members } => {
+                members.iter().try_for_each(|member| check_log(member.node(), options))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The jobs that wait for a member's workers.
+#[derive(Clone, Copy, Default, Debug)]
+struct Queued {
+    log_jobs: usize,
+    /// In addition, jobs of the log: one after each checkpoint that was taken while the log's disk stalled. (There is an
+    /// end to them, because entries that such a disk has not stored are not applied.)
+    compactions: usize,
+    checkpoint_jobs: usize,
+    /// In addition, arriving chunks of a checkpoint.
+    chunks: usize,
+    chunk_bytes: usize,
+}
+
+impl Queued {
+    fn new(log_jobs: &VecDeque<LogJob>, checkpoint_jobs: &VecDeque<CheckpointJob<Kv>>) -> Queued {
+        let mut queued = Queued::default();
+        for job in log_jobs {
+            match job {
+                LogJob::Compact { .. } => queued.compactions += 1,
+                LogJob::Write { .. } | LogJob::Read { .. } | LogJob::Reset { .. } | LogJob::GiveUpSpares => {
+                    queued.log_jobs += 1;
+                }
+            }
+        }
+        for job in checkpoint_jobs {
+            match job {
+                CheckpointJob::Store { chunk, .. } => {
+                    queued.chunks += 1;
+                    queued.chunk_bytes += chunk.data.len();
+                }
+                CheckpointJob::Take { .. }
+                | CheckpointJob::Load { .. }
+                | CheckpointJob::Install { .. }
+                | CheckpointJob::Scrub
+                | CheckpointJob::ServeRepair { .. }
+                | CheckpointJob::Reserve { .. } => queued.checkpoint_jobs += 1,
+            }
+        }
+        queued
+    }
+}
+
+/// Checks a member among `machines`.
+fn check(replica: &Replica, queued: Queued, options: &Options, machines: usize) -> Verdict {
+    let (id, (pending_writes, pending_reads)) = (replica.node().id(), replica.pending());
+    let within = pending_writes <= options.max_requests && pending_reads <= options.max_requests;
+    require(CHECKER, within, || {
+        let bound = options.max_requests;
+        format!("at {id} wait {pending_writes} writes and {pending_reads} reads, of {bound} that may")
+    })?;
+    // A read and a repair for each other member, and one of each kind of job that exists only once.
+    let (log_jobs, checkpoint_jobs) = (machines + 4, 2 * machines + 4);
+    let within = queued.log_jobs <= log_jobs
+        && queued.compactions <= MAX_COMPACTIONS
+        && queued.checkpoint_jobs <= checkpoint_jobs
+        // At most the leader's window, which the last chunk may exceed.
+        && queued.chunks <= options.raft.max_inflight_messages
+        && queued.chunk_bytes <= options.raft.max_inflight_bytes + options.raft.snapshot_chunk_bytes;
+    require(CHECKER, within, || format!("the workers of {id} have a queue: {queued:?}"))
+}
+
+/// Checks a member with idle workers: it cannot wait for anything from them.
+fn check_idle(node: &Node) -> Verdict {
+    let waits_for = invariants::loading_for(node).next();
+    require(CHECKER, waits_for.is_none(), || {
+        let follower = waits_for.expect("somebody is waited for");
+        format!("{} waits for what nobody reads for {follower}", node.id())
+    })
+}
+
+/// The log does not grow without limit: a checkpoint replaces it as often as the options say, or a bounded number of
+/// checkpoints later if a follower needs it.
+fn check_log(node: &Node, options: &Options) -> Verdict {
+    let bound = options.checkpoint_entries.saturating_mul(options.max_checkpoint_delay);
+    let entries = node.log().last_applied().0 - node.log().snapshot().last_included.index.0;
+    require(CHECKER, entries <= bound, || {
+        format!("{} is at rest, and its last checkpoint is {entries} entries old", node.id())
+    })
+}

@@ -1,0 +1,77 @@
+//! A process that is not a member cannot harm a cluster (`docs/internals/adr/0013-strangers.md`). While there is a leader, or was
+//! one lately, an unknown peer's message has no effect. A member without a leader for a long time may have to accept it, and
+//! then the message raises the member's term by a bounded step at most.
+
+use tenure_kv::{KvReplica, Status};
+use tenure_raft::Term;
+use tenure_replica::PeerMessage;
+
+use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::observation::{MemberView, Observation};
+
+const CHECKER: &str = "unknown-peers-change-nothing";
+
+/// Compares members before and after an unknown peer's message.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct UnknownPeers {
+    before: Option<Status>,
+}
+
+impl Checker for UnknownPeers {
+    const RULES: &'static [&'static str] = &[CHECKER];
+
+    #[inline]
+    fn observe(&mut self, _: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+        match observation {
+            Observation::UnknownPeerSpoke { member, message, is_heard: true, .. } => {
+                check_heard(member, message)
+            }
+            Observation::UnknownPeerSpoke { member, .. } => {
+                self.before = Some(member.replica.kv_status());
+                Ok(())
+            }
+            Observation::UnknownPeerIgnored { member } => {
+                let (before, after) = (self.before.take(), member.replica.kv_status());
+                require(CHECKER, before.is_none_or(|before| before == after), || {
+                    format!("{} is moved by an unknown peer, and is {after:?}", member.id())
+                })
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// A member accepts an unknown peer's message.
+fn check_heard(member: &MemberView<'_>, message: &PeerMessage) -> Verdict {
+    let PeerMessage::Raft(envelope) = message else {
+        return require(CHECKER, false, || format!("{} listens to {message:?}", member.id()));
+    };
+    let node = member.node();
+    check_believed(node.current_term(), envelope.term, node.believed_term(envelope.from, envelope.term))
+}
+
+/// An unknown peer's message raises a member's term by a bounded step, and not at all beyond a term that no real cluster
+/// reaches. The bounds are repeated here, since the members' own constants must not decide the check.
+fn check_believed(current: Term, named: Term, believed: Option<Term>) -> Verdict {
+    let jump = named.0.saturating_sub(current.0);
+    let within = match believed {
+        Some(term) => jump <= 1 << 48 && term.0 <= current.0 + (1 << 20),
+        None => true,
+    };
+    require(CHECKER, within, || {
+        format!("in term {current} an unknown peer names {named}, and {believed:?} is believed")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_step_that_is_too_large_is_seen() {
+        check_believed(Term(5), Term(9), Some(Term(9))).unwrap();
+        check_believed(Term(5), Term(1 << 62), None).unwrap();
+        assert_eq!(check_believed(Term(5), Term(1 << 30), Some(Term(1 << 30))).unwrap_err().checker, CHECKER);
+        assert!(check_believed(Term(5), Term(1 << 62), Some(Term(6))).is_err());
+    }
+}

@@ -1,0 +1,183 @@
+//! No lease ends early (behaviour A3). A client knows until when its lease must exist: from its last request on, for the
+//! TTL of the lease, measured by the fastest clock that a member may have. So no two clients hold a lock at the same time
+//! (behaviour Z3): one that was told that its claim is the first holds it until it releases it, or its lease may end.
+
+use std::collections::BTreeMap;
+
+use tenure_raft::NodeId;
+use tenure_replica::RequestId;
+
+use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::observation::Reply;
+use crate::observation::{Fault, Observation};
+use crate::workload::{LeaseAction, LockStep, place_of};
+
+const EARLY: &str = "lease-not-early";
+const EXCLUSIVE: &str = "lock-exclusive";
+const SECOND_US: u64 = 1_000_000;
+const PPM: u64 = 1_000_000;
+
+/// A request to a member.
+#[derive(Clone, Copy, Debug)]
+struct Asked {
+    action: LeaseAction,
+    at_us: u64,
+    /// The sum of all jumps of clocks by then.
+    jumped_us: u64,
+}
+
+/// A lease, as its client knows it.
+#[derive(Clone, Copy, Default, Debug)]
+struct Held {
+    ttl_s: i64,
+    /// When the client knew that it was granted.
+    granted_at_us: Option<u64>,
+    /// The time until which it must exist, if no clock had ever jumped ahead.
+    sure_until_us: u64,
+    /// Its client has the lock, as long as the lease exists.
+    has_lock: bool,
+    /// When the client last asked to release the lock.
+    released_at_us: u64,
+}
+
+/// The leases that clients hold, or no longer renew.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Leases {
+    asked: BTreeMap<(NodeId, RequestId), Asked>,
+    held: BTreeMap<i64, Held>,
+    /// The sum of all jumps of clocks, by which leases may end earlier.
+    jumped_us: u64,
+}
+
+impl Checker for Leases {
+    const RULES: &'static [&'static str] = &[EARLY, EXCLUSIVE];
+
+    #[inline]
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+        match observation {
+            Observation::Fault { fault: Fault::ClockChanged { jump_us, .. }, .. } => {
+                self.jumped_us += jump_us;
+            }
+            Observation::Started { member, .. } => self.asked.retain(|(id, _), _| *id != member.id()),
+            &Observation::LeaseAsked { member, request, action } => {
+                self.on_asked((member, request), action, moment.at_us);
+            }
+            Observation::LeaseAnswered { member, request, reply } => {
+                let Some(asked) = self.asked.remove(&(*member, *request)) else { return Ok(()) };
+                let drift_ppm = moment.plan.max_clock_drift_ppm;
+                match reply {
+                    Reply::Write(Ok(written)) if written.result.is_ok() && asked.action.is_grant() => {
+                        self.was_there(asked, moment.at_us, drift_ppm);
+                    }
+                    Reply::KeepAlive(Ok(renewed)) if renewed.ttl_s > 0 => {
+                        self.was_there(asked, moment.at_us, drift_ppm);
+                    }
+                    Reply::KeepAlive(Ok(_)) => return self.check_ended(asked, moment.at_us),
+                    Reply::Read(Ok(read)) => {
+                        let place = place_of(asked.action.id(), &read.state);
+                        if place.is_some_and(|place| place.is_first) {
+                            return self.on_locked(asked, moment.at_us);
+                        }
+                    }
+                    _ => {}
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+impl Leases {
+    fn on_asked(&mut self, request: (NodeId, RequestId), action: LeaseAction, at_us: u64) {
+        match action {
+            LeaseAction::Grant { id, ttl_s } => {
+                self.held.insert(id, Held { ttl_s, ..Held::default() });
+            }
+            LeaseAction::Revoke { id } => drop(self.held.remove(&id)),
+            LeaseAction::Lock { id, step: LockStep::Release { .. } } => {
+                if let Some(held) = self.held.get_mut(&id) {
+                    (held.has_lock, held.released_at_us) = (false, at_us);
+                }
+            }
+            LeaseAction::Lock { .. } | LeaseAction::Renew { .. } => {}
+        }
+        self.asked.insert(request, Asked { action, at_us, jumped_us: self.jumped_us });
+    }
+
+    /// The lease existed at some time since this request.
+    fn was_there(&mut self, asked: Asked, now_us: u64, drift_ppm: u64) {
+        let Some(held) = self.held.get_mut(&asked.action.id()) else { return };
+        // Measured by the fastest clock allowed.
+        let lasts_us = held.ttl_s as u64 * SECOND_US * PPM / (PPM + drift_ppm);
+        held.sure_until_us = held.sure_until_us.max(asked.at_us + lasts_us + asked.jumped_us);
+        held.granted_at_us.get_or_insert(now_us);
+    }
+
+    /// A client is told that its claim is the first.
+    fn on_locked(&mut self, asked: Asked, now_us: u64) -> Verdict {
+        let (id, jumped_us) = (asked.action.id(), self.jumped_us);
+        let exists = |held: &Held| held.sure_until_us.saturating_sub(jumped_us) > now_us;
+        let Some(own) = self.held.get_mut(&id).filter(|own| own.released_at_us < asked.at_us) else {
+            return Ok(());
+        };
+        own.has_lock = true;
+        if !exists(own) {
+            return Ok(());
+        }
+        let other = self.held.iter().find(|(other, held)| **other != id && held.has_lock && exists(held));
+        require(EXCLUSIVE, other.is_none(), || {
+            format!("the clients of leases {id} and {other:?} have the lock")
+        })
+    }
+
+    /// A renewal did not find the lease.
+    fn check_ended(&mut self, asked: Asked, now_us: u64) -> Verdict {
+        let id = asked.action.id();
+        let Some(held) = self.held.remove(&id) else { return Ok(()) };
+        // The renewal may have been sent before the grant.
+        let was_there = held.granted_at_us.is_some_and(|granted_at_us| granted_at_us <= asked.at_us);
+        let sure_until_us = held.sure_until_us.saturating_sub(self.jumped_us);
+        require(EARLY, !was_there || sure_until_us <= now_us, || {
+            format!("lease {id} of {} s is gone, {} us early", held.ttl_s, sure_until_us - now_us)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lease_that_ends_early_is_seen() {
+        let checker = |ended_at_us, jumped_us| {
+            let mut leases = Leases::default();
+            let asked = |at_us| Asked { action: LeaseAction::Renew { id: 7 }, at_us, jumped_us: 0 };
+            leases.held.insert(7, Held { ttl_s: 2, ..Held::default() });
+            leases.was_there(asked(1_000), 2_000, 0);
+            leases.jumped_us = jumped_us;
+            leases.check_ended(asked(3_000), ended_at_us).map_err(|broken| broken.checker)
+        };
+        assert_eq!(checker(2_001_000, 0), Ok(()));
+        assert_eq!(checker(2_000_999, 0), Err(EARLY));
+        assert_eq!(checker(2_000_999, 1), Ok(()));
+    }
+
+    #[test]
+    fn two_holders_are_seen() {
+        let mut leases = Leases::default();
+        let look = |id| LeaseAction::Lock { id, step: LockStep::Look };
+        let asked = |id, at_us| Asked { action: look(id), at_us, jumped_us: 0 };
+        for id in [1, 2] {
+            leases.held.insert(id, Held { ttl_s: 2, ..Held::default() });
+            leases.was_there(asked(id, id as u64 * 1_000_000), 2_000_000, 0);
+        }
+        leases.on_locked(asked(1, 2_000_000), 2_000_000).unwrap();
+        assert_eq!(leases.clone().on_locked(asked(2, 2_000_000), 2_999_999).unwrap_err().checker, EXCLUSIVE);
+        leases.clone().on_locked(asked(2, 2_000_000), 3_000_000).unwrap();
+        let release = LeaseAction::Lock { id: 1, step: LockStep::Release { token: 5 } };
+        leases.on_asked((NodeId::new(1).unwrap(), RequestId(1)), release, 2_000_001);
+        leases.on_locked(asked(1, 2_000_000), 2_000_002).unwrap();
+        leases.on_locked(asked(2, 2_000_000), 2_999_999).unwrap();
+    }
+}

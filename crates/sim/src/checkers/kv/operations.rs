@@ -1,0 +1,348 @@
+//! The responses to clients (behaviours L1, M3, M4): acknowledged writes are present, no write is executed twice
+//! or after it was reported as certainly not executed, and every response is linearizable (Herlihy and Wing, 1990).
+//!
+//! Checking a history for linearizability is hard in general, because the order of the operations is unknown.
+//! Here the log defines it: a write happens at the index of its entry, a read at the applied index of the state
+//! that answered it. It remains to check that this order respects real time (an operation that begins after
+//! another was answered comes after it), and that every response is the one that the model gives at that index.
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+
+use tenure_kv::KvReplica;
+use tenure_raft::NodeId;
+use tenure_replica::Failure;
+use tenure_store::{
+    Caller, Event, HasValues, KeyResponse, RangeResponse, Rejection, Response as StoreResponse, Snapshot,
+    StoredValue,
+};
+
+use super::lease_model::Misplaced;
+use super::model::Model;
+use crate::checkers::checker::{Checker, Moment, Verdict, Violation, require};
+use crate::observation::Observation;
+use crate::workload::{
+    Action, Change, ClientResponse, Content, OperationId, Outcome, Response, change_of, is_of_lock,
+    outcome_of, view_of,
+};
+
+const ACKNOWLEDGED: &str = "acknowledged-writes-present";
+const ONCE: &str = "executed-at-most-once";
+const LINEARIZABLE: &str = "linearizability";
+const FENCED: &str = "lock-fenced";
+
+/// The state of an operation.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Stage {
+    /// It was sent, and may be executed.
+    Open,
+    /// The client was told that it is certainly not executed.
+    Refused,
+}
+
+#[derive(Clone, Debug)]
+struct Operation {
+    action: Action,
+    /// It may come into the log several times, and is executed the first time.
+    is_repeatable: bool,
+    /// The latest index that any response had shown when this operation began.
+    floor: u64,
+    stage: Stage,
+    executed: Option<(u64, Outcome)>,
+    /// Its place in the order of the log, according to the response.
+    answered_at: Option<u64>,
+}
+
+impl Operation {
+    /// The client was told that it is certainly not executed.
+    fn refuse(&mut self) {
+        if !self.is_repeatable {
+            self.stage = Stage::Refused;
+        }
+    }
+}
+
+/// Every operation of a run.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Operations {
+    each: Vec<Operation>,
+    model: Model,
+    /// The highest index that any response has shown.
+    shown: u64,
+    /// The compactions that were answered, by the revision up to which each removed history.
+    compacted: BTreeMap<i64, OperationId>,
+}
+
+impl Checker for Operations {
+    const RULES: &'static [&'static str] = &[ACKNOWLEDGED, ONCE, LINEARIZABLE, FENCED];
+
+    #[inline]
+    fn observe(&mut self, _: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+        match observation {
+            Observation::Invoked { operation, action, is_repeatable, .. } => {
+                self.on_invoked(*operation, *action, *is_repeatable);
+                Ok(())
+            }
+            Observation::Rejected { operation } => {
+                self.at(*operation).refuse();
+                Ok(())
+            }
+            Observation::Committed { caller, content, .. } if !self.model.allows(*caller, content) => {
+                self.model.skip();
+                Ok(())
+            }
+            Observation::Committed { entry, time, caller, content, .. } => {
+                self.on_committed(entry.index.0, time.0, *caller, content)
+            }
+            Observation::Answered { operation, response, .. } => match *response {
+                Response::Written { result: Err(Rejection::User(_)), .. } => {
+                    self.on_not_done(*operation, &"a lack of permissions")
+                }
+                Response::Written { result: Err(Rejection::NoSpace), .. } => {
+                    self.on_not_done(*operation, &"a lack of space")
+                }
+                Response::Written { result, revision } => self.on_written(*operation, result, revision),
+                Response::Read { state, result } => self.on_read(*operation, state, result),
+                Response::Failed(failure) => self.on_failed(*operation, failure),
+            },
+            Observation::Completed { operation, response: ClientResponse::Done { .. }, .. } => {
+                self.on_completed(*operation);
+                Ok(())
+            }
+            Observation::AtRest { members } => members
+                .iter()
+                .try_for_each(|member| self.check_state(member.id(), &member.replica.store().snapshot())),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Operations {
+    fn at(&mut self, id: OperationId) -> &mut Operation {
+        &mut self.each[id.0 as usize]
+    }
+
+    // ---- Clients ------------------------------------------------------------------------------------
+
+    /// A client begins an operation, or sends again what was certainly not executed.
+    fn on_invoked(&mut self, id: OperationId, action: Action, is_repeatable: bool) {
+        if let Some(again) = self.each.get_mut(id.0 as usize) {
+            again.stage = Stage::Open;
+            return;
+        }
+        let (floor, stage) = (self.shown, Stage::Open);
+        self.each.push(Operation { action, is_repeatable, floor, stage, executed: None, answered_at: None });
+    }
+
+    /// A client has received a response: every operation that begins from now on comes after it.
+    fn on_completed(&mut self, id: OperationId) {
+        let operation = self.at(id);
+        if let Some(index) = operation.answered_at.filter(|_| operation.action.is_linearizable()) {
+            self.shown = self.shown.max(index);
+        }
+    }
+
+    // ---- The log ------------------------------------------------------------------------------------
+
+    /// The entry at the next index is committed.
+    fn on_committed(
+        &mut self,
+        index: u64,
+        time_us: u64,
+        caller: Option<&Caller>,
+        content: &Content,
+    ) -> Verdict {
+        assert_eq!(index, self.model.last_index() + 1, "the log is executed in order");
+        let nobody_sent = |what: String| {
+            let cause = format!("{index} holds a command that nobody sent: {what}");
+            Err(Violation { checker: ACKNOWLEDGED, cause })
+        };
+        match content {
+            Content::Operation(_, _, Some(serial)) if !self.model.is_due(*serial) => self.model.skip(),
+            Content::Operation(id, ..) => return self.execute(index, *id),
+            Content::Nothing | Content::Configuration(_) => self.model.skip(),
+            Content::Command(command) => match self.model.execute_command(command, caller, time_us) {
+                Ok(()) => {}
+                Err(Misplaced::NobodySent) => return nobody_sent(format!("{command:?}")),
+                Err(Misplaced::NotHolder { token, holder }) => {
+                    let cause =
+                        format!("at {index} a client writes with token {token}, and {holder} has the lock");
+                    return Err(Violation { checker: FENCED, cause });
+                }
+            },
+            Content::Unreadable(bytes) => return nobody_sent(bytes.escape_ascii().to_string()),
+        }
+        Ok(())
+    }
+
+    fn execute(&mut self, index: u64, id: OperationId) -> Verdict {
+        let operation = &mut self.each[id.0 as usize];
+        require(ONCE, operation.executed.is_none(), || {
+            let (before, _) = operation.executed.expect("the rule was broken");
+            format!("{id} ({:?}) is executed at {before} and again at {index}", operation.action)
+        })?;
+        require(ONCE, operation.stage == Stage::Open, || {
+            format!(
+                "{id} ({:?}) is executed at {index}, after it was certainly not executed",
+                operation.action
+            )
+        })?;
+        operation.executed = Some((index, self.model.execute(operation.action, id)));
+        Ok(())
+    }
+
+    // ---- Responses ------------------------------------------------------------------------------------
+
+    /// A member answers a write.
+    fn on_written(
+        &mut self,
+        id: OperationId,
+        result: &Result<StoreResponse, Rejection>,
+        revision: i64,
+    ) -> Verdict {
+        let operation = &mut self.each[id.0 as usize];
+        if let Action::Compact { revision: wanted } = operation.action {
+            return self.on_compacted(id, wanted, result, revision);
+        }
+        // An attempt that was long in flight.
+        if operation.is_repeatable && *result == Err(Rejection::SerialTooOld) {
+            return Ok(());
+        }
+        require(ACKNOWLEDGED, operation.executed.is_some(), || {
+            format!("{id} ({:?}) is acknowledged and not committed", operation.action)
+        })?;
+        let (index, expected) = operation.executed.expect("just checked");
+        let told = match result {
+            // A session is told at least that it was done, and when.
+            Err(Rejection::ResponseNotKept { revision }) if operation.is_repeatable => {
+                (*revision == expected.revision()).then_some(expected)
+            }
+            _ => outcome_of(operation.action, result, revision).filter(|_| revision == expected.revision()),
+        };
+        require(LINEARIZABLE, told == Some(expected), || {
+            format!("{id} ({:?}) at {index} is answered {result:?}, not {expected:?}", operation.action)
+        })?;
+        operation.answered_at = Some(index);
+        check_real_time(id, operation, index)
+    }
+
+    /// A member answers a compaction up to the revision `wanted`.
+    fn on_compacted(
+        &mut self,
+        id: OperationId,
+        wanted: i64,
+        result: &Result<StoreResponse, Rejection>,
+        revision: i64,
+    ) -> Verdict {
+        let fits =
+            matches!(result, Ok(StoreResponse::Keys(KeyResponse::Compact)) | Err(Rejection::Compacted));
+        // Both answers mean that older history is removed, by this compaction or by an earlier one.
+        let compacted = self.model.compact_revision();
+        // Only one compaction may be answered as the one that did it.
+        let is_first = result.is_err()
+            || (self.model.was_compacted_at(wanted) && *self.compacted.entry(wanted).or_insert(id) == id);
+        require(ACKNOWLEDGED, fits && compacted >= wanted && is_first && revision >= wanted, || {
+            format!(
+                "{id}, a compaction up to {wanted}, is answered {result:?} at revision {revision}; compacted is \
+                 {compacted}"
+            )
+        })
+    }
+
+    /// A member answers a read from this state.
+    fn on_read(
+        &mut self,
+        id: OperationId,
+        state: &Snapshot,
+        result: &Result<RangeResponse, Rejection>,
+    ) -> Verdict {
+        let operation = &mut self.each[id.0 as usize];
+        let action = operation.action;
+        let index = state.applied_index();
+        require(LINEARIZABLE, index <= self.model.last_index(), || {
+            format!("{id} ({action:?}) is answered at {index}, which is not committed")
+        })?;
+        let told = result.as_ref().map(view_of).map_err(|rejection| *rejection);
+        let expected = self.model.view(action, index).map(Some);
+        // Another checker knows who may read what.
+        let is_refused = matches!(told, Err(Rejection::User(_)));
+        require(LINEARIZABLE, is_refused || told == expected, || {
+            format!("{id} ({action:?}) at {index} is answered {told:?}, not {expected:?}")
+        })?;
+        operation.answered_at = Some(index);
+        if action.is_linearizable() { check_real_time(id, operation, index) } else { Ok(()) }
+    }
+
+    /// A member reports that it has no response.
+    fn on_failed(&mut self, id: OperationId, failure: Failure) -> Verdict {
+        if failure.is_certainly_not_done() { self.on_not_done(id, &failure) } else { Ok(()) }
+    }
+
+    /// A member reports that an operation is certainly not executed.
+    fn on_not_done(&mut self, id: OperationId, why: &dyn Debug) -> Verdict {
+        let operation = self.at(id);
+        // Of a request that was made before, this says nothing.
+        if operation.is_repeatable {
+            return Ok(());
+        }
+        require(ONCE, operation.executed.is_none(), || {
+            let (index, _) = operation.executed.expect("the rule was broken");
+            format!("{id} ({:?}) was executed at {index}, and fails with {why:?}", operation.action)
+        })?;
+        operation.refuse();
+        Ok(())
+    }
+
+    /// Compares all keys of a member's state, and all changes in its history, with the model.
+    fn check_state(&self, member: NodeId, state: &Snapshot) -> Verdict {
+        let range = Action::GetAll.to_range().expect("reads have a range");
+        let since = state.compact_revision().max(1);
+        let mut all = state.range(&range);
+        let mut changes: Option<Vec<_>> = state.changes(since + 1).ok().map(Iterator::collect);
+        // Which members may have damaged values is up to the checker `values`.
+        let is_loaded = all.iter_mut().all(|all| all.load_with(StoredValue::read).is_ok())
+            && changes.iter_mut().flatten().all(|change| change.kv.load_with(StoredValue::read).is_ok());
+        if !is_loaded {
+            return Ok(());
+        }
+        let told = all.map(|response| view_of(&response));
+        let expected = self.model.view(Action::GetAll, state.applied_index()).map(Some);
+        require(ACKNOWLEDGED, told == expected, || {
+            format!("{member} holds {told:?} at {}, not {expected:?}", state.applied_index())
+        })?;
+        let told = changes.and_then(|changes| changes_of(changes.into_iter()));
+        let foreign = || format!("the history of {member} since {since} has a change that no client made");
+        require(ACKNOWLEDGED, told.is_some(), foreign)?;
+        let told = told.unwrap_or_default();
+        let expected = self.model.changes_behind(since, state.applied_index());
+        require(ACKNOWLEDGED, told == expected, || {
+            let same = told.iter().zip(&expected).take_while(|(told, expected)| told == expected).count();
+            let (told, expected) = (told.get(same), expected.get(same));
+            format!("in the history of {member} since {since}, change {same} is {told:?}, not {expected:?}")
+        })
+    }
+}
+
+/// The changes in a history, by revision and key; `None` if it contains one that no client made, or if they are
+/// out of order.
+fn changes_of(events: impl Iterator<Item = Event>) -> Option<Vec<Change>> {
+    let of_keys = events.filter(|event| !is_of_lock(&event.kv.key));
+    let mut changes = of_keys.map(|event| change_of(&event)).collect::<Option<Vec<_>>>()?;
+    let is_in_order = changes.is_sorted_by_key(|&(revision, ..)| revision);
+    // Within a revision they are in the order of the operations, which the model does not know.
+    changes.sort_by_key(|&(revision, key, _)| (revision, key));
+    is_in_order.then_some(changes)
+}
+
+/// The one requirement of linearizability beyond a sequential order: the order respects real time.
+fn check_real_time(id: OperationId, operation: &Operation, index: u64) -> Verdict {
+    require(LINEARIZABLE, index >= operation.floor, || {
+        format!(
+            "{id} ({:?}) happens at {index}, and began when {} had been shown",
+            operation.action, operation.floor
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,192 @@
+//! Nobody reads or writes what the committed users and roles forbid, and nobody who is allowed to is refused (ADR 19). A write
+//! is decided by the state before its entry, a read by the state that it reads, on whatever member.
+//!
+//! Whether what was refused has really had no effect is verified by the checkers of responses and of watches: their model
+//! executes only what this one allows.
+
+use std::collections::BTreeMap;
+
+use tenure_store::{Caller, Command, Rejection, Response as StoreResponse};
+
+use super::user_model::UserModel;
+use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::observation::Observation;
+use crate::workload::{Action, Content, OperationId, Response};
+
+const CHECKER: &str = "permissions";
+
+/// What the entries of an operation have come to. A client with a session may have several.
+#[derive(Clone, Copy, Default, Debug)]
+struct Decided {
+    allowed: bool,
+    refused: bool,
+}
+
+/// All users and roles that there were, and what they meant for each write.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Permissions {
+    /// After each entry that changed them.
+    states: Vec<(u64, UserModel)>,
+    writes: BTreeMap<OperationId, Decided>,
+}
+
+impl Checker for Permissions {
+    const RULES: &'static [&'static str] = &[CHECKER];
+
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+        match observation {
+            _ if moment.plan.users == 0 => {}
+            Observation::Committed { entry, caller, content, .. } => {
+                self.on_committed(entry.index.0, *caller, content);
+            }
+            Observation::Answered { operation, action, caller, response, .. } => match response {
+                Response::Written { result, .. } if action.is_unique() => {
+                    return self.on_written(*operation, *action, result);
+                }
+                Response::Read { state, result } => {
+                    let is_refused = matches!(result, Err(Rejection::User(_)));
+                    return self.on_read(*operation, *action, *caller, state.applied_index(), is_refused);
+                }
+                Response::Written { .. } | Response::Failed(_) => {}
+            },
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+impl Permissions {
+    /// The users and roles after the entry at `index`.
+    fn at(&self, index: u64) -> UserModel {
+        let later = self.states.partition_point(|(since, _)| *since <= index);
+        later.checked_sub(1).map(|last| self.states[last].1.clone()).unwrap_or_default()
+    }
+
+    fn on_committed(&mut self, index: u64, caller: Option<&Caller>, content: &Content) {
+        let users = self.at(index);
+        let is_allowed = users.allows(caller, content);
+        if let Content::Operation(id, ..) = content {
+            let decided = self.writes.entry(*id).or_default();
+            // Of a session that belongs to another user, or to none, the checker of the operations knows.
+            let has_session = matches!(content, Content::Operation(_, _, Some(_)));
+            decided.allowed |= is_allowed;
+            decided.refused |= !is_allowed || has_session;
+        }
+        if let Content::Command(command) = content
+            && let Command::Users(command) = &**command
+            && is_allowed
+        {
+            let mut users = users;
+            users.execute(command);
+            self.states.push((index, users));
+        }
+    }
+
+    /// A member answers a write.
+    fn on_written(
+        &self,
+        id: OperationId,
+        action: Action,
+        result: &Result<StoreResponse, Rejection>,
+    ) -> Verdict {
+        // There is no entry of a session's write that found no space: another command took its place.
+        let is_replaced = !self.writes.contains_key(&id);
+        let decided = self.writes.get(&id).copied().unwrap_or_default();
+        match result {
+            Err(Rejection::User(why)) => require(CHECKER, decided.refused || is_replaced, || {
+                format!("{id} ({action:?}) is refused ({why}), and its user may do that")
+            }),
+            // Nothing was executed, whatever its user may do.
+            Err(Rejection::NoSpace) => Ok(()),
+            _ => require(CHECKER, decided.allowed || !decided.refused, || {
+                format!("{id} ({action:?}) is answered {result:?}, and its user may not do that")
+            }),
+        }
+    }
+
+    /// A member answers a read from its state after the entry at `index`.
+    fn on_read(
+        &self,
+        id: OperationId,
+        action: Action,
+        caller: Option<&Caller>,
+        index: u64,
+        is_refused: bool,
+    ) -> Verdict {
+        let is_allowed = self.at(index).allows_action(caller, action, id);
+        require(CHECKER, is_refused != is_allowed, || {
+            let told = if is_refused { "refused" } else { "answered" };
+            format!("{id} ({action:?}) of {caller:?} is {told} at {index}; it is allowed: {is_allowed}")
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_store::{Permission, Proof, ROOT, UserCommand};
+
+    use super::*;
+
+    /// `root`, and `ann`, who may read and write a key.
+    fn users(checker: &mut Permissions) {
+        let [root, ann, some] = [ROOT, "ann", "some"].map(str::to_owned);
+        let permission = Permission { reads: true, writes: true, key: "key-01".into(), range_end: "".into() };
+        let changes = [
+            UserCommand::AddUser { name: root.clone(), password: None },
+            UserCommand::GrantRole { user: root.clone(), role: root },
+            UserCommand::AddUser { name: ann.clone(), password: None },
+            UserCommand::AddRole { name: some.clone() },
+            UserCommand::GrantPermission { role: some.clone(), permission },
+            UserCommand::GrantRole { user: ann, role: some },
+            UserCommand::Enable { secret: "secret".into() },
+        ];
+        for (change, index) in changes.into_iter().zip(1..) {
+            checker.on_committed(index, None, &Content::Command(Box::new(Command::Users(change))));
+        }
+    }
+
+    fn caller(name: &str) -> Caller {
+        Caller::User { name: name.to_owned(), proof: Proof::Certificate }
+    }
+
+    #[test]
+    fn what_a_user_may_not_do_and_a_false_refusal_are_seen() {
+        let mut checker = Permissions::default();
+        users(&mut checker);
+        let id = OperationId(1);
+        let read = |key, caller: Option<&Caller>, index, is_refused| {
+            checker.on_read(id, Action::Get { key }, caller, index, is_refused).is_ok()
+        };
+        let (ann, root) = (caller("ann"), caller(ROOT));
+        assert!(read(2, None, 6, false), "users are not enabled yet");
+        for (key, caller, may_read) in
+            [(1, Some(&ann), true), (2, Some(&ann), false), (2, Some(&root), true), (1, None, false)]
+        {
+            assert!(read(key, caller, 7, !may_read) && !read(key, caller, 7, may_read), "{key} {caller:?}");
+        }
+        assert!(!checker.at(7).allows_action(Some(&ann), Action::GetAll, id));
+        assert!(
+            !checker.at(7).allows_action(Some(&ann), Action::Delete { key: 1 }, id),
+            "its end is another key"
+        );
+    }
+
+    #[test]
+    fn a_write_is_checked_by_its_entry() {
+        let mut checker = Permissions::default();
+        users(&mut checker);
+        let refused = Err(Rejection::User(tenure_store::UserRejection::PermissionDenied));
+        for (key, result, other) in
+            [(1, Ok(StoreResponse::Users), &refused), (2, refused.clone(), &Ok(StoreResponse::Users))]
+        {
+            let (id, action) = (OperationId(u32::from(key)), Action::Put { key });
+            checker.on_committed(
+                7 + u64::from(key),
+                Some(&caller("ann")),
+                &Content::Operation(id, action, None),
+            );
+            assert!(checker.on_written(id, action, &result).is_ok());
+            assert_eq!(checker.on_written(id, action, other).unwrap_err().checker, CHECKER);
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! Values on disk (ADR 39): every record has its value, after each crash, snapshot and removal of files; and the unsaved values
+//! stay within their bound.
+//!
+//! That the event loop never reads from a disk is an assertion of the store. That thresholds, caches and failed reads change no
+//! result follows from the hashes of the states, and from the responses.
+
+use tenure_kv::{Kv, KvReplica};
+use tenure_raft::NodeId;
+use tenure_replica::CheckpointDone;
+use tenure_store::{Store, ValueError};
+
+use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::observation::Observation;
+use crate::plan::Plan;
+
+const KEPT: &str = "every-record-has-its-value";
+const BOUNDED: &str = "unsaved-values-are-bounded";
+
+/// Checks the values of members whose files the simulation has not damaged.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Values;
+
+impl Checker for Values {
+    const RULES: &'static [&'static str] = &[KEPT, BOUNDED];
+
+    #[inline]
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+        let plan = moment.plan;
+        match observation {
+            _ if !plan.has_value_files => Ok(()),
+            Observation::Started { member, .. } => check_kept(plan, member.id(), member.replica.store()),
+            Observation::CheckpointJobDone {
+                member,
+                done:
+                    CheckpointDone::Installed { .. } | CheckpointDone::Taken { holds_obsolete_files: true, .. },
+                installed,
+                ..
+            } => installed.map(Kv::store).map_or(Ok(()), |store| check_kept(plan, *member, store)),
+            Observation::AtRest { members } => {
+                members.iter().try_for_each(|member| check_kept(plan, member.id(), member.replica.store()))
+            }
+            Observation::Settled { member, .. } => check_bounded(plan, member.id(), member.replica.store()),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn is_damaged(plan: &Plan, member: NodeId) -> bool {
+    plan.faults.bad_sectors_ppm > 0 && member.as_u64() == 1
+}
+
+fn check_kept(plan: &Plan, member: NodeId, store: &Store) -> Verdict {
+    let stored = store.puts().filter(|(_, value)| value.bytes().is_none());
+    let mut errors =
+        stored.filter_map(|(revision, value)| store.values().get(value.reference(revision)).read().err());
+    // A planned fault of the disk may have hit when the file was opened.
+    let is_planned = |error: &ValueError| error.errno.is_some() || error.kind == std::io::ErrorKind::Other;
+    let error = errors.find(|error| !is_planned(error)).filter(|_| !is_damaged(plan, member));
+    require(KEPT, error.is_none(), || format!("{member} cannot read a value: {error:?}"))
+}
+
+fn check_bounded(plan: &Plan, member: NodeId, store: &Store) -> Verdict {
+    let can_save = plan.faults.full_disk_us.is_none()
+        && plan.faults.disk_error_us.is_none()
+        && !is_damaged(plan, member);
+    // The last entry may cross the bound. It has up to two values, and may copy a third.
+    let entry_bytes = 3 * plan.clients.value_bytes;
+    let (bytes, bound) =
+        (store.values().unsaved_bytes(), 3 * plan.replica.max_unsaved_bytes + entry_bytes as u64);
+    require(BOUNDED, !can_save || bytes <= bound, || {
+        format!("{member} has {bytes} bytes of unsaved values, of {bound} that it may")
+    })
+}

@@ -1,0 +1,170 @@
+//! The promises of watches, by name: events arrive in the order of their revisions (ordered), each once (unique), none is
+//! missing (reliable), those of one revision arrive together (atomic), a new watch that begins after the end of the last
+//! one continues without a gap (resumable, by the same rules), and progress notifications are true (bookmarkable). A
+//! compaction does not end the watch of a client that reads everything at once (reliable, too).
+//!
+//! The actual events are known from the committed log, through the model.
+
+use std::collections::BTreeMap;
+
+use tenure_raft::{Event, NodeId};
+use tenure_store::EventKind;
+use tenure_store::watch::{WatchBody, WatchResponse};
+
+use super::model::Model;
+use crate::checkers::checker::{Checker, Moment, Verdict, Violation, require};
+use crate::observation::Observation;
+use crate::workload::{Change, change_of, next_after};
+
+const ORDERED: &str = "watch-ordered";
+const UNIQUE: &str = "watch-unique";
+const RELIABLE: &str = "watch-reliable";
+const ATOMIC: &str = "watch-atomic";
+const BOOKMARKABLE: &str = "watch-bookmarkable";
+const CREATED: &str = "watch-created";
+
+/// The events that a watcher has received.
+#[derive(Clone, Debug)]
+struct Watcher {
+    keys: [u8; 2],
+    /// It has received everything before this revision.
+    next: i64,
+    /// Its current watch was confirmed as created.
+    is_created: bool,
+    /// The member of its current watch.
+    member: NodeId,
+    /// No compaction may end its current watch.
+    must_last: bool,
+}
+
+/// All watchers, and the actual events.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Watches {
+    model: Model,
+    watchers: BTreeMap<usize, Watcher>,
+}
+
+impl Checker for Watches {
+    const RULES: &'static [&'static str] = &[ORDERED, UNIQUE, RELIABLE, ATOMIC, BOOKMARKABLE, CREATED];
+
+    #[inline]
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+        match observation {
+            Observation::Committed { time, caller, content, .. } if moment.plan.watchers > 0 => {
+                self.model.take(*caller, content, time.0);
+            }
+            &Observation::WatchBegun { watcher, member, keys, must_last, .. } => {
+                let next = self.watchers.get(&watcher).map_or(1, |known| known.next);
+                let begun = Watcher { keys, next, is_created: false, member, must_last };
+                self.watchers.insert(watcher, begun);
+            }
+            // The member does not know what happened between its state and the one that it has received.
+            Observation::Raft { member, event: Event::SnapshotInstalled { .. } } => {
+                let there = self.watchers.values_mut().filter(|watcher| watcher.member == member.id());
+                there.for_each(|watcher| watcher.must_last = false);
+            }
+            Observation::WatchTold { watcher, response } => {
+                if let Some(known) = self.watchers.get_mut(watcher) {
+                    known.check(&format!("watcher {watcher}"), response, &self.model)?;
+                    known.next = next_after(known.next, response);
+                    known.is_created = true;
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+impl Watcher {
+    fn check(&self, who: &str, response: &WatchResponse, model: &Model) -> Verdict {
+        let until = response.revision.unwrap_or(0);
+        let [first, last] = self.keys;
+        let happened = || model.changes(first..=last, self.next..=until);
+        match &response.body {
+            WatchBody::Created if !self.is_created => Ok(()),
+            WatchBody::Events { events, .. } if self.is_created => {
+                let told = events.iter().map(|event| {
+                    let kind = if event.is_delete { EventKind::Delete } else { EventKind::Put };
+                    change_of(&tenure_store::Event { kind, kv: event.kv })
+                });
+                let told: Vec<Change> = told.collect::<Option<_>>().unwrap_or_default();
+                check_told(who, &told, self.next, until, &happened())
+            }
+            WatchBody::Progress if self.is_created => check_nothing(who, until, &happened()),
+            WatchBody::Compacted { compact_revision } if self.is_created => {
+                require(RELIABLE, !self.must_last, || {
+                    format!(
+                        "{who} has read everything, and the compaction at {compact_revision} ends its watch"
+                    )
+                })?;
+                check_forgotten(who, self.next, *compact_revision, model.compact_revision())
+            }
+            body => Err(Violation { checker: CREATED, cause: format!("{who} is told {body:?}") }),
+        }
+    }
+}
+
+/// A watch receives events, complete up to a revision; `next` is the first revision that it had not received. `happened`
+/// are all matching events from there to that revision.
+fn check_told(who: &str, told: &[Change], next: i64, until: i64, happened: &[Change]) -> Verdict {
+    require(ORDERED, told.is_sorted_by_key(|&(revision, ..)| revision), || {
+        format!("{who} is told of {told:?}, out of order")
+    })?;
+    require(UNIQUE, told.iter().all(|&(revision, ..)| revision >= next) && !has_twins(told), || {
+        format!("{who} has been told of all before {next}, and is told of {told:?}")
+    })?;
+    let missing: Vec<&Change> = happened.iter().filter(|change| !told.contains(change)).collect();
+    let is_torn = |missing: &&Change| told.iter().any(|other| other.0 == missing.0);
+    require(ATOMIC, !missing.iter().any(is_torn), || {
+        format!("{who} is told of a part of a revision, without {missing:?}")
+    })?;
+    require(RELIABLE, missing.is_empty() && told.len() == happened.len(), || {
+        format!("{who} is told up to {until} of {told:?}, and {happened:?} has happened since {next}")
+    })
+}
+
+/// A watch is told that there were no events up to a revision.
+fn check_nothing(who: &str, until: i64, happened: &[Change]) -> Verdict {
+    require(BOOKMARKABLE, happened.is_empty(), || {
+        format!("{who} is told that there is nothing else up to {until}, and has not heard of {happened:?}")
+    })
+}
+
+/// A watch is told that the events it needs are compacted.
+fn check_forgotten(who: &str, next: i64, said: i64, compacted: i64) -> Verdict {
+    require(RELIABLE, next < said && said <= compacted, || {
+        format!(
+            "{who} goes on at {next} and is told that all before {said} is forgotten; that is {compacted}"
+        )
+    })
+}
+
+fn has_twins(told: &[Change]) -> bool {
+    told.iter().enumerate().any(|(place, change)| told[..place].contains(change))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn verdict_of(told: &[Change], happened: &[Change]) -> Option<&'static str> {
+        check_told("one", told, 5, 9, happened).err().map(|violation| violation.checker)
+    }
+
+    #[test]
+    fn each_broken_promise_has_its_name() {
+        let [five, six, also_six, seven] = [(5, 0, None), (6, 0, None), (6, 1, None), (7, 0, None)];
+        let all = [five, six, also_six, seven];
+        assert_eq!(verdict_of(&all, &all), None);
+        assert_eq!(verdict_of(&[six, also_six, five, seven], &all), Some(ORDERED));
+        assert_eq!(verdict_of(&[(4, 0, None), five], &[five]), Some(UNIQUE));
+        assert_eq!(verdict_of(&[five, five], &[five]), Some(UNIQUE));
+        assert_eq!(verdict_of(&[five, six, seven], &all), Some(ATOMIC));
+        assert_eq!(verdict_of(&[five, seven], &all), Some(RELIABLE));
+        assert_eq!(verdict_of(&[five], &[]), Some(RELIABLE));
+        assert!(check_nothing("one", 9, &[five]).is_err());
+        assert!(check_forgotten("one", 5, 6, 6).is_ok());
+        assert!(check_forgotten("one", 5, 5, 6).is_err() && check_forgotten("one", 5, 7, 6).is_err());
+    }
+}

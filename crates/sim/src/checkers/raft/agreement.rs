@@ -1,0 +1,364 @@
+//! How far two logs are known to agree (paper §5.3, figure 2).
+//!
+//! - A leader's `matchIndex` is the "index of highest log entry known to be replicated on server": the entry must
+//!   be on that server's disk, as long as that is in the leader's term.
+//! - A follower commits, and acknowledges, only entries that it has compared with its leader: `min(leaderCommit, index
+//!   of last new entry)`. Later entries in its log may be from a former leader.
+//! - A message of an earlier term changes nothing (§5.1: "if a server receives a request with a stale term number,
+//!   it rejects the request").
+//! - A server that receives a later term adopts it (§5.1: "if one server's current term is smaller than the other's,
+//!   then it updates its current term to the larger value"). The exception is a vote request to a server that hears a
+//!   leader (thesis §4.2.3).
+//!
+//! All of these can be violated for a long time before an entry is lost; the checker detects it at once.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tenure_raft::{AppendReply, EntryId, Envelope, HardState, Index, Message, Node, NodeId, RoleKind, Term};
+use tenure_replica::PeerMessage;
+
+use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::history::Disks;
+use crate::observation::Observation;
+
+const KNOWN: &str = "match-index-is-durable";
+const SHOWN: &str = "only-verified-entries";
+const STALE: &str = "stale-term-ignored";
+const LATER: &str = "later-term-adopted";
+/// The most by which an unknown peer's message raises a member's term (docs/internals/adr/0013-strangers.md).
+const UNKNOWN_PEERS_STEP: u64 = 1 << 20;
+
+/// The entries that the leader of a term has sent to a follower.
+#[derive(Clone, Default, Debug)]
+struct Shown {
+    through: Index,
+    /// Appends that arrived before the entries that they follow: `(prev, last)`. A faulty leader may repeat one millions of times.
+    early: BTreeSet<(Index, Index)>,
+}
+
+/// The entries sent to all followers.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Agreement {
+    shown: BTreeMap<(NodeId, Term), Shown>,
+    /// A message is being handled.
+    arriving: Option<(Before, Arriving)>,
+}
+
+/// The state of a node before a message arrives.
+#[derive(Clone, Debug)]
+struct Before {
+    hard_state: HardState,
+    commit_index: Index,
+    last: EntryId,
+    role: RoleKind,
+    matches: Vec<(NodeId, Index)>,
+}
+
+/// The properties of a message that matter after it was handled.
+#[derive(Clone, Copy, Debug)]
+struct Arriving {
+    term: Term,
+    /// Whether the sender is a member, as far as the receiver knows.
+    is_known: bool,
+    /// Whether it is a vote request, a pre-vote request, or TimeoutNow: these do not always change the receiver's term.
+    may_be_unheard: bool,
+}
+
+impl Arriving {
+    fn new(node: &Node, from: NodeId, envelope: &Envelope) -> Arriving {
+        let is_known = node.knows(from);
+        let may_be_unheard = match envelope.message {
+            Message::PreVote { .. } | Message::RequestVote { leadership_transfer: false, .. } => true,
+            // They bypass the rule that protects a live leader, so they count only from members.
+            Message::RequestVote { leadership_transfer: true, .. } | Message::TimeoutNow => !is_known,
+            _ => false,
+        };
+        Arriving { term: envelope.term, is_known, may_be_unheard }
+    }
+}
+
+impl Checker for Agreement {
+    const RULES: &'static [&'static str] = &[KNOWN, SHOWN, STALE, LATER];
+
+    #[inline]
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+        match observation {
+            Observation::Arrived { member, from, message: PeerMessage::Raft(envelope), is_heard: true } => {
+                let node = member.node();
+                self.on_arrival(node, envelope);
+                self.arriving = Some((Before::of(node), Arriving::new(node, *from, envelope)));
+                Ok(())
+            }
+            Observation::Handled { member } => match self.arriving.take() {
+                Some((before, arriving)) => self.on_handled(&before, member.node(), arriving),
+                None => Ok(()),
+            },
+            Observation::Sent { message: PeerMessage::Raft(envelope), .. } => self.on_send(envelope),
+            Observation::Settled { member, .. } => check_known(member.node(), &moment.history.disks),
+            Observation::Started { member, .. } => {
+                self.on_started(member.id());
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Before {
+    fn of(node: &Node) -> Before {
+        Before {
+            hard_state: node.status().hard_state,
+            commit_index: node.log().commit_index(),
+            last: node.log().last(),
+            role: node.role(),
+            matches: node.match_indexes().collect(),
+        }
+    }
+
+    /// Whether the node is unchanged. It may have stepped down, because time has passed.
+    fn is_as_before(&self, node: &Node) -> bool {
+        let same_role = node.role() == self.role && node.match_indexes().eq(self.matches.iter().copied());
+        let stepped_down = self.role == RoleKind::Leader && node.role() == RoleKind::Follower;
+        (same_role || stepped_down)
+            && node.status().hard_state == self.hard_state
+            && node.log().commit_index() == self.commit_index
+            && node.log().last() == self.last
+    }
+}
+
+/// Checks what a leader believes about the others' logs.
+fn check_known(node: &Node, disks: &Disks) -> Verdict {
+    let log = node.log();
+    for (follower, index) in node.match_indexes() {
+        let Some(term) = log.term_at(index).filter(|_| index.0 > 0) else { continue };
+        let entry = EntryId { index, term };
+        // Another leader may have had the follower truncate its log.
+        let disk = disks.of(follower);
+        let follows = disk.hard_state().current_term == node.current_term();
+        require(KNOWN, !follows || disk.holds(entry), || {
+            format!("{} counts {entry} on {follower}, on whose disk it is not", node.id())
+        })?;
+    }
+    Ok(())
+}
+
+impl Agreement {
+    /// The member starts, and has received nothing from a leader yet.
+    fn on_started(&mut self, member: NodeId) {
+        self.shown.retain(|(id, _), _| *id != member);
+    }
+
+    /// A message is about to arrive.
+    fn on_arrival(&mut self, node: &Node, envelope: &Envelope) {
+        if envelope.term < node.current_term() {
+            return;
+        }
+        let log = node.log();
+        let shown = self.shown.entry((node.id(), envelope.term)).or_default();
+        // A committed entry is in every later leader's log (§5.4.3).
+        shown.through = shown.through.max(log.commit_index());
+        match &envelope.message {
+            Message::AppendEntries { slice, .. } => {
+                let (prev, last) = (slice.prev(), slice.last().index);
+                if log.matches(prev) || prev.index <= shown.through {
+                    shown.through = shown.through.max(last);
+                } else {
+                    shown.early.insert((prev.index, last));
+                }
+                shown.take_early();
+            }
+            // The leader reports that the follower's log agrees up to here.
+            Message::Heartbeat { commit_index, .. } | Message::CommitNotice { commit_index } => {
+                shown.through = shown.through.max(*commit_index);
+            }
+            // The content of a snapshot is committed.
+            Message::InstallSnapshot { snapshot, .. } if log.matches(snapshot.last_included) => {
+                shown.through = shown.through.max(snapshot.last_included.index);
+            }
+            _ => {}
+        }
+    }
+
+    /// The message has been handled.
+    fn on_handled(&self, before: &Before, node: &Node, arriving: Arriving) -> Verdict {
+        let Arriving { term, is_known, may_be_unheard } = arriving;
+        let most = if is_known { term } else { Term(before.hard_state.current_term.0 + UNKNOWN_PEERS_STEP) };
+        require(LATER, may_be_unheard || node.current_term() >= term.min(most), || {
+            format!("{} hears of term {term}, and stays in {}", node.id(), node.current_term())
+        })?;
+        if term < before.hard_state.current_term {
+            require(STALE, before.is_as_before(node), || {
+                format!("{} is moved by a message of term {term}, in {}", node.id(), node.current_term())
+            })?;
+        }
+        let commit = node.log().commit_index();
+        let through =
+            self.shown.get(&(node.id(), node.current_term())).map_or(Index(0), |shown| shown.through);
+        let is_news = commit > before.commit_index && node.role() != RoleKind::Leader;
+        require(SHOWN, !is_news || commit <= through, || {
+            format!(
+                "{} commits up to {commit}, and the leader has shown it the log up to {through}",
+                node.id()
+            )
+        })
+    }
+
+    /// A follower answers its leader.
+    fn on_send(&self, envelope: &Envelope) -> Verdict {
+        let Message::AppendEntriesReply(AppendReply::Accepted { match_index: index }) = envelope.message
+        else {
+            return Ok(());
+        };
+        let shown = self.shown.get(&(envelope.from, envelope.term));
+        let through = shown.map_or(Index(0), |shown| shown.through);
+        require(SHOWN, index <= through, || {
+            format!("it was shown the log up to {through}, and sends {envelope}")
+        })
+    }
+}
+
+impl Shown {
+    fn take_early(&mut self) {
+        while let Some(&(prev, last)) = self.early.first()
+            && prev <= self.through
+        {
+            self.early.pop_first();
+            self.through = self.through.max(last);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_raft::{
+        ClusterTime, Configuration, Effect, Entry, LogSlice, Options, Payload, Restored, Snapshot, Time,
+        WriteToken,
+    };
+    use tenure_replica::LogJob;
+
+    use super::*;
+
+    fn arriving(term: u64, is_known: bool, may_be_unheard: bool) -> Arriving {
+        Arriving { term: Term(term), is_known, may_be_unheard }
+    }
+
+    fn id(index: u64, term: u64) -> EntryId {
+        EntryId::new(Index(index), Term(term))
+    }
+
+    fn member(number: u64) -> NodeId {
+        NodeId::new(number).unwrap()
+    }
+
+    /// n2 in term 3, with a log of 1@1 and 2@1.
+    fn follower() -> Node {
+        let configuration = Configuration::of_voters([1, 2, 3].map(member));
+        let restored = Restored {
+            hard_state: HardState { current_term: Term(3), voted_for: None },
+            snapshot: Snapshot { configuration, ..Snapshot::default() },
+            log_start: EntryId::ZERO,
+            unread: Vec::new(),
+            entries: [id(1, 1), id(2, 1)]
+                .map(|id| Entry { id, time: ClusterTime(0), payload: Payload::Empty })
+                .to_vec(),
+        };
+        Node::new(member(2), Options::default(), 1, restored, Time(0))
+    }
+
+    fn append(prev: EntryId, ids: &[EntryId], leader_commit: u64) -> Envelope {
+        let entries =
+            ids.iter().map(|&id| Entry { id, time: ClusterTime(0), payload: Payload::Empty }).collect();
+        let slice = LogSlice::parse(prev, entries).unwrap();
+        let message = Message::AppendEntries { slice, leader_commit: Index(leader_commit) };
+        Envelope { from: member(1), to: member(2), term: Term(3), message }
+    }
+
+    fn accepted(match_index: u64) -> Envelope {
+        let message = Message::AppendEntriesReply(AppendReply::Accepted { match_index: Index(match_index) });
+        Envelope { from: member(2), to: member(1), term: Term(3), message }
+    }
+
+    #[test]
+    fn acknowledging_more_than_was_shown_is_seen() {
+        let (mut agreement, node) = (Agreement::default(), follower());
+        agreement.on_arrival(&node, &append(EntryId::ZERO, &[id(1, 1)], 0));
+        agreement.on_send(&accepted(1)).unwrap();
+        assert_eq!(agreement.on_send(&accepted(2)).unwrap_err().checker, SHOWN);
+        // Entries that arrived early count when the gap before them is filled.
+        agreement.on_arrival(&node, &append(id(4, 3), &[id(5, 3)], 0));
+        assert!(agreement.on_send(&accepted(5)).is_err());
+        agreement.on_arrival(&node, &append(id(1, 1), &[id(2, 3), id(3, 3), id(4, 3)], 0));
+        agreement.on_send(&accepted(5)).unwrap();
+        agreement.on_started(member(2));
+        assert!(agreement.on_send(&accepted(1)).is_err(), "a member that has just started was shown nothing");
+    }
+
+    #[test]
+    fn committing_more_than_was_shown_is_seen() {
+        let (mut agreement, mut node) = (Agreement::default(), follower());
+        let before = Before::of(&node);
+        let envelope = append(EntryId::ZERO, &[id(1, 1), id(2, 1)], 2);
+        node.step(Time(1), envelope.clone());
+        assert_eq!(
+            agreement.on_handled(&before, &node, arriving(3, true, false)).unwrap_err().checker,
+            SHOWN
+        );
+        agreement.on_arrival(&follower(), &envelope);
+        agreement.on_handled(&before, &node, arriving(3, true, false)).unwrap();
+    }
+
+    #[test]
+    fn a_server_that_an_earlier_term_moves_is_seen() {
+        let (agreement, mut node) = (Agreement::default(), follower());
+        let before = Before::of(&node);
+        agreement.on_handled(&before, &node, arriving(2, true, false)).unwrap();
+        node.on_time(Time(u64::MAX / 2));
+        assert_eq!(
+            agreement.on_handled(&before, &node, arriving(2, true, false)).unwrap_err().checker,
+            STALE
+        );
+    }
+
+    #[test]
+    fn a_server_that_does_not_learn_of_a_later_term_is_seen() {
+        let (agreement, node) = (Agreement::default(), follower());
+        let before = Before::of(&node);
+        agreement.on_handled(&before, &node, arriving(4, true, true)).unwrap();
+        assert_eq!(
+            agreement.on_handled(&before, &node, arriving(4, true, false)).unwrap_err().checker,
+            LATER
+        );
+        assert_eq!(
+            agreement.on_handled(&before, &node, arriving(1 << 40, false, false)).unwrap_err().checker,
+            LATER
+        );
+    }
+
+    #[test]
+    fn a_leader_that_counts_what_is_on_no_disk_is_seen() {
+        let mut node = follower();
+        let step = |node: &mut Node, from: u64, term: u64, message: Message| {
+            node.step(
+                Time(u64::MAX / 2),
+                Envelope { from: member(from), to: member(2), term: Term(term), message },
+            );
+        };
+        node.on_time(Time(u64::MAX / 2));
+        step(&mut node, 1, 3, Message::PreVoteReply { proposed_term: Term(4), granted: true });
+        while let Some(effect) = node.poll_effect() {
+            if let Effect::Persist(write) = effect {
+                node.on_persisted(Time(u64::MAX / 2), write.token);
+            }
+        }
+        step(&mut node, 1, 4, Message::RequestVoteReply { granted: true });
+        assert_eq!(node.role(), RoleKind::Leader);
+        let mut disks = Disks::default();
+        let hard_state = Some(HardState { current_term: Term(4), voted_for: Some(member(2)) });
+        let token = WriteToken { attempt: 1, last: EntryId::ZERO };
+        disks.begin(member(1), &LogJob::Write { hard_state, entries: Vec::new(), token });
+        disks.finish(member(1));
+        check_known(&node, &disks).unwrap();
+        step(&mut node, 1, 4, Message::AppendEntriesReply(AppendReply::Accepted { match_index: Index(2) }));
+        assert_eq!(check_known(&node, &disks).unwrap_err().checker, KNOWN);
+    }
+}

@@ -1,0 +1,83 @@
+//! Committed entries stay (paper §5.4.3; behaviour M6): the entry at an index that any server once called
+//! committed is the same on every server, at all times, across restarts.
+
+use tenure_raft::{EntryId, Event, Index, NodeId};
+
+use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::history::Committed;
+use crate::observation::{MemberView, Observation};
+
+const CHECKER: &str = "committed-entries-stay";
+
+/// Compares the entries that members report as committed.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct CommittedStay;
+
+impl Checker for CommittedStay {
+    const RULES: &'static [&'static str] = &[CHECKER];
+
+    #[inline]
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+        let committed = &moment.history.committed;
+        match observation {
+            Observation::Raft { member, event: Event::CommitAdvanced { commit } } => {
+                if committed.is_news(*commit) {
+                    check_news(committed, member, *commit)
+                } else {
+                    check_known(committed, member.id(), *commit)
+                }
+            }
+            Observation::Raft { member, event: Event::SnapshotInstalled { last_included } } => {
+                check_known(committed, member.id(), *last_included)
+            }
+            Observation::Started { member, .. } => {
+                check_known(committed, member.id(), member.node().log().snapshot().last_included)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// A member reports a committed entry at an index where one is known already.
+fn check_known(committed: &Committed, member: NodeId, commit: EntryId) -> Verdict {
+    let known = committed.term_at(commit.index);
+    require(CHECKER, known == Some(commit.term), || match known {
+        Some(term) => {
+            format!("{member} says that {commit} is committed, and {}@{term} is", commit.index)
+        }
+        None => format!("{member} has state up to {commit}, which nobody called committed"),
+    })
+}
+
+/// A member is the first to report that the log is committed up to `commit`. Its log must agree with the earlier
+/// committed entries, and contain all new ones.
+fn check_news(committed: &Committed, member: &MemberView<'_>, commit: EntryId) -> Verdict {
+    let (known, log, id) = (committed.last_index(), member.node().log(), member.id());
+    let agrees = known < log.start().index || log.term_at(known) == committed.term_at(known);
+    require(CHECKER, agrees, || {
+        format!("{id} commits {commit} on top of another entry at {known} than is committed")
+    })?;
+    let lacking = (known.0 + 1..=commit.index.0).map(Index).find(|&index| log.term_at(index).is_none());
+    require(CHECKER, lacking.is_none(), || {
+        format!("{id} commits {commit} and lacks {}", lacking.unwrap_or_default())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_raft::Term;
+
+    use super::*;
+
+    #[test]
+    fn another_entry_at_a_committed_index_is_seen() {
+        let committed = Committed::of_terms(&[1, 1, 2], Term(2));
+        let member = NodeId::new(1).unwrap();
+        check_known(&committed, member, EntryId::new(Index(2), Term(1))).unwrap();
+        assert!(check_known(&committed, member, EntryId::ZERO).is_ok(), "an empty checkpoint");
+        let other = check_known(&committed, member, EntryId::new(Index(3), Term(3)));
+        assert_eq!(other.unwrap_err().checker, CHECKER);
+        let never = check_known(&committed, member, EntryId::new(Index(4), Term(2)));
+        assert!(never.is_err(), "never committed");
+    }
+}

@@ -1,0 +1,44 @@
+//! What must hold for a single member after every step: the invariants of `tenure-raft`, which panic if violated; and
+//! every change must be reported by an event.
+
+use std::collections::BTreeMap;
+
+use tenure_raft::NodeId;
+use tenure_raft::invariants::{self, Summary};
+
+use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::observation::Observation;
+
+const EVENTS: &str = "configuration-events";
+
+/// The state of each member after its last step.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Invariants {
+    before: BTreeMap<NodeId, Summary>,
+}
+
+impl Checker for Invariants {
+    const RULES: &'static [&'static str] = &[EVENTS];
+
+    #[inline]
+    fn observe(&mut self, _: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+        match observation {
+            Observation::Started { member, .. } => {
+                self.before.insert(member.id(), invariants::summary(member.node()));
+                Ok(())
+            }
+            Observation::Settled { member, .. } => {
+                let node = member.node();
+                invariants::check(node);
+                if let Some(before) = self.before.get_mut(&node.id()) {
+                    invariants::check_step(before, node);
+                    *before = invariants::summary(node);
+                }
+                require(EVENTS, member.in_force == node.configuration(), || {
+                    format!("{} uses {}, and said {}", node.id(), node.configuration(), member.in_force)
+                })
+            }
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! Leader completeness (paper §5.4.3, figure 3): "if a log entry is committed in a given term, then that
+//! entry will be present in the logs of the leaders for all higher-numbered terms" (behaviour R9).
+//!
+//! Checked in both directions. When a leader is elected, it must have all entries that earlier terms have
+//! committed. When a leader of an earlier term commits an entry later than that, the leaders elected
+//! meanwhile must have it already. (A leader of an older term may still be elected, by votes that were
+//! delayed for a long time: it need not have the entries that later terms have committed.)
+
+use tenure_raft::{EntryId, Event, Node, Term};
+
+use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::history::{Committed, Entries, Leaders, inherited_by};
+use crate::observation::Observation;
+
+const CHECKER: &str = "leader-completeness";
+
+/// Checks the leaders' logs.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct LeaderCompleteness;
+
+impl Checker for LeaderCompleteness {
+    const RULES: &'static [&'static str] = &[CHECKER];
+
+    #[inline]
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+        let Observation::Raft { member, event } = observation else { return Ok(()) };
+        let history = moment.history;
+        match event {
+            Event::BecameLeader { term, .. } => check_elected(&history.committed, member.node(), *term),
+            Event::CommitAdvanced { commit } if history.committed.is_news(*commit) => {
+                check_committed(&history.leaders, &history.entries, *commit)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Checks a node that has just won `term`.
+fn check_elected(committed: &Committed, node: &Node, term: Term) -> Verdict {
+    let Some(last) = committed.last_before(term) else { return Ok(()) };
+    // By log matching, a log with the last entry has all earlier ones.
+    let has_it = last.index < node.log().start().index || node.log().matches(last);
+    require(CHECKER, has_it, || {
+        let inherited = inherited_by(node, term);
+        format!("{} leads term {term} with a log to {inherited}, and {last} was committed before", node.id())
+    })
+}
+
+/// Checks an entry that is reported as committed for the first time.
+fn check_committed(leaders: &Leaders, entries: &Entries, commit: EntryId) -> Verdict {
+    for (term, inherited) in leaders.after(commit.term) {
+        let there = entries.term_behind(inherited, commit.index);
+        require(CHECKER, there == Some(commit.term), || {
+            format!(
+                "{commit} is committed, and the leader of term {term} was elected with a log to {inherited}"
+            )
+        })?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use tenure_raft::{
+        ClusterTime, Configuration, Entry, Index, NodeId, Options, Payload, Restored, Snapshot, Time,
+    };
+
+    use super::*;
+
+    fn id(index: u64, term: u64) -> EntryId {
+        EntryId::new(Index(index), Term(term))
+    }
+
+    #[test]
+    fn a_leader_without_a_committed_entry_is_seen() {
+        let id = NodeId::new(1).unwrap();
+        let snapshot = Snapshot { configuration: Configuration::of_voters([id]), ..Snapshot::default() };
+        let restored = Restored { snapshot, ..Restored::default() };
+        let node = Node::new(id, Options::default(), 1, restored, Time(0));
+        let committed = Committed::of_terms(&[1, 2], Term(2));
+        assert_eq!(check_elected(&committed, &node, Term(3)).unwrap_err().checker, CHECKER);
+        assert!(check_elected(&committed, &node, Term(2)).is_ok(), "its votes were given before");
+    }
+
+    #[test]
+    fn what_is_committed_later_and_was_not_inherited_is_seen() {
+        let entry = |id| Entry { id, time: ClusterTime(0), payload: Payload::Empty };
+        let mut entries = Entries::default();
+        entries.learn(EntryId::ZERO, &[id(1, 1), id(2, 1), id(3, 2)].map(entry));
+        let leaders = Leaders::of(BTreeMap::from([(Term(3), id(2, 1))]));
+        check_committed(&leaders, &entries, id(2, 1)).unwrap();
+        check_committed(&leaders, &entries, id(3, 3)).unwrap();
+        assert_eq!(check_committed(&leaders, &entries, id(3, 2)).unwrap_err().checker, CHECKER);
+        assert_eq!(leaders.term_at(&entries, Term(3), Index(1)), Some(Term(1)));
+        assert_eq!(leaders.term_at(&entries, Term(3), Index(3)), Some(Term(3)));
+        assert_eq!(leaders.term_at(&entries, Term(4), Index(1)), None);
+    }
+}

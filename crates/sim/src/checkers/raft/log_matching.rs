@@ -1,0 +1,138 @@
+//! Log matching (paper §5.3, figure 3): "if two logs contain an entry with the same index and term, then the
+//! logs are identical in all entries up through the given index" (behaviour R2).
+//!
+//! By induction it is enough that an entry with an index and a term is always the same, and always follows an entry of
+//! the same term. So every entry that is written to a log, sent to a follower or found on a disk is compared with its
+//! first occurrence.
+
+use tenure_raft::{Entry, EntryId, Event, Index, Message, Payload};
+use tenure_replica::{LogJob, PeerMessage};
+
+use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::history::{Entries, History};
+use crate::observation::{MemberView, Observation};
+
+const CHECKER: &str = "log-matching";
+
+/// Compares the entries of all logs.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct LogMatching;
+
+impl Checker for LogMatching {
+    const RULES: &'static [&'static str] = &[CHECKER];
+
+    #[inline]
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+        let history = moment.history;
+        match observation {
+            Observation::Sent { message: PeerMessage::Raft(envelope), .. } => match &envelope.message {
+                Message::AppendEntries { slice, .. } => {
+                    check(&history.entries, slice.prev(), slice.entries())
+                }
+                _ => Ok(()),
+            },
+            Observation::LogJobBegun { member, job: LogJob::Write { entries, .. }, .. } => {
+                let Some(first) = entries.first() else { return Ok(()) };
+                let prev_index = first.id.index.previous();
+                let prev_term = history.disks.of(*member).term_at(prev_index);
+                require(CHECKER, prev_term.is_some(), || format!("{} is written behind a hole", first.id))?;
+                check(&history.entries, EntryId::new(prev_index, prev_term.unwrap_or_default()), entries)
+            }
+            Observation::Started { recovered, .. } => {
+                check(&history.entries, recovered.start, &recovered.entries)
+            }
+            Observation::Raft { member, event: Event::CommitAdvanced { commit } } => {
+                check_proposed(history, member, *commit)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// These entries follow `prev`.
+fn check(known: &Entries, mut prev: EntryId, entries: &[Entry]) -> Verdict {
+    for Entry { id, payload, .. } in entries {
+        require(CHECKER, prev.index.next() == id.index && prev.term <= id.term, || {
+            format!("{id} follows {prev}")
+        })?;
+        if let Some(known) = known.known(*id) {
+            require(CHECKER, known.prev_term == prev.term, || {
+                format!(
+                    "{id} follows an entry of term {} here and of term {} there",
+                    prev.term, known.prev_term
+                )
+            })?;
+            require(CHECKER, is_same(&known.payload, payload), || {
+                format!("{id} is one thing here and another there")
+            })?;
+        }
+        prev = *id;
+    }
+    Ok(())
+}
+
+/// A committed entry that a member reports first must have been written or sent before.
+fn check_proposed(history: &History, member: &MemberView<'_>, commit: EntryId) -> Verdict {
+    for index in (history.committed.last_index().0 + 1..=commit.index.0).map(Index) {
+        let id = EntryId::new(index, member.node().log().term_at(index).unwrap_or_default());
+        require(CHECKER, history.entries.known(id).is_some(), || {
+            format!("{id} is committed, and nobody ever proposed it")
+        })?;
+    }
+    Ok(())
+}
+
+/// Most comparisons compare a command with itself: members share its bytes in memory.
+fn is_same(one: &Payload, other: &Payload) -> bool {
+    match (one, other) {
+        (Payload::Command(one), Payload::Command(other)) => {
+            (one.as_ptr() == other.as_ptr() && one.len() == other.len()) || one == other
+        }
+        (one, other) => one == other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_raft::{ClusterTime, Term};
+
+    use super::*;
+
+    fn entry(index: u64, term: u64, command: &'static str) -> Entry {
+        Entry {
+            id: EntryId::new(Index(index), Term(term)),
+            time: ClusterTime(0),
+            payload: Payload::Command(command.into()),
+        }
+    }
+
+    /// Checks the entries written after the one before the first, and records them.
+    fn written(known: &mut Entries, prev_term: u64, entries: &[Entry]) -> Verdict {
+        let prev = EntryId::new(entries[0].id.index.previous(), Term(prev_term));
+        check(known, prev, entries)?;
+        known.learn(prev, entries);
+        Ok(())
+    }
+
+    #[test]
+    fn one_place_and_term_with_two_commands_is_seen() {
+        let mut log = Entries::default();
+        written(&mut log, 0, &[entry(1, 1, "a"), entry(2, 1, "b")]).unwrap();
+        written(&mut log, 1, &[entry(2, 2, "c")]).unwrap();
+        written(&mut log, 1, &[entry(2, 1, "b")]).unwrap();
+        assert_eq!(written(&mut log, 1, &[entry(2, 1, "x")]).unwrap_err().checker, CHECKER);
+    }
+
+    #[test]
+    fn one_entry_with_two_pasts_is_seen() {
+        let mut log = Entries::default();
+        written(&mut log, 0, &[entry(1, 1, "a"), entry(2, 3, "b")]).unwrap();
+        assert!(written(&mut log, 2, &[entry(2, 3, "b")]).is_err());
+    }
+
+    #[test]
+    fn a_gap_is_seen() {
+        let entries = [entry(3, 1, "a"), entry(5, 1, "b")];
+        assert!(check(&Entries::default(), EntryId::new(Index(2), Term(1)), &entries).is_err());
+    }
+}

@@ -1,0 +1,91 @@
+//! Commitment (paper §5.3, §5.4.2): an entry that a server reports as committed is on the disks of a quorum of every
+//! configuration in force (behaviours Q1, R6). The checker does its own counting, based on the disks, not on what the
+//! leader believes.
+
+use tenure_raft::{Configuration, EntryId, Event, NodeId, Quorum, RoleKind, Term};
+
+use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::history::Disks;
+use crate::observation::Observation;
+use crate::quorum::is_quorum;
+
+const CHECKER: &str = "committed-on-quorum";
+
+/// Counts the durable copies.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct CommittedOnQuorum;
+
+impl Checker for CommittedOnQuorum {
+    const RULES: &'static [&'static str] = &[CHECKER];
+
+    #[inline]
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+        let Observation::Raft { member, event: Event::CommitAdvanced { commit } } = observation else {
+            return Ok(());
+        };
+        let node = member.node();
+        if node.role() == RoleKind::Leader {
+            check_term(node.id(), node.current_term(), *commit)?;
+        }
+        if !moment.history.committed.is_news(*commit) {
+            return Ok(());
+        }
+        check(&moment.history.disks, member.in_force, *commit, node.id())
+    }
+}
+
+/// Checks that `commit`, reported by `reporter`, is durable on a quorum of `configuration`.
+fn check(disks: &Disks, configuration: &Configuration, commit: EntryId, reporter: NodeId) -> Verdict {
+    let has_quorum = is_quorum(configuration, Quorum::Commit, |id| disks.of(id).holds(commit));
+    require(CHECKER, has_quorum, || {
+        let holders: Vec<String> = configuration
+            .members()
+            .filter(|&id| disks.of(id).holds(commit))
+            .map(|id| id.to_string())
+            .collect();
+        format!("{reporter} says that {commit} is committed; of {configuration} it is durable on {holders:?}")
+    })
+}
+
+/// Checks that a leader counts only entries of its own term: earlier entries are committed together with them, and not
+/// by being on a quorum (paper §5.4.2, figure 8).
+fn check_term(leader: NodeId, term: Term, commit: EntryId) -> Verdict {
+    require(CHECKER, commit.term == term, || {
+        format!("{leader} leads term {term} and says that {commit} is committed, of an earlier term")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_raft::{ClusterTime, Entry, HardState, Index, Payload, WriteToken};
+    use tenure_replica::LogJob;
+
+    use super::*;
+
+    #[test]
+    fn half_of_the_disks_is_no_quorum() {
+        let id = |number| NodeId::new(number).unwrap();
+        let mut disks = Disks::default();
+        let configuration = Configuration::of_voters((1..=4).map(id));
+        let entry =
+            Entry { id: EntryId::new(Index(1), Term(1)), time: ClusterTime(0), payload: Payload::Empty };
+        for (number, enough) in [(1, false), (2, false), (3, true)] {
+            let token = WriteToken { attempt: 1, last: entry.id };
+            let hard_state = Some(HardState { current_term: Term(1), voted_for: None });
+            disks.begin(id(number), &LogJob::Write { hard_state, entries: vec![entry.clone()], token });
+            assert!(check(&disks, &configuration, entry.id, id(1)).is_err(), "written and not yet durable");
+            disks.finish(id(number));
+            assert_eq!(check(&disks, &configuration, entry.id, id(1)).is_ok(), enough);
+        }
+        let other = EntryId::new(Index(1), Term(2));
+        assert_eq!(check(&disks, &configuration, other, id(1)).unwrap_err().checker, CHECKER);
+    }
+
+    #[test]
+    fn an_earlier_term_that_is_counted_is_seen() {
+        let id = NodeId::new(1).unwrap();
+        let commit = EntryId::new(Index(2), Term(2));
+        assert!(check_term(id, Term(2), commit).is_ok());
+        assert_eq!(check_term(id, Term(4), commit).unwrap_err().checker, CHECKER);
+    }
+}

@@ -1,0 +1,125 @@
+//! Linearizable reads (thesis §6.4; behaviour L3): a read sees everything that was committed when it was
+//! requested.
+//!
+//! Clients can only notice violations that contradict a response, and the member that answers usually has a newer
+//! state than required. So the rule itself is checked: neither the index that a leader returns, nor the state
+//! that answers the read, may be older than any commit index reported before the request. (A leader knows all
+//! committed entries once it has committed an entry of its own term.)
+
+use std::collections::BTreeMap;
+
+use tenure_raft::{Envelope, Index, Message, NodeId, ReadId};
+use tenure_replica::PeerMessage;
+
+use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::observation::Observation;
+use crate::workload::{OperationId, Response};
+
+const CHECKER: &str = "read-sees-committed";
+const ONCE: &str = "read-id-unique";
+
+/// The pending reads.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Reads {
+    /// The commit index when a member received a client's read.
+    accepted: BTreeMap<OperationId, Index>,
+    /// The commit index when a member asked its leader, and the member's start at that time.
+    asked: BTreeMap<(NodeId, ReadId), (Index, u64)>,
+    /// The number of starts of each member.
+    starts: BTreeMap<NodeId, u64>,
+}
+
+impl Checker for Reads {
+    const RULES: &'static [&'static str] = &[CHECKER, ONCE];
+
+    #[inline]
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+        let committed = moment.history.committed.last_index();
+        match observation {
+            Observation::Sent { message: PeerMessage::Raft(envelope), .. } => {
+                return self.on_send(envelope, committed);
+            }
+            Observation::Accepted { operation, action, .. } if !action.is_write() => {
+                self.accepted.insert(*operation, committed);
+            }
+            Observation::Answered { member, operation, response, .. } => {
+                if let (Some(asked), Response::Read { state, .. }) =
+                    (self.accepted.remove(operation), response)
+                {
+                    return check_answered(*member, asked, Index(state.applied_index()));
+                }
+            }
+            Observation::Started { member, .. } => self.on_started(member.id()),
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+impl Reads {
+    /// A member has restarted: it no longer waits for its earlier requests.
+    fn on_started(&mut self, member: NodeId) {
+        *self.starts.entry(member).or_default() += 1;
+    }
+
+    /// A message is sent while the log is committed up to `committed`.
+    fn on_send(&mut self, envelope: &Envelope, committed: Index) -> Verdict {
+        match envelope.message {
+            Message::ReadIndex { read } => {
+                let start = self.starts.get(&envelope.from).copied().unwrap_or_default();
+                let (_, since) = *self.asked.entry((envelope.from, read)).or_insert((committed, start));
+                require(ONCE, since == start, || {
+                    format!("{} asks {read:?} again, and may be given the old answer", envelope.from)
+                })
+            }
+            Message::ReadIndexReply { read, index: Some(index) } => {
+                // Its response may be duplicated.
+                let (asked, _) = self.asked.get(&(envelope.to, read)).copied().unwrap_or_default();
+                require(CHECKER, index >= asked, || {
+                    format!("{asked} was committed when {} asked, and it is told: {envelope}", envelope.to)
+                })
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// A member answers a read that it received while the log was committed up to `committed`.
+fn check_answered(member: NodeId, committed: Index, applied: Index) -> Verdict {
+    require(CHECKER, applied >= committed, || {
+        format!("{member} answers a read at {applied}, and {committed} was committed when it was asked")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_raft::Term;
+
+    use super::*;
+
+    #[test]
+    fn an_index_from_before_the_question_is_seen() {
+        let [follower, leader] = [1, 2].map(|number| NodeId::new(number).unwrap());
+        let mut reads = Reads::default();
+        let mut send = |from, to, message, committed| {
+            reads.on_send(&Envelope { from, to, term: Term(3), message }, Index(committed))
+        };
+        let response = |index| Message::ReadIndexReply { read: ReadId(7), index: Some(Index(index)) };
+        send(follower, leader, Message::ReadIndex { read: ReadId(7) }, 5).unwrap();
+        send(leader, follower, response(5), 9).unwrap();
+        assert_eq!(send(leader, follower, response(4), 9).unwrap_err().checker, CHECKER);
+        assert!(check_answered(follower, Index(5), Index(4)).is_err());
+    }
+
+    #[test]
+    fn a_number_of_an_earlier_start_is_seen() {
+        let [follower, leader] = [1, 2].map(|number| NodeId::new(number).unwrap());
+        let message = Message::ReadIndex { read: ReadId(7) };
+        let question = Envelope { from: follower, to: leader, term: Term(3), message };
+        let mut reads = Reads::default();
+        reads.on_send(&question, Index(5)).unwrap();
+        reads.on_send(&question, Index(6)).unwrap();
+        reads.on_started(follower);
+        assert_eq!(reads.on_send(&question, Index(6)).unwrap_err().checker, ONCE);
+    }
+}

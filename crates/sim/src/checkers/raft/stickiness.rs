@@ -1,0 +1,54 @@
+//! A server that hears its leader takes part in no other election (thesis §4.2.3): "if a server receives a RequestVote
+//! request within the minimum election timeout of hearing from a current leader, it does not update its term or grant
+//! its vote". So a member that is only partially connected cannot depose a leader. A transfer of leadership is exempt
+//! from this rule.
+
+use tenure_raft::{Envelope, HardState, Message, NodeId, RoleKind};
+use tenure_replica::PeerMessage;
+
+use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::observation::{MemberView, Observation};
+
+const CHECKER: &str = "leader-stickiness";
+
+/// Checks vote requests that must have no effect.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Stickiness {
+    /// A candidate sends a vote request to a member that hears its leader: the candidate, and the member's term and
+    /// vote.
+    disturbance: Option<(NodeId, HardState)>,
+}
+
+impl Checker for Stickiness {
+    const RULES: &'static [&'static str] = &[CHECKER];
+
+    #[inline]
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+        match observation {
+            Observation::Arrived { member, from, message: PeerMessage::Raft(envelope), is_heard: true } => {
+                let timeout_us = moment.plan.replica.raft.election_timeout_us;
+                let is_disturbed = is_disturbed_by(member, envelope, timeout_us);
+                self.disturbance = is_disturbed.then(|| (*from, member.node().status().hard_state));
+                Ok(())
+            }
+            Observation::Handled { member } => {
+                let Some((from, before)) = self.disturbance.take() else { return Ok(()) };
+                require(CHECKER, member.node().status().hard_state == before, || {
+                    let id = member.id();
+                    format!("{id} has just heard its leader, and takes part in the election of {from}")
+                })
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Whether this is a vote request to a member that has heard its leader within the shortest election timeout.
+fn is_disturbed_by(member: &MemberView<'_>, envelope: &Envelope, timeout_us: u64) -> bool {
+    let node = member.node();
+    let follows = |leader: NodeId| node.role() == RoleKind::Follower && node.leader_id() == Some(leader);
+    matches!(envelope.message, Message::RequestVote { leadership_transfer: false, .. })
+        && member
+            .heard_leader
+            .is_some_and(|(leader, at)| follows(leader) && member.clock.since_us(at) < timeout_us)
+}

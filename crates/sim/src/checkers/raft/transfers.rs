@@ -1,0 +1,43 @@
+//! Leadership is transferred without a gap (thesis §3.10): on a requested transfer, TimeoutNow goes only to a member
+//! that has the leader's whole log.
+
+use tenure_raft::{Envelope, Message, Node, NodeId, RoleKind};
+use tenure_replica::PeerMessage;
+
+use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::history::Disks;
+use crate::observation::Observation;
+
+const CHECKER: &str = "transfer-target-up-to-date";
+
+/// Checks the targets of transfers.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Transfers;
+
+impl Checker for Transfers {
+    const RULES: &'static [&'static str] = &[CHECKER];
+
+    #[inline]
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+        let Observation::Sent { member, to, message: PeerMessage::Raft(envelope), .. } = observation else {
+            return Ok(());
+        };
+        let Envelope { message: Message::TimeoutNow, .. } = envelope else { return Ok(()) };
+        // A leader that steps down (it was removed, or its disk stalls) does not wait for its successor to catch up. And if
+        // events are handled in batches, an entry may have been appended since.
+        if member.node().role() != RoleKind::Leader || moment.plan.max_batching_us > 0 {
+            return Ok(());
+        }
+        check(&moment.history.disks, member.node(), *to)
+    }
+}
+
+/// Checks that the whole log of `from` is on the disk of `to`. (A member in a later term may have truncated it, and then
+/// ignores the message.)
+fn check(disks: &Disks, from: &Node, to: NodeId) -> Verdict {
+    let (last, disk) = (from.log().last(), disks.of(to));
+    let is_over = disk.hard_state().current_term > from.current_term();
+    require(CHECKER, is_over || disk.holds(last), || {
+        format!("{} tells {to} to take over, but {to} lacks {last}", from.id())
+    })
+}

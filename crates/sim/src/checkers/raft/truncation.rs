@@ -1,0 +1,153 @@
+//! A log is truncated only at a conflict (paper §5.3: "if an existing entry conflicts with a new one, delete the
+//! existing entry and all that follow it"; §7): entries that agree with the leader's log stay on the disk, whether an
+//! append or a snapshot makes the follower change its log.
+//!
+//! The leader may have counted these entries and may commit them at any moment, and all committed entries are in its
+//! log (§5.4.3). So a follower that truncates more breaks a promise, whether or not an entry is lost this time. (This
+//! does not hold across terms: entries that a follower truncates for one leader may still be committed by the next one,
+//! with other followers.)
+
+use tenure_raft::{EntryId, Index, Node, NodeId, Term};
+use tenure_replica::CheckpointJob;
+
+use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::history::{Change, DurableLog};
+use crate::observation::Observation;
+
+const CHECKER: &str = "truncate-only-on-conflict";
+
+/// Checks the entries that are removed from logs.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Truncation;
+
+impl Checker for Truncation {
+    const RULES: &'static [&'static str] = &[CHECKER];
+
+    #[inline]
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+        let history = moment.history;
+        match observation {
+            Observation::LogJobDone { member } => {
+                let disk = history.disks.of(*member);
+                let term = disk.hard_state().current_term;
+                match history.disks.in_flight(*member).filter(|_| history.leaders.knows(term)) {
+                    Some(change) => {
+                        check_change(*member, disk, change, |index| history.in_leaders_log(term, index))
+                    }
+                    None => Ok(()),
+                }
+            }
+            Observation::Started { member, recovered, .. } => {
+                let (before, after) = (history.disks.of(member.id()), DurableLog::found(recovered));
+                let term = before.hard_state().current_term;
+                if !history.leaders.knows(term) || after.hard_state().current_term != term {
+                    return Ok(());
+                }
+                let agreed = last_agreed(before, |index| history.in_leaders_log(term, index));
+                check(member.id(), term, agreed, |id| after.holds(id))
+            }
+            Observation::CheckpointJobBegun {
+                member, job: CheckpointJob::Install { snapshot, .. }, ..
+            } => check_needed(member.node(), snapshot.last_included),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Checks that a snapshot which is to replace a member's log contains entries that the log lacks: otherwise the log is
+/// kept, including the entries after the snapshot (paper §7). A member that cannot apply them keeps the log, and takes the state.
+fn check_needed(node: &Node, last_included: EntryId) -> Verdict {
+    require(CHECKER, !node.log().matches(last_included) || node.is_apply_paused(), || {
+        format!("{} has {last_included} in its log, and installs a snapshot that ends there", node.id())
+    })
+}
+
+/// Checks a change of a log. `in_leaders_log` returns the term of the entry at an index in the log of the leader of the
+/// disk's term.
+fn check_change(
+    member: NodeId,
+    disk: &DurableLog,
+    change: &Change,
+    in_leaders_log: impl Fn(Index) -> Option<Term>,
+) -> Verdict {
+    let term = disk.hard_state().current_term;
+    // Most changes only append.
+    if change.keeps(disk.last()) || change.hard_state(disk.hard_state()).current_term != term {
+        return Ok(());
+    }
+    check(member, term, last_agreed(disk, in_leaders_log), |id| change.keeps(id))
+}
+
+/// The last entry in which a log agrees with the leader's.
+fn last_agreed(disk: &DurableLog, in_leaders_log: impl Fn(Index) -> Option<Term>) -> Option<EntryId> {
+    let held = (disk.start().index.0 + 1..=disk.last().index.0).rev().map(Index);
+    let mut held = held.filter_map(|index| disk.term_at(index).map(|term| EntryId { index, term }));
+    held.find(|id| in_leaders_log(id.index) == Some(id.term))
+}
+
+fn check(member: NodeId, term: Term, agreed: Option<EntryId>, is_kept: impl Fn(EntryId) -> bool) -> Verdict {
+    require(CHECKER, agreed.is_none_or(is_kept), || {
+        let agreed = agreed.unwrap_or_default();
+        format!("{member} and the leader of term {term} both had {agreed}, and {member} has it no more")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_raft::{
+        ClusterTime, Entry, HardState, Options, Payload, Restored, Snapshot, Time, WriteToken,
+    };
+    use tenure_replica::LogJob;
+
+    use super::*;
+    use crate::history::Disks;
+
+    fn id(index: u64, term: u64) -> EntryId {
+        EntryId::new(Index(index), Term(term))
+    }
+
+    fn write(term: u64, ids: &[EntryId]) -> LogJob {
+        let entries =
+            ids.iter().map(|&id| Entry { id, time: ClusterTime(0), payload: Payload::Empty }).collect();
+        let hard_state = Some(HardState { current_term: Term(term), voted_for: None });
+        LogJob::Write { hard_state, entries, token: WriteToken { attempt: 1, last: EntryId::ZERO } }
+    }
+
+    /// Whether a log of 1@1 to 4@2 may be changed like this in term 3, when the leader has 1@1, 2@2 and then its own
+    /// entries.
+    fn may(job: &LogJob) -> bool {
+        let member = NodeId::new(1).unwrap();
+        let mut disks = Disks::default();
+        disks.begin(member, &write(3, &[id(1, 1), id(2, 2), id(3, 2), id(4, 2)]));
+        disks.finish(member);
+        let leaders = |index: Index| Some(Term([0, 1, 2].get(index.0 as usize).copied().unwrap_or(3)));
+        disks.begin(member, job);
+        let change = disks.in_flight(member).unwrap();
+        check_change(member, disks.of(member), change, leaders).is_ok()
+    }
+
+    #[test]
+    fn a_snapshot_that_the_log_has_is_seen() {
+        let restored = Restored {
+            hard_state: HardState { current_term: Term(3), voted_for: None },
+            snapshot: Snapshot::default(),
+            log_start: EntryId::ZERO,
+            unread: Vec::new(),
+            entries: [id(1, 1), id(2, 2)]
+                .map(|id| Entry { id, time: ClusterTime(0), payload: Payload::Empty })
+                .to_vec(),
+        };
+        let node = Node::new(NodeId::new(1).unwrap(), Options::default(), 1, restored, Time(0));
+        check_needed(&node, id(2, 3)).unwrap();
+        check_needed(&node, id(3, 3)).unwrap();
+        assert_eq!(check_needed(&node, id(1, 1)).unwrap_err().checker, CHECKER);
+    }
+
+    #[test]
+    fn dropping_what_the_leader_has_is_seen() {
+        assert!(may(&write(3, &[id(3, 3)])));
+        assert!(!may(&write(3, &[id(2, 3)])) && !may(&write(3, &[id(1, 1)])));
+        assert!(may(&write(4, &[id(2, 3)])), "another term, another leader");
+        assert!(may(&LogJob::Reset { start: id(5, 3) }) && !may(&LogJob::Reset { start: id(1, 1) }));
+    }
+}

@@ -1,0 +1,125 @@
+//! No message is sent before its write (paper figure 2: "updated on stable storage before responding to RPCs";
+//! behaviour P1): everything that a message claims about its sender must be on the sender's disk when it is sent.
+//!
+//! A leader may send entries that it has not synced; its own term and vote must be. An acknowledgement of an
+//! append must also be *true*: the follower's durable log agrees with the leader's up to the index in it, and is
+//! not merely as long; even if that leader no longer exists.
+
+use tenure_raft::{AppendReply, Envelope, Index, Message, SnapshotReply, Term};
+use tenure_replica::PeerMessage;
+
+use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::history::DurableLog;
+use crate::observation::Observation;
+
+const CHECKER: &str = "write-before-send";
+const GENUINE: &str = "sender-is-genuine";
+
+/// Compares each message with the disk of its sender.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct WriteBeforeSend;
+
+impl Checker for WriteBeforeSend {
+    const RULES: &'static [&'static str] = &[CHECKER, GENUINE];
+
+    #[inline]
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+        let Observation::Sent { member, to, message: PeerMessage::Raft(envelope), .. } = observation else {
+            return Ok(());
+        };
+        let (from, history) = (member.id(), moment.history);
+        require(GENUINE, envelope.from == from && envelope.to == *to, || {
+            format!("{from} sends what it says {} sends", envelope.from)
+        })?;
+        check(history.disks.of(from), envelope, |index| history.in_leaders_log(envelope.term, index))
+    }
+}
+
+/// Checks a message against its sender's disk, and against the log of the leader that it answers: `in_leaders_log`
+/// returns the term of the leader's entry at an index, if that is known.
+fn check(disk: &DurableLog, envelope: &Envelope, in_leaders_log: impl Fn(Index) -> Option<Term>) -> Verdict {
+    let hard_state = disk.hard_state();
+    require(CHECKER, hard_state.current_term >= envelope.term, || {
+        format!("on disk is {hard_state}, and it sends {envelope}")
+    })?;
+    let vote = match &envelope.message {
+        Message::RequestVoteReply { granted: true } => Some(envelope.to),
+        Message::RequestVote { .. } => Some(envelope.from),
+        _ => None,
+    };
+    let voted = vote.is_none() || hard_state.current_term > envelope.term || hard_state.voted_for == vote;
+    require(CHECKER, voted, || format!("on disk is {hard_state}, and it sends {envelope}"))?;
+    let Some(acknowledged) = acknowledged(envelope) else { return Ok(()) };
+    require(CHECKER, disk.last().index >= acknowledged, || {
+        format!("on disk is the log to {}, and it sends {envelope}", disk.last())
+    })?;
+    let there = in_leaders_log(acknowledged);
+    let here = disk.term_at(acknowledged);
+    let agrees = there.is_none() || here.is_none() || here == there;
+    require(CHECKER, agrees, || {
+        let (here, there) = (here.unwrap_or_default(), there.unwrap_or_default());
+        format!(
+            "on disk is {acknowledged}@{here}, the leader has {acknowledged}@{there}, and it sends {envelope}"
+        )
+    })
+}
+
+/// The index up to which the sender claims that its log agrees with the leader's, if it claims that.
+fn acknowledged(envelope: &Envelope) -> Option<Index> {
+    match &envelope.message {
+        Message::AppendEntriesReply(AppendReply::Accepted { match_index })
+        | Message::InstallSnapshotReply { reply: SnapshotReply::Installed { match_index }, .. } => {
+            Some(*match_index)
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_raft::{ClusterTime, Entry, EntryId, HardState, NodeId, Payload, WriteToken};
+    use tenure_replica::LogJob;
+
+    use super::*;
+    use crate::history::Disks;
+
+    fn id(number: u64) -> NodeId {
+        NodeId::new(number).unwrap()
+    }
+
+    /// Whether n1 may send this with term 3, a vote for n2 and a log to 1@2 on its disk.
+    fn may_send(term: u64, to: u64, message: Message) -> bool {
+        may_send_to_leader_with(Term(2), term, to, message)
+    }
+
+    /// The same, and the leader's log has an entry of `in_leaders_log` at 1.
+    fn may_send_to_leader_with(in_leaders_log: Term, term: u64, to: u64, message: Message) -> bool {
+        let mut disks = Disks::default();
+        let hard_state = Some(HardState { current_term: Term(3), voted_for: Some(id(2)) });
+        let entry =
+            Entry { id: EntryId::new(Index(1), Term(2)), time: ClusterTime(0), payload: Payload::Empty };
+        let token = WriteToken { attempt: 1, last: entry.id };
+        disks.begin(id(1), &LogJob::Write { hard_state, entries: vec![entry], token });
+        disks.finish(id(1));
+        let envelope = Envelope { from: id(1), to: id(to), term: Term(term), message };
+        check(disks.of(id(1)), &envelope, |_| Some(in_leaders_log)).is_ok()
+    }
+
+    #[test]
+    fn votes_terms_and_acknowledgements_that_are_not_on_disk_are_seen() {
+        let granted = || Message::RequestVoteReply { granted: true };
+        assert!(may_send(3, 2, granted()) && !may_send(3, 3, granted()) && !may_send(4, 2, granted()));
+        assert!(may_send(2, 3, granted()), "an older term is over anyway");
+        assert!(may_send(3, 3, Message::RequestVoteReply { granted: false }));
+        assert!(!may_send(4, 3, Message::RequestVoteReply { granted: false }), "it names a term");
+        let accepted =
+            |index| Message::AppendEntriesReply(AppendReply::Accepted { match_index: Index(index) });
+        assert!(may_send(3, 2, accepted(1)) && !may_send(3, 2, accepted(2)));
+        assert!(!may_send_to_leader_with(Term(1), 3, 2, accepted(1)), "another entry stands there");
+        let last = EntryId::ZERO;
+        assert!(
+            !may_send(3, 2, Message::RequestVote { last, leadership_transfer: false }),
+            "not its own vote"
+        );
+    }
+}
