@@ -7,14 +7,14 @@ use libfuzzer_sys::fuzz_target;
 mod masker;
 
 fuzz_target!(|bytes: &[u8]| {
-    let Some((&piece_bytes, frames)) = bytes.split_first() else { return };
-    let masked = |piece_bytes: usize| {
+    let Some((&chunk_bytes, frames)) = bytes.split_first() else { return };
+    let masked = |chunk_bytes: usize| {
         let (mut masker, mut data) = (masker::Masker::default(), [masker::PREFACE, frames].concat());
-        data.chunks_mut(piece_bytes).for_each(|piece| masker.mask(piece));
+        data.chunks_mut(chunk_bytes).for_each(|chunk| masker.mask(chunk));
         data
     };
     assert_eq!(
-        masked(usize::from(piece_bytes) + 1),
+        masked(usize::from(chunk_bytes) + 1),
         masked(usize::MAX),
         "how the bytes arrive makes no difference"
     );

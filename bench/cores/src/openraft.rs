@@ -245,8 +245,8 @@ impl Cluster for OpenRaft {
             for command in commands {
                 answers.push(self.leader.client_write_ff(command).await.expect("it leads"));
             }
-            for answer in answers {
-                answer.await.expect("a response").expect("it is committed");
+            for response in answers {
+                response.await.expect("a response").expect("it is committed");
             }
             while self.applied.iter().any(|applied| applied.load(Ordering::Relaxed) < goal) {
                 tokio::task::yield_now().await;

@@ -194,7 +194,7 @@ impl Connection {
 /// What is known of a response that was not kept.
 #[derive(Clone, Debug)]
 pub(crate) struct Skimmed {
-    /// The first piece of the message: all of it, unless it is large.
+    /// The first chunk of the message: all of it, unless it is large.
     pub(crate) start: Bytes,
     pub(crate) bytes: usize,
 }
@@ -287,7 +287,7 @@ pub(crate) fn frame(message: &impl Message) -> Bytes {
     frame.freeze()
 }
 
-/// Nearly always a response arrives in one piece, which is not copied.
+/// Nearly always a response arrives in one chunk, which is not copied.
 fn join(head: Bytes, tail: Bytes) -> Bytes {
     if head.is_empty() {
         return tail;

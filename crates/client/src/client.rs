@@ -21,7 +21,7 @@ use crate::{ClientError, Credentials};
 /// How long one member may take to answer.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long members are tried before a call fails.
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIME_LIMIT: Duration = Duration::from_mins(1);
 /// How long to wait before the next one is tried.
 const PAUSE: Duration = Duration::from_millis(20);
 /// Where `tenure dev` listens.
@@ -194,7 +194,7 @@ impl Client {
             if !is_signed_out && !may_pass(&status) {
                 return Err(ClientError::Refused(status));
             }
-            if began.elapsed() > PATIENCE {
+            if began.elapsed() > TIME_LIMIT {
                 return Err(ClientError::NoResponse(status));
             }
             if !is_signed_out {

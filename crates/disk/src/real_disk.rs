@@ -26,8 +26,8 @@ use crate::error::DiskError;
 const LOCK_FILE: &str = "lock";
 /// The unit in which the system reports the size of a file on the disk.
 const STAT_BLOCK_BYTES: u64 = 512;
-/// How much is zeroed with one write. Linux caches a file in pieces as large as the writes that filled it, and each later write and
-/// sync of a few bytes walks through its whole piece.
+/// How much is zeroed with one write. Linux caches a file in chunks as large as the writes that filled it, and each later write and
+/// sync of a few bytes walks through its whole chunk.
 const ZERO_CHUNK_BYTES: usize = 16 << 10;
 
 /// A directory that this process alone is using.

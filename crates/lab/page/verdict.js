@@ -12,7 +12,7 @@ import { html, set } from './dom.js';
 /** One branch from each moment a round: after so many the curve is calm. */
 const ROUNDS = 60;
 /** Longer than this, in our milliseconds, nobody waits for a calmer one… */
-const PATIENCE = 5000;
+const TIME_LIMIT = 5000;
 /** …if there are so many rounds. */
 const LEAST_ROUNDS = 10;
 /** A smaller step is chance. */
@@ -43,7 +43,7 @@ export class Verdict {
     /** @type {Map<number, {fails: number, count: number}>} */
     const tally = new Map();
     const began = performance.now();
-    for (let round = 0; round < ROUNDS && (round < LEAST_ROUNDS || performance.now() - began < PATIENCE); round++) {
+    for (let round = 0; round < ROUNDS && (round < LEAST_ROUNDS || performance.now() - began < TIME_LIMIT); round++) {
       set(this.found, { text: `${[...tally.values()].reduce((sum, { count }) => sum + count, 0)} other futures…` });
       const { branches } = await branch(round);
       // Another run is shown by now.

@@ -56,7 +56,7 @@ fn plan_of(order: &Order, protocol: Protocol) -> Plan {
         times: Times {
             delay_us: ms(settings.delay),
             sync_us: ms(settings.sync),
-            patience_us: ms(settings.election),
+            timeout_us: ms(settings.election),
             spread_us: ms(settings.spread),
             heartbeat_us: ms(settings.heartbeat),
         },

@@ -303,7 +303,7 @@ impl Recorder {
                 self.lease_requests.insert((member, request), (self.recording.requests.len(), action));
                 self.recording.requests.push(Request { id, text, machine: machine_of(member), ..times });
             }
-            Observation::LeaseAnswered { member, request, reply } => {
+            Observation::LeaseCompleted { member, request, reply } => {
                 let Some((at, action)) = self.lease_requests.remove(&(member, request)) else { return };
                 let text = labels::lease_response(action, reply);
                 let request = &mut self.recording.requests[at];

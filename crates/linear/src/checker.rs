@@ -54,9 +54,9 @@ impl fmt::Display for Verdict {
 pub struct Violation {
     /// All operations of the partition, in the order recorded.
     pub operations: Vec<OpId>,
-    /// An order with as many answered operations as possible before the responses contradict the model.
+    /// An order with as many completed operations as possible before the responses contradict the model.
     pub longest: Vec<OpId>,
-    /// The remaining operation that was answered first. It would have to be next, or soon, and the model allows
+    /// The remaining operation that was completed first. It would have to be next, or soon, and the model allows
     /// neither.
     pub stuck: OpId,
 }
@@ -71,7 +71,7 @@ impl Violation {
         let returned = response.as_ref().map(|response| response.at).unwrap_or_default();
         let (placed, all) = (self.longest.len(), self.operations.len());
         format!(
-            "{what} of client {client}, called at {called} and answered at {returned}, fits nowhere: \
+            "{what} of client {client}, called at {called} and completed at {returned}, fits nowhere: \
              at best {placed} operations of {all} can be ordered, and then the state is {state}"
         )
     }

@@ -85,16 +85,17 @@ impl<I, O> History<I, O> {
 
     /// The client of `id` receives `output`. The time must be read after the response has arrived.
     pub fn complete(&mut self, id: OpId, output: O, at: u64) {
-        let operation = self.operations.get_mut(&id).expect("only an operation that was invoked is answered");
-        assert!(operation.response.is_none(), "{id} is answered once");
-        assert!(operation.called <= at, "{id} is answered at {at}, before its call at {}", operation.called);
+        let operation =
+            self.operations.get_mut(&id).expect("only an operation that was invoked is completed");
+        assert!(operation.response.is_none(), "{id} is completed once");
+        assert!(operation.called <= at, "{id} is completed at {at}, before its call at {}", operation.called);
         operation.response = Some(Response { output, at });
     }
 
     /// `id` has certainly not taken effect, and never will: it is removed from the history.
     pub fn withdraw(&mut self, id: OpId) {
         let operation = self.operations.remove(&id).expect("only an operation that was invoked is withdrawn");
-        assert!(operation.response.is_none(), "{id} was answered, so it has happened");
+        assert!(operation.response.is_none(), "{id} was completed, so it has happened");
     }
 
     /// The operations, in the order in which they were recorded.

@@ -16,7 +16,7 @@
 //!
 //! # Example
 //!
-//! Two writes are answered one after another, and then a client reads the older value.
+//! Two writes are completed one after another, and then a client reads the older value.
 //!
 //! ```
 //! use tenure_linear::{History, Model, Verdict, check, picture};
@@ -62,7 +62,7 @@
 //! assert_eq!(violation.stuck, read);
 //! assert!(picture(&Register, &history, &violation).contains("<svg"));
 //!
-//! // Had the second write never been answered, it might not have happened yet.
+//! // Had the second write never been completed, it might not have happened yet.
 //! let mut history = History::new();
 //! let first = history.invoke(1, Input::Write(7), 0);
 //! history.complete(first, 7, 10);

@@ -34,7 +34,7 @@ li{font:12px/1.6 ui-monospace,monospace} li i{color:#666}
 
 const LEGEND: &str = "<p><b class=\"placed\">Green:</b> has a place in the order of the numbers. \
 <b class=\"stuck\">Red:</b> would have to be next, and cannot. <b class=\"unplaced\">Grey:</b> not reached. \
-Dashed, without an end: never answered, so it may happen later, or never.</p>\n";
+Dashed, without an end: never completed, so it may happen later, or never.</p>\n";
 
 /// Draws why `history` is not linearizable. Returns an HTML page.
 pub fn picture<M: Model>(model: &M, history: &HistoryOf<M>, violation: &Violation) -> String {
@@ -78,7 +78,7 @@ fn drawn_bar(bar: &Bar) -> String {
         Kind::Stuck => "stuck",
         Kind::Unplaced => "unplaced",
     };
-    let unknown = if bar.is_answered { "" } else { " unknown" };
+    let unknown = if bar.is_completed { "" } else { " unknown" };
     let label = escape(&shortened(&bar.label, ((width - 8.0) / LETTER_WIDTH) as usize));
     let title = escape(&bar.title);
     format!(

@@ -80,8 +80,8 @@ pub fn decode_frame(frame: Bytes) -> Result<Frame, DecodeError> {
         pb::frame::Body::ForwardRefused(refused) => {
             Frame::Message(PeerMessage::ForwardRefused(parse_forward_refused(refused)?))
         }
-        pb::frame::Body::ForwardProbe(question) => {
-            Frame::Message(PeerMessage::ForwardProbe(parse_forward_question(question)?))
+        pb::frame::Body::ForwardProbe(probe) => {
+            Frame::Message(PeerMessage::ForwardProbe(parse_forward_probe(probe)?))
         }
         pb::frame::Body::ForwardMissing(lacked) => {
             Frame::Message(PeerMessage::ForwardMissing(parse_forward_lacked(lacked)?))
@@ -131,7 +131,7 @@ fn parse_handshake(handshake: pb::Handshake) -> Result<Handshake, DecodeError> {
             pb::Lane::Unspecified => return Err(DecodeError::Missing("the lane")),
         },
         peer_urls: handshake.peer_urls,
-        incarnation: parse_standing(handshake.incarnation)?,
+        incarnation: parse_incarnation(handshake.incarnation)?,
         known_directory_id: handshake.known_directory_id,
         initial_state: handshake.initial_state,
         state_machine: handshake.state_machine,
@@ -139,7 +139,7 @@ fn parse_handshake(handshake: pb::Handshake) -> Result<Handshake, DecodeError> {
     })
 }
 
-fn parse_standing(incarnation: Option<pb::Incarnation>) -> Result<Incarnation, DecodeError> {
+fn parse_incarnation(incarnation: Option<pb::Incarnation>) -> Result<Incarnation, DecodeError> {
     let pb::Incarnation { boot, start_id, term: of, index: last } = incarnation.unwrap_or_default();
     Ok(Incarnation { boot, start_id, began: EntryId { term: term(of)?, index: index(last)? } })
 }
@@ -148,7 +148,7 @@ fn parse_handshake_reply(reply: pb::HandshakeReply) -> Result<HandshakeReply, De
     use pb::handshake_reply::Outcome;
     match reply.outcome.ok_or(DecodeError::Missing("the outcome of a handshake"))? {
         Outcome::Accepted(accepted) => {
-            let incarnation = parse_standing(accepted.incarnation)?;
+            let incarnation = parse_incarnation(accepted.incarnation)?;
             Ok(HandshakeReply::Accepted { directory_id: accepted.directory_id, incarnation })
         }
         Outcome::Refused(refused) => {
@@ -298,8 +298,8 @@ fn parse_forward_refused(refused: pb::ForwardRefused) -> Result<ForwardRefused, 
     Ok(ForwardRefused { term: term(number)?, boot, attempts: parse_attempts(attempts)?, why })
 }
 
-fn parse_forward_question(question: pb::ForwardProbe) -> Result<ForwardProbe, DecodeError> {
-    let pb::ForwardProbe { term: number, boot, oldest_attempt, attempts } = question;
+fn parse_forward_probe(probe: pb::ForwardProbe) -> Result<ForwardProbe, DecodeError> {
+    let pb::ForwardProbe { term: number, boot, oldest_attempt, attempts } = probe;
     Ok(ForwardProbe { term: term(number)?, boot, oldest_attempt, attempts: parse_attempts(attempts)? })
 }
 

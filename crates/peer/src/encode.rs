@@ -296,13 +296,13 @@ fn forward_refused(refused: &ForwardRefused) -> pb::ForwardRefused {
     }
 }
 
-fn forward_probe(question: &ForwardProbe) -> pb::ForwardProbe {
-    assert!(question.attempts.len() <= MAX_ITEMS, "a member asks after less at a time than a message holds");
+fn forward_probe(probe: &ForwardProbe) -> pb::ForwardProbe {
+    assert!(probe.attempts.len() <= MAX_ITEMS, "a member asks after less at a time than a message holds");
     pb::ForwardProbe {
-        term: question.term.0,
-        boot: question.boot,
-        oldest_attempt: question.oldest_attempt,
-        attempts: question.attempts.clone(),
+        term: probe.term.0,
+        boot: probe.boot,
+        oldest_attempt: probe.oldest_attempt,
+        attempts: probe.attempts.clone(),
     }
 }
 

@@ -99,7 +99,7 @@ impl Server for Machine {
             return Machine::Arbiter(Arbiter { roles, heard_us, safe_view: 0 });
         }
         // It learns from the arbiter who serves now.
-        let lease_us = if now_us == 0 { io.times().patience_us } else { 0 };
+        let lease_us = if now_us == 0 { io.times().timeout_us } else { 0 };
         let roles = if now_us == 0 { roles } else { Roles { number: 0, primary: ARBITER, backup: None } };
         let (log, heard_us) = (disk.log, now_us);
         Machine::Replica(Replica {
@@ -170,7 +170,7 @@ impl Server for Machine {
 impl Arbiter {
     /// Looks who has been silent for too long.
     fn choose(&mut self, io: &mut Io<Machine>) {
-        let is_alive = |id: &Id| io.now_us() <= self.heard_us[id] + io.times().patience_us;
+        let is_alive = |id: &Id| io.now_us() <= self.heard_us[id] + io.times().timeout_us;
         let Roles { number, primary, backup } = self.roles;
         let chosen = match backup {
             // The backup of an unsafe view may lack something: then all wait for the primary.
@@ -197,7 +197,7 @@ impl Replica {
         io.send(ARBITER, Message::Report(now_us, self.safe_view));
         if io.makes(NO_ARBITER)
             && self.roles.backup.is_some()
-            && now_us > self.heard_us + io.times().patience_us
+            && now_us > self.heard_us + io.times().timeout_us
         {
             io.tell("leader", format!("{} no longer hears the other one, and goes on alone", self.me));
             self.take(Roles { primary: self.me, backup: None, ..self.roles }, io);
@@ -213,7 +213,7 @@ impl Replica {
     fn on_message(&mut self, from: Id, message: Message, io: &mut Io<Machine>) {
         match message {
             Message::Roles(roles, sent_us) if !io.makes(NO_ARBITER) && roles.number >= self.roles.number => {
-                self.lease_us = sent_us + io.times().patience_us;
+                self.lease_us = sent_us + io.times().timeout_us;
                 if roles != self.roles {
                     self.take(roles, io);
                 }

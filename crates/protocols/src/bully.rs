@@ -73,14 +73,14 @@ impl Server for Bully {
         let me = io.me();
         // It may have followed somebody until a moment ago.
         let forgets = !has_promised || io.makes(FORGETFUL) || io.makes(ANY_WINNER);
-        let free_us = if forgets { 0 } else { io.now_us() + io.times().patience_us };
+        let free_us = if forgets { 0 } else { io.now_us() + io.times().timeout_us };
         let promise = (Id(usize::MAX), free_us);
         let mut bully = Bully { me, state: State::Follows(None), promise, followers: BTreeMap::new() };
         if me.0 + 1 == io.servers() {
             // Nobody is above it: there is nobody to ask.
             bully.claim(io);
         } else {
-            io.wait_patiently();
+            io.set_election_timer();
         }
         bully
     }
@@ -106,7 +106,7 @@ impl Server for Bully {
             }
             Message::Alive if self.state == State::Asks => {
                 self.state = State::Follows(None);
-                io.wait_patiently();
+                io.set_election_timer();
             }
             // A server never follows one that is below it. If there is no other leader, its own timer runs out.
             Message::Leader { sent_us, .. } if from > self.me => self.on_leader(from, sent_us, io),
@@ -191,11 +191,11 @@ impl Bully {
 
     /// Begins or ceases to lead. Returns until when it is sure that a majority follows.
     fn count(&mut self, io: &mut Io<Bully>) -> u64 {
-        let (now_us, patience_us) = (io.now_us(), io.times().patience_us);
+        let (now_us, timeout_us) = (io.now_us(), io.times().timeout_us);
         let mut answered: Vec<u64> = self.followers.values().copied().collect();
         answered.sort_unstable_by(|one, other| other.cmp(one));
         // A majority has answered what was sent then, or later. They follow for some time from when they got it.
-        let sure_until_us = answered.get(io.servers() / 2).map_or(0, |sent_us| sent_us + patience_us);
+        let sure_until_us = answered.get(io.servers() / 2).map_or(0, |sent_us| sent_us + timeout_us);
         let has_majority = sure_until_us > now_us || io.makes(ANY_WINNER);
         if has_majority && self.state == State::Claims {
             self.state = State::Leads;
@@ -213,7 +213,7 @@ impl Bully {
     }
 
     fn follow(&mut self, leader: Id, io: &mut Io<Bully>) {
-        self.promise = (leader, io.now_us() + io.times().patience_us);
+        self.promise = (leader, io.now_us() + io.times().timeout_us);
         io.write(true);
     }
 
@@ -228,7 +228,7 @@ impl Bully {
             self.follow(leader, io);
             self.state = State::Follows(Some(leader));
             io.send(leader, Message::Follow { sent_us });
-            io.wait_patiently();
+            io.set_election_timer();
         }
     }
 }

@@ -76,7 +76,7 @@ impl<const CRAQ: bool> Server for Link<CRAQ> {
         let nobody = Chain { number: 0, order: Vec::new() };
         let chain = chain.unwrap_or(if now_us == 0 { first } else { nobody });
         let heard_us = (0..io.servers()).map(|at| (Id(at), now_us)).collect();
-        let lease_us = if now_us == 0 { io.times().patience_us } else { 0 };
+        let lease_us = if now_us == 0 { io.times().timeout_us } else { 0 };
         io.wait_us(io.times().heartbeat_us);
         Link { me: io.me(), chain, log, settled: 0, lease_us, heard_us }
     }
@@ -105,7 +105,7 @@ impl<const CRAQ: bool> Server for Link<CRAQ> {
             Message::Chain(chain, sent_us) if chain.number >= self.chain.number => {
                 // Those that were dropped get no lease.
                 if chain.order.contains(&self.me) {
-                    self.lease_us = sent_us + io.times().patience_us;
+                    self.lease_us = sent_us + io.times().timeout_us;
                 }
                 if chain != self.chain {
                     self.chain = chain;
@@ -230,9 +230,9 @@ impl<const CRAQ: bool> Link<CRAQ> {
     }
 
     fn drop_silent(&mut self, io: &mut Io<Link<CRAQ>>) {
-        let (me, now_us, patience_us) = (self.me, io.now_us(), io.times().patience_us);
+        let (me, now_us, timeout_us) = (self.me, io.now_us(), io.times().timeout_us);
         let heard_us = &self.heard_us;
-        let is_alive = |id: &Id| *id == me || now_us <= heard_us[id] + patience_us;
+        let is_alive = |id: &Id| *id == me || now_us <= heard_us[id] + timeout_us;
         let alive: Vec<Id> = self.chain.order.iter().copied().filter(is_alive).collect();
         // With nobody alive, it waits for those that know the most.
         if alive.is_empty() || alive.len() == self.chain.order.len() {

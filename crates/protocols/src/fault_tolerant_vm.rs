@@ -83,7 +83,7 @@ impl Server for Machine {
 
     fn on_timer(&mut self, io: &mut Io<Machine>) {
         io.wait_us(io.times().heartbeat_us);
-        let is_silent = io.now_us() > self.heard_us + io.times().patience_us;
+        let is_silent = io.now_us() > self.heard_us + io.times().timeout_us;
         match self.role {
             Role::Primary | Role::Backup if is_silent => {
                 io.tell("vote", format!("{} no longer hears the other one", self.me));

@@ -108,7 +108,7 @@ impl Server for Machine {
     fn start(shared: Shared, io: &mut Io<Machine>) -> Machine {
         if io.me() == DISK {
             // They may have renewed their leases until a moment ago.
-            let until_us = io.now_us() + io.times().patience_us;
+            let until_us = io.now_us() + io.times().timeout_us;
             let until_us = shared.logs.keys().map(|id| (*id, until_us)).collect();
             io.wait_us(io.times().heartbeat_us);
             Machine::Disk(Disk { shared, until_us, waiting: BTreeSet::new() })
@@ -197,7 +197,7 @@ impl Disk {
                     self.shared.logs.insert(from, (session, Vec::new()));
                     io.write(self.shared.clone());
                 }
-                self.until_us.insert(from, io.now_us() + io.times().patience_us);
+                self.until_us.insert(from, io.now_us() + io.times().timeout_us);
                 io.send(from, Message::Renewed(session, sent_us));
                 if wants {
                     self.waiting.insert(from);
@@ -306,7 +306,7 @@ impl Cache {
     fn renew(&mut self, io: &mut Io<Machine>) {
         let (now_us, wants) = (io.now_us(), self.lock.is_none() && !self.waiting.is_empty());
         // Perhaps n1 has ended a session that never got a lease.
-        if self.lease_us == 0 && now_us >= self.session + io.times().patience_us {
+        if self.lease_us == 0 && now_us >= self.session + io.times().timeout_us {
             self.session = now_us;
         }
         io.send(DISK, Message::Renew(self.session, now_us, wants));
@@ -325,7 +325,7 @@ impl Cache {
     fn on_message(&mut self, message: Message, io: &mut Io<Machine>) {
         match message {
             Message::Renewed(session, sent_us) if session == self.session => {
-                self.lease_us = self.lease_us.max(sent_us + io.times().patience_us);
+                self.lease_us = self.lease_us.max(sent_us + io.times().timeout_us);
                 self.wait(io);
                 self.work(io);
             }

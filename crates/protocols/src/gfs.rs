@@ -101,11 +101,11 @@ impl Server for Machine {
         // Without others, its records are done when they are on its disk.
         self.settle(io);
         self.write_all(io);
-        let (now_us, patience_us) = (io.now_us(), io.times().patience_us);
+        let (now_us, timeout_us) = (io.now_us(), io.times().timeout_us);
         let late: Vec<Request> = self
             .wanted
             .iter()
-            .filter(|(_, since_us)| now_us >= **since_us + patience_us)
+            .filter(|(_, since_us)| now_us >= **since_us + timeout_us)
             .map(|it| *it.0)
             .collect();
         for request in late {
@@ -121,7 +121,7 @@ impl Server for Machine {
                 io.send(from, Message::Lease(self.chunk.clone(), sent_us));
             }
             Message::Lease(chunk, sent_us) if chunk.version >= self.chunk.version => {
-                self.lease_us = self.lease_us.max(sent_us + io.times().patience_us);
+                self.lease_us = self.lease_us.max(sent_us + io.times().timeout_us);
                 if chunk != self.chunk {
                     self.chunk = chunk;
                     self.begin(io);
@@ -215,7 +215,7 @@ impl Machine {
     // ---- The master -----------------------------------------------------------------------------
 
     fn drop_silent(&mut self, io: &mut Io<Machine>) {
-        let is_alive = |id: &Id| io.now_us() <= self.heard_us[id] + io.times().patience_us;
+        let is_alive = |id: &Id| io.now_us() <= self.heard_us[id] + io.times().timeout_us;
         let alive: Vec<Id> = self.chunk.replicas.iter().copied().filter(is_alive).collect();
         // The last replica is never dropped: nobody else has everything.
         if !alive.is_empty() && alive.len() < self.chunk.replicas.len() {

@@ -76,7 +76,7 @@ impl Server for Member {
                         if before.is_none_or(|(holder, _)| holder != from) {
                             io.tell("leader", format!("n1 gives the lease to {from}"));
                         }
-                        self.lease = Some((from, now_us + io.times().patience_us));
+                        self.lease = Some((from, now_us + io.times().timeout_us));
                         if !io.makes(FORGETFUL) {
                             io.write(self.lease);
                         }
@@ -87,7 +87,7 @@ impl Server for Member {
             Message::Granted(asked_us) => {
                 let from_us = if io.makes(FROM_RESPONSE) { self.clock_us(io) } else { asked_us };
                 let margin = if io.makes(NO_MARGIN) { 0 } else { MAX_DRIFT };
-                let until_us = from_us + io.times().patience_us * (100 - margin) / 100;
+                let until_us = from_us + io.times().timeout_us * (100 - margin) / 100;
                 self.until_us = self.until_us.max(until_us);
                 self.look(io);
                 self.wait(io);

@@ -42,7 +42,7 @@ impl Plan {
         let times = Times {
             delay_us: 10_000,
             sync_us: 2_000,
-            patience_us: 150_000,
+            timeout_us: 150_000,
             spread_us: 150_000,
             heartbeat_us: 50_000,
         };

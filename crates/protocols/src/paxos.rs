@@ -212,7 +212,7 @@ impl Paxos {
         io.tell("vote", format!("{} prepares ballot {}", self.me, ballot.0));
         self.proposal = Some(Proposal { ballot, responses: BTreeSet::new(), newest: None, value: None });
         io.send_all(&Message::Prepare(ballot));
-        io.wait_patiently();
+        io.set_election_timer();
         self.acceptor.prepare(ballot);
         self.write(io);
         self.on_promise(self.me, ballot, self.acceptor.accepted, io);

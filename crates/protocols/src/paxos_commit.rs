@@ -80,13 +80,13 @@ impl Server for Member {
     type Disk = Kept;
 
     fn start(kept: Kept, io: &mut Io<Member>) -> Member {
-        io.wait_patiently();
+        io.set_election_timer();
         Member { me: io.me(), kept, votes: BTreeMap::new(), attempts: BTreeMap::new(), asked: 0 }
     }
 
     /// Something may have waited for too long.
     fn on_timer(&mut self, io: &mut Io<Member>) {
-        io.wait_patiently();
+        io.set_election_timer();
         let coordinators: Vec<Id> = (0..io.servers()).map(Id).filter(|id| is_coordinator(*id)).collect();
         self.asked += 1;
         let next = coordinators[self.asked % coordinators.len()];
@@ -250,7 +250,7 @@ impl Member {
         let recorded = record.accepted;
         // From now on it also waits for the decision.
         self.set(request, Phase::Prepared, io);
-        io.wait_patiently();
+        io.set_election_timer();
         io.tell("vote", format!("{} takes over the decision on “{request}”", self.me));
         let attempt = Attempt { ballot, responses: BTreeSet::new(), newest: None, value: None };
         self.attempts.insert(request, attempt);

@@ -106,7 +106,7 @@ pub struct Times {
     /// A write to a disk.
     pub sync_us: u64,
     /// The time without a word after which a server gives another one up.
-    pub patience_us: u64,
+    pub timeout_us: u64,
     /// How much longer some wait than others, so that not all act at once.
     pub spread_us: u64,
     /// The time between heartbeats.
@@ -189,10 +189,10 @@ impl<S: Server> Io<S> {
         self.done.timer_us = Some(time_us);
     }
 
-    /// Sets the timer to the usual patience and some random part of the spread.
-    pub fn wait_patiently(&mut self) {
+    /// Sets the timer to the election timeout and some random part of the spread.
+    pub fn set_election_timer(&mut self) {
         let random_us = self.random.below(self.times.spread_us + 1);
-        self.wait_us(self.times.patience_us + random_us);
+        self.wait_us(self.times.timeout_us + random_us);
     }
 
     /// Sets the timer to a random part of the spread.

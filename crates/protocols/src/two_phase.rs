@@ -5,7 +5,7 @@
 //! tells them.
 //!
 //! The price: between yes and the decision, everybody depends on the coordinator. If it dies then, the others wait
-//! until it is back, with their locks. A server that loses patience breaks the promise: [`IMPATIENT`]. The way out is
+//! until it is back, with their locks. A server that times out and aborts breaks the promise: [`IMPATIENT`]. The way out is
 //! a coordinator that does not die, because it is a group that runs Raft.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,13 +57,13 @@ impl Server for Participant {
     type Disk = Vec<(Request, Phase)>;
 
     fn start(transactions: Self::Disk, io: &mut Io<Participant>) -> Participant {
-        io.wait_us(io.times().patience_us);
+        io.wait_us(io.times().timeout_us);
         Participant { me: io.me(), transactions, votes: BTreeMap::new() }
     }
 
     /// Something may have waited for too long.
     fn on_timer(&mut self, io: &mut Io<Participant>) {
-        io.wait_us(io.times().patience_us);
+        io.wait_us(io.times().timeout_us);
         let waiting = self.transactions.iter().filter(|(_, phase)| *phase == Phase::Prepared);
         for request in waiting.map(|(request, _)| *request).collect::<Vec<_>>() {
             if self.me == COORDINATOR || io.makes(IMPATIENT) {

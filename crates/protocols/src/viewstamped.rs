@@ -220,7 +220,7 @@ impl Replica {
             self.have.insert(self.me, 0);
             io.wait_us(io.times().heartbeat_us);
         } else {
-            io.wait_patiently();
+            io.set_election_timer();
         }
     }
 
@@ -267,7 +267,7 @@ impl Replica {
         self.have.clear();
         io.write(view);
         io.send_all(&Message::StartViewChange(view));
-        io.wait_patiently();
+        io.set_election_timer();
     }
 
     /// If a majority wants this view, its primary gets what this server has.

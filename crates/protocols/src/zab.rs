@@ -65,7 +65,7 @@ impl Server for Zab {
     type Disk = Disk;
 
     fn start(disk: Disk, io: &mut Io<Zab>) -> Zab {
-        io.wait_patiently();
+        io.set_election_timer();
         let (votes, lengths) = (BTreeSet::new(), BTreeMap::new());
         Zab { me: io.me(), disk, part: Part::Follows, leader: None, votes, lengths, settled: 0 }
     }
@@ -148,7 +148,7 @@ impl Zab {
         (self.part, self.leader, self.votes) = (Part::Tries, None, BTreeSet::from([self.me]));
         io.tell("vote", format!("{} wants to lead epoch {}", self.me, self.disk.promised));
         io.send_all(&Message::Elect(self.disk.promised, self.newness()));
-        io.wait_patiently();
+        io.set_election_timer();
     }
 
     /// Another server wants to lead. A stronger one refuses, and bullies it out of the way.
@@ -179,7 +179,7 @@ impl Zab {
             io.tell("leader", format!("{} no longer leads", self.me));
         }
         (self.part, self.leader) = (Part::Follows, leader);
-        io.wait_patiently();
+        io.set_election_timer();
     }
 
     fn count_votes(&mut self, io: &mut Io<Zab>) {

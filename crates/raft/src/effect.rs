@@ -252,7 +252,7 @@ impl fmt::Display for Event {
             Event::VoteGranted { term, candidate } => write!(f, "votes for {candidate} in term {term}"),
             Event::VoteRefused { candidate, why } => {
                 let why = match why {
-                    VoteRefusal::LeaderAlive => "a leader was heard lately",
+                    VoteRefusal::LeaderAlive => "a leader was heard recently",
                     VoteRefusal::AlreadyVoted => "the vote is given",
                     VoteRefusal::LogBehind => "its log is behind",
                     VoteRefusal::TermBehind => "its term is behind",

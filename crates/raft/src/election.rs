@@ -67,8 +67,8 @@ impl Node {
     /// An undecided campaign is repeated sooner than after an election timeout: a PreVote is harmless, and after a
     /// split vote there is no leader to wait for. But every failed candidacy doubles the time for the next, up to a
     /// whole election timeout. Otherwise, with slow messages or disks, each election would begin before the last one
-    /// has ended, forever. The transcript `candidates_with_slow_disks_grow_patient` shows it.
-    fn patience_us(&mut self, failed: u32) -> u64 {
+    /// has ended, forever. The transcript `candidates_with_slow_disks_back_off` shows it.
+    fn timeout_us(&mut self, failed: u32) -> u64 {
         const MOST_DOUBLINGS: u32 = 2;
         let least_us = (self.options.election_timeout_us / 4) << failed.min(MOST_DOUBLINGS);
         least_us + self.random.below(least_us)
@@ -100,10 +100,10 @@ impl Node {
             Role::PreCandidate(campaign) => campaign.failed,
             Role::Follower(_) | Role::Leader(_) => 0,
         };
-        let patience_us = self.patience_us(0);
-        let deadline = self.now.after(patience_us);
+        let timeout_us = self.timeout_us(0);
+        let deadline = self.now.after(timeout_us);
         let votes = BTreeMap::from([(self.id, true)]);
-        self.role = Role::PreCandidate(Campaign { votes, began: self.now, patience_us, deadline, failed });
+        self.role = Role::PreCandidate(Campaign { votes, began: self.now, timeout_us, deadline, failed });
         self.event(Event::BecamePreCandidate { proposed_term });
         let last = self.log.last();
         self.ask_voters(&Message::PreVote { proposed_term, last });
@@ -119,12 +119,12 @@ impl Node {
             Role::PreCandidate(campaign) => campaign.failed,
             Role::Follower(_) | Role::Candidate(_) | Role::Leader(_) => 0,
         };
-        let patience_us = self.patience_us(failed);
+        let timeout_us = self.timeout_us(failed);
         // Its own vote is counted once it is durable, like every other vote. Its requests are sent at the same time.
         // Until then it waits for its own disk, unless that counts as stalled.
         let deadline = self.now.after(self.options.disk_stall_timeout_us);
         let votes = BTreeMap::new();
-        self.role = Role::Candidate(Campaign { votes, began: self.now, patience_us, deadline, failed });
+        self.role = Role::Candidate(Campaign { votes, began: self.now, timeout_us, deadline, failed });
         self.event(Event::BecameCandidate { term });
         let last = self.log.last();
         self.ask_voters(&Message::RequestVote { last, leadership_transfer });
@@ -148,7 +148,7 @@ impl Node {
             && campaign.votes.insert(self.id, true).is_none()
         {
             if campaign.votes.values().all(|&granted| granted) {
-                campaign.deadline = self.now.after(campaign.patience_us);
+                campaign.deadline = self.now.after(campaign.timeout_us);
             }
             self.count_votes();
         }

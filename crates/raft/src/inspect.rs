@@ -135,7 +135,7 @@ impl Node {
     /// for a while. A follower that receives a snapshot needs the first index after it. None if this server does not
     /// lead, or no follower answers.
     pub fn oldest_needed_index(&self) -> Option<Index> {
-        let needed = self.answering_followers().map(|progress| match &progress.state {
+        let needed = self.responsive_followers().map(|progress| match &progress.state {
             ProgressState::Snapshot(stream) => stream.snapshot.last_included.index.next(),
             ProgressState::Probe { .. } | ProgressState::Replicate { .. } => progress.match_index.next(),
         });
@@ -145,13 +145,13 @@ impl Node {
     /// The snapshots that are being sent to followers which still answer. The caller should keep each until it is
     /// installed there: otherwise the transfer starts again, with a newer one. Empty on other servers.
     pub fn snapshots_sent(&self) -> impl Iterator<Item = EntryId> + '_ {
-        self.answering_followers().filter_map(|progress| match &progress.state {
+        self.responsive_followers().filter_map(|progress| match &progress.state {
             ProgressState::Snapshot(stream) => Some(stream.snapshot.last_included),
             ProgressState::Probe { .. } | ProgressState::Replicate { .. } => None,
         })
     }
 
-    fn answering_followers(&self) -> impl Iterator<Item = &Progress> + '_ {
+    fn responsive_followers(&self) -> impl Iterator<Item = &Progress> + '_ {
         let alive_since = Time(self.now.0.saturating_sub(self.options.election_timeout_us));
         let followers = self.followers().map(|(_, progress)| progress);
         followers.filter(move |progress| progress.last_heard >= alive_since)

@@ -116,7 +116,8 @@ impl Leading<'_> {
         let limit_us = self.options.election_timeout_us;
         let responds = |id: NodeId| {
             let progress = self.leader.progress.get(&id);
-            id == self.id || progress.is_some_and(|progress| progress.has_answered_within(self.now, limit_us))
+            id == self.id
+                || progress.is_some_and(|progress| progress.has_responded_within(self.now, limit_us))
         };
         let reachable =
             voters.iter().filter(|&(id, _)| responds(id)).map(|(_, votes)| u64::from(votes)).sum();

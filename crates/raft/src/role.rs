@@ -80,7 +80,7 @@ pub(crate) struct Campaign {
     pub(crate) votes: BTreeMap<NodeId, bool>,
     pub(crate) began: Time,
     /// How long to wait for the replies.
-    pub(crate) patience_us: u64,
+    pub(crate) timeout_us: u64,
     pub(crate) deadline: Time,
     /// How many candidacies in a row have failed.
     pub(crate) failed: u32,
@@ -127,11 +127,11 @@ impl Leader {
         now: Time,
         options: &Options,
     ) -> Option<NodeId> {
-        let lately = Time(now.0.saturating_sub(2 * options.heartbeat_interval_us));
+        let recently = Time(now.0.saturating_sub(2 * options.heartbeat_interval_us));
         let voters = self.progress.iter().filter(|&(&id, _)| configuration.is_voter(id));
         let best = voters.max_by_key(|(_, progress)| {
             let is_streaming = matches!(progress.state, ProgressState::Replicate { .. });
-            (progress.last_heard >= lately, is_streaming, progress.match_index)
+            (progress.last_heard >= recently, is_streaming, progress.match_index)
         });
         best.map(|(&id, _)| id)
     }
@@ -140,7 +140,7 @@ impl Leader {
     pub(crate) fn is_caught_up(&self, id: NodeId, now: Time, options: &Options) -> bool {
         let limit_us = options.election_timeout_us;
         self.progress.get(&id).is_some_and(|progress| {
-            progress.is_caught_up(now, limit_us) && progress.has_answered_within(now, limit_us)
+            progress.is_caught_up(now, limit_us) && progress.has_responded_within(now, limit_us)
         })
     }
 }

@@ -60,8 +60,8 @@ impl FailureDetector {
 
     /// When the leader is suspected, unless it is heard before.
     pub(crate) fn deadline(&self) -> Time {
-        let patience_us = self.least_us.max(MARGIN * self.longest.0);
-        self.leader.map_or(Time::NEVER, |(_, heard_at)| heard_at.after(patience_us))
+        let timeout_us = self.least_us.max(MARGIN * self.longest.0);
+        self.leader.map_or(Time::NEVER, |(_, heard_at)| heard_at.after(timeout_us))
     }
 
     /// The leader, if it is suspected from now on.
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_needless_election_teaches_patience_and_a_needed_one_does_not() {
+    fn a_needless_election_raises_the_timeout_and_a_needed_one_does_not() {
         for (back_ms, deadline_ms) in [(600, 470 + 1500), (5000, 470 + 350)] {
             let mut detector = after([]);
             detector.hear(ms(100), member(1));

@@ -27,7 +27,7 @@ struct ReadBatch {
 pub(crate) struct PendingReads {
     /// Reads for the next request.
     waiting: Vec<Read>,
-    question: Option<ReadBatch>,
+    in_flight: Option<ReadBatch>,
     /// Reads whose index is confirmed, but not applied yet.
     confirmed: BTreeMap<Index, Vec<Read>>,
     count: usize,
@@ -49,32 +49,32 @@ impl PendingReads {
 
     /// Whether the leader should be asked now.
     pub(crate) fn wants_to_ask(&self) -> bool {
-        self.question.is_none() && !self.waiting.is_empty()
+        self.in_flight.is_none() && !self.waiting.is_empty()
     }
 
     /// A request for all waiting reads is being sent to the leader.
     pub(crate) fn asked(&mut self, now: Time, read: ReadId) {
         let reads = std::mem::take(&mut self.waiting);
-        self.question = Some(ReadBatch { read, asked_at: now, reads });
+        self.in_flight = Some(ReadBatch { read, asked_at: now, reads });
     }
 
     /// The leader confirmed: the reads may be served once `index` is applied.
     pub(crate) fn on_ready(&mut self, read: ReadId, index: Index) {
-        if let Some(question) = self.question.take_if(|question| question.read == read) {
-            self.confirmed.entry(index).or_default().extend(question.reads);
+        if let Some(batch) = self.in_flight.take_if(|batch| batch.read == read) {
+            self.confirmed.entry(index).or_default().extend(batch.reads);
         }
     }
 
     /// The request failed; it will be repeated.
     pub(crate) fn on_failed(&mut self, read: ReadId) {
-        if let Some(question) = self.question.take_if(|question| question.read == read) {
-            self.ask_again(question);
+        if let Some(batch) = self.in_flight.take_if(|batch| batch.read == read) {
+            self.ask_again(batch);
         }
     }
 
-    fn ask_again(&mut self, mut question: ReadBatch) {
-        question.reads.append(&mut self.waiting);
-        self.waiting = question.reads;
+    fn ask_again(&mut self, mut batch: ReadBatch) {
+        batch.reads.append(&mut self.waiting);
+        self.waiting = batch.reads;
     }
 
     /// Removes and returns the reads that can be served now that `applied` is.
@@ -91,14 +91,14 @@ impl PendingReads {
 
     /// When something is to be done next.
     pub(crate) fn next_deadline(&self, retry_us: u64) -> Time {
-        let retry = self.question.as_ref().map_or(Time::NEVER, |question| question.asked_at.after(retry_us));
+        let retry = self.in_flight.as_ref().map_or(Time::NEVER, |batch| batch.asked_at.after(retry_us));
         if self.count == 0 { retry } else { self.next_deadline.unwrap_or(Time::NEVER).min(retry) }
     }
 
     /// Cancels a request that was open too long. Removes and returns the reads that have timed out.
     pub(crate) fn expire(&mut self, now: Time, retry_us: u64) -> Vec<RequestId> {
-        if let Some(question) = self.question.take_if(|question| question.asked_at.after(retry_us) <= now) {
-            self.ask_again(question);
+        if let Some(batch) = self.in_flight.take_if(|batch| batch.asked_at.after(retry_us) <= now) {
+            self.ask_again(batch);
         }
         if self.next_deadline.is_none_or(|deadline| deadline > now) {
             return Vec::new();
@@ -116,8 +116,8 @@ impl PendingReads {
             !is_over
         };
         self.waiting.retain(&mut sort);
-        if let Some(question) = &mut self.question {
-            question.reads.retain(&mut sort);
+        if let Some(batch) = &mut self.in_flight {
+            batch.reads.retain(&mut sort);
         }
         for reads in self.confirmed.values_mut() {
             reads.retain(&mut sort);

@@ -256,7 +256,7 @@ impl<M: StateMachine> Replica<M> {
             }
             PeerMessage::Forward(forward) => self.on_forward(from, forward),
             PeerMessage::ForwardRefused(refused) => self.on_forward_refused(&refused),
-            PeerMessage::ForwardProbe(question) => self.on_forward_probe(from, question),
+            PeerMessage::ForwardProbe(probe) => self.on_forward_probe(from, probe),
             PeerMessage::ForwardMissing(lacked) => self.on_forward_missing(from, &lacked),
             PeerMessage::ChangeMembers(asked) => self.on_change_members(from, asked),
             PeerMessage::MembersChanged(changed) => self.on_members_changed(changed),
@@ -354,24 +354,24 @@ impl<M: StateMachine> Replica<M> {
     /// When [`Replica::on_time`] is to be called at the latest.
     pub fn next_deadline(&self) -> Time {
         let Options { read_retry_us, forward_repeat_us, max_forwarded_bytes, .. } = self.options;
-        let (offer, question) = match self.node.leader_id() {
+        let (offer, probe) = match self.node.leader_id() {
             None => (Time::NEVER, Time::NEVER),
             Some(leader_id) if leader_id == self.node.id() => {
                 (self.writes.next_offer(usize::MAX), Time::NEVER)
             }
             Some(_) => {
-                (self.writes.next_offer(max_forwarded_bytes), self.writes.next_question(forward_repeat_us))
+                (self.writes.next_offer(max_forwarded_bytes), self.writes.next_probe(forward_repeat_us))
             }
         };
         let deadlines = [
             self.next_raft_deadline(),
             self.writes.next_deadline(),
             offer,
-            question,
+            probe,
             self.reads.next_deadline(read_retry_us),
             self.change_requests.next_deadline(self.node.leader_id().is_some(), forward_repeat_us),
             self.space.next_deadline(&self.options),
-            self.next_telling(),
+            self.next_acknowledged_report(),
             self.next_timer_deadline(),
             self.next_apply_deadline(),
             self.upkeep.next_deadline(),
@@ -502,7 +502,7 @@ impl<M: StateMachine> Replica<M> {
         self.publish_if_needed();
         self.adopt_files();
         self.apply_fast_entries();
-        self.look_after_repairs();
+        self.maintain_repairs();
         self.offer_writes();
         self.ask_for_reads();
         loop {
@@ -513,14 +513,14 @@ impl<M: StateMachine> Replica<M> {
             self.send_change_requests();
             // Applied entries may allow the next step.
             let has_raised = self.raise_level() | self.propose_leader_command();
-            let has_fired = self.run_timers() | self.look_after_files();
+            let has_fired = self.run_timers() | self.maintain_files();
             if !self.run_change_tasks() && !has_raised && !has_fired {
                 break;
             }
         }
         self.respond_to_done_changes();
-        self.look_after_space();
-        self.tell_acknowledged();
+        self.maintain_disk_space();
+        self.send_acknowledged();
         self.release_held_log();
         self.give_log_work();
         self.follow_leader();

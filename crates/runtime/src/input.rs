@@ -18,7 +18,7 @@ pub(crate) enum Input {
     /// A peer has refused this member, because it runs another state machine.
     OtherStateMachine { peer: NodeId, detail: String },
     /// A peer has reported its address.
-    Heard { peer: NodeId, urls: Arc<[Url]> },
+    Advertised { peer: NodeId, urls: Arc<[Url]> },
     /// Messages of a peer, the address that it reports, and the size of the messages on the wire.
     Peer { from: NodeId, urls: Arc<[Url]>, messages: Vec<PeerMessage>, bytes: usize },
     /// The connection to a peer broke.

@@ -82,7 +82,7 @@ pub enum Mark {
     /// A membership change was refused for lack of a quorum.
     QuorumKept,
     /// A linearizable read was answered.
-    ReadAnswered,
+    ReadCompleted,
     /// A leader was asked for a read index during a transfer of leadership.
     ReadDuringTransfer,
     /// An unknown peer's message was ignored.
@@ -162,7 +162,7 @@ const MARKS: [Mark; 55] = [
     Mark::DamageFound,
     Mark::Misread,
     Mark::QuorumKept,
-    Mark::ReadAnswered,
+    Mark::ReadCompleted,
     Mark::ReadDuringTransfer,
     Mark::UnknownPeerIgnored,
     Mark::UnknownPeerHeard,
@@ -305,7 +305,7 @@ fn mark_of(observation: &Observation<'_>) -> Option<Mark> {
             _ => return None,
         },
         Observation::Answered { response: Response::Read { .. }, action, .. } if action.is_linearizable() => {
-            Mark::ReadAnswered
+            Mark::ReadCompleted
         }
         Observation::Answered { response: Response::Failed(Failure::NoSpace), .. } => Mark::PutRefused,
         Observation::Completed { response: ClientResponse::Refused, .. } => Mark::PermissionDenied,
@@ -314,8 +314,8 @@ fn mark_of(observation: &Observation<'_>) -> Option<Mark> {
         }
         Observation::Completed { response: ClientResponse::NotDone, .. } => Mark::NotDone,
         Observation::Completed { response: ClientResponse::Unknown, .. } => Mark::Unknown,
-        Observation::ChangeAnswered { outcome: Ok(_), .. } => Mark::MembersChanged,
-        Observation::ChangeAnswered {
+        Observation::ChangeCompleted { outcome: Ok(_), .. } => Mark::MembersChanged,
+        Observation::ChangeCompleted {
             outcome: Err(ChangeFailure::Refused(ChangeRefusal::WouldLoseQuorum { .. })),
             ..
         }
@@ -330,7 +330,7 @@ fn mark_of(observation: &Observation<'_>) -> Option<Mark> {
         Observation::LeaseAsked {
             action: LeaseAction::Lock { step: LockStep::Write { .. }, .. }, ..
         } => Mark::LockUsed,
-        Observation::LeaseAnswered { reply: Reply::KeepAlive(Ok(renewed)), .. } => {
+        Observation::LeaseCompleted { reply: Reply::KeepAlive(Ok(renewed)), .. } => {
             if renewed.ttl_s > 0 {
                 Mark::LeaseRenewed
             } else {

@@ -86,7 +86,7 @@ impl Plan {
             often(faults.disk_loss_us, "lost disks"),
             often(faults.rot_us, "corrupt disks"),
             often(faults.full_disk_us, "full disks"),
-            often(faults.unknown_peer_us, "strangers"),
+            often(faults.unknown_peer_us, "unknown peers"),
             often(faults.replay_us, "replayed messages"),
         ];
         let mut kinds: Vec<String> = kinds.into_iter().flatten().collect();

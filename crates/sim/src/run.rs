@@ -128,7 +128,7 @@ enum Phase {
 /// How long something may take. The time limit is extended as long as logs grow and entries are committed: a backlog
 /// takes as long as it needs, within a bound.
 #[derive(Clone, Default, Debug)]
-struct Patience {
+struct TimeLimit {
     machines: Vec<usize>,
     for_us: u64,
     last_deadline_us: u64,
@@ -145,7 +145,7 @@ pub struct Run {
     phase: Phase,
     /// When to check next whether the phase is over.
     look_us: u64,
-    patience: Patience,
+    time_limit: TimeLimit,
     /// The clients that this phase waits for.
     probes: Vec<usize>,
     /// The member that gets a new address, and how many changes were made before.
@@ -159,7 +159,7 @@ impl Run {
             world: World::new(plan),
             phase: Phase::Before,
             look_us: 0,
-            patience: Patience::default(),
+            time_limit: TimeLimit::default(),
             probes: Vec::new(),
             moved: None,
         }
@@ -281,7 +281,7 @@ impl Run {
             }
             Phase::Over => {}
             _ => {
-                if self.is_reached() || self.has_lost_patience() {
+                if self.is_reached() || self.has_timed_out() {
                     self.go_on();
                 } else {
                     self.look_us = self.now_us() + LOOK_US;
@@ -301,10 +301,10 @@ impl Run {
     fn is_reached(&self) -> bool {
         let world = &self.world;
         match self.phase {
-            Phase::Progress => world.has_answered_any(&self.probes),
+            Phase::Progress => world.has_responded_to_any(&self.probes),
             Phase::Settling => world.is_settled(),
             Phase::Waiting => world.has_nobody_waiting(),
-            Phase::Answering => world.has_answered_all(&self.probes) && world.is_at_rest(),
+            Phase::Answering => world.has_responded_to_all(&self.probes) && world.is_at_rest(),
             // Duplicate messages of a former leader may still be in flight, and the request after them.
             Phase::Quiet => world.is_network_idle(),
             Phase::Led => world.agreed_leader().is_some(),
@@ -329,31 +329,31 @@ impl Run {
 
     /// The phase is over: begins the next one.
     fn go_on(&mut self) {
-        let patience_us = self.world.plan().convergence_within_us;
-        let machines = self.patience.machines.clone();
+        let limit_us = self.world.plan().convergence_within_us;
+        let machines = self.time_limit.machines.clone();
         match self.phase {
             Phase::Progress => {
                 self.world.give_up(&self.probes);
                 let all = self.world.heal_all();
-                self.await_that(Phase::Settling, patience_us, all);
+                self.await_that(Phase::Settling, limit_us, all);
             }
-            Phase::Settling => self.await_that(Phase::Waiting, patience_us, machines),
+            Phase::Settling => self.await_that(Phase::Waiting, limit_us, machines),
             Phase::Waiting => {
                 self.probes = self.world.send_probes(&self.world.committed_members());
-                self.await_that(Phase::Answering, patience_us, machines);
+                self.await_that(Phase::Answering, limit_us, machines);
             }
-            Phase::Answering => self.await_that(Phase::Quiet, patience_us, machines),
-            Phase::Quiet => self.await_that(Phase::Led, patience_us, machines),
+            Phase::Answering => self.await_that(Phase::Quiet, limit_us, machines),
+            Phase::Quiet => self.await_that(Phase::Led, limit_us, machines),
             Phase::Led => {
                 let before = self.world.changes_made();
                 self.moved = self.world.move_follower().map(|id| (id, before));
-                self.await_that(Phase::Changing, patience_us, machines);
+                self.await_that(Phase::Changing, limit_us, machines);
                 // In the quiet phase a change is made by the next leader, if not by the old one, and before clients
                 // time out.
-                let within_us = self.world.plan().replica.request_timeout_us.min(patience_us);
-                self.patience.last_deadline_us = self.now_us() + within_us;
+                let within_us = self.world.plan().replica.request_timeout_us.min(limit_us);
+                self.time_limit.last_deadline_us = self.now_us() + within_us;
             }
-            Phase::Changing => self.await_that(Phase::Resting, patience_us, machines),
+            Phase::Changing => self.await_that(Phase::Resting, limit_us, machines),
             Phase::Resting => {
                 self.world.show_at_rest();
                 match self.world.wipe_disks() {
@@ -371,14 +371,14 @@ impl Run {
     }
 
     /// Begins a phase with a goal for these machines.
-    fn await_that(&mut self, phase: Phase, patience_us: u64, machines: Vec<usize>) {
-        let for_us = patience_us
+    fn await_that(&mut self, phase: Phase, limit_us: u64, machines: Vec<usize>) {
+        let for_us = limit_us
             + LONGEST_TRANSFER * self.world.checkpoint_us()
             + LONG_MESSAGES * self.world.long_message_us();
         let now_us = self.now_us();
         let reached = self.world.reached(&machines);
         let last_deadline_us = now_us + MAX_BACKLOG * for_us;
-        self.patience = Patience {
+        self.time_limit = TimeLimit {
             machines,
             for_us,
             last_deadline_us,
@@ -391,18 +391,18 @@ impl Run {
 
     /// Whether there was no progress for too long. If so, that is reported, and the run continues as if the goal had
     /// been reached.
-    fn has_lost_patience(&mut self) -> bool {
-        let (now_us, reached) = (self.now_us(), self.world.reached(&self.patience.machines));
+    fn has_timed_out(&mut self) -> bool {
+        let (now_us, reached) = (self.now_us(), self.world.reached(&self.time_limit.machines));
         let events = self.world.events();
-        let patience = &mut self.patience;
-        if reached > patience.reached {
-            (patience.reached, patience.since_us) = (reached, now_us);
-            patience.since_events = events;
+        let time_limit = &mut self.time_limit;
+        if reached > time_limit.reached {
+            (time_limit.reached, time_limit.since_us) = (reached, now_us);
+            time_limit.since_events = events;
         }
-        let idle_us = now_us - patience.since_us;
-        let is_storm = events - patience.since_events > MAX_IDLE_EVENTS;
+        let idle_us = now_us - time_limit.since_us;
+        let is_storm = events - time_limit.since_events > MAX_IDLE_EVENTS;
         let is_lost =
-            is_storm || now_us >= patience.last_deadline_us.min(patience.since_us + patience.for_us);
+            is_storm || now_us >= time_limit.last_deadline_us.min(time_limit.since_us + time_limit.for_us);
         if is_lost {
             let goal = match self.phase {
                 Phase::Progress => Goal::Progress,

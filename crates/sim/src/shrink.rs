@@ -67,7 +67,7 @@ const SETTINGS: &[(&str, Set)] = &[
     ("disk-loss-ms", |plan, ms| plan.faults.disk_loss_us = every(ms)),
     ("rot-ms", |plan, ms| plan.faults.rot_us = every(ms)),
     ("full-disk-ms", |plan, ms| plan.faults.full_disk_us = every(ms)),
-    ("stranger-ms", |plan, ms| plan.faults.unknown_peer_us = every(ms)),
+    ("unknown-peer-ms", |plan, ms| plan.faults.unknown_peer_us = every(ms)),
     ("replay-ms", |plan, ms| plan.faults.replay_us = every(ms)),
     ("asks-any-member", |plan, yes| plan.faults.asks_any_member = yes > 0),
     ("targeted-ppm", |plan, ppm| plan.faults.targeted_ppm = ppm as u32),
@@ -175,7 +175,7 @@ fn what_happens(faults: &FaultPlan) -> [(&'static str, Option<u64>); 16] {
     [
         ("rot-ms", faults.rot_us),
         ("full-disk-ms", faults.full_disk_us),
-        ("stranger-ms", faults.unknown_peer_us),
+        ("unknown-peer-ms", faults.unknown_peer_us),
         ("replay-ms", faults.replay_us),
         ("disk-loss-ms", faults.disk_loss_us),
         ("member-change-ms", faults.member_change_us),

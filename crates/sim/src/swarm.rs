@@ -17,7 +17,7 @@ const FAST_BYTES_PER_S: u64 = 1_000_000_000;
 /// A link so slow that a snapshot may take longer than clients wait.
 const SLOW_BYTES_PER_S: u64 = 100_000;
 /// How long clients of heavy requests wait.
-const PATIENCE_US: u64 = 100 * SECOND_US;
+const TIME_LIMIT_US: u64 = 100 * SECOND_US;
 /// One in this many seeds is calm.
 const CALM_EVERY: u64 = 25;
 /// Most checkpoints of a run fit into a chunk of this size.
@@ -56,8 +56,8 @@ impl Plan {
             replica.raft.max_uncommitted_bytes = 1_000;
         }
         // The same holds for a slow link: what waits to be committed must have been sent before its clients give up.
-        let patience_us = clients.timeout_us.min(replica.request_timeout_us);
-        let sendable_bytes = network.bandwidth_bytes_per_s.saturating_mul(patience_us) / SECOND_US / 4;
+        let timeout_us = clients.timeout_us.min(replica.request_timeout_us);
+        let sendable_bytes = network.bandwidth_bytes_per_s.saturating_mul(timeout_us) / SECOND_US / 4;
         replica.raft.max_uncommitted_bytes =
             replica.raft.max_uncommitted_bytes.min(sendable_bytes.max(1_000) as usize);
         // Operators that ask for one change at a time do not configure quorums, but may find configured ones.
@@ -167,9 +167,9 @@ impl Plan {
             // Requests are heavy: they take several election timeouts to execute, and clients wait that long.
             plan.mean_apply_us = 2 * election_timeout_us;
             plan.max_inline_keys = 0;
-            plan.replica.request_timeout_us = PATIENCE_US;
-            plan.clients.timeout_us = PATIENCE_US;
-            plan.progress_within_us = 3 * PATIENCE_US;
+            plan.replica.request_timeout_us = TIME_LIMIT_US;
+            plan.clients.timeout_us = TIME_LIMIT_US;
+            plan.progress_within_us = 3 * TIME_LIMIT_US;
         }
         plan.faults = FaultPlan { transfer_us: random.pick(&[None, Some(RARE_US)]), ..FaultPlan::default() };
         plan.max_clock_drift_ppm = 0;

@@ -14,7 +14,7 @@ use crate::load::{generation_at, groups_of};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the members may take to converge.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIME_LIMIT: Duration = Duration::from_secs(30);
 const CHECKER: &str = "all members become the same";
 
 /// Reads every group that was ever used, on every member: acknowledged writes must be there, or
@@ -54,7 +54,7 @@ type State = (u64, (u32, i64), u32);
 
 /// Waits until all members have applied the same entries, and checks that their states are equal.
 pub(crate) async fn compare(ports: &[u16]) -> Result<(), Violation> {
-    let give_up = Instant::now() + PATIENCE;
+    let give_up = Instant::now() + TIME_LIMIT;
     loop {
         let mut states = Vec::new();
         for &port in ports {
@@ -67,7 +67,7 @@ pub(crate) async fn compare(ports: &[u16]) -> Result<(), Violation> {
             return if is_same { Ok(()) } else { Err(Violation::new(CHECKER, what)) };
         }
         if Instant::now() > give_up {
-            let what = format!("after {PATIENCE:?} they have not applied the same: {states:x?}");
+            let what = format!("after {TIME_LIMIT:?} they have not applied the same: {states:x?}");
             return Err(Violation::new(CHECKER, what));
         }
         tokio::time::sleep(LOOK).await;

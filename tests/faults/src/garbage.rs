@@ -12,21 +12,21 @@ use crate::random::Random;
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const MAX_NOISE_BYTES: u64 = 32 << 10;
 /// How long a connection with garbage is kept open.
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIME_LIMIT: Duration = Duration::from_millis(500);
 /// The time between two connections: a nuisance, not a test of the connection limit.
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// Sends garbage to all these ports, until it is dropped.
 pub(crate) async fn send_for_ever(ports: Vec<u16>, mut random: Random) {
     loop {
-        let (port, bytes) = (random.pick(&ports), piece(&mut random));
-        let _ = tokio::time::timeout(PATIENCE, send(port, &bytes, random.percent(50))).await;
+        let (port, bytes) = (random.pick(&ports), chunk(&mut random));
+        let _ = tokio::time::timeout(TIME_LIMIT, send(port, &bytes, random.percent(50))).await;
         tokio::time::sleep(PAUSE).await;
     }
 }
 
 /// Random garbage of one kind.
-fn piece(random: &mut Random) -> Vec<u8> {
+fn chunk(random: &mut Random) -> Vec<u8> {
     let length = random.below(MAX_NOISE_BYTES) as usize;
     let noise = random.noise(length);
     let http = |head: &str| head.as_bytes().to_vec();

@@ -33,7 +33,7 @@ const BUFFER_BYTES: u32 = 256 << 10;
 /// How many chunks may be in flight on one connection.
 const MAX_CHUNKS: usize = 64;
 /// The timeout of the handshake.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIME_LIMIT: Duration = Duration::from_secs(5);
 
 /// How the messages from one member to another are treated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -154,7 +154,7 @@ async fn relay(
     link_of: impl Fn(&[u8]) -> Option<(watch::Receiver<Link>, Arc<Wire>)>,
 ) -> io::Result<()> {
     from.set_nodelay(true)?;
-    let hello = tokio::time::timeout(PATIENCE, read_hello(&mut from)).await??;
+    let hello = tokio::time::timeout(TIME_LIMIT, read_hello(&mut from)).await??;
     // Connections without a known member are not restricted: garbage has to arrive, and a joining member is not
     // known yet.
     let open = || (watch::channel(Link::Open).1, Arc::new(Wire::new()));

@@ -12,7 +12,7 @@ use crate::cluster::LOOK;
 /// The timeout of one request. A change waits for a leader and for its quorum.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long requests are retried.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIME_LIMIT: Duration = Duration::from_secs(20);
 
 /// The current id of a member.
 pub(crate) async fn id_of(port: u16) -> Result<u64, String> {
@@ -38,7 +38,7 @@ async fn ask_until_done(
     done_already: ApiError,
     ask: impl AsyncFn(Client) -> Result<(), Status>,
 ) -> Result<(), String> {
-    let give_up = Instant::now() + PATIENCE;
+    let give_up = Instant::now() + TIME_LIMIT;
     let mut why = "nobody listens".to_owned();
     while Instant::now() < give_up {
         for &port in ports {

@@ -19,7 +19,7 @@ pub struct Bounds {
     /// How many.
     pub max_seeds: u64,
     /// A run that takes longer is given up.
-    pub patience: Duration,
+    pub time_limit: Duration,
 }
 
 /// The result.
@@ -64,7 +64,7 @@ impl Outcome {
 
 /// Plays seeds with the fault `name` on, or with none.
 pub fn hunt(binary: &Path, name: Option<&str>, bounds: Bounds) -> Outcome {
-    let Bounds { from, max_seeds, patience } = bounds;
+    let Bounds { from, max_seeds, time_limit } = bounds;
     let mut command = Command::new(binary);
     command.args(["sim", "--from", &from.to_string(), "--seeds", &max_seeds.to_string()]);
     command.env_remove(VARIABLE).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
@@ -75,7 +75,7 @@ pub fn hunt(binary: &Path, name: Option<&str>, bounds: Bounds) -> Outcome {
         Ok(child) => child,
         Err(error) => return Outcome::Broken(format!("{}: {error}", binary.display())),
     };
-    let ended = wait(&mut child, patience);
+    let ended = wait(&mut child, time_limit);
     let mut output = String::new();
     if let Some(stdout) = &mut child.stdout {
         // Output that cannot be read names no failure, and that is reported below.
@@ -92,17 +92,17 @@ pub fn hunt(binary: &Path, name: Option<&str>, bounds: Bounds) -> Outcome {
 }
 
 /// Waits for the end of the process; returns whether it succeeded.
-fn wait(child: &mut Child, patience: Duration) -> Result<bool, String> {
+fn wait(child: &mut Child, time_limit: Duration) -> Result<bool, String> {
     let began = Instant::now();
     loop {
         match child.try_wait() {
             Ok(Some(status)) => return Ok(status.success()),
-            Ok(None) if began.elapsed() < patience => std::thread::sleep(LOOK),
+            Ok(None) if began.elapsed() < time_limit => std::thread::sleep(LOOK),
             Ok(None) => {
                 let killed = child.kill().and_then(|()| child.wait());
                 return Err(format!(
                     "no end after {} s{}",
-                    patience.as_secs(),
+                    time_limit.as_secs(),
                     if killed.is_ok() { "" } else { "!" }
                 ));
             }

@@ -161,7 +161,7 @@ fn target_dir(root: &Path) -> PathBuf {
 }
 
 fn bounds(from: u64, max_seeds: u64) -> Bounds {
-    Bounds { from, max_seeds, patience: Duration::from_secs(120 + max_seeds / SLOWEST_SEEDS_PER_S) }
+    Bounds { from, max_seeds, time_limit: Duration::from_secs(120 + max_seeds / SLOWEST_SEEDS_PER_S) }
 }
 
 /// The switches themselves must break nothing.

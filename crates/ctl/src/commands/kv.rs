@@ -63,13 +63,13 @@ pub(crate) async fn put(options: &Options, arguments: PutArguments) -> Result<()
 /// `tenure get`.
 pub(crate) async fn get(options: &Options, arguments: GetArguments) -> Result<(), Failure> {
     let (count_only, values_only) = (arguments.count_only, arguments.print_value_only);
-    let in_pieces = arguments.stream;
+    let in_chunks = arguments.stream;
     let request = arguments.into_request()?;
     check_size(options, &request)?;
     let printer = KvPrinter::for_get(options, count_only, values_only)?;
     let call = async |channel| {
         let mut client = client(options, channel);
-        if in_pieces {
+        if in_chunks {
             put_together(client.range_stream(request.clone()).await?.into_inner()).await
         } else {
             Ok(client.range(request.clone()).await?.into_inner())
@@ -80,10 +80,10 @@ pub(crate) async fn get(options: &Options, arguments: GetArguments) -> Result<()
 }
 
 /// Joins the chunks of a streamed range into one answer: the last chunk has everything except the pairs.
-async fn put_together(mut pieces: Streaming<RangeStreamResponse>) -> Result<RangeResponse, Status> {
+async fn put_together(mut chunks: Streaming<RangeStreamResponse>) -> Result<RangeResponse, Status> {
     let mut whole = RangeResponse::default();
-    while let Some(piece) = pieces.message().await? {
-        let RangeResponse { header, kvs, more, count } = piece.range_response.unwrap_or_default();
+    while let Some(chunk) = chunks.message().await? {
+        let RangeResponse { header, kvs, more, count } = chunk.range_response.unwrap_or_default();
         whole.kvs.extend(kvs);
         whole = RangeResponse { header: header.or(whole.header), kvs: whole.kvs, more, count };
     }

@@ -41,9 +41,9 @@ pub struct StatusArguments {
 pub(crate) async fn save(options: &Options, arguments: &SaveArguments) -> Result<(), Failure> {
     let path = &arguments.file;
     let call = async |connection| MaintenanceClient::new(connection).snapshot(SnapshotRequest {}).await;
-    let pieces = connection::request(options, Kind::Read, call).await?.into_inner();
+    let chunks = connection::request(options, Kind::Read, call).await?.into_inner();
     let part = path.with_added_extension("part");
-    let saved = receive(pieces, &part).await;
+    let saved = receive(chunks, &part).await;
     let version = saved.and_then(|version| fs::rename(&part, path).map(|()| version));
     let version = version.map_err(|error| {
         // It may not even exist.
@@ -53,19 +53,19 @@ pub(crate) async fn save(options: &Options, arguments: &SaveArguments) -> Result
     print(format!("Snapshot saved at {}\nServer version {version}\n", path.display()).as_bytes())
 }
 
-/// Writes the pieces to a file, which is durable then. The last bytes are the checksum of those before them, and are part of the
+/// Writes the chunks to a file, which is durable then. The last bytes are the checksum of those before them, and are part of the
 /// file. Returns the version of the server.
-async fn receive(mut pieces: Streaming<SnapshotResponse>, path: &Path) -> io::Result<String> {
+async fn receive(mut chunks: Streaming<SnapshotResponse>, path: &Path) -> io::Result<String> {
     let mut file: File = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
     let (mut digest, mut last, mut version) = (Context::new(&SHA256), Vec::new(), String::new());
     let failed = |status: Status| io::Error::other(status.message().to_owned());
-    while let Some(piece) = pieces.message().await.map_err(failed)? {
-        file.write_all(&piece.blob)?;
-        last.extend_from_slice(&piece.blob);
+    while let Some(chunk) = chunks.message().await.map_err(failed)? {
+        file.write_all(&chunk.blob)?;
+        last.extend_from_slice(&chunk.blob);
         let before = last.len().saturating_sub(SHA256_OUTPUT_LEN);
         digest.update(&last[..before]);
         last.drain(..before);
-        version = piece.version;
+        version = chunk.version;
     }
     if digest.finish().as_ref() != last {
         return Err(io::Error::other("it did not arrive as it was sent"));

@@ -26,10 +26,10 @@ use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 use crate::convert::{ReadValue, key_value, permission, to_status};
 use crate::version::STORAGE_VERSION;
 
-/// The length of a piece of the file, as in etcd.
-const PIECE_BYTES: usize = 32 << 10;
+/// The length of a chunk of the file, as in etcd.
+const CHUNK_BYTES: usize = 32 << 10;
 
-/// The pieces of a file.
+/// The chunks of a file.
 pub(crate) type SnapshotStream = ReceiverStream<Result<SnapshotResponse, Status>>;
 
 /// Begins to send a state. Until it is sent it keeps everything that was overwritten or deleted since, so the client must keep up a
@@ -41,15 +41,15 @@ pub(crate) fn stream(
     read: ReadValue,
 ) -> Result<SnapshotStream, Error> {
     let permit = pool.backup_permit()?;
-    let (pieces, stream) = mpsc::channel(5);
-    let final_status = pieces.clone().try_reserve_owned().map_err(|_| Error::STOPPED)?;
+    let (chunks, stream) = mpsc::channel(5);
+    let final_status = chunks.clone().try_reserve_owned().map_err(|_| Error::STOPPED)?;
     let (runtime, client) = (Handle::current(), Reservation::for_current_client());
     let started = run_alone("snapshot", move || {
         let mut timeout = StallTimeout::new(Instant::now(), MAX_STALL).with_min_rate();
-        let send = |piece: SnapshotResponse| {
-            let (bytes, deadline) = (piece.blob.len(), timeout.deadline());
+        let send = |chunk: SnapshotResponse| {
+            let (bytes, deadline) = (chunk.blob.len(), timeout.deadline());
             // A timer can only be made within the runtime.
-            let sent = runtime.block_on(async { timeout_at(deadline, pieces.send(Ok(piece))).await });
+            let sent = runtime.block_on(async { timeout_at(deadline, chunks.send(Ok(chunk))).await });
             let Ok(sent) = sent else {
                 client.iter().for_each(Reservation::on_stall);
                 tracing::warn!("aborted a snapshot: the client reads too slowly");
@@ -68,7 +68,7 @@ pub(crate) fn stream(
     Ok(ReceiverStream::new(stream))
 }
 
-/// Sends the file in pieces, and then its checksum.
+/// Sends the file in chunks, and then its checksum.
 pub(crate) fn write(
     state: &Snapshot,
     raft_term: u64,
@@ -80,7 +80,7 @@ pub(crate) fn write(
     let file = File::new(buckets(state, raft_term, values.clone()));
     values.is_laid_out.store(true, Ordering::Relaxed);
     let mut remaining_bytes = file.len_bytes();
-    let (mut digest, mut piece) = (Context::new(&SHA256), BytesMut::new());
+    let (mut digest, mut chunk) = (Context::new(&SHA256), BytesMut::new());
     let mut send = |blob: Bytes, remaining_bytes| {
         let version = STORAGE_VERSION.to_owned();
         send(SnapshotResponse { header: None, remaining_bytes, blob, version })
@@ -88,15 +88,15 @@ pub(crate) fn write(
     file.write(|pages| {
         values.failure.get().cloned().map_or(Ok(()), Err)?;
         digest.update(pages);
-        piece.extend_from_slice(pages);
-        while piece.len() >= PIECE_BYTES {
-            remaining_bytes -= PIECE_BYTES as u64;
-            send(piece.split_to(PIECE_BYTES).freeze(), remaining_bytes)?;
+        chunk.extend_from_slice(pages);
+        while chunk.len() >= CHUNK_BYTES {
+            remaining_bytes -= CHUNK_BYTES as u64;
+            send(chunk.split_to(CHUNK_BYTES).freeze(), remaining_bytes)?;
         }
         Ok::<_, Error>(())
     })?;
-    if !piece.is_empty() {
-        send(piece.freeze(), 0)?;
+    if !chunk.is_empty() {
+        send(chunk.freeze(), 0)?;
     }
     send(Bytes::copy_from_slice(digest.finish().as_ref()), 0)
 }

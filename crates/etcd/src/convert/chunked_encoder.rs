@@ -1,6 +1,6 @@
-//! Large responses in pieces: the bytes of the whole protobuf message, without ever holding the message in memory.
+//! Large responses in chunks: the bytes of the whole protobuf message, without ever holding the message in memory.
 //!
-//! gRPC sends the length of a message first. So the lengths are summed up first; then pairs are encoded piece by piece,
+//! gRPC sends the length of a message first. So the lengths are summed up first; then pairs are encoded chunk by chunk,
 //! as fast as the client reads them. A large value is passed on from the store without a copy.
 
 use std::collections::VecDeque;
@@ -55,7 +55,7 @@ pub(crate) type ReadValue = Box<dyn Fn(&StoredValue) -> Result<Bytes, Error> + S
 
 /// A message that is still to be encoded.
 #[derive(Debug, Default)]
-pub(crate) struct Pieces {
+pub(crate) struct Chunks {
     segments: VecDeque<Segment>,
     len: usize,
 }
@@ -75,18 +75,18 @@ enum Segment {
     },
 }
 
-impl Pieces {
+impl Chunks {
     /// The response to a range.
-    pub(crate) fn range(responder: Responder, selection: store::Selection) -> Result<Pieces, EncodeError> {
-        Pieces::of_selection(responder.header(selection.revision), selection).bounded()
+    pub(crate) fn range(responder: Responder, selection: store::Selection) -> Result<Chunks, EncodeError> {
+        Chunks::of_selection(responder.header(selection.revision), selection).bounded()
     }
 
     /// The response to a delete.
     pub(crate) fn delete_range(
         responder: Responder,
         response: store::DeleteRangeResponse,
-    ) -> Result<Pieces, EncodeError> {
-        Pieces::of_delete(responder.header(response.revision), response).bounded()
+    ) -> Result<Chunks, EncodeError> {
+        Chunks::of_delete(responder.header(response.revision), response).bounded()
     }
 
     /// The response to a transaction. This takes as long as its reads do, unless `is_over` tells to end.
@@ -94,15 +94,15 @@ impl Pieces {
         responder: Responder,
         response: store::TxnResponse,
         is_over: &dyn Fn() -> bool,
-    ) -> Result<Pieces, EncodeError> {
-        Pieces::of_txn(responder.header(response.revision), response, is_over)
+    ) -> Result<Chunks, EncodeError> {
+        Chunks::of_txn(responder.header(response.revision), response, is_over)
     }
 
     /// Any other message.
-    pub(crate) fn whole(message: &impl Message) -> Result<Pieces, EncodeError> {
-        let mut pieces = Pieces::default();
-        pieces.push(message);
-        pieces.bounded()
+    pub(crate) fn whole(message: &impl Message) -> Result<Chunks, EncodeError> {
+        let mut chunks = Chunks::default();
+        chunks.push(message);
+        chunks.bounded()
     }
 
     /// The length of the rest.
@@ -110,14 +110,14 @@ impl Pieces {
         self.len
     }
 
-    /// The next piece, of at most `at_most` bytes; a single pair may be longer.
-    pub(crate) fn next_piece(&mut self, at_most: usize, read: &ReadValue) -> Result<Option<Bytes>, Error> {
-        let mut piece = Vec::with_capacity(at_most.saturating_add(LONG_VALUE_BYTES).min(self.len));
-        while piece.len() < at_most
+    /// The next chunk, of at most `at_most` bytes; a single pair may be longer.
+    pub(crate) fn next_chunk(&mut self, at_most: usize, read: &ReadValue) -> Result<Option<Bytes>, Error> {
+        let mut chunk = Vec::with_capacity(at_most.saturating_add(LONG_VALUE_BYTES).min(self.len));
+        while chunk.len() < at_most
             && let Some(segment) = self.segments.front_mut()
         {
             match segment {
-                Segment::Encoded(bytes) if bytes.len() >= LONG_VALUE_BYTES && !piece.is_empty() => break,
+                Segment::Encoded(bytes) if bytes.len() >= LONG_VALUE_BYTES && !chunk.is_empty() => break,
                 Segment::Encoded(bytes) if bytes.len() >= LONG_VALUE_BYTES => {
                     let bytes = bytes.split_to(bytes.len().min(at_most));
                     self.drop_empty();
@@ -125,12 +125,12 @@ impl Pieces {
                     return Ok(Some(bytes));
                 }
                 Segment::Encoded(bytes) => {
-                    piece.extend_from_slice(bytes);
+                    chunk.extend_from_slice(bytes);
                     self.segments.pop_front();
                 }
                 Segment::Pairs { field, pairs } => {
                     let field = *field;
-                    encode_short(field, pairs, at_most, &mut piece);
+                    encode_short(field, pairs, at_most, &mut chunk);
                     match pairs.peek() {
                         None => drop(self.segments.pop_front()),
                         Some(next) if is_short(next) => break,
@@ -138,7 +138,7 @@ impl Pieces {
                             let mut pair = pairs.next().expect("it is there");
                             pair.load_with(read)?;
                             if pair.value.len() < LONG_VALUE_BYTES {
-                                key_value::encode(field, (&pair).into(), &mut piece);
+                                key_value::encode(field, (&pair).into(), &mut chunk);
                             } else {
                                 self.push_long(field, pair);
                             }
@@ -146,17 +146,17 @@ impl Pieces {
                     }
                 }
                 Segment::Later { later, len } => {
-                    let range = Pieces::of_later(later).map_err(store::Rejection::from)?;
+                    let range = Chunks::of_later(later).map_err(store::Rejection::from)?;
                     assert_eq!(range.len, *len, "a state that is kept shows the same again");
                     self.segments.pop_front();
                     range.segments.into_iter().rev().for_each(|segment| self.segments.push_front(segment));
                 }
             }
         }
-        self.len -= piece.len();
+        self.len -= chunk.len();
         // What comes next may be a long value, before much was encoded.
-        piece.shrink_to_fit();
-        Ok((!piece.is_empty()).then(|| piece.into()))
+        chunk.shrink_to_fit();
+        Ok((!chunk.is_empty()).then(|| chunk.into()))
     }
 
     fn drop_empty(&mut self) {
@@ -174,92 +174,92 @@ impl Pieces {
         }
     }
 
-    fn of_later(later: &store::Later) -> Result<Pieces, ValueError> {
+    fn of_later(later: &store::Later) -> Result<Chunks, ValueError> {
         let selection = later.select()?;
         let header = pb::ResponseHeader { revision: selection.revision, ..Default::default() };
-        Ok(Pieces::of_selection(header, selection))
+        Ok(Chunks::of_selection(header, selection))
     }
 
     /// The pairs themselves if they are few: to find them may have taken a look at many.
-    fn of_later_or_few(later: store::Later) -> Result<Pieces, ValueError> {
-        let pieces = Pieces::of_later(&later)?;
+    fn of_later_or_few(later: store::Later) -> Result<Chunks, ValueError> {
+        let chunks = Chunks::of_later(&later)?;
         let is_many =
             |segment: &Segment| matches!(segment, Segment::Pairs { pairs, .. } if pairs.len() > FEW_PAIRS);
-        if !pieces.segments.iter().any(is_many) {
-            return Ok(pieces);
+        if !chunks.segments.iter().any(is_many) {
+            return Ok(chunks);
         }
-        let len = pieces.len;
-        Ok(Pieces { segments: VecDeque::from([Segment::Later { later, len }]), len })
+        let len = chunks.len;
+        Ok(Chunks { segments: VecDeque::from([Segment::Later { later, len }]), len })
     }
 
-    fn of_selection(header: pb::ResponseHeader, selection: store::Selection) -> Pieces {
+    fn of_selection(header: pb::ResponseHeader, selection: store::Selection) -> Chunks {
         let store::Selection { revision: _, more, count, pairs } = selection;
-        let mut pieces = Pieces::default();
-        pieces.push(&pb::RangeResponse { header: Some(header), ..Default::default() });
-        pieces.push_pairs(RANGE_KVS, pairs);
-        pieces.push(&pb::RangeResponse { more, count, ..Default::default() });
-        pieces
+        let mut chunks = Chunks::default();
+        chunks.push(&pb::RangeResponse { header: Some(header), ..Default::default() });
+        chunks.push_pairs(RANGE_KVS, pairs);
+        chunks.push(&pb::RangeResponse { more, count, ..Default::default() });
+        chunks
     }
 
-    fn of_range(header: pb::ResponseHeader, response: store::RangeResponse) -> Pieces {
+    fn of_range(header: pb::ResponseHeader, response: store::RangeResponse) -> Chunks {
         let store::RangeResponse { revision: _, kvs, more, count } = response;
-        let mut pieces = Pieces::default();
-        pieces.push(&pb::RangeResponse { header: Some(header), ..Default::default() });
-        pieces.push_pairs(RANGE_KVS, kvs.into());
-        pieces.push(&pb::RangeResponse { more, count, ..Default::default() });
-        pieces
+        let mut chunks = Chunks::default();
+        chunks.push(&pb::RangeResponse { header: Some(header), ..Default::default() });
+        chunks.push_pairs(RANGE_KVS, kvs.into());
+        chunks.push(&pb::RangeResponse { more, count, ..Default::default() });
+        chunks
     }
 
-    fn of_delete(header: pb::ResponseHeader, response: store::DeleteRangeResponse) -> Pieces {
+    fn of_delete(header: pb::ResponseHeader, response: store::DeleteRangeResponse) -> Chunks {
         let store::DeleteRangeResponse { revision: _, deleted, prev_kvs } = response;
-        let mut pieces = Pieces::default();
-        pieces.push(&pb::DeleteRangeResponse { header: Some(header), deleted, prev_kvs: Vec::new() });
-        pieces.push_pairs(DELETE_PREV_KVS, prev_kvs.into());
-        pieces
+        let mut chunks = Chunks::default();
+        chunks.push(&pb::DeleteRangeResponse { header: Some(header), deleted, prev_kvs: Vec::new() });
+        chunks.push_pairs(DELETE_PREV_KVS, prev_kvs.into());
+        chunks
     }
 
-    fn of_put(header: pb::ResponseHeader, response: store::PutResponse) -> Pieces {
-        let mut pieces = Pieces::default();
-        pieces.push(&pb::PutResponse { header: Some(header), prev_kv: None });
-        pieces.push_pairs(PUT_PREV_KV, Vec::from_iter(response.prev_kv).into());
-        pieces
+    fn of_put(header: pb::ResponseHeader, response: store::PutResponse) -> Chunks {
+        let mut chunks = Chunks::default();
+        chunks.push(&pb::PutResponse { header: Some(header), prev_kv: None });
+        chunks.push_pairs(PUT_PREV_KV, Vec::from_iter(response.prev_kv).into());
+        chunks
     }
 
     fn of_txn(
         header: pb::ResponseHeader,
         response: store::TxnResponse,
         is_over: &dyn Fn() -> bool,
-    ) -> Result<Pieces, EncodeError> {
+    ) -> Result<Chunks, EncodeError> {
         let store::TxnResponse { revision: _, succeeded, responses } = response;
-        let mut pieces = Pieces::default();
-        pieces.push(&pb::TxnResponse { header: Some(header), succeeded, responses: Vec::new() });
+        let mut chunks = Chunks::default();
+        chunks.push(&pb::TxnResponse { header: Some(header), succeeded, responses: Vec::new() });
         for response in responses {
-            pieces.append(Pieces::of_op(response, is_over)?.within(TXN_RESPONSES));
+            chunks.append(Chunks::of_op(response, is_over)?.within(TXN_RESPONSES));
             // The rest does not have to be read any more.
-            pieces = pieces.bounded()?;
+            chunks = chunks.bounded()?;
         }
-        Ok(pieces)
+        Ok(chunks)
     }
 
     /// Inside a transaction a header contains only the revision.
-    fn of_op(response: store::ResponseOp, is_over: &dyn Fn() -> bool) -> Result<Pieces, EncodeError> {
+    fn of_op(response: store::ResponseOp, is_over: &dyn Fn() -> bool) -> Result<Chunks, EncodeError> {
         let header = |revision| pb::ResponseHeader { revision, ..Default::default() };
         Ok(match response {
             store::ResponseOp::Range(response) => {
-                Pieces::of_range(header(response.revision), response).within(OP_RANGE)
+                Chunks::of_range(header(response.revision), response).within(OP_RANGE)
             }
             store::ResponseOp::Later(_) if is_over() => return Err(EncodeError::TooMuchWork),
             store::ResponseOp::Later(later) => {
-                Pieces::of_later_or_few(later).map_err(EncodeError::Unreadable)?.within(OP_RANGE)
+                Chunks::of_later_or_few(later).map_err(EncodeError::Unreadable)?.within(OP_RANGE)
             }
             store::ResponseOp::Put(response) => {
-                Pieces::of_put(header(response.revision), response).within(OP_PUT)
+                Chunks::of_put(header(response.revision), response).within(OP_PUT)
             }
             store::ResponseOp::DeleteRange(response) => {
-                Pieces::of_delete(header(response.revision), response).within(OP_DELETE_RANGE)
+                Chunks::of_delete(header(response.revision), response).within(OP_DELETE_RANGE)
             }
             store::ResponseOp::Txn(response) => {
-                Pieces::of_txn(header(response.revision), response, is_over)?.within(OP_TXN)
+                Chunks::of_txn(header(response.revision), response, is_over)?.within(OP_TXN)
             }
         })
     }
@@ -277,13 +277,13 @@ impl Pieces {
         self.segments.push_back(Segment::Pairs { field, pairs });
     }
 
-    fn append(&mut self, mut other: Pieces) {
+    fn append(&mut self, mut other: Chunks) {
         self.len += other.len;
         self.segments.append(&mut other.segments);
     }
 
     /// The message as a field of another one.
-    fn within(mut self, field: u32) -> Pieces {
+    fn within(mut self, field: u32) -> Chunks {
         let mut front = BytesMut::with_capacity(16);
         encode_key(field, WireType::LengthDelimited, &mut front);
         encode_varint(self.len as u64, &mut front);
@@ -292,23 +292,23 @@ impl Pieces {
         self
     }
 
-    fn bounded(self) -> Result<Pieces, EncodeError> {
+    fn bounded(self) -> Result<Chunks, EncodeError> {
         if self.len > MAX_MESSAGE_BYTES { Err(EncodeError::TooLong { found: self.len }) } else { Ok(self) }
     }
 }
 
-/// Whether a value is in memory, and copied into a piece.
+/// Whether a value is in memory, and copied into a chunk.
 fn is_short(pair: store::KeyValueRef<'_>) -> bool {
     pair.value.bytes().is_some_and(|value| value.len() < LONG_VALUE_BYTES)
 }
 
-/// Encodes pairs until the piece is full, or the next value is not short.
-fn encode_short(field: u32, pairs: &mut store::Pairs, at_most: usize, piece: &mut Vec<u8>) {
+/// Encodes pairs until the chunk is full, or the next value is not short.
+fn encode_short(field: u32, pairs: &mut store::Pairs, at_most: usize, chunk: &mut Vec<u8>) {
     while let Some(pair) = pairs.peek()
         && is_short(pair)
-        && (piece.is_empty() || piece.len() + key_value::encoded_len(field, pair) <= at_most)
+        && (chunk.is_empty() || chunk.len() + key_value::encoded_len(field, pair) <= at_most)
     {
-        key_value::encode(field, pair, piece);
+        key_value::encode(field, pair, chunk);
         pairs.pass();
     }
 }
@@ -361,20 +361,20 @@ mod tests {
         RangeRequest { key: "0".into(), range_end: "1".into(), ..RangeRequest::default() }
     }
 
-    fn put_together(mut pieces: Pieces, at_most: usize) -> Vec<u8> {
-        let (len, mut whole) = (pieces.len(), Vec::new());
+    fn put_together(mut chunks: Chunks, at_most: usize) -> Vec<u8> {
+        let (len, mut whole) = (chunks.len(), Vec::new());
         let read: ReadValue = Box::new(|_| unreachable!("all values are in memory"));
-        while let Some(piece) = pieces.next_piece(at_most, &read).expect("nothing is read") {
-            assert!(piece.len() <= at_most + LONG_VALUE_BYTES + 64, "{} of {at_most}", piece.len());
-            whole.extend_from_slice(&piece);
-            assert_eq!(whole.len() + pieces.len(), len);
+        while let Some(chunk) = chunks.next_chunk(at_most, &read).expect("nothing is read") {
+            assert!(chunk.len() <= at_most + LONG_VALUE_BYTES + 64, "{} of {at_most}", chunk.len());
+            whole.extend_from_slice(&chunk);
+            assert_eq!(whole.len() + chunks.len(), len);
         }
         assert_eq!(whole.len(), len);
         whole
     }
 
     #[test]
-    fn the_pieces_of_a_range_put_together_are_the_message() {
+    fn the_chunks_of_a_range_put_together_are_the_message() {
         let state = store().snapshot();
         for request in [
             all(),
@@ -386,14 +386,14 @@ mod tests {
             let selection = state.select(&request).expect("it is there");
             let whole = RESPONDER.range(state.range(&request).expect("it is there")).encode_to_vec();
             for at_most in [1, 1_000, 100_000, 1 << 30] {
-                let pieces = Pieces::range(RESPONDER, selection.clone()).expect("it is short enough");
-                assert!(put_together(pieces, at_most) == whole, "{request:?} in pieces of {at_most}");
+                let chunks = Chunks::range(RESPONDER, selection.clone()).expect("it is short enough");
+                assert!(put_together(chunks, at_most) == whole, "{request:?} in chunks of {at_most}");
             }
         }
     }
 
     #[test]
-    fn the_pieces_of_a_transaction_put_together_are_the_message() {
+    fn the_chunks_of_a_transaction_put_together_are_the_message() {
         let mut store = store();
         let inner = TxnRequest {
             success: vec![RequestOp::Range(all()), RequestOp::Put(put("0000".to_owned(), 3))],
@@ -415,14 +415,14 @@ mod tests {
         };
         assert!(matches!(response.responses[1], store::ResponseOp::Later(_)));
         let whole = RESPONDER.txn(response.clone().settled().expect("nothing is read")).encode_to_vec();
-        let over = Pieces::txn(RESPONDER, response.clone(), &|| true).map(drop);
+        let over = Chunks::txn(RESPONDER, response.clone(), &|| true).map(drop);
         assert_eq!(over, Err(EncodeError::TooMuchWork));
-        let pieces = Pieces::txn(RESPONDER, response, &|| false).expect("it is short enough");
-        assert!(put_together(pieces, 5_000) == whole);
+        let chunks = Chunks::txn(RESPONDER, response, &|| false).expect("it is short enough");
+        assert!(put_together(chunks, 5_000) == whole);
     }
 
     #[test]
-    fn the_pieces_of_a_delete_put_together_are_the_message() {
+    fn the_chunks_of_a_delete_put_together_are_the_message() {
         let mut store = store();
         let delete = store::DeleteRangeRequest { key: "0".into(), range_end: "1".into(), prev_kv: true };
         let store::Response::Keys(store::KeyResponse::DeleteRange(response)) =
@@ -431,8 +431,8 @@ mod tests {
             panic!("of a delete")
         };
         let whole = RESPONDER.delete_range(response.clone()).encode_to_vec();
-        let pieces = Pieces::delete_range(RESPONDER, response).expect("it is short enough");
-        assert!(put_together(pieces, 5_000) == whole);
+        let chunks = Chunks::delete_range(RESPONDER, response).expect("it is short enough");
+        assert!(put_together(chunks, 5_000) == whole);
     }
 
     /// 127 lists of 20 MB are longer than a client accepts; that is found without building them.
@@ -447,7 +447,7 @@ mod tests {
         let store::Response::Keys(store::KeyResponse::Txn(response)) = apply(&mut store, &command) else {
             panic!("of a transaction")
         };
-        let refused = Pieces::txn(RESPONDER, response, &|| false).expect_err("2.5 GB");
+        let refused = Chunks::txn(RESPONDER, response, &|| false).expect_err("2.5 GB");
         let EncodeError::TooLong { found } = refused else { panic!("{refused}") };
         assert!(found > MAX_MESSAGE_BYTES && found < MAX_MESSAGE_BYTES + (21 << 20));
     }

@@ -1,7 +1,7 @@
-//! Large responses: a message that is sent in pieces, as fast as its client reads them.
+//! Large responses: a message that is sent in chunks, as fast as its client reads them.
 //!
 //! tonic encodes a message as a whole. So a handler returns an empty message together with a [`LargeResponse`] (an extension of the
-//! response), and [`unfold`], which wraps all services, replaces it by the pieces: the same bytes, under HTTP/2's flow
+//! response), and [`unfold`], which wraps all services, replaces it by the chunks: the same bytes, under HTTP/2's flow
 //! control. If a client does not read its response, it finds its stream reset after a while.
 
 use std::pin::Pin;
@@ -20,21 +20,21 @@ use tenure_service::{Error, Service};
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::convert::{Pieces, ReadValue, to_status};
+use crate::convert::{Chunks, ReadValue, to_status};
 use crate::grpc::unary::{ok_trailers, put_prefix};
 
-/// The size of a piece: much more than a packet, but little memory.
-const PIECE_BYTES: usize = 128 << 10;
+/// The size of a chunk: much more than a packet, but little memory.
+const CHUNK_BYTES: usize = 128 << 10;
 
-/// A response in pieces, before it is sent.
+/// A response in chunks, before it is sent.
 #[derive(Clone)]
 pub(crate) struct LargeResponse(Arc<Mutex<Option<LargeBody>>>);
 
 impl LargeResponse {
     /// To be sent by the blocking pool, with the permit of the request.
-    pub(crate) fn new(service: &Service, pieces: Pieces, permit: Permit) -> LargeResponse {
+    pub(crate) fn new(service: &Service, chunks: Chunks, permit: Permit) -> LargeResponse {
         let values = service.values().clone();
-        let message = Message { pieces, read: Box::new(move |value| values.read(value)) };
+        let message = Message { chunks, read: Box::new(move |value| values.read(value)) };
         let body = LargeBody::new(service.pool(), message, permit, MAX_STALL);
         LargeResponse(Arc::new(Mutex::new(Some(body))))
     }
@@ -59,19 +59,19 @@ pub(crate) fn unfold(mut response: Response<Body>) -> Response<Body> {
 
 /// The rest of a message, and how its values are read.
 struct Message {
-    pieces: Pieces,
+    chunks: Chunks,
     read: ReadValue,
 }
 
 impl Source for Message {
-    type Piece = Bytes;
+    type Chunk = Bytes;
 
-    fn next_piece(&mut self) -> Result<Option<Bytes>, Error> {
-        self.pieces.next_piece(PIECE_BYTES, &self.read)
+    fn next_chunk(&mut self) -> Result<Option<Bytes>, Error> {
+        self.chunks.next_chunk(CHUNK_BYTES, &self.read)
     }
 
     fn left_bytes(&self) -> usize {
-        self.pieces.len()
+        self.chunks.len()
     }
 }
 
@@ -79,13 +79,13 @@ impl Source for Message {
 enum Next {
     /// gRPC's prefix, which contains the length of the message.
     Prefix,
-    /// A piece, or the trailers after the last one.
-    Piece,
+    /// A chunk, or the trailers after the last one.
+    Chunk,
     Nothing,
 }
 
 struct LargeBody {
-    pieces: ResponseStream<Bytes>,
+    chunks: ResponseStream<Bytes>,
     next: Next,
     /// The length of the message, without what was sent of it.
     left_bytes: usize,
@@ -94,16 +94,16 @@ struct LargeBody {
 impl LargeBody {
     fn new(pool: &Arc<BlockingPool>, message: Message, permit: Permit, stall_timeout: Duration) -> LargeBody {
         let left_bytes = message.left_bytes();
-        let pieces = response_stream::send(message, pool, Some(permit), stall_timeout);
-        LargeBody { pieces, next: Next::Prefix, left_bytes }
+        let chunks = response_stream::send(message, pool, Some(permit), stall_timeout);
+        LargeBody { chunks, next: Next::Prefix, left_bytes }
     }
 
-    fn poll_piece(&mut self, context: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
-        let piece = ready!(self.pieces.poll_recv(context));
-        // The threads that make the pieces have ended.
-        let piece = piece.unwrap_or(Err(Error::STOPPED)).map_err(to_status)?;
-        self.left_bytes -= piece.len();
-        Poll::Ready(Ok(piece))
+    fn poll_chunk(&mut self, context: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
+        let chunk = ready!(self.chunks.poll_recv(context));
+        // The threads that make the chunks have ended.
+        let chunk = chunk.unwrap_or(Err(Error::STOPPED)).map_err(to_status)?;
+        self.left_bytes -= chunk.len();
+        Poll::Ready(Ok(chunk))
     }
 }
 
@@ -119,13 +119,13 @@ impl http_body::Body for LargeBody {
             Next::Prefix => {
                 let mut prefix = Vec::new();
                 put_prefix(self.left_bytes, &mut prefix);
-                (Ok(Frame::data(prefix.into())), Next::Piece)
+                (Ok(Frame::data(prefix.into())), Next::Chunk)
             }
-            Next::Piece if self.left_bytes > 0 => match ready!(self.poll_piece(context)) {
-                Ok(piece) => (Ok(Frame::data(piece)), Next::Piece),
+            Next::Chunk if self.left_bytes > 0 => match ready!(self.poll_chunk(context)) {
+                Ok(chunk) => (Ok(Frame::data(chunk)), Next::Chunk),
                 Err(status) => (Err(status), Next::Nothing),
             },
-            Next::Piece => (Ok(Frame::trailers(ok_trailers())), Next::Nothing),
+            Next::Chunk => (Ok(Frame::trailers(ok_trailers())), Next::Nothing),
             Next::Nothing => return Poll::Ready(None),
         };
         self.next = next;
@@ -169,9 +169,9 @@ mod tests {
 
     async fn body(pool: &Arc<BlockingPool>, stall_timeout: Duration) -> LargeBody {
         let permit = pool.response_permit().await.expect("it is free");
-        let pieces = Pieces::range(RESPONDER, selection()).expect("it is short enough");
+        let chunks = Chunks::range(RESPONDER, selection()).expect("it is short enough");
         let read = Box::new(|_: &_| unreachable!("all values are in memory"));
-        LargeBody::new(pool, Message { pieces, read }, permit, stall_timeout)
+        LargeBody::new(pool, Message { chunks, read }, permit, stall_timeout)
     }
 
     async fn frame(body: &mut LargeBody) -> Option<Result<Frame<Bytes>, Status>> {
@@ -185,9 +185,9 @@ mod tests {
         let (mut data, mut frames, mut trailers) = (Vec::new(), 0, None);
         while let Some(next) = frame(&mut body).await {
             match next.expect("no error").into_data() {
-                Ok(piece) => {
-                    assert!(piece.len() < 2 * PIECE_BYTES);
-                    data.extend_from_slice(&piece);
+                Ok(chunk) => {
+                    assert!(chunk.len() < 2 * CHUNK_BYTES);
+                    data.extend_from_slice(&chunk);
                     frames += 1;
                 }
                 Err(last) => trailers = last.into_trailers().ok(),
@@ -196,7 +196,7 @@ mod tests {
         let message = RESPONDER.range(selection().into_response()).encode_to_vec();
         let length = u32::try_from(message.len()).expect("a megabyte").to_be_bytes();
         assert_eq!(data[..5], [&[0], &length[..]].concat());
-        assert!(data[5..] == message, "the same bytes as in one piece");
+        assert!(data[5..] == message, "the same bytes as in one chunk");
         assert!(frames > 5);
         assert_eq!(
             trailers.expect("an end").get("grpc-status").map(axum::http::HeaderValue::as_bytes),
@@ -210,7 +210,7 @@ mod tests {
         let pool = BlockingPool::start().expect("threads");
         let mut body = body(&pool, SOON).await;
         assert!(frame(&mut body).await.is_some_and(|prefix| prefix.is_ok()));
-        assert!(frame(&mut body).await.is_some_and(|piece| piece.is_ok()));
+        assert!(frame(&mut body).await.is_some_and(|chunk| chunk.is_ok()));
         assert_eq!(pool.responses_in_flight(), 1);
         while pool.responses_in_flight() > 0 {
             tokio::time::sleep(Duration::from_millis(1)).await;

@@ -16,7 +16,7 @@ impl Messages {
         self.prefix_bytes > 0 || self.missing_bytes > 0
     }
 
-    /// How many messages begin in the next piece of the body.
+    /// How many messages begin in the next chunk of the body.
     pub(crate) fn begun_in(&mut self, mut data: &[u8]) -> u64 {
         let mut count = 0;
         while let Some(&byte) = data.get(self.missing_bytes) {
@@ -38,9 +38,9 @@ mod tests {
     #[test]
     fn messages_are_counted_however_they_are_cut() {
         let body = [&[0, 0, 0, 0, 3, 7, 7, 7][..], &[0; 5], &[1, 0, 0, 1, 0], &[0; 256], &[0; 5]].concat();
-        for piece_bytes in 1..=body.len() {
+        for chunk_bytes in 1..=body.len() {
             let mut messages = Messages::default();
-            assert_eq!(body.chunks(piece_bytes).map(|piece| messages.begun_in(piece)).sum::<u64>(), 4);
+            assert_eq!(body.chunks(chunk_bytes).map(|chunk| messages.begun_in(chunk)).sum::<u64>(), 4);
         }
     }
 }

@@ -1,6 +1,6 @@
-//! Limits for requests that are arriving or in flight: their memory, and the pauses between their pieces.
+//! Limits for requests that are arriving or in flight: their memory, and the pauses between their chunks.
 //!
-//! The library reads a message piece by piece into memory until it is complete, and a client may send all but the last
+//! The library reads a message chunk by chunk into memory until it is complete, and a client may send all but the last
 //! byte of any number of messages. So the bytes read are counted until the request has been answered ([`tenure_service::admission::memory_budget`]).
 //! Requests for which there is no memory are refused, as are requests that stop arriving. (Waiting instead, with the bytes
 //! unread in the connection's window, would block those requests of the connection that are nearly complete.)
@@ -217,11 +217,11 @@ mod tests {
     fn messages_are_told_apart_however_they_are_cut() {
         let (_, client) = clients();
         let stream = [prefix(false, 3), vec![1; 3], prefix(false, 0), prefix(false, 9), vec![2; 9]].concat();
-        for piece_bytes in 1..=stream.len() {
+        for chunk_bytes in 1..=stream.len() {
             let mut body = counted(&client, Body::empty());
             let of_request = client.reserved();
-            for piece in stream.chunks(piece_bytes) {
-                body.count(piece).expect("there is space");
+            for chunk in stream.chunks(chunk_bytes) {
+                body.count(chunk).expect("there is space");
             }
             assert!(!body.is_amid_a_message());
             assert_eq!(client.reserved(), of_request + 9, "only the largest counts");
@@ -243,10 +243,10 @@ mod tests {
         }
     }
 
-    /// A body that delivers these pieces, and then nothing more.
-    struct Pieces(Vec<Vec<u8>>);
+    /// A body that delivers these chunks, and then nothing more.
+    struct Chunks(Vec<Vec<u8>>);
 
-    impl HttpBody for Pieces {
+    impl HttpBody for Chunks {
         type Data = Bytes;
         type Error = axum::Error;
 
@@ -254,14 +254,14 @@ mod tests {
             mut self: Pin<&mut Self>,
             _: &mut Context<'_>,
         ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-            self.0.pop().map_or(Poll::Pending, |piece| Poll::Ready(Some(Ok(Frame::data(piece.into())))))
+            self.0.pop().map_or(Poll::Pending, |chunk| Poll::Ready(Some(Ok(Frame::data(chunk.into())))))
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_message_that_stops_coming_is_given_up_and_a_stream_that_rests_is_not() {
         let (_, client) = clients();
-        let of = |pieces| counted(&client, Pieces(pieces));
+        let of = |chunks| counted(&client, Chunks(chunks));
         let mut stopped = of(vec![vec![1; 3], prefix(false, 4)]);
         let mut next = async || std::future::poll_fn(|cx| Pin::new(&mut stopped).poll_frame(cx)).await;
         assert!(next().await.expect("the prefix").is_ok());

@@ -17,8 +17,8 @@ use tonic::body::Body;
 
 use crate::convert::to_status;
 
-/// The cost of a piece in addition to its bytes.
-const PIECE_BYTES: usize = 512;
+/// The cost of a chunk in addition to its bytes.
+const CHUNK_BYTES: usize = 512;
 /// What the cost of a request includes of its response: nearly all responses to writes are shorter.
 const INCLUDED_BYTES: usize = 1 << 10;
 
@@ -58,7 +58,7 @@ type Next = Option<Result<Frame<Bytes>, Status>>;
 /// The body of a response.
 pub(crate) struct ResponseBody {
     body: Body,
-    /// The first piece. It is made at once, because what it is made of is not counted.
+    /// The first chunk. It is made at once, because what it is made of is not counted.
     first: Option<Next>,
     reserved: Option<Arc<Reservation>>,
     included_bytes: usize,
@@ -91,11 +91,11 @@ impl ResponseBody {
         }))
     }
 
-    /// Counts a piece until it has been sent.
+    /// Counts a chunk until it has been sent.
     fn count(&mut self, data: Bytes) -> Result<Bytes, Status> {
         let Some(reserved) = &self.reserved else { return Ok(data) };
         // A buffer that has grown has up to twice the length of what is in it.
-        let needed = PIECE_BYTES + 2 * data.len();
+        let needed = CHUNK_BYTES + 2 * data.len();
         let included = needed.min(self.included_bytes);
         self.included_bytes -= included;
         // The client finds its stream reset: it leaves too much unread.
@@ -148,8 +148,8 @@ mod tests {
         response.into_body()
     }
 
-    async fn piece(response: &mut ResponseBody) -> Result<Bytes, Status> {
-        let frame = poll_fn(|cx| Pin::new(&mut *response).poll_frame(cx)).await.expect("a piece");
+    async fn chunk(response: &mut ResponseBody) -> Result<Bytes, Status> {
+        let frame = poll_fn(|cx| Pin::new(&mut *response).poll_frame(cx)).await.expect("a chunk");
         Ok(frame?.into_data().expect("data"))
     }
 
@@ -163,10 +163,10 @@ mod tests {
             let of_request = client.reserved() - before;
             let mut response = respond(&reserved, bytes).await;
             assert_eq!(response.size_hint().exact(), Some(bytes as u64));
-            let unsent = piece(&mut response).await.expect("within the limit");
+            let unsent = chunk(&mut response).await.expect("within the limit");
             drop((reserved, response));
             assert_eq!(unsent.len(), bytes);
-            let more = (PIECE_BYTES + 2 * bytes).saturating_sub(INCLUDED_BYTES);
+            let more = (CHUNK_BYTES + 2 * bytes).saturating_sub(INCLUDED_BYTES);
             assert_eq!(client.reserved() - before, of_request + more, "the library still has it");
             drop(unsent);
             assert_eq!(client.reserved(), before);
@@ -180,13 +180,13 @@ mod tests {
         let mut unsent = Vec::new();
         let refusal = loop {
             let reserved = Reservation::begin(&greedy, []).expect("a request is small");
-            match piece(&mut respond(&reserved, 2_000_000).await).await {
+            match chunk(&mut respond(&reserved, 2_000_000).await).await {
                 Ok(data) => unsent.push(data),
                 Err(status) => break status,
             }
         };
         assert_eq!(refusal.code(), tonic::Code::ResourceExhausted);
         let reserved = Reservation::begin(&honest, []).expect("within the limit");
-        assert!(piece(&mut respond(&reserved, 2_000_000).await).await.is_ok());
+        assert!(chunk(&mut respond(&reserved, 2_000_000).await).await.is_ok());
     }
 }

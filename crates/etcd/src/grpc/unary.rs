@@ -19,7 +19,7 @@ use tonic::metadata::{GRPC_CONTENT_TYPE, MetadataMap};
 use crate::grpc::request_body::PREFIX_BYTES;
 use crate::grpc::response_body::Call;
 
-/// Reads a request, has it handled, and encodes the response. `admit` is told the message's length with each piece that arrives,
+/// Reads a request, has it handled, and encodes the response. `admit` is told the message's length with each chunk that arrives,
 /// and may refuse it.
 pub(crate) fn call<B, In, Out, F>(
     request: Request<B>,
@@ -146,9 +146,9 @@ mod tests {
 
     const MAX_BYTES: usize = 8;
 
-    fn in_pieces(bytes: &'static [u8], piece_bytes: usize) -> Body {
-        let pieces = tokio_stream::iter(bytes.chunks(piece_bytes).map(Ok::<_, Status>));
-        Body::new(axum::body::Body::from_stream(pieces))
+    fn in_chunks(bytes: &'static [u8], chunk_bytes: usize) -> Body {
+        let chunks = tokio_stream::iter(bytes.chunks(chunk_bytes).map(Ok::<_, Status>));
+        Body::new(axum::body::Body::from_stream(chunks))
     }
 
     #[tokio::test]
@@ -165,15 +165,15 @@ mod tests {
             ("too long", b"\0\0\0\0\x09"),
         ] {
             let decoder = ProstDecoder::<PutRequest>::default();
-            let mut library = Streaming::new_request(decoder, in_pieces(bytes, 99), None, Some(MAX_BYTES));
+            let mut library = Streaming::new_request(decoder, in_chunks(bytes, 99), None, Some(MAX_BYTES));
             let expected = match library.message().await {
                 Ok(message) => message.ok_or(Code::Internal),
                 Err(status) => Err(oversize::in_etcds_words(&status).unwrap_or(status).code()),
             };
-            for piece_bytes in 1..20 {
+            for chunk_bytes in 1..20 {
                 let admit = |length| oversize::check(length, MAX_BYTES);
-                let found = read(&mut in_pieces(bytes, piece_bytes), admit).await;
-                assert_eq!(found.map_err(|status| status.code()), expected, "{what} in {piece_bytes}s");
+                let found = read(&mut in_chunks(bytes, chunk_bytes), admit).await;
+                assert_eq!(found.map_err(|status| status.code()), expected, "{what} in {chunk_bytes}s");
             }
         }
     }

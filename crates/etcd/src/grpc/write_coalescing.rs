@@ -3,7 +3,7 @@
 //! h2 appends small frames to a buffer of its own and writes that at once. Which frames count as small depends on the
 //! stream: below 256 bytes if the stream supports vectored writes, since h2 then writes a frame's head and content without
 //! copying the content; below 1 KiB otherwise. So most responses to a `Range` needed their own system call, which costs more
-//! than the rest of a small read. This stream reports no support for vectored writes, and joins the pieces of a larger
+//! than the rest of a small read. This stream reports no support for vectored writes, and joins the chunks of a larger
 //! frame itself.
 
 use std::io::{self, IoSlice};
@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// How much is held back, until the connection flushes.
 const MAX_HELD_BYTES: usize = 16 << 10;
-/// A longer piece is not copied: it is written at once, after the buffered data.
+/// A longer chunk is not copied: it is written at once, after the buffered data.
 const MAX_COPIED_BYTES: usize = 4 << 10;
 
 /// A stream whose writes are gathered.
@@ -127,8 +127,8 @@ mod tests {
             let write = async {
                 let mut rest = &sent[..];
                 for &size in &sizes {
-                    let (piece, behind) = rest.split_at(size);
-                    server.write_all(piece).await.expect("the other side reads");
+                    let (chunk, behind) = rest.split_at(size);
+                    server.write_all(chunk).await.expect("the other side reads");
                     rest = behind;
                 }
                 server.shutdown().await.expect("the other side reads");

@@ -191,10 +191,10 @@ impl Services {
         let identified_at = request.extensions().get::<Arc<Caller>>().map(|_| Instant::now());
         let fits = move |length| oversize::check(length, max_bytes);
         let is_admitted = || {
-            let (writes, mut is_first_piece) = (self.handle.service.writes().clone(), true);
+            let (writes, mut is_first_chunk) = (self.handle.service.writes().clone(), true);
             move |length| {
                 fits(length)?;
-                writes.check_arriving(length, std::mem::take(&mut is_first_piece)).map_err(to_status)
+                writes.check_arriving(length, std::mem::take(&mut is_first_chunk)).map_err(to_status)
             }
         };
         match request

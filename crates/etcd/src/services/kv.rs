@@ -11,7 +11,7 @@ use tenure_store::{Access, HasValues, RangeRequest, Rejection, Selection, Snapsh
 use tonic::{Request, Response, Status};
 
 use crate::convert::{
-    EncodeError, IntoStore, Pieces, ReadValue, Responder, check_range_stream, rejected, to_status,
+    Chunks, EncodeError, IntoStore, ReadValue, Responder, check_range_stream, rejected, to_status,
 };
 use crate::grpc::chunked_body::LargeResponse;
 use crate::grpc::session;
@@ -152,7 +152,7 @@ impl Kv for KvService {
         if response.size_bytes() <= AT_ONCE.bytes {
             return Ok(Response::new(responder.delete_range(self.load(response).await?)));
         }
-        Box::pin(self.respond_in_chunks(move |_| Pieces::delete_range(responder, response))).await
+        Box::pin(self.respond_in_chunks(move |_| Chunks::delete_range(responder, response))).await
     }
 
     async fn txn(&self, request: Request<pb::TxnRequest>) -> Result<Response<pb::TxnResponse>, Status> {
@@ -169,7 +169,7 @@ impl Kv for KvService {
         if response.size_bytes() <= AT_ONCE.bytes {
             return Ok(Response::new(responder.txn(self.load(response).await?)));
         }
-        Box::pin(self.respond_in_chunks(move |is_over| Pieces::txn(responder, response, is_over))).await
+        Box::pin(self.respond_in_chunks(move |is_over| Chunks::txn(responder, response, is_over))).await
     }
 
     async fn compact(
@@ -217,12 +217,12 @@ impl KvService {
         let Admitted { read, response, state, responder } =
             self.admit_large_read(is_serializable, access(&request), state, responder).await?;
         let this = self.clone();
-        let pieces = pool.run(move || {
+        let chunks = pool.run(move || {
             let (_read, selection) = (read, state.select(&request).map_err(|why| this.rejected(why))?);
-            Pieces::range(responder, selection).map_err(|why| this.not_encoded(why))
+            Chunks::range(responder, selection).map_err(|why| this.not_encoded(why))
         });
-        let pieces = pieces.await.map_err(|_| ApiError::Stopped)??;
-        Ok(LargeResponse::new(&self.handle.service, pieces, response).respond())
+        let chunks = chunks.await.map_err(|_| ApiError::Stopped)??;
+        Ok(LargeResponse::new(&self.handle.service, chunks, response).respond())
     }
 
     /// A read-only transaction with large comparisons or results.
@@ -237,14 +237,14 @@ impl KvService {
         let Admitted { read, response: permit, state, responder } =
             self.admit_large_read(is_serializable, Access::Txn(&request), state, responder).await?;
         let this = self.clone();
-        let pieces = pool.run_in_steps(move |is_over| {
+        let chunks = pool.run_in_steps(move |is_over| {
             let (_read, response) =
                 (read, state.read_txn_lazily(&request, MAX_COMPARED_KEYS).map_err(|why| this.rejected(why))?);
             let response = response.ok_or_else(|| rejected(Rejection::TooManyOps))?;
-            Pieces::txn(responder, response, is_over).map_err(|why| this.not_encoded(why))
+            Chunks::txn(responder, response, is_over).map_err(|why| this.not_encoded(why))
         });
-        let pieces = pieces.await.map_err(|_| ApiError::Stopped)??;
-        Ok(LargeResponse::new(&self.handle.service, pieces, permit).respond())
+        let chunks = chunks.await.map_err(|_| ApiError::Stopped)??;
+        Ok(LargeResponse::new(&self.handle.service, chunks, permit).respond())
     }
 
     /// Waits for the permits to read much and to send a large response. A queued request holds no state: it takes a new
@@ -272,16 +272,16 @@ impl KvService {
     /// Sends the large response to a request that was executed.
     async fn respond_in_chunks<T: Default>(
         &self,
-        pieces: impl FnOnce(&dyn Fn() -> bool) -> Result<Pieces, EncodeError> + Send + 'static,
+        chunks: impl FnOnce(&dyn Fn() -> bool) -> Result<Chunks, EncodeError> + Send + 'static,
     ) -> Result<Response<T>, Status> {
         let pool = self.handle.service.pool();
         let (read, response) = pool.permits_for_executed().await.map_err(to_status)?;
-        let pieces = pool.run_in_steps(move |is_over| {
-            let (_read, pieces) = (read, pieces(is_over));
-            pieces
+        let chunks = pool.run_in_steps(move |is_over| {
+            let (_read, chunks) = (read, chunks(is_over));
+            chunks
         });
-        let pieces = pieces.await.map_err(|_| ApiError::Stopped)?.map_err(|why| self.not_encoded(why))?;
-        Ok(LargeResponse::new(&self.handle.service, pieces, response).respond())
+        let chunks = chunks.await.map_err(|_| ApiError::Stopped)?.map_err(|why| self.not_encoded(why))?;
+        Ok(LargeResponse::new(&self.handle.service, chunks, response).respond())
     }
 }
 

@@ -10,7 +10,7 @@ use tenure_service::AT_ONCE;
 use tenure_store::{Access, Snapshot};
 use tonic::{Response, Status};
 
-use crate::convert::{Pieces, to_status};
+use crate::convert::{Chunks, to_status};
 use crate::grpc::chunked_body::LargeResponse;
 use crate::handle::Handle;
 use crate::services::kv::encode_error;
@@ -45,12 +45,12 @@ pub(crate) async fn respond<T: Message + Default>(
     let (permit, read) =
         (pool.response_permit().await.map_err(to_status)?, pool.read_permit().await.map_err(to_status)?);
     let (latest, caller) = (handle.read().await?, handle.clone());
-    let pieces = pool.run(move || {
+    let chunks = pool.run(move || {
         let _read = read;
         // This may take as long as the list.
         caller.permit(&latest.state, access)?;
-        Pieces::whole(&list(latest)).map_err(encode_error)
+        Chunks::whole(&list(latest)).map_err(encode_error)
     });
-    let pieces = pieces.await.map_err(|_| ApiError::Stopped)??;
-    Ok(LargeResponse::new(&handle.service, pieces, permit).respond())
+    let chunks = chunks.await.map_err(|_| ApiError::Stopped)??;
+    Ok(LargeResponse::new(&handle.service, chunks, permit).respond())
 }

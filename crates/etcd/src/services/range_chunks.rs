@@ -98,9 +98,9 @@ impl RangeChunks {
 }
 
 impl Source for RangeChunks {
-    type Piece = pb::RangeStreamResponse;
+    type Chunk = pb::RangeStreamResponse;
 
-    fn next_piece(&mut self) -> Result<Option<pb::RangeStreamResponse>, Error> {
+    fn next_chunk(&mut self) -> Result<Option<pb::RangeStreamResponse>, Error> {
         self.next_chunk()
     }
 

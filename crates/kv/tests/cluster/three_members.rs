@@ -29,7 +29,7 @@ fn m7_a_write_at_any_member_is_read_at_every_member() {
 /// A command of one megabyte whose response has two hundred million pairs, more than any member could hold. Only the
 /// member that took the request makes the response, when it is sent; other members do not, and neither does a restart.
 #[test]
-fn answers_that_nobody_waits_for_are_not_made() {
+fn responses_that_nobody_waits_for_are_not_made() {
     let mut cluster = Cluster::new(Options::default());
     let leader = cluster.await_leader();
     let put = |number| PutRequest { key: format!("{number:04}").into(), ..PutRequest::default() };

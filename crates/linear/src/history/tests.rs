@@ -14,8 +14,8 @@ fn an_id_is_not_given_again_after_its_operation_was_withdrawn() {
 }
 
 #[test]
-#[should_panic(expected = "#0 is answered once")]
-fn a_second_answer_is_refused() {
+#[should_panic(expected = "#0 is completed once")]
+fn a_second_response_is_refused() {
     let mut history = History::new();
     let id = history.invoke(1, "a", 0);
     history.complete(id, (), 1);
@@ -23,7 +23,7 @@ fn a_second_answer_is_refused() {
 }
 
 #[test]
-#[should_panic(expected = "#0 is answered at 4, before its call at 5")]
+#[should_panic(expected = "#0 is completed at 4, before its call at 5")]
 fn a_response_before_the_call_is_refused() {
     let mut history = History::new();
     let id = history.invoke(1, "a", 5);
@@ -31,7 +31,7 @@ fn a_response_before_the_call_is_refused() {
 }
 
 #[test]
-#[should_panic(expected = "#0 was answered, so it has happened")]
+#[should_panic(expected = "#0 was completed, so it has happened")]
 fn what_was_answered_is_not_withdrawn() {
     let mut history = History::new();
     let id = history.invoke(1, "a", 0);

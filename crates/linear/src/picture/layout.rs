@@ -6,7 +6,7 @@ use crate::{History, HistoryOf, Model, OpId, Operation, Violation};
 
 /// How many operations of the order are drawn, counted from its end.
 const MAX_PLACED: usize = 40;
-/// How many answered operations outside the order are drawn, counted from the first.
+/// How many completed operations outside the order are drawn, counted from the first.
 const MAX_UNPLACED: usize = 16;
 /// How many operations of unknown outcome outside the order are drawn: the last ones called before the violation.
 const MAX_UNKNOWN: usize = 12;
@@ -30,7 +30,7 @@ pub(super) struct Bar {
     pub(super) label: String,
     /// The full description of the operation.
     pub(super) title: String,
-    pub(super) is_answered: bool,
+    pub(super) is_completed: bool,
     pub(super) from: f64,
     pub(super) to: f64,
     pub(super) row: usize,
@@ -103,13 +103,13 @@ fn others<I, O>(history: &History<I, O>, violation: &Violation) -> Vec<OpId> {
     let mut others = violation.operations.clone();
     others.retain(|id| !placed.contains(id) && *id != violation.stuck);
     others.sort_by_key(called);
-    let (mut answered, mut unknown): (Vec<OpId>, Vec<OpId>) =
+    let (mut completed, mut unknown): (Vec<OpId>, Vec<OpId>) =
         others.into_iter().partition(|id| history.operation(*id).response.is_some());
     let until = history.operation(violation.stuck).returned();
     unknown.retain(|id| until.is_none_or(|at| called(id) <= at));
-    answered.truncate(MAX_UNPLACED);
-    answered.extend(unknown.into_iter().rev().take(MAX_UNKNOWN));
-    answered
+    completed.truncate(MAX_UNPLACED);
+    completed.extend(unknown.into_iter().rev().take(MAX_UNKNOWN));
+    completed
 }
 
 /// A column for every distinct time of a drawn operation.
@@ -128,18 +128,18 @@ fn bar<M: Model>(
 ) -> Bar {
     let (client, called) = (operation.client, operation.called);
     let label = model.describe(&operation.input, operation.output());
-    let (to, answered) = match operation.returned() {
-        Some(at) => (columns[&at] as f64 + 1.0 - INSET, format!("answered at {at}")),
-        None => (columns.len() as f64 + 1.0, "never answered".to_owned()),
+    let (to, completed) = match operation.returned() {
+        Some(at) => (columns[&at] as f64 + 1.0 - INSET, format!("completed at {at}")),
+        None => (columns.len() as f64 + 1.0, "never completed".to_owned()),
     };
     let place = match &kind {
         Kind::Placed { number, state } => format!("{number} of the order; state after it: {state}"),
         Kind::Stuck => "would have to be next in the order, and the model does not allow it".to_owned(),
         Kind::Unplaced => "without a place in the order".to_owned(),
     };
-    let title = format!("client {client}: {label}\ncalled at {called}, {answered}\n{place}");
-    let (is_answered, from) = (operation.response.is_some(), columns[&called] as f64 + INSET);
-    Bar { kind, client, label, title, is_answered, from, to, row: 0 }
+    let title = format!("client {client}: {label}\ncalled at {called}, {completed}\n{place}");
+    let (is_completed, from) = (operation.response.is_some(), columns[&called] as f64 + INSET);
+    Bar { kind, client, label, title, is_completed, from, to, row: 0 }
 }
 
 /// Gives each client as many rows as it has concurrent operations. Returns the first row of each client, and the number

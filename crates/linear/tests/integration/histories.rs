@@ -98,7 +98,7 @@ B    [rk1]
 C          [rk0]
 ",
     );
-    // The second reader called before the first was answered.
+    // The second reader called before the first was completed.
     right(
         "
 A  [wk1               ]
@@ -236,7 +236,7 @@ C  [wk2
 
 #[test]
 fn a_write_is_not_applied_twice() {
-    // By a retry that was answered…
+    // By a retry that was completed…
     wrong("rk2", "A [+k1] [rk2]");
     right("A [+k1] [rk1] [+k1] [rk2]");
     // …and by one that takes effect after another write.
@@ -489,7 +489,7 @@ B                 [rk1]
     assert_eq!(longest, ["wk1", "wk2", "wk3"], "an order of as many as can be had");
     assert_eq!(
         violation.explain(&NUMBERS, &history),
-        "Read('k') → Seen(1) of client 1, called at 18 and answered at 22, fits nowhere: at best 3 operations \
+        "Read('k') → Seen(1) of client 1, called at 18 and completed at 22, fits nowhere: at best 3 operations \
          of 4 can be ordered, and then the state is {'k': 3}"
     );
 }

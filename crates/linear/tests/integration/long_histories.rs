@@ -53,7 +53,10 @@ fn a_stale_read_is_found_among_ten_thousand_operations() {
         assert!(!violation.longest.contains(&spoiled), "seed {seed}");
         // The search is stuck at the read, or shortly after it.
         let (stuck, read) = (history.operation(violation.stuck), history.operation(spoiled));
-        assert!(stuck.called <= read.returned().expect("answered") + 100, "seed {seed}: {stuck:?}, {read:?}");
+        assert!(
+            stuck.called <= read.returned().expect("completed") + 100,
+            "seed {seed}: {stuck:?}, {read:?}"
+        );
     }
 }
 

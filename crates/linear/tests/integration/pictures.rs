@@ -64,14 +64,12 @@ C            [rk3]  [rk1]    [rk7]
         all_between(&page, "<rect class=\"", "\""),
         ["placed", "placed", "placed unknown", "placed", "stuck", "unplaced"]
     );
+    assert!(page.contains(
+        "<title>client 1: Write(&#39;k&#39;, 3) → ?\ncalled at 3, never completed\n3 of the order"
+    ));
     assert!(
         page.contains(
-            "<title>client 1: Write(&#39;k&#39;, 3) → ?\ncalled at 3, never answered\n3 of the order"
-        )
-    );
-    assert!(
-        page.contains(
-            "Read(&#39;k&#39;) → Seen(1) of client 2, called at 20 and answered at 24, fits nowhere"
+            "Read(&#39;k&#39;) → Seen(1) of client 2, called at 20 and completed at 24, fits nowhere"
         )
     );
 }

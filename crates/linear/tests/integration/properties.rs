@@ -7,7 +7,7 @@ use tenure_linear::{History, Model, Operation, Verdict, check};
 
 use crate::common::{Input, Numbered, Numbers, Output, STEPS, draw, verdict_of};
 
-/// Whether the model and the times allow some order of all answered operations and some of the others.
+/// Whether the model and the times allow some order of all completed operations and some of the others.
 fn is_linearizable_by_trying_all(model: &Numbers, history: &Numbered) -> bool {
     let operations: Vec<&Operation<Input, Output>> =
         history.operations().map(|(_, operation)| operation).collect();
@@ -31,8 +31,8 @@ fn try_all(model: &Numbers, operations: &[&Operation<Input, Output>], order: &mu
     })
 }
 
-/// The maximum number of answered operations in an order that need not contain all of them. But with each operation it
-/// must contain all that were answered before its call.
+/// The maximum number of completed operations in an order that need not contain all of them. But with each operation it
+/// must contain all that were completed before its call.
 fn longest_by_trying_all(
     model: &Numbers,
     operations: &[&Operation<Input, Output>],
@@ -65,7 +65,7 @@ fn is_allowed(model: &Numbers, operations: &[&Operation<Input, Output>], order: 
             .is_some()
 }
 
-/// Whether `one` was answered before `two` was called; at equal times, the order of recording decides if they have the
+/// Whether `one` was completed before `two` was called; at equal times, the order of recording decides if they have the
 /// same client.
 fn is_before(operations: &[&Operation<Input, Output>], one: usize, two: usize) -> bool {
     let (first, second) = (operations[one], operations[two]);
@@ -81,7 +81,7 @@ struct Sketch {
     /// The time since the client's last response.
     pause: u64,
     duration: u64,
-    is_answered: bool,
+    is_completed: bool,
     input: Input,
     output: Output,
 }
@@ -106,18 +106,18 @@ fn sketch(keys: &'static [char], pauses: std::ops::Range<u64>) -> impl Strategy<
     sketch_with(keys, pauses, 0.75)
 }
 
-/// With this share of the operations answered.
+/// With this share of the operations completed.
 fn sketch_with(
     keys: &'static [char],
     pauses: std::ops::Range<u64>,
-    answered: f64,
+    completed: f64,
 ) -> impl Strategy<Value = Sketch> {
-    (0_u64..3, pauses, 0_u64..6, proptest::bool::weighted(answered), asked(keys)).prop_map(
-        |(client, pause, duration, is_answered, (input, output))| Sketch {
+    (0_u64..3, pauses, 0_u64..6, proptest::bool::weighted(completed), asked(keys)).prop_map(
+        |(client, pause, duration, is_completed, (input, output))| Sketch {
             client,
             pause,
             duration,
-            is_answered,
+            is_completed,
             input,
             output,
         },
@@ -131,7 +131,7 @@ fn history_of(sketches: &[Sketch]) -> Numbered {
         let called = free_at.get(&sketch.client).copied().unwrap_or(0) + sketch.pause;
         let returned = called + sketch.duration;
         let id = history.invoke(sketch.client, sketch.input.clone(), called);
-        if sketch.is_answered {
+        if sketch.is_completed {
             history.complete(id, sketch.output.clone(), returned);
         }
         free_at.insert(sketch.client, returned);
@@ -147,9 +147,9 @@ fn agree(model: &Numbers, history: &Numbered) -> Result<bool, TestCaseError> {
     if let Verdict::Violation(violation) = &verdict {
         prop_assert!(!violation.longest.contains(&violation.stuck));
         let of_partition: Vec<_> = violation.operations.iter().map(|&id| history.operation(id)).collect();
-        let answered =
+        let completed =
             violation.longest.iter().filter(|&&id| history.operation(id).response.is_some()).count();
-        prop_assert_eq!(answered, longest_by_trying_all(model, &of_partition, &mut Vec::new()));
+        prop_assert_eq!(completed, longest_by_trying_all(model, &of_partition, &mut Vec::new()));
         // Panics unless the model allows the longest order.
         prop_assert!(violation.explain(model, history).contains("fits nowhere"));
     }
@@ -206,7 +206,7 @@ proptest! {
 }
 
 /// The sketches with the responses of a register, where each operation takes effect at a moment between its call and its
-/// response. Every second unanswered operation takes effect, at some time after its call.
+/// response. Every second pending operation takes effect, at some time after its call.
 fn answered_by_a_register(model: &Numbers, sketches: &[Sketch], moments: &[u64]) -> Vec<Sketch> {
     let mut sketches = sketches.to_vec();
     let plain = history_of(&sketches);

@@ -210,9 +210,9 @@ impl Replication<'_> {
     fn on_gap(&mut self, have: EntryId, kept: EntryId) {
         let next_index = self.progress.next_index;
         let ProgressState::Replicate { gap, .. } = &mut self.progress.state else { return };
-        let patience_us = self.options.heartbeat_interval_us;
+        let timeout_us = self.options.heartbeat_interval_us;
         let is_known =
-            gap.is_some_and(|gap| have.index < gap.end && self.now.since_us(gap.since) < patience_us);
+            gap.is_some_and(|gap| have.index < gap.end && self.now.since_us(gap.since) < timeout_us);
         // Entries that this stream has not sent yet are not a gap: the reply is about an earlier stream.
         let end = kept.index.min(next_index.previous());
         if !is_known && have.index < end {

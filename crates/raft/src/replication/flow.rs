@@ -51,16 +51,16 @@ impl Sample {
 
 /// The highest, or the lowest, value of the last one to two periods.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
-struct Lately {
+struct WindowedExtreme {
     before: Option<u64>,
     now: Option<u64>,
     since: Time,
     count: u32,
 }
 
-impl Lately {
+impl WindowedExtreme {
     fn begin_period(&mut self, now: Time) {
-        *self = Lately { before: self.now, now: None, since: now, count: 0 };
+        *self = WindowedExtreme { before: self.now, now: None, since: now, count: 0 };
     }
 }
 
@@ -70,8 +70,8 @@ pub(crate) struct Flow {
     delivered_bytes: u64,
     delivered_at: Time,
     /// In bytes per second.
-    rate: Lately,
-    round_trip_us: Lately,
+    rate: WindowedExtreme,
+    round_trip_us: WindowedExtreme,
     /// Whether the window, and not a lack of entries, limits the stream.
     is_limited: bool,
 }
@@ -214,7 +214,7 @@ mod tests {
     #[test]
     fn a_follower_that_is_far_behind_gets_more_unless_its_link_is_slow_or_its_window_large() {
         for (mib_per_s, usual_mib, behind_mib) in [(1, 1, 1), (50, 5, 15), (200, 20, 32), (1_000, 100, 100)] {
-            let rate = Lately { now: Some(mib_per_s << 20), ..Lately::default() };
+            let rate = WindowedExtreme { now: Some(mib_per_s << 20), ..WindowedExtreme::default() };
             let flow = Flow { rate, ..Flow::default() };
             let full_at = |is_behind| (0..1024).find(|mib| !flow.has_space(mib << 20, 1 << 30, is_behind));
             assert_eq!([false, true].map(full_at), [Some(usual_mib), Some(behind_mib)]);

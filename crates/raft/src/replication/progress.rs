@@ -130,9 +130,9 @@ pub(crate) struct Progress {
     /// How much may be in flight.
     pub(crate) flow: Flow,
     /// When it last answered an append or a chunk.
-    answered_at: Time,
+    responded_at: Time,
     /// How many questions in a row brought no such reply.
-    unanswered: u32,
+    retries: u32,
     /// The last index that was sent to it since this server became leader.
     sent_index: Index,
     /// The lane to it is full, or the next data for it cannot be read: nothing more is sent until it answers something.
@@ -156,8 +156,8 @@ impl Progress {
             acked_round: Round(0),
             loading: None,
             flow: Flow::default(),
-            answered_at: now,
-            unanswered: 0,
+            responded_at: now,
+            retries: 0,
             sent_index: next_index.previous(),
             is_held: false,
             round_end: next_index.previous(),
@@ -177,7 +177,7 @@ impl Progress {
     }
 
     /// Whether it has matched an entry in this term, and has answered within the last `limit_us`.
-    pub(crate) fn has_answered_within(&self, now: Time, limit_us: u64) -> bool {
+    pub(crate) fn has_responded_within(&self, now: Time, limit_us: u64) -> bool {
         self.match_index > Index(0) && now.since_us(self.last_heard) < limit_us
     }
 
@@ -221,8 +221,8 @@ impl Progress {
     }
 
     fn answered(&mut self, now: Time) {
-        self.answered_at = now;
-        self.unanswered = 0;
+        self.responded_at = now;
+        self.retries = 0;
     }
 
     /// Asks again how far the follower has come. Replies to earlier appends still count: those may have
@@ -313,10 +313,10 @@ impl Progress {
     }
 
     /// The follower lacks the part of the snapshot from `offset` on.
-    pub(crate) fn chunks_missing(&mut self, now: Time, offset: u64, above: Index, patience_us: u64) {
+    pub(crate) fn chunks_missing(&mut self, now: Time, offset: u64, above: Index, timeout_us: u64) {
         self.is_held = false;
         let ProgressState::Snapshot(stream) = &mut self.state else { return };
-        if stream.missing(now, offset, above, patience_us) {
+        if stream.missing(now, offset, above, timeout_us) {
             self.answered(now);
         }
     }
@@ -406,7 +406,7 @@ impl Progress {
 
     /// Whether the follower must be asked about appends in flight: nothing was answered, and nothing was asked, for a
     /// long time. The wait is doubled each time, because the question waits behind earlier messages.
-    pub(crate) fn is_overdue(&self, now: Time, patience_us: u64) -> bool {
+    pub(crate) fn is_overdue(&self, now: Time, timeout_us: u64) -> bool {
         let since = match &self.state {
             ProgressState::Probe { .. } => None,
             ProgressState::Replicate { inflights, asked_at, .. } => {
@@ -414,7 +414,7 @@ impl Progress {
             }
             ProgressState::Snapshot(stream) => stream.waits_since(),
         };
-        since.is_some_and(|since| now.since_us(since.max(self.answered_at)) >= patience_us << self.unanswered)
+        since.is_some_and(|since| now.since_us(since.max(self.responded_at)) >= timeout_us << self.retries)
     }
 
     /// The follower is asked how far it has come.
@@ -424,7 +424,7 @@ impl Progress {
             ProgressState::Replicate { asked_at, .. } => *asked_at = now,
             ProgressState::Snapshot(stream) => stream.asked(now),
         }
-        self.unanswered = (self.unanswered + 1).min(MAX_BACK_OFF);
+        self.retries = (self.retries + 1).min(MAX_BACK_OFF);
     }
 }
 

@@ -143,9 +143,9 @@ impl SnapshotStream {
     }
 
     /// The follower lacks the part from `offset` on. Returns whether that is new.
-    pub(crate) fn missing(&mut self, now: Time, offset: u64, above: Index, patience_us: u64) -> bool {
+    pub(crate) fn missing(&mut self, now: Time, offset: u64, above: Index, timeout_us: u64) -> bool {
         let is_old =
-            self.complaint.is_some_and(|(known, at)| known == offset && now.since_us(at) < patience_us);
+            self.complaint.is_some_and(|(known, at)| known == offset && now.since_us(at) < timeout_us);
         let goes_on = self.phase == Phase::Streams && above == self.above;
         if goes_on && (is_old || offset >= self.next_offset) {
             return false;

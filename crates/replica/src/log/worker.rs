@@ -17,7 +17,7 @@ use tenure_wal::{MAX_BATCH_BYTES, Position, Wal, WalError};
 use crate::log::job::{LogDone, LogJob};
 use crate::log::record::{from_record, position, to_record};
 
-/// How much is appended at once (one entry may be larger). For a follower that is behind, the log is read in pieces of
+/// How much is appended at once (one entry may be larger). For a follower that is behind, the log is read in chunks of
 /// about this size, and each record as a whole: if records were much larger, each would be read many times.
 const MAX_APPEND_BYTES: usize = 1 << 20;
 /// The maximum size that the log adds to an entry.
@@ -106,7 +106,7 @@ impl<D: Disk> LogWorker<D> {
                 // An empty write only waits for its turn: everything before it is durable already.
                 let needs_sync = written.is_some() || !entries.is_empty();
                 if needs_sync && let Some(appended) = self.append(written, &entries)? {
-                    // The term is written with the first piece.
+                    // The term is written with the first chunk.
                     let hard_state = hard_state.filter(|_| appended.is_nothing);
                     let entries = entries[appended.entries..].to_vec();
                     return Ok(Err(LogJob::Write { hard_state, entries, token }));
@@ -188,7 +188,7 @@ impl<D: Disk> LogWorker<D> {
         &self.wal
     }
 
-    /// A leader may have collected more than the log takes at once. The pieces need not be written atomically: a prefix
+    /// A leader may have collected more than the log takes at once. The chunks need not be written atomically: a prefix
     /// of unacknowledged entries is a valid log. Returns what was appended, if there was no space for everything.
     fn append(
         &mut self,
@@ -198,14 +198,14 @@ impl<D: Disk> LogWorker<D> {
         let mut appended = Appended { is_nothing: true, entries: 0 };
         loop {
             let rest = &entries[appended.entries..];
-            let piece = &rest[..fitting(rest)];
-            let records: Vec<_> = piece.iter().map(to_record).collect();
+            let chunk = &rest[..fitting(rest)];
+            let records: Vec<_> = chunk.iter().map(to_record).collect();
             match self.wal.append(hard_state, &records) {
                 Ok(()) => hard_state = None,
                 Err(WalError::NoSpace { .. }) => return Ok(Some(appended)),
                 Err(error) => return Err(error),
             }
-            appended = Appended { is_nothing: false, entries: appended.entries + piece.len() };
+            appended = Appended { is_nothing: false, entries: appended.entries + chunk.len() };
             if appended.entries == entries.len() {
                 return Ok(None);
             }
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_of_more_than_the_log_takes_at_once_is_done_in_pieces() {
+    fn a_write_of_more_than_the_log_takes_at_once_is_done_in_chunks() {
         let disk = MemoryDisk::new();
         let open = || Wal::open(disk.clone(), tenure_wal::Options::default()).unwrap();
         let mut worker = LogWorker::new(open().0);
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn a_piece_for_a_follower_costs_about_its_own_size_to_read() {
+    fn a_chunk_for_a_follower_costs_about_its_own_size_to_read() {
         let disk = MemoryDisk::new();
         let mut worker = LogWorker::new(Wal::open(disk.clone(), tenure_wal::Options::default()).unwrap().0);
         let command = Bytes::from(vec![7; 100 << 10]);

@@ -65,7 +65,7 @@ pub(crate) struct PendingProposals {
     /// When an attempt was last offered while there was no other, was finished, or was asked about.
     silent_since: Time,
     /// How many questions in a row were followed by no finished attempt.
-    unanswered: u32,
+    retries: u32,
     /// The latest term of which an entry was applied.
     applied_term: Term,
 }
@@ -82,7 +82,7 @@ impl PendingProposals {
             bytes: 0,
             offered_bytes: 0,
             silent_since: Time(0),
-            unanswered: 0,
+            retries: 0,
             applied_term: Term(0),
         }
     }
@@ -141,7 +141,7 @@ impl PendingProposals {
         let count = offered.iter().take_while(|request| fits(request)).count();
         offered.truncate(count);
         if !offered.is_empty() && self.attempts.is_empty() {
-            (self.silent_since, self.unanswered) = (now, 0);
+            (self.silent_since, self.retries) = (now, 0);
         }
         offered.into_iter().map(|request| self.begin_attempt(request, term)).collect()
     }
@@ -179,22 +179,22 @@ impl PendingProposals {
     }
 
     /// When the leader may next have to be asked which attempts it lacks.
-    pub(crate) fn next_question(&self, after_us: u64) -> Time {
+    pub(crate) fn next_probe(&self, after_us: u64) -> Time {
         /// The maximum number of times that the wait is doubled.
         const MAX_BACK_OFF: u32 = 5;
         if self.attempts.is_empty() {
             return Time::NEVER;
         }
-        self.silent_since.after(after_us << self.unanswered.min(MAX_BACK_OFF))
+        self.silent_since.after(after_us << self.retries.min(MAX_BACK_OFF))
     }
 
     /// The attempts that the leader of `term` is to be asked about now, oldest first, a limited number at a time.
     pub(crate) fn ask(&mut self, now: Time, term: Term, after_us: u64) -> Vec<u64> {
         const MAX_ASKED: usize = 4_096;
-        if self.next_question(after_us) > now {
+        if self.next_probe(after_us) > now {
             return Vec::new();
         }
-        (self.silent_since, self.unanswered) = (now, self.unanswered + 1);
+        (self.silent_since, self.retries) = (now, self.retries + 1);
         let is_of_term = |&(_, request): &(&u64, &RequestId)| {
             let stage = self.writes.get(request).map(|write| write.stage);
             matches!(stage, Some(Stage::Proposed { term: offered_in, .. }) if offered_in == term)
@@ -221,7 +221,7 @@ impl PendingProposals {
 
     /// The connection to the leader broke: messages may be lost, so the leader is asked soon.
     pub(crate) fn on_unreachable(&mut self) {
-        self.unanswered = 0;
+        self.retries = 0;
     }
 
     /// A message with the attempt was not sent. If there was no other, the write may be offered again.
@@ -285,7 +285,7 @@ impl PendingProposals {
             proposal.filter(|proposal| proposal.member == self.member && proposal.boot == self.boot)?;
         let request = self.request_of(proposal.attempt)?;
         self.remove(request);
-        (self.silent_since, self.unanswered) = (now, 0);
+        (self.silent_since, self.retries) = (now, 0);
         Some(request)
     }
 

@@ -47,8 +47,8 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// As the leader, tells all members up to where each of them has the log, if that is due and something has changed.
-    pub(super) fn tell_acknowledged(&mut self) {
-        if self.next_telling() > self.now {
+    pub(super) fn send_acknowledged(&mut self) {
+        if self.next_acknowledged_report() > self.now {
             return;
         }
         self.acknowledgements.looked_at = Some(self.now);
@@ -67,7 +67,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// When to check next whether there is something to send; never if this member does not lead.
-    pub(super) fn next_telling(&self) -> Time {
+    pub(super) fn next_acknowledged_report(&self) -> Time {
         let interval_us = self.options.acknowledged_us;
         match self.acknowledgements.looked_at {
             _ if self.node.role() != RoleKind::Leader => Time::NEVER,

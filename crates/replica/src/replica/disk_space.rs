@@ -12,7 +12,7 @@ use crate::message::PeerMessage;
 
 impl<M: StateMachine> Replica<M> {
     /// Reserves space for the next checkpoint, and tells the others if there is not enough.
-    pub(super) fn look_after_space(&mut self) {
+    pub(super) fn maintain_disk_space(&mut self) {
         let needed_bytes = self.needed_bytes();
         if let Some(bytes) = self.space.ask(self.now, needed_bytes, &self.options) {
             self.jobs.push_back(Job::Checkpoint(CheckpointJob::Reserve { bytes }));

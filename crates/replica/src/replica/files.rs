@@ -77,7 +77,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Returns whether it may have proposed an entry.
-    pub(super) fn look_after_files(&mut self) -> bool {
+    pub(super) fn maintain_files(&mut self) -> bool {
         if self.upkeep.scrub_at <= self.now {
             self.upkeep.scrub_at = Time::NEVER;
             self.jobs.push_back(Job::Checkpoint(CheckpointJob::Scrub));

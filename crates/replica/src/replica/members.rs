@@ -133,10 +133,10 @@ impl<M: StateMachine> Replica<M> {
         let (id, configuration) = (self.identity.member_id, self.node.configuration());
         let Publication { request, began_at, done_in, .. } = self.publication;
         // A request that was refused or lost is repeated later.
-        let began_lately = began_at.is_some_and(|at| at.after(self.options.forward_repeat_us) > self.now);
+        let began_recently = began_at.is_some_and(|at| at.after(self.options.forward_repeat_us) > self.now);
         if done_in == Some(self.membership_version)
             || request.is_some()
-            || began_lately
+            || began_recently
             || self.node.leader_id().is_none()
             || !configuration.is_member(id)
         {

@@ -60,8 +60,8 @@ impl<M: StateMachine> Replica<M> {
         let attempts = self.writes.ask(self.now, term, self.options.forward_repeat_us);
         if !attempts.is_empty() {
             let (boot, oldest_attempt) = (self.identity.boot, self.writes.oldest_attempt());
-            let question = ForwardProbe { term, boot, oldest_attempt, attempts };
-            self.jobs.push_back(Job::Send { to: leader_id, message: PeerMessage::ForwardProbe(question) });
+            let probe = ForwardProbe { term, boot, oldest_attempt, attempts };
+            self.jobs.push_back(Job::Send { to: leader_id, message: PeerMessage::ForwardProbe(probe) });
         }
     }
 
@@ -192,8 +192,8 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// A member asks which of its attempts this leader lacks.
-    pub(super) fn on_forward_probe(&mut self, from: NodeId, question: ForwardProbe) {
-        let ForwardProbe { term, boot, oldest_attempt, attempts } = question;
+    pub(super) fn on_forward_probe(&mut self, from: NodeId, probe: ForwardProbe) {
+        let ForwardProbe { term, boot, oldest_attempt, attempts } = probe;
         let leads = self.node.role() == RoleKind::Leader && self.node.current_term() == term;
         if leads {
             self.forwards.lead(term);

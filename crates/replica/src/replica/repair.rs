@@ -69,7 +69,7 @@ impl<M: StateMachine> Replica<M> {
         self.repairs.resume_at = self.repairs.resume_at.map(|_| until);
     }
 
-    pub(super) fn look_after_repairs(&mut self) {
+    pub(super) fn maintain_repairs(&mut self) {
         // A fork that is about to replace the state, or its files, would undo the repair.
         let is_settled = !self.applying.is_running && !self.is_saving() && self.install.is_none();
         let mut is_repaired = false;

@@ -330,13 +330,13 @@ impl<M: StateMachine> EventLoop<M> {
                 self.other_state_machine = detail;
                 self.replica.on_handshake(now, peer, Recognition::OtherStateMachine);
             }
-            Input::Heard { peer, urls } => self.context.peers.hear(peer, &urls),
+            Input::Advertised { peer, urls } => self.context.peers.on_advertised(peer, &urls),
             Input::Peer { from, urls, messages, .. } => {
                 for message in messages {
                     // If messages from a process that is not a member here are accepted, it must also get answers.
                     let peers = &mut self.context.peers;
                     if !peers.is_known(from) && self.replica.listens_to(now, from, &message) {
-                        peers.welcome(from, &urls);
+                        peers.add_unknown(from, &urls);
                     }
                     self.replica.on_peer(now, from, message);
                 }

@@ -138,7 +138,7 @@ impl LogThread {
                 if is_write {
                     self.metrics.on_fsync(started.elapsed());
                 }
-                self.tell(done);
+                self.report(done);
             } else if !self.await_jobs()? {
                 return self.worker.close();
             }
@@ -168,7 +168,7 @@ impl LogThread {
             }
             if lacks_space != self.lacks_space {
                 self.lacks_space = lacks_space;
-                self.tell(LogDone::Space { is_lacking: lacks_space });
+                self.report(LogDone::Space { is_lacking: lacks_space });
             }
             if !lacks_space {
                 return Ok(self.queue.recv().map(|job| self.given.push_back(job)).is_ok());
@@ -184,7 +184,7 @@ impl LogThread {
         }
     }
 
-    fn tell(&self, done: LogDone) {
+    fn report(&self, done: LogDone) {
         // When the event loop is gone, its remaining jobs are still done, so that the log is closed completely.
         let _ = self.inputs.blocking_send(Input::LogDone(done));
     }
@@ -205,7 +205,7 @@ fn start_checkpoints<M: StateMachine>(
             if let CheckpointDone::Taken { .. } = outcome.done {
                 metrics.snapshot_seconds.observe(started.elapsed().as_secs_f64());
             }
-            complain(&outcome.done);
+            log_failure(&outcome.done);
             if returns.send(Returned::Checkpoint(outcome)).is_err() {
                 return Ok(());
             }
@@ -217,7 +217,7 @@ fn start_checkpoints<M: StateMachine>(
 }
 
 /// Failures that do not stop the member are reported to the operator.
-fn complain(done: &CheckpointDone) {
+fn log_failure(done: &CheckpointDone) {
     match done {
         CheckpointDone::NotTaken { why, .. } => {
             tracing::warn!("no disk space for a checkpoint; will retry: {why}");

@@ -122,7 +122,7 @@ pub(crate) async fn shake_hands(
             let Handshake { from, lane, .. } = handshake;
             if verifier.is_member(from) {
                 // A member that is stopping does not need this any more.
-                let _ = inputs.send(Input::Heard { peer: from, urls: urls.clone() }).await;
+                let _ = inputs.send(Input::Advertised { peer: from, urls: urls.clone() }).await;
             }
             Ok(Some(RemotePeer { from, lane, urls }))
         }

@@ -19,9 +19,9 @@ use crate::transport::member_list::MemberList;
 use crate::transport::verifier::PeerVerifier;
 
 /// How many peers that are not members here get answers at the addresses that they report.
-const MAX_GUESTS: usize = 4;
+const MAX_UNKNOWN_PEERS: usize = 4;
 /// How many addresses of such a peer are tried.
-const MAX_SAID_URLS: usize = 8;
+const MAX_REPORTED_URLS: usize = 8;
 
 /// The senders to all peers, and their queues.
 pub(crate) struct Peers {
@@ -33,10 +33,10 @@ pub(crate) struct Peers {
     /// The other members that are not removed, and their addresses in the cluster's member list.
     members: BTreeMap<NodeId, Vec<Url>>,
     /// The addresses that members report themselves, which may be newer.
-    said: BTreeMap<NodeId, Vec<Url>>,
+    reported: BTreeMap<NodeId, Vec<Url>>,
     /// Peers that are not members here, but whose messages are accepted, and the addresses that
     /// they report; the newest last.
-    guests: VecDeque<(NodeId, Vec<Url>)>,
+    unknown: VecDeque<(NodeId, Vec<Url>)>,
     /// Tasks that end when this is dropped.
     tasks: JoinSet<()>,
     metrics: PeerMetrics,
@@ -64,8 +64,8 @@ impl Peers {
             tls,
             known: BTreeMap::new(),
             members: BTreeMap::new(),
-            said: BTreeMap::new(),
-            guests: VecDeque::new(),
+            reported: BTreeMap::new(),
+            unknown: VecDeque::new(),
             tasks: JoinSet::new(),
             metrics,
         }
@@ -102,25 +102,25 @@ impl Peers {
 
     /// A peer has reported its address. If it is not a member, that alone does not make this member
     /// connect to it.
-    pub(crate) fn hear(&mut self, peer: NodeId, urls: &[Url]) {
+    pub(crate) fn on_advertised(&mut self, peer: NodeId, urls: &[Url]) {
         let urls = first_of(urls);
-        if self.members.contains_key(&peer) && self.said.get(&peer) != Some(&urls) {
-            self.said.insert(peer, urls);
-            self.seek();
+        if self.members.contains_key(&peer) && self.reported.get(&peer) != Some(&urls) {
+            self.reported.insert(peer, urls);
+            self.sync_senders();
         }
     }
 
     /// Messages of a peer are accepted though it is not a member here, and it needs answers.
-    pub(crate) fn welcome(&mut self, peer: NodeId, urls: &[Url]) {
+    pub(crate) fn add_unknown(&mut self, peer: NodeId, urls: &[Url]) {
         if self.members.contains_key(&peer) {
-            return self.hear(peer, urls);
+            return self.on_advertised(peer, urls);
         }
-        self.guests.retain(|(known, _)| *known != peer);
-        if self.guests.len() == MAX_GUESTS {
-            self.guests.pop_front();
+        self.unknown.retain(|(known, _)| *known != peer);
+        if self.unknown.len() == MAX_UNKNOWN_PEERS {
+            self.unknown.pop_front();
         }
-        self.guests.push_back((peer, first_of(urls)));
-        self.seek();
+        self.unknown.push_back((peer, first_of(urls)));
+        self.sync_senders();
     }
 
     /// Updates the members: some may have been added, removed, or moved.
@@ -129,21 +129,21 @@ impl Peers {
         let urls = |urls: &[String]| urls.iter().filter_map(|url| url.parse().ok()).collect();
         let others = member_list.members.iter().filter(|(id, _)| is_other(id));
         self.members = others.map(|(&id, member)| (id, urls(&member.peer_urls))).collect();
-        let (members, guests) = std::mem::take(&mut self.guests)
+        let (members, unknown) = std::mem::take(&mut self.unknown)
             .into_iter()
             .filter(|(id, _)| is_other(id))
             .partition(|(id, _)| self.members.contains_key(id));
-        self.guests = guests;
+        self.unknown = unknown;
         let members: VecDeque<_> = members;
-        self.said.extend(members);
-        self.said.retain(|id, _| self.members.contains_key(id));
-        self.seek();
+        self.reported.extend(members);
+        self.reported.retain(|id, _| self.members.contains_key(id));
+        self.sync_senders();
     }
 
     /// Makes sure that there is a sender for every peer that is to be reached, and no other.
-    fn seek(&mut self) {
+    fn sync_senders(&mut self) {
         let mut wanted = self.members.clone();
-        for (id, urls) in self.said.iter().chain(self.guests.iter().map(|(id, urls)| (id, urls))) {
+        for (id, urls) in self.reported.iter().chain(self.unknown.iter().map(|(id, urls)| (id, urls))) {
             let known = wanted.entry(*id).or_default();
             let new: Vec<Url> = urls.iter().filter(|url| !known.contains(url)).cloned().collect();
             known.extend(new);
@@ -187,5 +187,5 @@ impl Peers {
 }
 
 fn first_of(urls: &[Url]) -> Vec<Url> {
-    urls.iter().take(MAX_SAID_URLS).cloned().collect()
+    urls.iter().take(MAX_REPORTED_URLS).cloned().collect()
 }

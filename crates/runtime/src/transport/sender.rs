@@ -21,7 +21,7 @@ use crate::metrics::Link;
 use crate::transport::verifier::PeerVerifier;
 
 /// How long messages wait for a connection.
-const CONNECT_PATIENCE: Duration = Duration::from_millis(100);
+const CONNECT_WAIT: Duration = Duration::from_millis(100);
 /// The first wait before a connection is tried again; doubled each time.
 const FIRST_RETRY: Duration = Duration::from_millis(10);
 /// The longest wait.
@@ -30,7 +30,7 @@ const LAST_RETRY: Duration = Duration::from_millis(500);
 /// campaigns, and before it ends its bootstrap if it has lost its data.
 const LAST_RETRY_IF_DOWN: Duration = Duration::from_millis(100);
 /// How many different errors are logged while a peer cannot be reached.
-const MAX_COMPLAINTS: usize = 4;
+const MAX_LOGGED_ERRORS: usize = 4;
 
 /// One lane to one peer.
 pub(crate) struct Sender {
@@ -48,7 +48,7 @@ impl Sender {
     /// Sends until there will be no more messages.
     pub(crate) async fn run(mut self) {
         let mut retry = FIRST_RETRY;
-        let mut complaints = Vec::new();
+        let mut logged_errors = Vec::new();
         for attempt in 0.. {
             let url = {
                 let urls = self.urls.borrow();
@@ -61,7 +61,7 @@ impl Sender {
             match connected {
                 Ok(stream) => {
                     tracing::debug!(peer = %format_args!("{:x}", self.peer.as_u64()), lane = ?self.lane, %url, "connected");
-                    (retry, complaints) = (FIRST_RETRY, Vec::new());
+                    (retry, logged_errors) = (FIRST_RETRY, Vec::new());
                     self.show_connected(true);
                     let error = self.pump(stream).await;
                     self.show_connected(false);
@@ -74,9 +74,9 @@ impl Sender {
                 // Once for each new reason: a peer that was down may now reject this member's certificate.
                 Err(error) => {
                     let error = tenure_tls::in_words(error).to_string();
-                    if !complaints.contains(&error) && complaints.len() < MAX_COMPLAINTS {
+                    if !logged_errors.contains(&error) && logged_errors.len() < MAX_LOGGED_ERRORS {
                         tracing::info!(peer = %format_args!("{:x}", self.peer.as_u64()), %url, error, "cannot connect to a peer; retrying");
-                        complaints.push(error);
+                        logged_errors.push(error);
                     }
                 }
             }
@@ -100,7 +100,7 @@ impl Sender {
         let (verifier, inputs, tls) = (self.verifier.clone(), self.inputs.clone(), self.tls.clone());
         let connecting = introduce(self.peer, self.lane, url, &verifier, &inputs, tls.as_deref());
         tokio::pin!(connecting);
-        if let Ok(connected) = tokio::time::timeout(CONNECT_PATIENCE, &mut connecting).await {
+        if let Ok(connected) = tokio::time::timeout(CONNECT_WAIT, &mut connecting).await {
             return Some(connected);
         }
         let mut messages = Vec::new();

@@ -208,10 +208,10 @@ impl MemoryBudget {
         for client in connected.clients.values() {
             *hosts.entry(client.origin.host).or_default() += client.beyond_free(0, client.reserved());
         }
-        let Some((greediest, _)) = hosts.into_iter().max_by_key(|&(_, bytes)| bytes) else { return };
-        let of_greediest = connected.clients.values().filter(|client| client.origin.host == greediest);
+        let Some((largest, _)) = hosts.into_iter().max_by_key(|&(_, bytes)| bytes) else { return };
+        let of_largest = connected.clients.values().filter(|client| client.origin.host == largest);
         let mut clients: Vec<_> =
-            of_greediest.map(|client| (client.beyond_free(0, client.reserved()), client.clone())).collect();
+            of_largest.map(|client| (client.beyond_free(0, client.reserved()), client.clone())).collect();
         // Of those that take the same, the newest go: who was there before is not to blame.
         clients.sort_unstable_by_key(|(bytes, client)| Reverse((*bytes, client.origin.connection)));
         let mut bytes = 0;
@@ -226,7 +226,7 @@ impl MemoryBudget {
         }
         let connections = connected.leaving.len();
         if let Some(times) = connected.told.again() {
-            let host = greediest.map_or_else(|| "this machine".to_owned(), |host| host.to_string());
+            let host = largest.map_or_else(|| "this machine".to_owned(), |host| host.to_string());
             tracing::warn!(%host, connections, bytes, times, "client memory limit reached; closed the largest connections");
         }
     }
@@ -420,10 +420,10 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn when_all_is_taken_the_greediest_connections_of_the_greediest_host_have_to_go() {
+    fn when_all_is_taken_the_largest_connections_of_the_largest_host_have_to_go() {
         let all = Arc::new(MemoryBudget::default());
         let connect = |host: u8| all.connect(Some([10, 0, 0, host].into()));
-        // The largest connection is not one of the greediest host.
+        // The largest connection is not one of the largest host.
         let (honest, other) = (connect(1), connect(2));
         let greedy: Vec<Connection> = (0..9).map(|_| connect(3)).collect();
         let of_honest = hold(&honest.0, 60);
@@ -453,7 +453,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_host_with_many_small_clients_is_not_the_greediest() {
+    fn a_host_with_many_small_clients_is_not_the_largest() {
         let all = Arc::new(MemoryBudget::default());
         let honest: Vec<_> = (0..10_000).map(|_| all.connect(Some([10, 0, 0, 1].into()))).collect();
         let requests = honest.iter().map(|client| Reservation::begin(&client.0, []));

@@ -1,4 +1,4 @@
-//! What is sent in pieces, as fast as its client reads them: each is made while the one before it is being sent.
+//! What is sent in chunks, as fast as its client reads them: each is made while the one before it is being sent.
 //!
 //! Until a client has read its response, the rest of it keeps a part of the state as it was. That costs nothing while the state has
 //! it, too. What the state has dropped since counts as memory of the client. A client that reads nothing for a while is given up.
@@ -18,36 +18,36 @@ use crate::error::Error;
 /// How often a response that is not read is measured.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Something that is made in pieces.
+/// Something that is made in chunks.
 pub trait Source: Send + 'static {
-    /// One piece.
-    type Piece: Send + 'static;
+    /// One chunk.
+    type Chunk: Send + 'static;
 
-    /// The next piece; none at the end.
-    fn next_piece(&mut self) -> Result<Option<Self::Piece>, Error>;
+    /// The next chunk; none at the end.
+    fn next_chunk(&mut self) -> Result<Option<Self::Chunk>, Error>;
 
     /// The approximate size of the rest.
     fn left_bytes(&self) -> usize;
 }
 
-/// The pieces as they come. They end with an error if the client is given up.
+/// The chunks as they come. They end with an error if the client is given up.
 pub type ResponseStream<P> = mpsc::Receiver<Result<P, Error>>;
 
-/// Makes the pieces for the client that is served. With a permit to send a large response they are made by the threads for heavy
+/// Makes the chunks for the client that is served. With a permit to send a large response they are made by the threads for heavy
 /// reads; without one, `source` must not block.
 pub fn send<S: Source>(
     source: S,
     pool: &Arc<BlockingPool>,
     permit: Option<Permit>,
     stall_timeout: Duration,
-) -> ResponseStream<S::Piece> {
-    // One piece, and the reason for an early end.
-    let (sender, pieces) = mpsc::channel(2);
+) -> ResponseStream<S::Chunk> {
+    // One chunk, and the reason for an early end.
+    let (sender, chunks) = mpsc::channel(2);
     let reserved = Reservation::for_current_client();
     let kept = Kept { reserved, bytes: 0, dropped_before: pool.dropped_bytes() };
     let rest = Rest { source, permit, kept };
     tokio::spawn(deliver(rest, pool.clone(), sender, stall_timeout));
-    pieces
+    chunks
 }
 
 /// What is still to be sent.
@@ -84,7 +84,7 @@ impl Kept {
 async fn deliver<S: Source>(
     mut rest: Rest<S>,
     pool: Arc<BlockingPool>,
-    sender: mpsc::Sender<Result<S::Piece, Error>>,
+    sender: mpsc::Sender<Result<S::Chunk, Error>>,
     stall_timeout: Duration,
 ) {
     let Ok(final_error) = sender.clone().reserve_owned().await else { return pool.discard(rest) };
@@ -102,21 +102,21 @@ async fn deliver<S: Source>(
                 return pool.discard(rest);
             }
         };
-        let piece;
+        let chunk;
         if rest.permit.is_some() {
             let made = pool.run(move || {
-                let piece = rest.source.next_piece();
-                (rest, piece)
+                let chunk = rest.source.next_chunk();
+                (rest, chunk)
             });
             // The threads have ended, or one of them has panicked.
             let Ok(made) = made.await else { return };
-            (rest, piece) = made;
+            (rest, chunk) = made;
         } else {
-            piece = rest.source.next_piece();
+            chunk = rest.source.next_chunk();
         }
         // What it kept of an old state may take a while to be freed.
-        match piece {
-            Ok(Some(piece)) => slot.send(Ok(piece)),
+        match chunk {
+            Ok(Some(chunk)) => slot.send(Ok(chunk)),
             Ok(None) => return pool.discard(rest),
             Err(error) => {
                 slot.send(Err(error));
@@ -126,13 +126,13 @@ async fn deliver<S: Source>(
     }
 }
 
-/// Waits until the client has taken the pieces before; none if it is gone.
+/// Waits until the client has taken the chunks before; none if it is gone.
 async fn slot<'a, S: Source>(
-    sender: &'a mpsc::Sender<Result<S::Piece, Error>>,
+    sender: &'a mpsc::Sender<Result<S::Chunk, Error>>,
     rest: &mut Rest<S>,
     pool: &BlockingPool,
     stall_timeout: Duration,
-) -> Result<Option<mpsc::Permit<'a, Result<S::Piece, Error>>>, Error> {
+) -> Result<Option<mpsc::Permit<'a, Result<S::Chunk, Error>>>, Error> {
     let deadline = StallTimeout::new(Instant::now(), stall_timeout).deadline();
     loop {
         rest.kept.measure(pool, rest.source.left_bytes())?;
@@ -158,13 +158,13 @@ mod tests {
 
     const MIB: usize = 1 << 20;
 
-    /// So many pieces of a mebibyte each.
+    /// So many chunks of a mebibyte each.
     struct Mebibytes(usize);
 
     impl Source for Mebibytes {
-        type Piece = usize;
+        type Chunk = usize;
 
-        fn next_piece(&mut self) -> Result<Option<usize>, Error> {
+        fn next_chunk(&mut self) -> Result<Option<usize>, Error> {
             Ok(self.0.checked_sub(1).inspect(|&left| self.0 = left))
         }
 
@@ -184,18 +184,18 @@ mod tests {
         let (pool, clients) = (BlockingPool::start().expect("threads"), Arc::new(MemoryBudget::default()));
         let client = client(&clients, 1);
         let before = client.reserved();
-        let mut pieces = client.serve(|| send(Mebibytes(10), &pool, None, MAX_STALL));
-        assert_eq!(pieces.recv().await.expect("a piece").expect("no error"), 9);
+        let mut chunks = client.serve(|| send(Mebibytes(10), &pool, None, MAX_STALL));
+        assert_eq!(chunks.recv().await.expect("a chunk").expect("no error"), 9);
         assert_eq!(client.reserved(), before, "the state has it, too");
         pool.on_dropped(5 * MIB as u64);
         until_taken(&client, before + 5 * MIB).await;
         pool.on_dropped(5 * MIB as u64);
         until_taken(&client, before + 8 * MIB).await;
         for number in (3..=8).rev() {
-            assert_eq!(pieces.recv().await.expect("a piece").expect("no error"), number);
+            assert_eq!(chunks.recv().await.expect("a chunk").expect("no error"), number);
         }
         until_taken(&client, before + 2 * MIB).await;
-        drop(pieces);
+        drop(chunks);
         until_taken(&client, before).await;
     }
 
@@ -203,15 +203,15 @@ mod tests {
     async fn who_would_keep_too_much_of_an_old_state_is_given_up() {
         let (pool, clients) = (BlockingPool::start().expect("threads"), Arc::new(MemoryBudget::default()));
         let client = client(&clients, 1);
-        let mut pieces = client.serve(|| send(Mebibytes(1000), &pool, None, MAX_STALL));
-        assert!(pieces.recv().await.is_some_and(|piece| piece.is_ok()));
+        let mut chunks = client.serve(|| send(Mebibytes(1000), &pool, None, MAX_STALL));
+        assert!(chunks.recv().await.is_some_and(|chunk| chunk.is_ok()));
         pool.on_dropped(900 * MIB as u64);
         let error = loop {
-            if let Err(error) = pieces.recv().await.expect("a last word") {
+            if let Err(error) = chunks.recv().await.expect("a last word") {
                 break error;
             }
         };
         assert_eq!(error, Error::Overloaded(Limit::ClientMemory));
-        assert!(pieces.recv().await.is_none());
+        assert!(chunks.recv().await.is_none());
     }
 }

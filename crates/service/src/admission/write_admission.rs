@@ -71,10 +71,10 @@ impl WriteAdmission {
     /// Refuses a large request that is still arriving, if as a write it would be shed now. Receiving all of them whole would take
     /// all CPU time, and a refusal would then take seconds (ADR 28).
     ///
-    /// After its first piece it is refused only if other writes of its connection wait: an overloaded host is over its limit
+    /// After its first chunk it is refused only if other writes of its connection wait: an overloaded host is over its limit
     /// at some moment of every slow upload.
-    pub fn check_arriving(&self, size_bytes: usize, is_first_piece: bool) -> Result<(), Error> {
-        let is_shed = size_bytes >= LARGE_BYTES && self.0.would_shed(size_bytes, !is_first_piece);
+    pub fn check_arriving(&self, size_bytes: usize, is_first_chunk: bool) -> Result<(), Error> {
+        let is_shed = size_bytes >= LARGE_BYTES && self.0.would_shed(size_bytes, !is_first_chunk);
         if is_shed { Err(self.0.refuse()) } else { Ok(()) }
     }
 

@@ -109,7 +109,7 @@ impl LockWaiter {
     /// of which it knows nothing.
     async fn claim_surely(&self) -> Result<Held, Error> {
         match self.claim().await {
-            Err(error) if is_unknown(&error) => self.patiently(|| self.claim()).await,
+            Err(error) if is_unknown(&error) => self.with_retries(|| self.claim()).await,
             outcome => outcome,
         }
     }
@@ -138,7 +138,8 @@ impl LockWaiter {
                 Step::Enqueue => return Ok(false),
                 Step::Grant => return Ok(true),
                 Step::Rewrite(request) => {
-                    let written = self.patiently(|| self.service.execute_for_lock(request.clone())).await?;
+                    let written =
+                        self.with_retries(|| self.service.execute_for_lock(request.clone())).await?;
                     claim.on_rewritten(written.revision);
                     return Ok(written.response.succeeded);
                 }
@@ -147,7 +148,7 @@ impl LockWaiter {
                 }
             }
             // Whatever this member has seen, the claim may have ended since.
-            state = self.patiently(|| self.read()).await?;
+            state = self.with_retries(|| self.read()).await?;
         }
     }
 
@@ -185,7 +186,7 @@ impl LockWaiter {
 
     /// Repeats a request that may be executed twice until a leader has answered it. While there is none, the claim keeps its
     /// place.
-    async fn patiently<T, F>(&self, request: impl Fn() -> F) -> Result<T, Error>
+    async fn with_retries<T, F>(&self, request: impl Fn() -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
     {

@@ -1,6 +1,6 @@
 //! Looks for damaged memory from time to time: each record of the state must still be what was once written.
 //!
-//! Members also compare their states all the time (docs/internals/adr/0024-members-that-differ.md). But that compares sums, which do not change
+//! Members also compare their states all the time (docs/internals/adr/0024-consistency-check.md). But that compares sums, which do not change
 //! when a bit of an old value flips.
 
 use std::time::Duration;

@@ -54,7 +54,7 @@ impl fmt::Display for Observation<'_> {
                 write!(f, "w{watcher} is told {:?} up to {:?}", response.body, response.revision)
             }
             Observation::LeaseAsked { member, action, .. } => write!(f, "a client → {member} {action:?}"),
-            Observation::LeaseAnswered { member, request, reply } => {
+            Observation::LeaseCompleted { member, request, reply } => {
                 write!(f, "{member} answers {request:?} about a lease: {reply:?}")
             }
             Observation::Accepted { member, operation, .. } => write!(f, "{member} takes {operation}"),
@@ -79,7 +79,7 @@ impl fmt::Display for Observation<'_> {
             Observation::Healed { name, .. } => write!(f, "the network is mended: {name}"),
             Observation::Fault { member, fault } => write!(f, "{member} {fault}"),
             Observation::ChangeAsked { .. }
-            | Observation::ChangeAnswered { .. }
+            | Observation::ChangeCompleted { .. }
             | Observation::MembersProposed { .. }
             | Observation::Recycled { .. } => fmt_operator(self, f),
             Observation::FaultsEnded { .. } => write!(f, "the time of faults is over"),
@@ -143,7 +143,7 @@ fn fmt_operator(observation: &Observation<'_>, f: &mut fmt::Formatter<'_>) -> fm
         Observation::ChangeAsked { member, change, force, .. } => {
             write!(f, "an operator asks {member:?} for {change:?}{}", how(force))
         }
-        Observation::ChangeAnswered { member, change, outcome, .. } => {
+        Observation::ChangeCompleted { member, change, outcome, .. } => {
             write!(f, "{member:?} answers {change:?}: {outcome:?}")
         }
         Observation::MembersProposed { member, target, force, result } => {

@@ -81,7 +81,7 @@ impl Hash for Observation<'_> {
             Observation::LeaseAsked { member, request, action } => {
                 put(&[member.as_u64(), request.0, action.id() as u64]);
             }
-            Observation::LeaseAnswered { member, request, .. } => put(&[member.as_u64(), request.0]),
+            Observation::LeaseCompleted { member, request, .. } => put(&[member.as_u64(), request.0]),
             Observation::Rejected { operation } => put(&[u64::from(operation.0)]),
             Observation::Completed { client, operation, response, .. } => {
                 put(&[client as u64, u64::from(operation.0), number_of(response)]);
@@ -104,7 +104,7 @@ impl Hash for Observation<'_> {
                 discriminant(&fault).hash(state);
             }
             Observation::ChangeAsked { member, request, change, .. }
-            | Observation::ChangeAnswered { member, request, change, .. } => {
+            | Observation::ChangeCompleted { member, request, change, .. } => {
                 put(&[member.id().as_u64(), request.0, change.id().as_u64()]);
             }
             Observation::MembersProposed { member, result, .. } => {

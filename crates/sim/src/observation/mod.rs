@@ -269,7 +269,7 @@ pub enum Observation<'a> {
         action: LeaseAction,
     },
     /// The member answers.
-    LeaseAnswered {
+    LeaseCompleted {
         /// The member.
         member: NodeId,
         /// The number of the request.
@@ -377,7 +377,7 @@ pub enum Observation<'a> {
         force: bool,
     },
     /// The member answers.
-    ChangeAnswered {
+    ChangeCompleted {
         /// The member.
         member: MemberView<'a>,
         /// The number of the request.
@@ -536,7 +536,7 @@ impl Observation<'_> {
             | Observation::Healed { .. }
             | Observation::Fault { .. }
             | Observation::ChangeAsked { .. }
-            | Observation::ChangeAnswered { .. }
+            | Observation::ChangeCompleted { .. }
             | Observation::MembersProposed { .. }
             | Observation::Recycled { .. }
             | Observation::MachinesHealed { .. }
@@ -558,7 +558,7 @@ impl Observation<'_> {
             | Observation::WatchBegun { .. }
             | Observation::WatchTold { .. }
             | Observation::LeaseAsked { .. }
-            | Observation::LeaseAnswered { .. }
+            | Observation::LeaseCompleted { .. }
             | Observation::UnknownPeerSpoke { .. } => Detail::Full,
             Observation::Departed { .. }
             | Observation::Handled { .. }

@@ -56,12 +56,12 @@ impl World {
     }
 
     /// Whether one of these probes has written and read.
-    pub(crate) fn has_answered_any(&self, probes: &[usize]) -> bool {
+    pub(crate) fn has_responded_to_any(&self, probes: &[usize]) -> bool {
         probes.iter().any(|&probe| self.clients.each[probe].purpose == Purpose::Answered)
     }
 
     /// Whether all of these probes have written and read. An earlier request may still have removed a member.
-    pub(crate) fn has_answered_all(&self, probes: &[usize]) -> bool {
+    pub(crate) fn has_responded_to_all(&self, probes: &[usize]) -> bool {
         let members = self.committed_members();
         probes
             .iter()

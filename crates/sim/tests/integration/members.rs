@@ -65,7 +65,7 @@ fn c5_the_service_runs_on_while_members_change() {
         let member_change_us = plan.faults.member_change_us;
         plan.faults = tenure_sim::FaultPlan { member_change_us, ..tenure_sim::FaultPlan::default() };
     });
-    assert_reached(&coverage, &[Mark::Joint, Mark::ReadAnswered]);
+    assert_reached(&coverage, &[Mark::Joint, Mark::ReadCompleted]);
     assert!(answered > 1_000, "only {answered} operations were answered");
 }
 

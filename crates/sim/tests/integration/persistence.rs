@@ -124,7 +124,7 @@ fn l1_operations_on_any_member_seem_to_happen_one_after_the_other() {
     });
     assert_reached(
         &coverage,
-        &[Mark::Partitioned, Mark::Paused, Mark::ReadAnswered, Mark::Forwarded, Mark::Unknown],
+        &[Mark::Partitioned, Mark::Paused, Mark::ReadCompleted, Mark::Forwarded, Mark::Unknown],
     );
     let answered: u64 = reports.iter().map(|report| report.answered).sum();
     assert!(answered > 5_000, "only {answered} operations were answered");
@@ -149,6 +149,6 @@ fn l3_a_read_that_is_not_in_the_log_is_never_stale() {
     });
     assert_reached(
         &coverage,
-        &[Mark::ReadAnswered, Mark::LostQuorum, Mark::TransferStarted, Mark::Partitioned, Mark::Paused],
+        &[Mark::ReadCompleted, Mark::LostQuorum, Mark::TransferStarted, Mark::Partitioned, Mark::Paused],
     );
 }

@@ -10,7 +10,7 @@ use crate::Store;
 use crate::state::State;
 use crate::wire::{DecodeError, Reader as WireReader};
 
-/// Takes the bytes of a checkpoint, one part after another, in pieces of any size. Allocates no more memory than the
+/// Takes the bytes of a checkpoint, one part after another, in chunks of any size. Allocates no more memory than the
 /// received bytes fill. Each part turns the state of the parts before it into the next one, whose hash must match the
 /// one in the part; dead records are dropped as a compaction would do it. A part may begin with records that earlier
 /// parts contain already, because another member may have written it: those are skipped.

@@ -248,14 +248,14 @@ fn items_of_tables_out_of_order_or_unknown_are_refused() {
 
 proptest! {
     #[test]
-    fn pieces_may_have_any_size(sizes in proptest::collection::vec(1..200_usize, 1..50)) {
+    fn chunks_may_have_any_size(sizes in proptest::collection::vec(1..200_usize, 1..50)) {
         let store = small_store();
         let bytes = checkpoint(&store);
         let mut reader = Reader::new();
         let mut rest = bytes.as_slice();
         for size in sizes.iter().cycle() {
-            let (piece, after) = rest.split_at((*size).min(rest.len()));
-            reader.push(piece).expect("a piece of a checkpoint");
+            let (chunk, after) = rest.split_at((*size).min(rest.len()));
+            reader.push(chunk).expect("a chunk of a checkpoint");
             rest = after;
             if rest.is_empty() {
                 break;

@@ -28,7 +28,7 @@ fn replay(path: &Path) -> usize {
 }
 
 #[test]
-fn answers_and_hashes_are_those_that_etcd_gave() {
+fn responses_and_hashes_are_those_that_etcd_gave() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/vectors");
     let mut compared = 0;
     for entry in directory.read_dir().expect("the vectors are checked in") {

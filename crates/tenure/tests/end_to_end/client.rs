@@ -14,7 +14,7 @@ use tenure_api::pb::mvccpb::KeyValue;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::{PATIENCE, POLL_INTERVAL};
+use crate::{POLL_INTERVAL, TIME_LIMIT};
 
 /// Longer than a member ever keeps a request waiting.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -32,7 +32,7 @@ where
     let started = Instant::now();
     loop {
         match call().await {
-            Err(status) if was_not_executed(&status) && started.elapsed() < PATIENCE => {
+            Err(status) if was_not_executed(&status) && started.elapsed() < TIME_LIMIT => {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
             result => return result,

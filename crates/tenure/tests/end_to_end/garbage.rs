@@ -12,7 +12,7 @@ use tenure_raft::NodeId;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::PATIENCE;
+use crate::TIME_LIMIT;
 use crate::cluster::Cluster;
 use crate::process::resident_bytes;
 
@@ -51,7 +51,7 @@ async fn send(port: u16, bytes: &[u8]) -> Vec<u8> {
         }
         Ok(response)
     };
-    let response = tokio::time::timeout(PATIENCE, exchange).await.expect("the connection is closed");
+    let response = tokio::time::timeout(TIME_LIMIT, exchange).await.expect("the connection is closed");
     response.unwrap_or_else(|error: io::Error| panic!("port {port}: {error}"))
 }
 

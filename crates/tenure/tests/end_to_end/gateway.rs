@@ -96,7 +96,7 @@ async fn long_values_pass_in_both_directions_and_objects_that_are_too_long_are_r
 }
 
 #[tokio::test]
-async fn only_listed_pages_read_answers_and_only_listed_names_get_them() {
+async fn only_listed_pages_read_responses_and_only_listed_names_get_them() {
     let flags = ["--cors", "http://a.org:8080", "--host-whitelist", "localhost,a.org"];
     // That it is healthy shows that gRPC is not concerned.
     let cluster = Cluster::with_flags(1, &flags).await;
@@ -180,11 +180,11 @@ async fn a_watch_is_a_line_of_json_for_each_message_as_soon_as_it_happens() {
     let mut seen = String::new();
     let mut await_text = async |text: &str| {
         while !seen.contains(text) {
-            let mut piece = [0; 4096];
-            let length = timeout(Duration::from_mins(1), watch.read(&mut piece)).await.expect("in time");
+            let mut chunk = [0; 4096];
+            let length = timeout(Duration::from_mins(1), watch.read(&mut chunk)).await.expect("in time");
             let length = length.expect("it is read");
             assert!(length > 0, "the watch has ended: {seen}");
-            seen.push_str(std::str::from_utf8(&piece[..length]).expect("text"));
+            seen.push_str(std::str::from_utf8(&chunk[..length]).expect("text"));
         }
     };
     await_text(r#""created":true}}"#).await;

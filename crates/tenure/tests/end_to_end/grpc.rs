@@ -16,7 +16,7 @@ use tonic::codec::CompressionEncoding;
 use tonic::transport::Endpoint;
 use tonic::{Code, Status};
 
-use crate::PATIENCE;
+use crate::TIME_LIMIT;
 use crate::cluster::{Cluster, DEFAULT_TIMEOUT};
 
 /// A `RangeRequest` of the key `k`, and the same in gzip.
@@ -71,7 +71,7 @@ async fn begin(port: u16, path: &str, headers: &[(&str, &str)], message: &[u8]) 
     data.put_slice(message);
     // A request that is refused at once may be answered before everything is sent.
     let _ = body.send_data(data.freeze(), true);
-    tokio::time::timeout(PATIENCE, response).await.expect("in time").expect("a response")
+    tokio::time::timeout(TIME_LIMIT, response).await.expect("in time").expect("a response")
 }
 
 /// Reads the rest of a response.

@@ -14,7 +14,7 @@ use tonic::{Code, Status, Streaming};
 
 use crate::client::{Client, retried, stream_channel};
 use crate::cluster::Cluster;
-use crate::{PATIENCE, eventually};
+use crate::{TIME_LIMIT, eventually};
 
 /// Grants a lease.
 pub(crate) async fn grant(client: &Client, id: i64, ttl: i64) -> Result<i64, Status> {
@@ -49,7 +49,7 @@ impl KeepAlive {
     async fn renew(&mut self, id: i64) -> Result<i64, Status> {
         // If the member has stopped, the next response says so.
         let _ = self.requests.send(LeaseKeepAliveRequest { id });
-        let response = tokio::time::timeout(PATIENCE, self.responses.message()).await.expect("in time")?;
+        let response = tokio::time::timeout(TIME_LIMIT, self.responses.message()).await.expect("in time")?;
         Ok(response.expect("a response to each").ttl)
     }
 }
@@ -84,13 +84,13 @@ async fn a_lease_ends_on_time_though_its_leader_and_then_all_members_are_killed(
 /// Renews a lease on one member after another, without end. A member that is stopping may not answer: its disk can keep its
 /// process for seconds after it has closed everything, so nobody waits for it longer than the lease allows.
 async fn renew_everywhere(ports: &[u16], lease: i64, ttl_s: i64) {
-    const PATIENCE: Duration = Duration::from_secs(1);
+    const TIME_LIMIT: Duration = Duration::from_secs(1);
     for port in ports.iter().cycle() {
         let renewal = async {
             let mut keep_alive = KeepAlive::open(*port).await?;
             keep_alive.renew(lease).await
         };
-        if let Ok(Ok(lasts_s)) = tokio::time::timeout(PATIENCE, renewal).await {
+        if let Ok(Ok(lasts_s)) = tokio::time::timeout(TIME_LIMIT, renewal).await {
             assert_eq!(lasts_s, ttl_s, "the lease is there");
         }
         tokio::time::sleep(Duration::from_millis(200)).await;

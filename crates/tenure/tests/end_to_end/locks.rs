@@ -184,13 +184,13 @@ async fn impatient_clients_never_hold_a_lock_together() {
                     turn += 1;
                     // The timeout grows, so that some attempt succeeds on a slow machine too.
                     let failed = turn - number - attempt - 1;
-                    let patience = Duration::from_millis((2 + turn * 7 % 23 + failed) as u64);
+                    let time_limit = Duration::from_millis((2 + turn * 7 % 23 + failed) as u64);
                     let [one, other] =
                         [turn, turn + 1].map(|at| lock(ports[at % ports.len()], "hasty", lease));
                     let asked = async {
                         tokio::select! { held = one => held, held = other => held }
                     };
-                    if let Ok(held) = tokio::time::timeout(patience, asked).await {
+                    if let Ok(held) = tokio::time::timeout(time_limit, asked).await {
                         break held.expect("the lock").0;
                     }
                 };

@@ -67,7 +67,7 @@ mod wiped_members;
 use std::time::{Duration, Instant};
 
 /// How long a test waits before it gives up: far more than anything takes on a loaded machine.
-const PATIENCE: Duration = Duration::from_mins(3);
+const TIME_LIMIT: Duration = Duration::from_mins(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Tries again and again until there is a response.
@@ -77,7 +77,7 @@ async fn eventually<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>) -> T
         if let Some(response) = ask().await {
             return response;
         }
-        assert!(started.elapsed() < PATIENCE, "{what}: not within {PATIENCE:?}");
+        assert!(started.elapsed() < TIME_LIMIT, "{what}: not within {TIME_LIMIT:?}");
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

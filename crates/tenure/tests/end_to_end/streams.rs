@@ -9,7 +9,7 @@ use tenure_api::pb::v3electionpb::LeaderRequest;
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
-use crate::PATIENCE;
+use crate::TIME_LIMIT;
 use crate::cluster::Cluster;
 use crate::grpc::{connect, framed};
 
@@ -27,13 +27,13 @@ async fn open(
     let mut connection = connection.clone().ready().await.expect("the connection is open");
     let (response, mut sender) = connection.send_request(request, false).expect("a stream");
     sender.send_data(message, !stays_open).expect("it is open");
-    let response = timeout(PATIENCE, response).await.expect("in time").expect("a response");
+    let response = timeout(TIME_LIMIT, response).await.expect("in time").expect("a response");
     assert!(!response.headers().contains_key("grpc-status"), "{path}: {response:?}");
     (sender, response.into_body())
 }
 
 async fn status(mut body: RecvStream) -> Status {
-    while timeout(PATIENCE, body.data()).await.expect("it ends").transpose().expect("no reset").is_some() {}
+    while timeout(TIME_LIMIT, body.data()).await.expect("it ends").transpose().expect("no reset").is_some() {}
     Status::from_header_map(&body.trailers().await.expect("no reset").expect("trailers")).expect("a status")
 }
 

@@ -120,7 +120,7 @@ async fn members_and_clients_need_certificates_of_their_authorities_and_a_common
     clients.issue("server", "server", 1);
     clients.issue("root", "root", 2);
     clients.issue("ann", "ann", 3);
-    others.issue("stranger", "root", 4);
+    others.issue("untrusted", "root", 4);
     peers.issue("member", "member", 5);
     let mut flags = files(
         directory,
@@ -163,7 +163,7 @@ async fn members_and_clients_need_certificates_of_their_authorities_and_a_common
     // Nothing without a certificate, with one of another CA, or to a server of another CA.
     let trusting = files(directory, &[("cacert", "clients.pem")]);
     let deceived = files(directory, &[("cacert", "others.pem"), ("cert", "ann.pem"), ("key", "ann.key")]);
-    for flags in [trusting, of("stranger"), deceived] {
+    for flags in [trusting, of("untrusted"), deceived] {
         let error = run(ports[1], &["get", "a"], &flags).await.expect_err("refused");
         assert!(error.contains("no endpoint answers") || error.contains("connection was lost"), "{error}");
     }

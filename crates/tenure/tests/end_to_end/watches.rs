@@ -13,7 +13,7 @@ use tonic::{Code, Status, Streaming};
 use crate::client::{Client, stream_channel};
 use crate::cluster::Cluster;
 use crate::load::Load;
-use crate::{PATIENCE, eventually};
+use crate::{TIME_LIMIT, eventually};
 
 /// A stream of watches.
 pub(crate) struct Watcher {
@@ -40,7 +40,7 @@ impl Watcher {
 
     async fn next(&mut self) -> Result<WatchResponse, Status> {
         let response =
-            tokio::time::timeout(PATIENCE, self.responses.message()).await.expect("it speaks in time");
+            tokio::time::timeout(TIME_LIMIT, self.responses.message()).await.expect("it speaks in time");
         response?.ok_or_else(|| Status::unknown("a watch has no end of its own"))
     }
 

@@ -11,7 +11,7 @@ use tokio_tungstenite::tungstenite::protocol::Role;
 
 use crate::cluster::Cluster;
 use crate::gateway::post;
-use crate::{PATIENCE, eventually};
+use crate::{TIME_LIMIT, eventually};
 
 type Socket = WebSocketStream<TcpStream>;
 
@@ -35,7 +35,7 @@ async fn open(port: u16, path: &str, headers: &str) -> Result<Socket, String> {
 
 async fn next(socket: &mut Socket) -> Value {
     let message =
-        timeout(PATIENCE, socket.next()).await.expect("in time").expect("it is open").expect("a message");
+        timeout(TIME_LIMIT, socket.next()).await.expect("in time").expect("it is open").expect("a message");
     serde_json::from_str(message.to_text().expect("text")).expect("a whole object")
 }
 

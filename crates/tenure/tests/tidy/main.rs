@@ -243,7 +243,7 @@ fn comments_and_documents_are_in_plain_english() {
     let mut found = Vec::new();
     let mut look = |file: &str, line: usize, text: &str| {
         // The words of others, and of code.
-        let text: String = text.replace("0013-strangers.md", "").split('`').step_by(2).collect();
+        let text: String = text.split('`').step_by(2).collect();
         for (stumble, instead) in STUMBLES {
             if text.contains(stumble) {
                 found.push(format!("{file}:{line}: \"{}\": {instead}", stumble.trim()));

@@ -30,8 +30,8 @@ impl Killer {
     /// Returns when the leader has been killed and started again. It may not serve yet.
     async fn kill_leader(&self) {
         println!("kill");
-        let answer = self.0.lock().await.next_line().await.expect("standard input can be read");
-        assert_eq!(answer.as_deref(), Some("killed"));
+        let response = self.0.lock().await.next_line().await.expect("standard input can be read");
+        assert_eq!(response.as_deref(), Some("killed"));
     }
 }
 
@@ -104,7 +104,7 @@ async fn pause_after(error: Error) {
 async fn retry<T>(mut operation: impl AsyncFnMut() -> Result<T, Error>) -> T {
     loop {
         match operation().await {
-            Ok(answer) => return answer,
+            Ok(response) => return response,
             Err(error) => pause_after(error).await,
         }
     }
@@ -123,9 +123,9 @@ async fn check_keys(mut client: Client) {
         ])
         .and_then([TxnOp::put("keys/b", "3", None), TxnOp::get("keys/b", None)])
         .or_else([TxnOp::get("keys/a", None)]);
-    let answer = client.txn(txn).await.unwrap();
-    assert!(answer.succeeded());
-    assert!(matches!(&answer.op_responses()[1], TxnOpResponse::Get(found) if found.kvs()[0].value() == b"3"));
+    let response = client.txn(txn).await.unwrap();
+    assert!(response.succeeded());
+    assert!(matches!(&response.op_responses()[1], TxnOpResponse::Get(found) if found.kvs()[0].value() == b"3"));
 
     let all = client.get("keys/", Some(GetOptions::new().with_prefix())).await.unwrap();
     assert_eq!(all.kvs().iter().map(|each| each.value()).collect::<Vec<_>>(), [b"2", b"3"]);
@@ -263,9 +263,9 @@ fn keep_alive(mut client: Client, lease: i64) -> JoinHandle<()> {
                 loop {
                     // If the stream is broken, the next line tells why.
                     let _ = keeper.keep_alive().await;
-                    let answer =
+                    let response =
                         answers.message().await?.expect("a stream of renewals does not end without an error");
-                    assert!(answer.ttl() > 0, "a lease that was kept alive has ended");
+                    assert!(response.ttl() > 0, "a lease that was kept alive has ended");
                     tokio::time::sleep(Duration::from_secs(1)).await;
                 }
             }

@@ -356,7 +356,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_are_counted_by_what_they_say() {
+    fn responses_are_counted_by_what_they_say() {
         let mut outcome = Outcome::default();
         outcome.count(Ok(()));
         outcome.count(Err(Status::unavailable("no leader")));

@@ -55,7 +55,7 @@ async fn nothing_arrives(to: &mut TcpStream) {
 
 async fn is_closed(to: &mut TcpStream) {
     let mut byte = [0];
-    let read = tokio::time::timeout(PATIENCE, to.read(&mut byte)).await.expect("it is closed");
+    let read = tokio::time::timeout(TIME_LIMIT, to.read(&mut byte)).await.expect("it is closed");
     assert!(!read.is_ok_and(|count| count > 0));
 }
 

@@ -9,8 +9,8 @@ use crate::backup::save::write;
 
 fn saved_and_restored(store: &Store) -> Store {
     let mut file = tempfile::tempfile().expect("a file");
-    let append = |piece: tenure_api::pb::etcdserverpb::SnapshotResponse| {
-        io::Write::write_all(&mut file, &piece.blob).expect("it is written");
+    let append = |chunk: tenure_api::pb::etcdserverpb::SnapshotResponse| {
+        io::Write::write_all(&mut file, &chunk.blob).expect("it is written");
         Ok(())
     };
     write(&store.snapshot(), 1, Box::new(|_| unreachable!("all values are in memory")), append)

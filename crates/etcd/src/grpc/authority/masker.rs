@@ -272,11 +272,11 @@ mod tests {
     }
 
     /// The authority that h2 sees in the request of these frames, if it accepts it.
-    async fn accepted(frames: &[u8], piece_bytes: Option<usize>) -> Option<String> {
+    async fn accepted(frames: &[u8], chunk_bytes: Option<usize>) -> Option<String> {
         let mut sent = [PREFACE, &frame(4, 0, &[]), frames].concat();
-        if let Some(piece_bytes) = piece_bytes {
+        if let Some(chunk_bytes) = chunk_bytes {
             let mut masker = Masker::default();
-            sent.chunks_mut(piece_bytes).for_each(|piece| masker.mask(piece));
+            sent.chunks_mut(chunk_bytes).for_each(|chunk| masker.mask(chunk));
         }
         let (mut client, server) = tokio::io::duplex(1 << 16);
         client.write_all(&sent).await.expect("there is space");
@@ -305,8 +305,8 @@ mod tests {
                 [frame(HEADERS, 0, &block[..9]), frame(CONTINUATION, END_HEADERS, &block[9..])].concat(),
             ] {
                 assert_eq!(accepted(&frames, None).await, None, "h2 refuses it as it is");
-                for piece_bytes in [1, 2, 7, 1000] {
-                    assert_eq!(accepted(&frames, Some(piece_bytes)).await, Some("~".repeat(value.len())));
+                for chunk_bytes in [1, 2, 7, 1000] {
+                    assert_eq!(accepted(&frames, Some(chunk_bytes)).await, Some("~".repeat(value.len())));
                 }
             }
         }

@@ -65,10 +65,10 @@ mod tests {
     #[test]
     fn an_object_ends_with_its_last_bracket_however_it_arrives() {
         let text = br#" {"a":"}\"{","b":[{"c":1}]} {"d":2}"#;
-        for piece in [1, 2, 5, text.len()] {
+        for chunk in [1, 2, 5, text.len()] {
             let mut scan = Scan::default();
-            let ends = (piece..=text.len()).step_by(piece).find_map(|end| scan.object_end(&text[..end]));
-            assert_eq!(ends, Some(27), "in pieces of {piece}");
+            let ends = (chunk..=text.len()).step_by(chunk).find_map(|end| scan.object_end(&text[..end]));
+            assert_eq!(ends, Some(27), "in chunks of {chunk}");
         }
         assert_eq!(Scan::default().object_end(br#"{"a":"}"#), None);
     }

@@ -31,7 +31,7 @@ struct Open {
     last: Option<FieldDescriptor>,
 }
 
-/// A piece of JSON text, before it is rendered.
+/// A chunk of JSON text, before it is rendered.
 #[derive(Default)]
 pub(super) struct Part {
     before: String,
@@ -219,18 +219,18 @@ mod tests {
         let whole = Part { before: "{\"result\":".to_owned(), content, after: "}\n", source_bytes: 0 };
         let expected = whole.render().expect("JSON").repeat(2);
         let body = [&[0][..], &(encoded.len() as u32).to_be_bytes(), &encoded].concat().repeat(2);
-        for piece_bytes in [37, 4096, body.len()] {
+        for chunk_bytes in [37, 4096, body.len()] {
             let (mut splitter, mut data) = (Splitter::new(descriptor.clone(), true), BytesMut::new());
             let (mut text, mut source_bytes) = (Vec::new(), 0);
-            for piece in body.chunks(piece_bytes) {
-                data.extend_from_slice(piece);
+            for chunk in body.chunks(chunk_bytes) {
+                data.extend_from_slice(chunk);
                 while let Some(part) = splitter.next(&mut data) {
                     assert!(part.source_bytes < 101_000);
                     source_bytes += part.source_bytes;
                     text.extend(part.render().expect("JSON"));
                 }
             }
-            assert!(text == expected && source_bytes == body.len(), "in pieces of {piece_bytes}");
+            assert!(text == expected && source_bytes == body.len(), "in chunks of {chunk_bytes}");
         }
     }
 }

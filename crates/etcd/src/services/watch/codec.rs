@@ -1,6 +1,6 @@
 //! The bytes of a watch response.
 //!
-//! Events are encoded from where they are in memory, and a large response piece by piece, so that it takes little memory
+//! Events are encoded from where they are in memory, and a large response chunk by chunk, so that it takes little memory
 //! however many clients receive it. On the wire nothing differs from a message that prost has encoded whole.
 
 use prost::Message;
@@ -18,8 +18,8 @@ const EVENTS: u32 = 11;
 const TYPE: u32 = 1;
 const KV: u32 = 2;
 const PREV_KV: u32 = 3;
-/// The approximate size of a piece.
-pub(super) const PIECE_BYTES: usize = 64 << 10;
+/// The approximate size of a chunk.
+pub(super) const CHUNK_BYTES: usize = 64 << 10;
 
 /// Appends gRPC's prefix and a response, except for the events that it returns: they are many, or their values must be loaded.
 pub(super) fn begin(responder: Responder, response: WatchResponse, out: &mut Vec<u8>) -> Option<Events> {
@@ -31,7 +31,7 @@ pub(super) fn begin(responder: Responder, response: WatchResponse, out: &mut Vec
     put_prefix((head.encoded_len() + events_bytes).min(u32::MAX as usize), out);
     head.encode(out).expect("the buffer grows");
     let events = events?;
-    if events_bytes > PIECE_BYTES || !events.is_loaded() {
+    if events_bytes > CHUNK_BYTES || !events.is_loaded() {
         return Some(events);
     }
     out.reserve(events_bytes);
@@ -114,7 +114,7 @@ mod tests {
             watches.create(StreamId(1), &request);
             watches.next_response(StreamId(1)).expect("it is created");
         }
-        for (index, value) in [(1, "one".to_owned()), (2, "two".repeat(PIECE_BYTES))] {
+        for (index, value) in [(1, "one".to_owned()), (2, "two".repeat(CHUNK_BYTES))] {
             let put = PutRequest { key: "key".into(), value: value.into(), ..PutRequest::default() };
             let _ = store.apply(index, &Command::put(put));
         }
@@ -125,7 +125,7 @@ mod tests {
             let mut bytes = Vec::new();
             let mut rest = begin(responder, response, &mut bytes);
             while let Some(mut events) = rest {
-                rest = events.split_off(PIECE_BYTES);
+                rest = events.split_off(CHUNK_BYTES);
                 put_events(&events, &mut bytes);
             }
             let bytes = bytes.split_off(crate::grpc::request_body::PREFIX_BYTES);

@@ -16,7 +16,7 @@ use tenure_store::watch::Events;
 use tokio::task::AbortHandle;
 use tonic::Status;
 
-use super::codec::{self, PIECE_BYTES};
+use super::codec::{self, CHUNK_BYTES};
 use crate::convert::to_status;
 use crate::grpc::request_body::PREFIX_BYTES;
 use crate::grpc::unary::put_prefix;
@@ -36,8 +36,8 @@ pub(super) struct WatchStream {
 enum Next {
     Response,
     /// The rest of a large response, which counts as memory of the client until then.
-    Piece(Events, Option<Reservation>),
-    /// A piece whose values are being read, and what follows it.
+    Chunk(Events, Option<Reservation>),
+    /// A chunk whose values are being read, and what follows it.
     Loading(Pin<Box<dyn Future<Output = Result<Events, Error>> + Send>>, Box<Next>),
     Trailers(Status),
     Nothing,
@@ -57,7 +57,7 @@ impl WatchStream {
         let start = out.len();
         if let Some(rest) = codec::begin(self.handle.responder_now(), response, out) {
             // A compressed message would have to be complete before its length is known. The flag is per message.
-            return Next::Piece(rest, reserved);
+            return Next::Chunk(rest, reserved);
         }
         if self.is_compressed {
             let mut gzip = GzEncoder::new(Vec::new(), Compression::default());
@@ -72,8 +72,8 @@ impl WatchStream {
     }
 
     /// Appends the first of these events, or begins to load them.
-    fn next_piece(&self, mut events: Events, reserved: Option<Reservation>, out: &mut Vec<u8>) -> Next {
-        let next = events.split_off(PIECE_BYTES).map_or(Next::Response, |rest| Next::Piece(rest, reserved));
+    fn next_chunk(&self, mut events: Events, reserved: Option<Reservation>, out: &mut Vec<u8>) -> Next {
+        let next = events.split_off(CHUNK_BYTES).map_or(Next::Response, |rest| Next::Chunk(rest, reserved));
         let values = self.handle.service.values();
         if values.try_load(&mut events) {
             codec::put_events(&events, out);
@@ -93,7 +93,7 @@ impl http_body::Body for WatchStream {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let mut out = Vec::new();
-        while out.len() < PIECE_BYTES / 2 {
+        while out.len() < CHUNK_BYTES / 2 {
             self.next = match std::mem::replace(&mut self.next, Next::Response) {
                 Next::Response => match self.responses.poll_next(context) {
                     Poll::Ready(Ok(outgoing)) => self.begin(outgoing, &mut out),
@@ -101,7 +101,7 @@ impl http_body::Body for WatchStream {
                     Poll::Pending if out.is_empty() => return Poll::Pending,
                     Poll::Pending => break,
                 },
-                Next::Piece(events, reserved) => self.next_piece(events, reserved, &mut out),
+                Next::Chunk(events, reserved) => self.next_chunk(events, reserved, &mut out),
                 Next::Loading(mut events, next) => match events.as_mut().poll(context) {
                     Poll::Ready(Ok(events)) => {
                         codec::put_events(&events, &mut out);

@@ -24,7 +24,7 @@ pub(crate) struct Mix {
     pub(crate) operations: usize,
     pub(crate) clients: u64,
     pub(crate) keys: u64,
-    /// The percentage of operations that are never answered; half of them take effect.
+    /// The percentage of operations that are never completed; half of them take effect.
     pub(crate) unknown_percent: u64,
     /// How many of a thousand operations read all keys.
     pub(crate) read_all_permille: u64,
@@ -35,7 +35,7 @@ struct Running {
     id: OpId,
     takes_effect_at: Option<u64>,
     returns_at: u64,
-    is_answered: bool,
+    is_completed: bool,
     output: Option<Output>,
 }
 
@@ -55,7 +55,7 @@ pub(crate) fn generate(random: &mut Random, mix: &Mix) -> Numbered {
                 }
                 if operation.returns_at <= now {
                     let operation = running.remove(&client).expect("it runs");
-                    match (operation.is_answered, operation.takes_effect_at) {
+                    match (operation.is_completed, operation.takes_effect_at) {
                         (true, _) => history.complete(operation.id, operation.output.expect("done"), now),
                         (false, Some(at)) => late.push((at, operation.id)),
                         (false, None) => {}
@@ -79,13 +79,13 @@ pub(crate) fn generate(random: &mut Random, mix: &Mix) -> Numbered {
 
 fn draw_running(random: &mut Random, mix: &Mix, id: OpId, now: u64) -> Running {
     let returns_at = now + 1 + random.below(40);
-    let is_answered = random.below(100) >= mix.unknown_percent;
-    let takes_effect_at = match (is_answered, random.below(2)) {
+    let is_completed = random.below(100) >= mix.unknown_percent;
+    let takes_effect_at = match (is_completed, random.below(2)) {
         (true, _) => Some(now + 1 + random.below(returns_at - now)),
         (false, 0) => Some(returns_at + random.below(400)),
         (false, _) => None,
     };
-    Running { id, takes_effect_at, returns_at, is_answered, output: None }
+    Running { id, takes_effect_at, returns_at, is_completed, output: None }
 }
 
 /// Half of them are reads. Each value is written only once, as in a test of a store.

@@ -1,7 +1,7 @@
 //! Histories as drawings, and a map of small numbers as their model.
 //!
 //! A line is a client, a column is a moment. An operation extends from its `[` to its `]`. One without a `]` is never
-//! answered, and extends to the end of its line. One that ends in `x]` has certainly failed.
+//! completed, and extends to the end of its line. One that ends in `x]` has certainly failed.
 //!
 //! ```text
 //! A  [wk1]      [rk1]         writes 1 to k; reads k and sees 1
@@ -112,9 +112,9 @@ pub(crate) fn draw(drawing: &str) -> (Numbered, Vec<(String, OpId)>) {
             let end = call + 1 + text.chars().count();
             let (input, output) = parse(text.trim().trim_end_matches('x').trim());
             let id = history.invoke(client as u64, input, call as u64);
-            let is_answered = columns.get(end) == Some(&']');
+            let is_completed = columns.get(end) == Some(&']');
             words.push((text.trim().to_owned(), id));
-            match (is_answered, text.trim().ends_with('x')) {
+            match (is_completed, text.trim().ends_with('x')) {
                 (true, true) => history.withdraw(id),
                 (true, false) => history.complete(id, output, end as u64),
                 (false, _) => {}
@@ -155,14 +155,14 @@ pub(crate) fn verdict_of(model: &Numbers, history: &Numbered) -> Verdict {
     verdict
 }
 
-/// Verifies that every answered operation is in exactly one order, once; that the model allows each order; and that no
-/// operation comes after one that was called after it was answered.
+/// Verifies that every completed operation is in exactly one order, once; that the model allows each order; and that no
+/// operation comes after one that was called after it was completed.
 pub(crate) fn prove(model: &Numbers, history: &Numbered, orders: &[Vec<OpId>]) {
     let mut placed: Vec<OpId> = orders.concat();
     placed.sort();
     assert!(placed.windows(2).all(|pair| pair[0] < pair[1]), "twice in {orders:?}");
-    let answered = history.operations().filter(|(_, operation)| operation.response.is_some());
-    assert!(answered.map(|(id, _)| id).all(|id| placed.contains(&id)), "not all in {orders:?}");
+    let completed = history.operations().filter(|(_, operation)| operation.response.is_some());
+    assert!(completed.map(|(id, _)| id).all(|id| placed.contains(&id)), "not all in {orders:?}");
     for order in orders {
         let mut state = model.initial();
         let mut latest_call = 0;

@@ -109,21 +109,21 @@ fn the_window_closes_and_opens() {
 /// answers nothing is asked, and the wait is doubled each time.
 #[test]
 fn lost_is_what_is_not_answered_since_the_last_response() {
-    const PATIENCE_US: u64 = 100;
+    const TIME_LIMIT_US: u64 = 100;
     let mut progress = Progress::new(Time(0), Index(1));
     progress.accept(Time(0), Index(0));
     for last in 1..=9 {
         progress.sent(Time(0), Index(last), 10);
     }
-    assert!(!progress.is_overdue(Time(99), PATIENCE_US) && progress.is_overdue(Time(100), PATIENCE_US));
+    assert!(!progress.is_overdue(Time(99), TIME_LIMIT_US) && progress.is_overdue(Time(100), TIME_LIMIT_US));
     progress.accept(Time(90), Index(1));
     progress.accept(Time(180), Index(2));
-    assert!(!progress.is_overdue(Time(279), PATIENCE_US), "the other seven are two intervals old");
-    assert!(progress.is_overdue(Time(280), PATIENCE_US));
+    assert!(!progress.is_overdue(Time(279), TIME_LIMIT_US), "the other seven are two intervals old");
+    assert!(progress.is_overdue(Time(280), TIME_LIMIT_US));
     progress.asked(Time(280));
-    assert!(!progress.is_overdue(Time(479), PATIENCE_US) && progress.is_overdue(Time(480), PATIENCE_US));
+    assert!(!progress.is_overdue(Time(479), TIME_LIMIT_US) && progress.is_overdue(Time(480), TIME_LIMIT_US));
     progress.accept(Time(481), Index(3));
-    assert!(progress.is_overdue(Time(581), PATIENCE_US), "a response ends the back-off");
+    assert!(progress.is_overdue(Time(581), TIME_LIMIT_US), "a response ends the back-off");
 }
 
 /// Unsent messages are not in flight; sent ones are still counted.

@@ -92,7 +92,7 @@ fn l3_a_leader_that_was_replaced_answers_no_read() {
 /// L3, thesis §6.4: the heartbeats must be sent after the read arrived: replies to earlier ones prove
 /// nothing.
 #[test]
-fn l3_answers_to_earlier_heartbeats_confirm_nothing() {
+fn l3_replies_to_earlier_heartbeats_confirm_nothing() {
     let mut cluster = Cluster::new(3, 1);
     let leader = cluster.await_leader();
     cluster.await_equal();

@@ -237,7 +237,7 @@ fn e8_the_new_term_ends_the_old_leadership() {
 
 /// E9, thesis §6.2: a leader that can send but not receive must not block the others forever.
 #[test]
-fn e9_a_leader_that_gets_no_answers_steps_down() {
+fn e9_a_leader_that_gets_no_replies_steps_down() {
     let mut cluster = Cluster::new(3, 1);
     let deaf = cluster.await_leader();
     cluster.await_equal();

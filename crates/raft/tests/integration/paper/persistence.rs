@@ -233,7 +233,7 @@ fn p2_a_window_of_a_snapshot_waits_for_the_disk_and_no_more() {
 /// P1: if a server enters a later term, replies that still wait for its disk are not sent: their term is over, and
 /// their entries may be about to be replaced.
 #[test]
-fn p1_answers_of_a_term_that_is_over_do_not_leave() {
+fn p1_replies_of_a_term_that_is_over_do_not_leave() {
     let mut follower = Single::new(3, &[1]);
     follower.receive(2, 1, append(id(1, 1), &[], 0));
     follower.receive_only(2, 1, append(id(1, 1), &[1], 0));

@@ -87,9 +87,9 @@ fn what_was_never_sent_may_be_offered_again_but_not_what_was_sent_twice() {
     writes.not_sent(1, Time(10));
     assert_eq!(numbers(&writes.offer(Time(10), Term(2), usize::MAX)), [2]);
     assert!(writes.ask(Time(9 + AFTER_US), Term(2), AFTER_US).is_empty());
-    assert_eq!(writes.next_question(AFTER_US), Time(10 + AFTER_US));
+    assert_eq!(writes.next_probe(AFTER_US), Time(10 + AFTER_US));
     assert_eq!(writes.ask(Time(10 + AFTER_US), Term(2), AFTER_US), [2]);
-    assert_eq!(writes.next_question(AFTER_US), Time(10 + 3 * AFTER_US), "with patience");
+    assert_eq!(writes.next_probe(AFTER_US), Time(10 + 3 * AFTER_US), "with backoff");
     assert_eq!(numbers(&writes.repeat(Term(2), &[1, 2, 3])), [2], "the same attempt, and no other");
     writes.not_sent(2, Time(0));
     assert!(writes.offer(Time(5_000), Term(2), usize::MAX).is_empty(), "the first message may have arrived");
@@ -111,11 +111,11 @@ fn any_end_of_an_attempt_shows_that_the_leader_is_at_work() {
     writes.offer(Time(0), Term(2), usize::MAX);
     assert_eq!(writes.ask(Time(AFTER_US), Term(2), AFTER_US), [1, 2]);
     writes.on_applied(Time(700), Term(2), Some(proposal(1)));
-    assert_eq!(writes.next_question(AFTER_US), Time(700 + AFTER_US));
+    assert_eq!(writes.next_probe(AFTER_US), Time(700 + AFTER_US));
     // After a broken connection the leader is asked soon.
     assert_eq!(writes.ask(Time(700 + AFTER_US), Term(2), AFTER_US), [2]);
     writes.on_unreachable();
-    assert_eq!(writes.next_question(AFTER_US), Time(700 + 2 * AFTER_US));
+    assert_eq!(writes.next_probe(AFTER_US), Time(700 + 2 * AFTER_US));
 }
 
 #[test]

@@ -65,7 +65,7 @@ impl Checker for ChangeProvenance {
                 self.pending.insert((member.id(), *request), ((*change).clone(), *force));
                 self.on_asked_member(member, change, *force);
             }
-            Observation::ChangeAnswered { member, request, .. } => {
+            Observation::ChangeCompleted { member, request, .. } => {
                 self.pending.remove(&(member.id(), *request));
             }
             Observation::MembersProposed { target, force, result: Ok(id), .. } => {
@@ -146,21 +146,21 @@ impl ChangeProvenance {
         // pause.
         let timeout_us = moment.plan.replica.raft.election_timeout_us;
         let is_prompt = moment.plan.max_batching_us == 0;
-        let lately_us = if is_prompt { timeout_us + timeout_us / 10 } else { moment.at_us };
+        let recent_us = if is_prompt { timeout_us + timeout_us / 10 } else { moment.at_us };
         let responds = |id: NodeId| {
             let heard_us = self.heard_us.get(&(node.id(), id));
-            heard_us.is_some_and(|heard_us| heard_us + lately_us >= moment.at_us)
+            heard_us.is_some_and(|heard_us| heard_us + recent_us >= moment.at_us)
         };
         let begun = Begun { leader: node.id(), term: node.current_term(), before, next };
         self.check_begun(moment.plan.replica.max_learners, &begun, responds)?;
         // The last round of catching up took at most one election timeout, and no more time has passed since.
-        self.check_caught_up(&begun, moment.at_us, 2 * lately_us, |id, index| {
+        self.check_caught_up(&begun, moment.at_us, 2 * recent_us, |id, index| {
             let entry = history.committed.id_at(index);
             if id == node.id() { log.matches(entry) } else { history.disks.of(id).holds(entry) }
         })
     }
 
-    /// A leader begins a change; `responds` says which members have answered it lately.
+    /// A leader begins a change; `responds` says which members have answered it recently.
     fn check_begun(
         &self,
         max_learners: usize,

@@ -80,7 +80,7 @@ impl Checker for ChangeResponses {
                 its.for_each(|(_, asked)| asked.is_answered = true);
             }
             Observation::Started { member, .. } => self.asked.retain(|(id, _), _| *id != member.id()),
-            Observation::ChangeAnswered { member, request, outcome, .. } => {
+            Observation::ChangeCompleted { member, request, outcome, .. } => {
                 if let Some(asked) = self.asked.remove(&(member.id(), *request)) {
                     asked.check_outcome(member.id(), outcome)?;
                     return check_true(moment, member, &asked, outcome);

@@ -1,5 +1,5 @@
-//! A process that is not a member cannot harm a cluster (`docs/internals/adr/0013-strangers.md`). While there is a leader, or was
-//! one lately, an unknown peer's message has no effect. A member without a leader for a long time may have to accept it, and
+//! A process that is not a member cannot harm a cluster (`docs/internals/adr/0013-unknown-peers.md`). While there is a leader, or was
+//! one recently, an unknown peer's message has no effect. A member without a leader for a long time may have to accept it, and
 //! then the message raises the member's term by a bounded step at most.
 
 use tenure_kv::{KvReplica, Status};

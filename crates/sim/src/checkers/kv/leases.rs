@@ -62,7 +62,7 @@ impl Checker for Leases {
             &Observation::LeaseAsked { member, request, action } => {
                 self.on_asked((member, request), action, moment.at_us);
             }
-            Observation::LeaseAnswered { member, request, reply } => {
+            Observation::LeaseCompleted { member, request, reply } => {
                 let Some(asked) = self.asked.remove(&(*member, *request)) else { return Ok(()) };
                 let drift_ppm = moment.plan.max_clock_drift_ppm;
                 match reply {

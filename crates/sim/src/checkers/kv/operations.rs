@@ -50,7 +50,7 @@ struct Operation {
     stage: Stage,
     executed: Option<(u64, Outcome)>,
     /// Its place in the order of the log, according to the response.
-    answered_at: Option<u64>,
+    responded_at: Option<u64>,
 }
 
 impl Operation {
@@ -131,13 +131,13 @@ impl Operations {
             return;
         }
         let (floor, stage) = (self.shown, Stage::Open);
-        self.each.push(Operation { action, is_repeatable, floor, stage, executed: None, answered_at: None });
+        self.each.push(Operation { action, is_repeatable, floor, stage, executed: None, responded_at: None });
     }
 
     /// A client has received a response: every operation that begins from now on comes after it.
     fn on_completed(&mut self, id: OperationId) {
         let operation = self.at(id);
-        if let Some(index) = operation.answered_at.filter(|_| operation.action.is_linearizable()) {
+        if let Some(index) = operation.responded_at.filter(|_| operation.action.is_linearizable()) {
             self.shown = self.shown.max(index);
         }
     }
@@ -222,7 +222,7 @@ impl Operations {
         require(LINEARIZABLE, told == Some(expected), || {
             format!("{id} ({:?}) at {index} is answered {result:?}, not {expected:?}", operation.action)
         })?;
-        operation.answered_at = Some(index);
+        operation.responded_at = Some(index);
         check_real_time(id, operation, index)
     }
 
@@ -269,7 +269,7 @@ impl Operations {
         require(LINEARIZABLE, is_refused || told == expected, || {
             format!("{id} ({action:?}) at {index} is answered {told:?}, not {expected:?}")
         })?;
-        operation.answered_at = Some(index);
+        operation.responded_at = Some(index);
         if action.is_linearizable() { check_real_time(id, operation, index) } else { Ok(()) }
     }
 

@@ -25,7 +25,7 @@ const KNOWN: &str = "match-index-is-durable";
 const SHOWN: &str = "only-verified-entries";
 const STALE: &str = "stale-term-ignored";
 const LATER: &str = "later-term-adopted";
-/// The most by which an unknown peer's message raises a member's term (docs/internals/adr/0013-strangers.md).
+/// The most by which an unknown peer's message raises a member's term (docs/internals/adr/0013-unknown-peers.md).
 const UNKNOWN_PEERS_STEP: u64 = 1 << 20;
 
 /// The entries that the leader of a term has sent to a follower.

@@ -95,10 +95,10 @@ impl World {
         let process = self.process(member);
         if let Reply::Change(outcome) = &reply {
             let change = process.changes.remove(&number).expect("an operator asked for a change");
-            return self.on_change_answered(member, number, &change, outcome);
+            return self.on_change_completed(member, number, &change, outcome);
         }
         if let Some(asked) = process.leases.remove(&number) {
-            return self.on_lease_answered(member, number, asked, &reply);
+            return self.on_lease_completed(member, number, asked, &reply);
         }
         // No client waits for the member's own writes, and some clients are gone.
         let Some(Waiter { client, operation }) = process.requests.remove(&number) else { return };

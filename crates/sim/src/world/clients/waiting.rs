@@ -64,14 +64,14 @@ impl World {
     }
 
     /// A member answers a request about a lease.
-    pub(crate) fn on_lease_answered(
+    pub(crate) fn on_lease_completed(
         &mut self,
         member: usize,
         request: RequestId,
         waiter: LeaseWaiter,
         reply: &Reply,
     ) {
-        let answered = Observation::LeaseAnswered { member: self.members[member].id, request, reply };
+        let answered = Observation::LeaseCompleted { member: self.members[member].id, request, reply };
         self.observers.observe(self.now_us, &answered);
         let is_success = matches!(reply, Reply::Write(Ok(_)) | Reply::Read(Ok(_)) | Reply::KeepAlive(Ok(_)));
         if let LeaseWaiter::LeaseClient(lease_client, _) = waiter

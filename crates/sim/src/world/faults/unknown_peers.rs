@@ -1,9 +1,9 @@
 //! A process that is not a member, knows the cluster, and sends messages that would do harm if members accepted them.
 //!
-//! While there is a leader, or was one lately, these messages must have no effect. A member without a leader for a long
+//! While there is a leader, or was one recently, these messages must have no effect. A member without a leader for a long
 //! time may have to accept them (thesis §4.2.2), and nothing then distinguishes an impostor from a member that it does
 //! not know yet: to such a member the unknown peer sends what a candidate sends, and not what a leader would
-//! (docs/internals/adr/0013-strangers.md).
+//! (docs/internals/adr/0013-unknown-peers.md).
 
 use bytes::Bytes;
 use tenure_kv::Replica;
@@ -36,9 +36,9 @@ impl World {
         let now = it.clock.shows(self.now_us);
         let lie = lie(&process.replica, from, &mut self.nemesis.random);
         let (to, node) = (it.id, process.replica.node());
-        let patience_us = self.plan.replica.raft.election_timeout_us;
+        let timeout_us = self.plan.replica.raft.election_timeout_us;
         let hears =
-            |(leader, at): (NodeId, Time)| node.leader_id() == Some(leader) && now.since_us(at) < patience_us;
+            |(leader, at): (NodeId, Time)| node.leader_id() == Some(leader) && now.since_us(at) < timeout_us;
         let is_led = node.role() == RoleKind::Leader || process.heard_leader.is_some_and(hears);
         let is_heard = !is_led && process.replica.listens_to(now, from, &lie);
         let spoke =
@@ -145,7 +145,7 @@ fn command(from: NodeId, attempt: u64) -> Bytes {
     for number in [from.as_u64(), 1, attempt] {
         bytes.extend_from_slice(&number.to_le_bytes());
     }
-    let key = if attempt == 1 { Bytes::from_static(b"stranger") } else { Bytes::new() };
+    let key = if attempt == 1 { Bytes::from_static(b"intruder") } else { Bytes::new() };
     Command::put(PutRequest { key, value: Bytes::from_static(b"lie"), ..PutRequest::default() })
         .encode(&mut bytes);
     bytes.into()

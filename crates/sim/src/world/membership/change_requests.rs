@@ -55,7 +55,7 @@ impl World {
     }
 
     /// A member answers.
-    pub(crate) fn on_change_answered(
+    pub(crate) fn on_change_completed(
         &mut self,
         member: usize,
         request: RequestId,
@@ -69,7 +69,7 @@ impl World {
             self.operators.changes_made += 1;
         }
         let Some(view) = self.members[member].view(self.now_us) else { return };
-        let answered = Observation::ChangeAnswered { member: view, request, change, outcome };
+        let answered = Observation::ChangeCompleted { member: view, request, change, outcome };
         self.observers.observe(self.now_us, &answered);
     }
 

@@ -106,7 +106,7 @@ fn what_has_fallen_out_of_the_window_is_refused() {
 }
 
 #[test]
-fn of_a_long_answer_only_the_revision_is_kept() {
+fn of_a_long_response_only_the_revision_is_kept() {
     let mut client = Client::new();
     let long = PutRequest { key: "k".into(), value: vec![b'x'; 5000].into(), ..PutRequest::default() };
     client.apply(&Command::put(long)).unwrap();
@@ -136,7 +136,7 @@ fn a_response_of_many_small_parts_can_be_too_long_to_be_kept() {
 
 /// Else a refused write would seem done when it is repeated.
 #[test]
-fn short_answers_are_kept_even_when_there_is_no_space_for_others() {
+fn short_responses_are_kept_even_when_there_is_no_space_for_others() {
     let mut client = Client::new();
     let unknown = Command::put(PutRequest { key: "k".into(), lease: 99, ..PutRequest::default() });
     client.store = {

@@ -147,7 +147,7 @@ async fn idle_streams_keep_nobody_from_being_served() {
 
 #[tokio::test]
 #[ignore = "overload"]
-async fn small_answers_that_nobody_reads_keep_nobody_from_being_served() {
+async fn small_responses_that_nobody_reads_keep_nobody_from_being_served() {
     let mut cluster = Cluster::with_flags(1, &[]).await;
     cluster.members[0].client().put("k", &"v".repeat(200_000)).await.expect("a put");
     let data = framed(&RangeRequest { key: "k".into(), ..RangeRequest::default() });
@@ -207,7 +207,7 @@ async fn long_lists_of_one_client_keep_nobody_from_being_served() {
 /// Each stream is held up, because nobody reads its responses, and its further requests stay in the member's memory.
 #[tokio::test]
 #[ignore = "overload"]
-async fn requests_behind_unread_answers_keep_nobody_from_being_served() {
+async fn requests_behind_unread_responses_keep_nobody_from_being_served() {
     let mut cluster = Cluster::with_flags(1, &[]).await;
     let data = framed(&LeaseKeepAliveRequest { id: 1 }).repeat(150_000).into();
     let greed = Greed { path: "/etcdserverpb.Lease/LeaseKeepAlive", data, is_whole: false, requests: 4 };

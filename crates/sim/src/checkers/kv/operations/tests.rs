@@ -91,7 +91,7 @@ fn an_execution_after_a_refusal_and_a_refusal_after_an_execution_are_seen() {
 }
 
 #[test]
-fn another_clients_answer_is_seen() {
+fn another_clients_response_is_seen() {
     let mut fixture = Fixture::new();
     let ((one, first), (_, second)) = (fixture.put(), fixture.put());
     fixture.commit(&first).0.unwrap();
