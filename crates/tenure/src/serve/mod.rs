@@ -13,7 +13,6 @@ mod go;
 mod log_file;
 mod log_json;
 mod log_outputs;
-mod log_queue;
 mod logging;
 pub(crate) mod notify;
 mod shutdown;

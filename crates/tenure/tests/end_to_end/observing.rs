@@ -1,14 +1,19 @@
 //! What an operator sees of a member: its metrics, its log and its variables.
 
 use std::fmt::Write;
+use std::io::{BufRead, BufReader};
 
+use rustix::process::Signal;
 use serde_json::Value;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 use crate::cluster::Cluster;
 use crate::eventually;
 use crate::gateway::send;
 use crate::http::get;
 use crate::metrics::{Scrape, reaches};
+use crate::process::Process;
 use crate::users::{enable, sign_in};
 use crate::watches::{Watcher, prefix};
 
@@ -165,4 +170,27 @@ async fn every_member_counts_the_operations_that_it_applies() {
     assert_eq!(counts(0).await, [2, 2, 1, ranges + 2]);
     cluster.assert_equal().await;
     assert_eq!(counts(1).await[..3], [2, 2, 1]);
+}
+
+#[tokio::test]
+async fn a_blocked_log_delays_neither_requests_nor_the_exit_and_dropped_lines_are_counted() {
+    let cluster = Cluster::of(1, &[]);
+    let (mut process, pipe) = Process::start_piped(cluster.command(0));
+    let member = &cluster.members[0];
+    let overflow = async || {
+        eventually("a put", async || member.client().put("k", "v").await.ok()).await;
+        // Each is logged. Together they are more than the pipe and the queue hold.
+        for _ in 0..5_000 {
+            let mut stream = TcpStream::connect(("127.0.0.1", member.peer_port)).await.expect("it listens");
+            stream.write_all(b"GET / HTTP/1.0\r\n\r\n").await.expect("it is sent");
+            let _ = stream.read_to_end(&mut Vec::new()).await;
+        }
+        member.client().put("k", "v").await.expect("a put");
+    };
+    overflow().await;
+    let mut lines = BufReader::new(pipe).lines();
+    assert!(lines.any(|line| line.expect("text").contains("dropped log lines")));
+    overflow().await;
+    process.signal(Signal::TERM);
+    assert!(process.ended().await.success());
 }

@@ -1,9 +1,9 @@
 //! The binary as a process.
 
-use std::env;
 use std::fs::{self, File, OpenOptions};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::{env, io};
 
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -35,6 +35,14 @@ impl Process {
         let output: File = log.try_clone().expect("another handle");
         let child = command.stdout(output).stderr(log).spawn().expect("the binary starts");
         Process { child, log_path: log_path.to_owned() }
+    }
+
+    /// Starts it with both outputs on one pipe, which blocks when it is full.
+    pub(crate) fn start_piped(mut command: Command) -> (Process, io::PipeReader) {
+        let (reader, writer) = io::pipe().expect("a pipe");
+        command.stdout(writer.try_clone().expect("another handle")).stderr(writer);
+        let child = command.spawn().expect("the binary starts");
+        (Process { child, log_path: PathBuf::new() }, reader)
     }
 
     /// The output of this process and of earlier ones with the same file.
