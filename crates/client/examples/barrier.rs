@@ -1,4 +1,4 @@
-//! A barrier: two processes begin together, and leave together.
+//! A barrier: two processes enter together, and leave together.
 //!
 //! Start `tenure dev`, then this in two shells, one a while after the other.
 

@@ -1,6 +1,6 @@
 //! An election: one process leads, another takes over when it stops.
 //!
-//! Start `tenure dev`, then this in two shells, and stop the one that leads.
+//! Start `tenure dev`, then this in two shells, and stop the leader.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
-//! A lock with a fencing token: one process at a time works, the next one begins as soon as it is done, or dead.
+//! A lock with a fencing token: one process at a time holds it, and the next one acquires it as soon as the holder
+//! releases it or dies.
 //!
-//! Start `tenure dev`, then this in two shells. Stop the one that works (Ctrl-C), or suspend it (Ctrl-Z) for longer than its
-//! session lasts: when it goes on, its write is refused.
+//! Start `tenure dev`, then this in two shells. Stop the holder (Ctrl-C), or suspend it (Ctrl-Z) for longer than its
+//! session's TTL: when it resumes, its write is rejected.
 
 use std::time::Duration;
 

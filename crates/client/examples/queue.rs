@@ -1,4 +1,4 @@
-//! A queue: what one process adds, exactly one other takes.
+//! A queue: each value that one process pushes is popped by exactly one other.
 //!
 //! Start `tenure dev`, then this in two shells, and with the argument `push` in a third.
 

@@ -1,4 +1,4 @@
-//! Settings that change together: a reader sees all values of one publication, never some of two.
+//! Settings that change atomically: a reader sees all values of one publication, never a mix of two.
 //!
 //! Start `tenure dev`, then this with the argument `write` in one shell, and without one in another.
 

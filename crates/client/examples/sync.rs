@@ -1,6 +1,6 @@
-//! Sync: a read of one member shows what was written at another one before.
+//! Sync: a read on one member sees earlier writes on another.
 //!
-//! Start `tenure dev`, then this in two shells. Each writes, and reads at another member than the one it wrote to.
+//! Start `tenure dev`, then this in two shells. Each writes to one member, and reads from a different one.
 
 use std::time::Duration;
 

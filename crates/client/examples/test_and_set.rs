@@ -1,4 +1,4 @@
-//! Test-and-set: of several processes that want to be the first, one is.
+//! Test-and-set: of several processes that race to set a value, exactly one succeeds.
 //!
 //! Start `tenure dev`, then this in two shells at once.
 

@@ -1,7 +1,8 @@
-//! A barrier: several processes begin together, and leave together.
+//! A double barrier: several processes enter together, and leave together.
 //!
-//! Each session has a key, whose value says whether it has entered or left. The key of one that leaves stays until all have left. So
-//! the keys alone tell a process that was away for a while that the barrier has opened, even if the changes are compacted.
+//! Each session has a key, whose value records whether it has entered or left. A session's key remains until all
+//! sessions have left. So a process that was disconnected for a while can determine from the keys alone that the
+//! barrier has opened, even if the events have been compacted.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +25,7 @@ pub struct Barrier {
 }
 
 impl Barrier {
-    /// The barrier below this key, for `count` sessions.
+    /// The barrier under this key, for `count` sessions.
     pub fn new(key: impl Into<Bytes>, count: usize) -> Barrier {
         Barrier { prefix: [&key.into()[..], b"/"].concat().into(), count }
     }
@@ -39,19 +40,19 @@ impl Barrier {
         let entered = self.step(session, look, enter).await?.ok_or(ClientError::SessionEnded)?;
         self.wait(session, |there| {
             let is_inside = |pair: &&Pair| pair.value == ENTERED;
-            // A session that has left since then had seen that all were there.
+            // A session that has since left had seen that all had entered.
             let has_left = |pair: &Pair| pair.value == LEFT && pair.mod_revision > entered;
             there.values().filter(is_inside).count() >= self.count || there.values().any(has_left)
         })
         .await
     }
 
-    /// Waits until all have left. One whose session has ended has left, too.
+    /// Waits until all have left. A session that has expired or was revoked counts as having left.
     pub async fn leave(&self, session: &Session) -> Result<(), ClientError> {
         let (leave, look) = (self.put(session, LEFT), self.look(session));
         let Some(left) = self.step(session, leave, look).await? else { return Ok(()) };
         self.wait(session, |there| {
-            // Sessions that have entered since then wait for the next time.
+            // Sessions that have entered since then wait for the next round.
             !there.values().any(|pair| pair.value == ENTERED && pair.mod_revision < left)
         })
         .await?;
@@ -67,8 +68,8 @@ impl Barrier {
         Operation::RequestRange(RangeRequest { key: self.key(session), ..RangeRequest::default() })
     }
 
-    /// Executes one of the operations on the key of the session, depending on whether it has entered. Returns the revision in
-    /// which the key was last changed; none if it does not exist. So a step that is taken again changes nothing.
+    /// Executes one of the operations on the session's key, depending on whether it has entered. Returns the key's mod
+    /// revision, or `None` if it does not exist. So a step is idempotent.
     async fn step(
         &self,
         session: &Session,
@@ -84,7 +85,7 @@ impl Barrier {
         })
     }
 
-    /// Waits until the keys of the barrier are as they should be.
+    /// Waits until the keys of the barrier satisfy the condition.
     async fn wait(
         &self,
         session: &Session,
@@ -103,7 +104,7 @@ impl Barrier {
                     match changes.next().await {
                         Ok(Change::Put(pair)) => drop(there.insert(pair.key.clone(), pair)),
                         Ok(Change::Delete { key, .. }) => drop(there.remove(&key)),
-                        // What happened has been compacted: look again.
+                        // The events have been compacted: read the current state again.
                         Err(error) if error.is_compacted() => break,
                         Err(error) => return Err(error),
                     }

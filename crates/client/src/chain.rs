@@ -1,9 +1,8 @@
-//! The order of another system's replicas: a chain, as chain replication needs it (van Renesse and Schneider,
-//! 2004).
+//! The order of another system's replicas, as chain replication needs it (van Renesse and Schneider, 2004).
 //!
-//! The first replica takes the writes, each passes them on to the next, and the last one answers. All have to agree on who is
-//! in the chain, and in which order. Here each replica holds a place in the chain for as long as its session
-//! lasts, so the chain follows from the keys of one revision.
+//! The head accepts writes, each replica forwards them to its successor, and the tail responds. All replicas must agree
+//! on the membership and order of the chain. Here each replica holds its position for as long as its session lasts, so
+//! the keys at one revision determine the chain.
 
 use bytes::Bytes;
 
@@ -18,24 +17,24 @@ pub struct Chain {
 /// A replica in a chain.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Replica {
-    /// What it has said of itself: its address, say.
+    /// The value that it registered, such as its address.
     pub address: Bytes,
-    /// The revision in which it joined.
+    /// The revision at which it joined.
     pub joined: i64,
 }
 
 /// The chain at one revision.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Replicas {
-    /// The revision of the read: larger for a later chain. A replica refuses what another one says on the strength of an
-    /// older chain; that one then reads the chain again.
+    /// The revision of the read: larger for a later chain. A replica rejects messages that carry an older epoch; their
+    /// sender then reads the chain again.
     pub epoch: i64,
-    /// From the head, which has been there for longest, to the tail.
+    /// From the head, which is the oldest replica, to the tail.
     pub replicas: Vec<Replica>,
 }
 
 impl Chain {
-    /// The chain below this key.
+    /// The chain under this key.
     pub fn new(key: impl Into<Bytes>) -> Chain {
         Chain { prefix: [&key.into()[..], b"/"].concat().into() }
     }
@@ -46,12 +45,12 @@ impl Chain {
         session.create(key, address).await.map(drop)
     }
 
-    /// The chain as it is now.
+    /// The current chain.
     pub async fn read(&self, client: &Client) -> Result<Replicas, ClientError> {
         self.replicas(client).await.map(|(replicas, _)| replicas)
     }
 
-    /// Waits until the chain is another than `known`, and returns it.
+    /// Waits until the chain differs from `known`, and returns it.
     pub async fn changed(&self, client: &Client, known: &Replicas) -> Result<Replicas, ClientError> {
         loop {
             let (replicas, now) = self.replicas(client).await?;
@@ -60,7 +59,7 @@ impl Chain {
             }
             match client.watch_all(self.prefix.clone(), now + 1).next().await {
                 Ok(_) => {}
-                // What happened has been compacted: look again.
+                // The events have been compacted: read the current state again.
                 Err(error) if error.is_compacted() => {}
                 Err(error) => return Err(error),
             }

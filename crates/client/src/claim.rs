@@ -1,10 +1,11 @@
-//! A place in a queue, which a lock and an election are both made of.
+//! A position in a wait queue, on which locks and elections are both built.
 //!
-//! Each session that wants something puts a key of its own under a common prefix. The oldest key holds it. Each of the others
-//! waits for the key just before its own, so that one release wakes one process, and not a herd.
+//! Each contending session puts its own key under a common prefix. The oldest key is the holder. Every other session
+//! watches the key just before its own, so that a release wakes one process, and not a thundering herd.
 //!
-//! A session that asks again keeps its place, but writes its key again. Only the attempt that has written it last may withdraw
-//! it, and an attempt that succeeds makes sure that it is that one. So no attempt can take away what another was given.
+//! A session that retries keeps its position, but rewrites its key. Only the attempt that wrote the key last may
+//! withdraw it, and a successful attempt makes sure that it is the last writer. So no attempt can release what another
+//! has acquired.
 
 use bytes::Bytes;
 use tenure_api::pb::etcdserverpb::request_op::Request as Operation;
@@ -30,7 +31,7 @@ pub(crate) fn prefix(name: &[u8]) -> Bytes {
 }
 
 impl Claim {
-    /// Waits until this session holds `name`. If it does already, it goes on doing so.
+    /// Waits until this session holds `name`. If it already does, it keeps holding it.
     pub(crate) async fn acquire(
         session: &Session,
         name: &[u8],
@@ -51,8 +52,8 @@ impl Claim {
         }
     }
 
-    /// The fencing token: larger than that of every holder before. Give it to everything that is changed on the strength of
-    /// the lock, and have that refuse smaller ones.
+    /// The fencing token: larger than that of every earlier holder. Pass it to every resource that the lock protects,
+    /// and have the resource reject smaller tokens.
     pub fn token(&self) -> i64 {
         self.token
     }
@@ -62,12 +63,12 @@ impl Claim {
         &self.session
     }
 
-    /// Holds in a transaction for as long as the claim does.
+    /// A comparison that succeeds in a transaction for as long as the claim is held.
     pub fn is_held(&self) -> Compare {
         created_at(self.key.clone(), self.token)
     }
 
-    /// Puts a pair, unless the claim is lost: then nothing is written.
+    /// Puts a key-value, unless the claim is lost: then nothing is written.
     pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<i64, ClientError> {
         let put = PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() };
         Ok(revision(&self.write(vec![Operation::RequestPut(put)]).await?))
@@ -79,7 +80,7 @@ impl Claim {
         if response.succeeded { Ok(response) } else { Err(ClientError::Fenced) }
     }
 
-    /// Gives it to the next one.
+    /// Releases it to the next waiter.
     pub async fn release(self) -> Result<(), ClientError> {
         // Not a later claim of the same session.
         let is_held = self.is_held();
@@ -99,19 +100,19 @@ impl Claim {
     }
 }
 
-/// An attempt to get something. If it is given up, its claim is withdrawn, unless a later attempt has written it again.
+/// An attempt to acquire a claim. If it is cancelled, its claim is withdrawn, unless a later attempt has rewritten it.
 struct Attempt {
     claim: Option<Claim>,
-    /// What all claims to the name begin with.
+    /// The common prefix of all claims to the name.
     prefix: Bytes,
-    /// The revision in which this attempt has written the key.
+    /// The revision at which this attempt wrote the key.
     written_at: i64,
-    /// Nobody can hold it by this claim: it did not exist before, or it had to wait.
+    /// No attempt can have succeeded with this claim: it did not exist before, or it had to wait.
     is_unheld: bool,
 }
 
 impl Attempt {
-    /// Writes the claim. If it exists, it keeps its place.
+    /// Writes the claim. If it exists, it keeps its position.
     async fn begin(
         session: Session,
         prefix: Bytes,
@@ -119,7 +120,7 @@ impl Attempt {
         value: Bytes,
     ) -> Result<Attempt, ClientError> {
         let (response, attempt) = oneshot::channel();
-        // In a task: if the caller gives up meanwhile, what is written must still be withdrawn, as the attempt is dropped.
+        // In a task: if the caller cancels meanwhile, the key must still be withdrawn when the attempt is dropped.
         tokio::spawn(async move {
             let _ = response.send(Attempt::write(session, prefix, key, value).await);
         });
@@ -133,7 +134,7 @@ impl Attempt {
         value: Bytes,
     ) -> Result<Attempt, ClientError> {
         let put = PutRequest { key: key.clone(), value, lease: session.lease(), ..PutRequest::default() };
-        // Without the value, which may be too long for a response that is kept.
+        // Without the value, which may be too large for a cached response.
         let look = RangeRequest { key: key.clone(), keys_only: true, ..RangeRequest::default() };
         let claim = vec![Operation::RequestPut(put), Operation::RequestRange(look)];
         let mut written = session.txn(Vec::new(), claim, Vec::new()).await?;
@@ -165,7 +166,7 @@ impl Attempt {
                 match changes.next().await {
                     Ok(Change::Delete { .. }) => break,
                     Ok(Change::Put(_)) => {}
-                    // What happened has been compacted: look again.
+                    // The events have been compacted: read the current state again.
                     Err(error) if error.is_compacted() => break,
                     Err(error) => return Err(error),
                 }
@@ -199,7 +200,7 @@ impl Drop for Attempt {
             runtime.spawn(async move {
                 if is_unheld || claim.waits(prefix).await {
                     let is_unchanged = changed_at(claim.key.clone(), written_at);
-                    // If this fails, the session is about to end, and the claim with it.
+                    // If this fails, the session is about to expire, and the claim with it.
                     let _ = claim.delete_if(is_unchanged).await;
                 }
             });

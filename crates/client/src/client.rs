@@ -1,4 +1,4 @@
-//! Endpoints, and reads that go on to the next one when a member does not answer.
+//! Endpoints, and reads that fail over to the next one when a member does not respond.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,15 +18,15 @@ use tonic::{Code, Response, Status};
 use crate::credentials::{Connection, SignedIn};
 use crate::{ClientError, Credentials};
 
-/// How long one member may take to answer.
+/// The timeout of one attempt on one member.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long members are tried before a call fails.
+/// The overall timeout of a call, across all members.
 const TIME_LIMIT: Duration = Duration::from_mins(1);
-/// How long to wait before the next one is tried.
+/// The delay before the next member is tried.
 const PAUSE: Duration = Duration::from_millis(20);
 /// Where `tenure dev` listens.
 const DEV_ENDPOINTS: &str = "127.0.0.1:22379,127.0.0.1:22381,127.0.0.1:22383";
-/// How soon a dead connection is noticed.
+/// The keep-alive interval, which determines how soon a dead connection is detected.
 const KEEP_ALIVE: Duration = Duration::from_secs(2);
 
 /// A client of a cluster. Cheap to clone.
@@ -34,7 +34,7 @@ const KEEP_ALIVE: Duration = Duration::from_secs(2);
 pub struct Client {
     connections: Arc<[Connection]>,
     signed_in: SignedIn,
-    /// Counts the times that the client has gone on to the next member.
+    /// The number of failovers to the next member.
     current: Arc<AtomicUsize>,
 }
 
@@ -45,7 +45,7 @@ pub struct Pair {
     pub key: Bytes,
     /// The value.
     pub value: Bytes,
-    /// The revision in which the key was created: a fencing token, if the key stands for a lock or a leadership.
+    /// The revision at which the key was created: a fencing token, if the key represents a lock or a leadership.
     pub create_revision: i64,
     /// The revision of its last change.
     pub mod_revision: i64,
@@ -59,13 +59,13 @@ impl From<KeyValue> for Pair {
 }
 
 impl Client {
-    /// A client of the members at these addresses: `host:port`, `http://host:port`, `https://host:port` or, for sockets that
-    /// are files, `unix://path`. It connects when it is used.
+    /// A client of the members at these addresses: `host:port`, `http://host:port`, `https://host:port` or, for Unix
+    /// sockets, `unix://path`. It connects lazily.
     pub fn new<T: AsRef<str>>(endpoints: impl IntoIterator<Item = T>) -> Result<Client, ClientError> {
         Client::with_credentials(endpoints, Credentials::default())
     }
 
-    /// The same, as a user or with encrypted connections.
+    /// Like [`Client::new`], with user authentication or TLS.
     pub fn with_credentials<T: AsRef<str>>(
         endpoints: impl IntoIterator<Item = T>,
         credentials: Credentials,
@@ -104,31 +104,32 @@ impl Client {
         Client::new(endpoints.as_deref().unwrap_or(DEV_ENDPOINTS).split(','))
     }
 
-    /// Waits until this client's member has everything that was done before this call, by whomever. Returns its revision:
-    /// from now on also [`Client::get_local`] shows that much, as long as the client stays with the member.
+    /// Waits until this client's member has applied every write that completed before this call, from any client.
+    /// Returns its revision: from now on [`Client::get_local`] sees at least that revision, until the client fails over
+    /// to another member.
     pub async fn sync(&self) -> Result<i64, ClientError> {
         let request = RangeRequest { key: "\0".into(), count_only: true, ..RangeRequest::default() };
         Ok(self.range(request).await?.header.map_or(0, |header| header.revision))
     }
 
-    /// The pair of a key as one member knows it, which may be behind: no other member is asked.
+    /// A serializable read of a key: it is served from one member's local state, which may be stale.
     pub async fn get_local(&self, key: impl Into<Bytes>) -> Result<Option<Pair>, ClientError> {
         let request = RangeRequest { key: key.into(), serializable: true, ..RangeRequest::default() };
         Ok(self.range(request).await?.kvs.into_iter().next().map(Pair::from))
     }
 
-    /// The pair of a key, if it exists. Everything that was written before this call is seen.
+    /// A linearizable read of a key, if it exists: it sees every write that completed before this call.
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Pair>, ClientError> {
         let request = RangeRequest { key: key.into(), ..RangeRequest::default() };
         Ok(self.range(request).await?.kvs.into_iter().next().map(Pair::from))
     }
 
-    /// All pairs whose keys begin with `prefix`, the oldest first, and the revision that shows them.
+    /// All key-values whose keys begin with `prefix`, oldest first, and the revision of the read.
     pub async fn get_all(&self, prefix: impl Into<Bytes>) -> Result<(Vec<Pair>, i64), ClientError> {
         self.get_oldest(prefix, 0, 0).await
     }
 
-    /// The same, with at most `limit` pairs, and as of a revision; 0 is no limit, and now.
+    /// The same, with at most `limit` key-values, and at a given revision; 0 means no limit, and the current revision.
     pub(crate) async fn get_oldest(
         &self,
         prefix: impl Into<Bytes>,
@@ -151,7 +152,7 @@ impl Client {
         Ok((response.kvs.into_iter().map(Pair::from).collect(), revision))
     }
 
-    /// Any read.
+    /// Sends an arbitrary range request.
     pub async fn range(&self, request: RangeRequest) -> Result<RangeResponse, ClientError> {
         self.call(|channel| {
             let request = request.clone();
@@ -160,7 +161,7 @@ impl Client {
         .await
     }
 
-    /// Makes a call that does no harm if it is made twice: to one member after another, until one answers.
+    /// Makes an idempotent call, on one member after another, until one responds.
     pub(crate) async fn call<T, F>(&self, call: impl Fn(Connection) -> F) -> Result<T, ClientError>
     where
         F: Future<Output = Result<Response<T>, Status>>,
@@ -168,7 +169,7 @@ impl Client {
         self.call_each(ATTEMPT_TIMEOUT, call).await
     }
 
-    /// The same, with another limit for each member.
+    /// The same, with a different timeout per member.
     pub(crate) async fn call_each<T, F>(
         &self,
         timeout: Duration,
@@ -210,21 +211,21 @@ impl Client {
         (at, self.connections[at % self.connections.len()].clone())
     }
 
-    /// The member of this connection does not answer. If nobody has noticed yet, the next one is used from now on.
+    /// The member of this connection does not respond. Fails over to the next one, unless another call already has.
     pub(crate) fn go_on(&self, at: usize) {
         let _ = self.current.compare_exchange(at, at + 1, Ordering::Relaxed, Ordering::Relaxed);
     }
 }
 
-/// The KV service. Responses can be as long as the cluster makes them.
+/// The KV service, with no limit on the size of responses.
 pub(crate) fn kv(connection: Connection) -> KvClient<Connection> {
     KvClient::new(connection).max_decoding_message_size(usize::MAX)
 }
 
-/// Whether another member, or this one later, may answer.
+/// Whether the error is transient: a retry may succeed, on this member or another.
 pub(crate) fn may_pass(status: &Status) -> bool {
     let is_overload = ApiError::from_message(status.message()) == Some(ApiError::TooManyRequests);
-    // A status with a source is the end of a connection.
+    // A status with a source is a connection error.
     let is_connection = std::error::Error::source(status).is_some();
     matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded) || is_connection || is_overload
 }

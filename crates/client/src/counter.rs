@@ -1,4 +1,4 @@
-//! A number that many processes add to, each addition once.
+//! A shared counter; each addition is applied exactly once.
 
 use bytes::Bytes;
 use tenure_api::pb::etcdserverpb::PutRequest;
@@ -7,7 +7,7 @@ use tenure_api::pb::etcdserverpb::request_op::Request as Operation;
 use crate::session::changed_at;
 use crate::{Client, ClientError, Pair, Session};
 
-/// A counter that begins at 0.
+/// A counter that starts at 0.
 #[derive(Clone, Debug)]
 pub struct Counter {
     key: Bytes,
@@ -24,7 +24,7 @@ impl Counter {
         client.get(self.key.clone()).await?.map_or(Ok(0), |pair| self.number(&pair))
     }
 
-    /// Adds `more`, and returns the sum. Another process may add something first; then this one tries again.
+    /// Adds `more`, and returns the sum. Retries if another process changes the counter first.
     pub async fn add(&self, session: &Session, more: i64) -> Result<i64, ClientError> {
         loop {
             let pair = session.client().get(self.key.clone()).await?;

@@ -15,19 +15,19 @@ use tonic::{Request, Status};
 /// How a client identifies itself, and which members it trusts. All fields may be empty.
 #[derive(Clone, Default)]
 pub struct Credentials {
-    /// The CAs of the members' certificates (PEM). With them, connections are encrypted.
+    /// The CAs of the members' certificates (PEM). If set, connections use TLS.
     pub authorities: Vec<u8>,
     /// The client's certificate (PEM).
     pub certificate: Vec<u8>,
     /// Its key (PEM).
     pub key: Vec<u8>,
-    /// The user to log in as.
+    /// The user to authenticate as.
     pub user: String,
     /// The user's password.
     pub password: String,
 }
 
-/// Without secrets.
+/// Omits secrets.
 impl fmt::Debug for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Credentials").field("user", &self.user).finish_non_exhaustive()
@@ -35,7 +35,7 @@ impl fmt::Debug for Credentials {
 }
 
 impl Credentials {
-    /// The settings of encrypted connections; none without CAs.
+    /// The TLS configuration; `None` without CAs.
     pub(crate) fn tls(&self) -> Option<ClientTlsConfig> {
         if self.authorities.is_empty() {
             return None;
@@ -46,10 +46,10 @@ impl Credentials {
     }
 }
 
-/// A connection whose requests have the token of the user.
+/// A connection whose requests carry the user's token.
 pub(crate) type Connection = InterceptedService<Channel, SignedIn>;
 
-/// What the members know of the user. Shared by all connections, since a token is valid at each member.
+/// The user's authentication state. Shared by all connections, since a token is valid on every member.
 #[derive(Clone, Debug)]
 pub(crate) struct SignedIn {
     credentials: Arc<Credentials>,
@@ -58,9 +58,9 @@ pub(crate) struct SignedIn {
 
 #[derive(Clone, Debug)]
 enum State {
-    /// It has to log in.
+    /// Not authenticated yet.
     Out,
-    /// The cluster has no users, or the client names none.
+    /// Authentication is disabled, or the client has no user.
     NotNeeded,
     In(AsciiMetadataValue),
 }
@@ -79,7 +79,7 @@ impl SignedIn {
         *self.state.write().unwrap_or_else(PoisonError::into_inner) = state;
     }
 
-    /// Logs in, if that is needed and was not done.
+    /// Authenticates, if that is required and has not been done.
     pub(crate) async fn sign_in(&self, connection: &Connection) -> Result<(), Status> {
         if !matches!(self.state(), State::Out) {
             return Ok(());
@@ -98,7 +98,8 @@ impl SignedIn {
         Ok(())
     }
 
-    /// Whether a call was refused because its token has ended, or because users were enabled since: then it can be made again.
+    /// Whether a call was rejected because its token has expired, or because authentication has been enabled since:
+    /// then it can be retried.
     pub(crate) fn has_ended(&self, status: &Status) -> bool {
         let errors = [ApiError::InvalidAuthToken, ApiError::AuthOldRevision, ApiError::UserEmpty];
         let has_ended =

@@ -1,4 +1,4 @@
-//! An election among processes: one leads, the others wait, everybody can see who it is.
+//! Leader election among processes: one leads, the others wait, and any client can observe the leader.
 
 use bytes::Bytes;
 
@@ -17,13 +17,13 @@ impl Election {
         Election { name: name.into() }
     }
 
-    /// Waits until the session leads, and shows `value` (its address, say) to all who ask. The claim's token is the term of
-    /// the leader: see [`Claim::token`].
+    /// Waits until the session is the leader, and publishes `value` (its address, for example) to observers. The
+    /// claim's token is the leader's term: see [`Claim::token`].
     pub async fn campaign(&self, session: &Session, value: impl Into<Bytes>) -> Result<Claim, ClientError> {
         Claim::acquire(session, &self.name, value).await
     }
 
-    /// The leader's value and, as the create revision, its term; none if nobody leads.
+    /// The leader's value and, as the create revision, its term; `None` if there is no leader.
     pub async fn leader(&self, client: &Client) -> Result<Option<Pair>, ClientError> {
         let (claims, _) = client.get_all(prefix(&self.name)).await?;
         Ok(claims.into_iter().next())

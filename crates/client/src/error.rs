@@ -1,26 +1,29 @@
-//! Why a call of the client fails.
+//! The errors of the client.
 
 use tonic::{Code, Status};
 
-/// Why a call of the client fails.
+/// An error from a client call.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ClientError {
-    /// An endpoint is no address.
+    /// An endpoint is not a valid address.
     #[error("{0:?} is no endpoint: expected host:port, http://host:port or unix://path")]
     Endpoint(String),
-    /// No member has answered for too long. A write in a session may have been executed, or still be executed; the session is over.
+    /// No member responded before the timeout. A write in a session may have been executed, or may still be executed;
+    /// the session is over.
     #[error("no member answers: {0}")]
     NoResponse(Status),
-    /// The cluster refuses the request.
+    /// The cluster rejected the request.
     #[error("refused: {0}")]
     Refused(Status),
-    /// The session has ended, and its locks and leaderships with it. A write that was in flight may have been executed.
+    /// The session has expired or was revoked, and its locks and leaderships are lost. A write that was in flight may
+    /// have been executed.
     #[error("the session has ended")]
     SessionEnded,
-    /// The lock is held, or the election won, by another process now: nothing was written.
+    /// Another process now holds the lock or the leadership: nothing was written.
     #[error("another process holds this now")]
     Fenced,
-    /// The write was executed (of a transaction, one of its branches), but its response was too long for the cluster to keep, and was lost on its way.
+    /// The write was executed (for a transaction, one of its branches), but its response was lost in transit, and was
+    /// too large for the cluster to cache.
     #[error("done at revision {revision}, the response is lost")]
     ResponseLost {
         /// The revision after the write.
@@ -32,7 +35,7 @@ pub enum ClientError {
 }
 
 impl ClientError {
-    /// Whether the changes that were asked for have been compacted. The present state can still be read.
+    /// Whether the requested events have been compacted. The current state can still be read.
     pub(crate) fn is_compacted(&self) -> bool {
         matches!(self, ClientError::Refused(status) if status.code() == Code::OutOfRange)
     }

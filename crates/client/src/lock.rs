@@ -1,4 +1,4 @@
-//! A lock: one process at a time, in the order in which they came.
+//! A distributed lock: one holder at a time, in FIFO order.
 
 use bytes::Bytes;
 
@@ -19,8 +19,8 @@ impl Lock {
     /// Waits until the session holds it. The session holds it as a whole: two tasks that share a session both get it, so use a
     /// session for each holder.
     ///
-    /// A process that stands still for longer than its session lasts does not know that
-    /// it has lost the lock, so what it guards must be protected by the claim: [`Claim::put`], or [`Claim::token`].
+    /// A process that is paused for longer than its session's TTL does not know that it has lost the lock, so what it
+    /// guards must be protected by the claim: [`Claim::put`], or [`Claim::token`].
     pub async fn acquire(&self, session: &Session) -> Result<Claim, ClientError> {
         Claim::acquire(session, &self.name, Bytes::new()).await
     }

@@ -1,4 +1,4 @@
-//! A queue: each value is taken once, the oldest first.
+//! A FIFO queue: each value is popped once.
 
 use bytes::Bytes;
 use tenure_api::pb::etcdserverpb::DeleteRangeRequest;
@@ -7,7 +7,7 @@ use tenure_api::pb::etcdserverpb::request_op::Request as Operation;
 use crate::session::created_at;
 use crate::{Change, ClientError, Session};
 
-/// How many values are looked at, in case others take the first ones.
+/// How many values are read at a time, in case other consumers pop the first ones.
 const AT_ONCE: i64 = 16;
 
 /// A queue.
@@ -17,21 +17,21 @@ pub struct Queue {
 }
 
 impl Queue {
-    /// The queue below this key.
+    /// The queue under this key.
     pub fn new(key: impl Into<Bytes>) -> Queue {
         Queue { prefix: [&key.into()[..], b"/"].concat().into() }
     }
 
     /// Adds a value at the end.
     pub async fn push(&self, session: &Session, value: impl Into<Bytes>) -> Result<(), ClientError> {
-        // The order is that of the revisions. The name only has to be new: no session writes twice at the same time.
+        // Revisions determine the order. The name only has to be unique: a session has no concurrent writes.
         let name = format!("{:x}-{:x}", session.lease(), session.next_name());
         session.put([&self.prefix[..], name.as_bytes()].concat(), value).await.map(drop)
     }
 
-    /// Takes the oldest value, and waits for one if there is none. Nobody else gets it.
+    /// Removes and returns the oldest value, and waits for one if there is none. No other consumer receives it.
     ///
-    /// If this is cancelled, or fails with [`ClientError::NoResponse`], a value may have been taken and lost.
+    /// If this is cancelled, or fails with [`ClientError::NoResponse`], a value may have been removed and lost.
     pub async fn pop(&self, session: &Session) -> Result<Bytes, ClientError> {
         tokio::select! {
             value = self.take(session) => value,
@@ -57,7 +57,7 @@ impl Queue {
                     match changes.next().await {
                         Ok(Change::Put(_)) => break,
                         Ok(Change::Delete { .. }) => {}
-                        // What happened has been compacted: look again.
+                        // The events have been compacted: read the current state again.
                         Err(error) if error.is_compacted() => break,
                         Err(error) => return Err(error),
                     }

@@ -1,4 +1,4 @@
-//! Test-and-set: a value that changes only if it still is what the writer has seen.
+//! Test-and-set: a value that changes only if it still equals the expected value.
 
 use bytes::Bytes;
 use tenure_api::pb::etcdserverpb::PutRequest;
@@ -24,7 +24,8 @@ impl Register {
         Ok(client.get(self.key.clone()).await?.map(|pair| pair.value))
     }
 
-    /// Sets it to `new` if it is `expected`; `None` is a register without a value. Returns whether it was.
+    /// Sets it to `new` if it is `expected`; `None` is a register without a value. Returns whether it was
+    /// set.
     pub async fn test_and_set(
         &self,
         session: &Session,

@@ -1,4 +1,4 @@
-//! A lease that is renewed while it is needed, and the writes that belong to it.
+//! A lease that is kept alive while it is needed, and the writes that belong to it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,15 +23,15 @@ use tonic::{Code, Request, Status};
 use crate::client::kv;
 use crate::{Client, ClientError};
 
-/// How many times a lease is renewed before it would end.
+/// The number of renewals per TTL.
 const RENEWALS: u32 = 3;
-/// How many members are asked for a renewal before the next one is due.
+/// How many members are tried for a renewal before the next renewal is due.
 const ATTEMPTS: u32 = 2;
 
-/// A session: a lease that this process renews, and writes that are executed once.
+/// A session: a lease that this process keeps alive, and exactly-once writes.
 ///
-/// It makes one write after the other. When it ends, also because this process has died, the cluster deletes all keys that
-/// were put with its lease. Dropping it only stops the renewal; [`Session::end`] ends it at once.
+/// Its writes are sequential. When it expires or is revoked, for example because this process has died, the cluster
+/// deletes all keys attached to its lease. Dropping it only stops the renewal; [`Session::end`] revokes it immediately.
 #[derive(Clone, Debug)]
 pub struct Session {
     client: Client,
@@ -43,7 +43,7 @@ pub struct Session {
 struct Inner {
     /// The serial number of the last write. Locked during a write, so that the session makes one write at a time.
     serial: Mutex<u64>,
-    /// Numbers the keys that the session makes.
+    /// A counter for the names of keys that the session creates.
     names: AtomicU64,
     is_over: watch::Receiver<bool>,
     renewal: JoinHandle<()>,
@@ -56,12 +56,13 @@ impl Drop for Inner {
 }
 
 impl Session {
-    /// Begins a session. If this process dies, the cluster ends the session about `ttl` later (in whole seconds; the server
-    /// has a minimum).
+    /// Begins a session. If this process dies, the session expires about `ttl` later (in whole seconds; the server has
+    /// a minimum).
     pub async fn begin(client: &Client, ttl: Duration) -> Result<Session, ClientError> {
         let (asked, ttl_s) = (Instant::now(), ttl.as_secs().max(1));
-        // The server chooses the id. With one of our own, a copy of the request that arrives very late could begin the session
-        // again after it has ended, without memory of its writes. If a response is lost, a lease is left that nobody renews.
+        // The server chooses the id. With a client-chosen id, a delayed duplicate of the request could recreate the
+        // session after it has ended, with no record of its writes. If a response is lost, a lease is left that is
+        // never renewed.
         let request = LeaseGrantRequest { ttl: ttl_s as i64, id: 0 };
         let granted =
             client.call(|channel| async move { LeaseClient::new(channel).lease_grant(request).await });
@@ -77,7 +78,7 @@ impl Session {
         &self.client
     }
 
-    /// Its lease. Keys that are put with it go when the session ends.
+    /// Its lease. Keys attached to it are deleted when the session ends.
     pub fn lease(&self) -> i64 {
         self.lease
     }
@@ -87,14 +88,14 @@ impl Session {
         self.inner.names.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Waits until the session has ended, or may have: from then on others can have its locks.
+    /// Waits until the session has ended, or may have: from then on other sessions can acquire its locks.
     pub async fn ended(&self) {
         let mut is_over = self.inner.is_over.clone();
-        // If the renewal is gone, so is the session.
+        // If the renewal task has exited, the session is over.
         let _ = is_over.wait_for(|is_over| *is_over).await;
     }
 
-    /// Ends it at once, and deletes all keys that were put with its lease.
+    /// Revokes its lease immediately, which deletes all attached keys.
     pub async fn end(self) -> Result<(), ClientError> {
         self.inner.renewal.abort();
         let request = LeaseRevokeRequest { id: self.lease };
@@ -108,13 +109,14 @@ impl Session {
 
     // ---- Writes that are executed once --------------------------------------------------------------
 
-    /// Puts a pair that stays. Returns the revision.
+    /// Puts a key-value that outlives the session. Returns the revision.
     pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<i64, ClientError> {
         let put = PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() };
         Ok(revision(&self.txn(Vec::new(), vec![Operation::RequestPut(put)], Vec::new()).await?))
     }
 
-    /// Puts a pair if the key does not exist. It goes with the session. Returns the revision, or none if the key exists.
+    /// Puts a key-value if the key does not exist, attached to the session's lease. Returns the revision, or `None` if
+    /// the key exists.
     pub async fn create(
         &self,
         key: impl Into<Bytes>,
@@ -145,7 +147,7 @@ impl Session {
         };
         let txn = TxnRequest { compare, success: operations(success), failure: operations(failure) };
         let session = self.clone();
-        // In a task: a write whose caller gives up must be over before the next one begins. It could be executed after it.
+        // In a task: a cancelled write must complete before the next one begins, or it could be executed after it.
         let response = tokio::spawn(async move { session.execute(txn).await }).await;
         response.unwrap_or_else(|_| Err(ClientError::NoResponse(Status::cancelled("the runtime has ended"))))
     }
@@ -183,14 +185,14 @@ impl Session {
             Err(error) => as_session_error(error),
         };
         if let ClientError::NoResponse(_) = error {
-            // The write may still be on its way, and must not be executed after a later one.
+            // The write may still be in flight, and must not be executed after a later one.
             self.inner.renewal.abort();
         }
         Err(error)
     }
 }
 
-/// What the refusal of a session's write means.
+/// Maps the rejection of a session's write to its error.
 fn as_session_error(error: ClientError) -> ClientError {
     let ClientError::Refused(status) = &error else { return error };
     match SessionError::of(status) {
@@ -208,8 +210,9 @@ fn is(status: &Status, error: ApiError) -> bool {
     ApiError::from_message(status.message()) == Some(error)
 }
 
-/// Whether a refusal also answers the earlier attempts of a write: it is the result that the session has kept, or it
-/// says what has become of the session. Any other one, such as a lack of space or of permissions, is about one attempt alone.
+/// Whether a rejection also applies to the earlier attempts of a write: it is the session's cached result, or it
+/// reports the state of the session. Any other one, such as a lack of space or of permissions, concerns only this
+/// attempt.
 fn covers_all_attempts(status: &Status) -> bool {
     const KEPT: [ApiError; 11] = [
         ApiError::EmptyKey,
@@ -233,12 +236,12 @@ pub(crate) fn revision(response: &TxnResponse) -> i64 {
     response.header.map_or(0, |header| header.revision)
 }
 
-/// Holds if the key was created in this revision; with 0, if it does not exist.
+/// Holds if the key was created at this revision; with 0, if it does not exist.
 pub(crate) fn created_at(key: Bytes, revision: i64) -> Compare {
     compare(key, CompareTarget::Create, TargetUnion::CreateRevision(revision))
 }
 
-/// Holds if the key was last changed in this revision; with 0, if it does not exist.
+/// Holds if the key was last modified at this revision; with 0, if it does not exist.
 pub(crate) fn changed_at(key: Bytes, revision: i64) -> Compare {
     compare(key, CompareTarget::Mod, TargetUnion::ModRevision(revision))
 }
@@ -258,7 +261,7 @@ fn compare(key: Bytes, target: CompareTarget, given: TargetUnion) -> Compare {
     }
 }
 
-/// Renews a lease until it has ended, or may have: the last renewal that was answered counts from when it was asked for.
+/// Renews a lease until it has expired, or may have: the TTL counts from when the last acknowledged renewal was sent.
 async fn renew(client: Client, lease: i64, ttl: Duration, granted: Instant, over: watch::Sender<bool>) {
     let mut ends = granted + ttl;
     loop {
@@ -275,7 +278,7 @@ async fn renew(client: Client, lease: i64, ttl: Duration, granted: Instant, over
         match tokio::time::timeout_at(ends, renewal).await {
             Ok(Ok(renewed)) if renewed.ttl > 0 => ends = asked + ttl,
             Ok(Err(_)) if Instant::now() < ends => {}
-            // It is gone, or nobody has answered for as long as it lasts.
+            // The lease is gone, or no member has responded for a whole TTL.
             _ => break,
         }
     }

@@ -1,7 +1,7 @@
-//! Many values that change together: a reader sees all of the new ones, or all of the old ones.
+//! A set of values that change atomically: a reader sees all of the new ones, or all of the old ones.
 //!
-//! A transaction has a limited size, so the values are first written beside the old ones. Then one write sets the flag that
-//! says which ones are ready, and deletes the others.
+//! A transaction has a limited size, so the new values are first written beside the old ones. Then one write sets the
+//! flag that names the current version, and deletes the others.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use crate::{Client, ClientError, Session};
 
 /// How many values are written at a time.
 const CHUNK: usize = 64;
-/// Before the names of publications.
+/// The prefix of the names of publications.
 const VALUES: &[u8] = b"values/";
 
 /// A set of values.
@@ -25,7 +25,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The settings below this key.
+    /// The settings under this key.
     pub fn new(key: impl Into<Bytes>) -> Settings {
         Settings { prefix: [&key.into()[..], b"/"].concat().into() }
     }
@@ -42,7 +42,7 @@ impl Settings {
     ) -> Result<i64, ClientError> {
         let ready = self.key(&[b"ready"]);
         let before = session.client().get(ready.clone()).await?.map_or(0, |flag| flag.mod_revision);
-        // Each publication has a name of its own, so what is left of one that died is never read.
+        // Each publication has a unique name, so the leftovers of an interrupted one are never read.
         let version = format!("{:x}-{:x}", session.lease(), session.next_name());
         let values: Vec<_> = values.iter().collect();
         for chunk in values.chunks(CHUNK) {

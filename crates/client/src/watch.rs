@@ -1,4 +1,4 @@
-//! Changes of keys, without a gap and without a repetition, whichever members come and go.
+//! Watches: changes of keys, without gaps or duplicates, across failovers.
 
 use std::collections::VecDeque;
 
@@ -19,30 +19,30 @@ use crate::{Client, ClientError, Pair};
 /// A change of a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Change {
-    /// It was written.
+    /// The key was put.
     Put(Pair),
-    /// It was deleted.
+    /// The key was deleted.
     Delete {
         /// The key.
         key: Bytes,
-        /// In which revision.
+        /// The revision of the deletion.
         revision: i64,
     },
 }
 
-/// The changes of some keys, one after the other.
+/// An ordered stream of changes to the watched keys.
 #[derive(Debug)]
 pub struct Changes {
     client: Client,
     key: Bytes,
     range_end: Bytes,
-    /// The first revision that has not been told.
+    /// The first revision that has not been delivered.
     next: i64,
     stream: Option<Open>,
     told: VecDeque<Change>,
 }
 
-/// A stream at one member. etcd ends it when it hears no more requests, so their sender is kept.
+/// A watch stream to one member. etcd closes it when the request stream ends, so the sender is kept.
 #[derive(Debug)]
 struct Open {
     at: usize,
@@ -51,12 +51,12 @@ struct Open {
 }
 
 impl Client {
-    /// The changes of a key from a revision on; 0 is from now on.
+    /// Watches a key, starting at a revision; 0 means from now on.
     pub fn watch(&self, key: impl Into<Bytes>, from_revision: i64) -> Changes {
         self.changes(key.into(), Bytes::new(), from_revision)
     }
 
-    /// The changes of all keys that begin with `prefix`, from a revision on; 0 is from now on.
+    /// Watches all keys that begin with `prefix`, starting at a revision; 0 means from now on.
     pub fn watch_all(&self, prefix: impl Into<Bytes>, from_revision: i64) -> Changes {
         let key = prefix.into();
         let range_end = end_of_prefix(&key);
@@ -75,7 +75,7 @@ impl Changes {
             if let Some(change) = self.told.pop_front() {
                 return Ok(change);
             }
-            // The stream stays where it is: the caller may give up at any time, and ask again.
+            // The stream stays in `self`, for cancel safety: the caller may cancel at any time, and call again.
             let open = match &mut self.stream {
                 Some(open) => open,
                 None => self.stream.insert(self.open().await?),
@@ -91,7 +91,7 @@ impl Changes {
                     self.stream = None;
                     return Err(ClientError::Refused(status));
                 }
-                // The next member goes on where this one has ended.
+                // The watch resumes on the next member.
                 Ok(None) | Err(_) => {
                     self.stream = None;
                     self.client.go_on(at);
@@ -105,7 +105,7 @@ impl Changes {
             key: self.key.clone(),
             range_end: self.range_end.clone(),
             start_revision: self.next,
-            // So that a quiet watch does not resume at a revision that was compacted long ago.
+            // So that an idle watch does not resume at a revision that was compacted long ago.
             progress_notify: true,
             ..WatchCreateRequest::default()
         };
@@ -115,7 +115,7 @@ impl Changes {
                 let (requests, queue) = mpsc::unbounded_channel();
                 requests.send(create).expect("the queue is open");
                 let mut request = Request::new(UnboundedReceiverStream::new(queue));
-                // A member that has lost its leader ends the watch, and the next member goes on with it.
+                // A member that has lost its leader cancels the watch, which then resumes on the next member.
                 request.metadata_mut().insert("hasleader", AsciiMetadataValue::from_static("true"));
                 let mut service = WatchClient::new(channel).max_decoding_message_size(usize::MAX);
                 let responses = service.watch(request).await?;
@@ -127,7 +127,7 @@ impl Changes {
     }
 
     fn take(&mut self, response: WatchResponse) {
-        // An empty response says that nothing else has happened up to its revision. The first one says where "now" is.
+        // An empty response is a progress notification. The first one reports the current revision.
         let is_start = response.created && self.next == 0;
         if let Some(header) =
             response.header.filter(|_| is_start || !response.created && response.events.is_empty())
@@ -147,7 +147,7 @@ impl Changes {
     }
 }
 
-/// Why a member has ended a watch.
+/// The reason why a member cancelled a watch.
 fn reason(response: WatchResponse) -> Status {
     if response.compact_revision > 0 {
         return ApiError::Compacted.into();

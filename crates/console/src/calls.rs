@@ -1,26 +1,26 @@
-//! The calls that the page makes. No others are passed on.
+//! The calls that the page makes. No others are forwarded.
 
-/// What a call needs, and may do.
+/// The kind of a call: whether it needs authentication, and whether it may be retried.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Kind {
-    /// It needs no user.
+    /// It needs no authentication.
     Probe,
-    /// It changes nothing, and may be repeated.
+    /// It is read-only, and may be retried.
     Read,
     /// It may change something, so it is sent once.
     Write,
 }
 
-/// A call that members answer.
+/// A call that members serve.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Call {
     pub(super) path: &'static str,
     pub(super) kind: Kind,
 }
 
-/// Signs a user in. Only the console's server makes it.
+/// Authenticates a user. Only the console's server makes it.
 pub(super) const AUTHENTICATE: Call = Call { path: "/v3/auth/authenticate", kind: Kind::Probe };
-/// Its response says where the members are.
+/// Its response has the addresses of the members.
 pub(super) const MEMBER_LIST: &str = "/v3/cluster/member/list";
 
 const CALLS: [(&str, Kind); 18] = [

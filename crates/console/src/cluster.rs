@@ -1,4 +1,4 @@
-//! The members behind the page: where they are, and in whose name they are asked.
+//! The members behind the page: their addresses, and the user that requests are sent as.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
@@ -13,7 +13,7 @@ use tenure_ctl::options::Options;
 use super::calls::{AUTHENTICATE, Call, Kind, MEMBER_LIST};
 use super::connections::Connections;
 
-/// Responses that are read here, instead of being passed on as they come, are short.
+/// The size limit for responses that are buffered here instead of being streamed through.
 const MAX_READ_BYTES: usize = 4 << 20;
 /// The one option of etcd's calls that the page needs: which voter a promoted learner replaces. etcd ignores it.
 const OPTION: &str = "grpc-metadata-tenure-replaces";
@@ -26,10 +26,10 @@ pub(super) struct GatewayResponse {
 
 /// Why a call has no response of its own.
 enum Refusal {
-    /// The member does not know the token, or wants one. Its response says so.
+    /// The member rejects the token, or requires one, as its response reports.
     SignedOut(GatewayResponse, Option<HeaderValue>),
     WrongUser(String),
-    /// A reason for people.
+    /// A human-readable reason.
     NoResponse(String),
 }
 
@@ -39,23 +39,23 @@ impl From<String> for Refusal {
     }
 }
 
-/// How a user is logged in.
+/// The authentication state.
 enum SignedIn {
     NotYet,
-    /// The token; none where users are not enabled.
+    /// The token; `None` if authentication is disabled.
     As(Option<HeaderValue>),
-    /// The name or the password is wrong. To ask again would only load the members.
+    /// The name or the password is wrong. A retry would only load the members.
     Refused(String),
 }
 
 pub(super) struct Cluster {
     options: Options,
     endpoints: Vec<String>,
-    /// Whether all endpoints are encrypted. Then no others are used.
+    /// Whether all endpoints use TLS. If so, no plaintext ones are used.
     is_encrypted: bool,
-    /// The addresses in the list of members.
+    /// The addresses in the member list.
     learned: Mutex<BTreeSet<String>>,
-    /// All calls wait while one logs in: to hash a password takes the members a while.
+    /// All calls wait while one authenticates: hashing a password is expensive for the members.
     signed_in: tokio::sync::Mutex<SignedIn>,
     connections: Connections,
 }
@@ -75,13 +75,13 @@ impl Cluster {
         }
     }
 
-    /// What the page has to know first: where to begin, and who it is.
+    /// The page's initial configuration: the endpoints and the user.
     pub(super) fn describe(&self) -> Value {
         let user = self.options.credentials().map(|(name, _)| name);
         json!({ "endpoints": self.endpoints, "user": user })
     }
 
-    /// Passes a call on to an endpoint.
+    /// Forwards a call to an endpoint.
     pub(super) async fn ask(
         &self,
         endpoint: &str,
@@ -91,7 +91,7 @@ impl Cluster {
     ) -> GatewayResponse {
         let option = headers.get(OPTION);
         let response = match self.ask_once(endpoint, call, option, body.clone()).await {
-            // A member forgets a token that was not used for a while. It has not executed the call then.
+            // An idle token expires. The member has not executed the call then.
             Err(Refusal::SignedOut(_, used)) if self.options.credentials().is_some() => {
                 self.forget(used.as_ref()).await;
                 self.ask_once(endpoint, call, option, body).await
@@ -114,7 +114,7 @@ impl Cluster {
     ) -> Result<GatewayResponse, Refusal> {
         let token = if call.kind == Kind::Probe { None } else { self.token(endpoint).await? };
         let response = self.send(endpoint, call, token.clone(), option, body).await?;
-        // The list of members is read here too.
+        // The member list is parsed here too.
         if response.status == StatusCode::OK && call.path != MEMBER_LIST {
             return Ok(response);
         }
@@ -130,7 +130,7 @@ impl Cluster {
         if is_signed_out { Err(Refusal::SignedOut(response, token)) } else { Ok(response) }
     }
 
-    /// The token for the next call: none without a user, or where users are not enabled.
+    /// The token for the next call: `None` without a user, or if authentication is disabled.
     async fn token(&self, endpoint: &str) -> Result<Option<HeaderValue>, Refusal> {
         let Some((name, password)) = self.options.credentials() else { return Ok(None) };
         let mut signed_in = self.signed_in.lock().await;
@@ -159,7 +159,7 @@ impl Cluster {
         Ok(token)
     }
 
-    /// Has the next call log in again, unless another one has done that since.
+    /// Makes the next call authenticate again, unless another call has done so since.
     async fn forget(&self, used: Option<&HeaderValue>) {
         let mut signed_in = self.signed_in.lock().await;
         if matches!(&*signed_in, SignedIn::As(token) if token.as_ref() == used) {
@@ -197,7 +197,7 @@ impl Cluster {
         Ok(GatewayResponse { status: response.status(), body: Body::new(response.into_body()) })
     }
 
-    /// For an endpoint that was given, or that the cluster has named as a member's. The page cannot choose any other.
+    /// For a configured endpoint, or one in the member list. The page cannot choose any other.
     fn dialer(&self, endpoint: &str) -> Result<Dialer, String> {
         let is_given = self.endpoints.iter().any(|given| given == endpoint);
         if !is_given && !self.learned.lock().unwrap_or_else(PoisonError::into_inner).contains(endpoint) {
@@ -210,7 +210,7 @@ impl Cluster {
         Ok(dialer)
     }
 
-    /// Remembers where the members are.
+    /// Records the members' addresses.
     fn learn(&self, list: &Value) {
         let members = list["members"].as_array().into_iter().flatten();
         let urls = members.flat_map(|member| member["clientURLs"].as_array().into_iter().flatten());
@@ -223,7 +223,7 @@ async fn read(body: Body) -> Result<Bytes, String> {
     to_bytes(body, MAX_READ_BYTES).await.map_err(|error| error.to_string())
 }
 
-/// In the form of the members' own refusals.
+/// An error in the format of the members' own errors.
 fn failure(status: StatusCode, message: &str) -> GatewayResponse {
     GatewayResponse { status, body: json!({ "message": message }).to_string().into() }
 }

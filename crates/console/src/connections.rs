@@ -1,4 +1,4 @@
-//! Connections to members, kept for the next call: the page asks each member every second.
+//! A pool of connections to members: the page polls each member every second.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -13,15 +13,15 @@ use super::calls::Kind;
 
 type Connection = SendRequest<Body>;
 
-/// Those that are open, by endpoint. One whose response is still being read stays among them until it is ready.
+/// The open connections, by endpoint. One whose response is still being read stays in the pool until it is ready.
 #[derive(Default)]
 pub(super) struct Connections(Mutex<HashMap<String, Vec<Connection>>>);
 
 impl Connections {
     /// Sends a request. An error is the reason why there is no response.
     ///
-    /// A member may close a connection at the moment when a request is sent on it, and nobody knows then whether it was executed.
-    /// So only what can be repeated is sent on a connection that has been used before.
+    /// A member may close a connection at the moment when a request is sent on it, and then its outcome is unknown. So
+    /// only idempotent requests are sent on a reused connection.
     pub(super) async fn send(
         &self,
         endpoint: &str,

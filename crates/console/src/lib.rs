@@ -1,11 +1,12 @@
 //! `tenure console`: a running cluster, as a page on this machine.
 //!
-//! The page (`crates/lab/page/console`) asks the members by itself, over their JSON gateway and `/metrics`, so it works with etcd
-//! too. This crate serves it, and passes its calls on: it adds the user and the encryption, which a page cannot have, and lets
-//! only those calls through that the page makes.
+//! The page (`crates/lab/page/console`) queries the members itself, over their JSON gateway and `/metrics`, so it works
+//! with etcd too. This crate serves it, and proxies its calls: it adds authentication and TLS, which a page cannot do,
+//! and allows only the calls that the page makes.
 //!
-//! Everybody that can use it can do what its user can, so being on this machine is not enough: each call must contain a secret. It
-//! is in the address that is printed, behind the `#`, and so never in a request for the page, nor in a log. (ADR 29)
+//! Anyone who can use it has the permissions of its user, so being on this machine is not enough: each call must
+//! contain a secret. It is in the fragment of the printed URL, after the `#`, and so never in a request for the page,
+//! nor in a log. (ADR 29)
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
@@ -35,7 +36,7 @@ const SECRET_BYTES: usize = 16;
 /// Arguments of `tenure console`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct ConsoleArguments {
-    /// The port on this machine; 0 for any that is free
+    /// The local port; 0 for any free port
     #[arg(long, default_value_t = USUAL_PORT)]
     port: u16,
     #[command(flatten)]
@@ -45,7 +46,7 @@ pub struct ConsoleArguments {
 /// Runs the command.
 pub fn main(arguments: ConsoleArguments) -> ExitCode {
     let ConsoleArguments { port, options } = arguments;
-    // A missing password is asked for now, not when the page is opened.
+    // Prompt for a missing password now, not when the page is opened.
     let _ = options.credentials();
     let endpoints = match options.endpoints() {
         Ok(endpoints) => endpoints.to_vec(),
@@ -71,7 +72,7 @@ pub fn main(arguments: ConsoleArguments) -> ExitCode {
     }
 }
 
-/// The server of the page, which listens.
+/// The page's server, bound to its port.
 pub struct Console {
     listener: TcpListener,
     port: u16,
@@ -80,7 +81,7 @@ pub struct Console {
 }
 
 impl Console {
-    /// Listens at a port; 0 for any.
+    /// Listens on a port; 0 for any.
     pub async fn open(options: Options, endpoints: Vec<String>, port: u16) -> anyhow::Result<Console> {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let listener = TcpListener::bind(address).await;
@@ -92,12 +93,12 @@ impl Console {
         Ok(Console { listener, port, secret, cluster: Cluster::new(options, endpoints) })
     }
 
-    /// The address to open, with the secret.
+    /// The URL to open, including the secret.
     pub fn address(&self) -> String {
         format!("http://{}:{}/#key={}", Ipv4Addr::LOCALHOST, self.port, self.secret)
     }
 
-    /// Serves until the process ends.
+    /// Serves until the process exits.
     pub async fn serve(self) -> anyhow::Result<()> {
         let Console { listener, port, secret, cluster } = self;
         server::run(listener, port, &secret, cluster).await.context("the server failed")

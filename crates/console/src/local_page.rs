@@ -1,28 +1,27 @@
-//! What the servers of the laboratory and the console have in common: who may ask them, and what their pages may load.
+//! Shared by the servers of the laboratory and the console: which requests they accept, and what their pages may load.
 //!
-//! A request must name this server as its host (against names that others have resolved to this machine), and must not come from
-//! a page of another site.
+//! A request must name this server as its host (against DNS rebinding), and must not be cross-origin.
 
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 
-/// The content type of sentences.
+/// The content type of plain text.
 pub const TEXT: &str = "text/plain; charset=utf-8";
-/// What a page may load: its own files, and nothing from elsewhere.
+/// The content security policy: a page may load only its own files.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// The names of a server on this machine.
+/// The host names of a server on this machine.
 pub struct OwnNames([String; 2]);
 
 impl OwnNames {
-    /// Those of a server on this port.
+    /// The host names of a server on this port.
     pub fn at(port: u16) -> OwnNames {
         OwnNames(["127.0.0.1", "localhost"].map(|host| format!("{host}:{port}")))
     }
 
-    /// Whether a request calls the server by one of them.
+    /// Whether a request's host is one of them.
     pub fn are_used_in(&self, headers: &HeaderMap) -> bool {
         self.are(headers.get(header::HOST).map(HeaderValue::as_bytes))
     }

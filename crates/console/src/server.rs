@@ -17,17 +17,17 @@ use super::cluster::Cluster;
 use crate::local_page::{OwnNames, TEXT, refused, respond};
 
 const JSON: &str = "application/json";
-/// Values are at most as long as a request of a member, and longer in JSON.
+/// Values are bounded by a member's request size limit, and are larger in JSON.
 const MAX_REQUEST_BYTES: usize = 4 << 20;
 
 struct Server {
     names: OwnNames,
-    /// The hash of the secret: how long it takes to compare it tells nothing.
+    /// The hash of the secret, so that the timing of a comparison reveals nothing.
     secret: Digest,
     cluster: Cluster,
 }
 
-/// Serves until the process ends.
+/// Serves until the process exits.
 pub(super) async fn run(
     listener: TcpListener,
     port: u16,
@@ -78,7 +78,7 @@ async fn pass_on(
     let asked = Instant::now();
     let given = server.cluster.ask(endpoint, call, &headers, body).await;
     let mut response = respond(given.status, JSON, given.body);
-    // How long the member took, without the way to the browser.
+    // The member's latency, excluding the transfer to the browser.
     let took = format!("member;dur={:.3}", asked.elapsed().as_secs_f64() * 1e3);
     response.headers_mut().extend(HeaderValue::from_str(&took).ok().map(|took| (TIMING, took)));
     response

@@ -38,7 +38,7 @@ pub(crate) enum Kind {
     Write,
 }
 
-/// A connection to an endpoint, in the name of a user if the options name one.
+/// A connection to an endpoint, authenticated as a user if the options name one.
 pub(crate) type Connection = InterceptedService<Channel, Token>;
 
 /// Adds a user's token to each request.
@@ -54,7 +54,7 @@ impl Interceptor for Token {
     }
 }
 
-/// Logs in, if the options name a user. Where users are not enabled, that is not needed.
+/// Authenticates, if the options name a user. That is not needed if authentication is disabled.
 async fn sign_in(options: &Options, channel: Channel) -> Result<Connection, Status> {
     let Some((name, password)) = options.credentials() else {
         return Ok(InterceptedService::new(channel, Token(None)));
@@ -71,7 +71,7 @@ async fn sign_in(options: &Options, channel: Channel) -> Result<Connection, Stat
     Ok(InterceptedService::new(channel, Token(token)))
 }
 
-/// Connects to exactly this endpoint, and logs in.
+/// Connects to exactly this endpoint, and authenticates.
 pub(crate) async fn open(options: &Options, endpoint: &str) -> Result<Connection, Status> {
     let channel = connect(options, endpoint).await.map_err(Status::unavailable)?;
     with_deadline(options.command_timeout, sign_in(options, channel)).await
@@ -91,7 +91,7 @@ fn erase<'a, T>(
     })
 }
 
-/// Sends a request to the first endpoint that answers.
+/// Sends a request to the first endpoint that responds.
 pub(crate) async fn request<T>(
     options: &Options,
     kind: Kind,
@@ -119,7 +119,7 @@ async fn try_endpoints(options: &Options, kind: Kind, call: &Call<'_>) -> Result
     Err(Failure::new(exit::ERROR, nobody_answers(&failures)))
 }
 
-/// Makes a call without a time limit, on one endpoint after another while they are unavailable. It gives up only if no
+/// Makes a call without a timeout, on one endpoint after another while they are unavailable. It fails only if no
 /// endpoint was ever reached.
 pub(crate) async fn persist<T>(
     options: &Options,
@@ -178,7 +178,7 @@ pub(super) async fn with_deadline<T>(
 /// A connection, or why there is none.
 async fn connect(options: &Options, endpoint: &str) -> Result<Channel, String> {
     let dialer = Dialer::new(options, endpoint, b"h2")?;
-    // The connection is made, and encrypted, below HTTP, which need not know.
+    // The connection, including TLS, is established below HTTP, which is unaware of it.
     let builder = Endpoint::from_shared(format!("http://{}", dialer.authority()));
     let builder = builder
         .map_err(|error| root_cause(&error))?

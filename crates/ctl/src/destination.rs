@@ -6,26 +6,26 @@ use super::discovery::DiscoveryOptions;
 use super::options::Options;
 use super::tls::TlsOptions;
 
-/// How to reach it.
+/// How to connect to it.
 #[allow(clippy::struct_field_names, reason = "they are flags of the command line")]
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct DestinationOptions {
-    /// The user to log in as at the destination: NAME, or NAME:PASSWORD
+    /// The user to authenticate as at the destination: NAME, or NAME:PASSWORD
     #[arg(long, value_name = "NAME[:PASSWORD]", default_value = "", hide_default_value = true)]
     dest_user: String,
     /// The user's password; with it, --dest-user is the name alone
     #[arg(long, value_name = "PASSWORD", default_value = "", hide_default_value = true)]
     dest_password: String,
-    /// Trust servers of the destination whose certificates are of these CAs (PEM)
+    /// Verify the destination's server certificates with these CAs (PEM)
     #[arg(long, value_name = "FILE", default_value = "", hide_default_value = true)]
     dest_cacert: String,
-    /// Certificate to show to servers of the destination (PEM)
+    /// Client certificate for the destination (PEM)
     #[arg(long, value_name = "FILE", default_value = "", hide_default_value = true)]
     dest_cert: String,
     /// Key of --dest-cert (PEM)
     #[arg(long, value_name = "FILE", default_value = "", hide_default_value = true)]
     dest_key: String,
-    /// Has no effect: https:// or --dest-cacert ask for encryption
+    /// Has no effect: https:// or --dest-cacert enable TLS
     #[arg(long)]
     dest_insecure_transport: bool,
 }

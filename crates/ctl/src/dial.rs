@@ -1,4 +1,4 @@
-//! Connections to endpoints: of TCP, or through Unix sockets; encrypted or not.
+//! Connections to endpoints: over TCP or Unix sockets, with or without TLS.
 
 use std::io;
 
@@ -13,26 +13,26 @@ use super::options::Options;
 
 /// A connection of either kind.
 type Socket = Either<TcpStream, UnixStream>;
-/// A connection that is encrypted if the endpoint says so.
+/// A connection that uses TLS if the endpoint requires it.
 pub type Stream = Either<Socket, TlsStream<Socket>>;
 
 /// Connects to one endpoint.
 #[derive(Clone)]
 pub struct Dialer {
     place: Place,
-    /// For an encrypted connection: how, and the name in the server's certificate.
+    /// For a TLS connection: the connector, and the name that the server's certificate must have.
     tls: Option<(TlsConnector, ServerName<'static>)>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Place {
     Network(Authority),
-    /// The path of a socket.
+    /// The path of a Unix socket.
     File(String),
 }
 
 impl Dialer {
-    /// For connections on which this protocol is spoken: `h2`, or `http/1.1`.
+    /// For connections with this ALPN protocol: `h2`, or `http/1.1`.
     pub fn new(options: &Options, endpoint: &str, protocol: &[u8]) -> Result<Dialer, String> {
         let (place, is_encrypted) = place(endpoint, options.tls.is_wanted())?;
         if !is_encrypted {
@@ -44,7 +44,7 @@ impl Dialer {
         Ok(Dialer { place, tls: Some((connector, name)) })
     }
 
-    /// What requests name as their server.
+    /// The HTTP authority of requests.
     pub fn authority(&self) -> &str {
         match &self.place {
             Place::Network(authority) => authority.as_str(),
@@ -57,7 +57,7 @@ impl Dialer {
         self.tls.is_some()
     }
 
-    /// Connects, and checks the server's certificate.
+    /// Connects, and verifies the server's certificate.
     pub async fn dial(self) -> io::Result<Stream> {
         let socket = match &self.place {
             Place::Network(authority) => {
@@ -77,7 +77,7 @@ impl Dialer {
     }
 }
 
-/// The error of a handshake in words, with the flag that helps.
+/// Describes a TLS handshake error, and names the flag that helps.
 fn explain(error: io::Error) -> io::Error {
     let error = tenure_tls::in_words(error);
     if !error.to_string().ends_with("unknown authority") {
@@ -87,7 +87,7 @@ fn explain(error: io::Error) -> io::Error {
 }
 
 impl Place {
-    /// The host, as certificates name it. For a socket, as in etcd, the file's name up to a colon.
+    /// The host, as certificates name it. For a Unix socket, as in etcd, the file's name up to a colon.
     fn host(&self) -> &str {
         match self {
             Place::Network(authority) => authority.host().trim_matches(['[', ']']),
@@ -99,7 +99,7 @@ impl Place {
     }
 }
 
-/// Where an endpoint is, and whether connections to it are encrypted: `host:port`, `http://host:port`, `https://host:port`,
+/// The address of an endpoint, and whether it uses TLS: `host:port`, `http://host:port`, `https://host:port`,
 /// `unix://path` or `unixs://path`.
 fn place(endpoint: &str, is_tls_wanted: bool) -> Result<(Place, bool), String> {
     let endpoint = endpoint.trim();

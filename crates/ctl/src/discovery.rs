@@ -7,7 +7,7 @@ use clap::builder::BoolishValueParser;
 use super::{Failure, exit};
 use tenure_discovery::Domain;
 
-/// Where to look for the endpoints.
+/// The options of DNS discovery.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct DiscoveryOptions {
     /// Take the endpoints from the SRV records _etcd-client-ssl._tcp and _etcd-client._tcp of this domain
@@ -28,16 +28,16 @@ pub(crate) struct DiscoveryOptions {
         hide_default_value = true
     )]
     service: String,
-    /// Also take endpoints that are not encrypted, and trust certificates for the hosts in the records instead of the domain
+    /// Also accept plaintext endpoints, and trust certificates for the hosts in the records instead of the domain
     #[arg(id = "insecure_discovery", long = "insecure-discovery", value_parser = BoolishValueParser::new())]
     is_insecure: bool,
-    /// What was found.
+    /// The cached result of the lookup.
     #[arg(skip)]
     found: OnceLock<Result<Vec<String>, String>>,
 }
 
 impl DiscoveryOptions {
-    /// The endpoints of the domain; none without a domain. DNS is asked once.
+    /// The endpoints of the domain; none without a domain. DNS is queried once.
     pub(super) fn endpoints(&self) -> Result<&[String], Failure> {
         if self.domain.is_empty() {
             return Ok(&[]);
@@ -52,7 +52,7 @@ impl DiscoveryOptions {
         }
     }
 
-    /// Forged DNS responses could send clients anywhere, so without a certificate no endpoint counts.
+    /// Forged DNS responses could send clients anywhere, so only TLS endpoints are trusted.
     fn trusted(&self, endpoints: Vec<String>) -> Vec<String> {
         let is_trusted = |endpoint: &String| {
             let is_trusted = self.is_insecure || endpoint.starts_with("https://");

@@ -46,13 +46,13 @@ pub mod exit {
     pub const SUCCESS: u8 = 0;
     /// The command failed.
     pub const ERROR: u8 = 1;
-    /// The name or the password to log in with is wrong.
+    /// Authentication failed: the user name or the password is wrong.
     pub const BAD_CONNECTION: u8 = 2;
     /// The transaction on standard input is invalid.
     pub const INVALID_INPUT: u8 = 3;
     /// A known option with a value that is not supported.
     pub const BAD_FEATURE: u8 = 4;
-    /// A watch was ended by the server.
+    /// A watch was cancelled by the server.
     pub const INTERRUPTED: u8 = 5;
     /// Arguments that cannot be combined.
     pub const BAD_ARGUMENTS: u8 = 128;
@@ -95,10 +95,10 @@ pub enum ClientCommand {
     Member(MemberCommand),
     /// Transfer leadership to another member
     MoveLeader(WithOptions<commands::members::MoveLeaderArguments>),
-    /// List alarms, or switch them off
+    /// List or disarm alarms
     #[command(subcommand)]
     Alarm(AlarmCommand),
-    /// Announce that the cluster is to be downgraded to the version of etcd before
+    /// Announce that the cluster is to be downgraded to the previous etcd version
     #[command(subcommand)]
     Downgrade(DowngradeCommand),
     /// Have each endpoint defragment its storage, which Tenure does not need
@@ -106,20 +106,20 @@ pub enum ClientCommand {
     /// Save the state to a file, or restore it
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
-    /// Check what the cluster can bear
+    /// Check the cluster's performance and memory usage
     #[command(subcommand)]
     Check(CheckCommand),
     /// Copy keys to another cluster, and then each change, until it is stopped
     MakeMirror(WithOptions<commands::mirror::MirrorArguments>),
-    /// Copy a cluster that goes on serving into a new one
+    /// Copy a live cluster into a new one
     Import(WithOptions<commands::import::ImportArguments>),
-    /// Enable or disable users
+    /// Enable or disable authentication
     #[command(subcommand)]
     Auth(AuthCommand),
     /// Manage users
     #[command(subcommand)]
     User(UserCommand),
-    /// Manage roles, which say who may use which keys
+    /// Manage roles, which grant permissions on keys
     #[command(subcommand)]
     Role(RoleCommand),
 }
@@ -129,7 +129,7 @@ pub enum ClientCommand {
 pub enum AlarmCommand {
     /// List all alarms
     List(WithOptions<commands::users::NoArguments>),
-    /// Switch all alarms off
+    /// Disarm all alarms
     Disarm(WithOptions<commands::users::NoArguments>),
 }
 
@@ -138,7 +138,7 @@ pub enum AlarmCommand {
 pub enum CheckCommand {
     /// Put keys for a minute, and assess throughput and latency
     Perf(WithOptions<commands::check::PerfArguments>),
-    /// Put many keys, and show how much memory the first endpoint takes for them
+    /// Put many keys, and show how much memory the first endpoint uses for them
     Datascale(WithOptions<commands::check::DatascaleArguments>),
 }
 
@@ -149,29 +149,29 @@ pub enum DowngradeCommand {
     Validate(WithOptions<commands::maintenance::DowngradeArguments>),
     /// Announce a downgrade
     Enable(WithOptions<commands::maintenance::DowngradeArguments>),
-    /// Take the announcement back
+    /// Cancel the downgrade
     Cancel(WithOptions<commands::users::NoArguments>),
 }
 
 /// `snapshot save|restore|status`.
 #[derive(Debug, Subcommand)]
 pub enum SnapshotCommand {
-    /// Save the state to a file of etcd's database, which etcdutl can restore
+    /// Save the state to an etcd database file, which etcdutl can restore
     Save(WithOptions<commands::snapshots::SaveArguments>),
-    /// Make the data directory of a new member from a snapshot of etcd or Tenure
+    /// Create the data directory of a new member from a snapshot of etcd or Tenure
     Restore(RestoreArguments),
-    /// Show what is in a snapshot: hash, revision, keys, size, version of the format
+    /// Show a snapshot's hash, revision, number of keys, size and format version
     Status(WithOptions<commands::snapshots::StatusArguments>),
 }
 
 /// `auth enable|disable|status`.
 #[derive(Debug, Subcommand)]
 pub enum AuthCommand {
-    /// From now on, every request needs a user
+    /// Enable authentication
     Enable(WithOptions<commands::users::NoArguments>),
-    /// From now on, no request needs a user
+    /// Disable authentication
     Disable(WithOptions<commands::users::NoArguments>),
-    /// Show whether users are enabled
+    /// Show whether authentication is enabled
     Status(WithOptions<commands::users::NoArguments>),
 }
 
@@ -188,9 +188,9 @@ pub enum UserCommand {
     List(WithOptions<commands::users::NoArguments>),
     /// Change the password of a user
     Passwd(WithOptions<commands::users::PasswordArguments>),
-    /// Give a role to a user
+    /// Grant a role to a user
     GrantRole(WithOptions<commands::users::GrantArguments>),
-    /// Take a role from a user
+    /// Revoke a role from a user
     RevokeRole(WithOptions<commands::users::GrantArguments>),
 }
 
@@ -205,20 +205,20 @@ pub enum RoleCommand {
     Get(WithOptions<commands::users::RoleArguments>),
     /// List all roles
     List(WithOptions<commands::users::NoArguments>),
-    /// Let a role read or write some keys
+    /// Grant a role permission to read or write keys
     GrantPermission(WithOptions<commands::users::GrantPermissionArguments>),
-    /// Take a permission from a role
+    /// Revoke a permission from a role
     RevokePermission(WithOptions<commands::users::RevokePermissionArguments>),
 }
 
 /// `lease grant|revoke|timetolive|list|keep-alive`.
 #[derive(Debug, Subcommand)]
 pub enum LeaseCommand {
-    /// Grant a lease that ends after this many seconds unless it is renewed
+    /// Grant a lease that expires after this many seconds unless it is renewed
     Grant(WithOptions<commands::leases::GrantArguments>),
     /// Revoke a lease, which deletes its keys
     Revoke(WithOptions<commands::leases::LeaseArguments>),
-    /// Show the remaining time of a lease
+    /// Show the remaining TTL of a lease
     #[command(name = "timetolive")]
     TimeToLive(WithOptions<commands::leases::TimeToLiveArguments>),
     /// List all leases
@@ -250,7 +250,7 @@ pub enum MemberCommand {
     Remove(WithOptions<commands::members::RemoveArguments>),
     /// Change the peer URLs of a member
     Update(WithOptions<commands::members::UpdateArguments>),
-    /// Make a learner that has caught up a voter
+    /// Promote a learner that has caught up to a voter
     Promote(WithOptions<commands::members::PromoteArguments>),
     /// Replace a voter by a learner that has caught up, in one step
     Replace(WithOptions<commands::members::ReplaceArguments>),

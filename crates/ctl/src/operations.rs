@@ -26,7 +26,7 @@ pub struct PutArguments {
     /// Attach the key to this lease (id in hexadecimal)
     #[arg(long, value_name = "ID", default_value = "0")]
     lease: String,
-    /// Print the previous pair
+    /// Print the previous key-value
     #[arg(long)]
     prev_kv: bool,
     /// Keep the current value
@@ -51,7 +51,7 @@ pub struct GetArguments {
     /// Get all keys that are greater than or equal to the key
     #[arg(long)]
     from_key: bool,
-    /// Consistency: linearizable (l), or serializable (s), which may be outdated
+    /// Consistency: linearizable (l), or serializable (s), which may be stale
     #[arg(long, value_name = "l|s", default_value = "l")]
     pub(crate) consistency: Consistency,
     /// Read at this revision; 0 for the newest
@@ -106,7 +106,7 @@ pub struct DelArguments {
     /// Delete all keys that are greater than or equal to the key
     #[arg(long)]
     from_key: bool,
-    /// Print the deleted pairs
+    /// Print the deleted key-values
     #[arg(long)]
     prev_kv: bool,
     /// Delete a range without the delay of two seconds for cancelling

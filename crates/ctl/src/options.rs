@@ -38,18 +38,18 @@ const ENVIRONMENT: [(&str, [&str; 2]); 18] = [
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Options of all client commands (or TENURE_… or ETCDCTL_… in the environment)")]
 pub struct Options {
-    /// Endpoints, separated by commas; the first that answers is used
+    /// Endpoints, separated by commas; the first that responds is used
     #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', default_value = "127.0.0.1:2379")]
     pub endpoints: Vec<String>,
     #[command(flatten)]
     pub(crate) discovery: DiscoveryOptions,
-    /// The user to log in as: NAME, or NAME:PASSWORD
+    /// The user to authenticate as: NAME, or NAME:PASSWORD
     #[arg(long, value_name = "NAME[:PASSWORD]", default_value = "")]
     pub(crate) user: String,
     /// The user's password; with it, --user is the name alone
     #[arg(long, value_name = "PASSWORD", default_value = "", hide_default_value = true)]
     pub(crate) password: String,
-    /// The password that was asked for.
+    /// The password that was entered at the prompt.
     #[arg(skip)]
     pub(crate) asked_password: OnceLock<String>,
     #[command(flatten)]
@@ -60,16 +60,16 @@ pub struct Options {
     /// Print keys and values (and ids, in some formats) in hexadecimal
     #[arg(long, value_parser = BoolishValueParser::new())]
     pub(crate) hex: bool,
-    /// How long connecting to an endpoint may take
+    /// Timeout for connecting to an endpoint
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = duration::parse)]
     pub(crate) dial_timeout: Duration,
-    /// How long a request may take, once connected
+    /// Timeout for a request, once connected
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = duration::parse)]
     pub command_timeout: Duration,
-    /// Send a ping on a silent connection after this time
+    /// Send a ping on an idle connection after this time
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = duration::parse)]
     pub(crate) keepalive_time: Duration,
-    /// Close a connection if a ping is not answered within this time
+    /// Close a connection if a ping is not acknowledged within this time
     #[arg(long, value_name = "DURATION", default_value = "6s", value_parser = duration::parse)]
     pub(crate) keepalive_timeout: Duration,
     /// Largest request to send, in bytes; 0 for 2 MiB
@@ -86,7 +86,7 @@ impl Options {
     /// The limit for responses that 0 stands for, as in etcdctl.
     const DEFAULT_MAX_RECV_BYTES: usize = i32::MAX as usize;
 
-    /// Those of a command without options, whatever the environment says.
+    /// The default options, ignoring the environment.
     pub fn usual() -> Options {
         let matches = Options::augment_args(Command::new("usual")).get_matches_from(["usual"]);
         Options::from_arg_matches(&matches).expect("every option has a default")
@@ -98,7 +98,8 @@ impl Options {
         Ok(if discovered.is_empty() { &self.endpoints } else { discovered })
     }
 
-    /// The name and the password to log in with; none if no user is named. A password that is missing is asked for, once.
+    /// The user name and password to authenticate with; `None` if no user is named. Prompts once for a missing
+    /// password.
     pub fn credentials(&self) -> Option<(&str, &str)> {
         let Options { user, password, asked_password, .. } = self;
         if user.is_empty() {

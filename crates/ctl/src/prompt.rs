@@ -4,7 +4,7 @@ use std::io::{self, BufRead, IsTerminal, Write};
 
 use crate::{Failure, exit};
 
-/// Asks for a password, which is not shown on a terminal.
+/// Prompts for a password, which is not echoed on a terminal.
 pub(crate) fn ask(question: &str) -> Result<String, Failure> {
     use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
     let cannot =

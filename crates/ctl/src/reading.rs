@@ -8,7 +8,7 @@ use crate::commands::kv::client;
 use crate::connection::Lasting;
 use crate::options::Options;
 
-/// Gives the pairs of a range to `take`, as many at a time as the request's limit. All are as they were at one revision, which is
+/// Passes the key-values of a range to `take`, in pages of the request's limit. All are read at one revision, which is
 /// returned.
 pub(super) async fn read_pages(
     source: &Options,
@@ -33,7 +33,7 @@ pub(super) async fn read_pages(
     }
 }
 
-/// Events that can be repeated in one transaction: those of one revision were one there, too.
+/// Events that can be replayed in one transaction: those of one revision were one there, too.
 pub(super) fn transactions(events: &[Event], max_txn_ops: usize) -> impl Iterator<Item = &[Event]> {
     let revision = |event: &Event| event.kv.as_ref().map_or(0, |pair| pair.mod_revision);
     let of_revisions = events.chunk_by(move |one, next| revision(one) == revision(next));

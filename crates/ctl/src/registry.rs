@@ -1,7 +1,8 @@
-//! The client side of etcd's v3 discovery protocol: the members of a new cluster meet in the keys of another one.
+//! The client side of etcd's v3 discovery protocol: the members of a new cluster find each other through keys in
+//! another cluster.
 //!
-//! An operator puts the size into `/_etcd/registry/TOKEN/_config/size`. Each member puts its entry of `--initial-cluster` into
-//! `/_etcd/registry/TOKEN/members/ID`. The first entries by revision of creation are the cluster.
+//! An operator puts the size into `/_etcd/registry/TOKEN/_config/size`. Each member puts its entry of
+//! `--initial-cluster` into `/_etcd/registry/TOKEN/members/ID`. The first entries by create revision are the cluster.
 
 use std::time::Duration;
 
@@ -22,9 +23,9 @@ const MAX_BACKOFF: Duration = Duration::from_secs(30);
 pub struct Service {
     /// Its client addresses.
     pub endpoints: Vec<String>,
-    /// How long connecting may take.
+    /// The connection timeout.
     pub dial_timeout: Duration,
-    /// How long a request may take.
+    /// The request timeout.
     pub request_timeout: Duration,
     /// The interval of pings, and their timeout.
     pub keepalive: (Duration, Duration),
@@ -50,7 +51,7 @@ pub struct Registration<'a> {
 
 impl Registration<'_> {
     /// Registers the member, and waits for the others. Returns the value for `--initial-cluster`. Failed requests are
-    /// repeated without end; `report` is told of them, and of the progress.
+    /// retried indefinitely; `report` is notified of them, and of the progress.
     ///
     /// # Errors
     /// If the service has no valid size for the token, or the cluster is complete without this member.
@@ -104,7 +105,7 @@ impl Service {
             endpoints: self.endpoints,
             user: self.credentials.0,
             password: self.credentials.1,
-            // A server has no terminal to ask at.
+            // A server has no terminal to prompt on.
             asked_password: String::new().into(),
             tls: TlsOptions {
                 authorities: self.ca_file,
@@ -143,7 +144,7 @@ async fn put(options: &Options, key: &str, value: &str) -> Result<(), String> {
     let request =
         PutRequest { key: key.to_owned().into(), value: value.to_owned().into(), ..PutRequest::default() };
     let call = async |connection| KvClient::new(connection).put(request.clone()).await;
-    // Repeating it does no harm, so it may go to the next endpoint like a read.
+    // It is idempotent, so it may fail over to the next endpoint like a read.
     connection::request(options, Kind::Read, call)
         .await
         .map(drop)

@@ -17,15 +17,15 @@ pub(super) struct Session<'a> {
     options: &'a Options,
     pub(super) lease: i64,
     ttl_s: i64,
-    /// When it was asked for. It lasts from then on: the cluster began to count later.
+    /// When the grant was requested. The lease lasts at least its TTL from then: the cluster started counting later.
     asked: Instant,
 }
 
 /// How an operation within a session has ended.
 pub(super) enum End<T> {
-    /// By itself.
+    /// It completed.
     Done(T),
-    /// By SIGINT or SIGTERM.
+    /// It was interrupted by SIGINT or SIGTERM.
     Signal,
 }
 
@@ -54,7 +54,7 @@ impl Session<'_> {
     /// Runs an operation while the lease is renewed, then revokes the lease, which deletes all keys attached to it. Returns how
     /// the operation has ended, and whether the lease was revoked.
     ///
-    /// The operation fails when the lease has ended, or may have: from then on others can have its locks.
+    /// The operation fails when the lease has expired, or may have: from then on others can acquire its locks.
     pub(super) async fn during<T>(
         self,
         action: impl Future<Output = Result<T, Failure>>,
@@ -62,13 +62,13 @@ impl Session<'_> {
         let ended = tokio::select! {
             done = action => done.map(End::Done),
             signaled = signaled() => signaled.map(|()| End::Signal),
-            // The cluster ends the lease by itself, and may be out of reach.
+            // The lease expires by itself, and the cluster may be unreachable.
             () = self.expired() => return (Err(Failure::new(exit::ERROR, "session expired")), Ok(())),
         };
         (ended, self.end().await)
     }
 
-    /// Renews the lease until it has ended, or may have: nobody has answered for as long as it lasts.
+    /// Renews the lease until it has expired, or may have: no member has responded for a whole TTL.
     async fn expired(&self) {
         let mut ends = self.asked + self.ttl();
         loop {
@@ -80,8 +80,8 @@ impl Session<'_> {
         }
     }
 
-    /// Renews the lease at the first endpoint that answers. Returns when it will end, if it has not: the renewal counts from when
-    /// it was asked for. An endpoint that hangs takes only its share of the time that is left.
+    /// Renews the lease at the first endpoint that responds. Returns when it will expire, unless it already has: the
+    /// TTL counts from when the renewal was sent. An endpoint that hangs uses only its share of the remaining time.
     async fn renewed(&self, ends: Instant) -> Option<Instant> {
         let endpoints = self.options.endpoints().ok()?;
         loop {

@@ -1,4 +1,4 @@
-//! Encrypted connections of the client commands.
+//! TLS for the client commands.
 
 use std::io;
 use std::path::Path;
@@ -9,10 +9,10 @@ use rustls::sign::SingleCertAndKey;
 use tenure_tls::{TlsError, Verifier};
 use tokio_rustls::TlsConnector;
 
-/// Whom to trust, and what to show.
+/// The trusted CAs, and the client certificate.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct TlsOptions {
-    /// Trust servers whose certificates are of these CAs (PEM) [default: those of the system]
+    /// Verify server certificates with these CAs (PEM) [default: the system's CAs]
     #[arg(
         id = "tls_cacert",
         long = "cacert",
@@ -21,7 +21,7 @@ pub(crate) struct TlsOptions {
         hide_default_value = true
     )]
     pub(crate) authorities: String,
-    /// Certificate to show to servers (PEM)
+    /// Client certificate (PEM)
     #[arg(
         id = "tls_cert",
         long = "cert",
@@ -33,7 +33,7 @@ pub(crate) struct TlsOptions {
     /// Key of --cert (PEM)
     #[arg(id = "tls_key", long = "key", value_name = "FILE", default_value = "", hide_default_value = true)]
     pub(crate) key: String,
-    /// Trust any server: the connection is encrypted, but the other side may be anybody
+    /// Skip server certificate verification: the connection is encrypted, but the server is not authenticated
     #[arg(id = "tls_insecure_skip_tls_verify", long = "insecure-skip-tls-verify")]
     pub(crate) trusts_anybody: bool,
 }
@@ -49,7 +49,7 @@ impl TlsOptions {
         !self.authorities.is_empty() || !self.certificate.is_empty() || self.trusts_anybody
     }
 
-    /// Encrypts connections on which this protocol is spoken, and checks the servers' certificates.
+    /// A TLS connector for this ALPN protocol, which verifies the servers' certificates.
     pub(crate) fn connector(&self, protocol: &[u8]) -> io::Result<TlsConnector> {
         let mut config = self.config().map_err(io::Error::other)?;
         config.alpn_protocols = vec![protocol.to_vec()];

@@ -1,5 +1,5 @@
-//! Discovery by DNS, with etcd's SRV records: a domain lists the members of a cluster that begins, and the endpoints for
-//! clients. Records of encrypted addresses have names of their own.
+//! Discovery by DNS, with etcd's SRV records: a domain lists the members of a new cluster, and the endpoints for
+//! clients. Records of TLS addresses have names of their own.
 
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
@@ -14,7 +14,7 @@ pub use resolver::Resolver;
 /// Both kinds of addresses: how their service is named, and their scheme.
 const KINDS: [(&str, &str); 2] = [("-ssl", "https"), ("", "http")];
 
-/// Where to look.
+/// The domain to look up.
 #[derive(Clone, Copy, Debug)]
 pub struct Domain<'a> {
     /// The domain, such as `example.com`.
@@ -47,7 +47,7 @@ impl Domain<'_> {
         if found.is_empty() { Err(failures.join("; ")) } else { Ok(found) }
     }
 
-    /// The endpoints for clients, the encrypted ones first.
+    /// The endpoints for clients, the TLS ones first.
     pub fn endpoints(&self) -> Result<Vec<String>, String> {
         self.endpoints_by(&Resolver::of_system()?)
     }

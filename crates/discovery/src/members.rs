@@ -4,8 +4,8 @@ use std::net::{SocketAddr, ToSocketAddrs};
 
 use crate::{Domain, Record, Resolver};
 
-/// The members, as `--initial-cluster` lists them. This one is found by its peer URLs (`scheme://host:port`). The others have the addresses in their
-/// records as names, until they have begun and say their own.
+/// The members, as `--initial-cluster` lists them. This one is found by its peer URLs (`scheme://host:port`). The
+/// others have the addresses in their records as names, until they have started and published their own.
 pub fn initial_cluster(
     resolver: &Resolver,
     domain: Domain<'_>,
@@ -38,7 +38,7 @@ pub fn initial_cluster(
     ))
 }
 
-/// What `host:port` stands for, as the server sees its own URLs: if there are several addresses, the first of IPv4.
+/// Resolves `host:port` as the server resolves its own URLs: of several addresses, the first IPv4 one.
 fn look_up(address: &str) -> Option<SocketAddr> {
     let addresses: Vec<_> = address.to_socket_addrs().ok()?.collect();
     addresses.iter().find(|address| address.is_ipv4()).or(addresses.first()).copied()

@@ -1,4 +1,5 @@
-//! Asks the DNS servers of `/etc/resolv.conf` for SRV records (RFC 2782), which the system's own functions do not find.
+//! Queries the DNS servers of `/etc/resolv.conf` for SRV records (RFC 2782), which the system's resolver functions do
+//! not look up.
 
 use std::cmp::Reverse;
 use std::fs;
@@ -16,7 +17,7 @@ const PORT: u16 = 53;
 /// Longer responses come over TCP.
 const MAX_DATAGRAM_BYTES: usize = 4096;
 
-/// Where a service is.
+/// An SRV record: the location of a service.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Record {
     /// Letters, digits, dots, dashes and underscores.
@@ -24,7 +25,7 @@ pub(crate) struct Record {
     pub(crate) port: u16,
 }
 
-/// Whom to ask, and how.
+/// The DNS servers to query, and the query options.
 #[derive(Clone, Debug)]
 pub struct Resolver {
     servers: Vec<SocketAddr>,
@@ -35,7 +36,7 @@ pub struct Resolver {
 enum Failure {
     /// The name does not exist, or has none.
     NoRecords,
-    /// The server could not be asked, or does not know.
+    /// The server is unreachable, or could not resolve the name.
     Server(String),
 }
 
@@ -59,7 +60,7 @@ impl Resolver {
         Ok(Resolver { servers: tests_server().map_or(servers, |server| vec![server]), settings })
     }
 
-    /// The records of a name: those with the best priority first, then those with the most weight.
+    /// The records of a name: those with the best priority first, then those with the highest weight.
     pub(crate) fn look_up(&self, name: &str) -> Result<Vec<Record>, String> {
         let mut why = String::new();
         for name in self.full_names(name) {
@@ -73,7 +74,7 @@ impl Resolver {
         Err(why)
     }
 
-    /// The name as it is, and in the domains in which the system searches.
+    /// The name as it is, and with each of the system's search domains.
     fn full_names(&self, name: &str) -> Vec<String> {
         if let Some(full) = name.strip_suffix('.') {
             return vec![full.to_owned()];
@@ -98,7 +99,7 @@ impl Resolver {
         Err(failure)
     }
 
-    /// Asks one server: by a datagram, or over TCP if the response is too long for one.
+    /// Queries one server: over UDP, or over TCP if the response is too long for a datagram.
     fn ask(&self, server: SocketAddr, name: &str) -> Result<Vec<Record>, Failure> {
         let query = Query::new(name)?;
         let timeout = Duration::from_secs(u64::from(self.settings.timeout.max(1)));
@@ -116,7 +117,7 @@ impl Resolver {
     }
 }
 
-/// A question, as it is sent.
+/// An encoded query.
 struct Query {
     id: u16,
     name: String,
@@ -126,7 +127,7 @@ struct Query {
 impl Query {
     fn new(name: &str) -> Result<Query, Failure> {
         let invalid = |error: simple_dns::SimpleDnsError| Failure::Server(error.to_string());
-        // A response must have the same number, which others cannot guess.
+        // A response must have the same id, which others cannot guess.
         let mut id = [0; 2];
         SystemRandom::new().fill(&mut id).map_err(|_| Failure::Server("no random number".to_owned()))?;
         let id = u16::from_ne_bytes(id);
@@ -138,7 +139,7 @@ impl Query {
         Ok(Query { id, name: name.to_owned(), bytes })
     }
 
-    /// The response, if it is one to this question.
+    /// The response, if it matches this query.
     fn read<'a>(&self, bytes: &'a [u8]) -> Option<Packet<'a>> {
         let packet = Packet::parse(bytes).ok()?;
         let [question] = &packet.questions[..] else { return None };
@@ -162,7 +163,7 @@ fn by_datagram(server: SocketAddr, query: &Query, timeout: Duration) -> Result<V
         }
         socket.set_read_timeout(Some(left))?;
         match socket.recv(&mut answer) {
-            // Somebody else may try to answer.
+            // A response may be spoofed.
             Ok(length) if query.read(&answer[..length]).is_some() => {
                 answer.truncate(length);
                 return Ok(answer);
@@ -233,7 +234,7 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// What the server says.
+    /// The server's answer.
     pub(crate) enum Answer {
         /// Priority, weight, port, host.
         Records(Vec<(u16, u16, u16, &'static str)>),
@@ -243,7 +244,7 @@ pub(crate) mod tests {
         Failure,
     }
 
-    /// Starts a server that answers questions for names, for the rest of the test.
+    /// Starts a server that answers queries for names, for the rest of the test.
     pub(crate) fn serve(answer: fn(&str) -> Answer) -> Resolver {
         let (datagrams, connections) = loop {
             let datagrams = UdpSocket::bind("127.0.0.1:0").expect("a port");
@@ -257,7 +258,7 @@ pub(crate) mod tests {
             let mut query = [0; 512];
             while let Ok((length, client)) = datagrams.recv_from(&mut query) {
                 let said = reply(&query[..length], answer, false);
-                // An unknown peer's response comes first.
+                // A forged response comes first.
                 let mut forged = said.clone();
                 forged[0] ^= 1;
                 datagrams.send_to(&forged, client).expect("it was open");

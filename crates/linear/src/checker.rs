@@ -12,15 +12,15 @@ use crate::{HistoryOf, Model, OpId, Operation};
 pub enum Verdict {
     /// It is linearizable.
     Linearizable {
-        /// For each partition, by its key, an order that explains all answers. Operations of unknown outcome that are
-        /// in no order need not have happened.
+        /// For each partition, by its key, an order that explains all responses. Operations of unknown outcome that
+        /// are in no order need not have happened.
         orders: Vec<Vec<OpId>>,
     },
     /// It is not linearizable.
     Violation(Violation),
-    /// Unknown: no violation was found, but at least one partition was given up. Not a pass.
+    /// Unknown: no violation was found, but at least one partition exceeded the step budget. Not a pass.
     BudgetSpent {
-        /// How many partitions were given up.
+        /// How many partitions exceeded the step budget.
         partitions: usize,
         /// The maximum number of steps for each partition.
         max_steps: u64,
@@ -87,16 +87,16 @@ impl Violation {
     }
 }
 
-/// Checks `history` with `model`. Each partition is given up after `max_steps`: applications of the model, and
-/// comparisons with earlier attempts. A linearizable partition needs little more than one step for each of its
-/// operations.
+/// Checks `history` with `model`. The search of each partition is aborted after `max_steps`: applications of the
+/// model, and comparisons with earlier attempts. A linearizable partition needs little more than one step for each of
+/// its operations.
 pub fn check<M: Model>(model: &M, history: &HistoryOf<M>, max_steps: u64) -> Verdict {
     let mut orders = Vec::new();
     let mut given_up = 0;
     for operations in partitions(model, history) {
         match Search::new(model, history, &operations).run(max_steps) {
             Outcome::Found(order) => orders.push(order),
-            // A violation elsewhere would be certain, so the others are checked all the same.
+            // A violation elsewhere would be certain, so the others are checked anyway.
             Outcome::BudgetSpent => given_up += 1,
             Outcome::Exhausted { longest, stuck } => {
                 return Verdict::Violation(Violation { operations, longest, stuck });

@@ -1,5 +1,5 @@
-//! The requests and answers of clients, with their times. Recorded by the code that runs the clients: a simulator with
-//! its own time, or a test of real processes that reads a clock.
+//! The requests and responses of clients, with their times. Recorded by the code that runs the clients: a simulator
+//! with its own time, or a test of real processes that reads a clock.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -48,7 +48,7 @@ pub struct Response<O> {
     pub at: u64,
 }
 
-/// The requests and answers of all clients.
+/// The requests and responses of all clients.
 ///
 /// Times are numbers on a common scale that never runs backwards. The operations may be recorded in any order, so the
 /// records of separate clients can be copied in one after another. If a response and another client's call have the same

@@ -1,6 +1,6 @@
 //! Is a concurrent history linearizable? Provide a sequential [`Model`] of the object and record a [`History`] of the
-//! clients' requests and answers. [`check`] determines whether every operation can have happened at one instant between
-//! its call and its response, in an order in which the model gives the same responses (M. Herlihy and J. Wing,
+//! clients' requests and responses. [`check`] determines whether every operation can have happened at one instant
+//! between its call and its response, in an order in which the model gives the same responses (M. Herlihy and J. Wing,
 //! *Linearizability: a correctness condition for concurrent objects*, TOPLAS 1990).
 //!
 //! - **Unknown outcomes.** An operation without a response may take effect at any time after its call, or never.

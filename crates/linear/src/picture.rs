@@ -1,5 +1,5 @@
-//! A violation as one self-contained HTML file. Clients are rows, and operations are bars from call to answer (open at
-//! the end if there was none). Numbered dots show the longest order, and when each of its operations may have taken
+//! A violation as one self-contained HTML file. Clients are rows, and operations are bars from call to response (open
+//! at the end if there was none). Numbered dots show the longest order, and when each of its operations may have taken
 //! effect. Bars and dots have tooltips. Below the picture is the order as a list, with the state after each operation.
 //! Every distinct time has a column; times are not to scale. For a long history only the part around the violation is
 //! drawn, and the page says what was left out.

@@ -1,4 +1,5 @@
-//! The search for an order, in one partition: depth first, by Wing and Gong's rule, with a memory of earlier attempts.
+//! The search for an order, in one partition: depth first, by Wing and Gong's rule, with memoization of earlier
+//! attempts.
 //!
 //! - *The next operation* of an order is one that was called before any other unplaced operation was completed (J. Wing
 //!   and C. Gong, *Testing and verifying concurrent objects*, 1993). Those without a response come last: most of them
@@ -9,9 +10,9 @@
 //!   completed operations and state, but only a subset of its pending ones: the other one allows everything that this
 //!   one does.
 //! - *Equal unknown operations* are interchangeable, so the one that was called first is used first.
-//! - *A read that fits is placed at once.* An completed operation that changes no state can be first in every order from
+//! - *A read that fits is placed at once.* A completed operation that changes no state can be first in every order from
 //!   here, since later operations still see the same state; nothing else has to be tried. (A write that changes nothing
-//!   here may be needed at a later state.) An pending operation that changes nothing is not tried.
+//!   here may be needed at a later state.) A pending operation that changes nothing is not tried.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -30,7 +31,7 @@ pub(crate) enum Outcome {
         /// The unplaced operation that was completed first: it would have to be next, but cannot be.
         stuck: OpId,
     },
-    /// The search was given up.
+    /// The search exceeded its step budget.
     BudgetSpent,
 }
 
@@ -41,7 +42,7 @@ struct Entry<'h, M: Model> {
     /// The client's previous operation, if it was completed at the very time of this call: it comes first, although the
     /// times do not show it.
     follows: Option<usize>,
-    /// For an pending operation: the last earlier one with the same input.
+    /// For a pending operation: the last earlier one with the same input.
     twin: Option<usize>,
 }
 
@@ -135,7 +136,7 @@ impl<'h, M: Model> Search<'h, M> {
     }
 
     /// The first response among the operations that are not in `placed`. Operations called after it cannot have an
-    /// earlier answer, so only a few neighbours are checked.
+    /// earlier response, so only a few neighbours are checked.
     fn deadline(&self, placed: &BitSet) -> Option<(u64, usize)> {
         let mut first = None;
         let rest = placed.first_absent()..self.completed_count;
@@ -176,7 +177,7 @@ impl<'h, M: Model> Search<'h, M> {
     }
 
     /// Places `position` next, if the model allows it and it is useful: returns a new frame for a completed operation,
-    /// or adds another choice to this frame for an pending one.
+    /// or adds another choice to this frame for a pending one.
     fn place(&mut self, frame: &mut Frame<M::State>, position: usize) -> Option<Frame<M::State>> {
         let Choice { pending, run, state } = frame.choices.front()?;
         let operation = self.entries[position].operation;

@@ -22,7 +22,7 @@ use crate::{Failure, exit, print};
 /// Arguments of `status`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct StatusArguments {
-    /// Ask all members of the cluster instead of the endpoints
+    /// Use all members of the cluster instead of the endpoints
     #[arg(long)]
     cluster: bool,
 }
@@ -30,7 +30,7 @@ pub struct StatusArguments {
 /// Arguments of `hash`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct HashArguments {
-    /// Ask all members of the cluster instead of the endpoints
+    /// Use all members of the cluster instead of the endpoints
     #[arg(long)]
     cluster: bool,
     /// Hash the history up to this revision; 0 for all of it
@@ -41,7 +41,7 @@ pub struct HashArguments {
 /// Arguments of `members`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct MembersArguments {
-    /// Consistency: linearizable (l), or serializable (s), which may be outdated
+    /// Consistency: linearizable (l), or serializable (s), which may be stale
     #[arg(long, value_name = "l|s", default_value = "l")]
     consistency: Consistency,
 }
@@ -49,7 +49,7 @@ pub struct MembersArguments {
 /// Arguments of `endpoint health`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct HealthArguments {
-    /// Ask all members of the cluster instead of the endpoints
+    /// Use all members of the cluster instead of the endpoints
     #[arg(long)]
     cluster: bool,
 }
@@ -84,7 +84,7 @@ async fn health_of(options: &Options, endpoint: String) -> Health {
     let read = async |channel| KvClient::new(channel).range(range.clone()).await;
     let mut error = connection::request_of(options, &endpoint, read).await.err();
     let took = began.elapsed();
-    // "Permission denied" is also a linearizable answer.
+    // "Permission denied" is also a linearizable response.
     error = error.filter(|error| *error != ApiError::PermissionDenied.to_string());
     if error.is_none() {
         let list = async |channel| MaintenanceClient::new(channel).alarm(AlarmRequest::default()).await;
@@ -158,7 +158,7 @@ async fn member_list(options: &Options, linearizable: bool) -> Result<MemberList
     Ok(connection::request(options, Kind::Read, call).await?.into_inner())
 }
 
-/// The endpoints to ask: the given ones, or with `--cluster` the client addresses of all members.
+/// The endpoints to query: the given ones, or with `--cluster` the client addresses of all members.
 pub(crate) async fn endpoints(options: &Options, of_cluster: bool) -> Result<Vec<String>, Failure> {
     if !of_cluster {
         return Ok(options.endpoints()?.to_vec());

@@ -79,7 +79,8 @@ pub(crate) async fn get(options: &Options, arguments: GetArguments) -> Result<()
     print(&printer.get(&response))
 }
 
-/// Joins the chunks of a streamed range into one answer: the last chunk has everything except the pairs.
+/// Joins the chunks of a streamed range into one response: the last chunk has everything except the
+/// key-values.
 async fn put_together(mut chunks: Streaming<RangeStreamResponse>) -> Result<RangeResponse, Status> {
     let mut whole = RangeResponse::default();
     while let Some(chunk) = chunks.message().await? {

@@ -19,7 +19,7 @@ use crate::{Failure, exit, print};
 #[derive(Clone, Debug, clap::Args)]
 #[command(override_usage = "tenure lease grant [OPTIONS] <SECONDS>")]
 pub struct GrantArguments {
-    /// Its time to live, in seconds
+    /// Its TTL, in seconds
     #[arg(value_name = "SECONDS")]
     ttl: Vec<String>,
 }
@@ -120,7 +120,7 @@ pub(crate) async fn keep_alive(options: &Options, arguments: &KeepAliveArguments
     let id = arguments.lease.id("keep-alive")?;
     let printer = LeasePrinter::new(options)?;
     loop {
-        // A renewal can be repeated safely.
+        // A renewal is idempotent.
         let renew = async |connection| renew(connection, id).await;
         let response = connection::request(options, Kind::Read, renew).await?;
         if response.ttl <= 0 {

@@ -86,7 +86,7 @@ pub(crate) async fn lock(options: &Options, arguments: LockArguments) -> Result<
     let (ended, released) = session.during(hold).await;
     match ended? {
         End::Done(status) if !status.success() => {
-            // `None` if a signal has ended the command.
+            // `None` if a signal has killed the command.
             let code = status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(exit::ERROR);
             Err(Failure::new(code, format!("exit status {code}")))
         }
@@ -144,7 +144,7 @@ async fn listen(options: &Options, name: Bytes, printer: KvPrinter) -> Result<()
     connection::persist(options, async |channel| {
         let mut leaders = ElectionClient::new(channel).observe(request.clone()).await?.into_inner();
         while let Some(leader) = leaders.message().await? {
-            // Another endpoint begins with the leader that was already reported.
+            // After a failover, the new endpoint first sends the leader that was already reported.
             let revision = leader.kv.as_ref().map_or(0, |pair| pair.mod_revision);
             if revision > last_revision {
                 last_revision = revision;

@@ -16,7 +16,7 @@ use crate::{Failure, exit, print};
 /// Arguments of `defrag`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct DefragArguments {
-    /// Ask all members of the cluster instead of the endpoints
+    /// Use all members of the cluster instead of the endpoints
     #[arg(long)]
     cluster: bool,
 }
@@ -24,7 +24,7 @@ pub struct DefragArguments {
 /// Arguments of `downgrade validate` and `downgrade enable`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct DowngradeArguments {
-    /// The version of etcd before the cluster's: 3.6, say
+    /// The etcd version before the cluster's, such as 3.6
     pub(crate) target_version: String,
 }
 
@@ -46,7 +46,7 @@ pub(crate) async fn list_alarms(options: &Options) -> Result<(), Failure> {
     show(&ask(options, AlarmRequest::default()).await?)
 }
 
-/// `tenure alarm disarm`: switches all alarms off, and shows which there were.
+/// `tenure alarm disarm`: disarms all alarms, and shows which there were.
 pub(crate) async fn disarm(options: &Options) -> Result<(), Failure> {
     let action = AlarmAction::Deactivate.into();
     let mut disarmed = AlarmResponse::default();

@@ -32,7 +32,7 @@ pub struct AddArguments {
     /// caught up
     #[arg(long)]
     learner: bool,
-    /// The number of its votes when it becomes a voter by itself
+    /// Its voting weight, when it is promoted automatically
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..), conflicts_with = "learner")]
     votes: Option<u32>,
 }
@@ -62,7 +62,7 @@ pub struct UpdateArguments {
 pub struct PromoteArguments {
     /// The id of the learner, as in `member list`
     id: String,
-    /// The number of its votes
+    /// Its voting weight
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     votes: Option<u32>,
     /// Do it even if the reachable members would no longer be a quorum
@@ -75,7 +75,7 @@ pub struct PromoteArguments {
 pub struct ReplaceArguments {
     /// The id of the voter to be replaced
     old: String,
-    /// The id of the learner that gets its place and its votes: added with `member add --learner`,
+    /// The id of the learner that replaces it and gets its voting weight: added with `member add --learner`,
     /// started, and caught up
     new: String,
     /// Do it even if the reachable members would no longer be a quorum

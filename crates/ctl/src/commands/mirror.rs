@@ -31,16 +31,16 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug, clap::Args)]
 #[command(override_usage = "tenure make-mirror [OPTIONS] <DESTINATION>")]
 pub struct MirrorArguments {
-    /// An endpoint of the cluster to copy to, or several with commas between
+    /// The endpoints of the destination cluster, separated by commas
     #[arg(value_name = "DESTINATION")]
     destination: Vec<String>,
-    /// Copy the keys that begin with this
+    /// Copy the keys with this prefix
     #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
     prefix: OsString,
     /// Copy only the changes from this revision on, instead of all keys first
     #[arg(long, value_name = "REVISION", default_value_t = 0)]
     rev: i64,
-    /// Largest transaction for the destination
+    /// Maximum number of operations in a transaction at the destination
     #[arg(long, value_name = "OPERATIONS", default_value_t = 128, value_parser = clap::value_parser!(u32).range(1..))]
     max_txn_ops: u32,
     /// Replace --prefix by this at the destination
@@ -53,7 +53,7 @@ pub struct MirrorArguments {
     at: DestinationOptions,
 }
 
-/// What the keys begin with, here and there.
+/// The key prefixes at the source and at the destination.
 struct Prefixes {
     source: Vec<u8>,
     destination: Vec<u8>,
@@ -77,7 +77,7 @@ struct Mirror<'a> {
     copied: &'a Cell<u64>,
 }
 
-/// `tenure make-mirror`. Ends only with an error.
+/// `tenure make-mirror`. Returns only on error.
 pub(crate) async fn make_mirror(options: &Options, arguments: MirrorArguments) -> Result<(), Failure> {
     let bad_arguments = |message| Failure::new(exit::BAD_ARGUMENTS, message);
     let [endpoints] = &arguments.destination[..] else {
@@ -123,7 +123,7 @@ async fn report(copied: &Cell<u64>) -> Result<(), Failure> {
 }
 
 impl Mirror<'_> {
-    /// Copies all keys as they are at one revision, which it returns.
+    /// Copies all keys as of one revision, which it returns.
     async fn copy_all(&mut self, source: &Options, range: &RangeRequest) -> Result<i64, Failure> {
         let request = RangeRequest { limit: PAGE_KEYS, ..range.clone() };
         let copy = async |pairs| {
@@ -170,7 +170,7 @@ impl Mirror<'_> {
         Request::RequestPut(PutRequest { key, value: pair.value, ..PutRequest::default() })
     }
 
-    /// Writes in one transaction. If its response is lost, it is repeated, which makes no difference.
+    /// Writes in one transaction. If its response is lost, it is retried, which is idempotent.
     async fn write(&mut self, operations: Vec<Request>) -> Result<(), Failure> {
         let count = operations.len() as u64;
         let success =

@@ -11,7 +11,7 @@ pub struct RestoreArguments {
     /// The snapshot, of etcd or of Tenure
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
-    /// The directory to make [default: NAME.etcd]
+    /// The directory to create [default: NAME.etcd]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<OsString>,
     /// Name of the member
@@ -32,7 +32,7 @@ pub struct RestoreArguments {
     /// Raise the revision by this much, so that no client sees a revision again
     #[arg(long, value_name = "COUNT", default_value_t = 0, requires = "mark_compacted")]
     pub bump_revision: u64,
-    /// Have everything up to the new revision count as compacted, so that watches begin again
+    /// Mark everything up to the new revision as compacted, so that watches restart
     #[arg(long)]
     pub mark_compacted: bool,
 }

@@ -1,4 +1,4 @@
-//! `snapshot save`: the state as a file of etcd's database; and `snapshot status`: what is in such a file.
+//! `snapshot save`: the state as an etcd database file; and `snapshot status`: a summary of such a file.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
@@ -53,7 +53,7 @@ pub(crate) async fn save(options: &Options, arguments: &SaveArguments) -> Result
     print(format!("Snapshot saved at {}\nServer version {version}\n", path.display()).as_bytes())
 }
 
-/// Writes the chunks to a file, which is durable then. The last bytes are the checksum of those before them, and are part of the
+/// Writes the chunks to a file, and syncs it. The last bytes are the checksum of those before them, and are part of the
 /// file. Returns the version of the server.
 async fn receive(mut chunks: Streaming<SnapshotResponse>, path: &Path) -> io::Result<String> {
     let mut file: File = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
@@ -85,7 +85,7 @@ pub(crate) fn status(options: &Options, arguments: &StatusArguments) -> Result<(
     print(&printer.status(&status_of(&file).map_err(cannot)?))
 }
 
-/// Examines the file of a database. An error is a sentence.
+/// Examines a database file. An error is a message for the user.
 fn status_of(file: &dyn tenure_bolt::Source) -> Result<SnapshotStatus, String> {
     let size_bytes = tenure_bolt::len_bytes(file).map_err(|error| error.to_string())?;
     let mut status = SnapshotStatus { size_bytes, ..SnapshotStatus::default() };

@@ -24,13 +24,13 @@ pub struct AddArguments {
     /// The name, or the name and the password: NAME:PASSWORD
     #[arg(value_name = "NAME")]
     name: String,
-    /// The password; asked for if it is given nowhere
+    /// The password; prompted for if it is not given
     #[arg(long, value_name = "PASSWORD", default_value = "")]
     new_user_password: String,
-    /// The user logs in by a certificate alone
+    /// The user authenticates only with a client certificate
     #[arg(long)]
     no_password: bool,
-    /// Read the password from a line of standard input, without a question
+    /// Read the password from a line of standard input, without a prompt
     #[arg(long, value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
     interactive: bool,
 }
@@ -41,7 +41,7 @@ pub struct PasswordArguments {
     /// The user
     #[arg(value_name = "NAME")]
     name: String,
-    /// Read the password from a line of standard input, without a question
+    /// Read the password from a line of standard input, without a prompt
     #[arg(long, value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
     interactive: bool,
 }
@@ -126,7 +126,7 @@ async fn call<T>(
     Ok(connection::request(options, kind, call).await?.into_inner())
 }
 
-/// `tenure auth enable`. If the user `root` lacks the role `root`, that is mended first.
+/// `tenure auth enable`. If the user `root` lacks the role `root`, that is granted first.
 pub(crate) async fn enable(options: &Options) -> Result<(), Failure> {
     let printer = UserPrinter::new(options)?;
     let enabled = call(options, Kind::Write, async |mut auth| {
@@ -323,7 +323,7 @@ pub(crate) async fn revoke_permission(
     print(&printer.done(response.header.as_ref(), &text))
 }
 
-/// Asks for a new password, twice; or reads it from a line of standard input.
+/// Prompts for a new password, twice; or reads it from a line of standard input.
 fn new_password(user: &str, is_interactive: bool) -> Result<String, Failure> {
     if !is_interactive {
         return read_line();

@@ -40,7 +40,7 @@ pub struct WatchArguments {
     /// Begin with the events of this revision; 0 for new ones only
     #[arg(long, value_name = "REVISION", default_value_t = 0)]
     rev: i64,
-    /// Also print the previous pair
+    /// Also print the previous key-value
     #[arg(long)]
     prev_kv: bool,
     /// Print progress notifications: up to which revision there were no more events
@@ -82,7 +82,8 @@ impl WatchArguments {
     }
 }
 
-/// `tenure watch`: prints the events until the server ends the watch. `progress` changes when its progress is asked for.
+/// `tenure watch`: prints the events until the server cancels the watch. `progress` changes when a progress
+/// notification is requested.
 pub(crate) async fn watch(
     options: &Options,
     arguments: WatchArguments,
@@ -96,9 +97,9 @@ pub(crate) async fn watch(
     Err(Failure::new(exit::INTERRUPTED, "watch is canceled by the server"))
 }
 
-/// Gives the responses of a watch to `take`, until the server ends it; returns why. When an endpoint fails, the watch resumes on
-/// another one, after the last revision that it was told of: also that of a progress notification, since what lies before it may
-/// be compacted. Those are only given to `take` if they were asked for.
+/// Passes the responses of a watch to `take`, until the server cancels it; returns the reason. When an endpoint fails,
+/// the watch resumes on another one, after the last revision received. That includes the revision of a progress
+/// notification, since earlier ones may be compacted. Notifications are only passed to `take` if they were requested.
 pub(crate) async fn follow(
     options: &Options,
     mut request: WatchCreateRequest,
@@ -113,19 +114,19 @@ pub(crate) async fn follow(
                 response = responses.message() => response?,
                 () = change(&mut progress) => {
                     let ask = RequestUnion::ProgressRequest(WatchProgressRequest {});
-                    // If the stream is broken, the next message says so.
+                    // If the stream is broken, the next message reports it.
                     let _ = requests.send(WatchRequest { request_union: Some(ask) });
                     continue;
                 }
             };
             let Some(response) = response else { return Err(Status::unavailable("the stream has ended")) };
             request.start_revision = next_revision(request.start_revision, &response);
-            // The response to a request for progress is about all watches of the stream.
+            // The response to a progress request applies to all watches of the stream.
             let is_unwanted = is_progress(&response) && !wants_progress && response.watch_id != ALL_WATCHES;
             if response.created && !response.canceled || is_unwanted {
                 continue;
             }
-            // A local failure is no reason to ask another endpoint.
+            // A local failure is no reason to fail over to another endpoint.
             if let Err(failure) = take(&response).await {
                 return Ok(Err(failure));
             }
@@ -154,7 +155,7 @@ async fn open(connection: Connection, create: WatchCreateRequest) -> Result<Stre
     let (requests, stream) = mpsc::unbounded_channel();
     let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
     requests.send(create).map_err(|_| Status::internal("the stream was just made"))?;
-    // A member without a leader reports it, and another one is asked.
+    // A member without a leader reports it, and the watch fails over to another one.
     let mut request = Request::new(UnboundedReceiverStream::new(stream));
     request.metadata_mut().insert("hasleader", "true".parse().map_err(|_| Status::internal("plain text"))?);
     let mut client = WatchClient::new(connection).max_decoding_message_size(usize::MAX);
@@ -164,7 +165,7 @@ async fn open(connection: Connection, create: WatchCreateRequest) -> Result<Stre
 /// The id in a response about all watches of a stream.
 const ALL_WATCHES: i64 = -1;
 
-/// Whether a response says only that nothing else has happened up to its revision.
+/// Whether a response is only a progress notification.
 fn is_progress(response: &WatchResponse) -> bool {
     !response.created && !response.canceled && response.events.is_empty()
 }
@@ -177,7 +178,7 @@ fn next_revision(start: i64, response: &WatchResponse) -> i64 {
         // The watch is for new events: it resumes after the current revision. A watch from a past revision has received
         // nothing yet.
         (None, Some(header)) if start == 0 && response.created => header.revision + 1,
-        // A watch for future events only may be told of a revision before them.
+        // A watch for future events only may be notified of a revision before them.
         (None, Some(header)) if is_progress(response) => start.max(header.revision + 1),
         (None, _) => start,
     }

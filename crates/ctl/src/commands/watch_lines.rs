@@ -1,4 +1,5 @@
-//! `watch --interactive`: each line of standard input begins another watch, or asks all of them for their progress.
+//! `watch --interactive`: each line of standard input starts another watch, or requests the progress of all
+//! watches.
 
 use std::ffi::OsString;
 use std::rc::Rc;
@@ -40,7 +41,7 @@ pub(crate) async fn watch_lines(options: &Options) -> Result<(), Failure> {
     LocalSet::new().run_until(read).await
 }
 
-/// Begins a watch that prints its events beside the others.
+/// Starts a watch that prints its events beside the others.
 fn begin(options: &Rc<Options>, words: Vec<OsString>, asked: watch::Receiver<()>) -> Result<(), Failure> {
     let Line { arguments } = Line::try_parse_from(words.into_iter().skip(1))
         .map_err(|error| Failure::new(exit::BAD_ARGUMENTS, error.render().to_string().trim_end()))?;

@@ -1,4 +1,4 @@
-//! A connection for many requests, each of which is repeated until it is answered.
+//! A connection for many requests, each of which is retried until it gets a response.
 
 use tonic::{Code, Status};
 
@@ -6,23 +6,23 @@ use super::{Connection, Kind, RETRY_PAUSE, describe, exit_code, is_timeout, open
 use crate::Failure;
 use crate::options::Options;
 
-/// A connection to one endpoint after another.
+/// A connection that fails over from one endpoint to the next.
 pub(crate) struct Lasting<'a> {
     options: &'a Options,
     connection: Connection,
-    /// How often it was replaced.
+    /// The number of reconnections.
     replaced: usize,
 }
 
 impl Lasting<'_> {
-    /// Connects to the first endpoint that answers.
+    /// Connects to the first endpoint that responds.
     pub(crate) async fn begin(options: &Options) -> Result<Lasting<'_>, Failure> {
         let connection = request(options, Kind::Read, async |connection| Ok(connection)).await?;
         Ok(Lasting { options, connection, replaced: 0 })
     }
 
-    /// Sends a request until it is answered, on one endpoint after another. It may be executed twice, which must make no
-    /// difference.
+    /// Retries a request until it gets a response, on one endpoint after another. It may be executed twice, so it must
+    /// be idempotent.
     pub(crate) async fn request<T>(
         &mut self,
         call: impl AsyncFn(Connection) -> Result<T, Status>,
@@ -30,7 +30,7 @@ impl Lasting<'_> {
         self.respond(call).await?.map_err(|status| failure(&status))
     }
 
-    /// The same, for a caller that wants to know how the request was refused.
+    /// The same, for a caller that needs the status of a rejected request.
     pub(crate) async fn respond<T>(
         &mut self,
         call: impl AsyncFn(Connection) -> Result<T, Status>,
@@ -61,7 +61,7 @@ fn failure(status: &Status) -> Failure {
     Failure::new(exit_code(status), describe(status))
 }
 
-/// Whether the request may succeed later. A token ends when its server has restarted.
+/// Whether the error is transient. A token becomes invalid when its server restarts.
 fn is_passing(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Unauthenticated)
         || std::error::Error::source(status).is_some()

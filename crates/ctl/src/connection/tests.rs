@@ -18,7 +18,7 @@ use tonic::{Request, Response};
 
 use super::*;
 
-/// How a [`Member`] answers.
+/// How a [`Member`] responds.
 #[derive(Clone, Copy)]
 enum Behaviour {
     Respond,

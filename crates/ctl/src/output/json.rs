@@ -242,7 +242,7 @@ pub(super) fn leases(response: &LeaseLeasesResponse) -> String {
     with_header(response.header.as_ref()).field("leases", Some(leases)).done().0
 }
 
-/// A response that says nothing but that something was done.
+/// A response that has only a header.
 pub(super) fn header(header: Option<&ResponseHeader>) -> String {
     Object::new().field("header", header.map(plain_header)).done().0
 }

@@ -1,4 +1,4 @@
-//! What commands find out besides the responses of members.
+//! The results of commands, other than the members' responses.
 
 use std::time::Duration;
 
@@ -19,10 +19,10 @@ pub(crate) struct EndpointResponse<T> {
     pub(crate) response: T,
 }
 
-/// What is in a snapshot.
+/// The summary of a snapshot.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct SnapshotStatus {
-    /// CRC-32C of the names of all buckets and their pairs.
+    /// CRC-32C of the names of all buckets and their key-values.
     pub(crate) hash: u32,
     pub(crate) revision: i64,
     /// The keys that exist at that revision.

@@ -5,7 +5,7 @@ use crate::Failure;
 use crate::options::Options;
 use crate::output::reports::SnapshotStatus;
 
-/// Formats what is in a snapshot, in the formats that answers of endpoints have.
+/// Formats the summary of a snapshot, in the same formats as the responses of endpoints.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SnapshotPrinter(EndpointFormat);
 

@@ -1,4 +1,4 @@
-//! Many clients that put keys, as fast as they are allowed to.
+//! A load generator: many clients that put keys, up to a rate limit.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -19,27 +19,27 @@ use crate::{Failure, exit};
 
 const SHOW_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What to do.
+/// The parameters of a load.
 pub(super) struct Load {
     pub(super) prefix: Bytes,
     /// Without the prefix.
     pub(super) key_bytes: usize,
     pub(super) value_bytes: usize,
-    /// Each has a connection, to one of the endpoints in turn, and one request at a time.
+    /// Each has a connection, to one of the endpoints (round robin), and one request at a time.
     pub(super) clients: usize,
-    /// All clients together; `None` for as many as they can.
+    /// The rate limit for all clients together; `None` for no limit.
     pub(super) puts_per_s: Option<u32>,
     pub(super) stop: Stop,
 }
 
-/// When to stop, if there is no signal before.
+/// The stop condition, unless a signal arrives first.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Stop {
     After(Duration),
     AfterPuts(u64),
 }
 
-/// What came of it.
+/// The results of a run.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(super) struct Outcome {
     pub(super) latencies_s: Vec<f64>,
@@ -61,11 +61,11 @@ impl Outcome {
     }
 }
 
-/// Says which client puts next, and when.
+/// The rate limiter that schedules the clients' puts.
 struct Turns {
     stop: Stop,
     began: Instant,
-    /// Between two puts.
+    /// The interval between two puts.
     interval: Duration,
     /// How far the clients may lag behind and then catch up.
     slack: Duration,
@@ -105,7 +105,7 @@ impl Turns {
         Some((number, at))
     }
 
-    /// How much is done: seconds or puts, of how many.
+    /// The progress: seconds or puts so far, and the total.
     fn progress(&self) -> (u64, u64) {
         match self.stop {
             Stop::After(duration) => {
@@ -117,7 +117,7 @@ impl Turns {
 }
 
 impl Load {
-    /// Runs it until its end, or until SIGINT or SIGTERM.
+    /// Runs the load to completion, or until SIGINT or SIGTERM.
     pub(super) async fn run(self, options: &Options) -> Result<Outcome, Failure> {
         let mut connections = Vec::new();
         for endpoint in options.endpoints()?.iter().cycle().take(self.clients) {
@@ -141,7 +141,7 @@ impl Load {
     }
 }
 
-/// What the clients share.
+/// The state that the clients share.
 struct Running {
     load: Load,
     options: Options,
@@ -167,7 +167,7 @@ impl Running {
         }
     }
 
-    /// Ends the load at a signal, so that its keys are deleted.
+    /// Stops the load on a signal, so that its keys are deleted.
     fn await_signal(self: Rc<Self>) -> JoinHandle<()> {
         spawn_local(async move {
             if signaled().await.is_ok() {
@@ -176,7 +176,7 @@ impl Running {
         })
     }
 
-    /// For a person who waits.
+    /// Shows the progress to the user.
     fn show_progress(self: Rc<Self>) -> JoinHandle<()> {
         spawn_local(async move {
             while stderr().is_terminal() {
@@ -189,7 +189,7 @@ impl Running {
 }
 
 impl Load {
-    /// The keys of all puts differ, and are in no order.
+    /// The keys of all puts are distinct and unordered.
     fn key(&self, number: u64) -> Bytes {
         let scattered = number.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes();
         let mut key = self.prefix.to_vec();

@@ -1,4 +1,4 @@
-//! How much memory a server takes: it says so in its metrics.
+//! A server's memory usage, from its metrics.
 
 use std::io;
 
@@ -12,7 +12,7 @@ const NAME: &str = "process_resident_memory_bytes";
 /// Metrics are some hundred lines.
 const MAX_RESPONSE_BYTES: u64 = 16 << 20;
 
-/// The resident memory of the first endpoint, `when` seen from the puts.
+/// The resident memory of the first endpoint; `when` is relative to the puts.
 pub(super) async fn resident_bytes(options: &Options, when: &str) -> Result<f64, Failure> {
     let endpoint = options.endpoints()?.first().map_or("", String::as_str);
     let fetched = tokio::time::timeout(options.command_timeout, fetch(options, endpoint)).await;

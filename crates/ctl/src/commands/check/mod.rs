@@ -1,5 +1,5 @@
-//! The command `check`: whether a cluster bears a given load (`perf`), and how much memory a member takes for a given number of
-//! keys (`datascale`). The loads, the limits and the output are etcdctl's.
+//! The command `check`: whether a cluster sustains a given load (`perf`), and how much memory a member uses for a given
+//! number of keys (`datascale`). The loads, the limits and the output are etcdctl's.
 
 mod load;
 mod memory;
@@ -19,7 +19,7 @@ use crate::operations::prefix_end;
 use crate::options::Options;
 use crate::{Failure, exit, print};
 
-/// How long the deletion of the keys, a compaction or a defragmentation may take.
+/// The timeout for deleting the keys, for a compaction, and for a defragmentation.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the load of `check perf` lasts.
 const PERF_DURATION: Duration = Duration::from_mins(1);
@@ -30,7 +30,7 @@ pub struct PerfArguments {
     /// The load: 150 (s), 1,000 (m), 8,000 (l) or 15,000 (xl) puts a second
     #[arg(long, value_name = "LOAD", default_value = "s")]
     load: Size,
-    /// What the keys begin with; there must be no such keys
+    /// The prefix of the keys; no existing key may have it
     #[arg(long, value_name = "PREFIX", default_value = "/etcdctl-check-perf/")]
     prefix: String,
     #[command(flatten)]
@@ -43,7 +43,7 @@ pub struct DatascaleArguments {
     /// The load: 10,000 (s), 100,000 (m), 1,000,000 (l) or 3,000,000 (xl) keys
     #[arg(long, value_name = "LOAD", default_value = "s")]
     load: Size,
-    /// What the keys begin with; there must be no such keys
+    /// The prefix of the keys; no existing key may have it
     #[arg(long, value_name = "PREFIX", default_value = "/etcdctl-check-datascale/")]
     prefix: String,
     #[command(flatten)]
@@ -127,7 +127,7 @@ pub(crate) async fn perf(options: &Options, arguments: PerfArguments) -> Result<
         stop: Stop::After(PERF_DURATION),
     };
     let outcome = load.run(options).await?;
-    // The result counts all the same.
+    // The result is valid anyway.
     if let Err(failure) = clean_up(options, &prefix, cleanup).await {
         print(format!("FAIL: Cleanup failed: {failure}\n").as_bytes())?;
     }
@@ -167,7 +167,7 @@ pub(crate) async fn datascale(options: &Options, arguments: DatascaleArguments) 
     print(format!("PASS: Approximate system memory used : {used_mb:.2} MB.\n").as_bytes())
 }
 
-/// Keys of somebody else would be deleted at the end.
+/// Existing keys under the prefix would be deleted at the end.
 async fn refuse_keys(options: &Options, prefix: &str) -> Result<(), Failure> {
     let (key, range_end) = (prefix.to_owned().into(), prefix_end(prefix.as_bytes()));
     let request = RangeRequest { key, range_end, limit: 1, ..RangeRequest::default() };
@@ -179,7 +179,7 @@ async fn refuse_keys(options: &Options, prefix: &str) -> Result<(), Failure> {
     Err(Failure::new(exit::INVALID_INPUT, message))
 }
 
-/// Deletes the keys, and what the options ask for.
+/// Deletes the keys, and compacts and defragments if requested.
 async fn clean_up(options: &Options, prefix: &str, wanted: CleanupArguments) -> Result<(), Failure> {
     let options = &Options { command_timeout: CLEANUP_TIMEOUT, ..options.clone() };
     let (key, range_end) = (prefix.to_owned().into(), prefix_end(prefix.as_bytes()));
@@ -210,7 +210,7 @@ fn errors(errors: &BTreeMap<String, usize>) -> String {
     ["FAIL: too many errors\n".to_owned()].into_iter().chain(lines).collect()
 }
 
-/// The result of `check perf` in words, and whether it is good.
+/// The result of `check perf` as text, and whether it passed.
 fn verdict(outcome: &Outcome, puts_per_s: u32) -> (String, bool) {
     let (slowest, deviation) = (outcome.slowest_s(), outcome.deviation_s());
     let rate = outcome.latencies_s.len() as f64 / outcome.took.as_secs_f64();

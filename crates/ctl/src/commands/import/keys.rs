@@ -1,4 +1,4 @@
-//! Copies keys and their changes, in the order in which they came about.
+//! Copies keys and their changes, in revision order.
 
 use bytes::Bytes;
 use tenure_api::ApiError;
@@ -18,29 +18,29 @@ use crate::{Failure, exit};
 
 /// How many keys without their values are read at once.
 const PAGE_KEYS: i64 = 10_000;
-/// What servers allow in a transaction unless they are told otherwise.
+/// The servers' default limit of operations in a transaction.
 const MAX_TXN_OPS: usize = 128;
 
 pub(super) struct Copier<'a> {
     pub(super) old: &'a Options,
     pub(super) new: &'a Options,
-    /// To the new cluster.
+    /// The connection to the new cluster.
     pub(super) connection: Lasting<'a>,
     pub(super) leases: &'a Leases<'a>,
 }
 
-/// A write that makes a key what it is.
+/// A write that reproduces the creation or the last change of a key.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct Step {
-    /// In the old cluster.
+    /// The revision in the old cluster.
     revision: i64,
     key: Bytes,
     /// It was changed later, so its value then is no longer known.
     is_creation: bool,
 }
 
-/// Locks and elections go by the order in which keys were created, other clients by that of the last changes. To keep both, a key
-/// that was changed is written twice.
+/// Locks and elections depend on the order of create revisions, other clients on that of mod revisions. To preserve
+/// both, a key that was modified is written twice.
 fn steps(pair: KeyValue) -> impl Iterator<Item = Step> {
     let KeyValue { key, create_revision, mod_revision, .. } = pair;
     let creation = Step { revision: create_revision, key: key.clone(), is_creation: true };
@@ -49,7 +49,7 @@ fn steps(pair: KeyValue) -> impl Iterator<Item = Step> {
 }
 
 impl Copier<'_> {
-    /// Copies all keys as they are at one revision. Returns that, and their number.
+    /// Copies all keys as of one revision. Returns that revision, and the number of keys.
     pub(super) async fn copy_all(&mut self) -> Result<(i64, usize), Failure> {
         let request = RangeRequest { limit: PAGE_KEYS, keys_only: true, ..everything() };
         let (mut steps_to_do, mut count) = (Vec::new(), 0);
@@ -70,7 +70,7 @@ impl Copier<'_> {
         Ok((revision, count))
     }
 
-    /// The pairs that the steps write.
+    /// The key-values that the steps write.
     async fn pairs(
         &self,
         old: &mut Lasting<'_>,
@@ -101,7 +101,7 @@ impl Copier<'_> {
         steps.iter().map(pair).collect()
     }
 
-    /// Repeats changes, those of one revision in one transaction.
+    /// Replays changes, those of one revision in one transaction.
     pub(super) async fn repeat(&mut self, events: &[Event]) -> Result<(), Failure> {
         for events in transactions(events, MAX_TXN_OPS) {
             self.write(events.iter().map(Change::from).collect()).await?;
@@ -109,12 +109,12 @@ impl Copier<'_> {
         Ok(())
     }
 
-    /// Writes in one transaction. If its response is lost, it is repeated, which makes no difference.
+    /// Writes in one transaction. If its response is lost, it is retried, which is idempotent.
     async fn write(&mut self, changes: Vec<Change>) -> Result<(), Failure> {
         loop {
             let mut success = Vec::new();
             for change in &changes {
-                // The old cluster has deleted the keys of leases that have ended.
+                // The old cluster has deleted the keys of leases that have expired or were revoked.
                 let is_gone = match change.lease() {
                     0 => false,
                     lease => !self.leases.provide(lease).await?,

@@ -18,7 +18,7 @@ use crate::connection::{Lasting, describe};
 use crate::options::Options;
 use crate::{Failure, exit};
 
-/// How often is looked which leases are due.
+/// How often to check which leases are due.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) struct Leases<'a>(Mutex<Both<'a>>);
@@ -39,8 +39,8 @@ struct Lease {
 }
 
 impl Lease {
-    /// Of a lease that was just granted or renewed. A third of the time later, as clients do it, it is renewed again if it was
-    /// renewed in the old cluster; so two thirds remain at any time, which is enough for its client to come over.
+    /// For a lease that was just granted or renewed. After a third of its TTL, as clients do, it is renewed again if it
+    /// was renewed in the old cluster; so two thirds remain at any time, which is enough for its client to switch over.
     fn with(ttl_s: i64) -> Lease {
         let (now, ttl) = (Instant::now(), Duration::from_secs(ttl_s.max(0) as u64));
         Lease { ends: now + ttl, due: now + renewal_interval(ttl_s) }
@@ -70,7 +70,7 @@ impl Leases<'_> {
         self.0.lock().await.known.len()
     }
 
-    /// Whether the lease has not ended in the old cluster. Then the new one has it too.
+    /// Whether the lease still exists in the old cluster. If so, the new one has it too.
     pub(super) async fn provide(&self, id: i64) -> Result<bool, Failure> {
         let mut both = self.0.lock().await;
         if both.known.contains_key(&id) { Ok(true) } else { both.grant(id).await }
@@ -84,7 +84,8 @@ impl Leases<'_> {
         });
     }
 
-    /// Renews leases that are renewed in the old cluster, and ends those that have ended there. Returns only with a failure.
+    /// Renews leases that are renewed in the old cluster, and revokes those that are gone there. Returns only on
+    /// failure.
     pub(super) async fn keep(&self) -> Result<(), Failure> {
         loop {
             tokio::time::sleep(LOOK_INTERVAL).await;
@@ -99,7 +100,7 @@ impl Leases<'_> {
 }
 
 impl Both<'_> {
-    /// What remains of a lease in the old cluster, and what it had at first, in seconds; `None` if it has ended.
+    /// The remaining and the granted TTL of a lease in the old cluster, in seconds; `None` if it is gone.
     async fn remaining(&mut self, id: i64) -> Result<Option<(i64, i64)>, Failure> {
         let request = LeaseTimeToLiveRequest { id, keys: false };
         let ask = async |connection| LeaseClient::new(connection).lease_time_to_live(request).await;
@@ -107,7 +108,7 @@ impl Both<'_> {
         Ok((response.ttl >= 0).then_some((response.ttl, response.granted_ttl)))
     }
 
-    /// Grants a lease as the old cluster has it; `false` if it has ended there.
+    /// Grants a lease as the old cluster has it; `false` if it is gone there.
     async fn grant(&mut self, id: i64) -> Result<bool, Failure> {
         let Some((remaining, granted)) = self.remaining(id).await? else {
             return Ok(false);
@@ -131,7 +132,7 @@ impl Both<'_> {
         };
         let left = lease.ends.saturating_duration_since(Instant::now());
         if Duration::from_secs(remaining as u64) <= left {
-            // Nobody has renewed it.
+            // It has not been renewed.
             self.known.insert(id, Lease { due: Instant::now() + (left / 3).max(LOOK_INTERVAL), ..lease });
             return Ok(());
         }
@@ -153,13 +154,13 @@ impl Both<'_> {
     }
 }
 
-/// A client renews its lease after a third of its time, so more than half of it remains: such a lease keeps its time to live. Any
-/// other one has the time that remains, which was rounded down.
+/// A client renews its lease after a third of its TTL, so more than half of it remains: such a lease keeps its full
+/// TTL. Any other one gets its remaining TTL, which was rounded down.
 fn ttl(remaining: i64, granted: i64) -> i64 {
     if remaining > granted / 2 { granted } else { remaining + 1 }
 }
 
-/// The response; or `value` if the server has refused with `expected`.
+/// The response; or `value` if the server returned the error `expected`.
 fn unless<T>(response: Result<T, Status>, expected: ApiError, value: T) -> Result<T, Failure> {
     match response {
         Err(status) if status.message() == expected.message() => Ok(value),

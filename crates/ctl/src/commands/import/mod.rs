@@ -1,7 +1,7 @@
-//! The command `import`: copies a cluster that goes on serving into a new one, over the API alone.
+//! The command `import`: copies a live cluster into a new one, over the API alone.
 //!
-//! First [`keys`] copies all keys as they are at one revision. With `--follow`, each later change is then repeated, while
-//! [`leases`] sees to it that the leases of the new cluster live as long as those of the old one.
+//! First [`keys`] copies all keys as of one revision. With `--follow`, each later change is then replayed, while
+//! [`leases`] ensures that the leases of the new cluster live as long as those of the old one.
 
 mod keys;
 mod leases;
@@ -25,10 +25,11 @@ use crate::{Failure, exit, print};
 #[derive(Clone, Debug, clap::Args)]
 #[command(override_usage = "tenure import --endpoints <OLD> [OPTIONS] [NEW]")]
 pub struct ImportArguments {
-    /// An endpoint of the new cluster, or several with commas between
+    /// The endpoints of the new cluster, separated by commas
     #[arg(value_name = "NEW", default_value = "127.0.0.1:2379")]
     new: String,
-    /// Then repeat each change, until SIGINT or SIGTERM: the import ends when it has all that was written before
+    /// Then replay each change until SIGINT or SIGTERM: the import exits once it has copied all writes before the
+    /// signal
     #[arg(long)]
     follow: bool,
     #[command(flatten)]
@@ -91,7 +92,7 @@ async fn tell_what_is_missing(old: &Options) -> Result<(), Failure> {
     print(users.as_bytes())
 }
 
-/// Repeats the changes after a revision, until a signal.
+/// Replays the changes after a revision, until a signal.
 async fn copy_changes(old: &Options, copier: &mut Copier<'_>, revision: i64) -> Result<(), Failure> {
     print(b"Following the changes. When the clients of the old cluster have stopped, end this with SIGINT (Ctrl-C).\n")?;
     let RangeRequest { key, range_end, .. } = everything();
@@ -111,8 +112,8 @@ async fn copy_changes(old: &Options, copier: &mut Copier<'_>, revision: i64) -> 
     }
 }
 
-/// Waits for a signal, and then until everything is copied that was written before it. Each revision has a change, so the last
-/// one tells.
+/// Waits for a signal, and then until everything is copied that was written before it. Each revision has a change, so
+/// the last copied change shows the progress.
 async fn until_level(
     old: &Options,
     leases: &Leases<'_>,
