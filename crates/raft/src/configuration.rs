@@ -16,7 +16,7 @@ use crate::NodeId;
 pub enum Quorum {
     /// To elect a leader.
     Election,
-    /// To commit an entry; also to go on leading, and to confirm a read.
+    /// To commit an entry; also to remain leader, and to confirm a read.
     Commit,
 }
 
@@ -31,7 +31,7 @@ pub struct Quorums {
     pub commit_votes: u64,
 }
 
-/// One set of voters, each with the number of votes it has (after Gifford; one unless said otherwise).
+/// One set of voters, each with the number of votes it has (after Gifford; one unless configured otherwise).
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(from = "crate::codec::DecodedVoters"))]

@@ -31,7 +31,7 @@ pub enum Effect {
         /// The index the state must have reached.
         index: Index,
     },
-    /// The read was not confirmed; it has no effect, so it can be asked again.
+    /// The read was not confirmed; it has no effect, so it can be retried.
     ReadFailed {
         /// As [`Node::read_index`](crate::Node::read_index) returned it.
         read: ReadId,
@@ -84,7 +84,7 @@ pub enum Effect {
 pub enum StepDownReason {
     /// A message named a higher term.
     HigherTerm,
-    /// No quorum has answered for an election timeout.
+    /// No quorum has responded for an election timeout.
     LostQuorum,
     /// The leader's own disk has not finished a write for too long.
     DiskStalled,
@@ -189,7 +189,7 @@ pub enum Event {
 /// Why a vote was refused.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum VoteRefusal {
-    /// A leader was heard less than an election timeout ago (thesis §4.2.3).
+    /// A message from a leader arrived less than an election timeout ago (thesis §4.2.3).
     LeaderAlive,
     /// The vote of this term has already been granted (paper §5.2).
     AlreadyVoted,

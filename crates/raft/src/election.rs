@@ -13,7 +13,7 @@ use crate::{
 impl Node {
     // ---- Timeouts -----------------------------------------------------------------------------------
 
-    /// No leader was heard in time, or a campaign failed.
+    /// No message from a leader arrived in time, or a campaign failed.
     pub(crate) fn on_election_timeout(&mut self) {
         if self.may_campaign() && !self.is_disk_stalled() {
             self.pre_campaign();
@@ -32,8 +32,8 @@ impl Node {
         self.reset_election_deadline();
     }
 
-    /// The connection to the leader broke. If the leader is dead, there is no use in waiting for the whole timeout.
-    /// If it is alive, the servers that still hear it will refuse the PreVote that follows. The random delay keeps
+    /// The connection to the leader broke. If the leader is dead, there is no use in waiting for the whole timeout. If
+    /// it is alive, the servers that still receive from it will refuse the PreVote that follows. The random delay keeps
     /// the followers of a dead leader from splitting the vote.
     pub(crate) fn on_leader_unreachable(&mut self) {
         let delay_us = self.random.below(self.options.broken_connection_spread_us);
@@ -157,7 +157,7 @@ impl Node {
     fn count_votes(&mut self) {
         let campaign = match &self.role {
             Role::PreCandidate(campaign) => campaign,
-            // Its requests are sent as soon as its own vote is durable. So answers can arrive before the report that
+            // Its requests are sent as soon as its own vote is durable. So replies can arrive before the report that
             // the write is done. They are kept, and counted with its own vote.
             Role::Candidate(campaign) if self.outbox.is_hard_state_durable() => campaign,
             Role::Candidate(_) | Role::Follower(_) | Role::Leader(_) => return,
@@ -200,8 +200,8 @@ impl Node {
 
     // ---- Votes --------------------------------------------------------------------------------------
 
-    /// Whether this server leads with a quorum behind it, or has heard a leader within the minimum
-    /// election timeout.
+    /// Whether this server leads with a quorum behind it, or has received from a leader within the minimum election
+    /// timeout.
     pub(crate) fn leader_is_alive(&self) -> bool {
         match &self.role {
             Role::Leader(_) => true,
@@ -290,16 +290,16 @@ impl Node {
         }
     }
 
-    /// The reply has our term, so it answers our only campaign in that term.
+    /// The reply has our term, so it belongs to our only campaign in that term.
     pub(crate) fn on_request_vote_reply(&mut self, from: NodeId, granted: bool) {
         let Role::Candidate(campaign) = &mut self.role else { return };
         let is_first_refusal = !granted && campaign.votes.values().all(|&granted| granted);
         *campaign.votes.entry(from).or_default() |= granted;
         if is_first_refusal {
-            // Its PreVote was granted, so the voter has just voted for a rival. If the rival wins, it will be heard at
-            // once. After a split vote, waiting for a full timeout gains nothing. The next attempt comes within ten
-            // times the time that this reply took. That includes our own disk write, because the rival's voters write
-            // too. With that spread a second split vote is rare.
+            // Its PreVote was granted, so the voter has just voted for a rival. If the rival wins, its messages will
+            // arrive at once. After a split vote, waiting for a full timeout gains nothing. The next attempt comes
+            // within ten times the time that this reply took. That includes our own disk write, because the rival's
+            // voters write too. With that spread a second split vote is rare.
             let spread_us = 10 * self.now.since_us(campaign.began);
             let spread_us = spread_us.max(self.options.broken_connection_spread_us);
             let soon = self.now.after(1 + self.random.below(spread_us));
@@ -342,9 +342,9 @@ impl Node {
         self.role = Role::Follower(Follower::new(self.now, None));
     }
 
-    /// If this server leads, checks that it still may. If a quorum has not answered for an election timeout, the leader
-    /// steps down at the next input of any kind, so that voters are free to elect another one (thesis §6.2). It also
-    /// steps down if its disk has stalled.
+    /// If this server leads, checks that it still may. If a quorum has not responded for an election timeout, the
+    /// leader steps down at the next input of any kind, so that voters are free to elect another one (thesis §6.2). It
+    /// also steps down if its disk has stalled.
     pub(crate) fn check_leadership(&mut self) {
         let Role::Leader(leader) = &self.role else { return };
         let quorum_until =

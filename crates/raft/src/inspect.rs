@@ -109,7 +109,7 @@ impl Node {
         Some(term.min(most))
     }
 
-    /// For how long this server has neither led nor heard a leader.
+    /// For how long this server has neither led nor received from a leader.
     pub fn leaderless_us(&self, now: Time) -> u64 {
         if let Role::Leader(_) = self.role { 0 } else { now.since_us(self.leader_seen_at) }
     }
@@ -131,9 +131,9 @@ impl Node {
 
 /// A leader, and what it knows of its followers.
 impl Node {
-    /// The lowest index that any follower which still answers needs, so that the caller can keep the log that far back
+    /// The lowest index that any follower which still responds needs, so that the caller can keep the log that far back
     /// for a while. A follower that receives a snapshot needs the first index after it. None if this server does not
-    /// lead, or no follower answers.
+    /// lead, or no follower responds.
     pub fn oldest_needed_index(&self) -> Option<Index> {
         let needed = self.responsive_followers().map(|progress| match &progress.state {
             ProgressState::Snapshot(stream) => stream.snapshot.last_included.index.next(),
@@ -142,7 +142,7 @@ impl Node {
         needed.min()
     }
 
-    /// The snapshots that are being sent to followers which still answer. The caller should keep each until it is
+    /// The snapshots that are being sent to followers which still respond. The caller should keep each until it is
     /// installed there: otherwise the transfer starts again, with a newer one. Empty on other servers.
     pub fn snapshots_sent(&self) -> impl Iterator<Item = EntryId> + '_ {
         self.responsive_followers().filter_map(|progress| match &progress.state {

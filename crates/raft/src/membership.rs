@@ -55,7 +55,7 @@ pub enum ChangeError {
         needed: u64,
         /// The total number of votes.
         of: u64,
-        /// The votes of the servers that have answered recently.
+        /// The votes of the servers that have responded recently.
         reachable: u64,
     },
 }
@@ -65,7 +65,7 @@ impl Node {
     /// same; the rest follows automatically. The change is done when a configuration with these voters and without old
     /// ones is committed. Until then it may be lost if this server loses its leadership.
     ///
-    /// A change is refused if the servers that answer would not be a quorum afterwards, unless `force` is set.
+    /// A change is refused if the servers that respond would not be a quorum afterwards, unless `force` is set.
     pub fn change_membership(
         &mut self,
         now: Time,
@@ -111,7 +111,7 @@ impl Leading<'_> {
         self.log.configuration_index() <= self.log.commit_index
     }
 
-    /// Whether the voters that have answered recently could elect and commit by themselves.
+    /// Whether the voters that have responded recently could elect and commit by themselves.
     fn check_reachable(&self, voters: &Voters) -> Result<(), ChangeError> {
         let limit_us = self.options.election_timeout_us;
         let responds = |id: NodeId| {
@@ -168,7 +168,7 @@ impl Leading<'_> {
                 target.voters = target.voters.with_voter(id, votes);
             }
         }
-        // If it is refused, it is tried again at the next drain: a quorum may answer later.
+        // If it is refused, it is tried again at the next drain: a quorum may respond later.
         target.voters != self.configuration().voters && self.begin_change(&target, false).is_ok()
     }
 

@@ -57,8 +57,8 @@ pub enum Message {
     RequestVote {
         /// The candidate's last entry.
         last: EntryId,
-        /// Set when the leader itself asked for this election (thesis §3.10): voters then ignore that they heard a
-        /// leader recently.
+        /// Set when the leader itself asked for this election (thesis §3.10): voters then ignore that they received
+        /// from a leader recently.
         leadership_transfer: bool,
     },
     /// The response to RequestVote.
@@ -89,8 +89,8 @@ pub enum Message {
         /// The round of the heartbeat.
         round: Round,
     },
-    /// Tells the commit index when there are no entries to send it with. Never answered: it may be lost, because the
-    /// next append or heartbeat contains the same.
+    /// Carries the commit index when there are no entries to send it with. Never acknowledged: it may be lost, because
+    /// the next append or heartbeat contains the same.
     CommitNotice {
         /// As in a heartbeat: no further than the receiver is known to agree with the leader's log.
         commit_index: Index,
@@ -129,7 +129,7 @@ pub enum Message {
     },
 }
 
-/// The two answers to AppendEntries.
+/// The two replies to AppendEntries.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum AppendReply {
@@ -174,7 +174,7 @@ pub enum SnapshotReply {
 }
 
 impl Message {
-    /// Whether a server may answer this. Replies and notices are never answered, so two servers cannot exchange
+    /// Whether a server may reply to this. Replies and notices never get a reply, so two servers cannot exchange
     /// messages endlessly.
     pub fn is_request(&self) -> bool {
         match self {

@@ -104,7 +104,7 @@ pub struct Node {
     pub(crate) incoming: Option<IncomingSnapshot>,
     /// See [`Node::pause_apply`].
     pub(crate) is_apply_paused: bool,
-    /// When this server last heard a leader or last led; initially, when it started.
+    /// When this server last received from a leader or last led; initially, when it started.
     pub(crate) leader_seen_at: Time,
     pub(crate) next_read: u64,
 }
@@ -204,7 +204,7 @@ impl Node {
     }
 
     /// Appends a command to the leader's log and returns its entry. The entry may still be lost if this server loses
-    /// its leadership. [`Pending`](crate::Pending) tells the outcome.
+    /// its leadership. [`Pending`](crate::Pending) reports the outcome.
     pub fn propose(&mut self, now: Time, command: Bytes) -> Result<EntryId, ProposeError> {
         let mut leading = self.take_proposal(now)?;
         let Options { max_command_bytes, max_uncommitted_bytes, .. } = *leading.options;
@@ -301,7 +301,7 @@ impl Node {
     }
 
     /// A message was certainly not sent, because the caller's queue to its receiver is full. Its content is sent again
-    /// once the receiver has answered something.
+    /// once the receiver has replied to any message.
     pub fn on_not_sent(&mut self, now: Time, envelope: &Envelope) {
         self.observe(now);
         if envelope.term == self.current_term()

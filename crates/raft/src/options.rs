@@ -3,15 +3,15 @@
 /// Settings of a [`Node`](crate::Node). Durations are in microseconds, sizes in bytes.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Options {
-    /// The minimum time that a follower waits for a leader. Also how long a leader continues
-    /// without replies from a quorum, and how long a voter refuses other candidates after it heard a leader.
+    /// The minimum time that a follower waits for a leader. Also how long a leader continues without replies from a
+    /// quorum, and how long a voter refuses other candidates after it received from a leader.
     pub election_timeout_us: u64,
     /// The maximum additional wait. Each wait is randomized, so that split votes are rare (paper §5.2). It
     /// must be much longer than an election takes; otherwise a second election begins before the first has
     /// ended.
     pub election_spread_us: u64,
     /// If set, a server that has just started waits only between this and twice this for a leader, so that a new or
-    /// restarted cluster is available sooner. A leader that others hear is safe from it: it begins with a pre-vote
+    /// restarted cluster is available sooner. A leader that others can reach is safe from it: it begins with a pre-vote
     /// (thesis §9.6).
     pub first_election_timeout_us: Option<u64>,
     /// How often a leader sends heartbeats. Much less than the election timeout.
@@ -98,7 +98,7 @@ impl Options {
         self.max_recent_bytes / 32
     }
 
-    /// How long a follower may leave everything unanswered before it is asked how far it has come.
+    /// How long a follower may leave everything unacknowledged before it is probed for its progress.
     pub(crate) fn retransmit_after_us(&self) -> u64 {
         (3 * self.heartbeat_interval_us).max(self.election_timeout_us / 2)
     }

@@ -1,9 +1,9 @@
 //! Quorum calculations: pure functions of a configuration and of one value for each server.
 //!
-//! One function, [`quorum_value`], serves every decision that needs a quorum: the commit index (over match
-//! indexes, paper §5.3), check-quorum (over the times when each server was last heard), ReadIndex (over the rounds that
-//! each has answered), elections (over votes). For a joint configuration it is the minimum of both sets of voters
-//! (paper §6), so callers need not know about joint consensus.
+//! One function, [`quorum_value`], serves every decision that needs a quorum: the commit index (over match indexes,
+//! paper §5.3), check-quorum (over the times when each server last responded), ReadIndex (over the rounds that each has
+//! acknowledged), elections (over votes). For a joint configuration it is the minimum of both sets of voters (paper
+//! §6), so callers need not know about joint consensus.
 
 use std::collections::BTreeMap;
 
@@ -54,7 +54,7 @@ pub enum VoteResult {
     Pending,
 }
 
-/// Counts votes. Servers that are not voters or have not answered do not count; each voter counts once, however often
+/// Counts votes. Servers that are not voters or have not responded do not count; each voter counts once, however often
 /// its reply arrived.
 pub fn vote_result(configuration: &Configuration, votes: &BTreeMap<NodeId, bool>) -> VoteResult {
     let granted = quorum_value(configuration, Quorum::Election, |id| votes.get(&id) == Some(&true));

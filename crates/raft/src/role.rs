@@ -45,9 +45,9 @@ impl std::fmt::Display for RoleKind {
 /// A follower's data.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Follower {
-    /// The leader of this term, once it has been heard.
+    /// The leader of this term, once a message from it has arrived.
     pub(crate) leader_id: Option<NodeId>,
-    /// When the leader was last heard; none after the connection to it broke.
+    /// When the last message from the leader arrived; none after the connection to it broke.
     pub(crate) heard_at: Option<Time>,
     pub(crate) election_deadline: Time,
     /// The highest commit index that the leader of this term has sent. It may come from an out-of-order append; it is
@@ -55,12 +55,13 @@ pub(crate) struct Follower {
     pub(crate) leader_commit: Index,
     /// Appends that arrived before their predecessors.
     pub(crate) out_of_order: OutOfOrderAppends,
-    /// Reads for which the leader has been asked.
+    /// Reads for which a read index has been requested from the leader.
     pub(crate) reads: BTreeSet<ReadId>,
 }
 
 impl Follower {
-    /// A follower without a leader, or one that has just heard `leader_id`. Its election deadline is not set yet.
+    /// A follower without a leader, or one that has just received from `leader_id`. Its election deadline is not set
+    /// yet.
     pub(crate) fn new(now: Time, leader_id: Option<NodeId>) -> Follower {
         Follower {
             leader_id,
@@ -92,8 +93,8 @@ pub(crate) struct Leader {
     /// The state of every other member.
     pub(crate) progress: BTreeMap<NodeId, Progress>,
     pub(crate) heartbeat_deadline: Time,
-    /// A quorum has answered recently enough to lead until then at least: every reply postpones the deadline. A change of
-    /// the voters resets it.
+    /// A quorum has responded recently enough to lead until then at least: every reply postpones the deadline. A change
+    /// of the voters resets it.
     pub(crate) quorum_until: Time,
     /// The index of the no-op entry that began the term: reads wait until it is committed.
     pub(crate) first_index_of_term: Index,

@@ -19,7 +19,7 @@ use crate::workload::{ClientResponse, Content, LeaseAction, LockStep, Response};
 pub enum Mark {
     /// A leader was elected.
     Elected,
-    /// A leader stepped down because no quorum answered.
+    /// A leader stepped down because no quorum responded.
     LostQuorum,
     /// A leader stepped down because its disk stalled.
     DiskStalled,
@@ -55,7 +55,7 @@ pub enum Mark {
     LogWaited,
     /// There was no space for a checkpoint, or a chunk of one.
     NoCheckpoint,
-    /// A member told another one whether it is short of space.
+    /// A member reported to another one whether it is low on space.
     ToldOfSpace,
     /// The network was partitioned.
     Partitioned,
@@ -81,7 +81,7 @@ pub enum Mark {
     Misread,
     /// A membership change was refused for lack of a quorum.
     QuorumKept,
-    /// A linearizable read was answered.
+    /// A linearizable read was served.
     ReadCompleted,
     /// A leader was asked for a read index during a transfer of leadership.
     ReadDuringTransfer,
@@ -95,7 +95,7 @@ pub enum Mark {
     Forwarded,
     /// The leader returned a forwarded write.
     ForwardRefused,
-    /// A client was told that an operation was certainly not executed.
+    /// A client was notified that an operation was certainly not executed.
     NotDone,
     /// The outcome of an operation is unknown to its client.
     Unknown,
@@ -107,7 +107,7 @@ pub enum Mark {
     AppliedBeside,
     /// A watcher received events.
     WatchTold,
-    /// A watcher was told that the revisions it waited for are compacted.
+    /// A watcher was notified that the revisions it waited for are compacted.
     WatchForgotten,
     /// A lease was renewed.
     LeaseRenewed,
@@ -125,7 +125,7 @@ pub enum Mark {
     ValueFileDropped,
     /// A member sent another one values for a repair.
     RepairServed,
-    /// A member that could not apply an entry asked for a snapshot.
+    /// A member that could not apply an entry requested a snapshot.
     SnapshotRequested,
 }
 

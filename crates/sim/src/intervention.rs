@@ -1,5 +1,5 @@
-//! What somebody outside a run can do to it, besides the faults that its plan draws: a scene's script, or a person who
-//! tries things out.
+//! External interventions in a run, besides the faults that its plan draws: a scene's script, or a person who tries
+//! things out.
 
 use tenure_disk::Crash;
 use tenure_replica::MemberChange;
@@ -104,7 +104,7 @@ pub enum Intervention {
         /// The write.
         action: Action,
     },
-    /// It sends its last write to a member again, whether or not it was answered.
+    /// It sends its last write to a member again, whether or not it got a response.
     SendAgain {
         /// The machine.
         machine: usize,

@@ -16,7 +16,7 @@ pub struct Plan {
     pub spares: usize,
     /// The duration of the phase with faults.
     pub faults_us: u64,
-    /// After the faults: how long a healed majority may be without progress, until it has answered a write.
+    /// After the faults: how long a healed majority may be without progress, until it has acknowledged a write.
     pub progress_within_us: u64,
     /// The same for the whole healed cluster, without load, until all members are equal.
     pub convergence_within_us: u64,
@@ -28,7 +28,8 @@ pub struct Plan {
     pub watchers: usize,
     /// The number of additional clients that hold leases.
     pub lease_clients: usize,
-    /// The number of users besides `root`, whose permissions operators change. Without any, nobody enables users.
+    /// The number of users besides `root`, whose permissions operators change. Without any, authentication is never
+    /// enabled.
     pub users: usize,
     /// The network.
     pub network: NetworkPlan,
@@ -125,7 +126,7 @@ pub struct ClientPlan {
     pub value_bytes: usize,
     /// The relative frequency of each kind of operation.
     pub weights: Weights,
-    /// The probability that a client stays with the member that answered it, in millionths.
+    /// The probability that a client stays with the member that served it, in millionths.
     pub loyalty_ppm: u32,
 }
 

@@ -26,7 +26,7 @@ const LONGEST_TRANSFER: u64 = 4;
 /// The number of long messages that a follower may have to wait for: one that a former leader has sent, and the one that it
 /// needs.
 const LONG_MESSAGES: u64 = 2;
-/// So many events without progress are a storm: members answer each other without end.
+/// So many events without progress are a storm: members reply to each other without end.
 const MAX_IDLE_EVENTS: u64 = 1 << 19;
 /// How often a run checks whether a phase is over.
 const LOOK_US: u64 = 10_000;
@@ -45,7 +45,7 @@ pub struct Report {
     pub events: u64,
     /// The number of operations that clients began.
     pub operations: u64,
-    /// The number of those that were answered.
+    /// The number of those that got a response.
     pub answered: u64,
     /// The number of committed entries.
     pub committed: u64,
@@ -99,15 +99,15 @@ enum Phase {
     Before,
     /// Faults happen.
     Faults,
-    /// An operator has asked for a last change.
+    /// An operator has requested a last change.
     LastChange,
-    /// The healed majority has to answer a write.
+    /// The healed majority has to acknowledge a write.
     Progress,
     /// All machines are healed, and have to agree on one configuration…
     Settling,
     /// …until no lease is left and all watchers are up to date…
     Waiting,
-    /// …and to answer once more…
+    /// …and to respond once more…
     Answering,
     /// …until no message is in flight…
     Quiet,
@@ -290,7 +290,7 @@ impl Run {
         }
     }
 
-    /// Not every machine of the majority must answer: one may have to catch up while the others make progress.
+    /// Not every machine of the majority must respond: one may have to catch up while the others make progress.
     fn heal_majority(&mut self) {
         let machines = self.world.heal_majority();
         self.probes = self.world.send_probes(&machines);
@@ -310,7 +310,7 @@ impl Run {
             Phase::Led => world.agreed_leader().is_some(),
             // An earlier request may still remove the member.
             Phase::Changing => self.moved.is_none_or(|(id, before)| {
-                // It answers when it has applied the change, which may reach it in a checkpoint.
+                // It responds when it has applied the change, which may reach it in a checkpoint.
                 let may_be_late =
                     LONGEST_TRANSFER * world.checkpoint_us() > world.plan().replica.request_timeout_us;
                 world.changes_made() != before

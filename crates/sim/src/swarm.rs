@@ -51,11 +51,11 @@ impl Plan {
         let spares = if faults.member_change_us.is_some() { random.between(0, 3) as usize } else { 0 };
         let clients = client_plan(&mut random, replica.request_timeout_us, faults_us);
         if replica.raft.max_append_bytes <= clients.value_bytes {
-            // A member that replicates one entry at a time must not accept more of them than clients wait for: it
-            // would only commit entries that their clients have given up.
+            // A member that replicates one entry at a time must not accept more of them than clients wait for: it would
+            // only commit entries whose clients have timed out.
             replica.raft.max_uncommitted_bytes = 1_000;
         }
-        // The same holds for a slow link: what waits to be committed must have been sent before its clients give up.
+        // The same holds for a slow link: what waits to be committed must have been sent before its clients time out.
         let timeout_us = clients.timeout_us.min(replica.request_timeout_us);
         let sendable_bytes = network.bandwidth_bytes_per_s.saturating_mul(timeout_us) / SECOND_US / 4;
         replica.raft.max_uncommitted_bytes =

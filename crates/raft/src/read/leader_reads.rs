@@ -3,10 +3,10 @@
 
 use crate::{Index, NodeId, ReadId, Round};
 
-/// The server that asked for a read index.
+/// The server that requested a read index.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Reader {
-    /// The follower that asked, or none for this server.
+    /// The requesting follower, or none for this server.
     pub(crate) follower: Option<NodeId>,
     pub(crate) read: ReadId,
 }
@@ -64,7 +64,7 @@ impl LeaderReads {
         self.confirming.as_ref().map(|batch| batch.round)
     }
 
-    /// The reads of the current round, which a quorum has answered.
+    /// The reads of the current round, which a quorum has acknowledged.
     pub(crate) fn take_confirmed(&mut self) -> Option<Batch> {
         self.confirming.take()
     }

@@ -26,8 +26,8 @@ pub enum ReadError {
 }
 
 impl Node {
-    /// Requests the read index for a new read. Answered by [`Effect::ReadReady`] or [`Effect::ReadFailed`] — or not at
-    /// all if messages are lost: the caller needs its own deadline.
+    /// Requests the read index for a new read. Completed by [`Effect::ReadReady`] or [`Effect::ReadFailed`] — or not
+    /// at all if messages are lost: the caller needs its own deadline.
     pub fn read_index(&mut self, now: Time) -> Result<ReadId, ReadError> {
         self.observe(now);
         self.check_leadership();
@@ -66,7 +66,7 @@ impl Node {
         }
     }
 
-    /// The leader has answered. Only a follower has such reads: they fail when its role changes.
+    /// The leader has responded. Only a follower has such reads: they fail when its role changes.
     pub(crate) fn on_read_index_reply(&mut self, read: ReadId, index: Option<Index>) {
         if let Role::Follower(follower) = &mut self.role
             && follower.reads.remove(&read)
@@ -94,7 +94,7 @@ impl Node {
 }
 
 impl Leading<'_> {
-    /// Finishes the current round if a quorum has answered it, and begins the next if reads wait.
+    /// Finishes the current round if a quorum has acknowledged it, and begins the next if reads wait.
     pub(crate) fn confirm_reads(&mut self) {
         while let Some(Batch { index, readers, .. }) = self.take_confirmed_batch() {
             for reader in readers {
@@ -118,7 +118,7 @@ impl Leading<'_> {
     }
 }
 
-/// Sends the read index to the server that asked; none if it was not confirmed.
+/// Sends the read index to the requesting server; none if it was not confirmed.
 fn respond(outbox: &mut Outbox, log: &RaftLog, reader: Reader, index: Option<Index>) {
     let Reader { follower, read } = reader;
     match (follower, index) {

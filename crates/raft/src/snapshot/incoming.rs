@@ -27,7 +27,7 @@ enum Step {
 pub(crate) enum ChunkVerdict {
     /// It is the next one: the caller stores it.
     Store,
-    /// It is not needed, or not yet. The leader is told how far the transfer has come.
+    /// It is not needed, or not yet. The reply reports the progress of the transfer.
     Reply(SnapshotReply),
 }
 

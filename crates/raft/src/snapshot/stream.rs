@@ -5,10 +5,10 @@
 //!   Asking ────────────▶ Streaming ───────────────────▶ Asking
 //! ```
 //!
-//! A question is a chunk without data. It is sent first, so that the follower says where to begin and what it has
-//! already; and later, when nothing was answered for a long time. The follower stores chunks in order. It replies how
-//! far it has come, or from where on chunks are missing: then the stream goes back to that offset (go-back-N), once for
-//! each loss.
+//! A probe is a chunk without data. It is sent first, so that the follower reports where to begin and what it has
+//! already; and later, when nothing was acknowledged for a long time. The follower stores chunks in order. It replies
+//! how far it has come, or from where on chunks are missing: then the stream goes back to that offset (go-back-N), once
+//! for each loss.
 
 use std::collections::VecDeque;
 
@@ -17,7 +17,7 @@ use bytes::Bytes;
 use crate::replication::flow::Sample;
 use crate::{Index, Snapshot, SnapshotChunk, Time};
 
-/// A chunk that was sent and is not answered.
+/// A chunk that was sent and is not acknowledged yet.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Chunk {
     end: u64,
@@ -27,9 +27,9 @@ struct Chunk {
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Phase {
-    /// The follower must be asked where to continue.
+    /// The follower must be probed for where to continue.
     Asks,
-    /// The follower was asked. Nothing is sent before it answers.
+    /// The follower was probed. Nothing is sent before it replies.
     Waits,
     Streams,
 }
@@ -84,12 +84,12 @@ impl SnapshotStream {
         self.chunks.back().map_or(0, |chunk| chunk.bytes)
     }
 
-    /// Whether there is more to send, once the follower has said where to begin.
+    /// Whether there is more to send, once the follower has reported where to begin.
     pub(crate) fn has_more(&self) -> bool {
         self.phase == Phase::Streams && !self.is_complete
     }
 
-    /// Whether the follower must still be asked where to continue.
+    /// Whether the follower must still be probed for where to continue.
     pub(crate) fn has_question(&self) -> bool {
         self.phase == Phase::Asks
     }
@@ -117,7 +117,7 @@ impl SnapshotStream {
         self.is_complete = chunk.done;
     }
 
-    /// A chunk that asks how far the follower has come.
+    /// A chunk without data that probes the follower's progress.
     pub(crate) fn question(&self) -> SnapshotChunk {
         SnapshotChunk { above: self.above, offset: self.next_offset, data: Bytes::new(), done: false }
     }
@@ -194,8 +194,7 @@ impl SnapshotStream {
         self.rewind_to(self.acked_offset);
     }
 
-    /// Since when a reply is due, if one is: to a question, to chunks, or about the installation of the complete
-    /// snapshot.
+    /// Since when a reply is due, if one is: to a probe, to chunks, or about the installation of the complete snapshot.
     pub(crate) fn waits_since(&self) -> Option<Time> {
         let oldest = self.chunks.front().map(|chunk| chunk.sample.sent_at());
         let is_due = self.phase == Phase::Waits || oldest.is_some() || self.is_complete;

@@ -27,7 +27,7 @@ impl Node {
     }
 
     /// As the leader, sends a follower the newest snapshot although it may have the entries, because it has
-    /// [paused](Node::pause_apply). A transfer that is in progress goes on.
+    /// [paused](Node::pause_apply). A transfer that is in progress continues.
     pub fn send_snapshot(&mut self, now: Time, to: NodeId) {
         self.observe(now);
         if let Some(replication) = self.replication_to(to)
@@ -132,7 +132,7 @@ impl Node {
     }
 
     /// The snapshot of a requested chunk is gone: the follower is sent the newest one instead. If the newest one itself
-    /// cannot be read now, the chunk is requested again when the follower has answered something.
+    /// cannot be read now, the chunk is requested again when the follower has replied to any message.
     pub fn on_snapshot_unavailable(&mut self, now: Time, to: NodeId, last_included: EntryId) {
         self.observe(now);
         assert!(self.log.snapshot.last_included >= last_included, "only what was taken is asked for");

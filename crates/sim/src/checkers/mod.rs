@@ -1,8 +1,8 @@
 //! The checkers: rules that must hold in every run, whatever fails. One file each, named after the rule.
 //!
-//! They look at what the members send, answer and report, and at what their disks have synced; only a few check what a
-//! member believes, because it acts on it. All are incremental: a few comparisons for each observation, no scan of logs.
-//! To add a checker, write its file and add it to the list below.
+//! They look at what the members send, return and report, and at what their disks have synced; only a few check what a
+//! member believes, because it acts on it. All are incremental: a few comparisons for each observation, no scan of
+//! logs. To add a checker, write its file and add it to the list below.
 
 mod checker;
 mod cluster;

@@ -16,7 +16,7 @@ pub(super) enum Input {
     Timeout,
     /// The heartbeat interval of a leader.
     Heartbeat,
-    /// A leader hears nothing for an election timeout.
+    /// A leader receives nothing for an election timeout.
     LoseQuorum,
     Propose,
     Read,
@@ -114,8 +114,8 @@ impl Server {
     }
 
     fn deliver(&mut self, envelope: &Envelope) {
-        // A follower refuses to vote for a while after it has heard its leader. Here that while is always over: a refusal is
-        // no different from a loss.
+        // A follower refuses to vote for a while after it has received from its leader. Here that while is always over:
+        // a refusal is no different from a loss.
         let asks_for_vote = matches!(envelope.message, Message::PreVote { .. } | Message::RequestVote { .. });
         if let Some(leader) =
             self.node.leader_id().filter(|_| asks_for_vote && envelope.term >= self.node.current_term())

@@ -32,7 +32,7 @@ pub use views::{DiskPart, MemberError, MemberView, Recovered};
 /// The levels of detail of a trace.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Detail {
-    /// Changes of state: faults, elections, commits, answers to operators.
+    /// Changes of state: faults, elections, commits, responses to operators.
     Short,
     /// Every message, every write and every operation as well.
     Full,
@@ -199,7 +199,7 @@ pub enum Observation<'a> {
         /// It has a session, and can ask as often as it likes: the operation is executed once.
         is_repeatable: bool,
     },
-    /// A member receives a client's request, and answers when it can.
+    /// A member receives a client's request, and responds when it can.
     Accepted {
         /// The member.
         member: NodeId,
@@ -213,7 +213,7 @@ pub enum Observation<'a> {
         /// The operation.
         operation: OperationId,
     },
-    /// A member answers a client.
+    /// A member responds to a client.
     Answered {
         /// The member.
         member: NodeId,
@@ -226,7 +226,7 @@ pub enum Observation<'a> {
         /// The response.
         response: Response<'a>,
     },
-    /// The response reaches the client, or the client gives up.
+    /// The response reaches the client, or the client times out.
     Completed {
         /// The client.
         client: usize,
@@ -268,7 +268,7 @@ pub enum Observation<'a> {
         /// The request.
         action: LeaseAction,
     },
-    /// The member answers.
+    /// The member responds.
     LeaseCompleted {
         /// The member.
         member: NodeId,
@@ -376,7 +376,7 @@ pub enum Observation<'a> {
         /// Whether it is to be made even if too few members are reachable.
         force: bool,
     },
-    /// The member answers.
+    /// The member responds.
     ChangeCompleted {
         /// The member.
         member: MemberView<'a>,
@@ -512,13 +512,13 @@ pub enum Fault<'a> {
 /// The goals of a healed cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Goal {
-    /// The healed majority answers a write.
+    /// The healed majority acknowledges a write.
     Progress,
     /// All members are equal, and nothing is pending.
     Convergence,
     /// A membership change is made during a transfer of leadership.
     Change,
-    /// All leases that are not renewed have ended, and all watchers are up to date.
+    /// All leases that are not renewed have expired, and all watchers are up to date.
     NobodyWaits,
 }
 

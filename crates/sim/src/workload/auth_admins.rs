@@ -1,4 +1,4 @@
-//! Operators who change the users, their roles and their permissions, and enable and disable them all.
+//! Operators who change the users, their roles and their permissions, and enable and disable authentication.
 
 use bytes::Bytes;
 use tenure_store::{Caller, Permission, Proof, ROOT, UserCommand, Users};
@@ -12,9 +12,9 @@ use crate::workload::pace::Pace;
 const CHANGE_US: u64 = 400_000;
 /// The number of roles besides `root`.
 const ROLES: u64 = 3;
-/// The probability that somebody who is not `root` tries to make the change.
+/// The probability that a user other than `root` tries to make the change.
 const PRESUMES_PPM: u32 = CERTAIN_PPM / 10;
-/// The probability that users are enabled, whenever they are disabled.
+/// The probability that authentication is enabled, whenever it is disabled.
 const ENABLES_PPM: u32 = CERTAIN_PPM / 2;
 /// The probability that they are disabled, whenever they are enabled.
 const DISABLES_PPM: u32 = CERTAIN_PPM / 40;

@@ -32,7 +32,7 @@ pub(crate) struct Badge {
 enum Shows {
     /// One that a member has signed.
     Credential,
-    /// One that somebody else has signed.
+    /// One that was signed externally.
     AuthRevision,
     Certificate,
 }
@@ -52,8 +52,8 @@ impl Badge {
         Badge { name: ROOT.to_owned(), shows: Shows::Certificate, proof: None }
     }
 
-    /// In whose name a request is made at a member that knows these users. As in the server, there is nobody to name while
-    /// users are disabled, or if the user does not exist.
+    /// The caller of a request at a member that knows these users. As in the server, there is none while authentication
+    /// is disabled, or if the user does not exist.
     pub(crate) fn caller(&mut self, users: &Users) -> Option<Caller> {
         if !users.is_enabled() {
             return None;

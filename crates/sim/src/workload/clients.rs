@@ -43,15 +43,15 @@ pub(crate) enum Purpose {
     ProbeDelete,
     /// …and compacts the history.
     ProbeCompact,
-    /// It retries until a write was answered…
+    /// It retries until a write was acknowledged…
     ProbeWrite,
     /// …and then a read.
     ProbeRead,
-    /// Both were answered.
+    /// Both have completed.
     Answered,
     /// Its response is not needed any more.
     GivenUp,
-    /// To make one request, which somebody outside the simulation wants.
+    /// To make one request, for an intervention.
     Errand(Action),
 }
 
@@ -70,14 +70,14 @@ pub(crate) struct Request {
 pub(crate) const SESSION_TTL_S: i64 = 100_000;
 /// The ids of those leases begin here.
 const FIRST_SESSION: i64 = 1 << 40;
-/// The same for clients that somebody outside the simulation sends.
+/// The same for clients that interventions start.
 const FIRST_SENT_SESSION: i64 = 1 << 41;
 
 /// A lease that a client names with its writes, so that it can repeat them.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Session {
     pub(crate) lease: i64,
-    /// The client was told that it exists.
+    /// The client was notified that it exists.
     pub(crate) is_granted: bool,
     serial: u64,
 }
@@ -147,7 +147,7 @@ impl Clients {
         self.random = random;
     }
 
-    /// A client that sends requests to `member` until a write and a read were answered. Returns its number.
+    /// A client that sends requests to `member` until a write and a read have completed. Returns its number.
     pub(crate) fn add_probe(&mut self, member: usize) -> usize {
         let purpose = if self.has_quota { Purpose::ProbeDelete } else { Purpose::ProbeWrite };
         let probe = Client::new(member, purpose);
@@ -253,7 +253,7 @@ impl Clients {
         let seen = &self.each[client];
         let old = |random: &mut Random| random.between(1, seen.seen_revision.max(1) as u64) as i64;
         Some(match kind_of(&self.plan.weights, random) {
-            // Here a user may lack only the right to compare, or only that for the other branch.
+            // Here a user may lack only the permission to compare, or only that for the other branch.
             Kind::CompareTwo | Kind::PutTwo if keys > 1 && self.has_users && random.chance(AGAIN_PPM) => {
                 let other = another(key, keys, random);
                 Action::PutIf { key, other, expected: expectation(seen.seen[usize::from(other)], random) }
@@ -356,7 +356,7 @@ impl Clients {
                 }
             }
         }
-        // A probe only tests whether a member answers: it does not wait long.
+        // A probe only tests whether a member responds: it does not wait long.
         let is_load =
             matches!(self.each[client].purpose, Purpose::Load | Purpose::GivenUp | Purpose::Answered);
         Some(if is_load { think_us } else { think_us.min(PROBE_AGAIN_US) })

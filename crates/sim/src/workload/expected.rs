@@ -30,7 +30,7 @@ pub enum Side {
 }
 
 impl Expected {
-    /// Whether a key with this pair, or without one, is as expected. (A missing key has no value to
+    /// Whether a key with this key-value, or without one, is as expected. (A missing key has no value to
     /// compare.)
     pub(crate) fn fits(self, current: Option<Pair>) -> bool {
         let (there, given) = match self.side {

@@ -26,7 +26,7 @@ impl std::fmt::Display for OperationId {
     }
 }
 
-/// A pair of the store as clients know it.
+/// A key-value of the store as clients know it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Pair {
     /// The operation that wrote the value.
@@ -39,7 +39,7 @@ pub struct Pair {
     pub version: i64,
 }
 
-/// Parses a pair; `None` if no client wrote it.
+/// Parses a key-value; `None` if no client wrote it.
 pub(crate) fn pair_of(kv: &KeyValue) -> Option<(u8, Pair)> {
     let (key, writer) = (key_of(&kv.key)?, writer_of(kv.value.view().bytes()?)?);
     let KeyValue { create_revision, mod_revision, version, .. } = *kv;

@@ -75,7 +75,7 @@ impl LeaseAction {
     }
 }
 
-/// A lease that a client has asked for.
+/// A lease that a client has requested.
 #[derive(Clone, Copy, Debug)]
 struct Held {
     id: i64,
@@ -147,7 +147,7 @@ impl LeaseClients {
                 LockStep::Write { token } if self.random.chance(RELEASES_PPM) => LockStep::Release { token },
                 step => step,
             };
-            // Until a release is answered it may still be in flight, and is repeated.
+            // Until a release is acknowledged it may still be in flight, and is retried.
             *next = if step == LockStep::Claim { LockStep::Look } else { step };
             return Some(LeaseAction::Lock { id, step });
         }

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::action::Action;
 use super::keys::{FIRST_KEY, KEYS_END, OperationId, end_of, end_of_delete, name_of};
 
-/// The right to read or to write some keys.
+/// The permission to read or to write some keys.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Need {
     pub(crate) writes: bool,
@@ -21,7 +21,7 @@ impl Action {
         let some = |writes, first, last| Need { writes, key: name_of(first), end: end_of(last) };
         let (read, write) = (|key| some(false, key, key), |key| some(true, key, key));
         match self {
-            // The response contains the previous pair.
+            // The response contains the previous key-value.
             Action::Put { key } => vec![write(key), read(key)],
             Action::PutTwo { first, second } => vec![write(first), write(second)],
             Action::CompareAndSwap { key, .. } => vec![read(key), write(key)],

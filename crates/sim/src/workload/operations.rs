@@ -104,7 +104,7 @@ impl Operations {
         self.callers.get(&id)
     }
 
-    /// An operation is requested in somebody's name.
+    /// Sets the caller of an operation.
     pub(crate) fn set_caller(&mut self, id: OperationId, caller: &Caller) {
         self.callers.insert(id, caller.clone());
     }

@@ -17,13 +17,13 @@ pub(crate) enum Outcome {
     PutTwo {
         revision: i64,
     },
-    /// `current` is the pair after it: the one that was written, or the existing one if it was not as expected.
+    /// `current` is the key-value after it: the one that was written, or the existing one if it was not as expected.
     Swapped {
         revision: i64,
         succeeded: bool,
         current: Option<Pair>,
     },
-    /// `current` are the existing pairs that the request reads, if they were not as expected.
+    /// `current` are the existing key-values that the request reads, if they were not as expected.
     SwappedTwo {
         revision: i64,
         succeeded: bool,
@@ -33,8 +33,8 @@ pub(crate) enum Outcome {
         revision: i64,
         previous: Option<Pair>,
     },
-    /// If not all pairs were as expected, their number and the sum of their revisions are enough. `first` is the first
-    /// key afterwards.
+    /// If not all key-values were as expected, their number and the sum of their revisions are enough. `first` is the
+    /// first key afterwards.
     SwappedSome {
         revision: i64,
         succeeded: bool,
@@ -42,7 +42,7 @@ pub(crate) enum Outcome {
         count: i64,
         mod_revisions: i64,
     },
-    /// `previous` is the pair whose value was kept, `current` the new pair.
+    /// `previous` is the key-value whose value was kept, `current` the new one.
     Touched {
         revision: i64,
         previous: Option<Pair>,
@@ -52,7 +52,7 @@ pub(crate) enum Outcome {
     NothingToKeep {
         revision: i64,
     },
-    /// The same as above, for the deleted pairs.
+    /// The same as above, for the deleted key-values.
     DeletedSome {
         revision: i64,
         count: i64,
@@ -63,17 +63,17 @@ pub(crate) enum Outcome {
 /// The result of a read.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Seen {
-    /// The revision of the state that answered.
+    /// The revision of the state that served.
     pub(crate) revision: i64,
     /// By key.
     pub(crate) pairs: Vec<(u8, Pair)>,
     /// Their total number, returned or not.
     pub(crate) count: i64,
-    /// Whether some of the selected pairs are not returned.
+    /// Whether some of the selected key-values are not returned.
     pub(crate) more: bool,
 }
 
-/// One change of one key: its revision, the key, and the new pair, or `None` for a delete.
+/// One change of one key: its revision, the key, and the new key-value, or `None` for a delete.
 pub(crate) type Change = (i64, u8, Option<Pair>);
 
 /// The result of a read, or the reason why there is none.
@@ -116,15 +116,15 @@ impl Outcome {
     }
 }
 
-/// A response contains a pair that no client wrote.
+/// A response contains a key-value that no client wrote.
 struct Foreign;
 
-/// The pair in a response, if there is one.
+/// The key-value in a response, if there is one.
 fn one_pair(kv: Option<&KeyValue>) -> Result<Option<Pair>, Foreign> {
     kv.map(|kv| pair_of(kv).map(|(_, pair)| pair).ok_or(Foreign)).transpose()
 }
 
-/// The number of pairs in a response, and the sum of their revisions.
+/// The number of key-values in a response, and the sum of their revisions.
 fn sum_of(kvs: &[KeyValue]) -> Option<(i64, i64)> {
     let pairs = kvs.iter().map(pair_of).collect::<Option<Vec<_>>>()?;
     Some((pairs.len() as i64, pairs.iter().map(|(_, pair)| pair.mod_revision).sum()))
@@ -215,7 +215,7 @@ pub(crate) fn outcome_of(
     }
 }
 
-/// Parses the response to a read; `None` if it contains pairs that no client wrote.
+/// Parses the response to a read; `None` if it contains key-values that no client wrote.
 pub(crate) fn view_of(response: &RangeResponse) -> Option<Seen> {
     let pairs = response.kvs.iter().map(pair_of).collect::<Option<Vec<_>>>()?;
     let RangeResponse { revision, count, more, .. } = *response;

@@ -17,9 +17,9 @@ pub enum Response<'a> {
         /// The store's revision after it.
         revision: i64,
     },
-    /// A read was answered.
+    /// A read was served.
     Read {
-        /// The state that it was answered from.
+        /// The state that it was served from.
         state: &'a Snapshot,
         /// The response.
         result: &'a Result<RangeResponse, Rejection>,

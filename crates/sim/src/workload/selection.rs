@@ -71,8 +71,7 @@ impl Selection {
         request
     }
 
-    /// The result of the selection from all pairs, which are sorted by key, and whether there are
-    /// more.
+    /// The result of the selection from all key-values, which are sorted by key, and whether there are more.
     pub(crate) fn shows(self, all: Vec<(u8, Pair)>) -> (Vec<(u8, Pair)>, bool) {
         let mut shown: Vec<_> = all.into_iter().filter(|(_, pair)| self.filter.passes(pair)).collect();
         shown.sort_by(|one, other| match self.order {

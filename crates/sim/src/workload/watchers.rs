@@ -38,7 +38,7 @@ impl Watchers {
         Watchers { each: each.collect(), random, is_over: false }
     }
 
-    /// The process of a machine has ended, and with it all its streams.
+    /// The process of a machine has exited, and with it go all its streams.
     pub(crate) fn forget(&mut self, machine: usize) {
         for watcher in &mut self.each {
             watcher.at.take_if(|at| *at == machine);

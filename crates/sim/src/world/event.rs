@@ -49,7 +49,7 @@ pub(super) enum Event {
     Mend(Cut),
     /// A repeated cut happens once more, for half of `every_us`, and this many times after that.
     Flap { cut: Cut, every_us: u64, left: u32 },
-    /// Somebody outside the simulation does something to it.
+    /// An external intervention.
     Intervention(Box<Intervention>),
 }
 

@@ -104,7 +104,7 @@ impl World {
         if others.is_empty() || healed.is_empty() {
             return;
         }
-        // A leader that some of the others still hear is the hardest case.
+        // A leader that some of the others still receive from is the hardest case.
         let is_left_out = self.leader().is_some_and(|leader| others.contains(&leader));
         let how = if is_left_out && self.nemesis.random.chance(CERTAIN_PPM / 2) {
             SOME_LINKS
@@ -133,7 +133,7 @@ impl World {
 
     // ---- Probes -------------------------------------------------------------------------------------
 
-    /// A new client sends requests to each of these machines until a write and a read were answered. Returns the
+    /// A new client sends requests to each of these machines until a write and a read have completed. Returns the
     /// clients.
     pub(crate) fn send_probes(&mut self, machines: &[usize]) -> Vec<usize> {
         let mut probes = Vec::new();

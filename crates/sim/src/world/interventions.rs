@@ -1,4 +1,4 @@
-//! Carries out what somebody outside the simulation does to it.
+//! Carries out external interventions in the simulation.
 
 use tenure_disk::Crash;
 use tenure_raft::{RoleKind, Time};

@@ -64,7 +64,7 @@ impl World {
     /// Whether one of these would get the votes that it needs. A member with entries that were never committed, even with a
     /// membership change, may need the vote of a learner with later entries.
     ///
-    /// A leader that is not healed may still be heard by any of the others, and they follow it.
+    /// A leader that is not healed may still reach any of the others, and they follow it.
     fn can_elect(&self, machines: &[usize]) -> bool {
         let leader = self.leader().filter(|leader| !machines.contains(leader));
         let subsets = leader.map_or(1, |_| 1 << machines.len());

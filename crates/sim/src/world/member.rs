@@ -66,7 +66,7 @@ pub(super) struct Troubles {
     /// How many more times it crashes soon after its start.
     pub(super) crashes_left: u64,
     /// How many more times an operator asks it for a change right after its start, and it crashes when it has
-    /// forwarded the request. Each start numbers its requests from 1, and answers arrive late.
+    /// forwarded the request. Each start numbers its requests from 1, and responses arrive late.
     pub(super) change_retries: u64,
 }
 

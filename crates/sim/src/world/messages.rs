@@ -66,7 +66,7 @@ impl World {
         let sent = Observation::Sent { member: view, to, message: &message, sending };
         self.observers.observe(self.now_us, &sent);
         match sending {
-            // An unknown peer's message was accepted, and is answered.
+            // An unknown peer's message was accepted, and gets a reply.
             Sending::Fails if is_unknown_peer => {}
             Sending::Fails => self.not_sent(member, message),
             Sending::Waits | Sending::Leaves => {

@@ -185,7 +185,7 @@ impl Network {
         if in_order { link.last_arrival_us } else { at_us }
     }
 
-    /// A process has ended, and with it its queued messages.
+    /// A process has exited, and with it go its queued messages.
     pub(super) fn forget(&mut self, from: usize) {
         for to in 0..self.members {
             let link = self.link(from, to);
@@ -215,7 +215,7 @@ impl Network {
         delay_us(&self.plan, &mut self.random)
     }
 
-    /// Whether a client's request or answer is lost.
+    /// Whether a client's request or response is lost.
     pub(super) fn loses(&mut self) -> bool {
         self.random.chance(self.plan.loss_ppm)
     }

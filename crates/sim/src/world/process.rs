@@ -37,7 +37,7 @@ pub(crate) enum LeaseWaiter {
     LeaseClient(usize, LeaseAction),
     /// One that wants a session.
     Session(usize),
-    /// One that somebody outside the simulation has sent.
+    /// One that an intervention has started.
     Errand,
 }
 
@@ -128,7 +128,7 @@ pub(super) struct Process {
     pub(super) compacted: Vec<Changes>,
     /// The membership changes that operators wait for.
     pub(super) changes: BTreeMap<RequestId, MemberChange>,
-    /// The last leader that it has heard, and when by its own clock; `None` after that connection broke.
+    /// The last leader that it has received from, and when by its own clock; `None` after that connection broke.
     pub(super) heard_leader: Option<(NodeId, Time)>,
     /// When the earliest timer event is due.
     pub(super) timer_at_us: Option<u64>,

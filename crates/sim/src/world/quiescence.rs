@@ -1,4 +1,4 @@
-//! The checks of a healed cluster: which probes were answered, whether all members are equal, and whether anything is still
+//! The checks of a healed cluster: which probes completed, whether all members are equal, and whether anything is still
 //! pending.
 
 use tenure_kv::KvReplica;

@@ -71,7 +71,7 @@ impl World {
         self.on_disk_failed(member, &MemberError::Data(RecoveryError::Log(error)));
     }
 
-    /// Tells the replica whether the log has space; while it has none, it is tried again from time to time.
+    /// Notifies the replica whether the log has space; while it has none, it is tried again from time to time.
     fn look_at_log_space(&mut self, member: usize) {
         let it = &mut self.members[member];
         let Some(process) = &mut it.process else { return };

@@ -1,6 +1,6 @@
-//! Without faults there is one election (behaviours E7, E10), plus one for each transfer of leadership (L4), every client
-//! is answered, and there are no unnecessary messages (a message budget, like the test "RPC byte count" of the MIT 6.824
-//! course).
+//! Without faults there is one election (behaviours E7, E10), plus one for each transfer of leadership (L4), every
+//! client gets a response, and there are no unnecessary messages (a message budget, like the test "RPC byte count" of
+//! the MIT 6.824 course).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -96,8 +96,8 @@ impl Calm {
         self.first_leader = Some(self.first_leader.map_or(term, |first| first.min(term)));
     }
 
-    /// Whether the first leader had rivals in its term: they may have started an election for the next term, and deposed
-    /// it, before they heard of it (paper §5.2, split votes).
+    /// Whether the first leader had rivals in its term: they may have started an election for the next term, and
+    /// deposed it, before they learned of it (paper §5.2, split votes).
     fn is_first_contested(&self) -> bool {
         let candidates = self.first_leader.and_then(|term| self.first_candidates.get(&term));
         candidates.is_some_and(|candidates| candidates.len() > 1)
@@ -105,7 +105,7 @@ impl Calm {
 
     fn check(&self, now_us: u64, plan: &Plan, members: &[MemberView<'_>]) -> Verdict {
         let Calm { elections, transfers, unknown, .. } = *self;
-        // The last transfer may not be over: the leader may not have heard of it yet, or its successor may not have
+        // The last transfer may not be over: the leader may not have learned of it yet, or its successor may not have
         // received the votes.
         let hands_over = members.iter().any(|member| member.hands_over) || !has_leader(members);
         let is_deposed = self.is_first_contested() && elections == 2 + transfers;

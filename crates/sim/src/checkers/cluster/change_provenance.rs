@@ -37,13 +37,14 @@ struct Begun<'a> {
 /// All requested changes.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct ChangeProvenance {
-    /// By the term of the leader that was asked, and whether the request is forced.
+    /// By the term of the leader that received the request, and whether the request is forced.
     in_term: BTreeMap<Term, Vec<(Wanted, bool)>>,
-    /// Requests that members have received and not answered yet: a member that is elected makes these changes itself.
+    /// Requests that members have received and not responded to yet: a member that is elected makes these changes
+    /// itself.
     pending: BTreeMap<(NodeId, RequestId), (MemberChange, bool)>,
     /// The commit index over time.
     committed: Vec<(u64, Index)>,
-    /// When each member last heard from which other one.
+    /// When each member last received from which other one.
     heard_us: BTreeMap<(NodeId, NodeId), u64>,
     /// The information that each member publishes about itself at every start.
     said: BTreeMap<NodeId, MemberInfo>,
@@ -160,7 +161,7 @@ impl ChangeProvenance {
         })
     }
 
-    /// A leader begins a change; `responds` says which members have answered it recently.
+    /// A leader begins a change; `responds` says which members have responded to it recently.
     fn check_begun(
         &self,
         max_learners: usize,

@@ -1,7 +1,7 @@
-//! The responses to operators' requests for membership changes are true. A change that is reported as done was made, and
-//! the reason of a refusal was true at some time since the request. "Certainly not made" is only reported if no other
-//! member was asked to make the change. A request from one start of a member is not answered by the reply to a request
-//! from another start.
+//! The responses to operators' requests for membership changes are true. A change that is reported as done was made,
+//! and the reason of a refusal was true at some time since the request. "Certainly not made" is only reported if no
+//! other member was asked to make the change. A request from one start of a member is not completed by the reply to a
+//! request from another start.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +35,7 @@ struct Asked {
     force: bool,
     /// The request was forwarded to another member.
     is_sent: bool,
-    /// A leader has answered the request of this start, or may do so without a message, as it is the member itself.
+    /// A leader has replied to the request of this start, or may do so without a message, as it is the member itself.
     is_answered: bool,
     /// The requested result was already there at the time of the request.
     is_stale_noop: bool,
@@ -43,7 +43,7 @@ struct Asked {
     committed: Index,
 }
 
-/// The changes that were requested and are not answered yet.
+/// The changes that were requested and have no response yet.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct ChangeResponses {
     asked: BTreeMap<(NodeId, RequestId), Asked>,

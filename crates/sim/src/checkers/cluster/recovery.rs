@@ -46,7 +46,7 @@ impl Checker for Recovery {
     }
 }
 
-/// Whether the error is one that the simulated disks were told to return.
+/// Whether the error is one that the simulated disks were configured to return.
 fn is_planned(error: &MemberError) -> bool {
     error.io_error().is_some_and(|error| matches!(error.raw_os_error(), Some(EIO | ENOSPC)))
 }

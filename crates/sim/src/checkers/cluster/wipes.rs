@@ -1,7 +1,7 @@
 //! Members whose disks were wiped neither vote nor serve, however many they are (ADR 35).
 //!
-//! The one exemption is a member that reaches no holder of the data: it cannot tell its start from a first bootstrap. When
-//! a holder returns, that member stops too, and the holders go on.
+//! The one exemption is a member that reaches no holder of the data: it cannot tell its start from a first bootstrap.
+//! When a holder returns, that member stops too, and the holders continue.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,7 @@
-//! No lease ends early (behaviour A3). A client knows until when its lease must exist: from its last request on, for the
-//! TTL of the lease, measured by the fastest clock that a member may have. So no two clients hold a lock at the same time
-//! (behaviour Z3): one that was told that its claim is the first holds it until it releases it, or its lease may end.
+//! No lease expires early (behaviour A3). A client knows until when its lease must exist: from its last request on, for
+//! the TTL of the lease, measured by the fastest clock that a member may have. So no two clients hold a lock at the
+//! same time (behaviour Z3): one that was notified that its claim is the first holds it until it releases it, or its
+//! lease may expire.
 
 use std::collections::BTreeMap;
 
@@ -114,7 +115,7 @@ impl Leases {
         held.granted_at_us.get_or_insert(now_us);
     }
 
-    /// A client is told that its claim is the first.
+    /// A client is notified that its claim is the first.
     fn on_locked(&mut self, asked: Asked, now_us: u64) -> Verdict {
         let (id, jumped_us) = (asked.action.id(), self.jumped_us);
         let exists = |held: &Held| held.sure_until_us.saturating_sub(jumped_us) > now_us;

@@ -13,7 +13,7 @@ use super::lease_model::{LeaseModel, Misplaced};
 use super::user_model::UserModel;
 use crate::workload::{self, Action, Content, MAX_KEYS, OperationId, Outcome, Pair, Seen, View};
 
-/// A key's state from a revision on: a pair, or deleted.
+/// A key's state from a revision on: a key-value, or deleted.
 #[derive(Clone, Copy, Debug)]
 struct Change {
     revision: i64,

@@ -1,10 +1,10 @@
 //! The responses to clients (behaviours L1, M3, M4): acknowledged writes are present, no write is executed twice
 //! or after it was reported as certainly not executed, and every response is linearizable (Herlihy and Wing, 1990).
 //!
-//! Checking a history for linearizability is hard in general, because the order of the operations is unknown.
-//! Here the log defines it: a write happens at the index of its entry, a read at the applied index of the state
-//! that answered it. It remains to check that this order respects real time (an operation that begins after
-//! another was answered comes after it), and that every response is the one that the model gives at that index.
+//! Checking a history for linearizability is hard in general, because the order of the operations is unknown. Here
+//! the log defines it: a write happens at the index of its entry, a read at the applied index of the state that
+//! served it. It remains to check that this order respects real time (an operation that begins after another
+//! completed comes after it), and that every response is the one that the model gives at that index.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -36,7 +36,7 @@ const FENCED: &str = "lock-fenced";
 enum Stage {
     /// It was sent, and may be executed.
     Open,
-    /// The client was told that it is certainly not executed.
+    /// The client was notified that it is certainly not executed.
     Refused,
 }
 
@@ -54,7 +54,7 @@ struct Operation {
 }
 
 impl Operation {
-    /// The client was told that it is certainly not executed.
+    /// The client was notified that it is certainly not executed.
     fn refuse(&mut self) {
         if !self.is_repeatable {
             self.stage = Stage::Refused;
@@ -69,7 +69,7 @@ pub(crate) struct Operations {
     model: Model,
     /// The highest index that any response has shown.
     shown: u64,
-    /// The compactions that were answered, by the revision up to which each removed history.
+    /// The compactions that were acknowledged, by the revision up to which each removed history.
     compacted: BTreeMap<i64, OperationId>,
 }
 
@@ -193,7 +193,7 @@ impl Operations {
 
     // ---- Responses ------------------------------------------------------------------------------------
 
-    /// A member answers a write.
+    /// A member responds to a write.
     fn on_written(
         &mut self,
         id: OperationId,
@@ -213,7 +213,7 @@ impl Operations {
         })?;
         let (index, expected) = operation.executed.expect("just checked");
         let told = match result {
-            // A session is told at least that it was done, and when.
+            // A session learns at least that it was done, and when.
             Err(Rejection::ResponseNotKept { revision }) if operation.is_repeatable => {
                 (*revision == expected.revision()).then_some(expected)
             }
@@ -226,7 +226,7 @@ impl Operations {
         check_real_time(id, operation, index)
     }
 
-    /// A member answers a compaction up to the revision `wanted`.
+    /// A member responds to a compaction up to the revision `wanted`.
     fn on_compacted(
         &mut self,
         id: OperationId,
@@ -236,9 +236,9 @@ impl Operations {
     ) -> Verdict {
         let fits =
             matches!(result, Ok(StoreResponse::Keys(KeyResponse::Compact)) | Err(Rejection::Compacted));
-        // Both answers mean that older history is removed, by this compaction or by an earlier one.
+        // Both responses mean that older history is removed, by this compaction or by an earlier one.
         let compacted = self.model.compact_revision();
-        // Only one compaction may be answered as the one that did it.
+        // Only one compaction may be acknowledged as the one that did it.
         let is_first = result.is_err()
             || (self.model.was_compacted_at(wanted) && *self.compacted.entry(wanted).or_insert(id) == id);
         require(ACKNOWLEDGED, fits && compacted >= wanted && is_first && revision >= wanted, || {
@@ -249,7 +249,7 @@ impl Operations {
         })
     }
 
-    /// A member answers a read from this state.
+    /// A member serves a read from this state.
     fn on_read(
         &mut self,
         id: OperationId,

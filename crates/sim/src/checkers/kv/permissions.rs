@@ -1,5 +1,5 @@
-//! Nobody reads or writes what the committed users and roles forbid, and nobody who is allowed to is refused (ADR 19). A write
-//! is decided by the state before its entry, a read by the state that it reads, on whatever member.
+//! No client reads or writes what the committed users and roles forbid, and no permitted request is refused (ADR 19). A
+//! write is decided by the state before its entry, a read by the state that it reads, on whatever member.
 //!
 //! Whether what was refused has really had no effect is verified by the checkers of responses and of watches: their model
 //! executes only what this one allows.
@@ -82,7 +82,7 @@ impl Permissions {
         }
     }
 
-    /// A member answers a write.
+    /// A member responds to a write.
     fn on_written(
         &self,
         id: OperationId,
@@ -104,7 +104,7 @@ impl Permissions {
         }
     }
 
-    /// A member answers a read from its state after the entry at `index`.
+    /// A member serves a read from its state after the entry at `index`.
     fn on_read(
         &self,
         id: OperationId,

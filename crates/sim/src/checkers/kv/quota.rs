@@ -28,7 +28,7 @@ struct Known {
     is_full: bool,
     /// The members that have none.
     short: Vec<NodeId>,
-    /// The puts that it has received since, and not answered.
+    /// The puts that it has received since, and not responded to.
     taken: BTreeSet<OperationId>,
 }
 
@@ -74,7 +74,7 @@ impl Checker for Quota {
                     known.taken.remove(operation);
                 }
             }
-            // What it knew of this disk was outdated, and it did not count on it when it took the puts.
+            // What it knew of this disk was outdated, and it did not count on it when it accepted the puts.
             Observation::Arrived { member, message: PeerMessage::DiskSpace { .. }, .. } => {
                 if let Some(known) = self.members.get_mut(&member.id()) {
                     known.taken.clear();

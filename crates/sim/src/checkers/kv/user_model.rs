@@ -1,5 +1,5 @@
-//! A second implementation of users, roles and permissions, as simple as possible: who may have an entry executed, or read
-//! something, by the rules of etcd. Nothing is derived or kept in order; each question looks at all permissions of the user.
+//! A second implementation of users, roles and permissions, as simple as possible: which users may execute an entry or
+//! a read, by the rules of etcd. Nothing is derived or kept in order; each query looks at all permissions of the user.
 
 use std::collections::{BTreeMap, BTreeSet};
 

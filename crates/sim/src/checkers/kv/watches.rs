@@ -124,14 +124,14 @@ fn check_told(who: &str, told: &[Change], next: i64, until: i64, happened: &[Cha
     })
 }
 
-/// A watch is told that there were no events up to a revision.
+/// A watch is notified that there were no events up to a revision.
 fn check_nothing(who: &str, until: i64, happened: &[Change]) -> Verdict {
     require(BOOKMARKABLE, happened.is_empty(), || {
         format!("{who} is told that there is nothing else up to {until}, and has not heard of {happened:?}")
     })
 }
 
-/// A watch is told that the events it needs are compacted.
+/// A watch is notified that the events it needs are compacted.
 fn check_forgotten(who: &str, next: i64, said: i64, compacted: i64) -> Verdict {
     require(RELIABLE, next < said && said <= compacted, || {
         format!(

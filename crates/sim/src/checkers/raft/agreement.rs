@@ -7,8 +7,8 @@
 //! - A message of an earlier term changes nothing (§5.1: "if a server receives a request with a stale term number,
 //!   it rejects the request").
 //! - A server that receives a later term adopts it (§5.1: "if one server's current term is smaller than the other's,
-//!   then it updates its current term to the larger value"). The exception is a vote request to a server that hears a
-//!   leader (thesis §4.2.3).
+//!   then it updates its current term to the larger value"). The exception is a vote request to a server that has a
+//!   live leader (thesis §4.2.3).
 //!
 //! All of these can be violated for a long time before an entry is lost; the checker detects it at once.
 
@@ -203,7 +203,7 @@ impl Agreement {
         })
     }
 
-    /// A follower answers its leader.
+    /// A follower replies to its leader.
     fn on_send(&self, envelope: &Envelope) -> Verdict {
         let Message::AppendEntriesReply(AppendReply::Accepted { match_index: index }) = envelope.message
         else {

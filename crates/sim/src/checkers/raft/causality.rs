@@ -1,9 +1,10 @@
 //! A reply can only be evidence of what its sender knew. This checker tracks that with matrix clocks, outside the protocol, and
 //! knows nothing of rounds, offsets or votes.
 //!
-//! - A linearizable read is answered only when its member knows that a quorum has heard of it since the read began.
-//! - A reply that was made before its sender had heard of the receiver's term (or start, for what is forwarded) has no effect
-//!   at all: it is no vote, no sign of life for CheckQuorum, no match index, no snapshot offset and no outcome of a write.
+//! - A linearizable read is served only when its member knows that a quorum has learned of it since the read began.
+//! - A reply that was made before its sender had learned of the receiver's term (or start, for what is forwarded) has
+//!   no effect at all: it is no vote, no sign of life for CheckQuorum, no match index, no snapshot offset and no
+//!   outcome of a write.
 //!
 //! Clients notice a violation only if it also meets a rare schedule. This checker sees it at once.
 
@@ -27,7 +28,7 @@ const STALE: &str = "stale-reply-ignored";
 /// Counts the observations of the run, which orders the events of each machine.
 type Step = u32;
 
-/// What a machine knows: for each machine, the latest step of each machine that it has heard of.
+/// What a machine knows: for each machine, the latest step of each machine that it has learned of.
 #[derive(Clone, Debug)]
 struct Matrix {
     size: usize,
@@ -124,7 +125,7 @@ impl Causality {
             return Ok(());
         }
         self.clocks[own].merge(own, sender, stamp);
-        // A member that has sent nothing in its term cannot have been heard.
+        // A member that has sent nothing in its term cannot have reached any other.
         let term_began = self.terms.get(&(to, member.node().current_term())).copied().unwrap_or(Step::MAX);
         let started = self.starts.get(&to).copied().unwrap_or_default();
         let heard = stamp.heard(sender, own);

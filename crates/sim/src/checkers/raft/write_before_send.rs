@@ -35,8 +35,8 @@ impl Checker for WriteBeforeSend {
     }
 }
 
-/// Checks a message against its sender's disk, and against the log of the leader that it answers: `in_leaders_log`
-/// returns the term of the leader's entry at an index, if that is known.
+/// Checks a message against its sender's disk, and against the log of the leader that it replies to:
+/// `in_leaders_log` returns the term of the leader's entry at an index, if that is known.
 fn check(disk: &DurableLog, envelope: &Envelope, in_leaders_log: impl Fn(Index) -> Option<Term>) -> Verdict {
     let hard_state = disk.hard_state();
     require(CHECKER, hard_state.current_term >= envelope.term, || {

@@ -1,4 +1,4 @@
-//! Requests of clients, and the members' answers.
+//! Requests of clients, and the members' responses.
 
 use tenure_kv::{KvReplica, ReadPoint, Written};
 use tenure_replica::{Failure, FileId, RequestId};
@@ -67,7 +67,7 @@ impl World {
         self.wake(member);
     }
 
-    /// A member answers a request.
+    /// A member responds to a request.
     pub(crate) fn on_reply(
         &mut self,
         member: usize,
@@ -105,7 +105,7 @@ impl World {
         let action = self.clients.operations.action(operation);
         match reply {
             Reply::Write(Ok(written)) => {
-                // As the server does before it answers.
+                // As the server does before it responds.
                 let mut result = written.result.and_then(|response| Ok(response.settled()?));
                 if !self.load(member, &mut result) {
                     return self.respond(

@@ -1,4 +1,4 @@
-//! Requests in the name of users, and the operators who change the users.
+//! Authenticated requests, and the operators who change the users.
 
 use tenure_kv::{KvReplica, Proposal};
 use tenure_raft::Time;
@@ -38,7 +38,7 @@ impl World {
 }
 
 impl Process {
-    /// Writes as `root`, if this member knows that users are enabled.
+    /// Writes as `root`, if this member knows that authentication is enabled.
     pub(crate) fn write_as_root(&mut self, now: Time, command: Command) -> RequestId {
         let caller = self.replica.store().users().is_enabled().then(root);
         self.replica.propose(now, &in_name_of(caller, command))

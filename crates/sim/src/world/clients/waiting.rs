@@ -63,7 +63,7 @@ impl World {
         self.wake(member);
     }
 
-    /// A member answers a request about a lease.
+    /// A member responds to a request about a lease.
     pub(crate) fn on_lease_completed(
         &mut self,
         member: usize,
@@ -196,8 +196,7 @@ impl World {
         self.watchers.is_over = true;
     }
 
-    /// Whether all leases have ended, since they are not renewed any more, and all watchers are up
-    /// to date.
+    /// Whether all leases have expired, since they are not renewed any more, and all watchers are up to date.
     pub(crate) fn has_nobody_waiting(&self) -> bool {
         let members = self.committed_members();
         let is_done = |&member: &usize| {

@@ -38,7 +38,7 @@ impl World {
             return None;
         }
         let machines = self.committed_members();
-        // A member whose disk is damaged holds no data, and never answers.
+        // A member whose disk is damaged holds no data, and never responds.
         if machines.len() < self.observers.history.configuration().members().count() {
             return None;
         }

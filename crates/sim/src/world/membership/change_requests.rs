@@ -54,7 +54,7 @@ impl World {
         self.wake(member);
     }
 
-    /// A member answers.
+    /// A member responds.
     pub(crate) fn on_change_completed(
         &mut self,
         member: usize,

@@ -40,7 +40,7 @@ impl Fixture {
         (id, command.unwrap())
     }
 
-    /// A write, from call to answer.
+    /// A write, from call to response.
     fn done(&mut self) {
         let (id, command) = self.put();
         let (verdict, applied) = self.commit(&command);
@@ -49,7 +49,7 @@ impl Fixture {
         self.checker.on_completed(id);
     }
 
-    /// A read, answered from this state.
+    /// A read, served from this state.
     fn read(&mut self, id: OperationId, state: &Snapshot) -> Verdict {
         let range = self.clients.action(id).to_range().unwrap();
         self.checker.on_read(id, state, &state.range(&range))
