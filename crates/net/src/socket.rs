@@ -101,6 +101,24 @@ impl SocketListener {
         }
     }
 
+    /// Whether a connection that was made to `url` has arrived at this listener.
+    pub fn is_target_of(&self, url: &Url, connection: &Socket) -> bool {
+        match (self, connection) {
+            (SocketListener::File(UnixSocket { path, .. }), _) => url.socket() == Some(path),
+            (SocketListener::Tcp(listener), Either::Left(stream)) => {
+                let (Ok(own), Ok(from), Ok(to)) =
+                    (listener.local_addr(), stream.local_addr(), stream.peer_addr())
+                else {
+                    return false;
+                };
+                let is_this_machine = to.ip() == from.ip() || to.ip().is_loopback();
+                own.port() == to.port()
+                    && (own.ip() == to.ip() || own.ip().is_unspecified() && is_this_machine)
+            }
+            (SocketListener::Tcp(_), Either::Right(_)) => false,
+        }
+    }
+
     /// The address that other machines may reach.
     pub fn address(&self) -> Option<SocketAddr> {
         match self {

@@ -154,7 +154,7 @@ impl<M: StateMachine> State<M> {
                 return is_new.then(|| apply(&mut self.machine, context, &command)).transpose();
             }
             Some(Body::Cluster(ClusterCommand::RaiseLevel { level, history_id })) => {
-                if self.cluster.level == 0 {
+                if self.cluster.history_id == 0 {
                     self.cluster.history_id = history_id;
                 }
                 self.cluster.level = self.cluster.level.max(level);

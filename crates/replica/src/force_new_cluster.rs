@@ -69,9 +69,7 @@ impl<D: Disk> Recovery<D> {
             }
         }
         state.cluster.disagrees = false;
-        if state.cluster.history_id != 0 {
-            state.cluster.history_id = history::forced(state.cluster.history_id, start.identity.directory_id);
-        }
+        state.cluster.history_id = history::forced(state.cluster.history_id, start.identity.directory_id);
         take_checkpoint(&mut self.checkpoints, Snapshot { last_included, time, configuration }, state)
     }
 }

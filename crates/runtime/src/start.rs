@@ -14,6 +14,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 
+use crate::bootstrap::force_new_cluster::Endpoint;
 use crate::bootstrap::markers;
 use crate::bootstrap::open::{Opened, open};
 use crate::error::{StartError, StopError};
@@ -59,21 +60,15 @@ impl<M: StateMachine> Recovered<M> {
         options.check()?;
         let urls = options.listen_urls()?;
         let tls = Tls::for_urls(&options.tls, &options.tls_protocol, &urls)?;
-        let bind = async || {
-            let mut listeners = Vec::new();
-            for url in &urls {
-                let bound = Listener::bind(url, tls.as_ref(), options.reuses_port).await;
-                listeners.push(bound.map_err(|source| StartError::Listen { url: url.to_string(), source })?);
-            }
-            Ok::<_, StartError>(listeners)
-        };
-        // A survivor may have moved to the address of a lost member, and must not take itself for that one.
-        let listeners = Some(bind().await?).filter(|_| !options.forces_new_cluster);
-        let opened = open(&options, machine, tls.as_ref()).await?;
-        let listeners = match listeners {
-            Some(listeners) => listeners,
-            None => bind().await?,
-        };
+        // First, so that members that are all started with `--force-new-cluster` find each other.
+        let mut listeners = Vec::new();
+        for url in &urls {
+            let bound = Listener::bind(url, tls.as_ref(), options.reuses_port).await;
+            listeners.push(bound.map_err(|source| StartError::Listen { url: url.to_string(), source })?);
+        }
+        let endpoint = Endpoint { listeners, tls };
+        let opened = open(&options, machine, &endpoint).await?;
+        let Endpoint { listeners, tls } = endpoint;
         Ok(Recovered { options, opened, listeners, tls })
     }
 

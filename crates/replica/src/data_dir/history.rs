@@ -32,9 +32,10 @@ fn generation(id: u64) -> u8 {
     (id >> ORIGIN_BITS) as u8
 }
 
-/// Whether a forced new cluster has left the members of `other` behind, including those that its survivor never knew of.
+/// Whether a forced new cluster has left the members of `other` behind: including those that its survivor never knew of, and
+/// those that have lost their data and bootstrapped another history.
 pub fn supersedes(id: u64, other: u64) -> bool {
-    id & ORIGIN == other & ORIGIN && generation(id) > generation(other)
+    generation(id) > generation(other)
 }
 
 /// Writes the file durably.

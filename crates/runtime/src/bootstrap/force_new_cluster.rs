@@ -9,10 +9,9 @@ use std::time::Duration;
 
 use tenure_disk::{Disk, RealDisk, exists, remove_if_there, replace_file};
 use tenure_net::tls::{self, Tls};
-use tenure_net::{Url, socket};
+use tenure_net::{Listener, Url, socket};
 use tenure_replica::data_dir::names::FORCED_FILE;
 use tenure_replica::{Start, State, StateMachine, recover};
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::bootstrap::directories::Directories;
@@ -23,6 +22,12 @@ use crate::options::Options;
 /// How long a member may take to accept a connection, and then to answer.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Where this member listens for peers, and how it connects to them.
+pub(crate) struct Endpoint {
+    pub(crate) listeners: Vec<Listener>,
+    pub(crate) tls: Option<Arc<Tls>>,
+}
+
 /// Does what the flag asks for, before the member is started. A new member has no others to leave behind.
 pub(crate) async fn obey_flag<M: StateMachine>(
     options: &Options,
@@ -31,7 +36,7 @@ pub(crate) async fn obey_flag<M: StateMachine>(
     directories: &Directories,
     start: &Start,
     mut state: State<M>,
-    tls: Option<&Arc<Tls>>,
+    endpoint: &Endpoint,
 ) -> Result<State<M>, StartError> {
     let file = |op| move |source| StartError::File { op, path: member_disk.path_of(FORCED_FILE), source };
     if !options.forces_new_cluster {
@@ -48,9 +53,9 @@ pub(crate) async fn obey_flag<M: StateMachine>(
         return Ok(state);
     }
     if !is_new {
-        state = leave_the_others(directories, start, state, tls).await?;
+        state = leave_the_others(directories, start, state, endpoint).await?;
     }
-    // If the process crashes before this, the next start finds no others.
+    // If the process crashes before this, the next start does it again, which is harmless.
     replace_file(member_disk, FORCED_FILE, &[]).map_err(file("write"))?;
     Ok(state)
 }
@@ -60,28 +65,20 @@ async fn leave_the_others<M: StateMachine>(
     directories: &Directories,
     start: &Start,
     mut state: State<M>,
-    tls: Option<&Arc<Tls>>,
+    endpoint: &Endpoint,
 ) -> Result<State<M>, StartError> {
     let survivor = directories.with_space(|| {
         Ok(recover(start, &mut state, directories.log_disk()?, directories.checkpoint_disk()?)?)
     })?;
-    let (mut left, mut asked) = (Vec::new(), JoinSet::new());
+    let (mut left, mut running) = (Vec::new(), Vec::new());
     for (id, member) in survivor.members().filter(|(id, _)| *id != start.identity.member_id) {
         left.push(format!("{:x}", id.as_u64()));
         for url in member.peer_urls.iter().filter_map(|url| url.parse::<Url>().ok()) {
-            let (name, tls) = (member.name.clone(), tls.cloned());
-            let cluster_id = start.identity.cluster_id;
-            asked.spawn(async move {
-                sign_of_life(&url, cluster_id, tls.as_deref())
-                    .await
-                    .map(|why| format!("{name} at {url} ({why})"))
-            });
+            let why = sign_of_life(&url, start.identity.cluster_id, endpoint).await;
+            running.extend(why.map(|why| format!("{} at {url} ({why})", member.name)));
         }
     }
-    if left.is_empty() {
-        return Ok(state);
-    }
-    let mut running: Vec<String> = asked.join_all().await.into_iter().flatten().collect();
+    // Also if it knows of no others: the directory may be a copy from before they were added.
     if !running.is_empty() {
         running.sort();
         return Err(StartError::OthersRun { members: running.join(", ") });
@@ -99,11 +96,15 @@ async fn leave_the_others<M: StateMachine>(
 
 /// Why a member of the cluster may be running at this address; none if it certainly is not. In doubt the flag must not act: the
 /// others would later be told that they were removed, and their writes would be lost.
-async fn sign_of_life(url: &Url, cluster_id: u64, tls: Option<&Tls>) -> Option<String> {
+async fn sign_of_life(url: &Url, cluster_id: u64, endpoint: &Endpoint) -> Option<String> {
     use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
     let stream = timeout(RESPONSE_TIMEOUT, socket::connect(url)).await.ok()?.ok()?;
+    // A survivor may have moved to the address of a lost member.
+    if endpoint.listeners.iter().any(|own| own.socket.is_target_of(url, &stream)) {
+        return None;
+    }
     let probe = async {
-        let stream = match tls::connect(url, stream, tls).await {
+        let stream = match tls::connect(url, stream, endpoint.tls.as_deref()).await {
             Ok(stream) => stream,
             // A proxy whose server is gone.
             Err(error)

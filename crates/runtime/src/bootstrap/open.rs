@@ -23,7 +23,7 @@ use tenure_replica::{
 };
 
 use crate::bootstrap::directories::Directories;
-use crate::bootstrap::force_new_cluster;
+use crate::bootstrap::force_new_cluster::{self, Endpoint};
 use crate::bootstrap::join::{self, Assignment};
 use crate::bootstrap::markers;
 use crate::error::{OptionsError, StartError};
@@ -106,9 +106,9 @@ fn random(what: &'static str) -> Result<u64, StartError> {
 pub(crate) async fn open<M: StateMachine>(
     options: &Options,
     machine: M,
-    tls: Option<&Arc<Tls>>,
+    endpoint: &Endpoint,
 ) -> Result<Opened<M>, StartError> {
-    let origin = &find_origin(options, tls.map(Arc::as_ref)).await?;
+    let origin = &find_origin(options, endpoint.tls.as_deref()).await?;
     let directory = options.data_dir.join(MEMBER_DIR);
     markers::refuse_disowned(&options.data_dir)?;
     let directories =
@@ -151,7 +151,8 @@ pub(crate) async fn open<M: StateMachine>(
     let is_new = !matches!(origin, Origin::Disk);
     let state = State::new(machine, Index(0));
     let mut state =
-        force_new_cluster::obey_flag(options, is_new, &member_disk, &directories, &start, state, tls).await?;
+        force_new_cluster::obey_flag(options, is_new, &member_disk, &directories, &start, state, endpoint)
+            .await?;
     let recovery = directories.with_space(|| {
         Ok(recover(&start, &mut state, directories.log_disk()?, directories.checkpoint_disk()?)?)
     })?;

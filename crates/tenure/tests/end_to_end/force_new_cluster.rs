@@ -1,6 +1,9 @@
 //! A majority is lost for good: `--force-new-cluster` makes a survivor the only member, and others are added to it.
 
 use std::fs;
+use std::process::Command;
+
+use tokio::net::{TcpListener, TcpStream};
 
 use crate::cluster::{Cluster, DEFAULT_TIMEOUT, Member};
 use crate::eventually;
@@ -37,7 +40,7 @@ async fn assert_turned_away(cluster: &mut Cluster, position: usize) {
 }
 
 /// Adds a lost member again, with an empty disk.
-async fn add_anew(cluster: &mut Cluster, at: &str, position: usize) {
+async fn add_again(cluster: &mut Cluster, at: &str, position: usize) {
     let member = &cluster.members[position];
     fs::remove_dir_all(&member.data_dir).expect("its data");
     let (name, url) = (member.name.clone(), member.peer_url());
@@ -84,7 +87,7 @@ async fn a_survivor_goes_on_with_everything_and_others_join_it() {
     }
     written.assert_kept(&client).await;
     for lost in [other, leader] {
-        add_anew(&mut cluster, &at, lost).await;
+        add_again(&mut cluster, &at, lost).await;
     }
     cluster.assert_equal().await;
 
@@ -147,4 +150,58 @@ async fn a_survivor_may_move_to_the_address_of_a_lost_member() {
     launch_forced(&mut cluster, 0);
     cluster.members[0].healthy().await;
     assert_eq!(cluster.members[0].client().get("key").await.expect("a read").as_deref(), Some("value"));
+}
+
+#[tokio::test]
+async fn members_that_all_have_the_flag_do_not_go_on_separately() {
+    let mut cluster = Cluster::with_flags(2, &[]).await;
+    cluster.members.iter_mut().for_each(Member::kill);
+    // A member that is still reading its data is one that listens and does not respond yet.
+    let slow =
+        TcpListener::bind(("127.0.0.1", cluster.members[1].peer_port)).await.expect("the port is free");
+    launch_forced(&mut cluster, 0);
+    let _probe = slow.accept().await.expect("it is probed");
+    TcpStream::connect(("127.0.0.1", cluster.members[0].peer_port))
+        .await
+        .expect("it can be probed meanwhile");
+    assert_eq!(cluster.members[0].ended().await.code(), Some(1));
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn an_empty_cluster_of_wiped_members_stops_when_the_survivor_returns() {
+    let mut cluster = Cluster::with_flags(3, &[DEFAULT_TIMEOUT]).await;
+    cluster.members.iter_mut().for_each(Member::kill);
+    launch_forced(&mut cluster, 2);
+    cluster.members[2].healthy().await;
+    cluster.members[2].kill();
+    for lost in [0, 1] {
+        fs::remove_dir_all(&cluster.members[lost].data_dir).expect("its data");
+        cluster.launch(lost);
+    }
+    cluster.healthy().await;
+    cluster.launch(2);
+    for lost in &mut cluster.members[..2] {
+        lost.ended().await;
+    }
+    cluster.members[2].healthy().await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_copy_from_before_the_cluster_grew_leaves_the_later_members_behind() {
+    let mut cluster = Cluster::with_flags(1, &[DEFAULT_TIMEOUT]).await;
+    let (directory, copy) =
+        (cluster.members[0].data_dir.clone(), cluster.members[0].data_dir.with_extension("copy"));
+    cluster.members[0].kill();
+    assert!(Command::new("cp").arg("-R").args([&directory, &copy]).status().expect("cp runs").success());
+    cluster.start().await;
+    let (added, _) = add(&mut cluster, 0, &[]).await;
+    cluster.launch_joining(added);
+    await_voter(&cluster, added).await;
+    cluster.members.iter_mut().for_each(Member::kill);
+    fs::remove_dir_all(&directory).and_then(|()| fs::rename(&copy, &directory)).expect("it is replaced");
+    launch_forced(&mut cluster, 0);
+    cluster.members[0].healthy().await;
+    assert_turned_away(&mut cluster, added).await;
 }

@@ -37,7 +37,7 @@ pub enum Proof {
     /// A token that somebody else has signed, at an auth revision. Any change of users and roles makes it invalid for
     /// requests on keys.
     AuthRevision(u64),
-    /// A certificate. It is valid while the user exists.
+    /// A certificate. If no user has its name, the caller has no roles.
     Certificate,
 }
 
