@@ -177,7 +177,18 @@ pub fn plant(files: &mut BTreeMap<String, Vec<u8>>, faults: &[Fault]) -> Result<
             files.get_mut(&format!("{name}/src/lib.rs")).ok_or_else(|| format!("{name} is no library"))?;
         top.extend_from_slice(b"\nmod planted;\n");
     }
+    mark_version(files)?;
     keep_simulator_only(files)
+}
+
+/// Gives the crates of the copy a version of their own. Cargo would otherwise take them for those of the workspace, and link
+/// them into its next build.
+fn mark_version(files: &mut BTreeMap<String, Vec<u8>>) -> Result<(), String> {
+    let manifest = source(files, "Cargo.toml");
+    let (head, rest) = manifest.split_once("\nversion = \"").ok_or("the workspace has no version")?;
+    let marked = format!("{head}\nversion = \"{}", rest.replacen('"', "+planted\"", 1));
+    files.insert("Cargo.toml".to_owned(), marked.into());
+    Ok(())
 }
 
 fn source(files: &BTreeMap<String, Vec<u8>>, file: &str) -> String {
