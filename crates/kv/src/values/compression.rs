@@ -5,7 +5,7 @@
 pub(super) use self::zstd::{Compressor, decompress};
 
 /// The size of a dictionary. Each file keeps its own in memory.
-pub(super) const DICTIONARY_BYTES: usize = 64 << 10;
+pub(super) const DICTIONARY_BYTES: usize = 128 << 10;
 
 #[cfg(not(target_family = "wasm"))]
 mod zstd {
@@ -13,7 +13,8 @@ mod zstd {
 
     use zstd_safe::{CCtx, CDict, DCtx};
 
-    const LEVEL: i32 = 1;
+    /// The hash table of level 1 is too small for the dictionary; level 3 gains another 1 %.
+    const LEVEL: i32 = 2;
 
     thread_local! {
         /// A context takes longer to make than a value to decompress.
