@@ -55,6 +55,11 @@ pub trait DiskFile {
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize>;
     /// Writes all of `data` at `offset`.
     fn write_at(&mut self, offset: u64, data: &[u8]) -> io::Result<()>;
+    /// The same at the end of a log, in a file whose length is a multiple of 4 KiB: the rest of the last such block may be
+    /// overwritten with zeros. That allows direct I/O, which writes whole blocks.
+    fn append_at(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.write_at(offset, data)
+    }
     /// Makes the file at least `len_bytes` long. The new part reads as zeros and is allocated on the disk, so that
     /// overwriting it later can neither run out of space nor needs a change of metadata.
     fn allocate(&mut self, len_bytes: u64) -> io::Result<()>;

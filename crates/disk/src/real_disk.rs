@@ -1,12 +1,14 @@
-//! A directory of the operating system: the only file of this crate that accesses one.
+//! A directory of the operating system: the only module of this crate that accesses one.
 //!
 //! In addition to the plain operations it has a lock against a second process, and allocations that really reserve disk
-//! space. It does not use io_uring or direct I/O: the log only needs one write and one `fdatasync` per append.
+//! space. The log is appended to with [direct I/O](direct_io). It does not use io_uring, which container runtimes forbid.
 #![expect(
     clippy::disallowed_types,
     clippy::disallowed_methods,
     reason = "the one place where files are files"
 )]
+
+mod direct_io;
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -19,6 +21,7 @@ use rustix::fs::{FallocateFlags, FlockOperation, fallocate, flock, fstatvfs};
 use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 use rustix::io::{Errno, retry_on_intr};
 
+use self::direct_io::DirectIo;
 use crate::disk::{Disk, DiskFile, SharedFile};
 use crate::error::DiskError;
 
@@ -26,9 +29,6 @@ use crate::error::DiskError;
 const LOCK_FILE: &str = "lock";
 /// The unit in which the system reports the size of a file on the disk.
 const STAT_BLOCK_BYTES: u64 = 512;
-/// How much is zeroed with one write. Linux caches a file in chunks as large as the writes that filled it, and each later write and
-/// sync of a few bytes walks through its whole chunk.
-const ZERO_CHUNK_BYTES: usize = 16 << 10;
 
 /// A directory that this process alone is using.
 #[derive(Debug)]
@@ -38,6 +38,7 @@ pub struct RealDisk {
     directory: File,
     /// Kept open for its lock, which ends with the process in any case.
     _lock: File,
+    uses_direct_io: bool,
 }
 
 impl RealDisk {
@@ -58,7 +59,7 @@ impl RealDisk {
             .open(path.join(LOCK_FILE))
             .map_err(io("open the lock file of"))?;
         match flock(&lock, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => Ok(Self { path, directory, _lock: lock }),
+            Ok(()) => Ok(Self { path, directory, _lock: lock, uses_direct_io: false }),
             Err(Errno::WOULDBLOCK) => Err(DiskError::InUse { path }),
             Err(errno) => Err(io("lock")(errno.into())),
         }
@@ -66,13 +67,13 @@ impl RealDisk {
 }
 
 impl RealDisk {
-    /// [`open`](Self::open), for files that are overwritten repeatedly in place.
+    /// [`open`](Self::open), for files that are overwritten repeatedly in place, and seldom read.
     ///
     /// A copy-on-write file system (btrfs) would allocate new space for each of those writes, so that an allocation
     /// would guarantee nothing. It is asked to overwrite in place in this directory; the log's records have their own
     /// checksums. Other file systems ignore this request, and always overwrite in place.
     pub fn open_for_log(path: impl Into<PathBuf>) -> Result<Self, DiskError> {
-        let disk = Self::open(path)?;
+        let disk = Self { uses_direct_io: true, ..Self::open(path)? };
         #[cfg(target_os = "linux")]
         if let Ok(flags) = ioctl_getflags(&disk.directory)
             && !flags.contains(IFlags::NOCOW)
@@ -135,17 +136,17 @@ impl Disk for RealDisk {
 
     fn open(&self, name: &str) -> io::Result<RealFile> {
         let file = OpenOptions::new().read(true).write(true).open(self.path.join(name))?;
-        Ok(RealFile { file })
+        Ok(RealFile { file, direct: DirectIo::new(self.uses_direct_io) })
     }
 
     fn share(&self, name: &str) -> io::Result<Arc<dyn SharedFile>> {
-        Ok(Arc::new(RealFile { file: File::open(self.path.join(name))? }))
+        Ok(Arc::new(ReadOnlyFile { file: File::open(self.path.join(name))? }))
     }
 
     fn create(&self, name: &str) -> io::Result<RealFile> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create_new(true).mode(0o600);
-        Ok(RealFile { file: options.open(self.path.join(name))? })
+        Ok(RealFile { file: options.open(self.path.join(name))?, direct: DirectIo::new(self.uses_direct_io) })
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -169,6 +170,7 @@ impl Disk for RealDisk {
 #[derive(Debug)]
 pub struct RealFile {
     file: File,
+    direct: DirectIo,
 }
 
 impl RealFile {
@@ -179,7 +181,12 @@ impl RealFile {
     }
 }
 
-impl SharedFile for RealFile {
+#[derive(Debug)]
+struct ReadOnlyFile {
+    file: File,
+}
+
+impl SharedFile for ReadOnlyFile {
     fn read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         self.file.read_exact_at(buffer, offset)
     }
@@ -203,7 +210,7 @@ impl DiskFile for RealFile {
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
-            match self.file.read_at(buffer, offset) {
+            match self.direct.buffered(&self.file)?.read_at(buffer, offset) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 done => return done,
             }
@@ -211,11 +218,15 @@ impl DiskFile for RealFile {
     }
 
     fn write_at(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.file.write_all_at(data, offset)
+        self.direct.write_buffered(&self.file, offset, data)
+    }
+
+    fn append_at(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.direct.append(&self.file, offset, data)
     }
 
     fn allocate(&mut self, len_bytes: u64) -> io::Result<()> {
-        let mut filled_bytes = self.len_bytes()?;
+        let filled_bytes = self.len_bytes()?;
         if filled_bytes >= len_bytes {
             return Ok(());
         }
@@ -230,13 +241,7 @@ impl DiskFile for RealFile {
         }
         // Writing to a reserved block for the first time changes metadata, and causes a journal commit in the next
         // fdatasync. So write it now, when no request waits.
-        let zeros = vec![0; ZERO_CHUNK_BYTES];
-        while filled_bytes < len_bytes {
-            let count = (len_bytes - filled_bytes).min(zeros.len() as u64);
-            self.file.write_all_at(&zeros[..count as usize], filled_bytes)?;
-            filled_bytes += count;
-        }
-        Ok(())
+        self.direct.write_zeros(&self.file, filled_bytes..len_bytes)
     }
 
     fn reserve(&mut self, len_bytes: u64) -> io::Result<bool> {

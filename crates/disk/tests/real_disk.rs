@@ -5,7 +5,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use tenure_disk::{Disk, DiskError, RealDisk};
+use tenure_disk::{Disk, DiskError, DiskFile, RealDisk, read_exact_at};
 
 #[test]
 fn a_second_process_is_refused() {
@@ -36,4 +36,29 @@ fn a_directory_that_cannot_be_is_an_error_with_its_path() {
     let error =
         RealDisk::open(directory.path().join("file").join("log")).expect_err("a file is no directory");
     assert!(error.to_string().contains("file/log"), "{error}");
+}
+
+#[test]
+fn appends_of_any_size_mix_with_reads_and_writes() {
+    const LEN: usize = 64 << 10;
+    let directory = tempfile::tempdir().expect("a directory");
+    let disk = RealDisk::open_for_log(directory.path()).expect("the directory is free");
+    let mut file = disk.create("log").expect("nothing fails");
+    file.allocate(LEN as u64).expect("there is space");
+    let mut expected = Vec::new();
+    for (len, byte) in [1, 4095, 4096, 100, 8, 9000, 0, 3180, 20_000, 7].into_iter().zip(1..) {
+        file.append_at(expected.len() as u64, &vec![byte; len]).expect("it is written");
+        expected.resize(expected.len() + len, byte);
+        // The next append writes this block again.
+        if byte % 4 == 0 {
+            file.write_at(expected.len() as u64 - 1, &[0xff]).expect("it is written");
+            *expected.last_mut().expect("a byte") = 0xff;
+        }
+        let mut found = vec![0; expected.len()];
+        read_exact_at(&file, 0, &mut found).expect("it is read");
+        assert!(found == expected, "after append {byte}");
+    }
+    file.sync().expect("it is synced");
+    expected.resize(LEN, 0);
+    assert!(std::fs::read(directory.path().join("log")).expect("a file") == expected);
 }

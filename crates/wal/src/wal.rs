@@ -466,7 +466,7 @@ impl<D: Disk> Wal<D> {
             body_checksum: 0,
         };
         let (bytes, checksum) = self.buffer.encode(header, entries, self.seed);
-        let written = self.segments.segment_mut(segment).file.write_at(offset, bytes);
+        let written = self.segments.segment_mut(segment).file.append_at(offset, bytes);
         let length = bytes.len() as u32;
         written.map_err(|source| self.segments.segment_io("write", segment, source))?;
         Ok((Place { segment, offset, length }, checksum))
