@@ -34,6 +34,7 @@ use crate::view::{ClusterMember, Leadership};
 /// How long shutdown waits for a disk. Acknowledged data is already safe on it.
 const DISK_TIMEOUT: Duration = Duration::from_secs(5);
 const EVENT_LOOP_THREAD: &str = "event-loop";
+const BULK_THREAD: &str = "peer-bulk";
 const HANDSHAKE_THREAD: &str = "peer-handshakes";
 
 impl<M: StateMachine> Member<M> {
@@ -140,6 +141,8 @@ impl<M: StateMachine> Parts<M> {
         let (inputs, queue) = mpsc::channel(MAX_WAITING);
         let (ends, ended) = mpsc::unbounded_channel();
         let executor = runtime.0.as_ref().map_or_else(Handle::current, |own| own.handle().clone());
+        let bulk = runtime.0.as_ref().map(|_| one_thread(BULK_THREAD)).transpose()?.unwrap_or_default();
+        let bulk_executor = bulk.0.as_ref().map_or(&executor, Runtime::handle).clone();
         let mut tasks = JoinSet::new();
         for listener in listeners {
             let limits = (options.max_handshakes, options.max_unknown_peers);
@@ -159,7 +162,7 @@ impl<M: StateMachine> Parts<M> {
         let (publish_members, members) = watch::channel(ClusterMember::all(replica.applied_configuration()));
         let context = Context {
             workers: start_workers(&inputs, ends, metrics.clone())?,
-            peers: Peers::new(verifier.clone(), inputs.clone(), tls, metrics.peers.clone()),
+            peers: Peers::new(verifier.clone(), inputs.clone(), tls, bulk_executor, metrics.peers.clone()),
             inputs: queue,
             own_inputs: inputs.clone(),
             callers,
@@ -172,7 +175,8 @@ impl<M: StateMachine> Parts<M> {
         };
         let event_loop = executor.spawn(event_loop::run(replica, context));
         let (report, end) = watch::channel(None);
-        let supervisor = Supervisor { event_loop, _runtime: runtime, inputs: inputs.clone(), ended, tasks };
+        let supervisor =
+            Supervisor { event_loop, _runtimes: [runtime, bulk], inputs: inputs.clone(), ended, tasks };
         tokio::spawn(supervisor.run(report, options.data_dir));
         let shared =
             Shared { identity, election_timeout, requests, inputs, leadership, members, metrics, end };
@@ -200,7 +204,7 @@ impl Drop for OwnRuntime {
 /// What has to be awaited when a member stops.
 struct Supervisor {
     event_loop: JoinHandle<Result<(), Stop>>,
-    _runtime: OwnRuntime,
+    _runtimes: [OwnRuntime; 2],
     inputs: mpsc::Sender<Input>,
     /// How the threads ended.
     ended: mpsc::UnboundedReceiver<Ended>,

@@ -6,7 +6,7 @@
 //!
 //! Messages of peers and disks are handled before requests, and responses of peers first of all: before a leader concludes that
 //! no follower responds, it has processed every response that has arrived. The event loop shares its thread with the connections
-//! to the peers, and with nothing of the application.
+//! to the peers, except for the senders of entries and snapshots, and with nothing of the application.
 
 mod clock;
 mod events;

@@ -8,6 +8,7 @@ use tenure_net::tls::Tls;
 use tenure_peer::Lane;
 use tenure_raft::{NodeId, Time};
 use tenure_replica::{LaneBounds, PeerMessage};
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
@@ -18,7 +19,7 @@ use crate::metrics::{Link, PeerMetrics, RoundTrips};
 use crate::transport::member_list::MemberList;
 use crate::transport::verifier::PeerVerifier;
 
-/// How many peers that are not members here get answers at the addresses that they report.
+/// How many peers that are not members here get replies at the addresses that they report.
 const MAX_UNKNOWN_PEERS: usize = 4;
 /// How many addresses of such a peer are tried.
 const MAX_REPORTED_URLS: usize = 8;
@@ -39,6 +40,8 @@ pub(crate) struct Peers {
     unknown: VecDeque<(NodeId, Vec<Url>)>,
     /// Tasks that end when this is dropped.
     tasks: JoinSet<()>,
+    /// Runs the senders of the bulk lanes. Encoding, encrypting and writing take time in proportion to the bytes.
+    bulk_executor: Handle,
     metrics: PeerMetrics,
 }
 
@@ -56,6 +59,7 @@ impl Peers {
         verifier: Arc<PeerVerifier>,
         inputs: mpsc::Sender<Input>,
         tls: Option<Arc<Tls>>,
+        bulk_executor: Handle,
         metrics: PeerMetrics,
     ) -> Peers {
         Peers {
@@ -67,6 +71,7 @@ impl Peers {
             reported: BTreeMap::new(),
             unknown: VecDeque::new(),
             tasks: JoinSet::new(),
+            bulk_executor,
             metrics,
         }
     }
@@ -110,7 +115,7 @@ impl Peers {
         }
     }
 
-    /// Messages of a peer are accepted though it is not a member here, and it needs answers.
+    /// Messages of a peer are accepted though it is not a member here, and it needs replies.
     pub(crate) fn add_unknown(&mut self, peer: NodeId, urls: &[Url]) {
         if self.members.contains_key(&peer) {
             return self.on_advertised(peer, urls);
@@ -179,7 +184,11 @@ impl Peers {
             });
             let (verifier, inputs, urls) = (self.verifier.clone(), self.inputs.clone(), known_urls.clone());
             let (tls, link) = (self.tls.clone(), link.clone());
-            self.tasks.spawn(Sender { peer, lane, urls, verifier, inputs, tls, messages, link }.run());
+            let sending = Sender { peer, lane, urls, verifier, inputs, tls, messages, link }.run();
+            match lane {
+                Lane::Urgent => self.tasks.spawn(sending),
+                Lane::Bulk => self.tasks.spawn_on(sending, &self.bulk_executor),
+            };
             queue
         };
         Peer { urgent: lane(Lane::Urgent), bulk: lane(Lane::Bulk), urls, link, round_trips }
