@@ -10,6 +10,7 @@ use tenure_api::pb::etcdserverpb::request_op::Request;
 use tenure_api::pb::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest,
 };
+use tokio::task::JoinSet;
 use tonic::Code;
 
 use crate::backups::{restore, run};
@@ -264,4 +265,43 @@ async fn the_smallest_memory_budget_limits_the_index_on_all_members() {
     let header = client.kv.clone().delete_range(delete).await.expect("a delete").into_inner().header;
     client.compact(header.expect("a header").revision).await.expect("a compaction");
     eventually("puts are accepted again", async || client.put("key", "").await.ok()).await;
+}
+
+#[tokio::test]
+async fn a_lost_value_fails_a_sort_in_a_transaction_and_apply_goes_on() {
+    let cluster = Cluster::with_flags(1, SMALL_BUDGET).await;
+    fill(&cluster, 0).await;
+    flip_a_bit(&cluster.members[0]);
+    let client = cluster.members[0].client();
+    let sort_target = SortTarget::Value.into();
+    let sorted =
+        RangeRequest { key: "k/".into(), range_end: "k0".into(), sort_target, ..RangeRequest::default() };
+    let put = PutRequest { key: "written".into(), value: "yes".into(), ..PutRequest::default() };
+    let success = [Request::RequestPut(put), Request::RequestRange(sorted)];
+    let success = success.map(|request| RequestOp { request: Some(request) }).into();
+    let error =
+        client.kv.clone().txn(TxnRequest { success, ..TxnRequest::default() }).await.expect_err("no sort");
+    assert!(error.message().contains("revision 2"), "{error}");
+    assert_eq!(client.get("written").await.expect("a read").as_deref(), Some("yes"));
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn small_entries_that_copy_a_large_value_wait_for_checkpoints() {
+    let cluster = Cluster::with_flags(1, SMALL_BUDGET).await;
+    let (member, client) = (&cluster.members[0], cluster.members[0].client());
+    client.put("large", &"v".repeat(1 << 20)).await.expect("a put");
+    let touch = PutRequest { key: "large".into(), ignore_value: true, ..PutRequest::default() };
+    let mut touches = JoinSet::new();
+    for _ in 0..200 {
+        let (mut kv, touch) = (client.kv.clone(), touch.clone());
+        // On a slow machine some time out, and are applied all the same.
+        touches.spawn(async move { drop(kv.put(touch).await) });
+    }
+    let mut peak_bytes = 0;
+    while !touches.is_empty() {
+        peak_bytes = peak_bytes.max(member.metric("tenure_memory_bytes", "unsaved").await);
+        while touches.try_join_next().is_some() {}
+    }
+    assert!(peak_bytes < 8 << 20, "{peak_bytes} bytes of values were in memory");
 }
