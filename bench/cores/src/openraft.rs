@@ -2,65 +2,81 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
-use std::io::Cursor;
+use std::io;
 use std::ops::RangeBounds;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use openraft::error::{InstallSnapshotError, RPCError, RaftError};
-use openraft::network::{RPCOption, RaftNetwork, RaftNetworkFactory};
+use futures_util::{Stream, TryStreamExt};
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError};
+use openraft::impls::ProgressResponder;
+use openraft::network::v2::RaftNetworkV2;
+use openraft::network::{RPCOption, RaftNetworkFactory};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
 };
-use openraft::storage::{LogFlushed, RaftLogStorage, RaftStateMachine};
+use openraft::storage::{EntryResponder, IOFlushed, RaftLogStorage, RaftStateMachine};
+use openraft::type_config::alias::{
+    EntryOf, LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf, VoteOf,
+};
 use openraft::{
-    BasicNode, Config, Entry, EntryPayload, LogId, LogState, OptionalSend, Raft, RaftLogReader,
-    RaftSnapshotBuilder, Snapshot, SnapshotMeta, StorageError, StoredMembership, Vote,
+    BasicNode, Config, EntryPayload, LogState, RaftLogReader, RaftSnapshotBuilder, StoredMembership,
 };
 use tokio::runtime::Runtime;
 
 use crate::Cluster;
 
-openraft::declare_raft_types!(Types: D = Bytes, R = (), Node = BasicNode);
+/// A command: openraft wants to display it.
+#[derive(Clone, Debug)]
+pub struct Command(Bytes);
+
+impl std::fmt::Display for Command {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} bytes", self.0.len())
+    }
+}
+
+openraft::declare_raft_types!(Types: D = Command, R = ());
 
 type Id = u64;
-type Stored<T> = Result<T, StorageError<Id>>;
-type Called<T, E = RaftError<Id>> = Result<T, RPCError<Id, BasicNode, E>>;
+type Raft = openraft::Raft<Types, Machine>;
+type Called<T> = Result<T, RPCError<Types>>;
 
 #[derive(Default)]
-struct Kept {
-    entries: BTreeMap<u64, Entry<Types>>,
-    vote: Option<Vote<Id>>,
+struct Cached {
+    entries: BTreeMap<u64, EntryOf<Types>>,
+    vote: Option<VoteOf<Types>>,
 }
 
 #[derive(Clone, Default)]
-struct Log(Arc<Mutex<Kept>>);
+struct Log(Arc<Mutex<Cached>>);
+
+impl Log {
+    fn cached(&self) -> MutexGuard<'_, Cached> {
+        self.0.lock().expect("not poisoned")
+    }
+}
 
 impl RaftLogReader<Types> for Log {
-    async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + OptionalSend>(
-        &mut self,
-        range: R,
-    ) -> Stored<Vec<Entry<Types>>> {
-        Ok(self
-            .0
-            .lock()
-            .expect("not poisoned")
-            .entries
-            .range(range)
-            .map(|(_, entry)| entry.clone())
-            .collect())
+    async fn try_get_log_entries<R>(&mut self, range: R) -> io::Result<Vec<EntryOf<Types>>>
+    where
+        R: RangeBounds<u64> + Clone + Debug + Send,
+    {
+        Ok(self.cached().entries.range(range).map(|(_, entry)| entry.clone()).collect())
+    }
+
+    async fn read_vote(&mut self) -> io::Result<Option<VoteOf<Types>>> {
+        Ok(self.cached().vote)
     }
 }
 
 impl RaftLogStorage<Types> for Log {
     type LogReader = Log;
 
-    async fn get_log_state(&mut self) -> Stored<LogState<Types>> {
-        let kept = self.0.lock().expect("not poisoned");
-        let last_log_id = kept.entries.last_key_value().map(|(_, entry)| entry.log_id);
+    async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
+        let last_log_id = self.cached().entries.last_key_value().map(|(_, entry)| entry.log_id);
         Ok(LogState { last_purged_log_id: None, last_log_id })
     }
 
@@ -68,105 +84,92 @@ impl RaftLogStorage<Types> for Log {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote<Id>) -> Stored<()> {
-        self.0.lock().expect("not poisoned").vote = Some(*vote);
+    async fn save_vote(&mut self, vote: &VoteOf<Types>) -> io::Result<()> {
+        self.cached().vote = Some(*vote);
         Ok(())
     }
 
-    async fn read_vote(&mut self) -> Stored<Option<Vote<Id>>> {
-        Ok(self.0.lock().expect("not poisoned").vote)
-    }
-
-    async fn append<I>(&mut self, entries: I, callback: LogFlushed<Types>) -> Stored<()>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry<Types>> + OptionalSend,
+        I: IntoIterator<Item = EntryOf<Types>> + Send,
     {
-        let entries = entries.into_iter().map(|entry| (entry.log_id.index, entry));
-        self.0.lock().expect("not poisoned").entries.extend(entries);
-        callback.log_io_completed(Ok(()));
+        self.cached().entries.extend(entries.into_iter().map(|entry| (entry.log_id.index, entry)));
+        callback.io_completed(Ok(()));
         Ok(())
     }
 
-    async fn truncate(&mut self, from: LogId<Id>) -> Stored<()> {
-        self.0.lock().expect("not poisoned").entries.split_off(&from.index);
+    async fn truncate_after(&mut self, last: Option<LogIdOf<Types>>) -> io::Result<()> {
+        self.cached().entries.split_off(&last.map_or(0, |last| last.index + 1));
         Ok(())
     }
 
-    async fn purge(&mut self, _: LogId<Id>) -> Stored<()> {
+    async fn purge(&mut self, _: LogIdOf<Types>) -> io::Result<()> {
         unreachable!("no snapshots")
     }
 }
 
 #[derive(Default)]
 struct Machine {
-    last: Option<LogId<Id>>,
-    membership: StoredMembership<Id, BasicNode>,
+    last: Option<LogIdOf<Types>>,
+    membership: StoredMembershipOf<Types>,
     applied: Arc<AtomicU64>,
 }
 
-struct NoSnapshots;
+impl RaftSnapshotBuilder<Types> for Machine {
+    type SnapshotData = ();
 
-impl RaftSnapshotBuilder<Types> for NoSnapshots {
-    async fn build_snapshot(&mut self) -> Stored<Snapshot<Types>> {
+    async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, ()>> {
         unreachable!("no snapshots")
     }
 }
 
 impl RaftStateMachine<Types> for Machine {
-    type SnapshotBuilder = NoSnapshots;
+    type SnapshotData = ();
+    type SnapshotBuilder = Machine;
 
-    async fn applied_state(&mut self) -> Stored<(Option<LogId<Id>>, StoredMembership<Id, BasicNode>)> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogIdOf<Types>>, StoredMembershipOf<Types>)> {
         Ok((self.last, self.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Stored<Vec<()>>
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry<Types>> + OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + Send,
     {
-        let mut answers = Vec::new();
-        for entry in entries {
+        while let Some((entry, responder)) = entries.try_next().await? {
             self.last = Some(entry.log_id);
             match entry.payload {
                 EntryPayload::Normal(_) => drop(self.applied.fetch_add(1, Ordering::Relaxed)),
                 EntryPayload::Membership(membership) => {
-                    self.membership = StoredMembership::new(Some(entry.log_id), membership);
+                    self.membership = StoredMembership::new(self.last, membership)
                 }
                 EntryPayload::Blank => {}
             }
-            answers.push(());
+            responder.into_iter().for_each(|responder| responder.send(()));
         }
-        Ok(answers)
+        Ok(())
     }
 
-    async fn get_snapshot_builder(&mut self) -> NoSnapshots {
-        NoSnapshots
-    }
-
-    async fn begin_receiving_snapshot(&mut self) -> Stored<Box<Cursor<Vec<u8>>>> {
+    async fn get_snapshot_builder(&mut self) -> Machine {
         unreachable!("no snapshots")
     }
 
-    async fn install_snapshot(
-        &mut self,
-        _: &SnapshotMeta<Id, BasicNode>,
-        _: Box<Cursor<Vec<u8>>>,
-    ) -> Stored<()> {
+    async fn install_snapshot(&mut self, _: &SnapshotMetaOf<Types>, (): ()) -> io::Result<()> {
         unreachable!("no snapshots")
     }
 
-    async fn get_current_snapshot(&mut self) -> Stored<Option<Snapshot<Types>>> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, ()>>> {
         Ok(None)
     }
 }
 
 /// Calls the other nodes directly.
 #[derive(Clone, Default)]
-struct Network(Arc<Mutex<Vec<Raft<Types>>>>);
+struct Network(Arc<Mutex<Vec<Raft>>>);
 
 struct Link(Network, Id);
 
 impl Link {
-    fn target(&self) -> Raft<Types> {
+    fn target(&self) -> Raft {
         self.0.0.lock().expect("not poisoned")[self.1 as usize - 1].clone()
     }
 }
@@ -179,31 +182,35 @@ impl RaftNetworkFactory<Types> for Network {
     }
 }
 
-impl RaftNetwork<Types> for Link {
+impl RaftNetworkV2<Types> for Link {
+    type SnapshotData = ();
+
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,
         _: RPCOption,
-    ) -> Called<AppendEntriesResponse<Id>> {
+    ) -> Called<AppendEntriesResponse<Types>> {
         Ok(self.target().append_entries(request).await.expect("it runs"))
     }
 
-    async fn install_snapshot(
+    async fn full_snapshot(
         &mut self,
-        _: InstallSnapshotRequest<Types>,
+        _: VoteOf<Types>,
+        _: SnapshotOf<Types, ()>,
+        _: impl Future<Output = ReplicationClosed> + Send + 'static,
         _: RPCOption,
-    ) -> Called<InstallSnapshotResponse<Id>, RaftError<Id, InstallSnapshotError>> {
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         unreachable!("no snapshots")
     }
 
-    async fn vote(&mut self, request: VoteRequest<Id>, _: RPCOption) -> Called<VoteResponse<Id>> {
+    async fn vote(&mut self, request: VoteRequest<Types>, _: RPCOption) -> Called<VoteResponse<Types>> {
         Ok(self.target().vote(request).await.expect("it runs"))
     }
 }
 
 pub struct OpenRaft {
     runtime: Runtime,
-    leader: Raft<Types>,
+    leader: Raft,
     applied: [Arc<AtomicU64>; 3],
 }
 
@@ -217,7 +224,7 @@ impl OpenRaft {
 }
 
 /// Starts three nodes, and returns the first once it leads.
-async fn start(applied: &[Arc<AtomicU64>; 3]) -> Raft<Types> {
+async fn start(applied: &[Arc<AtomicU64>; 3]) -> Raft {
     let config = Config { snapshot_policy: openraft::SnapshotPolicy::Never, ..Config::default() };
     let config = Arc::new(config.validate().expect("a valid configuration"));
     let network = Network::default();
@@ -234,6 +241,9 @@ async fn start(applied: &[Arc<AtomicU64>; 3]) -> Raft<Types> {
         .current_leader(1, "the first node leads")
         .await
         .expect("it does");
+    // A new leader refuses writes until a quorum has acknowledged it.
+    let wait = first.wait(Some(Duration::from_secs(60)));
+    wait.applied_index_at_least(Some(1), "its no-op is applied").await.expect("it is");
     first
 }
 
@@ -241,11 +251,13 @@ impl Cluster for OpenRaft {
     fn commit(&mut self, commands: Vec<Bytes>) {
         let goal = self.applied[0].load(Ordering::Relaxed) + commands.len() as u64;
         self.runtime.block_on(async {
-            let mut answers = Vec::new();
+            let mut responses = Vec::new();
             for command in commands {
-                answers.push(self.leader.client_write_ff(command).await.expect("it leads"));
+                let (responder, response) = ProgressResponder::complete_only();
+                self.leader.client_write_ff(Command(command), Some(responder)).await.expect("it leads");
+                responses.push(response);
             }
-            for response in answers {
+            for response in responses {
                 response.await.expect("a response").expect("it is committed");
             }
             while self.applied.iter().any(|applied| applied.load(Ordering::Relaxed) < goal) {
