@@ -164,8 +164,10 @@ impl<E, S: FnMut(&[u8]) -> Result<(), E>> Pages<S> {
         level.push(self.put(LEAF, gathered)?);
         while level.len() > 1 {
             let (mut above, mut gathered) = (Vec::new(), Gathered::default());
-            for (key, child) in level {
-                if gathered.is_full(&key, &[]) {
+            for (remaining, (key, child)) in (1..=level.len()).rev().zip(level) {
+                // A branch has two children at least, however long their keys are: otherwise the levels would not shrink, and
+                // bbolt could not rebalance it.
+                if gathered.is_full(&key, &[]) && gathered.count >= 2 && remaining >= 2 {
                     above.push(self.put(BRANCH, std::mem::take(&mut gathered))?);
                 }
                 gathered.put(0, &key, &[], child);

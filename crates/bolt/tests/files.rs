@@ -102,3 +102,11 @@ fn pairs_that_overlap_are_damage() {
     }
     assert!(matches!(read(&Bytes::from(file), "first", |_, _| ()), Err(BoltError::Page(_))));
 }
+
+#[test]
+fn keys_may_be_longer_than_a_page() {
+    for (count, key_bytes) in [(2, 2_100), (3, 5_000), (9, 3_000)] {
+        let long: Contents = (0..count).map(|byte| (vec![byte; key_bytes], Vec::new())).collect();
+        assert!(pairs(&written(&long, &Contents::new()), "first").is_ok_and(|found| found == long));
+    }
+}
