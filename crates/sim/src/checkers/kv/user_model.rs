@@ -78,7 +78,7 @@ impl UserModel {
         let user = self.users.get(name).or((*proof == Proof::Certificate).then_some(&WITHOUT_ROLES))?;
         let is_valid = match *proof {
             Proof::Credential(credential) => credential == user.credential,
-            Proof::AuthRevision(revision) => !is_on_keys || revision >= 1 + self.changes - self.enabled,
+            Proof::AuthRevision(revision) => !is_on_keys || revision == 1 + self.changes - self.enabled,
             Proof::Certificate => true,
         };
         is_valid.then_some(user)

@@ -174,7 +174,8 @@ impl Users {
             Proof::Credential(credential) if user.is_none_or(|user| user.credential != credential) => {
                 return Err(UserRejection::InvalidToken);
             }
-            Proof::AuthRevision(revision) if is_on_keys && revision < self.revision => {
+            // A later revision may be from before a restore.
+            Proof::AuthRevision(revision) if is_on_keys && revision != self.revision => {
                 return Err(UserRejection::OldRevision);
             }
             Proof::Credential(_) | Proof::AuthRevision(_) | Proof::Certificate => {}

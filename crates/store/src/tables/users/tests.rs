@@ -230,7 +230,11 @@ fn a_token_ends_with_the_password_and_the_user_and_a_right_with_its_role() {
     let signed = claim(cluster.store.snapshot().users().revision());
     assert_eq!(cluster.run(token.clone(), write.clone()), ALLOWED);
     assert_eq!(cluster.run(signed.clone(), write.clone()), ALLOWED);
-    assert_eq!(cluster.run(claim(1_000), write.clone()), ALLOWED, "etcd refuses older ones alone");
+    assert_eq!(
+        cluster.run(claim(1_000), write.clone()),
+        Err(UserRejection::OldRevision),
+        "from before a restore"
+    );
 
     let (user, role) = ("ann".to_owned(), "some".to_owned());
     cluster.change(UserCommand::RevokeRole { user: user.clone(), role: role.clone() }).unwrap();
