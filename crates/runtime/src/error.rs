@@ -181,8 +181,8 @@ pub enum StartError {
 pub enum StopError {
     /// The member was removed from the cluster.
     #[error(
-        "the member has been permanently removed from the cluster; its data in {data_dir} is of no more use, and \
-         must be removed before a new member can begin there"
+        "the member has been permanently removed from the cluster; a new member can begin in {data_dir} only when \
+         that is empty. If the cluster was forced from another member, this data may have writes that it lacks"
     )]
     Removed {
         /// The data directory.

@@ -8,19 +8,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_disk::{Disk, RealDisk, exists, remove_if_there, replace_file};
-use tenure_net::tls::{self, Tls};
+use tenure_net::socket::Socket;
+use tenure_net::tls::{self, Stream, Tls};
 use tenure_net::{Listener, Url, socket};
+use tenure_peer::{Frame, FrameDecoder, decode_frame};
 use tenure_replica::data_dir::names::FORCED_FILE;
 use tenure_replica::{Start, State, StateMachine, recover};
-use tokio::time::timeout;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::bootstrap::directories::Directories;
 use crate::bootstrap::join::ask_on;
 use crate::error::StartError;
 use crate::options::Options;
+use crate::transport::connection::read_frame;
 
 /// How long a member may take to accept a connection, and then to answer.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long it listens for members that it does not know. One that runs connects several times a second.
+const LISTEN_TIME: Duration = Duration::from_secs(1);
+/// How many connections are looked at in that time.
+const MAX_CONNECTIONS: usize = 64;
 
 /// Where this member listens for peers, and how it connects to them.
 pub(crate) struct Endpoint {
@@ -78,9 +86,11 @@ async fn leave_the_others<M: StateMachine>(
             running.extend(why.map(|why| format!("{} at {url} ({why})", member.name)));
         }
     }
-    // Also if it knows of no others: the directory may be a copy from before they were added.
+    // Its log may be out of date, or a copy from before the others were added. So it goes on also if it knows of none.
+    running.extend(dialing_members(endpoint, start.identity.cluster_id).await);
     if !running.is_empty() {
         running.sort();
+        running.dedup();
         return Err(StartError::OthersRun { members: running.join(", ") });
     }
     let last = survivor.last();
@@ -124,4 +134,43 @@ async fn sign_of_life(url: &Url, cluster_id: u64, endpoint: &Endpoint) -> Option
         }
     };
     timeout(RESPONSE_TIMEOUT, probe).await.unwrap_or_else(|_| Some("it accepts connections".to_owned()))
+}
+
+/// The members that connect to this one, or have since it began to listen.
+async fn dialing_members(endpoint: &Endpoint, cluster_id: u64) -> Vec<String> {
+    let mut connections = JoinSet::new();
+    for Listener { socket, tls, .. } in &endpoint.listeners {
+        let (deadline, max_count) = (Instant::now() + LISTEN_TIME, connections.len() + MAX_CONNECTIONS);
+        while connections.len() < max_count
+            && let Ok(Ok((stream, remote))) = timeout_at(deadline, socket.accept()).await
+        {
+            let identify = timeout(RESPONSE_TIMEOUT, identify(stream, tls.clone(), cluster_id));
+            let host = remote.host().map_or_else(|| remote.to_string(), |host| host.to_string());
+            connections
+                .spawn(async move { Some(format!("{} (it connects from {host})", identify.await.ok()??)) });
+        }
+    }
+    connections.join_all().await.into_iter().flatten().collect()
+}
+
+/// Describes the other end of a connection, if it may be a member of the cluster.
+async fn identify(stream: Socket, tls: Option<Arc<Tls>>, cluster_id: u64) -> Option<String> {
+    // RFC 8446 §5.1.
+    const TLS_HANDSHAKE: u8 = 22;
+    let mut stream = match tls {
+        None => Stream::Plain(stream),
+        Some(_) if socket::peek(&stream).await.ok()?? != TLS_HANDSHAKE => return None,
+        Some(tls) => match tls.accept(stream).await {
+            Ok(stream) => stream,
+            // It may have given up while this member was reading its data.
+            Err(error) => return Some(format!("a peer whose TLS handshake failed: {error}")),
+        },
+    };
+    match decode_frame(read_frame(&mut stream, &mut FrameDecoder::new()).await.ok()?).ok()? {
+        Frame::Handshake(handshake) => {
+            (handshake.cluster_id == cluster_id).then(|| format!("member {:x}", handshake.from.as_u64()))
+        }
+        Frame::MembersRequest { .. } => Some("a server that has this flag too, or wants to join".to_owned()),
+        Frame::HandshakeReply(_) | Frame::Message(_) | Frame::Members(_) => None,
+    }
 }

@@ -229,16 +229,16 @@ impl PeerVerifier {
         };
         let histories = self.known().member_list.history_id.zip(handshake.history_id);
         let has_other_history = histories.is_some_and(|(own, its)| own != its);
+        let is_left_behind = histories.is_some_and(|(own, its)| history::supersedes(own, its));
         // A member of another history, or one that has lost its data, has no say about who was removed.
         let is_recognized = match own.recognition_by(&peer) {
             None | Some(Recognition::Accepted) => true,
             // A wiped founder of a restored cluster has also forgotten the initial state.
             Some(Recognition::OtherInitialState) => {
-                initial_state == Some(EMPTY_STATE) && handshake.history_id.is_none()
+                initial_state == Some(EMPTY_STATE) && (handshake.history_id.is_none() || is_left_behind)
             }
             Some(_) => false,
         };
-        let is_left_behind = histories.is_some_and(|(own, its)| history::supersedes(own, its));
         if is_recognized && (is_left_behind || self.is_removed(from) && !has_other_history) {
             let detail = format!("member {:x} was removed from the cluster", from.as_u64());
             return Ok((HandshakeReply::Refused { reason: HandshakeRefusal::Removed, detail }, None));
@@ -313,7 +313,10 @@ impl PeerVerifier {
         }
         if handshake.cluster_id != cluster_id {
             let theirs = handshake.cluster_id;
-            let detail = format!("cluster ID mismatch: {theirs:x} instead of {cluster_id:x}");
+            let detail = format!(
+                "cluster ID mismatch: {theirs:x} instead of {cluster_id:x}. A member that was added must first be started with an \
+                 empty data directory, and as joining an existing cluster"
+            );
             return Some((HandshakeRefusal::Cluster, detail));
         }
         None

@@ -5,6 +5,7 @@ use std::process::Command;
 
 use tokio::net::{TcpListener, TcpStream};
 
+use crate::backups::{restore, run};
 use crate::cluster::{Cluster, DEFAULT_TIMEOUT, Member};
 use crate::eventually;
 use crate::load::Load;
@@ -170,7 +171,14 @@ async fn members_that_all_have_the_flag_do_not_go_on_separately() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn an_empty_cluster_of_wiped_members_stops_when_the_survivor_returns() {
-    let mut cluster = Cluster::with_flags(3, &[DEFAULT_TIMEOUT]).await;
+    let original = Cluster::with_flags(1, &[]).await;
+    let file = original.members[0].data_dir.join("saved.db");
+    let file = file.to_str().expect("text");
+    run(&["snapshot", "save", file, "--endpoints", &original.endpoints()]).await.expect("a snapshot");
+    // Restored, so that the wiped members also differ in their initial state.
+    let mut cluster = Cluster::of(3, &[DEFAULT_TIMEOUT]);
+    restore(&cluster, &[file; 3]).await;
+    cluster.start().await;
     cluster.members.iter_mut().for_each(Member::kill);
     launch_forced(&mut cluster, 2);
     cluster.members[2].healthy().await;
@@ -199,8 +207,13 @@ async fn a_copy_from_before_the_cluster_grew_leaves_the_later_members_behind() {
     let (added, _) = add(&mut cluster, 0, &[]).await;
     cluster.launch_joining(added);
     await_voter(&cluster, added).await;
-    cluster.members.iter_mut().for_each(Member::kill);
+    cluster.members[0].kill();
     fs::remove_dir_all(&directory).and_then(|()| fs::rename(&copy, &directory)).expect("it is replaced");
+    // Not while one of them runs.
+    launch_forced(&mut cluster, 0);
+    assert_eq!(cluster.members[0].ended().await.code(), Some(1));
+    assert!(cluster.members[0].log().contains("it connects from"));
+    cluster.members[added].kill();
     launch_forced(&mut cluster, 0);
     cluster.members[0].healthy().await;
     assert_turned_away(&mut cluster, added).await;
