@@ -34,7 +34,9 @@ pub(crate) type Decoded<C> = Option<(ProposalId, Body<C>)>;
 /// An entry that this version cannot execute. The leader could, or it would not be in the log. Skipping it would make
 /// this member's state differ from the others'.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("entry {id} of the log was made by a newer version: {why}. Start this member with that version")]
+#[error(
+    "entry {id} of the log was made by a newer version, or by one with other commands: {why}. Start this member with that version"
+)]
 pub struct NotUnderstood {
     /// The entry.
     pub id: EntryId,

@@ -72,7 +72,7 @@ pub enum OptionsError {
 }
 
 /// Why a member did not start.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 pub enum StartError {
     /// Invalid options.
     #[error(transparent)]
@@ -91,7 +91,9 @@ pub enum StartError {
         r#source: io::Error,
     },
     /// The data directory belongs to another state machine.
-    #[error("{data_dir} holds the data of the state machine {found:?}, and this one is {own:?}")]
+    #[error(
+        "{data_dir} holds the data of the state machine {found:?}, and this one is {own:?}. If it was only renamed, return the old name from `StateMachine::name`"
+    )]
     OtherStateMachine {
         /// The data directory.
         data_dir: PathBuf,
@@ -177,7 +179,7 @@ pub enum StartError {
 }
 
 /// Why a member that ran had to stop.
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StopError {
     /// The member was removed from the cluster.
     #[error(
@@ -191,4 +193,17 @@ pub enum StopError {
     /// The disk, the state machine or another essential part has failed. The text says what to do.
     #[error("{0}")]
     Failed(String),
+}
+
+// A `main` that returns an error prints it with `Debug`, and the messages say what to do.
+impl std::fmt::Debug for StartError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        std::fmt::Display::fmt(self, f)
+    }
+}
+
+impl std::fmt::Debug for StopError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        std::fmt::Display::fmt(self, f)
+    }
 }

@@ -3,7 +3,7 @@
 use std::io::{self, Read, Write};
 
 use serde::{Deserialize, Serialize};
-use tenure_runtime::{Context, Failure, Member, ProposeError, StartError, StateMachine};
+use tenure_runtime::{Codec, Context, Failure, Member, ProposeError, StartError, StateMachine};
 
 use crate::cluster::{Cluster, Counter, eventually, in_time, propose, propose_until_compacted, read};
 
@@ -154,7 +154,7 @@ async fn new_commands_wait_for_the_last_upgrade_and_rule_out_a_downgrade() {
     assert!(error.contains("newer version"), "{error}");
 }
 
-/// Serde can write it in a format without field names, but not read it.
+/// Serde can write it without its first element, but not read that.
 #[derive(Serialize, Deserialize)]
 struct Sparse(#[serde(skip_serializing_if = "Option::is_none")] Option<u8>, u8);
 
@@ -185,4 +185,34 @@ async fn a_command_that_cannot_be_decoded_never_enters_the_log() {
         );
     }
     assert_eq!(members[1].propose(Sparse(Some(1), 2)).await, Ok(2));
+}
+
+#[test]
+fn another_version_reads_a_command_as_it_was_meant_or_not_at_all() {
+    #[derive(Serialize, Deserialize, PartialEq, Debug)]
+    enum Old {
+        Deposit { amount: u64 },
+        Withdraw { amount: u64 },
+    }
+    #[derive(Serialize, Deserialize, PartialEq, Debug)]
+    enum New {
+        Close,
+        Withdraw {
+            #[serde(default)]
+            fee: u64,
+            amount: u64,
+        },
+        Deposit {
+            amount: u64,
+        },
+    }
+    fn convert<T: Codec>(command: &impl Codec) -> Result<T, String> {
+        let mut bytes = Vec::new();
+        command.encode(&mut bytes).unwrap();
+        T::decode(&bytes.into()).map_err(|error| error.to_string())
+    }
+    assert_eq!(convert(&Old::Deposit { amount: 7 }), Ok(New::Deposit { amount: 7 }));
+    assert_eq!(convert(&Old::Withdraw { amount: 7 }), Ok(New::Withdraw { fee: 0, amount: 7 }));
+    assert!(convert::<Old>(&New::Close).unwrap_err().contains("Close"));
+    assert!(convert::<Old>(&New::Withdraw { fee: 1, amount: 7 }).unwrap_err().contains("unknown field"));
 }
