@@ -23,6 +23,7 @@ use crate::member::lease_ids::LeaseIds;
 use crate::member::no_space_alarm::NoSpaceAlarm;
 use crate::member::published_state::PublishedState;
 use crate::member::publisher::Publisher;
+use crate::member::read_batches::ReadBatches;
 use crate::member::renewals;
 use crate::member::value_reader::ValueReader;
 use crate::metrics::Metrics;
@@ -136,6 +137,7 @@ impl Running {
             max_request_bytes: options.max_request_bytes,
             leadership: member.leadership(),
             state,
+            reads: ReadBatches::new(),
             renewals: renewals::start(member.clone(), metrics.renewals.clone(), &mut tasks),
             renewal_permits: FairQueue::new(Policy::permits(
                 Limit::Renewals,

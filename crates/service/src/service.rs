@@ -24,6 +24,7 @@ use crate::member::compaction_hashes::CompactionHashes;
 use crate::member::lease_ids::LeaseIds;
 use crate::member::no_space_alarm::NoSpaceAlarm;
 use crate::member::published_state::PublishedState;
+use crate::member::read_batches::ReadBatches;
 use crate::member::renewals::Renewal;
 use crate::member::value_reader::ValueReader;
 use crate::metrics::Metrics;
@@ -44,6 +45,7 @@ pub(crate) struct Shared {
     pub(crate) max_request_bytes: usize,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) state: PublishedState,
+    pub(crate) reads: ReadBatches,
     pub(crate) renewals: mpsc::Sender<Renewal>,
     /// For all renewals but the first of each stream.
     pub(crate) renewal_permits: FairQueue,
@@ -180,7 +182,7 @@ impl Service {
 
     /// A linearizable read: a state that contains everything that was done before this call.
     pub async fn read(&self) -> Result<ReadPoint, Error> {
-        self.shared.member.read_replica(Replica::read_point).await.map_err(|failure| self.failed(failure))
+        self.shared.reads.read(&self.shared.member).await.map_err(|failure| self.failed(failure))
     }
 
     /// A serializable read: this member's state and term. It may be stale, but is never older than one that it has shown.

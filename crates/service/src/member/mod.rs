@@ -5,5 +5,6 @@ pub(crate) mod lease_ids;
 pub(crate) mod no_space_alarm;
 pub(crate) mod published_state;
 pub(crate) mod publisher;
+pub(crate) mod read_batches;
 pub(crate) mod renewals;
 pub(crate) mod value_reader;

@@ -1,0 +1,56 @@
+//! Linearizable reads in batches: those of one scheduler turn share one request to the event loop, and one copy of the state.
+//!
+//! A batch is closed before its request is made, so the state is at least as new as the start of every read in it.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tenure_kv::{Kv, KvReplica, ReadPoint, Replica};
+use tenure_replica::Failure;
+use tenure_runtime::Member;
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+
+type Reader = oneshot::Sender<Result<ReadPoint, Failure>>;
+
+/// Collects the reads.
+pub(crate) struct ReadBatches {
+    /// The batch that new reads join.
+    open: Arc<Mutex<Vec<Reader>>>,
+    /// The service's. The first reader may be on another one, which the others must not wait for.
+    runtime: Handle,
+}
+
+impl ReadBatches {
+    pub(crate) fn new() -> ReadBatches {
+        ReadBatches { open: Arc::default(), runtime: Handle::current() }
+    }
+
+    /// A state that contains everything that was done before this call.
+    pub(crate) async fn read(&self, member: &Member<Kv>) -> Result<ReadPoint, Failure> {
+        let (reader, result) = oneshot::channel();
+        let is_first = {
+            let mut open = lock(&self.open);
+            open.push(reader);
+            open.len() == 1
+        };
+        if is_first {
+            // A task of its own, since the first reader may be cancelled.
+            self.runtime.spawn(serve(self.open.clone(), member.clone()));
+        }
+        result.await.unwrap_or(Err(Failure::Stopped))
+    }
+}
+
+async fn serve(open: Arc<Mutex<Vec<Reader>>>, member: Member<Kv>) {
+    // The other requests that have arrived run first.
+    tokio::task::yield_now().await;
+    let readers = std::mem::take(&mut *lock(&open));
+    let result = member.read_replica(Replica::read_point).await;
+    for reader in readers {
+        let _ = reader.send(result.clone());
+    }
+}
+
+fn lock(open: &Mutex<Vec<Reader>>) -> MutexGuard<'_, Vec<Reader>> {
+    open.lock().unwrap_or_else(PoisonError::into_inner)
+}
