@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures_util::FutureExt;
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_kv::ReadPoint;
@@ -61,17 +62,16 @@ impl Handle {
         self.execute_once(request, size_bytes, None).await
     }
 
-    pub(crate) async fn execute_once<R: Operation>(
+    /// Not an `async fn`, whose future would keep space for the request.
+    pub(crate) fn execute_once<R: Operation>(
         &self,
         request: R,
         size_bytes: usize,
         serial: Option<Serial>,
-    ) -> Result<Executed<R::Output>, Status> {
-        let executed = self.service.execute_once(request, size_bytes, serial).await.map_err(to_status)?;
-        Ok(Executed {
-            response: executed.response,
-            revision: executed.revision,
-            responder: self.responder_now(),
+    ) -> impl Future<Output = Result<Executed<R::Output>, Status>> {
+        self.service.execute_once(request, size_bytes, serial).map(|executed| {
+            let tenure_service::Executed { response, revision } = executed.map_err(to_status)?;
+            Ok(Executed { response, revision, responder: self.responder_now() })
         })
     }
 

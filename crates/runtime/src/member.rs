@@ -258,9 +258,20 @@ impl<M: StateMachine> Member<M> {
         self.request(|reply| kind(Box::new(Closure::new(function, reply)))).await?
     }
 
-    async fn request<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> Request<M>) -> Result<T, Failure> {
+    /// Queues a request at once if there is space, so that the future of the usual request does not hold it.
+    fn request<T>(
+        &self,
+        request: impl FnOnce(oneshot::Sender<T>) -> Request<M>,
+    ) -> impl Future<Output = Result<T, Failure>> {
         let (reply, response) = oneshot::channel();
-        self.shared.requests.send(request(reply)).await.map_err(|_| Failure::Stopped)?;
-        response.await.map_err(|_| Failure::Interrupted)
+        let requests = &self.shared.requests;
+        let unsent = requests.try_send(request(reply)).err();
+        let sending = unsent.map(|error| Box::pin(requests.send(error.into_inner())));
+        async move {
+            if let Some(sending) = sending {
+                sending.await.map_err(|_| Failure::Stopped)?;
+            }
+            response.await.map_err(|_| Failure::Interrupted)
+        }
     }
 }

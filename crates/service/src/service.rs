@@ -151,13 +151,35 @@ impl Service {
     }
 
     /// The same. With a serial number it is executed once, however often it is repeated.
-    pub async fn execute_once<R: Operation>(
+    pub fn execute_once<R: Operation>(
         &self,
         request: R,
         size_bytes: usize,
         serial: Option<Serial>,
-    ) -> Result<Executed<R::Output>, Error> {
-        let mut command = request.into();
+    ) -> impl Future<Output = Result<Executed<R::Output>, Error>> {
+        // Outside the future, which would otherwise keep space for each form of the request.
+        let checked = self.check(request.into(), size_bytes, serial);
+        async move {
+            let permit = self.shared.writes.admit(checked.as_ref().map_err(Error::clone)?.1).await?;
+            let written = self.shared.member.propose_guarded(checked?.0, Some(Box::new(permit))).await;
+            if matches!(written, Err(Failure::NoSpace) | Ok(Written { result: Err(Rejection::NoSpace), .. }))
+            {
+                // Boxed, to keep the future of every other write small.
+                self.shared.no_space.raise(&Box::pin(self.status()).await?);
+            }
+            let Written { result, revision } = written.map_err(|failure| self.failed(failure))?;
+            // A session that gives two requests one serial number gets the response to the first of them.
+            Ok(Executed { response: R::output(result?).ok_or(Rejection::InvalidSerial)?, revision })
+        }
+    }
+
+    /// The proposal for a command, and its cost.
+    fn check(
+        &self,
+        mut command: Command,
+        size_bytes: usize,
+        serial: Option<Serial>,
+    ) -> Result<(Proposal, usize), Error> {
         let cost = write_admission::cost(&command, size_bytes);
         if let Some(Serial { session, serial }) = serial {
             command = Command::Sessions(SessionCommand { session, serial, command: Box::new(command) });
@@ -169,15 +191,7 @@ impl Service {
         if let Some(caller) = self.caller().cloned() {
             command = Command::AsUser(CallerCommand { caller, command: Box::new(command) });
         }
-        let permit = self.shared.writes.admit(cost).await?;
-        let written = self.shared.member.propose_guarded(Proposal(command), Some(Box::new(permit))).await;
-        if matches!(written, Err(Failure::NoSpace) | Ok(Written { result: Err(Rejection::NoSpace), .. })) {
-            // Boxed, to keep the future of every other write small.
-            self.shared.no_space.raise(&Box::pin(self.status()).await?);
-        }
-        let Written { result, revision } = written.map_err(|failure| self.failed(failure))?;
-        // A session that gives two requests one serial number gets the response to the first of them.
-        Ok(Executed { response: R::output(result?).ok_or(Rejection::InvalidSerial)?, revision })
+        Ok((Proposal(command), cost))
     }
 
     /// A linearizable read: a state that contains everything that was done before this call.

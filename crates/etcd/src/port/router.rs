@@ -203,16 +203,16 @@ impl Services {
             .strip_prefix("/etcdserverpb.KV/")
             .filter(|_| compat::is_plain(request.headers()))
         {
-            Some("Range") => unary::call(request, fits, move |it| async move {
-                let it = still_identified(&handlers.handle, it, identified_at).await?;
+            Some("Range") => unary::call(request, fits, move |mut it| async move {
+                still_identified(&handlers.handle, &mut it, identified_at).await?;
                 handlers.kv.range(it).await
             }),
-            Some("Put") => unary::call(request, is_admitted(), move |it| async move {
-                let it = still_identified(&handlers.handle, it, identified_at).await?;
+            Some("Put") => unary::call(request, is_admitted(), move |mut it| async move {
+                still_identified(&handlers.handle, &mut it, identified_at).await?;
                 handlers.kv.put(it).await
             }),
-            Some("Txn") => unary::call(request, is_admitted(), move |it| async move {
-                let it = still_identified(&handlers.handle, it, identified_at).await?;
+            Some("Txn") => unary::call(request, is_admitted(), move |mut it| async move {
+                still_identified(&handlers.handle, &mut it, identified_at).await?;
                 handlers.kv.txn(it).await
             }),
             Some(_) | None => {
@@ -244,20 +244,21 @@ impl Services {
 /// Checks the token again if the message has arrived long after the headers: the client decides when.
 async fn still_identified<T>(
     handle: &Handle,
-    mut request: tonic::Request<T>,
+    request: &mut tonic::Request<T>,
     identified_at: Option<Instant>,
-) -> Result<tonic::Request<T>, Status> {
+) -> Result<(), Status> {
     const PROMPTLY: Duration = Duration::from_millis(10);
     if identified_at.is_some_and(|at| at.elapsed() > PROMPTLY) {
         // All methods of KV have one rule. Boxed, to keep the future of the usual request small.
-        match Box::pin(identify(&handle.service, "/etcdserverpb.KV/Range", &Credentials::of(&request)))
+        let credentials = Credentials::of(request);
+        match Box::pin(async move { identify(&handle.service, "/etcdserverpb.KV/Range", &credentials).await })
             .await?
         {
             Some(caller) => request.extensions_mut().insert(Arc::new(caller)),
             None => request.extensions_mut().remove(),
         };
     }
-    Ok(request)
+    Ok(())
 }
 
 /// A service of gRPC.
