@@ -89,7 +89,13 @@ impl Tables {
 
     /// The approximate size of all tables.
     pub(crate) fn size_bytes(&self) -> u64 {
-        self.all().into_iter().map(|(_, table)| table.size_bytes()).sum()
+        // Not through `all`: this is asked several times for each entry.
+        let Tables { cluster, keys, leases, sessions, users } = self;
+        cluster.size_bytes()
+            + keys.size_bytes()
+            + leases.size_bytes()
+            + sessions.size_bytes()
+            + users.size_bytes()
     }
 
     /// The same without the large values. Deletes are never refused, so their tombstones count in advance.
