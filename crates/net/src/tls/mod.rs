@@ -49,6 +49,7 @@ struct Loaded {
 struct Contents {
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
+    rules: Arc<Rules>,
 }
 
 impl Tls {
@@ -92,10 +93,15 @@ impl Tls {
                     tracing::info!(files = %self.settings, "reloaded TLS certificates");
                     *loaded = Loaded { stamps, failed: Vec::new(), contents: Arc::new(contents) };
                 }
-                Err(_) if stamps == loaded.failed => {}
                 Err(error) => {
-                    loaded.failed = stamps;
-                    tracing::warn!(%error, "cannot reload TLS certificates; keeping the previous ones");
+                    // A revocation must not wait for another file.
+                    loaded.contents.rules.reload_crl(&self.settings);
+                    // The contents are no longer those of the former files, which may come back.
+                    loaded.stamps.clear();
+                    if stamps != loaded.failed {
+                        loaded.failed = stamps;
+                        tracing::warn!(%error, "cannot reload TLS certificates; keeping the previous ones");
+                    }
                 }
             }
         }
@@ -183,7 +189,7 @@ impl Contents {
             .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(as_client)));
         // The same for the other side's certificate.
         client.resumption = Resumption::disabled();
-        Ok(Contents { server: Arc::new(server), client: Arc::new(client) })
+        Ok(Contents { server: Arc::new(server), client: Arc::new(client), rules })
     }
 }
 

@@ -1,6 +1,7 @@
 //! What a certificate needs besides a trusted CA: it must not be revoked, and must have an allowed name.
 
 use std::collections::BTreeSet;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rustls::pki_types::CertificateDer;
 use tenure_tls::{Certificate, Policy, TlsError, revoked_serial_numbers};
@@ -12,14 +13,29 @@ pub(super) struct Rules {
     allowed_cns: Vec<String>,
     allowed_hostnames: Vec<String>,
     /// The serial numbers of revoked certificates. As in etcd, it does not matter which CA has revoked them.
-    revoked: BTreeSet<Vec<u8>>,
+    revoked: Mutex<BTreeSet<Vec<u8>>>,
 }
 
 impl Rules {
     pub(super) fn read(settings: &TlsSettings) -> Result<Rules, TlsError> {
         let TlsSettings { allowed_cns, allowed_hostnames, crl_file, .. } = settings;
         let revoked = crl_file.as_deref().map(revoked_serial_numbers).transpose()?.unwrap_or_default();
-        Ok(Rules { allowed_cns: allowed_cns.clone(), allowed_hostnames: allowed_hostnames.clone(), revoked })
+        Ok(Rules {
+            allowed_cns: allowed_cns.clone(),
+            allowed_hostnames: allowed_hostnames.clone(),
+            revoked: Mutex::new(revoked),
+        })
+    }
+
+    /// Reads the CRL again, and keeps the former one if that fails.
+    pub(super) fn reload_crl(&self, settings: &TlsSettings) {
+        if let Some(Ok(revoked)) = settings.crl_file.as_deref().map(revoked_serial_numbers) {
+            *self.revoked() = revoked;
+        }
+    }
+
+    fn revoked(&self) -> MutexGuard<'_, BTreeSet<Vec<u8>>> {
+        self.revoked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -30,7 +46,7 @@ impl Policy for Rules {
         let chain: Result<Vec<_>, _> =
             chain.iter().map(|certificate| Certificate::parse(certificate)).collect();
         let chain = chain?;
-        if let Some(revoked) = chain.iter().find(|it| self.revoked.contains(it.serial_number())) {
+        if let Some(revoked) = chain.iter().find(|it| self.revoked().contains(it.serial_number())) {
             let digits: Vec<String> =
                 revoked.serial_number().iter().map(|byte| format!("{byte:02X}")).collect();
             return refuse(&format!(

@@ -159,3 +159,31 @@ fn a_failed_reload_is_repeated() {
         assert_eq!(Arc::ptr_eq(&before, &tls.contents()), !is_loaded);
     }
 }
+
+#[test]
+fn a_revocation_counts_while_another_file_is_invalid() {
+    let (directory, authority) = (TempDir::new().expect("a directory"), Authority::new());
+    let (certificate, key) = authority.issue(1);
+    let settings = TlsSettings {
+        cert_file: Some(file(directory.path(), "own.pem", certificate.pem())),
+        key_file: Some(file(directory.path(), "own.key", key.serialize_pem())),
+        crl_file: Some(file(directory.path(), "revoked.crl", authority.revoke(2).der())),
+        ..TlsSettings::default()
+    };
+    let protocol = TlsProtocol { speaks_tls12: true, speaks_tls13: true, cipher_suites: Vec::new() };
+    let tls = Tls::new(&settings, &protocol, Vec::new()).expect("valid files");
+    let is_accepted =
+        || tenure_tls::Policy::check(&*tls.contents().rules, &[certificate.der().clone()]).is_ok();
+    let names = ["own.key", "revoked.crl"];
+    let rename = |from: &str, to: &str| {
+        let path = |name, suffix| directory.path().join(format!("{name}{suffix}"));
+        names.iter().try_for_each(|name| fs::rename(path(name, from), path(name, to))).expect("they move");
+    };
+    rename("", ".old");
+    file(directory.path(), "own.key", "half of a rotation");
+    assert!(is_accepted());
+    file(directory.path(), "revoked.crl", authority.revoke(1).der());
+    assert!(!is_accepted());
+    rename(".old", "");
+    assert!(is_accepted(), "the rotation is rolled back");
+}
