@@ -30,6 +30,8 @@ pub(crate) struct Credentials {
 
 impl Credentials {
     pub(crate) fn new(headers: &HeaderMap, common_name: Option<Arc<str>>) -> Credentials {
+        // As in etcd: a gRPC gateway marks its calls, so that its callers do not get the user of its certificate.
+        let common_name = common_name.filter(|_| !headers.contains_key("grpcgateway-accept"));
         Credentials { token: token(headers).cloned(), common_name }
     }
 
@@ -102,4 +104,17 @@ pub(crate) async fn identify(
     // The services that etcd runs as clients of itself lose the code of an error.
     let is_of_claims = name.starts_with("v3lockpb.") || name.starts_with("v3electionpb.");
     identified.await.map_err(|status| if is_of_claims { as_etcd(status) } else { status })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_certificate_of_a_gateway_names_no_user() {
+        let mut headers = HeaderMap::new();
+        assert!(Credentials::new(&headers, Some("root".into())).common_name.is_some());
+        headers.insert("grpcgateway-accept", HeaderValue::from_static("*/*"));
+        assert!(Credentials::new(&headers, Some("root".into())).common_name.is_none());
+    }
 }
