@@ -22,10 +22,12 @@ use crate::bootstrap::join::ask_on;
 use crate::error::StartError;
 use crate::options::Options;
 use crate::transport::connection::read_frame;
+use crate::transport::handshake::HANDSHAKE_TIMEOUT;
 
 /// How long a member may take to accept a connection, and then to answer.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long it listens for members that it does not know. One that runs connects several times a second.
+/// How long it listens for members that it does not know. One that runs connects several times a second. It tries this
+/// member's URLs in turn, so each further one, which may be dead, adds the time of an attempt.
 const LISTEN_TIME: Duration = Duration::from_secs(1);
 /// How many connections are looked at in that time.
 const MAX_CONNECTIONS: usize = 64;
@@ -61,7 +63,7 @@ pub(crate) async fn obey_flag<M: StateMachine>(
         return Ok(state);
     }
     if !is_new {
-        state = leave_the_others(directories, start, state, endpoint).await?;
+        state = leave_the_others(options, directories, start, state, endpoint).await?;
     }
     // If the process crashes before this, the next start does it again, which is harmless.
     replace_file(member_disk, FORCED_FILE, &[]).map_err(file("write"))?;
@@ -70,6 +72,7 @@ pub(crate) async fn obey_flag<M: StateMachine>(
 
 /// Removes all other members, if none of them runs.
 async fn leave_the_others<M: StateMachine>(
+    options: &Options,
     directories: &Directories,
     start: &Start,
     mut state: State<M>,
@@ -78,6 +81,10 @@ async fn leave_the_others<M: StateMachine>(
     let survivor = directories.with_space(|| {
         Ok(recover(start, &mut state, directories.log_disk()?, directories.checkpoint_disk()?)?)
     })?;
+    let own = survivor.members().find(|(id, _)| *id == start.identity.member_id);
+    let own_url_count = own
+        .map_or(0, |(_, own)| own.peer_urls.len())
+        .max(options.initial_advertise_peer_urls.as_ref().map_or(0, Vec::len));
     let (mut left, mut running) = (Vec::new(), Vec::new());
     for (id, member) in survivor.members().filter(|(id, _)| *id != start.identity.member_id) {
         left.push(format!("{:x}", id.as_u64()));
@@ -87,7 +94,9 @@ async fn leave_the_others<M: StateMachine>(
         }
     }
     // Its log may be out of date, or a copy from before the others were added. So it goes on also if it knows of none.
-    running.extend(dialing_members(endpoint, start.identity.cluster_id).await);
+    let url_count = own_url_count.max(endpoint.listeners.len()).max(1) as u32;
+    let listen_time = LISTEN_TIME + (HANDSHAKE_TIMEOUT + LISTEN_TIME) * (url_count - 1);
+    running.extend(dialing_members(endpoint, start.identity.cluster_id, listen_time).await);
     if !running.is_empty() {
         running.sort();
         running.dedup();
@@ -137,10 +146,11 @@ async fn sign_of_life(url: &Url, cluster_id: u64, endpoint: &Endpoint) -> Option
 }
 
 /// The members that connect to this one, or have since it began to listen.
-async fn dialing_members(endpoint: &Endpoint, cluster_id: u64) -> Vec<String> {
-    let mut connections = JoinSet::new();
+async fn dialing_members(endpoint: &Endpoint, cluster_id: u64, listen_time: Duration) -> Vec<String> {
+    let (mut connections, deadline) = (JoinSet::new(), Instant::now() + listen_time);
     for Listener { socket, tls, .. } in &endpoint.listeners {
-        let (deadline, max_count) = (Instant::now() + LISTEN_TIME, connections.len() + MAX_CONNECTIONS);
+        // After the deadline, those that wait in its backlog are still accepted.
+        let max_count = connections.len() + MAX_CONNECTIONS;
         while connections.len() < max_count
             && let Ok(Ok((stream, remote))) = timeout_at(deadline, socket.accept()).await
         {

@@ -9,7 +9,7 @@
 
 pub(crate) mod acceptor;
 pub(crate) mod connection;
-mod handshake;
+pub(crate) mod handshake;
 pub(crate) mod identities;
 pub(crate) mod member_list;
 pub(crate) mod peers;
