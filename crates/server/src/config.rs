@@ -72,6 +72,8 @@ pub struct Config {
     pub bcrypt_cost: u32,
     /// How long a client's token lasts if it is not used.
     pub auth_token_ttl: Duration,
+    /// Whether passwords and tokens are accepted. If not, users are known only by their certificates.
+    pub uses_tokens: bool,
     /// How tokens are signed, if not with a secret of the cluster. The same on all members.
     pub jwt: Option<JwtSettings>,
     /// The certificates of the port for clients.
@@ -284,6 +286,7 @@ impl Config {
             auth_token_ttl: self.auth_token_ttl,
             watch_progress_notify_interval: self.watch_progress_notify_interval,
             election_timeout: Duration::from_millis(self.election_timeout_ms),
+            uses_tokens: self.uses_tokens,
             jwt,
         }
     }

@@ -60,6 +60,8 @@ pub struct Options {
     pub auth_token_ttl: Duration,
     /// Signs tokens, instead of the cluster's secret.
     pub jwt: Option<Jwt>,
+    /// Whether passwords and tokens are accepted. If not, users are known only by their certificates.
+    pub uses_tokens: bool,
     /// How often idle watches that asked for it get progress notifications.
     pub watch_progress_notify_interval: Duration,
 }
@@ -76,6 +78,7 @@ impl Default for Options {
             bcrypt_cost: 10,
             auth_token_ttl: Duration::from_mins(5),
             jwt: None,
+            uses_tokens: true,
             watch_progress_notify_interval: Duration::from_mins(10),
         }
     }
@@ -149,6 +152,7 @@ impl Running {
             passwords: Passwords::new(pool.clone(), options.bcrypt_cost),
             tokens: AcceptedTokens::new(options.auth_token_ttl),
             jwt: options.jwt,
+            uses_tokens: options.uses_tokens,
             users,
             auth_readiness,
             pool,

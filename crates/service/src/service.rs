@@ -63,6 +63,7 @@ pub(crate) struct Shared {
     pub(crate) tokens: AcceptedTokens,
     /// Signs and checks tokens instead of the secret in the state, if there are keys for it.
     pub(crate) jwt: Option<Jwt>,
+    pub(crate) uses_tokens: bool,
     pub(crate) passwords: Passwords,
     pub(crate) lease_ids: LeaseIds,
     /// The shortest lease that is granted.

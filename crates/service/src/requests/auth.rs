@@ -48,7 +48,7 @@ impl Service {
             return Err(AuthError::NoPassword.into());
         }
         let (hash, credential) = user.unwrap_or_default();
-        if !self.shared.passwords.matches(password, hash).await? {
+        if !self.shared.uses_tokens || !self.shared.passwords.matches(password, hash).await? {
             return Err(AuthError::WrongPassword.into());
         }
         let now = self.read().await?;
@@ -73,6 +73,7 @@ impl Service {
     pub async fn caller_of_token(&self, token: &str) -> Result<Option<Caller>, Error> {
         match &self.shared.jwt {
             Some(jwt) => by_jwt(self, jwt, token).await,
+            None if !self.shared.uses_tokens && self.is_auth_enabled() => Err(Error::INVALID_TOKEN),
             None => by_own_token(self, token).await,
         }
     }

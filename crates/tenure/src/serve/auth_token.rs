@@ -14,6 +14,8 @@ const DEFAULT_TTL: Duration = Duration::from_mins(5);
 pub(super) struct AuthToken {
     /// None for tokens that the members sign with a secret of their own.
     pub(super) jwt: Option<JwtSettings>,
+    /// False if the value is empty: users are then known only by their certificates.
+    pub(super) is_enabled: bool,
     /// Options that have no meaning. As in etcd, they are only warned of.
     pub(super) unknown: Vec<String>,
 }
@@ -47,7 +49,11 @@ impl FromStr for AuthToken {
             }),
             _ => return Err("expected simple, or jwt with its options".to_owned()),
         };
-        Ok(AuthToken { jwt, unknown: options.iter().map(|(name, _)| (*name).to_owned()).collect() })
+        Ok(AuthToken {
+            jwt,
+            is_enabled: !kind.is_empty(),
+            unknown: options.iter().map(|(name, _)| (*name).to_owned()).collect(),
+        })
     }
 }
 

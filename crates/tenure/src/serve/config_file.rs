@@ -94,8 +94,9 @@ impl Settings {
             let inner = format!("{path}.");
             let flag = flag_of(&path).filter(|flag| is_flag(flag) && !key.contains('.'));
             if let Some(flag) = flag {
+                let is_null = matches!(value, Value::Null);
                 let value = text_of(flag, value).ok_or_else(|| format!("invalid value of {path}"))?;
-                self.flags.extend((!is_default(flag, &value)).then(|| (flag.to_owned(), value)));
+                self.flags.extend((!is_null && !is_default(flag, &value)).then(|| (flag.to_owned(), value)));
             } else if NESTED.iter().any(|(nested, _)| nested.starts_with(&inner)) && !key.contains('.') {
                 self.block(&inner, value, is_flag)?;
             } else {
@@ -120,6 +121,7 @@ fn flag_of(path: &str) -> Option<&str> {
 /// Whether a value leaves the flag's default in force.
 fn is_default(flag: &str, value: &str) -> bool {
     match flag {
+        "auth-token" => false,
         _ if value.is_empty() => true,
         "max-concurrent-streams" | "max-request-bytes" | "max-txn-ops" => value == "0",
         "bcrypt-cost" => value.parse().is_ok_and(|cost: u64| !(4..=31).contains(&cost)),

@@ -13,6 +13,8 @@ use super::discovery::DiscoveryArguments;
 use super::log_outputs::{self, DEFAULT_OUTPUTS, DEFAULT_ROTATION, Output};
 use super::tls::TlsArguments;
 
+const DEFAULT_TOKEN_TTL_S: u64 = 300;
+
 /// etcd's default addresses for clients and peers.
 const DEFAULT_CLIENT_URL: &str = "http://localhost:2379";
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
@@ -118,11 +120,11 @@ pub(crate) struct ServeArguments {
     #[arg(long, value_name = "COST", default_value_t = 10, value_parser = clap::value_parser!(u32).range(4..=31))]
     bcrypt_cost: u32,
     /// What users get for their password: `simple`, or tokens that are signed with keys, as
-    /// jwt,sign-method=METHOD,priv-key=FILE,pub-key=FILE,ttl=DURATION
+    /// jwt,sign-method=METHOD,priv-key=FILE,pub-key=FILE,ttl=DURATION. If it is empty, no password is accepted
     #[arg(long, value_name = "KIND", default_value = "simple")]
     auth_token: AuthToken,
-    /// How long a simple token lasts if it is not used, in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    /// How long a simple token lasts if it is not used, in seconds; 0 for the default
+    #[arg(long, value_name = "SECONDS", default_value_t = DEFAULT_TOKEN_TTL_S)]
     auth_token_ttl: u64,
     /// Origins that CORS allows, separated by commas: http://host:port, or * for all
     #[arg(long, value_name = "ORIGINS", default_value = "*", value_parser = origins)]
@@ -300,7 +302,12 @@ impl ServeArguments {
             auto_compaction: auto_compaction(self.auto_compaction_mode, self.auto_compaction_retention),
             corrupt_check_interval: self.corrupt_check_time,
             bcrypt_cost: self.bcrypt_cost,
-            auth_token_ttl: Duration::from_secs(self.auth_token_ttl),
+            auth_token_ttl: Duration::from_secs(if self.auth_token_ttl == 0 {
+                DEFAULT_TOKEN_TTL_S
+            } else {
+                self.auth_token_ttl
+            }),
+            uses_tokens: self.auth_token.is_enabled,
             jwt: self.auth_token.jwt.clone(),
             client_tls: self.tls.client(),
             peer_tls: self.tls.peer(),

@@ -120,3 +120,25 @@ async fn listing_leases_needs_the_right_to_read_their_keys() {
     }
     client.lease.lease_leases(with(&root, pb::LeaseLeasesRequest {})).await.expect("root may");
 }
+
+#[tokio::test]
+async fn a_ttl_of_zero_is_the_default_and_an_empty_kind_turns_tokens_off() {
+    let mut cluster = Cluster::with_flags(1, &[&FLAGS[..], &["--auth-token-ttl=0"]].concat()).await;
+    let (port, client) = (cluster.members[0].client_port, cluster.members[0].client());
+    enable(port).await;
+    let token = sign_in(port, "ann", "ann's").await.expect("a token");
+    sleep(Duration::from_millis(1100)).await;
+    client.kv.clone().range(with(&token, get("b", "", false))).await.expect("it is valid");
+
+    cluster.members[0].kill();
+    let mut command = cluster.command(0);
+    command.arg("--auth-token=");
+    cluster.members[0].launch(command);
+    let is_refused = |status: tonic::Status| status.message().contains("authentication failed");
+    eventually("the password is refused", async || {
+        sign_in(port, "ann", "ann's").await.is_err_and(is_refused).then_some(())
+    })
+    .await;
+    let mut kv = cluster.members[0].client().kv;
+    assert_eq!(refused(kv.range(with(&token, get("b", "", false))).await), ApiError::InvalidAuthToken);
+}
