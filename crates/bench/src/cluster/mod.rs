@@ -97,7 +97,7 @@ struct ServersArguments {
     #[arg(long, value_name = "MILLISECONDS", default_value_t = 0, value_parser = clap::value_parser!(u32).range(..=1000))]
     sync_delay_ms: u32,
     /// Where the members keep their data, in a new directory that is removed at the end
-    #[arg(long, value_name = "FOLDER", default_value = "tenure-bench")]
+    #[arg(long, value_name = "DIR", default_value = "tenure-bench")]
     data: PathBuf,
     /// The first of six ports on loopback
     #[arg(long, value_name = "PORT", default_value_t = 25_400, value_parser = clap::value_parser!(u16).range(20_001..65_500))]

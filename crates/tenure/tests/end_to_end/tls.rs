@@ -76,7 +76,7 @@ impl Authority {
     }
 }
 
-/// `FLAG=FOLDER/FILE` for each pair.
+/// `FLAG=DIR/FILE` for each pair.
 fn files(directory: &Path, flags: &[(&str, &str)]) -> Vec<String> {
     flags.iter().map(|(flag, file)| format!("--{flag}={}", directory.join(file).display())).collect()
 }
