@@ -99,6 +99,10 @@ impl Plan {
             },
             rules_off: Vec::new(),
         };
+        if plan.replica.raft.max_apply_bytes == 1 {
+            // The duration is drawn for each job. With one entry per job, apply would be slower than the clients for good.
+            plan.mean_apply_us = plan.mean_apply_us.min(election_timeout_us / 4);
+        }
         draw_apart(&mut plan);
         plan
     }
