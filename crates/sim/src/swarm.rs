@@ -163,7 +163,8 @@ impl Plan {
         plan.network = quiet_network();
         plan.network.bandwidth_bytes_per_s = random.pick(&[100_000, 100_000_000]);
         let election_timeout_us = plan.replica.raft.election_timeout_us;
-        // At most three heartbeats. Clients wait for two executions.
+        // At most three heartbeats. Clients wait for the first election, which may take two timeouts, and for two executions.
+        plan.clients.timeout_us = 3 * election_timeout_us;
         plan.mean_apply_us = random.pick(&[0, election_timeout_us / 10]);
         plan.max_inline_keys = random.pick(&[0, 256]);
         plan.disks.checkpoint_bytes_per_s = random.pick(&[FAST_BYTES_PER_S, 2_000]);
