@@ -18,6 +18,8 @@ use super::settings::TlsSettings;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Stamp {
     modified: Option<SystemTime>,
+    /// `ctime`, in seconds and nanoseconds. `cp -p` and reproducible builds keep the time of modification.
+    changed: (i64, i64),
     length: u64,
     inode: u64,
 }
@@ -26,7 +28,12 @@ pub(super) struct Stamp {
 pub(super) fn stamps(settings: &TlsSettings) -> Vec<Option<Stamp>> {
     let stamp = |file: &Path| {
         let data = fs::metadata(file).ok()?;
-        Some(Stamp { modified: data.modified().ok(), length: data.len(), inode: data.ino() })
+        Some(Stamp {
+            modified: data.modified().ok(),
+            changed: (data.ctime(), data.ctime_nsec()),
+            length: data.len(),
+            inode: data.ino(),
+        })
     };
     settings.files().map(stamp).collect()
 }

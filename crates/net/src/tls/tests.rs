@@ -187,3 +187,20 @@ fn a_revocation_counts_while_another_file_is_invalid() {
     rename(".old", "");
     assert!(is_accepted(), "the rotation is rolled back");
 }
+
+#[test]
+fn a_file_with_the_same_length_and_time_of_modification_may_have_changed() {
+    let directory = TempDir::new().expect("a directory");
+    let settings =
+        TlsSettings { crl_file: Some(directory.path().join("revoked.crl")), ..TlsSettings::default() };
+    let write = |contents| {
+        let crl = file(directory.path(), "revoked.crl", contents);
+        fs::File::open(crl).and_then(|file| file.set_modified(std::time::UNIX_EPOCH)).expect("a time");
+        stamps(&settings)
+    };
+    // The clock of a file system may be as coarse as a second.
+    let (before, deadline) = (write("old"), std::time::Instant::now() + std::time::Duration::from_secs(5));
+    while write("new") == before {
+        assert!(std::time::Instant::now() < deadline, "the change is not noticed");
+    }
+}
