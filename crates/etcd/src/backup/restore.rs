@@ -22,6 +22,9 @@ use tenure_store::{
 
 use crate::backup::save::{Lease, Role, User};
 
+/// Half of the largest revision that a checkpoint may have.
+const MAX_BUMPED_REVISION: i64 = 1 << 61;
+
 /// How to restore.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct RestoreOptions {
@@ -54,6 +57,9 @@ pub enum RestoreError {
         /// The bucket.
         bucket: &'static str,
     },
+    /// The raised revision leaves no room for further ones.
+    #[error("--bump-revision is too large: the revision must stay at or below {MAX_BUMPED_REVISION}")]
+    Bump,
     /// The keys could not have come about so.
     #[error("the keys do not fit together: {0}")]
     Keys(CheckpointError),
@@ -117,6 +123,9 @@ pub fn read_snapshot(file: File, options: RestoreOptions) -> Result<Kv, RestoreE
     }
     let last = records.last().map_or(1, |(revision, _)| revision.main);
     let now = last.max(compact_revision).saturating_add_unsigned(options.bump_revision);
+    if options.bump_revision > 0 && now > MAX_BUMPED_REVISION {
+        return Err(RestoreError::Bump);
+    }
     if options.marks_compacted {
         compact_revision = now;
     }

@@ -7,7 +7,7 @@ use tenure_store::{
 use super::*;
 use crate::backup::save::write;
 
-fn saved_and_restored(store: &Store) -> Store {
+fn saved(store: &Store) -> File {
     let mut file = tempfile::tempfile().expect("a file");
     let append = |chunk: tenure_api::pb::etcdserverpb::SnapshotResponse| {
         io::Write::write_all(&mut file, &chunk.blob).expect("it is written");
@@ -15,7 +15,11 @@ fn saved_and_restored(store: &Store) -> Store {
     };
     write(&store.snapshot(), 1, Box::new(|_| unreachable!("all values are in memory")), append)
         .expect("it is written");
-    read_snapshot(file, RestoreOptions::default()).expect("it is restored").store().clone()
+    file
+}
+
+fn saved_and_restored(store: &Store) -> Store {
+    read_snapshot(saved(store), RestoreOptions::default()).expect("it is restored").store().clone()
 }
 
 fn apply(store: &mut Store, command: &Command) -> Result<(), Rejection> {
@@ -24,6 +28,18 @@ fn apply(store: &mut Store, command: &Command) -> Result<(), Rejection> {
 
 fn with(rest: Imported) -> Store {
     import(1, -1, [], rest).expect("a store")
+}
+
+#[test]
+fn a_bump_leaves_room_for_further_revisions() {
+    let bumped = |bump_revision| {
+        let options = RestoreOptions { bump_revision, marks_compacted: true, ..RestoreOptions::default() };
+        read_snapshot(saved(&Store::new()), options)
+    };
+    assert!(bumped(1 << 60).is_ok());
+    for bump in [(1 << 62) - 2, u64::MAX] {
+        assert!(matches!(bumped(bump), Err(RestoreError::Bump)), "{bump}");
+    }
 }
 
 #[test]
