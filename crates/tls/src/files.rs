@@ -82,19 +82,34 @@ pub fn identity(certificate_file: &Path, key_file: &Path) -> Result<Arc<Certifie
     )))
 }
 
-/// The [serial numbers](Certificate::serial_number) in the revocation lists of a file: one in DER, or any number in PEM.
+/// The [serial numbers](Certificate::serial_number) in the revocation lists of a file: any number, in DER or PEM.
 pub fn revoked_serial_numbers(file: &Path) -> Result<BTreeSet<Vec<u8>>, TlsError> {
-    let bytes = read(file)?;
-    let lists = blocks(file, &bytes)?.into_iter().filter(|block| block.label == "X509 CRL");
-    let mut lists: Vec<Vec<u8>> = lists.map(|block| block.contents).collect();
-    if lists.is_empty() {
-        lists.push(bytes);
+    /// How a list in DER begins: a SEQUENCE with a length in the long form, since it has a signature. No text has these bytes.
+    const fn begins_der(bytes: &[u8]) -> bool {
+        matches!(bytes, [0x30, 0x81..=0x84, ..])
     }
-    let mut numbers = BTreeSet::new();
-    for list in &lists {
-        let invalid = |_| TlsError::new(file, &"it is not a valid certificate revocation list");
-        let (_, list) = CertificateRevocationList::from_der(list).map_err(invalid)?;
+    let bytes = read(file)?;
+    let invalid = || TlsError::new(file, &"it is not a valid certificate revocation list");
+    let (mut numbers, mut count) = (BTreeSet::new(), 0);
+    // Returns the length of the list at the start of `der`.
+    let mut add = |der: &[u8]| {
+        let (rest, list) = CertificateRevocationList::from_der(der).map_err(|_| invalid())?;
         numbers.extend(list.iter_revoked_certificates().map(|revoked| revoked.raw_serial().to_vec()));
+        count += 1;
+        Ok::<_, TlsError>(der.len() - rest.len())
+    };
+    // A list that is overlooked would admit revoked certificates, so files may be concatenated in any format.
+    let (mut text, mut rest) = (Vec::new(), &bytes[..]);
+    while let Some(&byte) = rest.first() {
+        let len = if begins_der(rest) { add(rest)? } else { 1 };
+        text.push(if len == 1 { byte } else { b'\n' });
+        rest = &rest[len..];
+    }
+    for block in blocks(file, &text)?.iter().filter(|block| block.label == "X509 CRL") {
+        add(&block.contents)?;
+    }
+    if count == 0 {
+        return Err(invalid());
     }
     Ok(numbers)
 }
