@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tenure_disk::MemoryDisk;
+use tenure_net::tls::Tls;
 use tenure_raft::Time;
 use tenure_replica::bootstrap::EMPTY_STATE;
 use tenure_replica::data_dir::identity;
@@ -60,16 +61,9 @@ impl<M: StateMachine> Member<M> {
             Identities::none(),
         ));
         let (observer, runtime) = (Box::new(observer), OwnRuntime::default());
-        let parts = Parts {
-            options,
-            replica,
-            verifier,
-            contacts,
-            listeners: Vec::new(),
-            tls: None,
-            observer,
-            runtime,
-        };
+        let tls = Tls::for_urls(&options.tls, &options.tls_protocol, &[])?;
+        let parts =
+            Parts { options, replica, verifier, contacts, listeners: Vec::new(), tls, observer, runtime };
         let member =
             parts.launch(|inputs, ends, _| Ok(start_workers(log, checkpoints, inputs.clone(), &ends)));
         Ok(member.expect("no thread is started"))

@@ -52,7 +52,7 @@ pub struct Recovered<M: StateMachine> {
     options: Options,
     opened: Opened<M>,
     listeners: Vec<Listener>,
-    tls: Option<Arc<Tls>>,
+    tls: Arc<Tls>,
 }
 
 impl<M: StateMachine> Recovered<M> {
@@ -64,7 +64,7 @@ impl<M: StateMachine> Recovered<M> {
         // First, so that members that are all started with `--force-new-cluster` find each other.
         let mut listeners = Vec::new();
         for url in &urls {
-            let bound = Listener::bind(url, tls.as_ref(), options.reuses_port).await;
+            let bound = Listener::bind(url, Some(&tls), options.reuses_port).await;
             listeners.push(bound.map_err(|source| StartError::Listen { url: url.to_string(), source })?);
         }
         let endpoint = Endpoint { listeners, tls };
@@ -112,7 +112,7 @@ pub(crate) struct Parts<M: StateMachine> {
     pub(crate) verifier: Arc<PeerVerifier>,
     pub(crate) contacts: BTreeMap<NodeId, MemberInfo>,
     pub(crate) listeners: Vec<Listener>,
-    pub(crate) tls: Option<Arc<Tls>>,
+    pub(crate) tls: Arc<Tls>,
     pub(crate) observer: Box<dyn Observer<M>>,
     /// Runs the event loop. Without one, the caller's runtime does.
     pub(crate) runtime: OwnRuntime,

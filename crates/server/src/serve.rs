@@ -50,7 +50,7 @@ async fn run(
     let http_urls = config.listen_client_http_urls.iter().chain(&config.listen_metrics_urls);
     let is_encrypted = config.listen_client_urls.iter().chain(http_urls).any(Url::is_encrypted);
     let client_tls = if is_encrypted {
-        Tls::for_urls(&config.client_tls, &config.tls_protocol, &config.listen_client_urls)?
+        Some(Tls::for_urls(&config.client_tls, &config.tls_protocol, &config.listen_client_urls)?)
     } else {
         None
     };

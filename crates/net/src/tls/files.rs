@@ -5,7 +5,6 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use rcgen::{CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, KeyPair};
 use rustls::pki_types::PrivateKeyDer;
@@ -17,7 +16,6 @@ use super::settings::TlsSettings;
 /// Tells whether a file has changed, or another one has taken its name.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Stamp {
-    modified: Option<SystemTime>,
     /// `ctime`, in seconds and nanoseconds. `cp -p` and reproducible builds keep the time of modification.
     changed: (i64, i64),
     length: u64,
@@ -28,12 +26,7 @@ pub(super) struct Stamp {
 pub(super) fn stamps(settings: &TlsSettings) -> Vec<Option<Stamp>> {
     let stamp = |file: &Path| {
         let data = fs::metadata(file).ok()?;
-        Some(Stamp {
-            modified: data.modified().ok(),
-            changed: (data.ctime(), data.ctime_nsec()),
-            length: data.len(),
-            inode: data.ino(),
-        })
+        Some(Stamp { changed: (data.ctime(), data.ctime_nsec()), length: data.len(), inode: data.ino() })
     };
     settings.files().map(stamp).collect()
 }

@@ -47,31 +47,34 @@ struct Loaded {
 }
 
 struct Contents {
-    server: Arc<ServerConfig>,
+    /// None without a certificate: the member then only dials.
+    server: Option<Arc<ServerConfig>>,
     client: Arc<ClientConfig>,
     rules: Arc<Rules>,
 }
 
 impl Tls {
-    /// The certificates for a port at these addresses; none if the settings have none.
+    /// The certificates for a port at these addresses. A port without any can still connect to servers that ask for none.
     pub fn for_urls(
         settings: &TlsSettings,
         protocol: &TlsProtocol,
         urls: &[Url],
-    ) -> Result<Option<Arc<Tls>>, TlsError> {
-        if settings.is_empty() {
-            return Ok(None);
-        }
-        for url in urls.iter().filter(|url| !url.is_encrypted()) {
+    ) -> Result<Arc<Tls>, TlsError> {
+        for url in urls.iter().filter(|url| !url.is_encrypted() && !settings.is_empty()) {
             tracing::warn!(%url, "ignoring TLS certificates for a plaintext URL");
         }
         let hosts = urls.iter().map(|url| url.host().to_owned()).collect();
-        Ok(Some(Arc::new(Tls::new(settings, protocol, hosts)?)))
+        Ok(Arc::new(Tls::new(settings, protocol, hosts)?))
     }
 
     /// Reads the files. `hosts` are the names of a certificate that is made up, if the settings ask for one.
     fn new(settings: &TlsSettings, protocol: &TlsProtocol, hosts: Vec<String>) -> Result<Tls, TlsError> {
-        let (settings, protocol) = (settings.clone(), protocol.clone());
+        let (mut settings, protocol) = (settings.clone(), protocol.clone());
+        if settings.is_empty() {
+            // As in etcd, files that nothing uses need not exist.
+            let TlsSettings { trusted_ca_file, server_name, .. } = settings;
+            settings = TlsSettings { trusted_ca_file, server_name, ..TlsSettings::default() };
+        }
         let self_signed = settings.is_automatic().then(|| files::self_signed(hosts)).transpose()?;
         let stamps = stamps(&settings);
         let contents = Arc::new(Contents::read(&settings, &protocol, self_signed.as_ref())?);
@@ -110,8 +113,9 @@ impl Tls {
 
     /// The server's side of a handshake.
     pub async fn accept(&self, stream: Socket) -> io::Result<Stream> {
-        let contents = self.contents();
-        let stream = TlsAcceptor::from(contents.server.clone()).accept(stream).await.map_err(in_words)?;
+        let server = self.contents().server.clone();
+        let server = server.ok_or_else(|| io::Error::other("this member has no certificate"))?;
+        let stream = TlsAcceptor::from(server).accept(stream).await.map_err(in_words)?;
         Ok(Stream::Encrypted(Box::new(TlsStream::Server(stream))))
     }
 
@@ -134,6 +138,7 @@ impl Tls {
     /// The client's side.
     async fn connect(&self, host: &str, stream: Socket) -> io::Result<Stream> {
         let contents = self.contents();
+        let host = self.settings.server_name.as_deref().unwrap_or(host);
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         let stream =
             TlsConnector::from(contents.client.clone()).connect(name, stream).await.map_err(in_words)?;
@@ -142,12 +147,8 @@ impl Tls {
 }
 
 /// Encrypts a new connection to another server if its URL says so.
-pub async fn connect(url: &Url, stream: Socket, tls: Option<&Tls>) -> io::Result<Stream> {
-    match tls {
-        _ if !url.is_encrypted() => Ok(Stream::Plain(stream)),
-        Some(tls) => tls.connect(url.host(), stream).await,
-        None => Err(io::Error::other(format!("{url} needs TLS, for which this member has no certificate"))),
-    }
+pub async fn connect(url: &Url, stream: Socket, tls: &Tls) -> io::Result<Stream> {
+    if url.is_encrypted() { tls.connect(url.host(), stream).await } else { Ok(Stream::Plain(stream)) }
 }
 
 impl Contents {
@@ -158,8 +159,9 @@ impl Contents {
     ) -> Result<Contents, TlsError> {
         let provider = Arc::new(protocol.provider()?);
         let (as_server, as_client) = match self_signed {
-            Some(identity) => (identity.clone(), identity.clone()),
-            None => (settings.server_identity()?, settings.client_identity()?),
+            Some(identity) => (Some(identity.clone()), Some(identity.clone())),
+            None if settings.is_empty() => (None, None),
+            None => (Some(settings.server_identity()?), Some(settings.client_identity()?)),
         };
         let authorities = settings.trusted_ca_file.as_deref().map(Verifier::of_file).transpose()?;
         let rules = Arc::new(Rules::read(settings)?);
@@ -172,24 +174,30 @@ impl Contents {
             None => server.with_no_client_auth(),
             Some(authorities) => server.with_client_cert_verifier(authorities.clone()),
         };
-        let mut server = server.with_cert_resolver(Arc::new(SingleCertAndKey::from(as_server)));
-        server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        if authorities.is_some() {
-            // A client that continues an earlier session shows no certificate: one that has expired since would stay valid.
-            server.session_storage = Arc::new(NoServerSessionStorage {});
-            server.send_tls13_tickets = 0;
-        }
+        let server = as_server.map(|identity| {
+            let mut server = server.with_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
+            server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+            if authorities.is_some() {
+                // A client that resumes a session shows no certificate: one that has expired since would stay valid.
+                server.session_storage = Arc::new(NoServerSessionStorage {});
+                server.send_tls13_tickets = 0;
+            }
+            Arc::new(server)
+        });
         // Members that make up their certificates cannot verify each other's.
         let otherwise = if self_signed.is_some() { Verifier::insecure } else { Verifier::of_system };
-        let mut client = ClientConfig::builder_with_provider(provider)
+        let client = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(protocol.versions())
             .map_err(invalid)?
             .dangerous()
-            .with_custom_certificate_verifier(authorities.unwrap_or_else(|| with_rules(otherwise())))
-            .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(as_client)));
+            .with_custom_certificate_verifier(authorities.unwrap_or_else(|| with_rules(otherwise())));
+        let mut client = match as_client {
+            Some(identity) => client.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))),
+            None => client.with_no_client_auth(),
+        };
         // The same for the other side's certificate.
         client.resumption = Resumption::disabled();
-        Ok(Contents { server: Arc::new(server), client: Arc::new(client), rules })
+        Ok(Contents { server, client: Arc::new(client), rules })
     }
 }
 

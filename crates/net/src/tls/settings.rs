@@ -26,12 +26,14 @@ pub struct TlsSettings {
     pub trusted_ca_file: Option<PathBuf>,
     /// Whether every client needs a certificate. This and the next three need CAs.
     pub requires_certificate: bool,
-    /// Lists of revoked certificates: one in DER, or any number in PEM.
+    /// Lists of revoked certificates: any number, in DER or PEM.
     pub crl_file: Option<PathBuf>,
     /// The common names that certificates may have; empty for any.
     pub allowed_cns: Vec<String>,
     /// The host names or addresses of which a certificate must be for one; empty for any.
     pub allowed_hostnames: Vec<String>,
+    /// The name for which other servers need a certificate, in place of the host in their URL.
+    pub server_name: Option<String>,
     /// Whether a client must connect from an address that its certificate names.
     pub checks_address: bool,
     /// Without a certificate, one is made up that nobody can check.

@@ -77,10 +77,11 @@ fn pass(from: &mut Connection, to: &mut Connection) {
 }
 
 /// Connects, and returns whether the server took part in a whole handshake.
-fn connect(client: &Arc<ClientConfig>, server: &Arc<ServerConfig>) -> HandshakeKind {
+fn connect(client: &Arc<ClientConfig>, server: Option<&Arc<ServerConfig>>) -> HandshakeKind {
     let name = ServerName::try_from("localhost").expect("a name");
     let mut client = Connection::Client(ClientConnection::new(client.clone(), name).expect("a client"));
-    let mut server = Connection::Server(ServerConnection::new(server.clone()).expect("a server"));
+    let mut server =
+        Connection::Server(ServerConnection::new(server.expect("a certificate").clone()).expect("a server"));
     while client.wants_write() || server.wants_write() {
         pass(&mut client, &mut server);
         pass(&mut server, &mut client);
@@ -112,9 +113,12 @@ fn who_needs_a_certificate_shows_it_on_every_connection() {
             let mut eager = ClientConfig::clone(&client);
             eager.resumption = Resumption::in_memory_sessions(8);
             let eager = Arc::new(eager);
-            assert_eq!(connect(&eager, &server), HandshakeKind::Full);
-            assert_eq!(connect(&eager, &server), second, "{protocol:?}");
-            assert_eq!([connect(&client, &server), connect(&client, &server)], [HandshakeKind::Full; 2]);
+            assert_eq!(connect(&eager, server.as_ref()), HandshakeKind::Full);
+            assert_eq!(connect(&eager, server.as_ref()), second, "{protocol:?}");
+            assert_eq!(
+                [connect(&client, server.as_ref()), connect(&client, server.as_ref())],
+                [HandshakeKind::Full; 2]
+            );
         }
     }
 }
@@ -125,7 +129,11 @@ fn every_list_of_revoked_certificates_in_a_file_counts() {
         (TempDir::new().expect("a directory"), [Authority::new(), Authority::new()]);
     let lists = [authorities[0].revoke(1), authorities[1].revoke(2)];
     let both = lists.iter().map(|list| list.pem().expect("text")).collect::<String>();
-    for (contents, revoked) in [(both.as_bytes(), &[1, 2][..]), (lists[1].der().as_ref(), &[2])] {
+    let pem = lists[0].pem().expect("text");
+    let (pem, der) = (pem.as_bytes(), lists[1].der().as_ref());
+    let mixed = [[pem, der].concat(), [der, pem].concat(), [lists[0].der(), der].concat()];
+    let mixed = mixed.iter().map(|contents| (&contents[..], &[1, 2][..]));
+    for (contents, revoked) in mixed.chain([(both.as_bytes(), &[1, 2][..]), (der, &[2])]) {
         let crl_file = Some(file(directory.path(), "revoked.crl", contents));
         let rules = Rules::read(&TlsSettings { crl_file, ..TlsSettings::default() }).expect("a valid file");
         for serial_number in 1..=3 {
@@ -138,25 +146,48 @@ fn every_list_of_revoked_certificates_in_a_file_counts() {
     assert!(Rules::read(&TlsSettings { crl_file, ..TlsSettings::default() }).is_err());
 }
 
-/// As after a `chmod`, or a lack of file descriptors: the cause goes away, and the file looks the same.
+/// As after a lack of file descriptors: the cause goes away, and the files look the same.
 #[test]
 fn a_failed_reload_is_repeated() {
     let (directory, authority) = (TempDir::new().expect("a directory"), Authority::new());
     let (certificate, key) = authority.issue(1);
-    let crl = file(directory.path(), "revoked.crl", authority.revoke(2).der());
     let settings = TlsSettings {
         cert_file: Some(file(directory.path(), "own.pem", certificate.pem())),
         key_file: Some(file(directory.path(), "own.key", key.serialize_pem())),
-        crl_file: Some(crl.clone()),
         ..TlsSettings::default()
     };
-    let protocol = TlsProtocol { speaks_tls12: true, speaks_tls13: true, cipher_suites: Vec::new() };
-    let tls = Tls::new(&settings, &protocol, Vec::new()).expect("valid files");
-    let (before, list) = (tls.contents(), authority.revoke(3));
-    for (contents, is_loaded) in [(&vec![0; list.der().len()][..], false), (list.der(), true)] {
-        fs::write(&crl, contents).expect("a file");
-        fs::File::open(&crl).and_then(|file| file.set_modified(std::time::UNIX_EPOCH)).expect("a time");
-        assert_eq!(Arc::ptr_eq(&before, &tls.contents()), !is_loaded);
+    let mut tls = Tls::new(&settings, &TlsProtocol::default(), Vec::new()).expect("valid files");
+    let before = tls.contents();
+    file(directory.path(), "own.pem", certificate.pem() + "\n");
+    tls.protocol.cipher_suites = vec!["a cause that is in no file".to_owned()];
+    assert!(Arc::ptr_eq(&before, &tls.contents()));
+    tls.protocol = TlsProtocol::default();
+    assert!(!Arc::ptr_eq(&before, &tls.contents()));
+}
+
+/// The client has no certificate, and trusts the CA of the server, whose certificate is for `localhost`.
+#[tokio::test]
+async fn a_server_name_replaces_the_host_of_the_url() {
+    let (directory, authority) = (TempDir::new().expect("a directory"), Authority::new());
+    let (certificate, key) = authority.issue(1);
+    let tls = |settings| Tls::new(&settings, &TlsProtocol::default(), Vec::new()).expect("valid files");
+    let server = tls(TlsSettings {
+        cert_file: Some(file(directory.path(), "own.pem", certificate.pem())),
+        key_file: Some(file(directory.path(), "own.key", key.serialize_pem())),
+        ..TlsSettings::default()
+    });
+    for (host, server_name, is_accepted) in
+        [("localhost", None, true), ("localhost", Some("a.test"), false), ("a.test", Some("localhost"), true)]
+    {
+        let client = tls(TlsSettings {
+            trusted_ca_file: Some(file(directory.path(), "ca.pem", &authority.pem)),
+            server_name: server_name.map(str::to_owned),
+            ..TlsSettings::default()
+        });
+        let (near, far) = tokio::net::UnixStream::pair().expect("sockets");
+        let (connected, _) =
+            tokio::join!(client.connect(host, Socket::Right(near)), server.accept(Socket::Right(far)));
+        assert_eq!(connected.is_ok(), is_accepted, "{host} as {server_name:?}");
     }
 }
 

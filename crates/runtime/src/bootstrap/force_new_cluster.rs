@@ -35,7 +35,7 @@ const MAX_CONNECTIONS: usize = 64;
 /// Where this member listens for peers, and how it connects to them.
 pub(crate) struct Endpoint {
     pub(crate) listeners: Vec<Listener>,
-    pub(crate) tls: Option<Arc<Tls>>,
+    pub(crate) tls: Arc<Tls>,
 }
 
 /// Does what the flag asks for, before the member is started. A new member has no others to leave behind.
@@ -123,7 +123,7 @@ async fn sign_of_life(url: &Url, cluster_id: u64, endpoint: &Endpoint) -> Option
         return None;
     }
     let probe = async {
-        let stream = match tls::connect(url, stream, endpoint.tls.as_deref()).await {
+        let stream = match tls::connect(url, stream, &endpoint.tls).await {
             Ok(stream) => stream,
             // A proxy whose server is gone.
             Err(error)

@@ -40,7 +40,7 @@ pub(crate) struct Assignment {
 pub(crate) async fn find_assignment(
     founders: &InitialCluster,
     advertised: &[Url],
-    tls: Option<&Tls>,
+    tls: &Tls,
 ) -> Result<Assignment, String> {
     let urls: Vec<&Url> = founders.others_urls().collect();
     if urls.is_empty() {
@@ -69,7 +69,7 @@ pub(crate) async fn find_assignment(
 }
 
 /// Asks a member for the list of members.
-async fn ask(url: &Url, tls: Option<&Tls>) -> io::Result<Members> {
+async fn ask(url: &Url, tls: &Tls) -> io::Result<Members> {
     let stream = socket::connect(url).await?;
     ask_on(tls::connect(url, stream, tls).await?).await
 }

@@ -53,7 +53,7 @@ pub(crate) struct Opened<M: StateMachine> {
 }
 
 /// Finds out which member this is.
-async fn find_origin(options: &Options, tls: Option<&Tls>) -> Result<Origin, StartError> {
+async fn find_origin(options: &Options, tls: &Tls) -> Result<Origin, StartError> {
     if options.is_bootstrapped() {
         return Ok(Origin::Disk);
     }
@@ -108,7 +108,7 @@ pub(crate) async fn open<M: StateMachine>(
     machine: M,
     endpoint: &Endpoint,
 ) -> Result<Opened<M>, StartError> {
-    let origin = &find_origin(options, endpoint.tls.as_deref()).await?;
+    let origin = &find_origin(options, &endpoint.tls).await?;
     let directory = options.data_dir.join(MEMBER_DIR);
     markers::refuse_disowned(&options.data_dir)?;
     let directories =

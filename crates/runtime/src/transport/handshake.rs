@@ -32,7 +32,7 @@ pub(crate) async fn introduce(
     url: &Url,
     verifier: &PeerVerifier,
     inputs: &mpsc::Sender<Input>,
-    tls: Option<&Tls>,
+    tls: &Tls,
 ) -> io::Result<Stream> {
     let connect = async {
         let stream = socket::connect(url).await?;

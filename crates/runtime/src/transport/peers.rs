@@ -29,7 +29,7 @@ pub(crate) struct Peers {
     verifier: Arc<PeerVerifier>,
     inputs: mpsc::Sender<Input>,
     /// How this member connects to encrypted ports.
-    tls: Option<Arc<Tls>>,
+    tls: Arc<Tls>,
     known: BTreeMap<NodeId, Peer>,
     /// The other members that are not removed, and their addresses in the cluster's member list.
     members: BTreeMap<NodeId, Vec<Url>>,
@@ -58,7 +58,7 @@ impl Peers {
     pub(crate) fn new(
         verifier: Arc<PeerVerifier>,
         inputs: mpsc::Sender<Input>,
-        tls: Option<Arc<Tls>>,
+        tls: Arc<Tls>,
         bulk_executor: Handle,
         metrics: PeerMetrics,
     ) -> Peers {

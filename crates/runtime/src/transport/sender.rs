@@ -39,7 +39,7 @@ pub(crate) struct Sender {
     pub(crate) urls: watch::Receiver<Vec<Url>>,
     pub(crate) verifier: Arc<PeerVerifier>,
     pub(crate) inputs: mpsc::Sender<Input>,
-    pub(crate) tls: Option<Arc<Tls>>,
+    pub(crate) tls: Arc<Tls>,
     pub(crate) messages: QueueReceiver,
     pub(crate) link: Link,
 }
@@ -98,7 +98,7 @@ impl Sender {
     /// be no more messages.
     async fn connect(&mut self, url: &Url) -> Option<io::Result<Stream>> {
         let (verifier, inputs, tls) = (self.verifier.clone(), self.inputs.clone(), self.tls.clone());
-        let connecting = introduce(self.peer, self.lane, url, &verifier, &inputs, tls.as_deref());
+        let connecting = introduce(self.peer, self.lane, url, &verifier, &inputs, &tls);
         tokio::pin!(connecting);
         if let Ok(connected) = tokio::time::timeout(CONNECT_WAIT, &mut connecting).await {
             return Some(connected);

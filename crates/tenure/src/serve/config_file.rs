@@ -7,7 +7,7 @@ use super::etcd_flags::{EtcdFlag, Kind};
 use super::yaml::{self, Value};
 
 /// The keys in blocks, with their flags.
-const NESTED: [(&str, &str); 40] = [
+const NESTED: [(&str, &str); 41] = [
     ("client-transport-security.cert-file", "cert-file"),
     ("client-transport-security.key-file", "key-file"),
     ("client-transport-security.client-cert-file", "client-cert-file"),
@@ -34,6 +34,7 @@ const NESTED: [(&str, &str); 40] = [
     ("peertlsinfo.crlfile", "peer-crl-file"),
     ("peertlsinfo.allowedcn", "peer-cert-allowed-cn"),
     ("peertlsinfo.allowedhostname", "peer-cert-allowed-hostname"),
+    ("peertlsinfo.servername", "peer-server-name"),
     ("socket-options.reuse-port", "socket-reuse-port"),
     ("socket-options.reuse-address", "socket-reuse-address"),
     ("discovery-config.token", "discovery-token"),
@@ -96,7 +97,16 @@ impl Settings {
             if let Some(flag) = flag {
                 let is_null = matches!(value, Value::Null);
                 let value = text_of(flag, value).ok_or_else(|| format!("invalid value of {path}"))?;
-                self.flags.extend((!is_null && !is_default(flag, &value)).then(|| (flag.to_owned(), value)));
+                if is_null || is_default(flag, &value) {
+                    continue;
+                }
+                // Of two lists of allowed names, the one that is dropped may be the stricter.
+                if flag.contains("-allowed-") && self.flags.iter().any(|(earlier, _)| earlier == flag) {
+                    return Err(format!(
+                        "{path} and another key both set --{flag}; they are mutually exclusive"
+                    ));
+                }
+                self.flags.push((flag.to_owned(), value));
             } else if NESTED.iter().any(|(nested, _)| nested.starts_with(&inner)) && !key.contains('.') {
                 self.block(&inner, value, is_flag)?;
             } else {
@@ -208,7 +218,8 @@ discovery-config: {client: {auth: {username: ann}}}
 
     #[test]
     fn what_is_no_configuration_is_refused() {
-        for text in ["- a", "text", "name: {b: c}", "a: [", "peer-transport-security: 1"] {
+        let two_lists = "{PeerTLSInfo: {AllowedCN: a}, peer-transport-security: {allowed-cn: [b]}}";
+        for text in ["- a", "text", "name: {b: c}", "a: [", "peer-transport-security: 1", two_lists] {
             assert!(settings(text).is_err(), "{text}");
         }
         assert_eq!(settings(""), Ok(Settings::default()));

@@ -109,6 +109,11 @@ impl DiscoveryArguments {
                 .and_then(|resolver| initial_cluster(&resolver, domain, &config.name, &urls));
             let members = found.map_err(anyhow::Error::msg).context("--discovery-srv")?;
             tracing::info!(domain = domain.name, members, "found the initial cluster by DNS discovery");
+            // Anybody can get a certificate of a public CA for some host, and DNS responses can be forged. As in etcd, the
+            // members that they name must prove that they belong to the domain.
+            if config.peer_tls.trusted_ca_file.is_none() {
+                config.peer_tls.server_name = Some(self.discovery_srv.clone());
+            }
             config.initial_cluster = Some(members);
         }
         Ok(())

@@ -69,6 +69,9 @@ pub(crate) struct TlsArguments {
     /// Host names of which a member's certificate must have one, separated by commas
     #[arg(long, value_name = "HOSTS", default_value = "", hide_default_value = true)]
     peer_cert_allowed_hostname: String,
+    /// Name for which the other members need a certificate when this one connects to them [default: the host in their URL]
+    #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
+    peer_server_name: String,
     /// Accept a member from an address that its certificate does not name, as behind NAT
     #[arg(long)]
     peer_skip_client_san_verification: bool,
@@ -113,6 +116,7 @@ impl TlsArguments {
             crl_file: file(&self.client_crl_file),
             allowed_cns: names(&self.client_cert_allowed_cn),
             allowed_hostnames: names(&self.client_cert_allowed_hostname),
+            server_name: None,
             checks_address: false,
             makes_up_certificate: self.auto_tls,
         }
@@ -130,6 +134,7 @@ impl TlsArguments {
             crl_file: file(&self.peer_crl_file),
             allowed_cns: names(&self.peer_cert_allowed_cn),
             allowed_hostnames: names(&self.peer_cert_allowed_hostname),
+            server_name: Some(self.peer_server_name.clone()).filter(|name| !name.is_empty()),
             checks_address: !self.peer_skip_client_san_verification,
             makes_up_certificate: self.peer_auto_tls,
         }
