@@ -31,19 +31,34 @@ impl Section {
     }
 }
 
-/// The section at `offset` for a follower that has a checkpoint up to `above`, the offset within it, and whether it is the last.
-pub(crate) fn section_at(manifest: &Manifest, above: Index, mut offset: u64) -> Option<(Section, u64, bool)> {
+/// Some bytes of a section.
+pub(crate) struct Piece {
+    pub(crate) section: Section,
+    pub(crate) within: u64,
+    pub(crate) len: u64,
+}
+
+/// At most `max_bytes` from `offset` on, for a follower that has a checkpoint up to `above`; and whether they reach the end.
+pub(crate) fn pieces_at(
+    manifest: &Manifest,
+    above: Index,
+    mut offset: u64,
+    mut max_bytes: u64,
+) -> (Vec<Piece>, bool) {
     let files =
         manifest.files_above(above).flat_map(|file| [Section::Header(*file), Section::File(file.listed())]);
     let segments = manifest.segments_above(above).iter().map(|segment| Section::File(segment.listed()));
-    let mut sections = files.chain(segments);
-    while let Some(section) = sections.next() {
-        if offset < section.len_bytes() {
-            return Some((section, offset, sections.next().is_none()));
+    let mut pieces = Vec::new();
+    for section in files.chain(segments) {
+        let within = offset.min(section.len_bytes());
+        let len = (section.len_bytes() - within).min(max_bytes);
+        (offset, max_bytes) = (offset - within, max_bytes - len);
+        pieces.extend((len > 0).then_some(Piece { section, within, len }));
+        if within + len < section.len_bytes() {
+            return (pieces, false);
         }
-        offset -= section.len_bytes();
     }
-    None
+    (pieces, true)
 }
 
 pub(crate) fn encode_header(file: &DataFile) -> Vec<u8> {

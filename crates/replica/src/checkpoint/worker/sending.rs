@@ -3,7 +3,6 @@
 //! A damaged segment is healed from memory: the next checkpoint is written completely. A damaged data file is reported to the state
 //! machine at that checkpoint.
 
-use bytes::Bytes;
 use tenure_disk::{Disk, lacks_space};
 use tenure_raft::{EntryId, Index, NodeId, SnapshotChunk};
 
@@ -11,13 +10,14 @@ use super::CheckpointWorker;
 use crate::checkpoint::files::{FileName, Listed, read_exact};
 use crate::checkpoint::job::CheckpointDone;
 use crate::checkpoint::read_check::Reader;
-use crate::checkpoint::stream::{Section, encode_header, section_at};
+use crate::checkpoint::stream::{Piece, Section, encode_header, pieces_at};
 
 /// How much one step of the scrub reads.
 const SCRUB_BYTES: u64 = 1 << 20;
 
 impl<D: Disk> CheckpointWorker<D> {
-    /// A chunk ends at the end of its file, if not before. A read error affects only the follower that needs the chunk.
+    /// A chunk may span files, so that small ones do not take a round trip each. A read error affects only the follower that needs
+    /// the chunk.
     pub(super) fn load(
         &mut self,
         to: NodeId,
@@ -29,21 +29,25 @@ impl<D: Disk> CheckpointWorker<D> {
         let unavailable = |unreadable| CheckpointDone::Unavailable { to, last_included, unreadable };
         let manifest = self.checkpoints.iter().find(|it| it.snapshot.last_included == last_included);
         let Some(manifest) = manifest else { return unavailable(None) };
-        let (snapshot, section) = (manifest.snapshot.clone(), section_at(manifest, above, offset));
-        let loaded = |data, done| CheckpointDone::Loaded {
+        let snapshot = manifest.snapshot.clone();
+        let (pieces, done) = pieces_at(manifest, above, offset, max_bytes as u64);
+        let mut data = Vec::new();
+        for Piece { section, within, len } in pieces {
+            let read = match section {
+                Section::Header(file) => Ok(encode_header(&file)[within as usize..][..len as usize].to_vec()),
+                Section::File(file) => self.read(Reader::Follower(to), file, within, len),
+            };
+            match read {
+                Ok(bytes) if data.is_empty() => data = bytes,
+                Ok(bytes) => data.extend(bytes),
+                Err(unreadable) => return unavailable(unreadable),
+            }
+        }
+        CheckpointDone::Loaded {
             to,
             snapshot,
-            chunk: SnapshotChunk { above, offset, data, done },
-        };
-        let Some((section, within, is_last)) = section else { return loaded(Bytes::new(), true) };
-        let len = (section.len_bytes() - within).min(max_bytes as u64);
-        let data = match section {
-            Section::Header(file) => Ok(encode_header(&file)[within as usize..][..len as usize].to_vec()),
-            Section::File(file) => self.read(Reader::Follower(to), file, within, len),
-        };
-        data.map_or_else(unavailable, |data| {
-            loaded(data.into(), is_last && within + len == section.len_bytes())
-        })
+            chunk: SnapshotChunk { above, offset, data: data.into(), done },
+        }
     }
 
     /// Verifies the next bytes of the newest checkpoint.

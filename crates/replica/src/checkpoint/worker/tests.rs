@@ -4,6 +4,7 @@ use tenure_disk::{Crash, MemoryDisk, Operation};
 use tenure_raft::{ClusterTime, Configuration, Index, Term};
 
 use super::*;
+use crate::checkpoint::files::DataFile;
 use crate::test_machine::Text;
 
 fn empty() -> State<Text> {
@@ -63,4 +64,20 @@ fn a_long_file_is_synced_in_steps() {
         disk.count(Operation::Sync)
     };
     assert_eq!(syncs(3 * SYNC_BYTES as usize), syncs(1) + 3);
+}
+
+#[test]
+fn small_files_share_a_chunk() {
+    let mut state = empty();
+    let (mut worker, _) = CheckpointWorker::open(MemoryDisk::new(), 0, &mut empty()).expect("an empty disk");
+    put(&mut state, 400);
+    take(&mut worker, &state);
+    let file = DataFile { id: FileId(9), cursor: 1, len_bytes: 100, crc: 0 };
+    let manifest = Manifest { files: vec![file; 3], ..worker.checkpoints[0].clone() };
+    let lengths = |offset, max_bytes| {
+        let (pieces, done) = crate::checkpoint::stream::pieces_at(&manifest, Index(0), offset, max_bytes);
+        (pieces.iter().map(|piece| piece.len).collect::<Vec<_>>(), done)
+    };
+    assert_eq!(lengths(2, 200), (vec![30, 100, 32, 38], false));
+    assert_eq!(lengths(390, 9_999), (vec![6, manifest.segments[0].len_bytes], true));
 }
