@@ -152,10 +152,12 @@ impl UserModel {
             }
             UserCommand::GrantPermission { role, permission } => {
                 let permissions = self.roles.get_mut(role).ok_or(Impossible)?;
-                let is_new = !permissions.contains(permission);
-                permissions.retain(|other| !is_for(other, &permission.key, &permission.range_end));
-                permissions.push(permission.clone());
-                is_new
+                let first = permissions.iter_mut().find(|other| other.key == permission.key);
+                match first.filter(|first| first.range_end == permission.range_end) {
+                    Some(first) => *first = permission.clone(),
+                    None => permissions.push(permission.clone()),
+                }
+                true
             }
             UserCommand::RevokePermission { role, key, range_end } => {
                 let permissions = self.roles.get_mut(role).ok_or(Impossible)?;

@@ -77,7 +77,7 @@ pub enum UserCommand {
     GrantPermission {
         /// The role.
         role: String,
-        /// The permission. It replaces one for the same keys.
+        /// The permission. It replaces one for the same keys, if that is the role's first with this first key.
         permission: Permission,
     },
     /// Takes a permission from a role.
@@ -105,10 +105,6 @@ pub struct Permission {
 }
 
 impl Permission {
-    pub(crate) fn keys(&self) -> (&Bytes, &Bytes) {
-        (&self.key, &self.range_end)
-    }
-
     /// As in etcd, all keys are the range from a zero byte on: an empty key is none.
     fn is_valid(&self) -> bool {
         let Permission { reads, writes, key, range_end } = self;

@@ -229,7 +229,7 @@ impl Table for Users {
             Item::Role(name, permissions) => {
                 let last = self.roles.get_max().map(|(last, _)| last);
                 require(last.is_none_or(|last| *last < name), "roles are out of order")?;
-                let is_sorted = permissions.is_sorted_by(|one, next| one.keys() < next.keys());
+                let is_sorted = permissions.is_sorted_by(|one, next| one.key <= next.key);
                 require(self.changes > 0 && is_sorted, "a role is impossible")?;
                 self.put_role(&name, permissions);
             }
@@ -270,8 +270,8 @@ impl Table for Users {
             assert!(user.credential <= self.changes, "no credential is repeated");
         }
         for permissions in self.roles.values() {
-            let is_sorted = permissions.is_sorted_by(|one, next| one.keys() < next.keys());
-            assert!(is_sorted, "a role has one permission for a range");
+            let is_sorted = permissions.is_sorted_by(|one, next| one.key <= next.key);
+            assert!(is_sorted, "permissions are in the order of their keys");
         }
         assert!(self.changes > 0 || self.by_name.is_empty() && self.roles.is_empty(), "changes are counted");
     }

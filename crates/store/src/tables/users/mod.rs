@@ -88,14 +88,7 @@ impl Users {
         let changes = u64::from(was_changed);
         let mut table = Users { is_enabled, revision: revision.max(1), changes, ..Users::default() };
         for (name, mut permissions) in roles {
-            permissions.sort_by(|one, other| one.keys().cmp(&other.keys()));
-            // etcd may have several for the same keys, which add up.
-            permissions.dedup_by(|next, kept| {
-                let is_same = next.keys() == kept.keys();
-                kept.reads |= is_same && next.reads;
-                kept.writes |= is_same && next.writes;
-                is_same
-            });
+            permissions.sort_by(|one, other| one.key.cmp(&other.key));
             permissions.retain(|permission| permission.reads || permission.writes);
             table.put_role(&name, permissions);
         }
@@ -317,13 +310,15 @@ impl Users {
         Ok(())
     }
 
-    /// A permission for the same keys is replaced.
+    /// As in etcd, only the first permission with the same first key can be replaced. Any other stays, and the rights add up.
     fn grant_permission(&mut self, role: &str, permission: &Permission) -> Result<(), UserRejection> {
         let mut permissions = self.roles.get(role).ok_or(UserRejection::RoleNotFound)?.clone();
-        match permissions.binary_search_by(|other| other.keys().cmp(&permission.keys())) {
-            Ok(at) if permissions[at] == *permission => return Ok(()),
-            Ok(at) => permissions[at] = permission.clone(),
-            Err(at) => permissions.insert(at, permission.clone()),
+        match permissions.iter_mut().find(|other| other.key == permission.key) {
+            Some(first) if first.range_end == permission.range_end => *first = permission.clone(),
+            _ => {
+                let at = permissions.partition_point(|other| other.key <= permission.key);
+                permissions.insert(at, permission.clone());
+            }
         }
         self.put_role(role, permissions);
         self.change_users_with(role, |_| ());
@@ -333,8 +328,9 @@ impl Users {
 
     fn revoke_permission(&mut self, role: &str, key: &Bytes, range_end: &Bytes) -> Result<(), UserRejection> {
         let mut permissions = self.roles.get(role).ok_or(UserRejection::RoleNotFound)?.clone();
-        let at = permissions.binary_search_by(|other| other.keys().cmp(&(key, range_end)));
-        permissions.remove(at.map_err(|_| UserRejection::PermissionNotGranted)?);
+        if permissions.extract_if(.., |other| other.key == key && other.range_end == range_end).count() == 0 {
+            return Err(UserRejection::PermissionNotGranted);
+        }
         self.put_role(role, permissions);
         self.change_users_with(role, |_| ());
         self.changes += 1;

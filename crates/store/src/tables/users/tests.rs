@@ -104,19 +104,19 @@ fn the_revision_grows_with_each_change_but_not_when_users_are_enabled() {
         (UserCommand::GrantRole { user: root(), role: "x".into() }, Err(UserRejection::RoleNotFound), 3),
         (UserCommand::AddRole { name: "some".into() }, Ok(()), 4),
         (grant("r", "a", ""), Ok(()), 5),
-        (grant("r", "a", ""), Ok(()), 5),
-        (grant("w", "a", ""), Ok(()), 6),
-        (grant("w", "", "\0"), Err(UserRejection::InvalidManagement), 6),
-        (grant("w", "b", "a"), Err(UserRejection::InvalidManagement), 6),
-        (grant("w", "\0", "\0"), Ok(()), 7),
-        (UserCommand::Enable { secret: Bytes::new() }, Ok(()), 7),
-        (UserCommand::Enable { secret: Bytes::new() }, Ok(()), 7),
-        (UserCommand::DeleteUser { name: root() }, Err(UserRejection::InvalidManagement), 7),
-        (UserCommand::DeleteRole { name: root() }, Err(UserRejection::InvalidManagement), 7),
-        (UserCommand::RevokeRole { user: root(), role: root() }, Err(UserRejection::InvalidManagement), 7),
-        (UserCommand::Disable, Ok(()), 8),
-        (UserCommand::Disable, Ok(()), 8),
-        (UserCommand::DeleteUser { name: root() }, Ok(()), 9),
+        (grant("r", "a", ""), Ok(()), 6),
+        (grant("w", "a", ""), Ok(()), 7),
+        (grant("w", "", "\0"), Err(UserRejection::InvalidManagement), 7),
+        (grant("w", "b", "a"), Err(UserRejection::InvalidManagement), 7),
+        (grant("w", "\0", "\0"), Ok(()), 8),
+        (UserCommand::Enable { secret: Bytes::new() }, Ok(()), 8),
+        (UserCommand::Enable { secret: Bytes::new() }, Ok(()), 8),
+        (UserCommand::DeleteUser { name: root() }, Err(UserRejection::InvalidManagement), 8),
+        (UserCommand::DeleteRole { name: root() }, Err(UserRejection::InvalidManagement), 8),
+        (UserCommand::RevokeRole { user: root(), role: root() }, Err(UserRejection::InvalidManagement), 8),
+        (UserCommand::Disable, Ok(()), 9),
+        (UserCommand::Disable, Ok(()), 9),
+        (UserCommand::DeleteUser { name: root() }, Ok(()), 10),
     ];
     for (command, expected, revision) in steps {
         assert_eq!(cluster.change(command.clone()), expected, "{command:?}");
@@ -371,4 +371,15 @@ fn a_certificate_of_no_user_is_a_user_without_roles() {
     assert_eq!(cluster.store.users().permit(Some(&probe()), false), Ok(()));
     assert_eq!(cluster.run(probe(), Command::put(put("b"))), DENIED);
     assert_eq!(cluster.run(probe(), Command::Users(UserCommand::Disable)), DENIED);
+}
+
+#[test]
+fn as_in_etcd_only_the_first_permission_with_a_key_is_replaced_and_every_grant_counts() {
+    let mut cluster = Cluster::with_ann(&[("r", "a", ""), ("r", "a", "b"), ("w", "a", "b"), ("w", "a", "")]);
+    let role = cluster.store.users().role("some").expect("it exists");
+    let rights: Vec<_> = role.iter().map(|it| (it.reads, it.range_end.len())).collect();
+    assert_eq!(rights, [(false, 0), (true, 1), (false, 1)]);
+    let revision = cluster.store.users().revision();
+    cluster.change(grant("w", "a", "")).unwrap();
+    assert_eq!(cluster.store.users().revision(), revision + 1);
 }
