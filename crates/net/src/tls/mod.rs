@@ -69,11 +69,13 @@ impl Tls {
 
     /// Reads the files. `hosts` are the names of a certificate that is made up, if the settings ask for one.
     fn new(settings: &TlsSettings, protocol: &TlsProtocol, hosts: Vec<String>) -> Result<Tls, TlsError> {
-        let (mut settings, protocol) = (settings.clone(), protocol.clone());
-        if settings.is_empty() {
-            // As in etcd, files that nothing uses need not exist.
-            let TlsSettings { trusted_ca_file, server_name, .. } = settings;
-            settings = TlsSettings { trusted_ca_file, server_name, ..TlsSettings::default() };
+        let (mut settings, mut protocol) = (settings.clone(), protocol.clone());
+        // As in etcd, settings that nothing uses need not be valid.
+        if settings.is_empty() && settings.trusted_ca_file.is_none() {
+            settings = TlsSettings { server_name: settings.server_name, ..TlsSettings::default() };
+        }
+        if settings.is_empty() && protocol.provider().is_err() {
+            protocol = TlsProtocol::default();
         }
         let self_signed = settings.is_automatic().then(|| files::self_signed(hosts)).transpose()?;
         let stamps = stamps(&settings);

@@ -167,7 +167,7 @@ fn a_failed_reload_is_repeated() {
 
 /// The client has no certificate, and trusts the CA of the server, whose certificate is for `localhost`.
 #[tokio::test]
-async fn a_server_name_replaces_the_host_of_the_url() {
+async fn a_client_without_a_certificate_verifies_the_name_and_the_crl() {
     let (directory, authority) = (TempDir::new().expect("a directory"), Authority::new());
     let (certificate, key) = authority.issue(1);
     let tls = |settings| Tls::new(&settings, &TlsProtocol::default(), Vec::new()).expect("valid files");
@@ -176,11 +176,15 @@ async fn a_server_name_replaces_the_host_of_the_url() {
         key_file: Some(file(directory.path(), "own.key", key.serialize_pem())),
         ..TlsSettings::default()
     });
-    for (host, server_name, is_accepted) in
-        [("localhost", None, true), ("localhost", Some("a.test"), false), ("a.test", Some("localhost"), true)]
-    {
+    for (host, server_name, revoked, is_accepted) in [
+        ("localhost", None, 2, true),
+        ("localhost", None, 1, false),
+        ("localhost", Some("a.test"), 2, false),
+        ("a.test", Some("localhost"), 2, true),
+    ] {
         let client = tls(TlsSettings {
             trusted_ca_file: Some(file(directory.path(), "ca.pem", &authority.pem)),
+            crl_file: Some(file(directory.path(), "revoked.crl", authority.revoke(revoked).der())),
             server_name: server_name.map(str::to_owned),
             ..TlsSettings::default()
         });

@@ -138,8 +138,11 @@ async fn sign_of_life(url: &Url, cluster_id: u64, endpoint: &Endpoint) -> Option
         };
         match ask_on(stream).await {
             Ok(members) => (members.cluster_id == cluster_id).then(|| "it responds".to_owned()),
-            // It has a certificate of the cluster, and may have refused ours.
-            Err(error) => url.is_encrypted().then(|| error.to_string()),
+            // It has a certificate of the cluster, and may have refused ours. Where proxies terminate TLS, it may be a proxy.
+            Err(error) => {
+                let terminates_tls = endpoint.listeners.iter().any(|own| own.tls.is_some());
+                (url.is_encrypted() && terminates_tls).then(|| error.to_string())
+            }
         }
     };
     timeout(RESPONSE_TIMEOUT, probe).await.unwrap_or_else(|_| Some("it accepts connections".to_owned()))
