@@ -1,6 +1,6 @@
 //! Elections (paper §5.2, §5.4.1), PreVote and the protection of a live leader (thesis §4.2.3, §9.6).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::quorum::{VoteResult, vote_result};
 use crate::read::leader_reads::LeaderReads;
@@ -15,7 +15,9 @@ impl Node {
 
     /// No message from a leader arrived in time, or a campaign failed.
     pub(crate) fn on_election_timeout(&mut self) {
-        if self.may_campaign() && !self.is_disk_stalled() {
+        if self.is_switch_held() {
+            self.await_predecessor();
+        } else if self.may_campaign() && !self.is_disk_stalled() {
             self.pre_campaign();
         } else {
             // It could not win: its requests must not be sent before its own vote is durable, and until then it would
@@ -94,7 +96,7 @@ impl Node {
     /// depose a leader when it comes back (thesis §9.6).
     fn pre_campaign(&mut self) {
         self.fail_reads();
-        let proposed_term = self.current_term().next();
+        let proposed_term = self.next_term();
         let failed = match &self.role {
             Role::Candidate(campaign) => campaign.failed + 1,
             Role::PreCandidate(campaign) => campaign.failed,
@@ -113,7 +115,7 @@ impl Node {
     /// Raises the term, votes for itself and asks the others (paper §5.2).
     pub(crate) fn campaign(&mut self, leadership_transfer: bool) {
         self.fail_reads();
-        let term = self.current_term().next();
+        let term = self.next_term();
         self.outbox.begin_term(term, Some(self.id));
         let failed = match &self.role {
             Role::PreCandidate(campaign) => campaign.failed,
@@ -131,9 +133,11 @@ impl Node {
     }
 
     fn ask_voters(&mut self, request: &Message) {
-        let voters: Vec<NodeId> = self.configuration().members().collect();
+        let electorate = || std::iter::once(self.configuration()).chain(self.former_voters());
+        let voters: BTreeSet<NodeId> =
+            electorate().flat_map(|known| known.members().filter(|&id| known.is_voter(id))).collect();
         for id in voters {
-            if id != self.id && self.configuration().is_voter(id) {
+            if id != self.id {
                 self.send(id, request.clone());
             }
         }
@@ -162,9 +166,9 @@ impl Node {
             Role::Candidate(campaign) if self.outbox.is_hard_state_durable() => campaign,
             Role::Candidate(_) | Role::Follower(_) | Role::Leader(_) => return,
         };
-        let result = vote_result(self.configuration(), &campaign.votes);
+        let wins = |configuration| vote_result(configuration, &campaign.votes) == VoteResult::Won;
         // A lost campaign still waits for a leader or for its deadline, like an undecided one.
-        if result == VoteResult::Won {
+        if wins(self.configuration()) && self.former_voters().is_none_or(wins) {
             if let Role::PreCandidate(_) = self.role { self.campaign(false) } else { self.become_leader() }
         }
     }
@@ -281,7 +285,7 @@ impl Node {
     }
 
     pub(crate) fn on_pre_vote_reply(&mut self, from: NodeId, proposed_term: Term, granted: bool) {
-        let expected = self.current_term().next();
+        let expected = self.next_term();
         if let Role::PreCandidate(campaign) = &mut self.role
             && proposed_term == expected
         {

@@ -105,7 +105,9 @@ impl Node {
         if term > Term::LIMIT || jump > MAX_TERM_JUMP {
             return None;
         }
-        let most = if self.knows(from) { term } else { Term(current.0 + MAX_UNKNOWN_PEER_TERM_JUMP) };
+        // A server that joins must be able to reach the terms above the fence.
+        let base = if self.options.inherits_log { current.max(Term::FENCE) } else { current };
+        let most = if self.knows(from) { term } else { Term(base.0 + MAX_UNKNOWN_PEER_TERM_JUMP) };
         Some(term.min(most))
     }
 

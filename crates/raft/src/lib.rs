@@ -55,6 +55,7 @@
 mod configuration;
 mod effect;
 mod entry;
+mod fence;
 mod message;
 mod options;
 pub mod quorum;

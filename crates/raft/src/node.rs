@@ -104,6 +104,8 @@ pub struct Node {
     pub(crate) incoming: Option<IncomingSnapshot>,
     /// See [`Node::pause_apply`].
     pub(crate) is_apply_paused: bool,
+    /// See [`Node::allow_switch`].
+    pub(crate) is_switch_allowed: bool,
     /// When this server last received from a leader or last led; initially, when it started.
     pub(crate) leader_seen_at: Time,
     pub(crate) next_read: u64,
@@ -136,6 +138,7 @@ impl Node {
             role: Role::Follower(Follower::new(now, None)),
             incoming: None,
             is_apply_paused: false,
+            is_switch_allowed: false,
             leader_seen_at: now,
             next_read,
         };
@@ -173,7 +176,7 @@ impl Node {
     /// A message has arrived. Messages may be lost, duplicated, delayed and reordered.
     pub fn step(&mut self, now: Time, envelope: Envelope) {
         self.observe(now);
-        if envelope.to != self.id || envelope.from == self.id {
+        if envelope.to != self.id || envelope.from == self.id || self.holds_back(&envelope) {
             return;
         }
         let Some(believed_term) = self.believed_term(envelope.from, envelope.term) else { return };
@@ -344,7 +347,7 @@ impl Node {
     pub fn next_deadline(&self) -> Time {
         match &self.role {
             Role::Leader(leader) => self.leader_deadline(leader),
-            _ if !self.may_campaign() => Time::NEVER,
+            _ if !self.may_campaign() && !self.is_switch_held() => Time::NEVER,
             Role::Follower(follower) => follower.election_deadline,
             Role::PreCandidate(campaign) | Role::Candidate(campaign) => campaign.deadline,
         }

@@ -46,6 +46,9 @@ pub struct Options {
     pub snapshot_chunk_bytes: usize,
     /// How many reads may wait for confirmation.
     pub max_waiting_reads: usize,
+    /// Whether the cluster was begun by another Raft implementation, which leads the terms below
+    /// [`Term::FENCE`](crate::Term::FENCE). It must be the same on all servers. See [`Node::allow_switch`](crate::Node::allow_switch).
+    pub inherits_log: bool,
 }
 
 impl Default for Options {
@@ -69,6 +72,7 @@ impl Default for Options {
             max_out_of_order_bytes: 4 << 20,
             snapshot_chunk_bytes: 256 << 10,
             max_waiting_reads: 1 << 16,
+            inherits_log: false,
         }
     }
 }

@@ -63,6 +63,10 @@ impl Term {
     /// The largest valid term. Messages with later terms are ignored, so that the next term always exists.
     pub const LIMIT: Term = Term(1 << 62);
 
+    /// In an [inherited log](crate::Options::inherits_log), the predecessor leads the terms below this one. A power of ten, so that
+    /// its last term can be read in the later ones.
+    pub const FENCE: Term = Term(1_000_000_000);
+
     /// The term after this one.
     #[must_use]
     pub fn next(self) -> Term {
