@@ -99,7 +99,7 @@ impl Registration<'_> {
 }
 
 impl Service {
-    fn options(self) -> Options {
+    pub(crate) fn options(self) -> Options {
         let (certificate, key) = self.identity_files;
         Options {
             endpoints: self.endpoints,

@@ -16,7 +16,12 @@ mod port;
 mod services;
 mod version;
 
-pub use backup::restore::{RestoreError, RestoreOptions, read_snapshot};
+pub use backup::restore::{
+    RestoreError, RestoreOptions, alarm_of, permission as permission_of, read_database, read_snapshot,
+};
+pub use backup::save::write_database;
+pub use convert::request::IntoStore;
+pub use convert::response::permission as permission_message;
 pub use options::{OnLogLevel, Options};
 pub use port::connections::serve;
 pub use port::router::Scope;

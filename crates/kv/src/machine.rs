@@ -204,6 +204,8 @@ impl StateMachine for Kv {
         self.store.set_time(context.time.0);
         let alarm = match event {
             ClusterEvent::NoOp => return self.store.apply_nothing(index),
+            // Only entries from etcd's log have no time, and etcd keeps the alarms of a removed member.
+            ClusterEvent::Removed(_) if context.time.0 == 0 => return self.store.apply_nothing(index),
             ClusterEvent::Removed(ids) => {
                 return self
                     .store

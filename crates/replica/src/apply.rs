@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
-use tenure_raft::{Configuration, Entry, EntryId, NodeId, Payload};
+use tenure_raft::{Configuration, Entry, EntryId, NodeId, Payload, Term};
 
 use crate::FeatureLevel;
 use crate::machine::{ClusterEvent, Context, Effects, StateMachine};
@@ -112,6 +112,9 @@ impl<M: StateMachine> State<M> {
         let (proposal, body) = decoded.unzip();
         let changes_cluster =
             matches!(entry.payload, Payload::Configuration(_)) || matches!(body, Some(Body::Cluster(_)));
+        // Members that have inherited their states compare them as soon as they have a leader of their own.
+        let is_first_of_history =
+            id.term > Term::FENCE && self.cluster.history_id == 0 && matches!(body, Some(Body::Cluster(_)));
         let before_bytes = self.machine.size_bytes();
         let mut context = Context { index, time: entry.time, is_awaited, is_replay, effects };
         let output = catch_unwind(AssertUnwindSafe(|| self.change(&mut context, body, removed, apply)))
@@ -128,8 +131,9 @@ impl<M: StateMachine> State<M> {
             })?;
         self.applied_index = index;
         // More often at the beginning: members may have begun with different states.
-        let is_compared =
-            index.0.is_multiple_of(compare_entries) || index.0 < compare_entries && index.0.is_power_of_two();
+        let is_compared = is_first_of_history
+            || index.0.is_multiple_of(compare_entries)
+            || index.0 < compare_entries && index.0.is_power_of_two();
         Ok(Outcome {
             id,
             entry_bytes: entry.size_bytes(),

@@ -33,12 +33,26 @@ impl<D: Disk> Recovery<D> {
         configuration.members().map(|id| (id, MemberInfo::of(configuration, id)))
     }
 
-    fn configuration(&self) -> &Configuration {
+    /// The configuration at the end of the log.
+    pub fn configuration(&self) -> &Configuration {
         let in_log = self.restored.entries.iter().rev().find_map(|entry| match &entry.payload {
             Payload::Configuration(configuration) => Some(&**configuration),
             Payload::Empty | Payload::Command(_) => None,
         });
         in_log.unwrap_or(&self.restored.snapshot.configuration)
+    }
+
+    /// Applies the whole log to `state`, committed or not.
+    pub fn apply_log<M: StateMachine>(&mut self, state: &mut State<M>) -> Result<(), RecoveryError> {
+        let mut before = self.restored.snapshot.configuration.clone();
+        for entry in std::mem::take(&mut self.restored.entries) {
+            let payload = entry.payload.clone();
+            state.replay(entry, &before)?;
+            if let Payload::Configuration(next) = payload {
+                before = *next;
+            }
+        }
+        Ok(())
     }
 
     /// Applies the whole log to `state`, and removes all other members. Durable when it returns; the member is then recovered
@@ -55,19 +69,16 @@ impl<D: Disk> Recovery<D> {
         let mut context = self.configuration().context.clone();
         context.retain(|&member, _| member == id);
         let configuration = Configuration { context, ..Configuration::of_voters([id]) };
-        let term = Term(self.restored.hard_state.current_term.0 + TERM_JUMP);
+        let mut term = Term(self.restored.hard_state.current_term.0 + TERM_JUMP);
+        if start.options.raft.inherits_log {
+            term = term.max(Term(Term::FENCE.0 + TERM_JUMP));
+        }
         let last_included = EntryId::new(self.last().index.next(), term);
         let time = self.restored.entries.last().map_or(self.restored.snapshot.time, |entry| entry.time);
         let alone =
             Entry { id: last_included, time, payload: Payload::Configuration(configuration.clone().into()) };
-        let mut before = self.restored.snapshot.configuration;
-        for entry in self.restored.entries.into_iter().chain([alone]) {
-            let payload = entry.payload.clone();
-            state.replay(entry, &before)?;
-            if let Payload::Configuration(next) = payload {
-                before = Configuration::clone(&next);
-            }
-        }
+        self.restored.entries.push(alone);
+        self.apply_log(&mut state)?;
         state.cluster.disagrees = false;
         state.cluster.history_id = history::forced(state.cluster.history_id, start.identity.directory_id);
         take_checkpoint(&mut self.checkpoints, Snapshot { last_included, time, configuration }, state)

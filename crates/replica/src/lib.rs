@@ -12,6 +12,7 @@ mod disk_space;
 mod failure_detector;
 mod feature_level;
 mod force_new_cluster;
+pub mod inherit;
 mod job;
 mod lane;
 mod log;

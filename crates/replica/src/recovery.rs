@@ -37,8 +37,8 @@ pub enum RecoveryError {
     Checkpoint(#[from] CheckpointFault),
     /// The directory has an identity, but no log.
     #[error(
-        "{path} has no log, but this member had one: it has forgotten what it acknowledged. Remove the member \
-         from the cluster, empty its data directory and add it again"
+        "{path} has no log, but this member had one: it has forgotten what it acknowledged. If the log is in a \
+         directory of its own, name that (--wal-dir). Otherwise remove the member from the cluster, empty its data directory and add it again"
     )]
     LogMissing {
         /// Where the log should be.

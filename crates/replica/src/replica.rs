@@ -237,6 +237,12 @@ impl<M: StateMachine> Replica<M> {
         self.node.change_membership(self.now, target, force)
     }
 
+    /// See [`Node::allow_switch`].
+    pub fn allow_switch(&mut self, now: Time, is_allowed: bool) {
+        self.observe(now);
+        self.node.allow_switch(self.now, is_allowed);
+    }
+
     // ---- Peers --------------------------------------------------------------------------------------
 
     /// A message from `from` has arrived.

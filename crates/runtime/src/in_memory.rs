@@ -22,7 +22,7 @@ use crate::input::Input;
 use crate::member::Member;
 use crate::observer::{Dropper, Observer};
 use crate::options::Options;
-use crate::start::{OwnRuntime, Parts};
+use crate::start::{Hooks, OwnRuntime, Parts};
 use crate::transport::identities::Identities;
 use crate::transport::member_list::MemberList;
 use crate::transport::verifier::PeerVerifier;
@@ -62,8 +62,17 @@ impl<M: StateMachine> Member<M> {
         ));
         let (observer, runtime) = (Box::new(observer), OwnRuntime::default());
         let tls = Tls::for_urls(&options.tls, &options.tls_protocol, &[])?;
-        let parts =
-            Parts { options, replica, verifier, contacts, listeners: Vec::new(), tls, observer, runtime };
+        let parts = Parts {
+            options,
+            replica,
+            verifier,
+            contacts,
+            listeners: Vec::new(),
+            tls,
+            hooks: Hooks::NONE,
+            observer,
+            runtime,
+        };
         let member =
             parts.launch(|inputs, ends, _| Ok(start_workers(log, checkpoints, inputs.clone(), &ends)));
         Ok(member.expect("no thread is started"))

@@ -137,6 +137,11 @@ impl<M: StateMachine> Member<M> {
         self.shared.members.borrow().clone()
     }
 
+    /// The same, now and later.
+    pub fn membership(&self) -> watch::Receiver<Vec<ClusterMember>> {
+        self.shared.members.clone()
+    }
+
     /// A stream of the changes of both.
     pub fn changes(&self) -> Changes {
         Changes::new(self.leadership(), self.shared.members.clone())

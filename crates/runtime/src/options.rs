@@ -27,6 +27,8 @@ pub struct Options {
     pub name: String,
     /// Where it keeps its log and its snapshots. Created if it does not exist.
     pub data_dir: PathBuf,
+    /// Another directory for the log, as on a disk of its own. It must be given at every start.
+    pub log_dir: Option<PathBuf>,
     /// The members of the cluster as `name=URL,name=URL`, with the schemes `http`, `https`, `unix` or `unixs`. (The protocol is
     /// not HTTP; the scheme only selects TLS.) None for this member alone. After the first start the log knows the members.
     pub initial_cluster: Option<String>,
@@ -91,6 +93,7 @@ impl Options {
         Options {
             name: name.to_owned(),
             data_dir: data_dir.into(),
+            log_dir: None,
             initial_cluster: Some(initial_cluster.to_owned()),
             initial_cluster_token: None,
             initial_advertise_peer_urls: None,
@@ -160,6 +163,12 @@ impl Options {
     /// The id that this member gets as one of the first members of a cluster, whatever the others are.
     pub fn founder_id(&self) -> Result<NodeId, OptionsError> {
         Ok(initial_cluster::member_id(&self.advertised_urls()?, self.token()))
+    }
+
+    /// The URLs in `initial_cluster`: this member's, and the others'.
+    pub fn initial_peer_urls(&self) -> Result<(Vec<Url>, Vec<Url>), OptionsError> {
+        let founders = self.founders()?;
+        Ok((founders.own_urls().to_vec(), founders.others_urls().cloned().collect()))
     }
 
     pub(crate) fn founders(&self) -> Result<InitialCluster, OptionsError> {

@@ -26,6 +26,7 @@ use crate::member::{Member, Shared};
 use crate::metrics::Metrics;
 use crate::observer::Observer;
 use crate::options::Options;
+use crate::predecessor::{HttpHandler, Predecessor};
 use crate::transport::acceptor::accept;
 use crate::transport::peers::Peers;
 use crate::transport::verifier::PeerVerifier;
@@ -53,6 +54,17 @@ pub struct Recovered<M: StateMachine> {
     opened: Opened<M>,
     listeners: Vec<Listener>,
     tls: Arc<Tls>,
+    hooks: Hooks<M>,
+}
+
+/// What a member has besides its own protocol.
+pub(crate) struct Hooks<M> {
+    http: Option<HttpHandler>,
+    predecessor: Option<Box<dyn Predecessor<M>>>,
+}
+
+impl<M> Hooks<M> {
+    pub(crate) const NONE: Hooks<M> = Hooks { http: None, predecessor: None };
 }
 
 impl<M: StateMachine> Recovered<M> {
@@ -70,7 +82,7 @@ impl<M: StateMachine> Recovered<M> {
         let endpoint = Endpoint { listeners, tls };
         let opened = open(&options, machine, &endpoint).await?;
         let Endpoint { listeners, tls } = endpoint;
-        Ok(Recovered { options, opened, listeners, tls })
+        Ok(Recovered { options, opened, listeners, tls, hooks: Hooks::NONE })
     }
 
     /// The replica, with the state of its last snapshot.
@@ -88,6 +100,26 @@ impl<M: StateMachine> Recovered<M> {
         &self.listeners
     }
 
+    /// The certificates with which it connects to peers.
+    pub fn tls(&self) -> &Arc<Tls> {
+        &self.tls
+    }
+
+    /// The members that it was told of when it joined.
+    pub fn contacts(&self) -> &BTreeMap<NodeId, MemberInfo> {
+        &self.opened.contacts
+    }
+
+    /// Serves HTTP at the peer port too.
+    pub fn serve_http(&mut self, handler: HttpHandler) {
+        self.hooks.http = Some(handler);
+    }
+
+    /// Sets the transport that a member needs while it [follows a predecessor](tenure_raft::Node::follows_predecessor).
+    pub fn follow(&mut self, predecessor: Box<dyn Predecessor<M>>) {
+        self.hooks.predecessor = Some(predecessor);
+    }
+
     /// The second step.
     pub fn start(self, observer: impl Observer<M>) -> Result<Member<M>, StartError> {
         self.spawn(Box::new(observer))
@@ -95,12 +127,17 @@ impl<M: StateMachine> Recovered<M> {
     }
 
     fn spawn(self, observer: Box<dyn Observer<M>>) -> io::Result<Member<M>> {
-        let Recovered { options, opened: Opened { started, verifier, pins, contacts }, listeners, tls } =
-            self;
+        let Recovered {
+            options,
+            opened: Opened { started, verifier, pins, contacts },
+            listeners,
+            tls,
+            hooks,
+        } = self;
         let Started { replica, log, checkpoints, .. } = started;
         // A thread of its own, whatever the number of cores: the application must never delay a heartbeat.
         let runtime = one_thread(EVENT_LOOP_THREAD)?;
-        let parts = Parts { options, replica, verifier, contacts, listeners, tls, observer, runtime };
+        let parts = Parts { options, replica, verifier, contacts, listeners, tls, hooks, observer, runtime };
         parts.launch(|inputs, ends, metrics| Workers::start(log, checkpoints, pins, inputs, ends, metrics))
     }
 }
@@ -113,6 +150,7 @@ pub(crate) struct Parts<M: StateMachine> {
     pub(crate) contacts: BTreeMap<NodeId, MemberInfo>,
     pub(crate) listeners: Vec<Listener>,
     pub(crate) tls: Arc<Tls>,
+    pub(crate) hooks: Hooks<M>,
     pub(crate) observer: Box<dyn Observer<M>>,
     /// Runs the event loop. Without one, the caller's runtime does.
     pub(crate) runtime: OwnRuntime,
@@ -128,7 +166,8 @@ impl<M: StateMachine> Parts<M> {
             Metrics,
         ) -> io::Result<Workers<M>>,
     ) -> io::Result<Member<M>> {
-        let Parts { options, mut replica, verifier, contacts, listeners, tls, observer, runtime } = self;
+        let Parts { options, mut replica, verifier, contacts, listeners, tls, hooks, observer, runtime } =
+            self;
         let identity = *replica.identity();
         let Options { name, client_urls, election_timeout, .. } = options;
         replica.publish(MemberInfo {
@@ -150,7 +189,8 @@ impl<M: StateMachine> Parts<M> {
             let own =
                 listener.tls.as_ref().map(|_| one_thread(HANDSHAKE_THREAD)).transpose()?.unwrap_or_default();
             let handshakes = own.0.as_ref().map_or(&executor, Runtime::handle).clone();
-            let accepting = accept(listener, limits, handshakes, verifier.clone(), inputs.clone());
+            let accepting =
+                accept(listener, limits, handshakes, hooks.http.clone(), verifier.clone(), inputs.clone());
             let task = async move {
                 let _own = own;
                 accepting.await;
@@ -172,6 +212,7 @@ impl<M: StateMachine> Parts<M> {
             members: publish_members,
             metrics: metrics.clone(),
             observer,
+            predecessor: hooks.predecessor,
         };
         let event_loop = executor.spawn(event_loop::run(replica, context));
         let (report, end) = watch::channel(None);

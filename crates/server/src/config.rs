@@ -6,8 +6,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use tenure_etcd::OnLogLevel;
+use tenure_migrate::Layout;
 use tenure_net::Url;
 use tenure_net::tls::{TlsProtocol, TlsSettings};
+use tenure_replica::data_dir::names::{DISOWNED_FILE, MEMBER_DIR};
 use tenure_runtime::{FeatureLevel, Options, OptionsError};
 use tenure_service::{AutoCompaction, Jwt, JwtSettings};
 
@@ -22,6 +24,8 @@ pub struct Config {
     pub name: String,
     /// Where it keeps its data.
     pub data_dir: PathBuf,
+    /// Another directory for its log.
+    pub wal_dir: Option<PathBuf>,
     /// Where it listens for clients.
     pub listen_client_urls: Vec<Url>,
     /// Where it listens for the other members.
@@ -248,10 +252,37 @@ impl Config {
         check_authorities(&self.peer_tls, "peer-trusted-ca-file", PEER_REQUIREMENTS)
     }
 
-    /// Whether the member was started before. Then the flags that describe a new cluster are ignored, and may be invalid, as
+    /// Whether the member was started before, by Tenure or by etcd. Then the flags that describe a new cluster are ignored, and may be invalid, as
     /// in etcd.
     pub fn has_begun(&self) -> bool {
-        Options::new(&self.name, &self.data_dir, "").is_bootstrapped()
+        self.layout().is_tenures() || self.layout().is_etcds()
+    }
+
+    /// Whether the member has bootstrapped by mistake: a peer knows it with a former data directory, so it never starts again.
+    pub fn is_disowned(&self) -> bool {
+        self.data_dir.join(MEMBER_DIR).join(DISOWNED_FILE).exists()
+    }
+
+    /// Renames the member's directories, so that it can begin again.
+    pub fn set_data_aside(&self) -> std::io::Result<()> {
+        let suffix = format!("disowned-{}", std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());
+        // The directory of the log may be a mount point. It comes first: the other one has the marker.
+        if let Some(wal_dir) = self.wal_dir.as_ref().filter(|it| it.exists()) {
+            let entries = wal_dir.read_dir()?.collect::<Result<Vec<_>, _>>()?;
+            std::fs::create_dir_all(wal_dir.join(&suffix))?;
+            for file in entries.iter().filter(|entry| entry.path().is_file()) {
+                std::fs::rename(file.path(), wal_dir.join(&suffix).join(file.file_name()))?;
+            }
+        }
+        let directory = self.data_dir.join(MEMBER_DIR);
+        let aside = directory.with_extension(&suffix);
+        std::fs::rename(directory, &aside)?;
+        tracing::warn!(path = %aside.display(), "moved the data of a disowned member aside");
+        Ok(())
+    }
+
+    pub(crate) fn layout(&self) -> Layout {
+        Layout::new(&self.data_dir, self.wal_dir.as_deref())
     }
 
     /// The peer URLs that the other members are told.
@@ -288,6 +319,7 @@ impl Config {
             election_timeout: Duration::from_millis(self.election_timeout_ms),
             uses_tokens: self.uses_tokens,
             jwt,
+            predecessor: None,
         }
     }
 
@@ -326,6 +358,7 @@ impl Config {
             scrub_interval: Some(self.corrupt_check_interval)
                 .filter(|interval| !interval.is_zero())
                 .unwrap_or(defaults.scrub_interval),
+            log_dir: self.wal_dir.clone(),
             initial_cluster: self.initial_cluster.clone(),
             initial_cluster_token: self.initial_cluster_token.clone(),
             initial_advertise_peer_urls: self.initial_advertise_peer_urls.clone().or_else(default_urls),

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use tenure_etcd::RestoreError;
+use tenure_migrate::MigrateError;
 use tenure_net::tls::TlsError;
 use tenure_runtime::{StartError, StopError};
 use tenure_service::admission::fd_budget::TooFewDescriptors;
@@ -25,15 +26,18 @@ pub enum ServeError {
     /// The limit of open files is too low.
     #[error(transparent)]
     FdBudget(#[from] TooFewDescriptors),
-    /// The data directory belongs to etcd.
+    /// A data directory of Tenure has a WAL of etcd in it.
     #[error(
-        "{path} holds the data of an etcd, which Tenure cannot read, and leaves alone: --data-dir takes another \
-         directory"
+        "{path} is a file of etcd in a data directory of Tenure. etcd's files from before a migration lack what the member has done \
+         since, and cannot be used again: remove them"
     )]
     EtcdData {
-        /// The files of etcd that were found.
+        /// The file.
         path: PathBuf,
     },
+    /// etcd's data directory cannot be taken over, or its cluster cannot be joined.
+    #[error(transparent)]
+    Migrate(MigrateError),
     /// An address cannot be bound.
     #[error(transparent)]
     Listen(#[from] ListenError),
@@ -50,6 +54,15 @@ impl From<StartError> for ServeError {
         match error {
             StartError::Options(error) => ServeError::Config(error.into()),
             error => ServeError::Start(error),
+        }
+    }
+}
+
+impl From<MigrateError> for ServeError {
+    fn from(error: MigrateError) -> ServeError {
+        match error {
+            MigrateError::Start(error) => error.into(),
+            error => ServeError::Migrate(error),
         }
     }
 }

@@ -8,7 +8,6 @@
 mod config;
 mod error;
 mod listeners;
-mod markers;
 mod memory;
 mod serve;
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tenure_etcd::{OnLogLevel, RestoreOptions, Scope, VERSION};
 use tenure_kv::Kv;
+use tenure_migrate::{EtcdLock, Migration, Settings};
 use tenure_net::Url;
 use tenure_net::tls::Tls;
 use tenure_runtime::{Recovered, StartError};
@@ -16,7 +17,7 @@ use tokio::task::JoinSet;
 
 use crate::config::{Config, ConfigError};
 use crate::error::ServeError;
-use crate::{listeners, markers};
+use crate::listeners;
 
 /// How long requests in flight may take when the member stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -37,13 +38,35 @@ pub fn serve(
 
 async fn run(
     config: Config,
-    shutdown: impl Future<Output = ()>,
+    mut shutdown: Pin<Box<dyn Future<Output = ()>>>,
     on_phase: OnPhase,
     on_log_level: OnLogLevel,
 ) -> Result<(), ServeError> {
     config.check()?;
-    let mut options = config.member_options();
-    options.check().map_err(ConfigError::from)?;
+    while Box::pin(run_once(&config, &mut shutdown, &on_phase, &on_log_level)).await? == Then::Restart {}
+    Ok(())
+}
+
+/// What follows when a member has stopped without an error.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Then {
+    Exit,
+    /// It has received a snapshot from etcd.
+    Restart,
+}
+
+async fn run_once(
+    config: &Config,
+    shutdown: impl Future<Output = ()>,
+    on_phase: &OnPhase,
+    on_log_level: &OnLogLevel,
+) -> Result<Then, ServeError> {
+    let (mut options, layout) = (config.member_options(), config.layout());
+    // Before the ports, which a running etcd holds too.
+    let etcds = layout.is_etcds().then(|| EtcdLock::take(&layout)).transpose()?;
+    if etcds.is_none() {
+        options.check().map_err(ConfigError::from)?;
+    }
     let descriptors = FdBudget::raise()?;
     (options.max_unknown_peers, options.max_handshakes) = (descriptors.peers / 4, descriptors.unknown_peers);
     // Files that nothing uses need not exist, as in etcd.
@@ -55,15 +78,28 @@ async fn run(
         None
     };
     let jwt = config.jwt.as_ref().map(Jwt::new).transpose()?;
-    let client_listeners = listeners::for_clients(&config, client_tls.as_ref()).await?;
-    markers::refuse_etcds(&config.data_dir)?;
-    let recovered = Recovered::open(options, Kv::default()).await?;
+    let client_listeners = listeners::for_clients(config, client_tls.as_ref()).await?;
+    // Only now: after a mistake in the flags, etcd can still be started.
+    if let Some(lock) = etcds {
+        tenure_migrate::take_over(&options, config.memory_budget_bytes, lock).await?;
+    } else if !layout.is_tenures() {
+        tenure_migrate::join(&options).await?;
+    } else if let Some(path) = layout.stray_segment() {
+        return Err(ServeError::EtcdData { path });
+    } else {
+        tenure_migrate::finish_snapshot(&options)?;
+    }
+    let mut recovered = Recovered::open(options.clone(), Kv::default()).await?;
     // Before the member votes or acknowledges anything.
-    markers::keep_etcd_out(&config.data_dir)?;
+    layout.keep_etcd_out()?;
+    let migration =
+        Migration::attach(&mut recovered, &options, Settings { auth_token_ttl: config.auth_token_ttl });
     let with_data = client_listeners.iter().filter(|(scope, _)| *scope != Scope::Probes);
     listeners::warn_of_plain_text(with_data.map(|(_, listener)| listener).chain(recovered.listeners()));
-    let mut running = Running::start(config.service_options(jwt), recovered)?;
-    let front_end = config.front_end_options(descriptors.clients, on_log_level);
+    let service_options =
+        tenure_service::Options { predecessor: migration.predecessor(), ..config.service_options(jwt) };
+    let mut running = Running::start(service_options, recovered)?;
+    let front_end = config.front_end_options(descriptors.clients, on_log_level.clone());
     let clients = tenure_etcd::serve(running.service().clone(), front_end, client_listeners).await;
     let identity = running.service().identity();
     tracing::info!(
@@ -77,25 +113,33 @@ async fn run(
         "started"
     );
     running.announce(texts(&config.advertise_client_urls), on_phase.clone());
-    supervise(running, clients, shutdown, on_phase).await
+    supervise(running, &migration, clients, shutdown, on_phase).await
 }
 
 /// Waits until the member has to stop, and stops its parts in order.
 async fn supervise(
     mut running: Running,
+    migration: &Migration,
     mut clients: JoinSet<()>,
     shutdown: impl Future<Output = ()>,
-    on_phase: OnPhase,
-) -> Result<(), ServeError> {
-    let member = running.service().member().clone();
+    on_phase: &OnPhase,
+) -> Result<Then, ServeError> {
+    let service = running.service().clone();
+    let (member, mut then) = (service.member(), Then::Exit);
     let mut leadership = member.leadership();
     let (is_graceful, error) = tokio::select! {
         // The channel closes with the event loop.
         _ = leadership.wait_for(|_| false) => (false, None),
         Some(why) = running.fault() => (false, Some(why)),
+        error = migration.run(&service) => {
+            then = Then::Restart;
+            (false, error)
+        }
         () = shutdown => (true, None),
     };
-    on_phase(Phase::Stopping);
+    if then == Then::Exit || error.is_some() {
+        on_phase(Phase::Stopping);
+    }
     if is_graceful {
         member.resign().await;
     }
@@ -107,7 +151,7 @@ async fn supervise(
     let (end, _) =
         tokio::join!(member.stop(error), tokio::time::timeout(CLIENTS_GRACE_PERIOD, all(&mut clients)));
     clients.shutdown().await;
-    Ok(end?)
+    Ok(end.map(|()| then)?)
 }
 
 /// Makes the data directory of a new member from a snapshot. The settings say which cluster the member belongs to; all its members
@@ -120,11 +164,14 @@ pub fn restore(
     // Boxed for the same reason as `serve`.
     Box::pin(async move {
         let machine = tenure_etcd::read_snapshot(file, options)?;
-        if !markers::is_empty(&config.data_dir) {
+        if !config.layout().is_empty() {
             return Err(StartError::NotEmpty { data_dir: config.data_dir.clone() }.into());
         }
+        if let Some(wal_dir) = config.wal_dir.clone().filter(|_| config.layout().is_etcds()) {
+            return Err(StartError::NotEmpty { data_dir: wal_dir }.into());
+        }
         tenure_runtime::restore(&config.member_options(), machine).await?;
-        markers::keep_etcd_out(&config.data_dir)
+        Ok(config.layout().keep_etcd_out()?)
     })
 }
 

@@ -27,6 +27,7 @@ use crate::member::read_batches::ReadBatches;
 use crate::member::renewals;
 use crate::member::value_reader::ValueReader;
 use crate::metrics::Metrics;
+use crate::predecessor::Predecessor;
 use crate::service::{AuthReadiness, Service, Shared};
 use crate::tasks::auto_compaction::{self, AutoCompaction};
 use crate::tasks::readiness::{self, OnPhase};
@@ -64,6 +65,8 @@ pub struct Options {
     pub uses_tokens: bool,
     /// How often idle watches that asked for it get progress notifications.
     pub watch_progress_notify_interval: Duration,
+    /// The cluster that the member follows, during a migration.
+    pub predecessor: Option<Arc<dyn Predecessor>>,
 }
 
 impl Default for Options {
@@ -80,6 +83,7 @@ impl Default for Options {
             jwt: None,
             uses_tokens: true,
             watch_progress_notify_interval: Duration::from_mins(10),
+            predecessor: None,
         }
     }
 }
@@ -141,7 +145,12 @@ impl Running {
             leadership: member.leadership(),
             state,
             reads: ReadBatches::new(),
-            renewals: renewals::start(member.clone(), metrics.renewals.clone(), &mut tasks),
+            renewals: renewals::start(
+                member.clone(),
+                options.predecessor.clone(),
+                metrics.renewals.clone(),
+                &mut tasks,
+            ),
             renewal_permits: FairQueue::new(Policy::permits(
                 Limit::Renewals,
                 MAX_PIPELINED_RENEWALS,
@@ -152,6 +161,7 @@ impl Running {
             passwords: Passwords::new(pool.clone(), options.bcrypt_cost),
             tokens: AcceptedTokens::new(options.auth_token_ttl),
             jwt: options.jwt,
+            predecessor: options.predecessor,
             uses_tokens: options.uses_tokens,
             users,
             auth_readiness,

@@ -28,6 +28,7 @@ use crate::member::read_batches::ReadBatches;
 use crate::member::renewals::Renewal;
 use crate::member::value_reader::ValueReader;
 use crate::metrics::Metrics;
+use crate::predecessor::Predecessor;
 use crate::watch::Hub;
 
 /// The service, as one caller uses it. Cheap to clone.
@@ -64,6 +65,7 @@ pub(crate) struct Shared {
     /// Signs and checks tokens instead of the secret in the state, if there are keys for it.
     pub(crate) jwt: Option<Jwt>,
     pub(crate) uses_tokens: bool,
+    pub(crate) predecessor: Option<Arc<dyn Predecessor>>,
     pub(crate) passwords: Passwords,
     pub(crate) lease_ids: LeaseIds,
     /// The shortest lease that is granted.
@@ -257,6 +259,11 @@ impl Service {
     /// The size of the largest request, in bytes.
     pub fn max_request_bytes(&self) -> usize {
         self.shared.max_request_bytes
+    }
+
+    /// The cluster that the member follows, until it switches to its own protocol.
+    pub fn predecessor(&self) -> Option<&dyn Predecessor> {
+        self.shared.predecessor.as_deref().filter(|predecessor| predecessor.is_followed())
     }
 
     /// The Raft member.

@@ -75,6 +75,8 @@ pub(crate) struct Applying {
     pub(crate) time_us: u64,
     /// How many bytes the state may grow until it reaches its quota; none if it is beyond it.
     pub(crate) space_bytes: Option<u64>,
+    /// How many keys the comparisons of a transaction may look at.
+    pub(crate) max_compared_keys: usize,
     /// How many keys were changed. (Each lease that an entry ends has a revision of its own.)
     pub(crate) changes: u32,
     pub(crate) operations: crate::OperationCounts,
@@ -90,6 +92,7 @@ impl Applying {
             responses,
             time_us,
             space_bytes: Some(u64::MAX),
+            max_compared_keys: crate::MAX_COMPARED_KEYS,
             changes: 0,
             operations: crate::OperationCounts::default(),
             done_at: None,

@@ -39,6 +39,9 @@ pub(crate) enum Command {
     Dev(DevArguments),
     #[command(flatten)]
     Client(ClientCommand),
+    /// Check a data directory of etcd before Tenure takes it over, clean up afterwards, or go back to etcd
+    #[command(subcommand)]
+    Migrate(crate::migrate::MigrateCommand),
     /// Open the console: see a living cluster and its keys in the browser, and change them
     Console(Box<ConsoleArguments>),
     /// Measure servers of the etcd v3 API

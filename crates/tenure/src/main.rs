@@ -11,6 +11,7 @@ mod dev;
 #[cfg(feature = "lab")]
 mod lab;
 mod manual;
+mod migrate;
 mod restore;
 mod serve;
 #[cfg(feature = "lab")]
@@ -41,6 +42,7 @@ fn main() -> ExitCode {
         Command::Sim(arguments) => sim::main(&arguments),
         #[cfg(feature = "lab")]
         Command::Lab(arguments) => lab::main(&arguments),
+        Command::Migrate(command) => migrate::main(&command),
         Command::Console(arguments) => tenure_console::main(*arguments),
         Command::Completions { shell } => manual::print_completions(shell),
         Command::Man { directory } => manual::write_pages(&directory),

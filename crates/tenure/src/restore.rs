@@ -13,6 +13,7 @@ use crate::serve::ServeArguments;
 pub(crate) async fn restore(arguments: RestoreArguments) -> Result<(), String> {
     let words = [
         ("--data-dir", arguments.data_dir.as_ref()),
+        ("--wal-dir", arguments.wal_dir.as_ref()),
         ("--name", Some(&arguments.name)),
         ("--initial-cluster", arguments.initial_cluster.as_ref()),
         ("--initial-cluster-token", arguments.initial_cluster_token.as_ref()),

@@ -142,6 +142,16 @@ impl<D: Disk> Segments<D> {
         Ok(!names.is_empty())
     }
 
+    pub(crate) fn remove_all(disk: &D) -> Result<(), WalError> {
+        let io = |op, name: &str, source| WalError::Io { op, path: disk.path_of(name), source };
+        for name in disk.list().map_err(|source| io("list", "", source))? {
+            if [SEGMENT_PREFIX, SPARE_PREFIX, RESERVED_PREFIX].iter().any(|prefix| name.starts_with(prefix)) {
+                disk.remove(&name).map_err(|source| io("remove", &name, source))?;
+            }
+        }
+        disk.sync_directory().map_err(|source| io("sync", "", source))
+    }
+
     fn open_segment(&self, name: &str) -> io::Result<Segment<D::File>> {
         let file = self.disk.open(name)?;
         let len_bytes = file.len_bytes()?;

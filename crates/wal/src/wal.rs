@@ -95,6 +95,11 @@ impl<D: Disk> Wal<D> {
         Segments::remove_spares(disk)
     }
 
+    /// Removes a log that is not open, and its spares. Other files stay.
+    pub fn remove(disk: &D) -> Result<(), WalError> {
+        Segments::remove_all(disk)
+    }
+
     /// Opens the log on this disk, or creates one if there is none. Everything that is returned is durable.
     pub fn open(disk: D, options: Options) -> Result<(Self, Recovered), WalError> {
         Self::open_behind(disk, options, 0)

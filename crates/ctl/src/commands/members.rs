@@ -1,4 +1,4 @@
-//! `member add|remove|update|promote|replace`, `move-leader`: changes of the members and the
+//! `member add|remove|retain|update|promote|replace`, `move-leader`: changes of the members and the
 //! leader.
 //!
 //! Options that etcd's requests have no field for are sent as metadata, which other servers ignore.
@@ -18,7 +18,7 @@ use crate::connection::{self, Kind};
 use crate::options::Options;
 use crate::output::ChangePrinter;
 use crate::quote::quote;
-use crate::{Failure, exit, print};
+use crate::{Failure, exit, print, rejoin};
 
 /// Arguments of `member add`.
 #[derive(Clone, Debug, clap::Args)]
@@ -45,6 +45,14 @@ pub struct RemoveArguments {
     /// Do it even if the reachable members would no longer be a quorum
     #[arg(long)]
     force: bool,
+}
+
+/// Arguments of `member retain`.
+#[derive(Clone, Debug, clap::Args)]
+pub struct RetainArguments {
+    /// A peer URL of each member that stays, separated by commas
+    #[arg(value_name = "URLS", value_delimiter = ',', required = true)]
+    peer_urls: Vec<String>,
 }
 
 /// Arguments of `member update`.
@@ -167,6 +175,23 @@ pub(crate) async fn remove(options: &Options, arguments: &RemoveArguments) -> Re
     };
     let response = connection::request(options, Kind::Write, call).await?.into_inner();
     done(printer, "removed from", id, response.header, &response.members)
+}
+
+/// `tenure member retain`.
+pub(crate) async fn retain(options: &Options, arguments: &RetainArguments) -> Result<(), Failure> {
+    let stays = |member: &Member| member.peer_urls.iter().any(|url| arguments.peer_urls.contains(url));
+    let (staying, leaving): (Vec<_>, Vec<_>) = rejoin::list(options).await?.into_iter().partition(stays);
+    if staying.iter().all(|member| member.is_learner) {
+        return Err(Failure::new(
+            exit::BAD_ARGUMENTS,
+            "no voter has one of these peer URLs: nothing is removed",
+        ));
+    }
+    for member in leaving {
+        rejoin::remove(options, member.id).await?;
+        print(format!("Member {:x} {} removed\n", member.id, member.name).as_bytes())?;
+    }
+    Ok(())
 }
 
 /// `tenure member update`.

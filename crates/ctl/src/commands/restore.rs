@@ -14,6 +14,9 @@ pub struct RestoreArguments {
     /// The directory to create [default: NAME.etcd]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<OsString>,
+    /// The directory for the log, if the member is started with this flag [default: DATA-DIR/member/wal]
+    #[arg(long, value_name = "DIR")]
+    pub wal_dir: Option<OsString>,
     /// Name of the member
     #[arg(long, value_name = "NAME", default_value = "default")]
     pub name: OsString,

@@ -12,12 +12,14 @@ use bytes::Bytes;
 use prost::Message;
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use tenure_api::pb::authpb::{self, permission::Type};
+use tenure_api::pb::etcdserverpb::{AlarmMember, AlarmType};
 use tenure_api::pb::mvccpb::KeyValue;
 use tenure_bolt::{BoltError, read, read_with_offsets};
 use tenure_kv::Kv;
 use tenure_store::checkpoint::{CheckpointError, Imported, import};
 use tenure_store::{
-    Event, EventKind, LARGE_VALUE_BYTES, Permission, Revision, StoredValue, Value, ValueFile, ValueRef,
+    Alarm, AlarmKind, Event, EventKind, LARGE_VALUE_BYTES, Permission, Revision, StoredValue, Value,
+    ValueFile, ValueRef,
 };
 
 use crate::backup::save::{Lease, Role, User};
@@ -99,6 +101,33 @@ pub fn read_snapshot(file: File, options: RestoreOptions) -> Result<Kv, RestoreE
     if !options.skips_hash_check {
         verify_checksum(&file)?;
     }
+    load(file, options, Imported::default())
+}
+
+/// The state in the database of an etcd member, with its alarms. The last entry in it has the index `applied_index`.
+pub fn read_database(file: File, applied_index: u64) -> Result<Kv, RestoreError> {
+    let mut members = Vec::new();
+    read(&file, "alarm", |key, _| members.push(AlarmMember::decode(key)))?;
+    let mut alarms = Vec::new();
+    for member in members {
+        let AlarmMember { member_id, alarm } =
+            member.map_err(|_| RestoreError::Record { bucket: "alarm" })?;
+        alarms.extend(alarm_of(member_id, alarm));
+    }
+    load(file, RestoreOptions::default(), Imported { alarms, applied_index, ..Imported::default() })
+}
+
+/// The alarm that a member's id and an `AlarmType` stand for.
+pub fn alarm_of(member: u64, alarm_type: i32) -> Option<Alarm> {
+    let kind = match AlarmType::try_from(alarm_type).ok()? {
+        AlarmType::None => return None,
+        AlarmType::Nospace => AlarmKind::NoSpace,
+        AlarmType::Corrupt => AlarmKind::Corrupt,
+    };
+    Some(Alarm { kind, member })
+}
+
+fn load(file: File, options: RestoreOptions, rest: Imported) -> Result<Kv, RestoreError> {
     let mut compact_revision = -1;
     read(&file, "meta", |key, value| {
         if [&b"finishedCompactRev"[..], b"scheduledCompactRev"].contains(&&*key) {
@@ -131,7 +160,7 @@ pub fn read_snapshot(file: File, options: RestoreOptions) -> Result<Kv, RestoreE
     }
     let records = compacted(records, compact_revision);
     let store =
-        import(now, compact_revision, records, leases_and_users(&file)?).map_err(RestoreError::Keys)?;
+        import(now, compact_revision, records, leases_and_users(&file, rest)?).map_err(RestoreError::Keys)?;
     Ok(Kv::restored(store, Arc::new(LargeValues { file, pairs })))
 }
 
@@ -200,10 +229,11 @@ fn compacted(mut records: Vec<(Revision, Event)>, compact_revision: i64) -> Vec<
 }
 
 /// The leases, roles and users.
-fn leases_and_users(file: &File) -> Result<Imported, RestoreError> {
-    let mut imported = Imported::default();
+fn leases_and_users(file: &File, mut imported: Imported) -> Result<Imported, RestoreError> {
+    // Members that import at different indexes must have the same leases, so those begin again.
+    let is_backup = imported.applied_index == 0;
     for Lease { id, ttl_s, remaining_s } in all(file, "lease")? {
-        let remaining_s = if remaining_s > 0 { remaining_s } else { ttl_s };
+        let remaining_s = if remaining_s > 0 && is_backup { remaining_s } else { ttl_s };
         imported.leases.push(tenure_store::Lease::restored(id, ttl_s, remaining_s));
     }
     // Two names that are not UTF-8 could otherwise become one.
@@ -227,7 +257,7 @@ fn leases_and_users(file: &File) -> Result<Imported, RestoreError> {
 }
 
 /// As in etcd, an unknown type allows nothing.
-fn permission(authpb::Permission { perm_type, key, range_end }: authpb::Permission) -> Permission {
+pub fn permission(authpb::Permission { perm_type, key, range_end }: authpb::Permission) -> Permission {
     let is = |kind| [kind, Type::Readwrite].map(i32::from).contains(&perm_type);
     Permission { reads: is(Type::Read), writes: is(Type::Write), key, range_end }
 }

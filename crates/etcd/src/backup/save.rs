@@ -3,6 +3,7 @@
 //! The file is written while it is sent, from a state that nothing changes, so it takes little memory, however slowly the client
 //! reads.
 
+use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -99,6 +100,31 @@ pub(crate) fn write(
         send(chunk.freeze(), 0)?;
     }
     send(Bytes::copy_from_slice(digest.finish().as_ref()), 0)
+}
+
+/// Writes the database of an etcd member. `own` may change the pairs of each bucket but that of the keys.
+pub fn write_database(
+    state: &Snapshot,
+    mut own: impl FnMut(&str, &mut Vec<(Bytes, Bytes)>),
+    out: &mut dyn io::Write,
+) -> io::Result<()> {
+    let read: ReadValue = Box::new(|stored| {
+        Value::Stored(stored.clone()).read().map_err(|error| Error::Internal(error.to_string()))
+    });
+    let values =
+        Arc::new(ValueSource { read, is_laid_out: AtomicBool::new(false), failure: OnceLock::new() });
+    let mut buckets = buckets(state, 0, values.clone());
+    for bucket in buckets.iter_mut().filter(|bucket| bucket.name != "key") {
+        let mut pairs = (bucket.pairs)().collect();
+        own(bucket.name, &mut pairs);
+        bucket.pairs = few(pairs);
+    }
+    let file = File::new(buckets);
+    values.is_laid_out.store(true, Ordering::Relaxed);
+    file.write(|pages| match values.failure.get() {
+        Some(error) => Err(io::Error::other(error.to_string())),
+        None => out.write_all(pages),
+    })
 }
 
 /// The values for both passes over the records.

@@ -16,7 +16,7 @@ use tonic::Status;
 use crate::convert::errors::rejected;
 
 /// A client's request that has a corresponding request of the store.
-pub(crate) trait IntoStore {
+pub trait IntoStore {
     /// The store's form of it.
     type Form;
 

@@ -125,7 +125,8 @@ pub(crate) fn member(id: NodeId, info: MemberInfo, is_learner: bool) -> pb::Memb
 }
 
 /// A permission of a role.
-pub(crate) fn permission(permission: &store::Permission) -> authpb::Permission {
+/// etcd's form of a permission.
+pub fn permission(permission: &store::Permission) -> authpb::Permission {
     let store::Permission { reads, writes, key, range_end } = permission;
     let kind = match (reads, writes) {
         (true, true) => Type::Readwrite,

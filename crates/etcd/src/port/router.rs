@@ -306,8 +306,8 @@ impl ConnectionServices {
         client: Arc<Client>,
     ) -> ConnectionServices {
         let certificate = services.is_certificate_a_user.then(|| stream.certificate()).flatten();
-        let common_name =
-            certificate.as_ref().and_then(|it| it.common_name()).filter(|name| !name.is_empty());
+        // As in etcd, a certificate without one is a caller without roles, which is more than an anonymous one.
+        let common_name = certificate.as_ref().map(|it| it.common_name().unwrap_or_default());
         ConnectionServices {
             services: services.clone(),
             common_name: common_name.map(Into::into),

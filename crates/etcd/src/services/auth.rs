@@ -183,7 +183,7 @@ impl Auth for AuthService {
             Some(Caller::User { name, .. }) => {
                 state.users().user(name).is_some_and(|user| user.roles.contains(role))
             }
-            Some(Caller::Member) | None => false,
+            Some(Caller::Member | Caller::Etcd { .. }) | None => false,
         };
         handle.permit(&state, if is_own { Access::AnyUser } else { Access::Root })?;
         let permissions = state.users().role(role).ok_or(ApiError::RoleNotFound)?;

@@ -73,6 +73,11 @@ async fn make(
     change: MemberChange,
     force: bool,
 ) -> Result<(pb::ResponseHeader, Vec<pb::Member>), Status> {
+    if handle.service.predecessor().is_some() {
+        return Err(Status::failed_precondition(
+            "this member follows an etcd: send membership changes to an etcd member",
+        ));
+    }
     handle.service.change_members(change, force).await.map_err(to_status)?;
     Ok((handle.responder_now().cluster_header(), list(&handle.status().await?.replica.configuration)))
 }

@@ -88,13 +88,19 @@ impl Lease for LeaseService {
         let pb::LeaseTimeToLiveRequest { id, keys } = request.into_inner();
         let access = if keys { Access::KeysOfLease(id) } else { Access::AnyUser };
         let is_long = |state: &Snapshot| keys && lists::are_long(state.leased_keys(id).map(Bytes::len));
+        let forwarded = match handle.service.predecessor() {
+            Some(predecessor) => {
+                predecessor.remaining_s(id).await.map_err(|failure| to_status(failure.into()))?
+            }
+            None => None,
+        };
         let list = move |ReadPoint { state, time, raft_term }| {
             let header = Some(handle.responder(raft_term).header(state.revision()));
             let unknown = pb::LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() };
             let Some(lease) = state.lease(id) else { return unknown };
             let attached = if keys { state.leased_keys(id).cloned().collect() } else { Vec::new() };
             pb::LeaseTimeToLiveResponse {
-                ttl: (lease.end_us.saturating_sub(time.0) / MICROS) as i64,
+                ttl: forwarded.unwrap_or((lease.end_us.saturating_sub(time.0) / MICROS) as i64),
                 granted_ttl: lease.ttl_s,
                 keys: attached,
                 ..unknown

@@ -178,7 +178,8 @@ impl Contents {
         };
         let server = as_server.map(|identity| {
             let mut server = server.with_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
-            server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+            let http2 = settings.offers_http2.then(|| b"h2".to_vec());
+            server.alpn_protocols = http2.into_iter().chain([b"http/1.1".to_vec()]).collect();
             if authorities.is_some() {
                 // A client that resumes a session shows no certificate: one that has expired since would stay valid.
                 server.session_storage = Arc::new(NoServerSessionStorage {});

@@ -12,6 +12,7 @@ use tenure_tls::{TlsError, identity};
 
 /// How one of the two ports is encrypted, and how this member identifies itself to such ports of others.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a setting")]
 pub struct TlsSettings {
     /// The certificate, followed by those that link it to its CA (PEM).
     pub cert_file: Option<PathBuf>,
@@ -36,6 +37,8 @@ pub struct TlsSettings {
     pub server_name: Option<String>,
     /// Whether a client must connect from an address that its certificate names.
     pub checks_address: bool,
+    /// Whether HTTP/2 is offered by ALPN, besides HTTP/1.1.
+    pub offers_http2: bool,
     /// Without a certificate, one is made up that nobody can check.
     pub makes_up_certificate: bool,
 }

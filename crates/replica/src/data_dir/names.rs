@@ -29,6 +29,9 @@ pub const RESTORED_FILE: &str = "restored";
 /// A peer knows this member with another data directory, so it must not start. It contains the message.
 pub const DISOWNED_FILE: &str = "disowned";
 
+/// In the directory of the log: the rest of the name has the directory id and the boot of the last start with this log.
+pub const LOG_OWNER_PREFIX: &str = "owner-";
+
 /// The part of a checkpoint that the one before it does not have.
 pub(crate) const SEGMENT_SUFFIX: &str = ".segment";
 /// A file of the state machine, which checkpoints share.

@@ -142,12 +142,17 @@ impl<M: StateMachine> Replica<M> {
         {
             return;
         }
+        let mut info = info.clone();
+        if self.node.follows_predecessor() {
+            // Its log has no place for them.
+            (info.directory_id, info.feature_level) = (None, None);
+        }
         let known = MemberInfo::of(configuration, id);
-        if known.published(info) == known {
+        if known.published(&info) == known {
             self.publication.done_in = Some(self.membership_version);
             return;
         }
-        let change = MemberChange::Publish { id, info: info.clone() };
+        let change = MemberChange::Publish { id, info };
         let request = self.next_request();
         let deadline = self.now.after(self.options.request_timeout_us);
         if self.change_requests.insert(request, deadline, ChangeTask { change, force: false, caller: None }) {

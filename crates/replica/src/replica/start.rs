@@ -108,7 +108,9 @@ impl<M: StateMachine> Replica<M> {
         let is_empty = initial <= Index(1) && log.last_index() == initial && self.node.voted_for().is_none();
         let is_accepted = |id| id == self.node.id() || self.start.accepted_by.contains(&id);
         let is_new = !founders.is_empty() && founders.members().all(is_accepted);
-        self.options.bootstrap_timeout_us > 0 && is_empty && last.index > initial && !is_new
+        // A predecessor adds voters that have no entries, and may need their vote to send them any.
+        let is_guarded = self.options.bootstrap_timeout_us > 0 && !self.node.follows_predecessor();
+        is_guarded && is_empty && last.index > initial && !is_new
     }
 
     fn hear_founder(&mut self, peer: NodeId) {

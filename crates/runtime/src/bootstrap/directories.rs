@@ -4,10 +4,12 @@ use std::path::PathBuf;
 
 use tenure_disk::{DiskError, RealDisk, is_full};
 use tenure_replica::data_dir::identity::IdentityError;
+use tenure_replica::data_dir::names::{CHECKPOINT_DIR, LOG_DIR, MEMBER_DIR};
 use tenure_replica::{CheckpointWorker, RecoveryError};
 use tenure_wal::{Wal, WalError};
 
 use crate::error::StartError;
+use crate::options::Options;
 
 /// The directories of the log and of the checkpoints.
 pub(crate) struct Directories {
@@ -16,6 +18,12 @@ pub(crate) struct Directories {
 }
 
 impl Directories {
+    pub(crate) fn of(options: &Options) -> Directories {
+        let member = options.data_dir.join(MEMBER_DIR);
+        let log = options.log_dir.clone().unwrap_or_else(|| member.join(LOG_DIR));
+        Directories { log, checkpoints: member.join(CHECKPOINT_DIR) }
+    }
+
     pub(crate) fn log_disk(&self) -> Result<RealDisk, DiskError> {
         RealDisk::open_for_log(&self.log)
     }

@@ -2,6 +2,8 @@
 
 mod directories;
 pub(crate) mod force_new_cluster;
+pub mod inherit;
 mod join;
+mod log_owner;
 pub(crate) mod markers;
 pub(crate) mod open;

@@ -12,11 +12,11 @@ use tenure_raft::{Configuration, Index, NodeId, Time};
 use tenure_replica::bootstrap::EMPTY_STATE;
 use tenure_replica::data_dir::identity::{self, Identity};
 use tenure_replica::data_dir::names::{
-    BOOTSTRAP_RECORD_FILE, CHECKPOINT_DIR, FIRST_CONFIGURATION_FILE, HISTORY_FILE, LOG_DIR, MEMBER_DIR,
-    PEERS_FILE,
+    BOOTSTRAP_RECORD_FILE, FIRST_CONFIGURATION_FILE, HISTORY_FILE, MEMBER_DIR, PEERS_FILE,
 };
 use tenure_replica::data_dir::peer_identities::{Incarnation, PeerIdentities};
 use tenure_replica::data_dir::{first_configuration, history};
+use tenure_replica::inherit::INHERITED_STATE;
 use tenure_replica::{
     BootstrapRecord, CheckpointWorker, MemberInfo, RecoveryError, Start, Started, State, StateMachine,
     begin_with, prepare_log, recover,
@@ -25,7 +25,7 @@ use tenure_replica::{
 use crate::bootstrap::directories::Directories;
 use crate::bootstrap::force_new_cluster::{self, Endpoint};
 use crate::bootstrap::join::{self, Assignment};
-use crate::bootstrap::markers;
+use crate::bootstrap::{log_owner, markers};
 use crate::error::{OptionsError, StartError};
 use crate::initial_cluster::InitialCluster;
 use crate::options::Options;
@@ -34,13 +34,15 @@ use crate::transport::member_list::MemberList;
 use crate::transport::verifier::PeerVerifier;
 
 /// How a member learns its identity.
-enum Origin {
+pub(super) enum Origin {
     /// It was started before: the identity is in its data directory.
     Disk,
     /// It is one of the first members of a new cluster, as its flags say.
     Founds(InitialCluster),
     /// It was added to an existing cluster, which knows its id.
     Joins(Assignment),
+    /// It takes the place of a member of a predecessor, with the members that its state has.
+    Inherits(Assignment, Configuration),
 }
 
 /// A member that is ready to run.
@@ -82,20 +84,29 @@ pub async fn restore<M: StateMachine>(options: &Options, machine: M) -> Result<(
     }
     let founders = options.founders()?;
     founders.check_advertised(&options.advertised_urls()?).await?;
+    if let Some(log_dir) = options.log_dir.as_ref().filter(|it| it.exists())
+        && tenure_wal::Wal::exists(&RealDisk::open(log_dir)?)?
+    {
+        return Err(StartError::NotEmpty { data_dir: log_dir.clone() });
+    }
     let member_disk = RealDisk::open(&directory)?;
     // First, so that a restore that is interrupted does not look like an empty directory.
     markers::mark_restored(
         &member_disk,
-        machine.state_hash().filter(|&hash| hash != EMPTY_STATE).unwrap_or(!EMPTY_STATE),
+        machine.state_hash().filter(|&hash| hash > INHERITED_STATE).unwrap_or(!EMPTY_STATE),
     )?;
-    let log_options =
-        tenure_wal::Options { salt: random("cannot draw a salt")?, ..tenure_wal::Options::default() };
-    prepare_log(&member_disk, RealDisk::open_for_log(directory.join(LOG_DIR))?, log_options)?;
+    let log_options = log_options()?;
+    let directories = Directories::of(options);
+    prepare_log(&member_disk, directories.log_disk()?, log_options)?;
     // The identity comes last: without it, nothing has begun.
-    let checkpoints = RealDisk::open(directory.join(CHECKPOINT_DIR))?;
+    let checkpoints = directories.checkpoint_disk()?;
     begin_with(checkpoints, machine, founders.configuration())?;
     claim(options, &Origin::Founds(founders), M::name(), &member_disk)?;
     Ok(())
+}
+
+pub(super) fn log_options() -> Result<tenure_wal::Options, StartError> {
+    Ok(tenure_wal::Options { salt: random("cannot draw a salt")?, ..tenure_wal::Options::default() })
 }
 
 fn random(what: &'static str) -> Result<u64, StartError> {
@@ -111,10 +122,8 @@ pub(crate) async fn open<M: StateMachine>(
     let origin = &find_origin(options, &endpoint.tls).await?;
     let directory = options.data_dir.join(MEMBER_DIR);
     markers::refuse_disowned(&options.data_dir)?;
-    let directories =
-        Directories { log: directory.join(LOG_DIR), checkpoints: directory.join(CHECKPOINT_DIR) };
-    let log_options =
-        tenure_wal::Options { salt: random("cannot draw a salt")?, ..tenure_wal::Options::default() };
+    let directories = Directories::of(options);
+    let log_options = log_options()?;
     let member_disk = RealDisk::open(&directory)?;
     let file = |op, path: PathBuf| move |source| StartError::File { op, path, source };
     clear_leftovers(&member_disk).map_err(file("clear what an earlier start left in", directory.clone()))?;
@@ -140,11 +149,13 @@ pub(crate) async fn open<M: StateMachine>(
     {
         return Err(StartError::RestoreIncomplete { data_dir: options.data_dir.clone() });
     }
+    let mut replica_options = options.for_replica(identity.member_id);
+    replica_options.raft.inherits_log = initial_state == INHERITED_STATE;
     let start = Start {
         identity,
         first_configuration,
         contacts: contacts.keys().copied().collect(),
-        options: options.for_replica(identity.member_id),
+        options: replica_options,
         log_options,
         seed: random("cannot draw a seed")?,
     };
@@ -184,14 +195,14 @@ pub(crate) async fn open<M: StateMachine>(
 }
 
 /// The identity in a data directory, and how the member began.
-struct Claimed {
+pub(super) struct Claimed {
     identity: Identity,
     first_configuration: Configuration,
     contacts: BTreeMap<NodeId, MemberInfo>,
 }
 
 /// The identity of the data directory, existing or new, and the settings of the member's first start.
-fn claim(
+pub(super) fn claim(
     options: &Options,
     origin: &Origin,
     state_machine: String,
@@ -208,19 +219,24 @@ fn claim(
             markers::mark_restored(disk, place.initial_state)?;
             (place.cluster_id, place.member_id, place.members.clone(), Configuration::default())
         }
+        Origin::Inherits(place, configuration) => {
+            markers::mark_restored(disk, place.initial_state)?;
+            (place.cluster_id, place.member_id, place.members.clone(), configuration.clone())
+        }
     };
     // Both before the identity. An earlier start that failed before writing it may have left others.
     first_configuration::keep(disk, &first_configuration).map_err(file("write", FIRST_CONFIGURATION_FILE))?;
     let beginning = BootstrapRecord {
         token: options.token().to_owned(),
         cluster: options.initial_cluster.clone().unwrap_or_default(),
-        peer_urls: joined(&options.advertised_urls()?),
+        peer_urls: joined(&options.advertised_urls().unwrap_or_default()),
         state_machine,
         contacts: contacts.clone(),
     };
     beginning.keep(disk).map_err(file("write", BOOTSTRAP_RECORD_FILE))?;
     let directory_id = getrandom::u64()
         .map_err(|error| StartError::Io { what: "cannot draw a directory id", source: error.into() })?;
+    log_owner::record(&Directories::of(options).log_disk()?, directory_id, 1)?;
     let identity = identity::claim(disk, cluster_id, member_id, directory_id)?;
     Ok(Claimed { identity, first_configuration, contacts })
 }
@@ -228,7 +244,7 @@ fn claim(
 /// The identity of the data directory. It takes precedence over the flags; differences are logged.
 fn claim_again(options: &Options, own: String, disk: &RealDisk) -> Result<Claimed, StartError> {
     let file = |name| move |source| StartError::File { op: "read", path: disk.path_of(name), source };
-    let Identity { cluster_id, member_id, directory_id, .. } = identity::read(disk)?;
+    let last @ Identity { cluster_id, member_id, directory_id, boot } = identity::read(disk)?;
     let first_configuration = first_configuration::load(disk)
         .and_then(|kept| kept.ok_or_else(|| io::ErrorKind::NotFound.into()))
         .map_err(file(FIRST_CONFIGURATION_FILE))?;
@@ -243,6 +259,9 @@ fn claim_again(options: &Options, own: String, disk: &RealDisk) -> Result<Claime
         });
     }
     warn_of_differences(options, &beginning, &options.data_dir);
+    let log_disk = Directories::of(options).log_disk()?;
+    log_owner::check(&log_disk, last)?;
+    log_owner::record(&log_disk, directory_id, boot + 1)?;
     let identity = identity::claim(disk, cluster_id, member_id, directory_id)?;
     Ok(Claimed { identity, first_configuration, contacts: beginning.contacts })
 }

@@ -14,7 +14,9 @@ pub(crate) mod requests;
 pub(crate) mod workers;
 
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use tenure_net::LogThrottle;
@@ -31,6 +33,7 @@ use self::workers::{Returned, Workers};
 use crate::input::{Input, Stop};
 use crate::metrics::{Elections, Metrics};
 use crate::observer::Observer;
+use crate::predecessor::{Predecessor, PredecessorError};
 use crate::transport::member_list::MemberList;
 use crate::transport::peers::Peers;
 use crate::transport::verifier::{PeerVerifier, REMOVAL_GRACE_PERIOD};
@@ -58,6 +61,7 @@ pub(crate) struct Context<M: StateMachine> {
     pub(crate) members: watch::Sender<Vec<ClusterMember>>,
     pub(crate) metrics: Metrics,
     pub(crate) observer: Box<dyn Observer<M>>,
+    pub(crate) predecessor: Option<Box<dyn Predecessor<M>>>,
 }
 
 struct EventLoop<M: StateMachine> {
@@ -125,6 +129,12 @@ pub(crate) async fn run<M: StateMachine>(replica: Replica<M>, context: Context<M
                 input => this.on_input(now, input),
             }
         }
+        if let Some(predecessor) = &mut this.context.predecessor {
+            predecessor.deliver(now, &mut this.replica).map_err(|error| match error {
+                PredecessorError::Removed => Stop::Removed,
+                PredecessorError::Failed(why) => Stop::Failed(why),
+            })?;
+        }
         batch.returned.drain(..).for_each(|returned| this.on_returned(now, returned));
         if deadline <= now {
             this.on_time(now);
@@ -136,12 +146,15 @@ pub(crate) async fn run<M: StateMachine>(replica: Replica<M>, context: Context<M
 impl<M: StateMachine> EventLoop<M> {
     /// Waits for inputs, until `deadline` at the latest, and takes those that are there.
     async fn await_batch(&mut self, deadline: Time, batch: &mut Batch<M>) {
-        let Context { inputs, callers, workers, .. } = &mut self.context;
+        let Context { inputs, callers, workers, predecessor, .. } = &mut self.context;
+        let predecessor =
+            poll_fn(|context| predecessor.as_mut().map_or(Poll::Pending, |it| it.poll_input(context)));
         tokio::select! {
             biased;
             _ = inputs.recv_many(&mut batch.inputs, MAX_TURN) => {}
             Some(returned) = workers.returned.recv() => batch.returned.push(returned),
             Some(requests) = callers.requests.recv() => batch.requests = requests,
+            () = predecessor => {}
             () = self.alarm.ring(self.clock.instant(deadline)) => {}
         }
         if self.clock.now().since_us(deadline) > LATE_US {
@@ -202,6 +215,12 @@ impl<M: StateMachine> EventLoop<M> {
         }
         // Before the responses: a client that has its response and then starts a watch must not get its write as a new event.
         self.context.observer.after_batch(&self.replica, &self.context.workers.garbage);
+        if let Some(predecessor) = &mut self.context.predecessor {
+            predecessor.after_batch(&self.replica);
+            if !self.replica.node().follows_predecessor() {
+                self.context.predecessor = None;
+            }
+        }
         self.publish_status();
         self.sync_members();
         self.run_inspections();
@@ -226,11 +245,15 @@ impl<M: StateMachine> EventLoop<M> {
     }
 
     fn on_job(&mut self, job: Job<M>) {
-        let Context { workers, verifier, peers, observer, metrics, .. } = &mut self.context;
+        let Context { workers, verifier, peers, observer, metrics, predecessor, .. } = &mut self.context;
         match job {
             Job::Send { to, mut message } => {
-                verifier.add_boots(&mut message);
                 let now = self.clock.now();
+                if let Some(predecessor) = predecessor {
+                    let Some(own) = predecessor.send(now, &mut self.replica, to, message) else { return };
+                    message = own;
+                }
+                verifier.add_boots(&mut message);
                 if let Some(message) = peers.send(now, to, message) {
                     self.replica.on_not_sent(now, message);
                 }

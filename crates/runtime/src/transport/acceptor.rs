@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_net::socket::{RemoteAddr, Socket};
 use tenure_net::tls::{Stream, Tls};
-use tenure_net::{ConnectionLimiter, Listener, LogThrottle};
+use tenure_net::{ConnectionLimiter, ConnectionSlot, Listener, LogThrottle};
 use tenure_peer::{Frame, FrameDecoder, decode_frame};
 use tenure_raft::NodeId;
 use tokio::io::AsyncReadExt;
@@ -18,6 +19,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use super::connection::{invalid, prepare};
 use super::handshake::{HANDSHAKE_TIMEOUT, RemotePeer, shake_hands};
 use crate::input::Input;
+use crate::predecessor::HttpHandler;
 use crate::transport::verifier::{PeerVerifier, REMOVAL_GRACE_PERIOD};
 
 /// How many bytes are read from the socket at a time, at least.
@@ -36,11 +38,13 @@ pub(crate) async fn accept(
     Listener { socket, tls, .. }: Listener,
     (max_handshakes, max_unknown_peers): (usize, usize),
     handshake_runtime: Handle,
+    http: Option<HttpHandler>,
     verifier: Arc<PeerVerifier>,
     inputs: mpsc::Sender<Input>,
 ) {
     let (mut handshakes, mut connections) = (JoinSet::new(), JoinSet::new());
-    let [in_handshake, unknown_peers] = std::array::from_fn(|_| Arc::new(ConnectionLimiter::default()));
+    let [in_handshake, unknown_peers, http_clients] =
+        std::array::from_fn(|_| Arc::new(ConnectionLimiter::default()));
     let mut members = BTreeMap::<_, VecDeque<AbortHandle>>::new();
     let (mut evictions, mut failed) = (LogThrottle::default(), LogThrottle::default());
     loop {
@@ -51,7 +55,7 @@ pub(crate) async fn accept(
                     if has_evicted && let Some(times) = evictions.again() {
                         tracing::warn!(times, "too many handshakes on the peer port; closed the oldest");
                     }
-                    let shaking = handshake(stream, remote, tls.clone(), verifier.clone(), inputs.clone());
+                    let shaking = handshake(stream, remote, tls.clone(), http.clone(), verifier.clone(), inputs.clone());
                     let task = async move {
                         let _slot = slot;
                         tokio::select! {
@@ -70,7 +74,15 @@ pub(crate) async fn accept(
                 }
             },
             // The others were rejected or closed.
-            Some(done) = handshakes.join_next() => if let Ok(Some(connection)) = done {
+            Some(done) = handshakes.join_next() => if let Ok(Some(accepted)) = done {
+                let connection = match accepted {
+                    Accepted::Peer(connection) => connection,
+                    Accepted::Http(remote, serving) => {
+                        let (slot, evicted, _) = http_clients.admit(remote.host(), max_handshakes);
+                        connections.spawn(until_evicted(serving, slot, evicted));
+                        continue;
+                    }
+                };
                 let (RemotePeer { from, lane, .. }, host) = (&connection.peer, connection.remote.host());
                 let (from, lane, verifier) = (*from, *lane, verifier.clone());
                 let receive = connection.receive(verifier.clone(), inputs.clone());
@@ -83,13 +95,7 @@ pub(crate) async fn accept(
                 } else {
                     // If it has become a member by the time it is evicted, it reconnects as one.
                     let (slot, evicted, _) = unknown_peers.admit(host, max_unknown_peers);
-                    connections.spawn(async move {
-                        let _slot = slot;
-                        tokio::select! {
-                            () = receive => {}
-                            () = evicted => {}
-                        }
-                    });
+                    connections.spawn(until_evicted(receive, slot, evicted));
                 }
             },
             Some(_) = connections.join_next() => {}
@@ -97,14 +103,32 @@ pub(crate) async fn accept(
     }
 }
 
+async fn until_evicted(
+    serving: impl Future<Output = ()>,
+    _slot: Arc<ConnectionSlot>,
+    evicted: impl Future<Output = ()>,
+) {
+    tokio::select! {
+        () = serving => {}
+        () = evicted => {}
+    }
+}
+
+/// A connection after its handshake.
+enum Accepted {
+    Peer(Connection),
+    Http(RemoteAddr, Pin<Box<dyn Future<Output = ()> + Send>>),
+}
+
 /// Runs the handshake with a new connection; `None` if it was not accepted.
 async fn handshake(
     stream: Socket,
     remote: RemoteAddr,
     tls: Option<Arc<Tls>>,
+    http: Option<HttpHandler>,
     verifier: Arc<PeerVerifier>,
     inputs: mpsc::Sender<Input>,
-) -> Option<Connection> {
+) -> Option<Accepted> {
     let mut decoder = FrameDecoder::new();
     let handshake = async {
         prepare(&stream)?;
@@ -116,12 +140,18 @@ async fn handshake(
                 stream
             }
         };
+        stream.read_buf(decoder.buffer()).await?;
+        // A frame begins with the high byte of its length, and a request with its method.
+        if let Some(http) = http.filter(|_| decoder.buffer().first().is_some_and(u8::is_ascii_uppercase)) {
+            return Ok(Some(Accepted::Http(remote, http(decoder.buffer().split().freeze(), stream))));
+        }
         let peer = shake_hands(&mut stream, &mut decoder, &verifier, &inputs).await?;
-        Ok(peer.map(|peer| (stream, peer)))
+        Ok(peer.map(|peer| {
+            Accepted::Peer(Connection { stream, decoder: std::mem::take(&mut decoder), remote, peer })
+        }))
     };
     let error = match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await {
-        Ok(Ok(Some((stream, peer)))) => return Some(Connection { stream, decoder, remote, peer }),
-        Ok(Ok(None)) => return None,
+        Ok(Ok(accepted)) => return accepted,
         Ok(Err(error)) => error,
         Err(_) => io::Error::new(io::ErrorKind::TimedOut, "no handshake in time"),
     };

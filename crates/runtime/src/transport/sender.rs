@@ -61,6 +61,10 @@ impl Sender {
             match connected {
                 Ok(stream) => {
                     tracing::debug!(peer = %format_args!("{:x}", self.peer.as_u64()), lane = ?self.lane, %url, "connected");
+                    if self.lane == Lane::Urgent {
+                        // Scripts wait for this line of etcd.
+                        tracing::info!(peer = %format_args!("{:x}", self.peer.as_u64()), "established TCP streaming connection with remote peer");
+                    }
                     (retry, logged_errors) = (FIRST_RETRY, Vec::new());
                     self.show_connected(true);
                     let error = self.pump(stream).await;

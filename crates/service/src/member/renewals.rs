@@ -1,17 +1,25 @@
 //! The task that proposes lease renewals, in the batches that [`Renewals`] makes.
 
+use std::sync::Arc;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
 use prometheus_client::metrics::counter::Counter;
-use tenure_kv::{KeptAlive, Kv, Renewals};
+use tenure_kv::{KeptAlive, Kv, Proposal, Renewals, Written};
 use tenure_raft::Time;
 use tenure_runtime::{Failure, Member};
+use tenure_store::{Command, LeaseCommand, LeaseResponse, Response};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Duration, Instant, sleep_until};
 
 use crate::admission::fair_queue::Permit;
+use crate::predecessor::Predecessor;
 
 /// How many renewals may wait for the next batch.
 const MAX_QUEUED: usize = 1 << 16;
+
+/// How many renewals are in flight to a predecessor, which takes one per request.
+const MAX_FORWARDED: usize = 8;
 
 /// A client's request to renew a lease.
 pub(crate) struct Renewal {
@@ -22,13 +30,23 @@ pub(crate) struct Renewal {
 }
 
 /// Starts the task, and returns its queue.
-pub(crate) fn start(member: Member<Kv>, renewed: Counter, tasks: &mut JoinSet<()>) -> mpsc::Sender<Renewal> {
+pub(crate) fn start(
+    member: Member<Kv>,
+    predecessor: Option<Arc<dyn Predecessor>>,
+    renewed: Counter,
+    tasks: &mut JoinSet<()>,
+) -> mpsc::Sender<Renewal> {
     let (sender, queue) = mpsc::channel(MAX_QUEUED);
-    tasks.spawn(run(member, queue, renewed));
+    tasks.spawn(run(member, predecessor, queue, renewed));
     sender
 }
 
-async fn run(member: Member<Kv>, mut queue: mpsc::Receiver<Renewal>, renewed: Counter) {
+async fn run(
+    member: Member<Kv>,
+    predecessor: Option<Arc<dyn Predecessor>>,
+    mut queue: mpsc::Receiver<Renewal>,
+    renewed: Counter,
+) {
     let (mut renewals, started) = (Renewals::default(), Instant::now());
     let push = |renewals: &mut Renewals<Renewal>, renewal: Renewal| {
         let lease = renewal.lease;
@@ -49,10 +67,32 @@ async fn run(member: Member<Kv>, mut queue: mpsc::Receiver<Renewal>, renewed: Co
             push(&mut renewals, renewal);
         }
         let Some(batch) = renewals.begin(Time(started.elapsed().as_micros() as u64)) else { continue };
-        for (renewal, result) in renewals.finish(member.propose_guarded(batch, None).await) {
+        let forwarded = match predecessor.as_deref().filter(|it| it.is_followed()) {
+            Some(predecessor) => forward(&member, predecessor, &batch).await.transpose(),
+            None => None,
+        };
+        let written = match forwarded {
+            Some(written) => written,
+            None => member.propose_guarded(batch, None).await,
+        };
+        for (renewal, result) in renewals.finish(written) {
             renewed.inc_by(result.is_ok().into());
             // Its client may be gone.
             let _ = renewal.reply.send(result);
         }
     }
+}
+
+/// Has the predecessor's leader renew a batch; none if the member has switched meanwhile.
+async fn forward(
+    member: &Member<Kv>,
+    predecessor: &dyn Predecessor,
+    Proposal(batch): &Proposal,
+) -> Result<Option<Written>, Failure> {
+    let Command::Leases(LeaseCommand::Renew { ids }) = batch else { unreachable!("a batch renews leases") };
+    let renewals = stream::iter(ids.clone()).map(|id| predecessor.renew(id)).buffered(MAX_FORWARDED);
+    let ttls: Vec<Option<i64>> = renewals.try_collect().await?;
+    let Some(ttls) = ttls.into_iter().collect() else { return Ok(None) };
+    let revision = member.inspect(|replica| replica.machine().map_or(0, |kv| kv.store().revision())).await?;
+    Ok(Some(Written { result: Ok(Response::Leases(LeaseResponse::Renewed(ttls))), revision }))
 }

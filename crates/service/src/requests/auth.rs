@@ -7,6 +7,7 @@ use tenure_store::{Caller, Proof, UserCommand};
 use crate::auth::jwt::Jwt;
 use crate::auth::tokens::{Issued, Token, is_signed, secret_of};
 use crate::error::{AuthError, Error};
+use crate::predecessor::Predecessor;
 use crate::service::{Executed, Service};
 
 /// The length of the secret that signs tokens.
@@ -48,17 +49,23 @@ impl Service {
             return Err(AuthError::NoPassword.into());
         }
         let (hash, credential) = user.unwrap_or_default();
-        if !self.shared.uses_tokens || !self.shared.passwords.matches(password, hash).await? {
+        if !self.shared.uses_tokens || !self.shared.passwords.matches(password, hash.clone()).await? {
             return Err(AuthError::WrongPassword.into());
         }
+        let forwarded = match self.predecessor().filter(|_| self.shared.jwt.is_none()) {
+            Some(predecessor) => predecessor.issue_token(&name).await?,
+            None => None,
+        };
         let now = self.read().await?;
         let users = now.state.users();
         // The password may have been changed during the check.
-        if users.user(&name).is_none_or(|user| user.credential != credential) {
+        if users.user(&name).is_none_or(|user| user.credential != credential || user.password != hash) {
             return Err(AuthError::WrongPassword.into());
         }
         let token = if let Some(jwt) = &self.shared.jwt {
             jwt.sign(&name, revision).ok_or(AuthError::VerifyOnlyKey)?
+        } else if let Some(token) = forwarded {
+            token
         } else if users.secret().is_empty() {
             // A backup was restored, and the leader will generate one at once.
             return Err(Failure::LeaderChanged.into());
@@ -74,7 +81,10 @@ impl Service {
         match &self.shared.jwt {
             Some(jwt) => by_jwt(self, jwt, token).await,
             None if !self.shared.uses_tokens && self.is_auth_enabled() => Err(Error::INVALID_TOKEN),
-            None => by_own_token(self, token).await,
+            None => match self.predecessor() {
+                Some(predecessor) => by_predecessors_token(self, predecessor, token).await,
+                None => by_own_token(self, token).await,
+            },
         }
     }
 }
@@ -99,6 +109,22 @@ async fn by_jwt(service: &Service, jwt: &Jwt, text: &str) -> Result<Option<Calle
         return if is_enabled { Err(Error::INVALID_TOKEN) } else { Ok(None) };
     };
     Ok(Some(Caller::User { name: claims.name, proof: Proof::AuthRevision(claims.revision) }))
+}
+
+/// The caller of a token that an entry of etcd's log has made.
+async fn by_predecessors_token(
+    service: &Service,
+    predecessor: &dyn Predecessor,
+    text: &str,
+) -> Result<Option<Caller>, Error> {
+    // This member may not have applied the entry that makes the token, or one that ends it.
+    let state = service.read().await?.state;
+    if !state.users().is_enabled() {
+        return Ok(None);
+    }
+    let name = predecessor.user_of(text).ok_or(Error::INVALID_TOKEN)?;
+    let credential = state.users().user(&name).ok_or(Error::INVALID_TOKEN)?.credential;
+    Ok(Some(Caller::User { name, proof: Proof::Credential(credential) }))
 }
 
 /// The caller of a token that was signed with the secret in the state.

@@ -18,6 +18,11 @@ const INTERVAL: Duration = Duration::from_mins(1);
 pub(crate) async fn run(service: Service, bytes: u64) {
     let mut changes = service.member().changes();
     loop {
+        // etcd's log has no such command.
+        if service.predecessor().is_some() {
+            sleep(RETRY).await;
+            continue;
+        }
         // A state that is behind may have the right budget from an earlier start, and another one since.
         match service.member().read_replica(move |replica| correction(replica, bytes)).await {
             Ok(Some(command)) if service.execute(command.clone(), 0).await.is_ok() => {}

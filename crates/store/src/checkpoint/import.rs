@@ -10,7 +10,7 @@ use super::restoring::Restoring;
 use crate::tables::KEYS;
 use crate::tables::keys::checkpoint::items::put_record;
 use crate::wire::Reader;
-use crate::{Event, Lease, Permission, Revision, Store, Users};
+use crate::{Alarm, ClusterCommand, Event, Lease, Permission, Revision, Store, Users};
 
 /// The content of a backup besides its keys. It is loaded as it is: the checks of requests change from version to
 /// version, and limit what a running cluster may well have reached.
@@ -26,6 +26,10 @@ pub struct Imported {
     pub is_auth_enabled: bool,
     /// The auth revision. Signed tokens of earlier ones stay invalid.
     pub auth_revision: u64,
+    /// The alarms in force.
+    pub alarms: Vec<Alarm>,
+    /// The index of the last entry that the state contains; 0 stands for 1.
+    pub applied_index: u64,
 }
 
 /// A store with these changes, ascending by revision, as if one entry had made all of them. Up to the compact revision (-1: never
@@ -37,8 +41,12 @@ pub fn import(
     records: impl IntoIterator<Item = (Revision, Event)>,
     rest: Imported,
 ) -> Result<Store, CheckpointError> {
-    let mut restoring =
-        Restoring::first_part(Header { since: 0, revision, compact_revision, applied_index: 1 });
+    let mut restoring = Restoring::first_part(Header {
+        since: 0,
+        revision,
+        compact_revision,
+        applied_index: rest.applied_index.max(1),
+    });
     for (revision, event) in records {
         let mut item = vec![KEYS];
         put_record(revision, &event, &mut item);
@@ -46,7 +54,10 @@ pub fn import(
     }
     restoring.end_part()?;
     let mut state = restoring.into_state();
-    let Imported { leases, roles, users, is_auth_enabled, auth_revision } = rest;
+    let Imported { leases, roles, users, is_auth_enabled, auth_revision, alarms, .. } = rest;
+    for alarm in alarms {
+        state.tables.cluster.apply(&ClusterCommand::Raise(alarm));
+    }
     for lease in leases.into_iter().filter(|lease| lease.id != 0) {
         state.tables.leases.set(lease);
     }

@@ -71,7 +71,7 @@ impl Tables {
             Command::Cluster(ClusterCommand::SetQuota(_) | ClusterCommand::SetMemoryBudget { .. })
                 | Command::Leases(LeaseCommand::Renew { .. } | LeaseCommand::Expire { .. })
         );
-        if is_of_members {
+        if is_of_members || self.is_unchecked_in_etcd(caller, command) {
             return Ok(());
         }
         let is_on_keys = |command: &Command| match command {
@@ -93,6 +93,18 @@ impl Tables {
                 .map_err(Rejection::User)?;
         }
         Ok(())
+    }
+
+    /// Whether etcd executes an entry of its log for any user. It has authorized the request before that, if at all.
+    fn is_unchecked_in_etcd(&self, caller: Option<&Caller>, command: &Command) -> bool {
+        matches!(caller, Some(Caller::Etcd { .. }))
+            && match command {
+                Command::Keys(KeyCommand::Compact { .. })
+                | Command::Cluster(_)
+                | Command::Leases(LeaseCommand::Grant { .. }) => true,
+                Command::Leases(LeaseCommand::Revoke { id }) => !self.has_keys(*id),
+                _ => false,
+            }
     }
 
     /// Whether a request on a lease counts as one on keys. As in etcd, the keys are not looked at for `root`, so its

@@ -62,6 +62,7 @@ impl Lease {
 pub(crate) fn owner_of(caller: Option<&Caller>) -> u64 {
     match caller {
         Some(Caller::User { name, .. }) => Hasher::new(OWNER_DOMAIN).bytes(name.as_bytes()).finish(),
+        Some(Caller::Etcd { .. }) => RESTORED,
         Some(Caller::Member) | None => 0,
     }
 }

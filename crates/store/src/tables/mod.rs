@@ -130,6 +130,9 @@ impl Tables {
             command => (None, command),
         };
         self.permit_command(caller, command)?;
+        if let Some(Caller::Etcd { .. }) = caller {
+            applying.max_compared_keys = usize::MAX;
+        }
         if let Some(quota_bytes) = self.cluster.quota_bytes() {
             applying.space_bytes = quota_bytes.checked_sub(self.size_bytes());
         }
@@ -160,7 +163,11 @@ impl Tables {
             Command::Leases(command) => self.apply_to_leases(caller, command, applying).map(Response::Leases),
             Command::Sessions(command) => self.apply_once(caller, command, applying),
             Command::Users(command) => {
-                self.users.apply(command).map(|()| Response::Users).map_err(Rejection::User)
+                self.users.apply(command).map_err(Rejection::User)?;
+                if let Some(Caller::Etcd { .. }) = caller {
+                    self.users.count_as_imported(command);
+                }
+                Ok(Response::Users)
             }
             Command::AsUser(_) => unreachable!("a command has one caller, who was checked"),
         }

@@ -134,6 +134,19 @@ fn the_state_hash_is_the_same_in_every_version() {
     assert_eq!(machine.store.state_hash().to_string(), "46bf72485090048c");
 }
 
+/// Members of etcd 3.4.16 have hashed one password with different salts, and must still find their states equal.
+#[test]
+fn the_state_hash_does_not_depend_on_the_salt_of_a_password() {
+    let hash = |password: Option<&'static str>| {
+        let mut store = Store::new();
+        let add = UserCommand::AddUser { name: "ann".into(), password: password.map(Bytes::from) };
+        assert!(store.apply(1, &Command::Users(add)).result.is_ok());
+        store.state_hash()
+    };
+    assert_eq!(hash(Some("$2a$04$one")), hash(Some("$2a$04$two")));
+    assert_ne!(hash(Some("$2a$04$one")), hash(None));
+}
+
 /// Enough changes to go from milestone to milestone, with deletes in between, and across a compaction.
 #[test]
 fn every_value_of_a_key_that_changed_a_thousand_times_is_found() {

@@ -412,7 +412,7 @@ mod tests {
 
     #[test]
     fn settings_of_etcd_that_are_not_kept_yet_are_refused() {
-        for words in ["--wal-dir x", "--memory-mlock=false --memory-mlock"] {
+        for words in ["--memory-mlock", "--memory-mlock=false --memory-mlock"] {
             let error = rewritten(words, &[]).expect_err(words);
             assert!(error.contains("does not support yet"), "{words}: {error}");
         }

@@ -1,14 +1,16 @@
-//! Finds the members of a new cluster without `--initial-cluster`: in DNS, or in another cluster (etcd's v3 discovery).
+//! Finds the members of a new cluster without `--initial-cluster`: in DNS, or in another cluster (etcd's v3 discovery). Or has
+//! a running cluster add this member.
 
 use std::time::Duration;
 
 use anyhow::Context;
 use clap::{ArgAction, Args};
 use tenure_ctl::registry::{Registration, Service};
+use tenure_ctl::rejoin::Applicant;
 use tenure_discovery::{Domain, Resolver, initial_cluster};
 use tenure_server::{Config, ConfigError};
 
-/// The flags for both ways.
+/// The flags for all of these.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Discovery")]
 #[expect(clippy::struct_field_names, reason = "each is named after its flag")]
@@ -22,6 +24,10 @@ pub(super) struct DiscoveryArguments {
     /// Register at this cluster (the discovery service), and wait there for the other members; separated by commas
     #[arg(long, value_name = "ADDRESSES")]
     discovery_endpoints: Option<String>,
+    /// Without data, have the cluster at these client addresses add this member, in place of one that had its peer URLs. If the cluster
+    /// has no quorum, --initial-cluster-state says whether to bootstrap one or to wait. It connects as to a discovery service
+    #[arg(long, value_name = "ADDRESSES", default_value = "", hide_default_value = true)]
+    discovery_join_endpoints: String,
     /// Name of the new cluster at the discovery service, which has its size in /_etcd/registry/TOKEN/_config/size
     #[arg(long, value_name = "TOKEN", default_value = "", hide_default_value = true)]
     discovery_token: String,
@@ -84,10 +90,24 @@ impl DiscoveryArguments {
 
     /// Sets the initial cluster of a new member, if discovery is used.
     pub(super) async fn discover(&self, config: &mut Config) -> anyhow::Result<()> {
-        if config.has_begun() {
+        let is_joining = !self.discovery_join_endpoints.is_empty();
+        let has_lost_data = is_joining && config.is_disowned();
+        if config.has_begun() && !has_lost_data {
             return Ok(());
         }
         let urls: Vec<String> = config.advertised_peer_urls().iter().map(ToString::to_string).collect();
+        if is_joining {
+            let may_bootstrap = !config.is_cluster_existing && !has_lost_data;
+            let applicant = Applicant { name: &config.name, peer_urls: &urls, may_bootstrap, has_lost_data };
+            let service = self.service(&self.discovery_join_endpoints);
+            if let Some(members) = applicant.join(service, &|note| tracing::info!("{note}")).await {
+                if has_lost_data {
+                    config.set_data_aside().context("cannot move the data directory aside")?;
+                }
+                (config.initial_cluster, config.is_cluster_existing) = (Some(members), true);
+                return Ok(());
+            }
+        }
         if let Some(endpoints) = &self.discovery_endpoints {
             // As in etcd, the token also distinguishes the ids of this cluster.
             config.initial_cluster_token = Some(self.discovery_token.clone());

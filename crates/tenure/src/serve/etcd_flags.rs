@@ -55,14 +55,13 @@ const fn flag(name: &'static str, kind: Kind, effect: Effect) -> EtcdFlag {
 
 const UINT: Kind = Kind::Unsigned { bits: 64 };
 const OFF: Effect = Effect::NoneIf(|value| go::boolean(value) == Some(false));
-const EMPTY: Effect = Effect::NoneIf(str::is_empty);
 const TLS_VERSIONS: &[&str] = &["", "TLS1.2", "TLS1.3"];
 
 /// The flags, in the order of etcd's own list.
 pub(crate) const FLAGS: &[EtcdFlag] = &[
     // Member.
     flag("data-dir", Kind::Text, Effect::Ours),
-    flag("wal-dir", Kind::Text, EMPTY),
+    flag("wal-dir", Kind::Text, Effect::Ours),
     flag("listen-peer-urls", Kind::Urls, Effect::Ours),
     flag("listen-client-urls", Kind::Urls, Effect::Ours),
     flag("listen-client-http-urls", Kind::Urls, Effect::Ours),

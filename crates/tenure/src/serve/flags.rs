@@ -38,6 +38,9 @@ pub(crate) struct ServeArguments {
     /// Where this member keeps its data [default: NAME.etcd]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
+    /// Another directory for the log, as on a disk of its own [default: member/wal in the data directory]
+    #[arg(long, value_name = "DIR", default_value = "", hide_default_value = true)]
+    wal_dir: String,
     /// Where to listen for clients, separated by commas [default: http://localhost:2379]
     #[arg(long, value_name = "URLS")]
     listen_client_urls: Option<Urls>,
@@ -266,6 +269,7 @@ impl ServeArguments {
         let or_default = |entries, default| if entries == 0 { default } else { entries };
         Ok(Config {
             name: self.name.clone(),
+            wal_dir: (!self.wal_dir.is_empty()).then(|| self.wal_dir.clone().into()),
             data_dir: match self.data_dir.as_deref() {
                 None | Some("") => format!("{}.etcd", self.name).into(),
                 Some(directory) => directory.into(),

@@ -118,6 +118,7 @@ impl TlsArguments {
             allowed_hostnames: names(&self.client_cert_allowed_hostname),
             server_name: None,
             checks_address: false,
+            offers_http2: true,
             makes_up_certificate: self.auto_tls,
         }
     }
@@ -136,6 +137,7 @@ impl TlsArguments {
             allowed_hostnames: names(&self.peer_cert_allowed_hostname),
             server_name: Some(self.peer_server_name.clone()).filter(|name| !name.is_empty()),
             checks_address: !self.peer_skip_client_san_verification,
+            offers_http2: false,
             makes_up_certificate: self.peer_auto_tls,
         }
     }

@@ -46,23 +46,6 @@ async fn a_directory_of_a_later_version_is_refused() {
 }
 
 #[tokio::test]
-async fn a_directory_of_etcd_is_refused_and_left_alone() {
-    let mut cluster = Cluster::of(1, &[]);
-    let member = cluster.members[0].data_dir.join("member");
-    fs::create_dir_all(member.join("wal")).expect("a directory");
-    fs::create_dir_all(member.join("snap")).expect("a directory");
-    let log = member.join("wal/0000000000000000-0000000000000000.wal");
-    fs::write(&log, "etcd's").expect("a file");
-    fs::write(member.join("snap/db"), "etcd's").expect("a file");
-    cluster.launch(0);
-    let said = said_when_ended(&mut cluster.members[0], 0).await;
-    assert!(said.contains("holds the data of an etcd"), "{said}");
-    assert_eq!(fs::read(&log).expect("the file is there"), b"etcd's");
-    let names: Vec<_> = fs::read_dir(member.join("wal")).expect("a directory").collect();
-    assert_eq!(names.len(), 1, "something was added: {names:?}");
-}
-
-#[tokio::test]
 async fn damage_in_the_log_is_refused_by_file_and_offset() {
     let mut cluster = Cluster::with_flags(1, &[]).await;
     let client = cluster.members[0].client();
@@ -93,5 +76,5 @@ async fn a_member_that_lost_its_log_does_not_start() {
     cluster.members[0].kill();
     empty(&cluster.members[0].data_dir.join("member/wal"));
     let said = refused(&mut cluster, 0).await;
-    assert!(said.contains("has no log") && said.contains("Remove the member"), "{said}");
+    assert!(said.contains("has no log") && said.contains("remove the member"), "{said}");
 }

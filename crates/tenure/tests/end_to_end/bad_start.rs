@@ -33,7 +33,7 @@ fn flags_that_cannot_work_are_named() {
         (&["--frobnicate"][..], "flag provided but not defined: -frobnicate"),
         (&["positional"], "\"positional\" is not a valid flag"),
         (&["--name"], "flag needs an argument: --name"),
-        (&["--wal-dir", "x"], "--wal-dir is a setting of etcd that Tenure does not support yet"),
+        (&["--memory-mlock"], "--memory-mlock is a setting of etcd that Tenure does not support yet"),
         (&["--config-file", "/does/not/exist"], "/does/not/exist: No such file"),
         (
             &["--heartbeat-interval", "soon"],

@@ -71,7 +71,7 @@ async fn whoever_only_looks_whether_a_member_listens_is_no_line_of_its_log() {
     }
     // The log gets a line about this connection, and still has none about the earlier ones.
     let mut noise = TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
-    noise.write_all(b"GET / HTTP/1.1\r\n\r\n").await.expect("it reads");
+    noise.write_all(b"no handshake").await.expect("it reads");
     let _ = noise.read_to_end(&mut Vec::new()).await;
     let line = "rejected connection on peer endpoint";
     let log =

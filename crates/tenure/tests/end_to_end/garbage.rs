@@ -107,7 +107,8 @@ async fn garbage_at_the_peer_port_does_no_harm() {
     let port = cluster.members[leader].peer_port;
     for bytes in [
         noise(64 << 10),
-        b"GET / HTTP/1.1\r\n\r\n".to_vec(),
+        // Not quite HTTP, which the port serves for etcd's tools.
+        b"get / HTTP/1.1\r\n\r\n".to_vec(),
         // An empty frame, and an invalid one.
         vec![0; 4],
         [&[0, 0, 0, 200][..], &noise(200)].concat(),

@@ -53,6 +53,7 @@ mod rollback;
 mod serializable;
 mod sockets;
 mod streams;
+mod take_over;
 mod tls;
 mod tokens;
 mod tutorials;

@@ -182,7 +182,7 @@ async fn a_blocked_log_delays_neither_requests_nor_the_exit_and_dropped_lines_ar
         // Each is logged. Together they are more than the pipe and the queue hold.
         for _ in 0..5_000 {
             let mut stream = TcpStream::connect(("127.0.0.1", member.peer_port)).await.expect("it listens");
-            stream.write_all(b"GET / HTTP/1.0\r\n\r\n").await.expect("it is sent");
+            stream.write_all(b"neither a member nor HTTP").await.expect("it is sent");
             let _ = stream.read_to_end(&mut Vec::new()).await;
         }
         member.client().put("k", "v").await.expect("a put");

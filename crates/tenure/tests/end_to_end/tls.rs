@@ -176,6 +176,12 @@ async fn members_and_clients_need_certificates_of_their_authorities_and_a_common
     assert_eq!(run(ports[2], &["get", "a"], &of("root")).await.as_deref(), Ok("a\n1\n"));
     let error = run(ports[2], &["get", "a"], &of("ann")).await.expect_err("she is no user");
     assert!(error.contains("etcdserver: permission denied"), "{error}");
+    // Health checks may have a certificate without a common name.
+    clients.issue("probe", "", 6);
+    for words in [&["endpoint", "health"][..], &["lease", "grant", "60"]] {
+        run(ports[2], words, &of("probe")).await.expect("any caller may");
+    }
+    assert!(run(ports[2], &["get", "a"], &of("probe")).await.is_err());
 }
 
 #[tokio::test]

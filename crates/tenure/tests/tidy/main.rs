@@ -35,13 +35,14 @@ const BANNED: [&str; 14] = [
     "libc",
 ];
 /// The crates that read a clock.
-const WITH_CLOCK: [&str; 11] = [
+const WITH_CLOCK: [&str; 12] = [
     "bench",
     "client",
     "console",
     "ctl",
     "discovery",
     "etcd",
+    "migrate",
     "net",
     "runtime",
     "server",

@@ -44,6 +44,13 @@ fn no_wire_protocol_below_the_front_end_and_no_store_below_kv() {
 }
 
 #[test]
+fn only_the_wiring_knows_the_migration() {
+    for name in crates().iter().filter(|name| dependencies(name).contains("tenure-migrate")) {
+        assert!(["server", "tenure"].contains(&name.as_str()), "{name}");
+    }
+}
+
+#[test]
 fn no_source_directory_has_too_many_files() {
     let mut counts = BTreeMap::<String, usize>::new();
     for (file, _) in

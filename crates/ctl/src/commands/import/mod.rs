@@ -45,6 +45,10 @@ fn everything() -> RangeRequest {
 pub(crate) async fn import(old: &Options, arguments: ImportArguments) -> Result<(), Failure> {
     let new = &arguments.at.options(&arguments.new, old);
     refuse_keys(new).await?;
+    eprintln!(
+        "Warning: revisions change in an import, so kube-apiserver and other clients that remember them must be restarted. To keep \
+         them, start `tenure serve` on etcd's data directory instead."
+    );
     let leases = Leases::begin(old, new).await?;
     let mut copier = Copier { old, new, connection: Lasting::begin(new).await?, leases: &leases };
     let copy = async {

@@ -85,7 +85,7 @@ fn permissions_that_would_be_refused_today_are_loaded_and_allow_no_more_than_the
         range_end: range_end.into(),
     };
     let writes = Permission { reads: false, writes: true, ..reads("k", "l") };
-    let permissions = vec![reads("k", "l"), reads("c", "c"), reads("e", "d"), reads("", ""), writes];
+    let permissions = vec![reads("k", "l"), reads("c", "c"), reads("e", "d"), reads("", "\0"), writes];
     let store = saved_and_restored(&with(Imported {
         roles: [("old".into(), permissions), (String::new(), Vec::new())].into(),
         users: [("ann".into(), (None, vec!["old".into(), "gone".into()]))].into(),
@@ -97,7 +97,7 @@ fn permissions_that_would_be_refused_today_are_loaded_and_allow_no_more_than_the
     let may_read = |key| store.snapshot().permit(Some(&ann), Access::Range { key, range_end: b"" }).is_ok();
     assert_eq!([b"c", b"d", b"e", b"k"].map(|key| may_read(key)), [false, false, false, true]);
     let role = store.users().role("old").expect("a role");
-    assert_eq!((role.len(), &role[3]), (4, &Permission { writes: true, ..reads("k", "l") }));
+    assert_eq!(role.len(), 5, "they are kept as they are");
 }
 
 #[test]

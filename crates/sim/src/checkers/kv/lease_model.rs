@@ -114,7 +114,7 @@ impl LeaseModel {
 fn name_of(caller: &Caller) -> Option<&str> {
     match caller {
         Caller::User { name, .. } => Some(name),
-        Caller::Member => None,
+        Caller::Member | Caller::Etcd { .. } => None,
     }
 }
 

@@ -10,7 +10,7 @@ use crate::tables::keys::request::{
 };
 use crate::tables::keys::response::{DeleteRangeResponse, PutResponse};
 use crate::tables::keys::state::Keys;
-use crate::tables::keys::txn::execute::{MAX_COMPARED_KEYS, Plan};
+use crate::tables::keys::txn::execute::Plan;
 use crate::tables::keys::txn::response::TxnResponse;
 use crate::tables::keys::write::{self, Writer};
 use crate::tables::leases::Leases;
@@ -135,7 +135,7 @@ impl Keys {
                 Ok(KeyResponse::DeleteRange(response))
             }
             KeyCommand::Txn(request) => {
-                let mut left = MAX_COMPARED_KEYS;
+                let mut left = applying.max_compared_keys;
                 let plan = Plan::new(self, leases, request, &mut left)?;
                 plan.copied_bytes(self).map_or(Ok(()), |bytes| applying.admit_puts(bytes))?;
                 let mut writer = Writer::new(self, applying.responses);

@@ -26,7 +26,15 @@ impl Keys {
         self.compact_revision = revision;
         self.history.drop_blocks_below(revision);
         self.compacted_tombstones.limit(self.live.len(), revision);
+        self.hash_oldest_tombstones();
         Ok(())
+    }
+
+    pub(super) fn hash_oldest_tombstones(&mut self) {
+        let records = self.history.iter_from(self.compact_revision);
+        let oldest = records.take_while(|record| record.revision().main == self.compact_revision);
+        let tombstones = oldest.filter(|record| record.is_tombstone());
+        self.oldest_tombstones_hash = tombstones.fold(0, |sum, record| sum.wrapping_add(record.hash()));
     }
 
     /// The records before `revision` that reads at it still need: the predecessor of each first change after it, in

@@ -65,6 +65,9 @@ pub(crate) struct Keys {
     pub(super) revision: i64,
     pub(super) compact_revision: i64,
     pub(super) totals: Totals,
+    /// The hash of the tombstones at the compact revision. Members do not compare those: etcd before 3.5.16 drops them, so a
+    /// member that has imported its database lacks what one that has followed its log has.
+    pub(super) oldest_tombstones_hash: u64,
     pub(crate) values: Values,
 }
 
@@ -92,6 +95,7 @@ impl Keys {
             revision,
             compact_revision,
             totals: Totals::default(),
+            oldest_tombstones_hash: 0,
             values: Values::default(),
         }
     }
@@ -142,7 +146,7 @@ impl Keys {
         Hasher::new(KEYS_DOMAIN)
             .word(sums.live_hash)
             .word(sums.bases_hash)
-            .word(sums.history_hash)
+            .word(sums.history_hash.wrapping_sub(self.oldest_tombstones_hash))
             .word(self.revision as u64)
             .word(self.compact_revision as u64)
             .finish()

@@ -6,6 +6,7 @@
 //!          | 1 name credential                  a token that a member has signed
 //!          | 2 name auth_revision               a claim (JWT) that somebody else has signed
 //!          | 3 name                             a client certificate
+//!          | 4 name auth_revision               the header of an entry of etcd's log
 //! ```
 
 use bytes::Bytes;
@@ -25,6 +26,14 @@ pub enum Caller {
         name: String,
         /// What the client has shown.
         proof: Proof,
+    },
+    /// The header of an entry of etcd's log, during a migration. The command must have the effect that it has in etcd, and must
+    /// leave the same state as an [import](crate::checkpoint::import) of etcd's database after it.
+    Etcd {
+        /// The user; empty if the request has named none.
+        name: String,
+        /// The auth revision at which the user was authenticated.
+        auth_revision: u64,
     },
 }
 
@@ -54,8 +63,10 @@ impl CallerCommand {
     /// The checks that need no state.
     pub(crate) fn check(&self) -> Result<(), UserRejection> {
         match &self.caller {
-            Caller::User { name, .. } if name.is_empty() => Err(UserRejection::NoUser),
-            Caller::User { .. } | Caller::Member => Ok(()),
+            Caller::User { name, proof } if name.is_empty() && *proof != Proof::Certificate => {
+                Err(UserRejection::NoUser)
+            }
+            Caller::User { .. } | Caller::Member | Caller::Etcd { .. } => Ok(()),
         }
     }
 }
@@ -64,6 +75,7 @@ const MEMBER: u8 = 0;
 const CREDENTIAL: u8 = 1;
 const AUTH_REVISION: u8 = 2;
 const CERTIFICATE: u8 = 3;
+const ETCD: u8 = 4;
 
 impl Caller {
     /// Its bytes, for a request that is not a command.
@@ -82,14 +94,16 @@ impl Caller {
     }
 
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        let Caller::User { name, proof } = self else {
-            out.push(MEMBER);
-            return;
-        };
-        let (kind, number) = match *proof {
-            Proof::Credential(credential) => (CREDENTIAL, Some(credential)),
-            Proof::AuthRevision(revision) => (AUTH_REVISION, Some(revision)),
-            Proof::Certificate => (CERTIFICATE, None),
+        let (kind, name, number) = match self {
+            Caller::Member => return out.push(MEMBER),
+            Caller::User { name, proof: Proof::Credential(credential) } => {
+                (CREDENTIAL, name, Some(*credential))
+            }
+            Caller::User { name, proof: Proof::AuthRevision(revision) } => {
+                (AUTH_REVISION, name, Some(*revision))
+            }
+            Caller::User { name, proof: Proof::Certificate } => (CERTIFICATE, name, None),
+            Caller::Etcd { name, auth_revision } => (ETCD, name, Some(*auth_revision)),
         };
         out.push(kind);
         put_bytes(name.as_bytes(), out);
@@ -108,6 +122,7 @@ impl Caller {
             CREDENTIAL => Proof::Credential(reader.varint()?),
             AUTH_REVISION => Proof::AuthRevision(reader.varint()?),
             CERTIFICATE => Proof::Certificate,
+            ETCD => return Ok(Caller::Etcd { name, auth_revision: reader.varint()? }),
             other => return Err(DecodeError::UnknownTag("caller", other)),
         };
         Ok(Caller::User { name, proof })

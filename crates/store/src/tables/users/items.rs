@@ -110,9 +110,12 @@ impl Total {
         Total::of(ROLE_DOMAIN, &bytes)
     }
 
+    /// Of the password, only the length of its hash counts. Up to 3.4, each member of etcd has hashed it with a salt of its own, and
+    /// the differences stay through all upgrades.
     pub(super) fn of_user(name: &str, user: &User) -> Total {
+        let password = user.password.as_ref().map(|hash| vec![0; hash.len()].into());
         let mut bytes = Vec::new();
-        put_user(name, user, &mut bytes);
+        put_user(name, &User { password, ..user.clone() }, &mut bytes);
         Total::of(USER_DOMAIN, &bytes)
     }
 

@@ -31,6 +31,9 @@ use self::rejection::UserRejection;
 /// The name of the user who must exist before users are enabled, and of the role that may do everything.
 pub const ROOT: &str = "root";
 
+/// The [credential](User::credential) of a password that comes from a backup, or from etcd.
+const IMPORTED: u64 = 1;
+
 /// A user.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct User {
@@ -84,9 +87,8 @@ impl Users {
         is_enabled: bool,
         revision: u64,
     ) -> Users {
-        let was_changed = is_enabled || revision > 1 || !roles.is_empty() || !users.is_empty();
-        let changes = u64::from(was_changed);
-        let mut table = Users { is_enabled, revision: revision.max(1), changes, ..Users::default() };
+        let mut table = Users { is_enabled, revision: revision.max(1), ..Users::default() };
+        table.changes = table.imported_changes().max(u64::from(!roles.is_empty() || !users.is_empty()));
         for (name, mut permissions) in roles {
             permissions.sort_by(|one, other| one.key.cmp(&other.key));
             permissions.retain(|permission| permission.reads || permission.writes);
@@ -95,9 +97,25 @@ impl Users {
         for (name, (password, mut roles)) in users {
             roles.sort();
             roles.dedup();
-            table.put_user(&name, User { password, credential: changes, roles, rights: Arc::default() });
+            table.put_user(&name, User { password, credential: IMPORTED, roles, rights: Arc::default() });
         }
         table
+    }
+
+    /// A count that grows with every change, from what etcd's database has.
+    fn imported_changes(&self) -> u64 {
+        (self.revision - 1).saturating_mul(2).min(u64::MAX >> 2) + u64::from(self.is_enabled)
+    }
+
+    /// After a command of etcd's log, sets the counters that etcd does not have as an import would: members import at different
+    /// indexes, and compare their states.
+    pub(crate) fn count_as_imported(&mut self, command: &UserCommand) {
+        self.changes = self.imported_changes();
+        if let UserCommand::AddUser { name, .. } | UserCommand::ChangePassword { name, .. } = command
+            && let Some(user) = self.by_name.get(name)
+        {
+            self.put_user(name, User { credential: IMPORTED, ..user.clone() });
+        }
     }
 }
 
@@ -161,7 +179,15 @@ impl Users {
         is_on_keys: bool,
     ) -> Result<Option<&Permissions>, UserRejection> {
         static NONE: LazyLock<Permissions> = LazyLock::new(Permissions::default);
-        let Caller::User { name, proof } = caller else { return Ok(None) };
+        let (name, proof) = match caller {
+            Caller::Member => return Ok(None),
+            Caller::User { name, proof } => (name, proof),
+            Caller::Etcd { name, .. } if name.is_empty() => return Err(UserRejection::NoUser),
+            Caller::Etcd { auth_revision, .. } if is_on_keys && *auth_revision < self.revision => {
+                return Err(UserRejection::OldRevision);
+            }
+            Caller::Etcd { name, .. } => (name, &Proof::Certificate),
+        };
         let user = self.by_name.get(name.as_str());
         match *proof {
             Proof::Credential(credential) if user.is_none_or(|user| user.credential != credential) => {

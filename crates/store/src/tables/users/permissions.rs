@@ -36,8 +36,8 @@ pub(crate) struct Spans(Vec<Span>);
 impl Spans {
     fn of<'a>(permissions: impl Iterator<Item = &'a Permission>) -> Spans {
         let mut spans: Vec<Span> = permissions.map(span_of).collect();
-        // Older versions of etcd have stored ranges that contain no key.
-        spans.retain(|(start, end)| end.as_ref().is_none_or(|end| start < end));
+        // Older versions of etcd have stored ranges that contain no key. To etcd, an empty first key is beyond all others.
+        spans.retain(|(start, end)| !start.is_empty() && end.as_ref().is_none_or(|end| start < end));
         spans.sort();
         let mut merged: Vec<Span> = Vec::with_capacity(spans.len());
         for (start, end) in spans {

@@ -55,7 +55,9 @@ pub(crate) fn restore(
 
 /// Ends a part.
 pub(crate) fn end_part(keys: &mut Keys, progress: &mut Progress) -> Result<(), CheckpointError> {
-    bulk_load::add(keys, std::mem::take(&mut progress.gathered))
+    bulk_load::add(keys, std::mem::take(&mut progress.gathered))?;
+    keys.hash_oldest_tombstones();
+    Ok(())
 }
 
 fn put_in_place(keys: &mut Keys, revision: Revision, key: &[u8], change: Change<'_>) {

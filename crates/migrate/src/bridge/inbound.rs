@@ -1,0 +1,149 @@
+//! etcd's messages, for the replica.
+
+use tenure_kv::Replica;
+use tenure_raft::{
+    ClusterTime, Entry, EntryId, Envelope, Index, LogSlice, Message, NodeId, Payload, ReadId, Round, Term,
+    Time,
+};
+use tenure_replica::PeerMessage;
+
+use super::{Bridge, Presence, Transport};
+use crate::format::raftpb::{self, CAMPAIGN_TRANSFER, kind};
+use crate::translate::{UnknownEntry, meaning, translate};
+
+/// How many heartbeats may wait for their responses.
+const MAX_CONTEXTS: usize = 4_096;
+
+impl Bridge {
+    /// A message of an etcd has arrived. After an error the member must stop: it cannot follow this leader.
+    pub fn on_message(
+        &mut self,
+        now: Time,
+        replica: &mut Replica,
+        message: &raftpb::Message,
+        transport: Transport<'_>,
+    ) -> Result<(), UnknownEntry> {
+        let Some(from) = self.sender_of(replica, message) else { return Ok(()) };
+        let (mut term, last) =
+            (Term(message.term), EntryId::new(Index(message.index), Term(message.log_term)));
+        let node = replica.node();
+        if matches!(message.kind, kind::PRE_VOTE | kind::VOTE)
+            && node.leader_id().is_none_or(|leader| self.presence.get(&leader) != Some(&Presence::Etcd))
+        {
+            self.relay(from, last, transport);
+        }
+        let message = match message.kind {
+            kind::APPEND => match self.slice(replica, message) {
+                Ok(Some(slice)) => Message::AppendEntries { slice, leader_commit: Index(message.commit) },
+                Err(error) if node.knows(from) || node.configuration().is_empty() => return Err(error),
+                Ok(None) | Err(_) => return Ok(()),
+            },
+            kind::HEARTBEAT => {
+                self.last_round = Round(self.last_round.0 + 1);
+                self.contexts.push_back((self.last_round, message.context.clone()));
+                self.contexts.drain(..self.contexts.len().saturating_sub(MAX_CONTEXTS));
+                Message::Heartbeat {
+                    commit_index: Index(message.commit),
+                    round: self.last_round,
+                    time: ClusterTime(0),
+                }
+            }
+            kind::PRE_VOTE => {
+                // etcd sends the term that it proposes in place of its own.
+                let proposed_term = std::mem::replace(&mut term, Term(message.term - 1));
+                Message::PreVote { proposed_term, last }
+            }
+            kind::VOTE => {
+                Message::RequestVote { last, leadership_transfer: message.context == CAMPAIGN_TRANSFER }
+            }
+            kind::READ_INDEX_RESPONSE => {
+                let Some(read) = message.entries.first().and_then(|entry| entry.data.last_chunk()) else {
+                    return Ok(());
+                };
+                Message::ReadIndexReply {
+                    read: ReadId(u64::from_be_bytes(*read)),
+                    index: Some(Index(message.index)),
+                }
+            }
+            kind::TIMEOUT_NOW
+                if term == node.current_term() && self.on_timeout_now(replica, from, transport) =>
+            {
+                replica.allow_switch(now, true);
+                Message::TimeoutNow
+            }
+            _ => return Ok(()),
+        };
+        step(now, replica, from, term, message);
+        Ok(())
+    }
+
+    /// etcd's leader has sent a snapshot. Returns whether the member needs it: then it gets no further input, and must be restarted
+    /// with that state.
+    pub fn on_snapshot(&mut self, now: Time, replica: &mut Replica, message: &raftpb::Message) -> bool {
+        let metadata = message.snapshot.as_ref().and_then(|snapshot| snapshot.metadata.as_ref());
+        let (Some(from), Some(metadata)) = (self.sender_of(replica, message), metadata) else { return false };
+        let (node, last) = (replica.node(), EntryId::new(Index(metadata.index), Term(metadata.term)));
+        let is_believed = node.knows(from) || node.configuration().is_empty() || node.leader_id().is_none();
+        if message.term < node.current_term().0 || metadata.term > message.term || !is_believed {
+            return false;
+        }
+        if last.index > node.log().commit_index() && !node.log().matches(last) {
+            self.is_installing = true;
+            self.on_time(now, replica);
+            return true;
+        }
+        let slice = LogSlice::parse(last, Vec::new()).expect("no entries are contiguous");
+        step(
+            now,
+            replica,
+            from,
+            Term(message.term),
+            Message::AppendEntries { slice, leader_commit: last.index },
+        );
+        false
+    }
+
+    /// None if the message is to be ignored. After the fence, etcd must not even learn of the new term: it would campaign above it.
+    fn sender_of(&self, replica: &Replica, message: &raftpb::Message) -> Option<NodeId> {
+        let is_for_us =
+            message.to == replica.node().id().as_u64() && (1..Term::FENCE.0).contains(&message.term);
+        NodeId::new(message.from)
+            .filter(|_| is_for_us && replica.node().follows_predecessor() && !self.is_installing)
+    }
+
+    /// The entries of an append; none if they are not contiguous.
+    fn slice(
+        &mut self,
+        replica: &Replica,
+        append: &raftpb::Message,
+    ) -> Result<Option<LogSlice>, UnknownEntry> {
+        let (node, log) = (replica.node(), replica.node().log());
+        let prev = EntryId::new(Index(append.index), Term(append.log_term));
+        if append.term < node.current_term().0 || prev.index > log.commit_index() && !log.matches(prev) {
+            // It is rejected. Its entries cannot be translated without the members before them.
+            return Ok(LogSlice::parse(prev, Vec::new()).ok());
+        }
+        let mut configuration = log.configuration_at(prev.index.max(log.commit_index())).clone();
+        let mut entries = Vec::with_capacity(append.entries.len());
+        for entry in &append.entries {
+            let id = EntryId::new(Index(entry.index), Term(entry.term));
+            if id.index <= log.commit_index() {
+                // Raft only compares its id.
+                entries.push(Entry { id, time: ClusterTime(0), payload: Payload::Empty });
+                continue;
+            }
+            let meaning = meaning(entry)?;
+            self.token_events.extend(meaning.token_event().map(|event| (id.index, (id.term, event))));
+            entries.push(translate(entry, meaning, &mut configuration, self.options.max_learners)?);
+        }
+        if !entries.is_empty() {
+            self.remember(append);
+        }
+        Ok(LogSlice::parse(prev, entries).ok())
+    }
+}
+
+fn step(now: Time, replica: &mut Replica, from: NodeId, term: Term, message: Message) {
+    let to = replica.node().id();
+    replica.on_peer(now, from, PeerMessage::Raft(Envelope { from, to, term, message }));
+}

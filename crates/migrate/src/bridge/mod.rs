@@ -1,0 +1,170 @@
+//! A replica among etcd's members: translates between the two protocols, and decides when to switch. It does no I/O.
+//!
+//! Safety does not depend on anything here but the translation: the terms keep the protocols apart (see [`Term::FENCE`]). The rest
+//! keeps an etcd in the lead for as long as there is one, because the switch strands the clients of every etcd that is left.
+
+mod inbound;
+mod outbound;
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use tenure_kv::Replica;
+use tenure_raft::{EntryId, Index, NodeId, Round, Term, Time};
+
+use crate::format::raftpb::{self, kind};
+use crate::translate::{self, TokenEvent};
+
+/// How many bytes of the leader's latest appends are kept, to be [relayed](Bridge::relay).
+const MAX_RELAYED_BYTES: usize = 4 << 20;
+
+/// What runs at the address of a member.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Presence {
+    /// An etcd.
+    Etcd,
+    /// A Tenure member.
+    Tenure,
+    /// Nothing that this member can reach.
+    Down,
+}
+
+/// Sends a message to an etcd. Returns false if it was certainly not sent.
+pub type Transport<'a> = &'a mut dyn FnMut(raftpb::Message) -> bool;
+
+/// The settings of a bridge.
+#[derive(Clone, Copy, Debug)]
+pub struct Options {
+    /// etcd's `--max-learners`: a change that exceeds it has no effect.
+    pub max_learners: usize,
+    /// How long the etcd members that run may fail to elect a leader, in microseconds. Then they are not waited for any more.
+    pub patience_us: u64,
+}
+
+/// See the [module](self).
+#[derive(Clone, Debug)]
+pub struct Bridge {
+    options: Options,
+    /// Members that are not listed have not been probed yet.
+    presence: BTreeMap<NodeId, Presence>,
+    /// The contexts of the heartbeats that are not answered yet, by the round that stands for each.
+    contexts: VecDeque<(Round, Bytes)>,
+    last_round: Round,
+    /// The latest appends of one leader, and their size.
+    appends: VecDeque<(raftpb::Message, usize)>,
+    appends_bytes: usize,
+    /// The entries that concern tokens and are not applied yet, with their terms.
+    token_events: BTreeMap<Index, (Term, TokenEvent)>,
+    /// A snapshot was accepted, and the member is about to restart with it.
+    is_installing: bool,
+}
+
+impl Bridge {
+    /// For a replica that has just started.
+    pub fn new(options: Options) -> Bridge {
+        Bridge {
+            options,
+            presence: BTreeMap::new(),
+            contexts: VecDeque::new(),
+            last_round: Round(0),
+            appends: VecDeque::new(),
+            appends_bytes: 0,
+            token_events: BTreeMap::new(),
+            is_installing: false,
+        }
+    }
+
+    /// A probe of a member has ended, or the connection to it has.
+    pub fn on_presence(&mut self, now: Time, replica: &mut Replica, peer: NodeId, presence: Presence) {
+        if self.presence.insert(peer, presence) == Some(Presence::Etcd) && presence != Presence::Etcd {
+            replica.on_unreachable(now, peer);
+        }
+        self.on_time(now, replica);
+    }
+
+    /// Allows the switch if no etcd can be expected to lead. To be called about once per heartbeat interval.
+    pub fn on_time(&mut self, now: Time, replica: &mut Replica) {
+        let may_be_etcd = |id| self.presence.get(&id).is_none_or(|&presence| presence == Presence::Etcd);
+        let is_hopeless = replica.node().leaderless_us(now) >= self.options.patience_us;
+        let is_allowed = is_hopeless || !other_voters(replica).any(may_be_etcd);
+        replica.allow_switch(now, is_allowed && !self.is_installing);
+    }
+
+    /// Proposes the entry that makes a token. It is lost if there is no leader.
+    pub fn log_in(&mut self, replica: &Replica, user: String, prefix: String, transport: Transport<'_>) {
+        let node = replica.node();
+        if let Some(leader) = node.leader_id().filter(|_| node.follows_predecessor()) {
+            let request = translate::login(node.id(), user, prefix);
+            transport(outbound::proposal(node.id(), leader, node.current_term(), vec![request]));
+        }
+    }
+
+    /// The next applied entry that concerns tokens, and its index.
+    pub fn next_token_event(&mut self, replica: &Replica) -> Option<(Index, TokenEvent)> {
+        let log = replica.node().log();
+        loop {
+            let (index, (term, event)) = self
+                .token_events
+                .first_entry()
+                .filter(|first| *first.key() <= log.last_applied())?
+                .remove_entry();
+            if log.term_at(index).is_none_or(|applied| applied == term) {
+                return Some((index, event));
+            }
+        }
+    }
+
+    fn remember(&mut self, append: &raftpb::Message) {
+        if self.appends.front().is_some_and(|(first, _)| first.term != append.term) {
+            (self.appends, self.appends_bytes) = (VecDeque::new(), 0);
+        }
+        let bytes = append.entries.iter().map(|entry| entry.data.len() + size_of::<raftpb::Message>()).sum();
+        self.appends.push_back((append.clone(), bytes));
+        self.appends_bytes += bytes;
+        while self.appends_bytes > MAX_RELAYED_BYTES && self.appends.len() > 1 {
+            self.appends_bytes -= self.appends.pop_front().map_or(0, |(_, bytes)| bytes);
+        }
+    }
+
+    /// An etcd campaigns with a shorter log than ours, and this member, which never campaigns, must refuse it. So it passes on the
+    /// appends that the lost leader did not get to send there. To the candidate they are delayed messages, which Raft tolerates.
+    fn relay(&self, candidate: NodeId, last: EntryId, transport: Transport<'_>) {
+        let lacked = self.appends.iter().map(|(append, _)| append).filter(|append| {
+            append.from != candidate.as_u64()
+                && append
+                    .entries
+                    .last()
+                    .is_some_and(|entry| (entry.term, entry.index) > (last.term.0, last.index.0))
+        });
+        for append in lacked {
+            transport(raftpb::Message { to: candidate.as_u64(), ..append.clone() });
+        }
+    }
+
+    /// etcd's leader wants this member to take over, as it does when it is stopped. Returns whether to campaign.
+    fn on_timeout_now(&self, replica: &Replica, leader: NodeId, transport: Transport<'_>) -> bool {
+        let with =
+            |presence| other_voters(replica).filter(move |id| self.presence.get(id) == Some(&presence));
+        let successor = with(Presence::Etcd).find(|&id| id != leader);
+        if successor.is_none()
+            && 2 * (1 + with(Presence::Tenure).count()) > replica.node().configuration().voters.len()
+        {
+            return true;
+        }
+        // The leader takes no writes until the transfer has ended. A transfer to the leader itself cancels it.
+        let (from, term) = (successor.unwrap_or(leader).as_u64(), replica.node().current_term().0);
+        transport(raftpb::Message {
+            kind: kind::TRANSFER_LEADER,
+            to: leader.as_u64(),
+            from,
+            term,
+            ..Default::default()
+        });
+        false
+    }
+}
+
+fn other_voters(replica: &Replica) -> impl Iterator<Item = NodeId> + '_ {
+    let node = replica.node();
+    node.configuration().voters.iter().map(|(id, _)| id).filter(|&id| id != node.id())
+}

@@ -1,0 +1,159 @@
+//! The replica's messages, for etcd.
+
+use bytes::Bytes;
+use tenure_kv::{KvReplica, Replica};
+use tenure_raft::{AppendReply, Envelope, Index, Message, NodeId, Term, Time};
+use tenure_replica::{
+    ChangeMembers, ChangeRefusal, ChangeResponse, Forward, ForwardRefusal, ForwardRefused, MemberChange,
+    MemberInfo, MembersChanged, PeerMessage, ProposalId, command_bytes,
+};
+use tenure_store::Command;
+
+use super::{Bridge, Transport};
+use crate::format::raftpb::{self, kind};
+use crate::translate;
+
+/// A proposal for the leader of a term. etcd's own have no term, and may be appended by a later leader. With one, it is ignored
+/// once that term is over: so the replica knows when a write was not executed, and can propose it again.
+pub(super) fn proposal(from: NodeId, leader: NodeId, term: Term, requests: Vec<Bytes>) -> raftpb::Message {
+    let entries = requests.into_iter().map(|data| raftpb::Entry { data, ..Default::default() }).collect();
+    let (to, from) = (leader.as_u64(), from.as_u64());
+    raftpb::Message { kind: kind::PROPOSE, to, from, term: term.0, entries, ..Default::default() }
+}
+
+impl Bridge {
+    /// Takes a message that the replica sends to an etcd. Returns one that is for a Tenure member.
+    pub fn on_send(
+        &mut self,
+        now: Time,
+        replica: &mut Replica,
+        to: NodeId,
+        message: PeerMessage,
+        transport: Transport<'_>,
+    ) -> Option<PeerMessage> {
+        // Below the fence only an etcd leads or campaigns.
+        match message {
+            PeerMessage::Raft(envelope) if is_for_etcd(&envelope) => {
+                self.translate(envelope).map(transport);
+            }
+            PeerMessage::Forward(forward) if forward.term < Term::FENCE => {
+                forward_writes(now, replica, to, forward, transport);
+            }
+            PeerMessage::ChangeMembers(request) if request.term < Term::FENCE => {
+                change_members(now, replica, to, request, transport);
+            }
+            // etcd cannot tell whether it has a proposal, and would execute a repeated one twice.
+            _ if replica.node().follows_predecessor() && replica.node().leader_id() == Some(to) => {}
+            message => return Some(message),
+        }
+        None
+    }
+
+    fn translate(&mut self, Envelope { from, to, term, message }: Envelope) -> Option<raftpb::Message> {
+        let of = |kind| raftpb::Message {
+            kind,
+            to: to.as_u64(),
+            from: from.as_u64(),
+            term: term.0,
+            ..Default::default()
+        };
+        Some(match message {
+            Message::AppendEntriesReply(AppendReply::Accepted { match_index }) => {
+                raftpb::Message { index: match_index.0, ..of(kind::APPEND_RESPONSE) }
+            }
+            Message::AppendEntriesReply(AppendReply::Rejected { prev, hint }) => raftpb::Message {
+                index: prev.index.0,
+                reject: true,
+                reject_hint: hint.index.0,
+                log_term: hint.term.0,
+                ..of(kind::APPEND_RESPONSE)
+            },
+            Message::NewerTerm => of(kind::APPEND_RESPONSE),
+            Message::HeartbeatReply { round } => {
+                let answered = self.contexts.partition_point(|(other, _)| *other <= round);
+                let (_, context) =
+                    self.contexts.drain(..answered).next_back().filter(|(other, _)| *other == round)?;
+                raftpb::Message { context, ..of(kind::HEARTBEAT_RESPONSE) }
+            }
+            Message::RequestVoteReply { granted } => {
+                raftpb::Message { reject: !granted, ..of(kind::VOTE_RESPONSE) }
+            }
+            Message::PreVoteReply { proposed_term, granted: true } => {
+                raftpb::Message { term: proposed_term.0, ..of(kind::PRE_VOTE_RESPONSE) }
+            }
+            Message::PreVoteReply { granted: false, .. } => {
+                raftpb::Message { reject: true, ..of(kind::PRE_VOTE_RESPONSE) }
+            }
+            Message::ReadIndex { read } => {
+                // The leader takes equal contexts for one read, whichever member they come from.
+                let data = [from.as_u64(), read.0].map(u64::to_be_bytes).concat().into();
+                raftpb::Message {
+                    entries: vec![raftpb::Entry { data, ..Default::default() }],
+                    ..of(kind::READ_INDEX)
+                }
+            }
+            _ => return None,
+        })
+    }
+}
+
+fn is_for_etcd(envelope: &Envelope) -> bool {
+    let term = match envelope.message {
+        Message::PreVote { proposed_term, .. } | Message::PreVoteReply { proposed_term, .. } => proposed_term,
+        _ => envelope.term,
+    };
+    term.max(envelope.term) < Term::FENCE
+}
+
+fn forward_writes(
+    now: Time,
+    replica: &mut Replica,
+    leader: NodeId,
+    mut forward: Forward,
+    transport: Transport<'_>,
+) {
+    let (mut requests, mut attempts) = (Vec::new(), Vec::new());
+    forward.commands.retain(|bytes| {
+        let id = ProposalId::of(bytes).expect("the replica has encoded it");
+        let command = command_bytes(bytes).and_then(|bytes| Command::decode(&bytes).ok());
+        let request = command.and_then(|command| translate::proposal(id, command, replica.store().users()));
+        attempts.extend(request.is_none().then_some(id.attempt));
+        request.map(|request| requests.push(request)).is_some()
+    });
+    let Forward { term, boot, .. } = forward;
+    if !attempts.is_empty() {
+        let refused = ForwardRefused { term, boot, attempts, why: ForwardRefusal::Unsupported };
+        replica.on_peer(now, leader, PeerMessage::ForwardRefused(refused));
+    }
+    if !requests.is_empty() && !transport(proposal(replica.node().id(), leader, term, requests)) {
+        replica.on_not_sent(now, PeerMessage::Forward(forward));
+    }
+}
+
+/// Only this member's own name and client URLs are passed on. etcd checks other changes before it proposes them, by what only the
+/// member that was asked knows.
+fn change_members(
+    now: Time,
+    replica: &mut Replica,
+    leader: NodeId,
+    request: ChangeMembers,
+    transport: Transport<'_>,
+) {
+    let ChangeMembers { term, boot, number, change, .. } = request;
+    let response = if let MemberChange::Publish { id, info } = change {
+        let known = MemberInfo::of(replica.node().configuration(), id);
+        if (&known.name, &known.client_urls) != (&info.name, &info.client_urls) {
+            transport(proposal(id, leader, term, vec![translate::publication(id, info)]));
+            return;
+        }
+        ChangeResponse::Done(Index(0))
+    } else {
+        let why = "the leader is an etcd".to_owned();
+        ChangeResponse::Refused(ChangeRefusal::Unsafe { why })
+    };
+    replica.on_peer(
+        now,
+        leader,
+        PeerMessage::MembersChanged(MembersChanged { term, boot, number, response }),
+    );
+}

@@ -1,0 +1,157 @@
+//! Whether a directory can be taken over, and what that needs. It changes nothing.
+
+use std::fmt;
+use std::path::Path;
+
+use tenure_kv::Kv;
+use tenure_raft::{EntryId, NodeId};
+use tenure_store::Store;
+
+use super::layout::Layout;
+use super::source::{Database, Source};
+use crate::error::{MigrateError, damaged, failed};
+use crate::format::members::{Members, hex};
+
+/// What a member reserves besides its state: two segments of the log, and the headroom of a checkpoint.
+const RESERVE_BYTES: u64 = 192 << 20;
+
+/// What a directory of etcd has.
+#[derive(Clone, Debug)]
+pub struct Report {
+    cluster_id: u64,
+    member_id: NodeId,
+    minor: Option<u32>,
+    members: Members,
+    revision: i64,
+    keys: usize,
+    leases: usize,
+    users: usize,
+    applied: EntryId,
+    last: EntryId,
+    memory_bytes: u64,
+    disk_bytes: u64,
+    warnings: Vec<&'static str>,
+}
+
+/// Reads a directory as a take-over would. Its etcd may be running: then the result may be out of date, and an error spurious.
+pub fn check(
+    layout: &Layout,
+    max_learners: usize,
+    memory_budget_bytes: Option<u64>,
+) -> Result<Report, MigrateError> {
+    if !layout.is_etcds() {
+        let why = if layout.is_tenures() {
+            "it is a data directory of Tenure already"
+        } else {
+            "it has no data of etcd"
+        };
+        return Err(MigrateError::Refused(format!("there is nothing to take over: {why}")));
+    }
+    load(layout, &Source::read(layout, max_learners)?, memory_budget_bytes).map(|(_, report)| report)
+}
+
+/// The state in the database, if it fits into the memory and onto the disk.
+pub(super) fn load(
+    layout: &Layout,
+    source: &Source,
+    memory_budget_bytes: Option<u64>,
+) -> Result<(Kv, Report), MigrateError> {
+    let machine = load_database(&source.database, source.snapshot.last_included, memory_budget_bytes)?;
+    let store = machine.store();
+    let disk_bytes = store.size_bytes() + RESERVE_BYTES;
+    let free_bytes = free_bytes(&layout.snap_dir())?;
+    if free_bytes < disk_bytes {
+        return Err(MigrateError::NoSpace { path: layout.snap_dir(), needed_bytes: disk_bytes, free_bytes });
+    }
+    let warnings = [
+        (source.has_v2_keys, "keys of the v2 API are not taken over; they stay in etcd's files"),
+        (source.is_torn, "the WAL ends in an interrupted write, which was not acknowledged and is left out"),
+        (
+            source.database.is_old(),
+            "Tenure cannot follow etcd 3.4: stop all members before you start Tenure on any",
+        ),
+    ];
+    let report = Report {
+        cluster_id: source.cluster_id,
+        member_id: source.member_id,
+        minor: source.database.minor,
+        members: Members::of(&source.snapshot.configuration),
+        revision: store.revision(),
+        keys: store.key_count(),
+        leases: store.lease_count(),
+        users: store.users().users().count(),
+        applied: source.snapshot.last_included,
+        last: source.last(),
+        memory_bytes: memory_bytes(store),
+        disk_bytes,
+        warnings: warnings.into_iter().filter_map(|(holds, warning)| holds.then_some(warning)).collect(),
+    };
+    Ok((machine, report))
+}
+
+/// Large values stay in the file until they are copied.
+pub(super) fn load_database(
+    database: &Database,
+    last: EntryId,
+    memory_budget_bytes: Option<u64>,
+) -> Result<Kv, MigrateError> {
+    let file = database.file.try_clone().map_err(failed("open", &database.path))?;
+    let machine =
+        tenure_etcd::read_database(file, last.index.0).map_err(|why| damaged(&database.path, why))?;
+    let needed_bytes = memory_bytes(machine.store());
+    if let Some(budget_bytes) = memory_budget_bytes.filter(|&bytes| bytes < needed_bytes) {
+        let why = format!(
+            "the keys need a memory budget of {} MiB, and this member has {} MiB: raise it, or compact etcd",
+            needed_bytes.div_ceil(1 << 20),
+            budget_bytes >> 20
+        );
+        return Err(MigrateError::Unsupported { why });
+    }
+    Ok(machine)
+}
+
+/// The index may take two thirds of the budget.
+fn memory_bytes(store: &Store) -> u64 {
+    store.index_bytes() / 2 * 3
+}
+
+fn free_bytes(directory: &Path) -> Result<u64, MigrateError> {
+    let status =
+        rustix::fs::statvfs(directory).map_err(|errno| failed("examine", directory)(errno.into()))?;
+    Ok(status.f_bavail.saturating_mul(status.f_frsize))
+}
+
+impl Report {
+    pub(super) fn log(&self) {
+        let Report { revision, keys, leases, users, applied, last, .. } = self;
+        tracing::info!(revision, keys, leases, users, %applied, %last, "read etcd's data");
+        for warning in &self.warnings {
+            tracing::warn!("{warning}");
+        }
+    }
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let version = self.minor.map_or_else(String::new, |minor| format!(" 3.{minor}"));
+        writeln!(f, "etcd{version}: member {} of cluster {:x}", hex(self.member_id), self.cluster_id)?;
+        for (&id, member) in &self.members.by_id {
+            let role = if member.is_learner { "learner" } else { "voter" };
+            writeln!(f, "  {role} {} {} {}", hex(id), member.info.name, member.info.peer_urls.join(","))?;
+        }
+        let Report { revision, keys, leases, users, applied, last, .. } = self;
+        writeln!(f, "database: revision {revision}, {keys} keys, {leases} leases, {users} users")?;
+        writeln!(
+            f,
+            "log: applied up to entry {}, and {} more entries",
+            applied.index,
+            last.index.0 - applied.index.0
+        )?;
+        let (disk, memory) = (self.disk_bytes.div_ceil(1 << 20), self.memory_bytes.div_ceil(1 << 20));
+        writeln!(
+            f,
+            "needs: at most {disk} MiB of free disk space, and a memory budget of {memory} MiB for these keys"
+        )?;
+        self.warnings.iter().try_for_each(|warning| writeln!(f, "warning: {warning}"))
+    }
+}

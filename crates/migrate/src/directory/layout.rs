@@ -1,0 +1,224 @@
+//! Where the files of both programs are. They share the directories `member/snap` and `member/wal`, with different file names.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Write};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use tenure_replica::data_dir::names::{CHECKPOINT_DIR, IDENTITY_FILE, LOG_DIR, MEMBER_DIR};
+use tenure_runtime::Options;
+
+use crate::error::{MigrateError, failed};
+
+/// etcd takes a directory without a `*.wal` file for an empty one: it replaces the log, and serves an empty store under
+/// the same cluster id. With such a file that it cannot read, it exits.
+const WAL_GUARD: &str = "tenure.wal";
+const WAL_GUARD_TEXT: &str = "This directory holds the data of Tenure, which etcd cannot read. This file keeps etcd from \
+    starting here and replacing it.\nTo move to etcd, use `tenure migrate export`.\n";
+/// etcd also exits, before it writes anything, if it finds this directory beside `member`.
+const PROXY_GUARD: &str = "proxy";
+/// Where etcd's files are kept, within the directory that they were in: it may be a mount point.
+const BACKUP_DIR: &str = "etcd-backup";
+/// Beside the backup of the database, from before the first file is moved until the member has its identity. Without it, the backup
+/// is never read: the member may have voted and acknowledged entries since.
+const UNFINISHED: &str = "unfinished";
+
+/// The directories of a member.
+#[derive(Clone, Debug)]
+pub struct Layout {
+    data_dir: PathBuf,
+    log_dir: PathBuf,
+}
+
+impl Layout {
+    /// Those of a data directory, and of `--wal-dir`.
+    pub fn new(data_dir: &Path, wal_dir: Option<&Path>) -> Layout {
+        let log_dir = wal_dir.map_or_else(|| data_dir.join(MEMBER_DIR).join(LOG_DIR), Path::to_owned);
+        Layout { data_dir: data_dir.to_owned(), log_dir }
+    }
+
+    /// Those of a member with these options.
+    pub fn of(options: &Options) -> Layout {
+        Layout::new(&options.data_dir, options.log_dir.as_deref())
+    }
+
+    pub(crate) fn log_dir(&self) -> &Path {
+        &self.log_dir
+    }
+
+    pub(crate) fn snap_dir(&self) -> PathBuf {
+        self.data_dir.join(MEMBER_DIR).join(CHECKPOINT_DIR)
+    }
+
+    /// Where the log is without `--wal-dir`. It is guarded in any case: etcd may be started without the flag.
+    fn default_log_dir(&self) -> PathBuf {
+        self.data_dir.join(MEMBER_DIR).join(LOG_DIR)
+    }
+
+    fn unfinished(&self) -> PathBuf {
+        self.snap_dir().join(BACKUP_DIR).join(UNFINISHED)
+    }
+
+    /// The database that a leader has sent, and the message that came with it. The second exists once the member has accepted them.
+    pub(crate) fn received_snapshot(&self) -> (PathBuf, PathBuf) {
+        (self.snap_dir().join("received-database"), self.snap_dir().join("received-snapshot"))
+    }
+
+    /// Whether Tenure has given the directory an identity.
+    pub fn is_tenures(&self) -> bool {
+        self.data_dir.join(MEMBER_DIR).join(IDENTITY_FILE).exists()
+    }
+
+    /// Whether it has etcd's data, and is to be taken over.
+    pub fn is_etcds(&self) -> bool {
+        let has = |directory: &Path, is_data: fn(&str) -> bool| {
+            self.etcd_files(directory).iter().any(|(name, _)| is_data(name))
+        };
+        let has_log = |directory: &Path| has(directory, |name| extension(name) == "wal");
+        !self.is_tenures()
+            && (has_log(&self.log_dir)
+                || has_log(&self.default_log_dir())
+                || has(&self.snap_dir(), |name| name == "db"))
+    }
+
+    /// A WAL segment of etcd in a directory of Tenure.
+    pub fn stray_segment(&self) -> Option<PathBuf> {
+        files(&self.log_dir)
+            .into_iter()
+            .find(|(name, _)| is_etcds(name) && extension(name) == "wal")
+            .map(|(_, path)| path)
+    }
+
+    /// The names and paths of etcd's files of a directory, in the order of the names, also if an interrupted take-over has moved them.
+    pub(crate) fn etcd_files(&self, directory: &Path) -> Vec<(String, PathBuf)> {
+        let mut found =
+            if self.unfinished().exists() { files(&directory.join(BACKUP_DIR)) } else { Vec::new() };
+        // An etcd that was started in between may have made an empty database before it exited.
+        let in_place: Vec<_> = files(directory)
+            .into_iter()
+            .filter(|(name, _)| found.iter().all(|(moved, _)| moved != name))
+            .collect();
+        found.extend(in_place);
+        found.retain(|(name, _)| is_etcds(name));
+        found.sort();
+        found
+    }
+
+    /// Whether the data directory has nothing in it, except what is left when an operator removes only `member`.
+    pub fn is_empty(&self) -> bool {
+        let mut entries = self.data_dir.read_dir().into_iter().flatten();
+        entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == PROXY_GUARD))
+    }
+
+    /// Makes etcd refuse the directory. Durable when it returns.
+    pub fn keep_etcd_out(&self) -> Result<(), MigrateError> {
+        create_directory(&self.data_dir.join(PROXY_GUARD))?;
+        for directory in [&self.log_dir, &self.default_log_dir()] {
+            create_directory(directory)?;
+            if !directory.join(WAL_GUARD).exists() {
+                write_durably(&directory.join(WAL_GUARD), WAL_GUARD_TEXT.as_bytes())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Guards the directory, and moves etcd's files aside. Until [`Layout::finish`] they are still found.
+    pub(crate) fn move_aside(&self) -> Result<(), MigrateError> {
+        self.keep_etcd_out()?;
+        let directories = [self.snap_dir(), self.log_dir.clone()];
+        directories.iter().try_for_each(|directory| create_directory(&directory.join(BACKUP_DIR)))?;
+        write_durably(
+            &self.unfinished(),
+            b"Tenure was interrupted while it took over this directory. Start it again.\n",
+        )?;
+        for directory in directories {
+            let backup = directory.join(BACKUP_DIR);
+            for (name, path) in self.etcd_files(&directory) {
+                fs::rename(&path, backup.join(name)).map_err(failed("move", &path))?;
+            }
+            sync(&backup)?;
+            sync(&directory)?;
+        }
+        Ok(())
+    }
+
+    /// The member has its identity.
+    pub(crate) fn finish(&self) -> Result<(), MigrateError> {
+        remove_durably(&self.unfinished())
+    }
+
+    /// The directories with the files that a take-over has kept.
+    pub fn backups(&self) -> Vec<PathBuf> {
+        [self.snap_dir(), self.log_dir.clone()]
+            .map(|it| it.join(BACKUP_DIR))
+            .into_iter()
+            .filter(|it| it.exists())
+            .collect()
+    }
+
+    /// Removes them, and returns how many bytes they had. The member may be running.
+    pub fn remove_backups(&self) -> Result<u64, MigrateError> {
+        if !self.is_tenures() {
+            return Err(MigrateError::Refused(format!(
+                "Tenure has not taken over {}: nothing is removed",
+                self.data_dir.display()
+            )));
+        }
+        let mut bytes = 0;
+        for backup in self.backups() {
+            bytes += files(&backup)
+                .iter()
+                .filter_map(|(_, path)| path.metadata().ok())
+                .map(|it| it.len())
+                .sum::<u64>();
+            fs::remove_dir_all(&backup).map_err(failed("remove", &backup))?;
+        }
+        Ok(bytes)
+    }
+}
+
+fn extension(name: &str) -> &str {
+    name.rsplit_once('.').map_or("", |(_, extension)| extension)
+}
+
+fn is_etcds(name: &str) -> bool {
+    name == "db" || name != WAL_GUARD && ["wal", "snap", "db", "tmp", "broken"].contains(&extension(name))
+}
+
+/// An error in listing a directory is reported when it is opened next.
+fn files(directory: &Path) -> Vec<(String, PathBuf)> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    entries.filter_map(|entry| Some((entry.file_name().into_string().ok()?, entry.path()))).collect()
+}
+
+fn sync(directory: &Path) -> Result<(), MigrateError> {
+    let directory = if directory.as_os_str().is_empty() { Path::new(".") } else { directory };
+    File::open(directory).and_then(|file| file.sync_all()).map_err(failed("sync", directory))
+}
+
+fn sync_parent(path: &Path) -> Result<(), MigrateError> {
+    sync(path.parent().expect("it is in a directory"))
+}
+
+pub(crate) fn create_directory(path: &Path) -> Result<(), MigrateError> {
+    if path.is_dir() {
+        return Ok(());
+    }
+    DirBuilder::new().mode(0o700).create(path).map_err(failed("create", path))?;
+    sync_parent(path)
+}
+
+pub(crate) fn write_durably(path: &Path, bytes: &[u8]) -> Result<(), MigrateError> {
+    let write = |mut file: File| file.write_all(bytes).and_then(|()| file.sync_all());
+    File::create(path).and_then(write).map_err(failed("write", path))?;
+    sync_parent(path)
+}
+
+/// It need not exist.
+pub(crate) fn remove_durably(path: &Path) -> Result<(), MigrateError> {
+    match fs::remove_file(path) {
+        Ok(()) => sync_parent(path),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(failed("remove", path)(error)),
+    }
+}

@@ -1,0 +1,357 @@
+//! Reads the files of a stopped etcd member, all but the keys in its database. It changes nothing.
+//!
+//! The database has the entries up to its `consistent_index`. The WAL has later ones, and does not tell which of them are committed:
+//! its commit index is only a lower bound. The members come from the newest snapshot file and the entries after it, as in etcd up to
+//! 3.6: those in a database may be of the cluster that it was restored from.
+
+use std::fs::{self, File};
+use std::io::BufReader;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use tenure_raft::{ClusterTime, EntryId, HardState, Index, NodeId, Snapshot, Term};
+use tenure_replica::inherit::InheritedLog;
+use tenure_store::{Caller, CallerCommand, Command, ROOT};
+
+use super::layout::Layout;
+use crate::error::{MigrateError, damaged, failed};
+use crate::format::members::{Members, V2Store, parse_id};
+use crate::format::wal::{self, End, Metadata, Record};
+use crate::format::{NEWEST_MINOR, OLDEST_FOLLOWED_MINOR, minor_version, raftpb, snap};
+use crate::translate::{Meaning, UnknownEntry, meaning, translate};
+
+/// The oldest etcd whose files are known.
+const OLDEST_MINOR: u32 = 4;
+
+/// What a stopped etcd member has.
+#[derive(Debug)]
+pub(crate) struct Source {
+    pub(crate) cluster_id: u64,
+    pub(crate) member_id: NodeId,
+    pub(crate) database: Database,
+    /// The last entry that is known to have no effect beyond the database, and the members at that point.
+    pub(crate) snapshot: Snapshot,
+    pub(crate) removed: Vec<NodeId>,
+    /// The entries after it.
+    pub(crate) log: InheritedLog,
+    pub(crate) has_v2_keys: bool,
+    /// Whether the WAL ends in a write that was interrupted.
+    pub(crate) is_torn: bool,
+}
+
+/// What a database says of itself.
+#[derive(Debug)]
+pub(crate) struct Database {
+    pub(crate) path: PathBuf,
+    pub(crate) file: File,
+    pub(crate) index: u64,
+    /// The term of that entry; from etcd 3.5 on.
+    pub(crate) term: Option<u64>,
+    /// The version of the cluster; none until a leader has set it.
+    pub(crate) minor: Option<u32>,
+    pub(crate) members: Members,
+}
+
+impl Database {
+    pub(crate) fn open(path: &Path) -> Result<Database, MigrateError> {
+        let file = File::open(path).map_err(failed("open", path))?;
+        let pairs = |bucket| {
+            let mut pairs = Vec::new();
+            tenure_bolt::read(&file, bucket, |key, value| pairs.push((key, value)))
+                .map_err(|why| damaged(path, why))?;
+            Ok::<Vec<(Bytes, Bytes)>, MigrateError>(pairs)
+        };
+        let (meta, cluster) = (pairs("meta")?, pairs("cluster")?);
+        let get = |name: &str| {
+            meta.iter().chain(&cluster).find(|(key, _)| key == name).map(|(_, value)| &value[..])
+        };
+        let number = |name| Some(u64::from_be_bytes(get(name)?.try_into().ok()?));
+        let mut minor = None;
+        for version in
+            ["clusterVersion", "storageVersion"].into_iter().filter_map(get).map(String::from_utf8_lossy)
+        {
+            let known = minor_version(&version).filter(|minor| (OLDEST_MINOR..=NEWEST_MINOR).contains(minor));
+            let why = format!(
+                "{} is of etcd {version}, and this Tenure reads those of 3.{OLDEST_MINOR} to 3.{NEWEST_MINOR}: upgrade the older \
+                 program, or move by a snapshot",
+                path.display()
+            );
+            minor = minor.max(Some(known.ok_or(MigrateError::Unsupported { why })?));
+        }
+        let records: Vec<_> =
+            pairs("members")?.iter().filter_map(|(_, value)| serde_json::from_slice(value).ok()).collect();
+        let removed = pairs("members_removed")?
+            .iter()
+            .filter_map(|(id, _)| parse_id(str::from_utf8(id).ok()?))
+            .collect();
+        let members = Members { removed, ..Members::from_list(&records) };
+        let (index, term) =
+            (number("consistent_index").unwrap_or(0), number("term").filter(|&term| term > 0));
+        Ok(Database { path: path.to_owned(), file, index, term, minor, members })
+    }
+
+    /// Whether it is of etcd 3.4, whose entries Tenure can only execute in part.
+    pub(crate) fn is_old(&self) -> bool {
+        self.minor.is_some_and(|minor| minor < OLDEST_FOLLOWED_MINOR)
+    }
+
+    /// Checks that a database that a leader has sent is complete, and belongs to its message.
+    pub(crate) fn validate(&self, snapshot: &raftpb::Snapshot) -> Result<(), MigrateError> {
+        tenure_bolt::read_all(&self.file, |_, _| {}).map_err(|why| damaged(&self.path, why))?;
+        let members = self.members_at(snapshot, V2Store::decode(&snapshot.data));
+        let is_valid = members.is_some_and(|members| members.configuration().check().is_ok());
+        if is_valid { Ok(()) } else { Err(damaged(&self.path, "the members of the snapshot are unknown")) }
+    }
+
+    /// The members at a snapshot that was made with this database.
+    pub(crate) fn members_at(&self, snapshot: &raftpb::Snapshot, store: V2Store) -> Option<Members> {
+        let mut expected = snapshot.metadata.as_ref()?.conf_state.clone()?;
+        expected.voters.sort_unstable();
+        expected.learners.sort_unstable();
+        [store.members, self.members.clone()].into_iter().find(|members| members.conf_state() == expected)
+    }
+}
+
+/// What a first pass over the WAL finds.
+#[derive(Default)]
+struct Outline {
+    metadata: Vec<Metadata>,
+    state: raftpb::HardState,
+    /// The index and the term of each snapshot.
+    marks: Vec<(u64, u64)>,
+}
+
+/// An entry after the snapshot file. Commands that the database has are left out.
+struct Logged {
+    entry: raftpb::Entry,
+    meaning: Result<Meaning, UnknownEntry>,
+}
+
+impl Source {
+    pub(crate) fn read(layout: &Layout, max_learners: usize) -> Result<Source, MigrateError> {
+        let (log_dir, segments) = (layout.log_dir(), segments(layout)?);
+        let mut outline = Outline::default();
+        let end = read_log(&segments, &mut |record| match record {
+            Record::Metadata(metadata) => outline.metadata.push(metadata),
+            Record::State(state) => outline.state = state,
+            Record::Snapshot(mark) => outline.marks.push((mark.index, mark.term)),
+            Record::Entry(_) => {}
+        })?;
+        outline.metadata.dedup();
+        let [Metadata { member_id, cluster_id }] = outline.metadata[..] else {
+            return Err(damaged(log_dir, "the WAL names no member, or several"));
+        };
+        let member_id = NodeId::new(member_id).ok_or_else(|| damaged(log_dir, "the WAL names no member"))?;
+        let (start, database, store) = base(layout, &outline)?;
+        let entries = entries_after(&segments, start, database.index)?;
+        let last_index = start.index.0 + entries.len() as u64;
+        if let End::Gap(offset) = end
+            && database.index > last_index
+        {
+            return Err(damaged(&segments[segments.len() - 1], wal::WalError::Damaged(offset)));
+        }
+        if entries.iter().zip(start.index.0 + 1..).any(|(logged, index)| logged.entry.index != index)
+            || outline.state.commit > last_index.max(database.index)
+        {
+            return Err(damaged(log_dir, format!("entries after {} are missing from the WAL", start.index)));
+        }
+        let hard_state =
+            HardState { current_term: Term(outline.state.term), voted_for: NodeId::new(outline.state.vote) };
+        let mut source = Source {
+            cluster_id,
+            member_id,
+            snapshot: Snapshot {
+                last_included: start,
+                time: ClusterTime(0),
+                configuration: store.members.configuration(),
+            },
+            removed: Vec::new(),
+            log: InheritedLog { hard_state, entries: Vec::new() },
+            has_v2_keys: store.has_keys,
+            is_torn: end != End::Clean,
+            database,
+        };
+        source.take_entries(entries, store.members, outline.state.commit, max_learners)?;
+        source.validate(layout)?;
+        Ok(source)
+    }
+
+    /// Moves the snapshot over the entries that the database has, and translates the others.
+    fn take_entries(
+        &mut self,
+        entries: Vec<Logged>,
+        mut members: Members,
+        commit_index: u64,
+        max_learners: usize,
+    ) -> Result<(), MigrateError> {
+        let unsupported = |error: UnknownEntry| MigrateError::Unsupported { why: error.to_string() };
+        self.has_v2_keys |= entries.iter().any(|logged| logged.meaning == Ok(Meaning::V2Write));
+        let mut entries = entries.into_iter().peekable();
+        // Older versions do not count entries without an effect on the database in its index.
+        let is_contained = |Logged { entry, meaning }: &Logged| {
+            entry.index <= self.database.index
+                || entry.index <= commit_index
+                    && meaning.as_ref().is_ok_and(|it| !matches!(it, Meaning::Command(..)))
+        };
+        while let Some(Logged { entry, meaning }) = entries.next_if(is_contained) {
+            if let Meaning::Member(id, event) = meaning.map_err(unsupported)? {
+                event.apply(&mut members, id, max_learners);
+            }
+            self.snapshot.last_included = EntryId::new(Index(entry.index), Term(entry.term));
+        }
+        if let Database { index, term: Some(term), .. } = self.database
+            && (self.snapshot.last_included.index.0 < index
+                || self.snapshot.last_included.index.0 == index && self.snapshot.last_included.term.0 < term)
+        {
+            // etcd may apply an entry before it has written it to its own WAL.
+            (self.snapshot.last_included, members) =
+                (EntryId::new(Index(index), Term(term)), self.database.members.clone());
+            entries.by_ref().for_each(drop);
+        }
+        let mut configuration = members.configuration();
+        (self.snapshot.configuration, self.removed) = (configuration.clone(), members.removed);
+        for Logged { entry, meaning } in entries {
+            let meaning = meaning.map_err(unsupported)?;
+            if self.database.is_old() && depends_on_users(&meaning) {
+                let why = "etcd 3.4 authorizes by other rules, and its database lacks entries that they apply to: start etcd, put \
+                           a key as root, and stop it with SIGTERM";
+                return Err(MigrateError::Unsupported { why: why.to_owned() });
+            }
+            self.log
+                .entries
+                .push(translate(&entry, meaning, &mut configuration, max_learners).map_err(unsupported)?);
+        }
+        Ok(())
+    }
+
+    fn validate(&mut self, layout: &Layout) -> Result<(), MigrateError> {
+        let last_included = self.snapshot.last_included;
+        if last_included.index.0 < self.database.index {
+            return Err(damaged(layout.log_dir(), "the WAL ends before the last entry in the database"));
+        }
+        if last_included.index.0 == 0 || self.snapshot.configuration.check().is_err() {
+            return Err(damaged(
+                layout.log_dir(),
+                "this etcd was stopped before it had committed the list of members",
+            ));
+        }
+        if self.removed.contains(&self.member_id) {
+            let why = "the member has been permanently removed from the cluster, and its data directory cannot be used again";
+            return Err(MigrateError::Unsupported { why: why.to_owned() });
+        }
+        let ids = || [last_included].into_iter().chain(self.log.entries.iter().map(|entry| entry.id));
+        let last_term = ids().last().map_or(Term(0), |id| id.term);
+        if self.log.hard_state.current_term < last_term {
+            // The state is written after the entries. This member has sent nothing in that term.
+            self.log.hard_state = HardState { current_term: last_term, voted_for: None };
+        }
+        let is_possible = last_included.term > Term(0) && self.last().index < Index::LIMIT;
+        if !is_possible || self.log.hard_state.current_term >= Term::FENCE || !ids().is_sorted() {
+            return Err(damaged(layout.log_dir(), "the terms in the WAL are impossible"));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn last(&self) -> EntryId {
+        self.log.entries.last().map_or(self.snapshot.last_included, |entry| entry.id)
+    }
+}
+
+fn depends_on_users(meaning: &Meaning) -> bool {
+    let Meaning::Command(_, Command::AsUser(CallerCommand { caller: Caller::Etcd { name, .. }, command })) =
+        meaning
+    else {
+        return false;
+    };
+    matches!(**command, Command::Users(_)) || !name.is_empty() && name != ROOT
+}
+
+/// The segments of the WAL, in order.
+pub(crate) fn segments(layout: &Layout) -> Result<Vec<PathBuf>, MigrateError> {
+    let files = layout.etcd_files(layout.log_dir()).into_iter();
+    let segments: Vec<_> = files.filter_map(|(name, path)| Some((wal::sequence_of(&name)?, path))).collect();
+    if segments.is_empty() {
+        let why = "there is no WAL of etcd here: give the same --wal-dir as to etcd. A database alone may lack acknowledged writes; \
+                   `tenure snapshot restore --skip-hash-check` reads it";
+        return Err(MigrateError::Unsupported { why: format!("{}: {why}", layout.log_dir().display()) });
+    }
+    // etcd needs none before a missing one, if a later snapshot covers them.
+    let first = segments.windows(2).rposition(|pair| pair[0].0 + 1 != pair[1].0).map_or(0, |gap| gap + 1);
+    Ok(segments.into_iter().skip(first).map(|(_, path)| path).collect())
+}
+
+/// Returns how the last segment ends.
+fn read_log(segments: &[PathBuf], take: &mut dyn FnMut(Record)) -> Result<End, MigrateError> {
+    let mut reader = wal::Reader::default();
+    for (position, path) in segments.iter().enumerate() {
+        let file = File::open(path).map_err(failed("open", path))?;
+        match reader
+            .read_segment(&mut BufReader::with_capacity(1 << 20, file), take)
+            .map_err(|why| damaged(path, why))?
+        {
+            end if position + 1 == segments.len() => return Ok(end),
+            End::Torn(offset) | End::Gap(offset) => {
+                return Err(damaged(path, wal::WalError::Damaged(offset)));
+            }
+            End::Clean => {}
+        }
+    }
+    Ok(End::Clean)
+}
+
+/// The newest snapshot that the WAL confirms, the database that goes with it, and its members.
+fn base(layout: &Layout, outline: &Outline) -> Result<(EntryId, Database, V2Store), MigrateError> {
+    let (snap_dir, files) = (layout.snap_dir(), layout.etcd_files(&layout.snap_dir()));
+    let find = |name: &str| files.iter().find(|(other, _)| other == name).map(|(_, path)| path);
+    let mut marks: Vec<_> =
+        outline.marks.iter().filter(|(index, _)| (1..=outline.state.commit).contains(index)).collect();
+    marks.sort_unstable();
+    let snapshot = marks.into_iter().rev().find_map(|&(index, term)| {
+        let snapshot = snap::decode(fs::read(find(&snap::file_name(term, index))?).ok()?.into())?;
+        Some((EntryId::new(Index(index), Term(term)), snapshot))
+    });
+    let mut database =
+        Database::open(find("db").ok_or_else(|| damaged(&snap_dir.join("db"), "the database is missing"))?)?;
+    let Some((last, snapshot)) = snapshot else { return Ok((EntryId::ZERO, database, V2Store::default())) };
+    if database.index < last.index.0 {
+        // etcd was stopped between receiving a database and renaming it.
+        let why = "the database is older than the newest snapshot";
+        let received =
+            find(&snap::received_database_name(last.index.0)).ok_or_else(|| damaged(&database.path, why))?;
+        database = Database::open(received)?;
+    }
+    let store = V2Store::decode(&snapshot.data);
+    let has_keys = store.has_keys;
+    let members = database
+        .members_at(&snapshot, store)
+        .ok_or_else(|| damaged(&snap_dir, "the members of the snapshot are unknown"))?;
+    Ok((last, database, V2Store { members, has_keys }))
+}
+
+/// The entries that follow `start` at the end of the WAL. The caller checks that none is missing.
+fn entries_after(
+    segments: &[PathBuf],
+    start: EntryId,
+    database_index: u64,
+) -> Result<Vec<Logged>, MigrateError> {
+    let mut entries: Vec<Logged> = Vec::new();
+    read_log(segments, &mut |record| {
+        let Record::Entry(entry) = record else { return };
+        entries.truncate(entries.partition_point(|logged| logged.entry.index < entry.index));
+        if entry.index > start.index.0 {
+            let meaning = match meaning(&entry) {
+                found @ Ok(Meaning::Member(..) | Meaning::V2Write) => found,
+                _ if entry.index <= database_index && entry.kind == raftpb::NORMAL_ENTRY => {
+                    Ok(Meaning::Nothing)
+                }
+                found => found,
+            };
+            entries.push(Logged { entry: raftpb::Entry { data: Bytes::new(), ..entry }, meaning });
+        }
+    })?;
+    // What a snapshot from the leader has replaced stays in the WAL.
+    if entries.first().is_some_and(|first| first.entry.term < start.term.0) {
+        entries.clear();
+    }
+    Ok(entries)
+}

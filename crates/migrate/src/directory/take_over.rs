@@ -1,0 +1,132 @@
+//! Turns the data directory of a stopped etcd member into that of a Tenure member, in place.
+//!
+//! 1. Tenure's checkpoint and log are written beside etcd's files. etcd would still start, with all its data.
+//! 2. The guards are written, and etcd's files are moved aside. From now on etcd refuses the directory.
+//! 3. The directory gets its identity. Only now can the member vote or acknowledge anything.
+//!
+//! After a crash before the end, everything is done again.
+
+use std::fs::{self, File};
+use std::path::Path;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::{Duration, Instant};
+
+use rustix::fs::{FlockOperation, flock};
+use rustix::io::Errno;
+use tenure_kv::Kv;
+use tenure_raft::{ClusterTime, EntryId, Index, Snapshot, Term};
+use tenure_replica::inherit::InheritedState;
+use tenure_runtime::Options;
+use tenure_runtime::inherit::{self, Place};
+
+use super::check::{load, load_database};
+use super::layout::{Layout, remove_durably};
+use super::source::{Database, Source};
+use crate::error::{MigrateError, damaged, failed};
+use crate::format::members::V2Store;
+use crate::format::snap;
+
+/// How often a long step reports that it is still running.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+
+/// etcd's lock on its database. While Tenure holds it, an etcd that is started waits.
+#[derive(Debug)]
+pub struct EtcdLock {
+    _database: Option<File>,
+}
+
+impl EtcdLock {
+    /// Fails if an etcd runs on the directory.
+    pub fn take(layout: &Layout) -> Result<EtcdLock, MigrateError> {
+        let found = layout.etcd_files(&layout.snap_dir()).into_iter().find(|(name, _)| name == "db");
+        let Some((_, path)) = found else { return Ok(EtcdLock { _database: None }) };
+        let file = File::open(&path).map_err(failed("open", &path))?;
+        match flock(&file, FlockOperation::NonBlockingLockExclusive) {
+            Ok(()) => Ok(EtcdLock { _database: Some(file) }),
+            Err(Errno::WOULDBLOCK) => Err(MigrateError::Locked { path }),
+            Err(errno) => Err(failed("lock", &path)(errno.into())),
+        }
+    }
+}
+
+/// The first half of a take-over, which changes nothing.
+pub(crate) fn read(options: &Options) -> Result<Source, MigrateError> {
+    tracing::info!(data_dir = %options.data_dir.display(), "taking over the data directory of etcd");
+    with_progress("reading etcd's WAL", None, || Source::read(&Layout::of(options), options.max_learners))
+}
+
+/// The second half.
+pub(crate) fn convert(
+    options: &Options,
+    source: Source,
+    memory_budget_bytes: Option<u64>,
+) -> Result<(), MigrateError> {
+    let (layout, started) = (Layout::of(options), Instant::now());
+    let (machine, report) =
+        with_progress("reading etcd's database", None, || load(&layout, &source, memory_budget_bytes))?;
+    report.log();
+    let Source { cluster_id, member_id, snapshot, removed, log, .. } = source;
+    let (last_included, configuration) = (snapshot.last_included, snapshot.configuration.clone());
+    write_state(options, InheritedState { machine, snapshot, removed })?;
+    inherit::write_log(options, last_included, &log)?;
+    layout.move_aside()?;
+    inherit::claim::<Kv>(options, Place { cluster_id, member_id, configuration, contacts: [].into() })?;
+    layout.finish()?;
+    tracing::info!(
+        took = ?started.elapsed(),
+        "took over the data directory; etcd's files are kept until `tenure migrate cleanup`"
+    );
+    Ok(())
+}
+
+/// Finishes what the last run has left: installs a snapshot that it has accepted from etcd's leader.
+pub fn finish_snapshot(options: &Options) -> Result<(), MigrateError> {
+    let layout = Layout::of(options);
+    layout.finish()?;
+    let (database_path, message_path) = layout.received_snapshot();
+    // A message that cannot be read was being written, and nothing has changed yet.
+    if let Some(snapshot) = fs::read(&message_path).ok().and_then(|bytes| snap::decode(bytes.into())) {
+        let database = Database::open(&database_path)?;
+        let members = database.members_at(&snapshot, V2Store::decode(&snapshot.data));
+        let members =
+            members.ok_or_else(|| damaged(&message_path, "the members of the snapshot are unknown"))?;
+        let metadata = snapshot.metadata.unwrap_or_default();
+        let last_included = match database.term {
+            Some(term) if database.index > metadata.index => EntryId::new(Index(database.index), Term(term)),
+            _ => EntryId::new(Index(metadata.index), Term(metadata.term)),
+        };
+        tracing::info!(last = %last_included, "installing a snapshot from etcd's leader");
+        let machine =
+            with_progress("reading etcd's database", None, || load_database(&database, last_included, None))?;
+        let snapshot =
+            Snapshot { last_included, time: ClusterTime(0), configuration: members.configuration() };
+        write_state(options, InheritedState { machine, snapshot, removed: members.removed })?;
+    }
+    remove_durably(&message_path)?;
+    remove_durably(&database_path)
+}
+
+fn write_state(options: &Options, state: InheritedState<Kv>) -> Result<(), MigrateError> {
+    let directory = Layout::of(options).snap_dir();
+    Ok(with_progress("writing the checkpoint", Some(&directory), || inherit::write_state(options, state))?)
+}
+
+/// Logs a step while it takes long, with the growth of the directory that it writes to.
+fn with_progress<T>(step: &str, directory: Option<&Path>, work: impl FnOnce() -> T) -> T {
+    let size_bytes = |directory: &Path| -> u64 {
+        let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+        entries.filter_map(|entry| entry.metadata().ok()).map(|metadata| metadata.len()).sum()
+    };
+    let (before_bytes, started) = (directory.map_or(0, size_bytes), Instant::now());
+    let (running, ended) = mpsc::channel::<()>();
+    std::thread::scope(|scope| {
+        scope.spawn(move || {
+            while ended.recv_timeout(PROGRESS_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                let written_mib = directory.map(|it| size_bytes(it).saturating_sub(before_bytes) >> 20);
+                tracing::info!(elapsed_s = started.elapsed().as_secs(), written_mib, "{step}");
+            }
+        });
+        let _running = running;
+        work()
+    })
+}

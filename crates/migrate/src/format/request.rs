@@ -1,0 +1,143 @@
+//! The requests in etcd's log.
+#![expect(missing_docs, reason = "the fields have the names of etcd's")]
+
+use bytes::Bytes;
+use tenure_api::pb::etcdserverpb as pb;
+
+/// `InternalRaftRequest`: one field besides the header and `proposal` is set. Those without an effect are not decoded.
+///
+/// `proposal` is not a field of etcd, which keeps it in the entry and ignores it: by it a Tenure member recognises its own requests.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Request {
+    #[prost(message, optional, tag = "100")]
+    pub header: Option<Header>,
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub range: Option<Bytes>,
+    #[prost(message, optional, tag = "4")]
+    pub put: Option<pb::PutRequest>,
+    #[prost(message, optional, tag = "5")]
+    pub delete_range: Option<pb::DeleteRangeRequest>,
+    #[prost(message, optional, tag = "6")]
+    pub txn: Option<pb::TxnRequest>,
+    #[prost(message, optional, tag = "7")]
+    pub compaction: Option<pb::CompactionRequest>,
+    #[prost(message, optional, tag = "8")]
+    pub lease_grant: Option<pb::LeaseGrantRequest>,
+    #[prost(message, optional, tag = "9")]
+    pub lease_revoke: Option<pb::LeaseRevokeRequest>,
+    #[prost(message, optional, tag = "10")]
+    pub alarm: Option<pb::AlarmRequest>,
+    #[prost(bytes = "bytes", optional, tag = "11")]
+    pub lease_checkpoint: Option<Bytes>,
+    #[prost(bytes = "bytes", optional, tag = "1000")]
+    pub auth_enable: Option<Bytes>,
+    #[prost(bytes = "bytes", optional, tag = "1011")]
+    pub auth_disable: Option<Bytes>,
+    #[prost(message, optional, tag = "1012")]
+    pub authenticate: Option<Authenticate>,
+    #[prost(bytes = "bytes", optional, tag = "1013")]
+    pub auth_status: Option<Bytes>,
+    #[prost(message, optional, tag = "1100")]
+    pub user_add: Option<pb::AuthUserAddRequest>,
+    #[prost(message, optional, tag = "1101")]
+    pub user_delete: Option<pb::AuthUserDeleteRequest>,
+    #[prost(bytes = "bytes", optional, tag = "1102")]
+    pub user_get: Option<Bytes>,
+    #[prost(message, optional, tag = "1103")]
+    pub user_change_password: Option<pb::AuthUserChangePasswordRequest>,
+    #[prost(message, optional, tag = "1104")]
+    pub user_grant_role: Option<pb::AuthUserGrantRoleRequest>,
+    #[prost(message, optional, tag = "1105")]
+    pub user_revoke_role: Option<pb::AuthUserRevokeRoleRequest>,
+    #[prost(bytes = "bytes", optional, tag = "1106")]
+    pub user_list: Option<Bytes>,
+    #[prost(bytes = "bytes", optional, tag = "1107")]
+    pub role_list: Option<Bytes>,
+    #[prost(message, optional, tag = "1200")]
+    pub role_add: Option<pb::AuthRoleAddRequest>,
+    #[prost(message, optional, tag = "1201")]
+    pub role_delete: Option<pb::AuthRoleDeleteRequest>,
+    #[prost(bytes = "bytes", optional, tag = "1202")]
+    pub role_get: Option<Bytes>,
+    #[prost(message, optional, tag = "1203")]
+    pub role_grant_permission: Option<pb::AuthRoleGrantPermissionRequest>,
+    #[prost(message, optional, tag = "1204")]
+    pub role_revoke_permission: Option<pb::AuthRoleRevokePermissionRequest>,
+    #[prost(bytes = "bytes", optional, tag = "1300")]
+    pub cluster_version_set: Option<Bytes>,
+    #[prost(message, optional, tag = "1301")]
+    pub member_attributes_set: Option<MemberAttributesSet>,
+    #[prost(bytes = "bytes", optional, tag = "1302")]
+    pub downgrade_info_set: Option<Bytes>,
+    #[prost(bytes = "bytes", optional, tag = "9900")]
+    pub downgrade_version_test: Option<Bytes>,
+    #[prost(message, optional, tag = "50000")]
+    pub proposal: Option<Proposal>,
+}
+
+/// In whose name a request is made. The member that waits for it knows it by its id.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Header {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(string, tag = "2")]
+    pub username: String,
+    #[prost(uint64, tag = "3")]
+    pub auth_revision: u64,
+}
+
+/// A [`ProposalId`](tenure_replica::ProposalId).
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Proposal {
+    #[prost(uint64, tag = "1")]
+    pub member: u64,
+    #[prost(uint64, tag = "2")]
+    pub boot: u64,
+    #[prost(uint64, tag = "3")]
+    pub attempt: u64,
+}
+
+/// A successful login. Its token is `simple_token`, a dot, and the index of the entry.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Authenticate {
+    #[prost(string, tag = "1")]
+    pub name: String,
+    #[prost(string, tag = "3")]
+    pub simple_token: String,
+}
+
+/// What a member publishes when it starts.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct MemberAttributesSet {
+    #[prost(uint64, tag = "1")]
+    pub member_id: u64,
+    #[prost(message, optional, tag = "2")]
+    pub attributes: Option<Attributes>,
+}
+
+/// The name of a member, and its client URLs.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Attributes {
+    #[prost(string, tag = "1")]
+    pub name: String,
+    #[prost(string, repeated, tag = "2")]
+    pub client_urls: Vec<String>,
+}
+
+/// Tells a request of the v2 API, which has a method, from a [`Request`], which has no such field.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Method {
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub method: Option<Bytes>,
+}
+
+/// A request of the v2 API. Up to 3.5, members publish themselves and the version with these.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct V2Request {
+    #[prost(string, tag = "2")]
+    pub method: String,
+    #[prost(string, tag = "3")]
+    pub path: String,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub value: Bytes,
+}

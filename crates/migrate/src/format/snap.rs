@@ -1,0 +1,36 @@
+//! etcd's snapshot files, `TERM-INDEX.snap`: a Raft snapshot after its checksum.
+
+use bytes::Bytes;
+use prost::Message;
+
+use super::raftpb::Snapshot;
+
+#[derive(Clone, PartialEq, Message)]
+struct File {
+    #[prost(uint32, tag = "1")]
+    crc: u32,
+    #[prost(bytes = "bytes", tag = "2")]
+    data: Bytes,
+}
+
+/// The name of the file whose last entry has this term and index.
+pub(crate) fn file_name(term: u64, index: u64) -> String {
+    format!("{term:016x}-{index:016x}.snap")
+}
+
+/// The name of a database that a leader has sent with a snapshot.
+pub(crate) fn received_database_name(index: u64) -> String {
+    format!("{index:016x}.snap.db")
+}
+
+/// The content of a file.
+pub fn encode(snapshot: &Snapshot) -> Vec<u8> {
+    let data = snapshot.encode_to_vec();
+    File { crc: crc32c::crc32c(&data), data: data.into() }.encode_to_vec()
+}
+
+/// The snapshot in a file; none if it is damaged.
+pub fn decode(bytes: Bytes) -> Option<Snapshot> {
+    let File { crc, data } = File::decode(bytes).ok()?;
+    (!data.is_empty() && crc32c::crc32c(&data) == crc).then(|| Snapshot::decode(data).ok())?
+}

@@ -1,0 +1,110 @@
+//! Requests to the peer ports of other members.
+
+use std::io;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use axum::body::{Body, to_bytes};
+use bytes::Bytes;
+use hyper::body::Incoming;
+use hyper::client::conn::http1::{SendRequest, handshake};
+use hyper::{Method, Request, Response, header};
+use hyper_util::rt::TokioIo;
+use tenure_net::tls::{self, Tls};
+use tenure_net::{Url, socket};
+use tokio::time::timeout;
+use tokio_util::either::Either;
+
+use super::lock;
+
+/// The cluster of the sender, in hexadecimal digits.
+pub(super) const CLUSTER_ID: &str = "x-etcd-cluster-id";
+/// The version of etcd that the sender runs.
+pub(super) const SERVER_VERSION: &str = "x-server-version";
+/// Marks the requests and responses of Tenure. In a response it is [`FOLLOWING`] until the switch.
+pub(super) const TENURE: &str = "x-tenure";
+pub(super) const FOLLOWING: &str = "following";
+
+const MAX_IDLE_CONNECTIONS: usize = 16;
+/// The longest response, other than a stream.
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
+
+/// Keeps connections for further requests.
+pub(super) struct Client {
+    tls: Arc<Tls>,
+    /// For a connection, and the headers of a response.
+    pub(super) timeout: Duration,
+    idle: Mutex<Vec<(Url, SendRequest<Body>)>>,
+}
+
+/// A request with the headers that etcd requires.
+pub(super) fn request(method: Method, path: &str, body: impl Into<Body>) -> Request<Body> {
+    let request = Request::builder().method(method).uri(path).header(TENURE, "member");
+    let request = request.header(SERVER_VERSION, "3.5.0").header("x-min-cluster-version", "3.0.0");
+    request.body(body.into()).expect("the paths are our own")
+}
+
+impl Client {
+    pub(super) fn new(tls: Arc<Tls>, timeout: Duration) -> Client {
+        Client { tls, timeout, idle: Mutex::default() }
+    }
+
+    /// Sends a request, and returns when the headers of the response have arrived.
+    pub(super) async fn send(&self, url: &Url, mut request: Request<Body>) -> io::Result<Response<Incoming>> {
+        let host = if url.socket().is_some() { "localhost" } else { url.address() };
+        request.headers_mut().insert(header::HOST, host.parse().map_err(io::Error::other)?);
+        let idle = {
+            let mut idle = lock(&self.idle);
+            idle.retain(|(_, sender)| !sender.is_closed());
+            idle.iter()
+                .position(|(other, sender)| other == url && sender.is_ready())
+                .map(|at| idle.swap_remove(at).1)
+        };
+        let mut sender = match idle {
+            Some(sender) => sender,
+            None => timeout(self.timeout, self.connect(url)).await??,
+        };
+        let response = sender.send_request(request).await.map_err(io::Error::other)?;
+        // It is ready again when the body has been read. A connection that is dropped here stays open until then.
+        let mut idle = lock(&self.idle);
+        idle.push((url.clone(), sender));
+        let surplus = idle.len().saturating_sub(MAX_IDLE_CONNECTIONS);
+        idle.drain(..surplus);
+        Ok(response)
+    }
+
+    /// The whole response to a request, within a time limit.
+    pub(super) async fn call(
+        &self,
+        url: &Url,
+        request: Request<Body>,
+        limit: Duration,
+    ) -> io::Result<Response<Bytes>> {
+        timeout(limit, async { whole(self.send(url, request).await?).await }).await?
+    }
+
+    async fn connect(&self, url: &Url) -> io::Result<SendRequest<Body>> {
+        let socket = socket::connect(url).await?;
+        if let Either::Left(tcp) = &socket {
+            tcp.set_nodelay(true)?;
+        }
+        let stream = tls::connect(url, socket, &self.tls).await?;
+        let (sender, connection) = handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
+        // It ends with the sender and the last body.
+        tokio::spawn(connection);
+        Ok(sender)
+    }
+}
+
+pub(super) async fn whole(response: Response<Incoming>) -> io::Result<Response<Bytes>> {
+    let (head, body) = response.into_parts();
+    Ok(Response::from_parts(
+        head,
+        to_bytes(Body::new(body), MAX_RESPONSE_BYTES).await.map_err(io::Error::other)?,
+    ))
+}
+
+/// The text of a header.
+pub(super) fn text<'a>(headers: &'a header::HeaderMap, name: &str) -> Option<&'a str> {
+    headers.get(name)?.to_str().ok()
+}

@@ -1,0 +1,162 @@
+//! The first start of a member among etcd's: what it asks the others before it takes a place in their cluster.
+
+use std::time::Duration;
+
+use axum::body::Body;
+use futures_util::future::join_all;
+use hyper::{Method, StatusCode};
+use serde_json::Value;
+use tenure_kv::Kv;
+use tenure_net::Url;
+use tenure_net::tls::Tls;
+use tenure_raft::Configuration;
+use tenure_replica::MemberInfo;
+use tenure_runtime::inherit::{self, Place};
+use tenure_runtime::{Options, StartError};
+use tokio::time::{Instant, sleep};
+
+use super::client::{self, CLUSTER_ID, Client, FOLLOWING, TENURE, text};
+use crate::directory::layout::Layout;
+use crate::directory::source::Source;
+use crate::directory::take_over::{self, EtcdLock};
+use crate::error::MigrateError;
+use crate::format::members::{Members, hex};
+use crate::format::{NEWEST_MINOR, OLDEST_FOLLOWED_MINOR, minor_version};
+
+/// How long a member may take to respond.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the members are asked. One that does not know this server yet soon will, if the server was added.
+const ASK_TIMEOUT: Duration = Duration::from_secs(5);
+
+fn client(options: &Options) -> Result<Client, MigrateError> {
+    let tls = Tls::for_urls(&options.tls, &options.tls_protocol, &[]).map_err(StartError::from)?;
+    Ok(Client::new(tls, RESPONSE_TIMEOUT))
+}
+
+async fn get(client: &Client, url: &Url, path: &str) -> Option<(hyper::HeaderMap, Value)> {
+    let response =
+        client.call(url, client::request(Method::GET, path, Body::empty()), RESPONSE_TIMEOUT).await.ok()?;
+    let value =
+        serde_json::from_slice(response.body()).ok().filter(|_| response.status() == StatusCode::OK)?;
+    Some((response.into_parts().0.headers, value))
+}
+
+/// Fails if an etcd at one of these URLs has a version that cannot be followed.
+async fn check_versions(client: &Client, urls: &[Url]) -> Result<(), MigrateError> {
+    for (url, response) in
+        urls.iter().zip(join_all(urls.iter().map(|url| get(client, url, "/version"))).await)
+    {
+        if let Some(version) = response.as_ref().and_then(|(_, response)| response["etcdserver"].as_str())
+            && !minor_version(version)
+                .is_some_and(|minor| (OLDEST_FOLLOWED_MINOR..=NEWEST_MINOR).contains(&minor))
+        {
+            let why = format!(
+                "an etcd {version} runs at {url}, and Tenure follows only 3.{OLDEST_FOLLOWED_MINOR} to 3.{NEWEST_MINOR}: stop all \
+                 members first, or upgrade them"
+            );
+            return Err(MigrateError::Unsupported { why });
+        }
+    }
+    Ok(())
+}
+
+/// Takes over a directory that [is etcd's](Layout::is_etcds). It blocks the runtime while it reads and writes.
+pub async fn take_over(
+    options: &Options,
+    memory_budget_bytes: Option<u64>,
+    _lock: EtcdLock,
+) -> Result<(), MigrateError> {
+    let source = take_over::read(options)?;
+    check_peers(options, &source).await?;
+    take_over::convert(options, source, memory_budget_bytes)
+}
+
+/// Fails if the member could not follow the others that run.
+async fn check_peers(options: &Options, source: &Source) -> Result<(), MigrateError> {
+    let members = Members::of(&source.snapshot.configuration)
+        .by_id
+        .into_iter()
+        .filter(|(id, _)| *id != source.member_id);
+    let urls: Vec<Url> =
+        members.flat_map(|(_, it)| it.info.peer_urls).filter_map(|url| url.parse().ok()).collect();
+    let client = client(options)?;
+    let ((), lists) = tokio::try_join!(check_versions(&client, &urls), async {
+        Ok(join_all(urls.iter().map(|url| get(&client, url, "/members"))).await)
+    })?;
+    let own = format!("{:x}", source.cluster_id);
+    let clusters: Vec<_> = urls
+        .iter()
+        .zip(&lists)
+        .filter_map(|(url, list)| Some((url, text(&list.as_ref()?.0, CLUSTER_ID)?)))
+        .collect();
+    match clusters.first() {
+        Some((url, other)) if clusters.iter().all(|(_, cluster)| *cluster != own) => {
+            Err(MigrateError::Unsupported {
+                why: format!(
+                    "this data directory is of cluster {own}, and the member at {url} is of cluster {other}: check that both were \
+                 started on the right directories"
+                ),
+            })
+        }
+        _ => Ok(()),
+    }
+}
+
+/// For a member with an empty data directory: if the others in `--initial-cluster` are a running etcd cluster, it takes the place that
+/// was added there for it. Otherwise this does nothing.
+pub async fn join(options: &Options) -> Result<(), MigrateError> {
+    let (own, others) = options.initial_peer_urls().map_err(StartError::from)?;
+    let (client, give_up) = (client(options)?, Instant::now() + ASK_TIMEOUT);
+    let mut own: Vec<String> = own.iter().map(Url::to_string).collect();
+    own.sort();
+    loop {
+        let lists = join_all(others.iter().map(|url| get(&client, url, "/members"))).await;
+        let of_etcd = lists
+            .into_iter()
+            .flatten()
+            .filter(|(headers, _)| text(headers, TENURE).is_none_or(|it| it == FOLLOWING));
+        let clusters: Vec<(u64, Members)> = of_etcd
+            .filter_map(|(headers, list)| {
+                Some((
+                    u64::from_str_radix(text(&headers, CLUSTER_ID)?, 16).ok()?,
+                    Members::from_list(list.as_array()?),
+                ))
+            })
+            .collect();
+        let Some(&(first_cluster, _)) = clusters.first() else { return Ok(()) };
+        check_versions(&client, &others).await?;
+        let is_own = |info: &MemberInfo| {
+            info.peer_urls.len() == own.len() && info.peer_urls.iter().all(|url| own.contains(url))
+        };
+        for (cluster_id, members) in clusters {
+            let Some((&member_id, member)) = members.by_id.iter().find(|(_, member)| is_own(&member.info))
+            else {
+                continue;
+            };
+            if !member.info.client_urls.is_empty() {
+                return Err(MigrateError::Refused(format!(
+                    "member {} has already been bootstrapped, and its data directory is empty: remove it from the etcd cluster, and \
+                     add it again",
+                    hex(member_id)
+                )));
+            }
+            tracing::info!(
+                member = hex(member_id),
+                cluster = format!("{cluster_id:x}"),
+                "joining an etcd cluster"
+            );
+            let contacts = members.by_id.into_iter().map(|(id, member)| (id, member.info)).collect();
+            let place = Place { cluster_id, member_id, configuration: Configuration::default(), contacts };
+            inherit::claim::<Kv>(options, place)?;
+            return Layout::of(options).keep_etcd_out();
+        }
+        if Instant::now() >= give_up {
+            return Err(MigrateError::Refused(format!(
+                "no member of the etcd cluster {first_cluster:x} has the peer URLs {}: add it with `member add`, or check \
+                 --initial-advertise-peer-urls",
+                own.join(",")
+            )));
+        }
+        sleep(RESPONSE_TIMEOUT / 5).await;
+    }
+}

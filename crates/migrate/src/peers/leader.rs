@@ -1,0 +1,107 @@
+//! The calls that the service forwards to etcd's leader.
+
+use bytes::Bytes;
+use hyper::{Method, StatusCode};
+use prost::Message;
+use tenure_api::pb::etcdserverpb as pb;
+use tenure_net::Url;
+use tenure_replica::Failure;
+use tenure_service::{Forwarded, Predecessor};
+use tokio::time::{Duration, sleep, timeout};
+
+use super::{Event, Shared, client, tokens};
+
+/// The pause after a call that has failed.
+const RETRY: Duration = Duration::from_millis(20);
+
+/// `LeaseInternalRequest`.
+#[derive(Clone, PartialEq, Message)]
+struct TimeToLiveRequest {
+    #[prost(message, optional, tag = "1")]
+    request: Option<pb::LeaseTimeToLiveRequest>,
+}
+
+/// `LeaseInternalResponse`.
+#[derive(Clone, PartialEq, Message)]
+struct TimeToLiveResponse {
+    #[prost(message, optional, tag = "1")]
+    response: Option<pb::LeaseTimeToLiveResponse>,
+}
+
+impl Shared {
+    /// Repeats an attempt with the current leader until it succeeds; none if the member switches first.
+    async fn with_leader<T, F: Future<Output = Option<T>>>(
+        &self,
+        attempt: impl Fn(Url) -> F,
+    ) -> Result<Option<T>, Failure> {
+        let mut view = self.view.subscribe();
+        let attempts = async {
+            for number in 0.. {
+                let ready =
+                    view.wait_for(|view| !view.is_following || !view.leader.is_empty()).await.ok()?.clone();
+                let url = ready.leader.get(number % ready.leader.len().max(1))?.clone();
+                tokio::select! {
+                    result = attempt(url) => match result {
+                        Some(result) => return Some(result),
+                        None => sleep(RETRY).await,
+                    },
+                    _ = view.changed() => {}
+                }
+            }
+            None
+        };
+        timeout(self.request_timeout, attempts).await.map_err(|_| Failure::TimedOut)
+    }
+
+    /// Posts a request about a lease. `ttl` reads the response; `missing` stands for a lease that does not exist.
+    async fn ask_about_lease(
+        &self,
+        path: &str,
+        request: Vec<u8>,
+        ttl: fn(Bytes) -> Option<i64>,
+        missing: i64,
+    ) -> Result<Option<i64>, Failure> {
+        let request = &request;
+        self.with_leader(|url| async move {
+            let request = client::request(Method::POST, path, request.clone());
+            let response = self.client.call(&url, request, 2 * self.client.timeout).await.ok()?;
+            match response.status() {
+                // The leader's address may be a Tenure member's by now.
+                _ if response.headers().contains_key(client::TENURE) => None,
+                StatusCode::OK => ttl(response.into_body()),
+                StatusCode::NOT_FOUND if response.body().starts_with(b"lease not found") => Some(missing),
+                _ => None,
+            }
+        })
+        .await
+    }
+}
+
+impl Predecessor for Shared {
+    fn is_followed(&self) -> bool {
+        self.is_following()
+    }
+
+    fn renew(&self, id: i64) -> Forwarded<'_, i64> {
+        let ttl = |bytes| pb::LeaseKeepAliveResponse::decode(bytes).ok().map(|response| response.ttl);
+        Box::pin(self.ask_about_lease("/leases", pb::LeaseKeepAliveRequest { id }.encode_to_vec(), ttl, 0))
+    }
+
+    fn remaining_s(&self, id: i64) -> Forwarded<'_, i64> {
+        let request = TimeToLiveRequest { request: Some(pb::LeaseTimeToLiveRequest { id, keys: false }) };
+        let ttl = |bytes| Some(TimeToLiveResponse::decode(bytes).ok()?.response?.ttl);
+        Box::pin(self.ask_about_lease("/leases/internal", request.encode_to_vec(), ttl, -1))
+    }
+
+    fn issue_token<'a>(&'a self, user: &'a str) -> Forwarded<'a, String> {
+        Box::pin(self.with_leader(move |_| async move {
+            let prefix = tokens::random_prefix()?;
+            self.events.send(Event::Login { user: user.to_owned(), prefix: prefix.clone() }).await.ok()?;
+            timeout(self.client.timeout, self.tokens.made(&prefix)).await.ok()
+        }))
+    }
+
+    fn user_of(&self, token: &str) -> Option<String> {
+        self.tokens.user_of(token)
+    }
+}

@@ -1,0 +1,157 @@
+//! etcd's peer protocol: HTTP/1.1 at the peer port.
+//!
+//! Each member requests a stream from every other one, and receives that member's messages in the response. A member that has no
+//! stream to write to posts its messages, and a leader always posts its snapshots. Tenure members find each other by the same request.
+
+mod client;
+mod driver;
+mod handler;
+pub(crate) mod join;
+mod leader;
+pub(crate) mod streams;
+mod tokens;
+mod verify;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tenure_kv::Kv;
+use tenure_net::LogThrottle;
+use tenure_net::Url;
+use tenure_raft::NodeId;
+use tenure_runtime::{Options, Recovered};
+use tenure_service::{Predecessor, Service};
+use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
+
+use self::client::Client;
+use self::driver::Driver;
+use self::tokens::Tokens;
+use crate::bridge::Presence;
+use crate::directory::layout::Layout;
+use crate::format::raftpb;
+
+/// How many inputs may wait for the event loop. Each may be an append of a megabyte.
+const MAX_EVENTS: usize = 64;
+/// How many posted messages are read at a time. An etcd posts on four connections.
+const MAX_POSTS: usize = 4;
+
+/// What a migration needs to know besides the member's options.
+#[derive(Clone, Copy, Debug)]
+pub struct Settings {
+    /// How long an unused token lasts.
+    pub auth_token_ttl: Duration,
+}
+
+/// An input for the bridge.
+enum Event {
+    Message(raftpb::Message),
+    /// Its database is on the disk. The reply says whether the member restarts with it.
+    Snapshot(raftpb::Message, oneshot::Sender<bool>),
+    Presence(NodeId, Presence),
+    /// An etcd says that this member was removed.
+    Removed,
+    Login {
+        user: String,
+        prefix: String,
+    },
+    Tick,
+}
+
+/// What the event loop publishes.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+struct View {
+    is_following: bool,
+    /// The peer URLs of etcd's leader.
+    leader: Vec<Url>,
+}
+
+/// What the tasks of a member have in common.
+struct Shared {
+    cluster_id: u64,
+    member_id: NodeId,
+    layout: Layout,
+    client: Client,
+    /// How long a call to the leader is retried.
+    request_timeout: Duration,
+    events: mpsc::Sender<Event>,
+    view: watch::Sender<View>,
+    /// The streams that etcd members have requested.
+    streams: Mutex<BTreeMap<NodeId, mpsc::Sender<Bytes>>>,
+    /// What an etcd has last responded at `/version`.
+    version: Mutex<Option<Bytes>>,
+    tokens: Tokens,
+    /// Held while a snapshot is received.
+    receiving: Arc<Semaphore>,
+    /// For the messages that are posted.
+    posts: Semaphore,
+    /// A snapshot is ready to be installed.
+    restart: Notify,
+    /// For the members at `/members`; set when the member runs. It must not keep the member alive.
+    members: OnceLock<watch::Receiver<Vec<tenure_runtime::ClusterMember>>>,
+    stranded: Mutex<LogThrottle>,
+}
+
+impl Shared {
+    fn is_following(&self) -> bool {
+        self.view.borrow().is_following
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// A member's part in etcd's peer protocol. Every member responds to `/version` and `/members`; one that has taken over from etcd
+/// follows it until the switch.
+#[derive(Clone)]
+pub struct Migration(Arc<Shared>);
+
+impl Migration {
+    /// Attaches it to a member that is about to start.
+    pub fn attach(recovered: &mut Recovered<Kv>, options: &Options, settings: Settings) -> Migration {
+        let (identity, is_following) =
+            (*recovered.replica().identity(), recovered.replica().node().follows_predecessor());
+        let (events, queue) = mpsc::channel(MAX_EVENTS);
+        let shared = Arc::new(Shared {
+            cluster_id: identity.cluster_id,
+            member_id: identity.member_id,
+            layout: Layout::of(options),
+            client: Client::new(recovered.tls().clone(), options.election_timeout),
+            request_timeout: options.request_timeout + 2 * options.election_timeout,
+            events,
+            view: watch::Sender::new(View { is_following, leader: Vec::new() }),
+            streams: Mutex::default(),
+            version: Mutex::default(),
+            tokens: Tokens::new(settings.auth_token_ttl),
+            receiving: Arc::new(Semaphore::new(1)),
+            posts: Semaphore::new(MAX_POSTS),
+            restart: Notify::new(),
+            members: OnceLock::new(),
+            stranded: Mutex::default(),
+        });
+        recovered.serve_http(handler::new(shared.clone()));
+        if is_following {
+            tracing::info!("following etcd until no etcd leads any more");
+            let driver = Driver::new(shared.clone(), queue, options, recovered.contacts().clone());
+            recovered.follow(Box::new(driver));
+        }
+        Migration(shared)
+    }
+
+    /// What the service forwards to etcd; none if the member does not follow one.
+    pub fn predecessor(&self) -> Option<Arc<dyn Predecessor>> {
+        self.0.is_following().then(|| self.0.clone() as Arc<dyn Predecessor>)
+    }
+
+    /// Runs beside the service. It resolves if the member must stop: with the reason, or with none if it is to be started again, after
+    /// [`finish_snapshot`](crate::finish_snapshot).
+    pub async fn run(&self, service: &Service) -> Option<String> {
+        let _ = self.0.members.set(service.member().membership());
+        tokio::select! {
+            () = self.0.restart.notified() => None,
+            why = verify::run(&self.0, service) => Some(why),
+        }
+    }
+}

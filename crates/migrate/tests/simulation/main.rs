@@ -1,0 +1,207 @@
+//! Simulates migrations: real replicas and bridges among models of etcd, from a seed.
+//!
+//! `MIGRATION_SEEDS=FIRST..END` plays other seeds than the fixed ones.
+
+mod etcd;
+mod tenure;
+mod world;
+
+use std::panic::catch_unwind;
+
+use tenure_migrate::format::raftpb::{change, kind};
+use tenure_raft::RoleKind;
+
+use self::etcd::Role;
+use self::world::World;
+
+/// Replaces the members in a random order, under crashes, partitions, transfers and membership changes.
+fn play(seed: u64) -> World {
+    let voters = [1, 2, 3, 3, 3, 4, 5, 5][seed as usize % 8];
+    let mut world = World::new(seed, voters, voters + 2);
+    let [crash_ppm, partition_ppm, transfer_ppm, change_ppm] =
+        std::array::from_fn(|_| world.random.pick(&[0, 5_000, 30_000]));
+    let (replace_ppm, mid_fence_ppm) =
+        (world.random.pick(&[2_000, 10_000]), world.random.pick(&[0, 300_000]));
+    world.loss_ppm = world.random.pick(&[0, 20_000, 200_000]);
+    let mut spares = voters + 1..=voters + 2;
+    for _ in 0..1_500 {
+        world.step();
+        let [one, other] = std::array::from_fn(|_| world.random.between(1, voters + 2));
+        let mut happens = |ppm| world.random.chance(ppm);
+        let [puts, starts, crashes, partitions, transfers, changes, replaces, is_mid_fence] = [
+            300_000,
+            100_000,
+            crash_ppm,
+            partition_ppm,
+            5 * transfer_ppm,
+            5 * change_ppm,
+            replace_ppm,
+            mid_fence_ppm,
+        ]
+        .map(&mut happens);
+        let is_fencing = !world.fenced.contains(&one)
+            && world
+                .tenure(one)
+                .is_some_and(|it| it.begun.is_some() && !it.replica.node().follows_predecessor());
+        if puts {
+            world.put(one);
+        }
+        if starts {
+            world.start(one);
+        }
+        if crashes || is_mid_fence && is_fencing {
+            world.crash(one);
+        }
+        if partitions {
+            let side: Vec<u64> =
+                (1..=voters + 2).filter(|_| other > 2 && world.random.chance(400_000)).collect();
+            world.partition(&side);
+        }
+        if let Some(etcd) = world.etcd(one).filter(|_| transfers) {
+            etcd.transfer(other);
+        }
+        if let Some(current) = world.etcd(one).filter(|_| changes).map(|etcd| etcd.voters()) {
+            if other <= voters && current.contains(&other) && current.len() > 2 {
+                world.change(one, change::REMOVE, other);
+            } else if !spares.is_empty() && world.change(one, change::ADD, *spares.start()) {
+                spares.next();
+            }
+        }
+        if replaces {
+            world.replace(one);
+        }
+    }
+    world
+}
+
+#[test]
+fn the_protocols_never_both_commit_and_no_write_is_lost_or_repeated() {
+    let seeds = std::env::var("MIGRATION_SEEDS").unwrap_or_else(|_| "0..64".to_owned());
+    let [first, end] = <[&str; 2]>::from(seeds.split_once("..").expect("FIRST..END"))
+        .map(|it| it.parse::<u64>().expect("a seed"));
+    let mut switched = 0;
+    for seed in first..end {
+        let played = catch_unwind(|| {
+            let mut world = play(seed);
+            let has_switched = world.switched_at.is_some();
+            world.finish();
+            has_switched
+        });
+        switched +=
+            u64::from(played.unwrap_or_else(|_| panic!("MIGRATION_SEEDS={seed}..{} fails", seed + 1)));
+    }
+    assert!(
+        end - first < 20 || switched > (end - first) / 10,
+        "only {switched} runs switch during the faults"
+    );
+}
+
+/// Three etcd members, of which the last leads, and two spares.
+fn led_by_three() -> World {
+    let mut world = World::new(1, 3, 5);
+    world.etcd(3).expect("it runs").campaign(kind::VOTE, false);
+    world.run(20);
+    assert!(leads(&mut world, 3));
+    world
+}
+
+fn leads(world: &mut World, number: u64) -> bool {
+    world.etcd(number).is_some_and(|etcd| etcd.role == Role::Leader)
+        || world.tenure(number).is_some_and(|tenure| tenure.replica.node().role() == RoleKind::Leader)
+}
+
+fn write(world: &mut World, number: u64) {
+    let key = world.put(number);
+    world.run_until("a write", |world| world.acknowledged.contains(&key));
+}
+
+#[test]
+fn a_majority_follows_the_last_etcd_until_that_hands_over() {
+    let mut world = led_by_three();
+    world.replace(1);
+    world.replace(2);
+    world.run(1_000);
+    write(&mut world, 1);
+    assert!(leads(&mut world, 3) && world.fenced.is_empty());
+    world.etcd(3).expect("it runs").transfer(2);
+    world.run(20);
+    assert!(leads(&mut world, 2), "without an election timeout");
+    world.finish();
+}
+
+#[test]
+fn a_transfer_to_tenure_goes_to_another_etcd_or_is_cancelled() {
+    let mut world = led_by_three();
+    world.replace(1);
+    world.run(30);
+    world.etcd(3).expect("it runs").transfer(1);
+    world.run(15);
+    assert!(leads(&mut world, 2));
+    world.crash(3);
+    world.run(30);
+    world.etcd(2).expect("it runs").transfer(1);
+    world.run(10);
+    write(&mut world, 1);
+    assert!(leads(&mut world, 2) && world.fenced.is_empty());
+    world.finish();
+}
+
+#[test]
+fn a_majority_waits_for_an_etcd_that_is_about_to_be_elected() {
+    let mut world = led_by_three();
+    world.replace(1);
+    world.replace(3);
+    world.run_until("an etcd leads", |world| leads(world, 2));
+    write(&mut world, 3);
+    assert!(world.fenced.is_empty());
+    world.finish();
+}
+
+#[test]
+fn a_member_with_the_longest_log_passes_it_on_to_an_etcd() {
+    let mut world = led_by_three();
+    world.replace(1);
+    world.run(30);
+    world.partition(&[2]);
+    write(&mut world, 1);
+    world.crash(3);
+    world.partition(&[]);
+    world.run_until("an etcd leads", |world| leads(world, 2));
+    world.finish();
+}
+
+#[test]
+fn a_majority_switches_if_the_etcd_that_is_left_cannot_win() {
+    let mut world = led_by_three();
+    world.partition(&[2]);
+    world.put(3);
+    world.run(10);
+    world.replace(1);
+    world.replace(3);
+    world.partition(&[]);
+    world.run_until("the switch", |world| world.switched_at.is_some());
+    world.finish();
+}
+
+/// Two members have the first of two changes, and do not know that it is committed: they go on as two of three. The other three are a
+/// majority of the five that the second change makes.
+#[test]
+fn a_pending_change_needs_the_former_voters_too() {
+    let mut world = led_by_three();
+    assert!(world.change(3, change::ADD, 4));
+    world.step();
+    world.cut = [(3, 1), (3, 2)].into();
+    world.run_until("the second change", |world| world.change(3, change::ADD, 5));
+    world.partition(&[1, 2]);
+    let leader = world.etcd(3).expect("it runs").clone();
+    world.etcd(5).expect("it runs").log.clone_from(&leader.log);
+    world.etcd(5).expect("it runs").term = leader.term;
+    world.run(10);
+    for number in 3..=5 {
+        world.replace(number);
+    }
+    world.run(1_000);
+    assert!(world.etcd(1).is_some_and(|etcd| etcd.term > leader.term && etcd.commit == etcd.last_index()));
+    assert_eq!(world.switched_at, None);
+    world.finish();
+}

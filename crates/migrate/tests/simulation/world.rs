@@ -1,0 +1,381 @@
+//! Members of both kinds on a simulated network, and the rules that are checked after every tick.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use prost::Message as _;
+use serde_json::json;
+use tenure_api::pb::etcdserverpb as pb;
+use tenure_kv::{KvReplica, Proposal};
+use tenure_migrate::bridge::Presence;
+use tenure_migrate::format::members::{Member, Members};
+use tenure_migrate::format::raftpb::{CONF_CHANGE_ENTRY, ConfChange, Entry};
+use tenure_migrate::format::request::Request;
+use tenure_raft::{Configuration, EntryId, Index, Message, RoleKind, Term, Time};
+use tenure_replica::PeerMessage;
+use tenure_store::{Command, PutRequest, RangeRequest};
+use tenure_testkit::Random;
+
+use crate::etcd::{Etcd, Role};
+use crate::tenure::{Disks, Packet, Tenure, id};
+
+const TICK_US: u64 = 10_000;
+
+pub(crate) enum Machine {
+    /// Whether it runs.
+    Etcd(Box<Etcd>, bool),
+    Tenure(Disks, Option<Box<Tenure>>),
+}
+
+pub(crate) struct World {
+    pub(crate) random: Random,
+    tick: u64,
+    pub(crate) machines: BTreeMap<u64, Machine>,
+    founders: Configuration,
+    /// The links that lose everything, by sender and receiver.
+    pub(crate) cut: BTreeSet<(u64, u64)>,
+    pub(crate) loss_ppm: u32,
+    /// The time of arrival, the sender and the receiver.
+    in_flight: Vec<(u64, u64, u64, Packet)>,
+    next_key: u64,
+    pub(crate) acknowledged: BTreeSet<u64>,
+    /// The term of every entry that any member has taken for committed.
+    committed: BTreeMap<u64, u64>,
+    leaders: BTreeMap<u64, u64>,
+    /// The last entry of etcd in the log of the first Tenure leader.
+    pub(crate) switched_at: Option<Index>,
+    /// The members that have asked for a vote above the fence, or granted one.
+    pub(crate) fenced: BTreeSet<u64>,
+}
+
+impl World {
+    /// The first `voters` of `machines` etcd members are the cluster.
+    pub(crate) fn new(seed: u64, voters: u64, machines: u64) -> World {
+        let etcd =
+            |number| (number, Machine::Etcd(Box::new(Etcd::new(number, (1..=voters).collect())), true));
+        let founders = Members {
+            by_id: (1..=voters).map(|number| (id(number), Member::default())).collect(),
+            removed: Vec::new(),
+        };
+        let (cut, in_flight, acknowledged, committed, leaders, fenced) = Default::default();
+        World {
+            random: Random::new(seed).split(),
+            tick: 0,
+            machines: (1..=machines).map(etcd).collect(),
+            founders: founders.configuration(),
+            cut,
+            loss_ppm: 0,
+            in_flight,
+            next_key: 0,
+            acknowledged,
+            committed,
+            leaders,
+            switched_at: None,
+            fenced,
+        }
+    }
+
+    fn now(&self) -> Time {
+        Time(self.tick * TICK_US)
+    }
+
+    pub(crate) fn etcd(&mut self, number: u64) -> Option<&mut Etcd> {
+        if let Some(Machine::Etcd(etcd, true)) = self.machines.get_mut(&number) { Some(etcd) } else { None }
+    }
+
+    pub(crate) fn tenure(&mut self, number: u64) -> Option<&mut Tenure> {
+        if let Some(Machine::Tenure(_, Some(tenure))) = self.machines.get_mut(&number) {
+            Some(tenure)
+        } else {
+            None
+        }
+    }
+
+    // ---- Faults and operators -----------------------------------------------------------------------
+
+    pub(crate) fn crash(&mut self, number: u64) {
+        match self.machines.get_mut(&number).expect("a machine") {
+            Machine::Etcd(_, runs) => *runs = false,
+            Machine::Tenure(disks, running) => {
+                *running = None;
+                disks.lose_power(self.random.next_u64());
+            }
+        }
+    }
+
+    /// Starts a machine if it is down.
+    pub(crate) fn start(&mut self, number: u64) {
+        let now = self.now();
+        match self.machines.get_mut(&number).expect("a machine") {
+            Machine::Etcd(etcd, runs @ false) => {
+                etcd.restart();
+                *runs = true;
+            }
+            Machine::Tenure(disks, running @ None) => {
+                let tenure = running.insert(Box::new(disks.start(now, self.random.next_u64())));
+                assert!(
+                    !self.fenced.contains(&number) || !tenure.replica.node().follows_predecessor(),
+                    "the fence is durable"
+                );
+            }
+            Machine::Etcd(..) | Machine::Tenure(..) => {}
+        }
+    }
+
+    /// Kills an etcd, and starts Tenure on its files.
+    pub(crate) fn replace(&mut self, number: u64) {
+        if let Some(Machine::Etcd(etcd, _)) = self.machines.get(&number) {
+            let applied = self.random.between(etcd.applied.saturating_sub(5).max(1), etcd.applied);
+            self.machines
+                .insert(number, Machine::Tenure(Disks::take_over(etcd, applied, &self.founders), None));
+        }
+        self.start(number);
+    }
+
+    /// Cuts all links between these members and the others.
+    pub(crate) fn partition(&mut self, side: &[u64]) {
+        let others = self.machines.keys().filter(|other| !side.contains(other));
+        self.cut = others
+            .flat_map(|&other| side.iter().flat_map(move |&one| [(one, other), (other, one)]))
+            .collect();
+    }
+
+    /// Puts a new key at a member, and returns its number.
+    pub(crate) fn put(&mut self, number: u64) -> u64 {
+        self.next_key += 1;
+        let (now, key_number) = (self.now(), self.next_key);
+        let key = key_number.to_string().into();
+        if let Some(etcd) = self.etcd(number) {
+            let request =
+                Request { put: Some(pb::PutRequest { key, ..Default::default() }), ..Request::default() };
+            etcd.propose(Entry { data: request.encode_to_vec().into(), ..Entry::default() });
+        } else if let Some(tenure) = self.tenure(number) {
+            let request = tenure
+                .replica
+                .propose(now, &Proposal(Command::put(PutRequest { key, ..PutRequest::default() })));
+            tenure.puts.insert(request, key_number);
+        }
+        key_number
+    }
+
+    /// Returns whether the etcd has appended the change.
+    pub(crate) fn change(&mut self, at: u64, kind: i32, node_id: u64) -> bool {
+        let context = json!({"id": node_id, "peerURLs": [format!("http://{node_id}:1")]}).to_string().into();
+        let data = ConfChange { id: 0, kind, node_id, context }.encode_to_vec().into();
+        self.etcd(at)
+            .is_some_and(|etcd| etcd.propose(Entry { kind: CONF_CHANGE_ENTRY, data, ..Entry::default() }))
+    }
+
+    // ---- Time ---------------------------------------------------------------------------------------
+
+    pub(crate) fn run(&mut self, ticks: u64) {
+        (0..ticks).for_each(|_| self.step());
+    }
+
+    #[track_caller]
+    pub(crate) fn run_until(&mut self, what: &str, mut holds: impl FnMut(&mut World) -> bool) {
+        let end = self.tick + 3_000;
+        while !holds(self) {
+            assert!(self.tick < end, "{what}: not within 30 s");
+            self.step();
+        }
+    }
+
+    pub(crate) fn step(&mut self) {
+        self.tick += 1;
+        let (now, tick, numbers) = (self.now(), self.tick, self.machines.keys().copied().collect::<Vec<_>>());
+        let arrived: Vec<_> = self.in_flight.extract_if(.., |(at, ..)| *at <= tick).collect();
+        for (_, from, to, packet) in arrived {
+            match (self.machines.get_mut(&to), packet) {
+                (Some(Machine::Etcd(etcd, true)), Packet::Etcd(message)) => etcd.step(message),
+                (Some(Machine::Tenure(_, Some(tenure))), packet) => tenure.receive(now, from, packet),
+                _ => {}
+            }
+        }
+        for &number in &numbers {
+            if (tick + number).is_multiple_of(10) {
+                self.probe(number, &numbers);
+            }
+            let outbox = match self.machines.get_mut(&number).expect("a machine") {
+                Machine::Etcd(etcd, true) => {
+                    etcd.tick(&mut self.random);
+                    etcd.outbox.drain(..).map(|message| (message.to, Packet::Etcd(message))).collect()
+                }
+                Machine::Tenure(_, Some(tenure)) => {
+                    tenure.tick(now, &mut self.random);
+                    self.acknowledged.extend(tenure.acknowledged.drain(..));
+                    std::mem::take(&mut tenure.outbox)
+                }
+                Machine::Etcd(..) | Machine::Tenure(..) => Vec::new(),
+            };
+            for (to, packet) in outbox {
+                self.send(number, to, packet);
+            }
+            self.check(number);
+        }
+        self.check_exclusion();
+    }
+
+    fn probe(&mut self, number: u64, peers: &[u64]) {
+        for &peer in peers.iter().filter(|&&peer| peer != number) {
+            let presence = match &self.machines[&peer] {
+                _ if self.cut.contains(&(number, peer)) || self.cut.contains(&(peer, number)) => {
+                    Presence::Down
+                }
+                Machine::Etcd(_, true) => Presence::Etcd,
+                Machine::Tenure(_, Some(_)) => Presence::Tenure,
+                Machine::Etcd(..) | Machine::Tenure(..) => Presence::Down,
+            };
+            let now = self.now();
+            if let Some(Tenure { bridge, replica, .. }) = self.tenure(number) {
+                bridge.on_presence(now, replica, id(peer), presence);
+            }
+        }
+    }
+
+    /// Messages may be lost, and be very late. They are not duplicated: etcd would execute a proposal twice.
+    fn send(&mut self, from: u64, to: u64, packet: Packet) {
+        match &packet {
+            Packet::Etcd(message) => {
+                assert!(message.term < Term::FENCE.0, "etcd never learns of a term above the fence");
+                assert!(
+                    !self.fenced.contains(&from),
+                    "a member that has voted above the fence sends nothing to etcd"
+                );
+            }
+            Packet::Tenure(PeerMessage::Raft(envelope)) => {
+                if matches!(
+                    envelope.message,
+                    Message::RequestVote { .. } | Message::RequestVoteReply { granted: true }
+                ) {
+                    assert!(envelope.term > Term::FENCE, "Tenure never campaigns in a term of etcd");
+                    self.fenced.insert(from);
+                }
+            }
+            Packet::Tenure(_) => {}
+        }
+        if !self.cut.contains(&(from, to)) && !self.random.chance(self.loss_ppm) {
+            let delay = if self.random.chance(self.loss_ppm / 4) { self.random.below(200) } else { 1 };
+            self.in_flight.push((self.tick + delay, from, to, packet));
+        }
+    }
+
+    // ---- Rules --------------------------------------------------------------------------------------
+
+    /// Election safety, leader completeness and state machine safety (paper figure 3), across both protocols.
+    fn check(&mut self, number: u64) {
+        let (term, leads, commit, term_at): (_, _, _, Box<dyn Fn(u64) -> Option<u64>>) =
+            match &self.machines[&number] {
+                Machine::Etcd(etcd, true) => {
+                    let term_at =
+                        |index: u64| Some(etcd.log.get(index as usize - 1).map_or(0, |entry| entry.term));
+                    (etcd.term, etcd.role == Role::Leader, etcd.commit, Box::new(term_at))
+                }
+                Machine::Tenure(_, Some(tenure)) => {
+                    let (node, log) = (tenure.replica.node(), tenure.replica.node().log());
+                    let term_at = |index| {
+                        if index > log.last_index().0 {
+                            Some(0)
+                        } else {
+                            log.term_at(Index(index)).map(|it| it.0)
+                        }
+                    };
+                    (
+                        node.current_term().0,
+                        node.role() == RoleKind::Leader,
+                        log.commit_index().0,
+                        Box::new(term_at),
+                    )
+                }
+                Machine::Etcd(..) | Machine::Tenure(..) => return,
+            };
+        for index in commit.saturating_sub(20).max(1)..=commit {
+            let Some(found) = term_at(index) else { continue };
+            assert_eq!(
+                *self.committed.entry(index).or_insert(found),
+                found,
+                "members agree on entry {index}"
+            );
+            let is_late = found < Term::FENCE.0 && self.switched_at.is_some_and(|last| index > last.0);
+            assert!(!is_late, "etcd commits nothing that the first Tenure leader lacked");
+        }
+        if !leads {
+            return;
+        }
+        let before = self.leaders.insert(term, number);
+        assert!(before.is_none_or(|leader| leader == number), "term {term} has one leader");
+        if before.is_none() {
+            for (&index, &committed) in self.committed.iter().filter(|(_, committed)| **committed < term) {
+                let is_stale = self.leaders.keys().any(|&other| other > term);
+                assert!(
+                    is_stale || term_at(index).is_none_or(|found| found == committed),
+                    "a leader has the committed entry {index}"
+                );
+            }
+            if term > Term::FENCE.0 && self.switched_at.is_none() {
+                let last = (1..1 << 20)
+                    .take_while(|&index| term_at(index).is_none_or(|term| (1..Term::FENCE.0).contains(&term)))
+                    .last();
+                self.switched_at = last.map(Index);
+            }
+        }
+    }
+
+    /// Once Tenure has had a leader, no etcd leader has a quorum that would acknowledge an entry.
+    fn check_exclusion(&self) {
+        for machine in self.machines.values().filter(|_| self.switched_at.is_some()) {
+            let Machine::Etcd(leader, true) = machine else { continue };
+            let acknowledges = |number| match &self.machines[&number] {
+                Machine::Etcd(etcd, _) => etcd.term <= leader.term,
+                Machine::Tenure(_, tenure) => {
+                    !self.fenced.contains(&number)
+                        && tenure.as_ref().is_some_and(|it| it.replica.node().current_term().0 <= leader.term)
+                }
+            };
+            assert!(
+                leader.role != Role::Leader || !leader.is_quorum(acknowledges),
+                "both protocols can commit"
+            );
+        }
+    }
+
+    /// Ends all faults and replaces all members. Then writes succeed, and each acknowledged one was executed once.
+    pub(crate) fn finish(&mut self) {
+        (self.cut, self.loss_ppm) = Default::default();
+        let numbers: Vec<u64> = self.machines.keys().copied().collect();
+        for &number in &numbers {
+            self.replace(number);
+        }
+        let leads = |tenure: &mut Tenure| {
+            let (node, log) = (tenure.replica.node(), tenure.replica.node().log());
+            let applied = EntryId::new(log.last_applied(), node.current_term());
+            node.role() == RoleKind::Leader
+                && log.last() == applied
+                && node.configuration().is_voter(node.id())
+        };
+        let mut leader = None;
+        self.run(200);
+        self.run_until("a Tenure leader", |world| {
+            leader = numbers.iter().copied().find(|&number| world.tenure(number).is_some_and(leads));
+            leader.is_some()
+        });
+        let leader = leader.expect("there is one");
+        let key = self.put(leader);
+        self.run_until("a write", |world| world.acknowledged.contains(&key));
+        self.run(300);
+        let replica = &self.tenure(leader).expect("it runs").replica;
+        let (store, members) = (replica.store().clone(), replica.node().configuration().clone());
+        let all = RangeRequest { key: vec![0].into(), range_end: vec![0].into(), ..RangeRequest::default() };
+        let pairs = store.snapshot().range(&all).expect("a range").kvs;
+        assert!(pairs.iter().all(|pair| pair.version == 1), "no write is executed twice");
+        for key in &self.acknowledged {
+            assert!(pairs.iter().any(|pair| pair.key == key.to_string()), "the write of {key} is not lost");
+        }
+        for member in members.members() {
+            assert_eq!(
+                self.tenure(member.as_u64()).expect("it runs").replica.store().state_hash(),
+                store.state_hash(),
+                "{member}"
+            );
+        }
+    }
+}

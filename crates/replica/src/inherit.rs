@@ -1,0 +1,86 @@
+//! The files of a member that continues the log of another Raft implementation (see [`tenure_raft::Options::inherits_log`]).
+//!
+//! Each function replaces what an earlier attempt has left, and is not atomic: the caller keeps the source until it has returned.
+
+use bytes::Bytes;
+use tenure_disk::Disk;
+use tenure_raft::{Entry, EntryId, HardState, NodeId, Snapshot};
+use tenure_wal::Wal;
+
+use crate::checkpoint::fault::CheckpointFault;
+use crate::checkpoint::worker::CheckpointWorker;
+use crate::data_dir::names::{DATA_SUFFIX, MANIFEST_SUFFIX, SEGMENT_SUFFIX};
+use crate::log::record::{position, to_record};
+use crate::machine::StateMachine;
+use crate::proposal::command::{self, ProposalId};
+use crate::recovery::{RecoveryError, take_checkpoint};
+use crate::state::State;
+
+/// The [initial state](crate::bootstrap::Introduction::initial_state) of all members of such a cluster. They begin at different
+/// indexes, so they compare their states later.
+pub const INHERITED_STATE: u64 = 1;
+
+/// The predecessor's state after an entry.
+pub struct InheritedState<M> {
+    /// The state machine.
+    pub machine: M,
+    /// The entry, and the members at that point.
+    pub snapshot: Snapshot,
+    /// The members that were removed before.
+    pub removed: Vec<NodeId>,
+}
+
+/// The predecessor's log after that entry. It may not be committed.
+#[derive(Clone, Debug)]
+pub struct InheritedLog {
+    /// The term and the vote.
+    pub hard_state: HardState,
+    /// The entries.
+    pub entries: Vec<Entry>,
+}
+
+/// Makes a state the only checkpoint.
+pub fn write_state<M: StateMachine, D: Disk>(
+    disk: D,
+    inherited: InheritedState<M>,
+) -> Result<(), RecoveryError> {
+    let InheritedState { machine, snapshot, removed } = inherited;
+    let fault = |op, name: &str, source| CheckpointFault::Io { op, path: disk.path_of(name), source };
+    for name in disk.list().map_err(|source| fault("list", "", source))? {
+        if [MANIFEST_SUFFIX, SEGMENT_SUFFIX, DATA_SUFFIX].iter().any(|suffix| name.ends_with(suffix)) {
+            disk.remove(&name).map_err(|source| fault("remove", &name, source))?;
+        }
+    }
+    let mut state = State::new(machine, snapshot.last_included.index);
+    for id in removed {
+        state.cluster.remove(id);
+    }
+    let (mut checkpoints, _) = CheckpointWorker::open(disk, 0, &mut state)?;
+    take_checkpoint(&mut checkpoints, snapshot, state).map(drop)
+}
+
+/// Makes a log that follows the entry `start`.
+pub fn write_log<D: Disk>(
+    disk: D,
+    options: tenure_wal::Options,
+    start: EntryId,
+    log: &InheritedLog,
+) -> Result<(), RecoveryError> {
+    Wal::remove(&disk)?;
+    let (mut wal, _) = Wal::open(disk, options)?;
+    let HardState { current_term, voted_for } = log.hard_state;
+    let hard_state =
+        tenure_wal::HardState { current_term: current_term.0, voted_for: voted_for.map(|id| id.0) };
+    wal.append(Some(hard_state), &[])?;
+    wal.reset(position(start))?;
+    for entry in &log.entries {
+        wal.append(None, &[to_record(entry)])?;
+    }
+    wal.sync()?;
+    Ok(wal.close()?)
+}
+
+/// The payload of an entry with this command. None if it cannot be decoded again.
+pub fn encode_command<M: StateMachine>(id: ProposalId, command: &M::Command) -> Option<Bytes> {
+    command::encode::<M>(id, command)
+}

@@ -1,0 +1,52 @@
+//! Ties the log to its data directory. The two may be on different disks, so either can be replaced, or be an old copy, without the other.
+//!
+//! The directory of the log has an empty file whose name has the directory id and the boot of the last start. A rename needs no
+//! space, so a member still starts on a full disk.
+
+use std::io;
+
+use tenure_disk::Disk;
+use tenure_replica::data_dir::names::LOG_OWNER_PREFIX;
+use tenure_replica::{Identity, RecoveryError};
+
+use crate::error::StartError;
+
+/// Fails if the log is not the one that the last start of this member has used.
+pub(super) fn check(log: &impl Disk, identity: Identity) -> Result<(), StartError> {
+    let path = log.path_of("").display().to_string();
+    let why = match find(log).map_err(failed(log))?.as_deref().and_then(parse) {
+        Some((directory_id, _)) if directory_id != identity.directory_id => format!(
+            "the log in {path} belongs to another data directory. Give this member's own --wal-dir; after a restore, the one that \
+             was given to `snapshot restore`"
+        ),
+        Some((_, boot)) if boot < identity.boot => format!(
+            "the log in {path} is an old copy: this member has run with another one since. Give the --wal-dir of its last start"
+        ),
+        _ => return Ok(()),
+    };
+    Err(RecoveryError::Mismatch(why).into())
+}
+
+/// Records a start, before the identity does. Durable when it returns.
+pub(super) fn record(log: &impl Disk, directory_id: u64, boot: u64) -> Result<(), StartError> {
+    let name = format!("{LOG_OWNER_PREFIX}{directory_id:016x}-{boot}");
+    let recorded = find(log).and_then(|former| match former {
+        Some(former) => log.rename(&former, &name),
+        None => log.create(&name).map(drop),
+    });
+    recorded.and_then(|()| log.sync_directory()).map_err(failed(log))
+}
+
+fn find(log: &impl Disk) -> io::Result<Option<String>> {
+    Ok(log.list()?.into_iter().find(|name| name.starts_with(LOG_OWNER_PREFIX)))
+}
+
+fn parse(name: &str) -> Option<(u64, u64)> {
+    let (directory_id, boot) = name.strip_prefix(LOG_OWNER_PREFIX)?.split_once('-')?;
+    Some((u64::from_str_radix(directory_id, 16).ok()?, boot.parse().ok()?))
+}
+
+fn failed(log: &impl Disk) -> impl FnOnce(io::Error) -> StartError {
+    let path = log.path_of("");
+    |source| StartError::File { op: "record the start in", path, source }
+}

@@ -1,0 +1,92 @@
+//! `tenure migrate`: the commands around a migration from etcd. The migration itself is `tenure serve` on etcd's data directory.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use tenure_migrate::{EtcdLock, Layout, MigrateError};
+
+/// The subcommands.
+#[derive(Debug, Subcommand)]
+pub(crate) enum MigrateCommand {
+    /// Tell whether a data directory of etcd can be taken over, and what that needs; nothing is written
+    Check {
+        #[command(flatten)]
+        directories: Directories,
+        /// The --max-learners of the member
+        #[arg(long, value_name = "COUNT", default_value_t = 1)]
+        max_learners: usize,
+    },
+    /// Write a data directory for etcd, with the same ids, from that of a stopped member
+    Export {
+        #[command(flatten)]
+        directories: Directories,
+        /// The new data directory, which must be empty or missing
+        #[arg(long, value_name = "DIR")]
+        output: PathBuf,
+        /// Write it for the member of this name [default: the one whose directory is read]
+        #[arg(long, value_name = "NAME")]
+        member: Option<String>,
+    },
+    /// Remove the files of etcd that a take-over has kept; the member may be running
+    Cleanup {
+        #[command(flatten)]
+        directories: Directories,
+    },
+}
+
+/// The directories of a member.
+#[derive(Debug, Args)]
+pub(crate) struct Directories {
+    /// The data directory
+    #[arg(value_name = "DIR")]
+    data_dir: PathBuf,
+    /// The --wal-dir of the member, if it has one
+    #[arg(long, value_name = "DIR")]
+    wal_dir: Option<PathBuf>,
+}
+
+impl Directories {
+    fn layout(&self) -> Layout {
+        Layout::new(&self.data_dir, self.wal_dir.as_deref())
+    }
+}
+
+pub(crate) fn main(command: &MigrateCommand) -> ExitCode {
+    match run(command) {
+        Ok(text) => {
+            print!("{text}");
+            ExitCode::SUCCESS
+        }
+        Err(error) => {
+            eprintln!("Error: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn run(command: &MigrateCommand) -> Result<String, MigrateError> {
+    Ok(match command {
+        MigrateCommand::Check { directories, max_learners } => {
+            let layout = directories.layout();
+            let is_running = matches!(EtcdLock::take(&layout), Err(MigrateError::Locked { .. }));
+            if is_running {
+                eprintln!(
+                    "etcd is running on this directory: its files change while they are read, so repeat a check that fails"
+                );
+            }
+            let report =
+                tenure_migrate::check(&layout, *max_learners, tenure_server::available_memory_bytes())?;
+            format!("{report}It can be taken over: stop etcd, and run `tenure serve` with the same flags.\n")
+        }
+        MigrateCommand::Export { directories: Directories { data_dir, wal_dir }, output, member } => {
+            tenure_migrate::export(data_dir, wal_dir.as_deref(), member.as_deref(), output)?.to_string()
+        }
+        MigrateCommand::Cleanup { directories } => {
+            format!(
+                "removed {} MiB of etcd's files\n",
+                directories.layout().remove_backups()?.div_ceil(1 << 20)
+            )
+        }
+    })
+}

@@ -1,0 +1,9 @@
+apiVersion: v2
+name: tenure
+description: A replicated, strictly serializable key-value store that speaks the etcd v3 API
+type: application
+version: 0.1.0
+appVersion: "0.1.0"
+# For the retention policy of the volumes.
+kubeVersion: ">=1.27.0-0"
+home: https://github.com/tenure-db/tenure

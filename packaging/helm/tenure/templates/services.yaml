@@ -1,0 +1,24 @@
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "tenure.name" . }}
+  labels: {{- include "tenure.labels" . | nindent 4 }}
+spec:
+  selector: {{- include "tenure.memberLabels" . | nindent 4 }}
+  ports:
+    - { name: client, port: {{ .Values.ports.client }}, targetPort: client }
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "tenure.name" . }}-headless
+  labels: {{- include "tenure.memberLabels" . | nindent 4 }}
+spec:
+  clusterIP: None
+  # Members must find each other to become ready.
+  publishNotReadyAddresses: true
+  selector: {{- include "tenure.memberLabels" . | nindent 4 }}
+  ports:
+    - { name: client, port: {{ .Values.ports.client }}, targetPort: client }
+    - { name: peer, port: {{ .Values.ports.peer }}, targetPort: peer }
+    - { name: metrics, port: {{ .Values.ports.metrics }}, targetPort: metrics }

@@ -1,0 +1,1 @@
+../../prometheus/tenure.rules.yml
