@@ -144,6 +144,7 @@ func (c *Cluster) mix(count int, compacts bool) {
 	root.UserAdd(soon(), "ann", "ann")
 	root.RoleAdd(soon(), "role0")
 	root.UserGrantRole(soon(), "ann", "role0")
+	root.RoleRevokePermission(soon(), "role0", "k0", "k5")
 	root.RoleGrantPermission(soon(), "role0", "k0", "k5", etcd.PermissionType(authpb.Permission_READWRITE))
 	for _, member := range c.members {
 		if member.isRunning() {

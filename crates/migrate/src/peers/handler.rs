@@ -66,6 +66,10 @@ async fn respond(shared: Arc<Shared>, request: Request<Incoming>) -> Result<Resp
         (_, path) if path.starts_with("/raft") => {
             raft(&shared, request).await.unwrap_or_else(|(code, why)| error(code, &why))
         }
+        // From a member that has not noticed yet that its leader was replaced. It would take 404 for "no such lease", and tell its client.
+        (_, path) if path.starts_with("/leases") || path.starts_with("/members/promote") => {
+            error(StatusCode::SERVICE_UNAVAILABLE, "this member is not etcd's leader")
+        }
         _ => error(StatusCode::NOT_FOUND, "404 page not found"),
     };
     let headers = response.headers_mut();

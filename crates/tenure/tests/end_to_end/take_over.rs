@@ -218,4 +218,6 @@ async fn the_peer_port_tells_the_version_and_the_members() {
         let (status, body) = crate::http::get(port, path).await;
         assert!(status == 200 && body.contains(expected), "{body}");
     }
+    // etcd 3.7.3 takes 404 for the end of the lease whose renewal it has forwarded to its former leader.
+    assert_eq!(crate::http::get(port, "/leases").await.0, 503);
 }
