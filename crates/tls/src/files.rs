@@ -6,9 +6,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rustls::sign::{CertifiedKey, SigningKey};
-use x509_parser::pem::Pem;
 use x509_parser::prelude::{CertificateRevocationList, FromDer};
 
+use crate::pem::{self, Block};
 use crate::{Certificate, PublicKey, TlsError, private_key};
 
 /// The contents of a file.
@@ -17,26 +17,18 @@ pub fn read(file: &Path) -> Result<Vec<u8>, TlsError> {
 }
 
 /// The PEM blocks of a file. Text around them, in any encoding, is ignored.
-fn blocks(file: &Path, bytes: &[u8]) -> Result<Vec<Pem>, TlsError> {
+fn blocks(file: &Path, bytes: &[u8]) -> Result<Vec<Block>, TlsError> {
     let text = String::from_utf8_lossy(bytes);
     if text.contains("Proc-Type: 4,ENCRYPTED") || text.contains("BEGIN ENCRYPTED PRIVATE KEY") {
         return Err(TlsError::new(file, &"the key in it is encrypted with a password"));
     }
-    let mut blocks = Vec::new();
-    for (start, begin) in text.match_indices("-----BEGIN ") {
-        let invalid =
-            |why: &dyn std::fmt::Display| TlsError::new(file, &format!("it is not valid PEM ({why})"));
-        let Some(block) = Pem::iter_from_buffer(text[start..].as_bytes()).next() else { continue };
-        // The library keeps only the first word of a label.
-        let label = text[start + begin.len()..].split("-----").next().unwrap_or_default().to_owned();
-        blocks.push(Pem { label, ..block.map_err(|error| invalid(&error))? });
-    }
-    Ok(blocks)
+    Ok(pem::blocks(&text))
 }
 
 /// All certificates of a file, at least one.
 pub(crate) fn certificates(file: &Path) -> Result<Vec<Certificate>, TlsError> {
-    let blocks = blocks(file, &read(file)?)?.into_iter().filter(|block| block.label == "CERTIFICATE");
+    let is_certificate = |block: &Block| matches!(block.label.as_str(), "CERTIFICATE" | "X509 CERTIFICATE");
+    let blocks = blocks(file, &read(file)?)?.into_iter().filter(is_certificate);
     let all: Result<Vec<_>, _> = blocks.map(|block| Certificate::parse(&block.contents)).collect();
     let all = all.map_err(|why| TlsError::new(file, &why))?;
     if all.is_empty() { Err(TlsError::new(file, &"there is no PEM certificate in it")) } else { Ok(all) }
@@ -54,7 +46,7 @@ pub fn read_private_key(file: &Path) -> Result<(Arc<dyn SigningKey>, PublicKey),
 
 /// The first public key in a file: by itself, or in a certificate.
 pub fn read_public_key(file: &Path) -> Result<PublicKey, TlsError> {
-    let parse = |block: &Pem| match block.label.as_str() {
+    let parse = |block: &Block| match block.label.as_str() {
         "CERTIFICATE" => Some(Certificate::parse(&block.contents).and_then(|certificate| certificate.key)),
         "PUBLIC KEY" | "RSA PUBLIC KEY" => Some(
             PublicKey::parse(&block.contents)
@@ -105,10 +97,10 @@ pub fn revoked_serial_numbers(file: &Path) -> Result<BTreeSet<Vec<u8>>, TlsError
         text.push(if len == 1 { byte } else { b'\n' });
         rest = &rest[len..];
     }
-    for block in blocks(file, &text)?.iter().filter(|block| block.label == "X509 CRL") {
-        add(&block.contents)?;
-    }
-    if count == 0 {
+    let text = String::from_utf8_lossy(&text).replace("-----BEGIN ", "\n-----BEGIN ");
+    let lists: Vec<_> = pem::blocks(&text).into_iter().filter(|block| block.label == "X509 CRL").collect();
+    lists.iter().try_for_each(|list| add(&list.contents).map(drop))?;
+    if count == 0 || lists.len() < text.matches("-----BEGIN X509 CRL").count() {
         return Err(invalid());
     }
     Ok(numbers)

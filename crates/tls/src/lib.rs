@@ -9,6 +9,7 @@ mod chain;
 pub mod ecdsa;
 mod files;
 mod names;
+mod pem;
 mod private_key;
 mod public_key;
 mod verifier;

@@ -1,0 +1,60 @@
+//! PEM blocks, found as by Go. Operators retire a CA in a bundle by commenting out its first line, so no other block may count.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+
+/// A block of a PEM file.
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) struct Block {
+    pub(crate) label: String,
+    pub(crate) contents: Vec<u8>,
+}
+
+/// The well-formed blocks of a text. Everything else is skipped, and so are headers.
+pub(crate) fn blocks(text: &str) -> Vec<Block> {
+    let (mut blocks, mut open) = (Vec::new(), None::<(&str, String)>);
+    for line in text.lines().map(str::trim_end) {
+        let label_after = |prefix| line.strip_prefix(prefix)?.strip_suffix("-----");
+        if let Some(label) = label_after("-----BEGIN ") {
+            open = Some((label, String::new()));
+        } else if line.starts_with("-----END ") {
+            if let Some((label, body)) = open.take()
+                && label_after("-----END ") == Some(label)
+                && let Ok(contents) = STANDARD.decode(body)
+            {
+                blocks.push(Block { label: label.to_owned(), contents });
+            }
+        } else if let Some((_, body)) = &mut open
+            && !(body.is_empty() && line.contains(':'))
+        {
+            body.extend(line.split([' ', '\t']));
+        }
+    }
+    blocks
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// etcd 3.7.3 trusts a second CA in the same cases.
+    #[test]
+    fn a_block_counts_if_it_does_for_go() {
+        let block = "-----BEGIN A B-----\nYW\nJj\n-----END A B-----\n";
+        let expected = Block { label: "A B".to_owned(), contents: b"abc".to_vec() };
+        for (second, count) in [
+            (format!("text\n{block}"), 2),
+            (block.replace('\n', " \r\n"), 2),
+            (block.replace("\nYW", "\nComment: x\n\n YW"), 2),
+            (format!("{}\n{block}", &block[..22]), 2),
+            (format!("#{block}"), 1),
+            (format!(" {block}"), 1),
+            (block.replace('\n', "\n# "), 1),
+            (block.replace("END A", "END C"), 1),
+            (block[..22].to_owned(), 1),
+        ] {
+            let found = blocks(&format!("{block}{second}"));
+            assert!(found.len() == count && found.iter().all(|it| *it == expected), "{second}");
+        }
+    }
+}
