@@ -10,8 +10,8 @@ use super::users::caller::Caller;
 use super::users::permissions::{Permissions, Spans};
 use super::users::rejection::UserRejection;
 use crate::{
-    ClusterCommand, Command, DeleteRangeRequest, KeyCommand, LeaseCommand, PutRequest, Rejection, RequestOp,
-    SessionCommand, TxnRequest,
+    ClusterCommand, Command, DeleteRangeRequest, KeyCommand, KeyResponse, KeyValue, LeaseCommand, PutRequest,
+    Rejection, RequestOp, ResponseOp, SessionCommand, TxnRequest, TxnResponse,
 };
 
 /// What a request does, besides executing a command.
@@ -93,6 +93,21 @@ impl Tables {
                 .map_err(Rejection::User)?;
         }
         Ok(())
+    }
+
+    /// Whether a caller may read the keys in a response that its session has kept. The request that repeats the serial number may be
+    /// another one, and the user may have lost a role since, or be a new one of the same name.
+    pub(crate) fn permit_kept_response(
+        &self,
+        caller: Option<&Caller>,
+        response: &KeyResponse,
+    ) -> Result<(), Rejection> {
+        self.authorize(caller, false, |authorizer| match response {
+            KeyResponse::Put(response) => authorizer.pairs(response.prev_kv.as_slice()),
+            KeyResponse::DeleteRange(response) => authorizer.pairs(&response.prev_kvs),
+            KeyResponse::Txn(response) => authorizer.txn_response(response),
+            KeyResponse::Compact => Ok(()),
+        })
     }
 
     /// Whether etcd executes an entry of its log for any user. It has authorized the request before that, if at all.
@@ -202,6 +217,20 @@ impl Authorizer<'_> {
             RequestOp::DeleteRange(request) => self.delete_range(request),
             RequestOp::Txn(request) => self.txn(request),
             RequestOp::Unset => Ok(()),
+        })
+    }
+
+    fn pairs(&self, pairs: &[KeyValue]) -> Verdict {
+        pairs.iter().try_for_each(|pair| self.reads(&pair.key, &[]))
+    }
+
+    fn txn_response(&self, response: &TxnResponse) -> Verdict {
+        response.responses.iter().try_for_each(|operation| match operation {
+            ResponseOp::Range(response) => self.pairs(&response.kvs),
+            ResponseOp::Put(response) => self.pairs(response.prev_kv.as_slice()),
+            ResponseOp::DeleteRange(response) => self.pairs(&response.prev_kvs),
+            ResponseOp::Txn(response) => self.txn_response(response),
+            ResponseOp::Later(_) => unreachable!("a kept response is complete"),
         })
     }
 

@@ -186,6 +186,9 @@ impl Tables {
         }
         let is_over_quota = applying.space_bytes.is_none();
         if let Some((revision, response)) = self.sessions.response_to(*session, *serial, is_over_quota)? {
+            if let Ok(Response::Keys(response)) = &response {
+                self.permit_kept_response(caller, response)?;
+            }
             applying.done_at = Some(revision);
             return response;
         }

@@ -343,6 +343,27 @@ fn a_session_belongs_to_the_user_who_began_it() {
     }
 }
 
+#[test]
+fn a_kept_response_needs_the_right_to_read_its_keys() {
+    let mut cluster = Cluster::with_ann(&[("rw", "b", "")]);
+    let once = |serial, command| {
+        Command::Sessions(SessionCommand { session: 7, serial, command: Box::new(command) })
+    };
+    cluster.as_ann(Command::Leases(LeaseCommand::Grant { id: 7, ttl_s: 9 })).unwrap();
+    let reading = || PutRequest { prev_kv: true, ..put("b") };
+    let doing = |operation| TxnRequest { success: vec![operation], ..TxnRequest::default() };
+    let nested = Command::txn(doing(RequestOp::Txn(doing(RequestOp::Put(reading())))));
+    for (serial, command) in [(1, Command::put(put("b"))), (2, Command::put(reading())), (3, nested)] {
+        assert_eq!(cluster.as_ann(once(serial, command)), ALLOWED);
+    }
+    let repeat = |cluster: &mut Cluster| {
+        [1, 2, 3].map(|serial| cluster.as_ann(once(serial, Command::txn(TxnRequest::default()))))
+    };
+    assert_eq!(repeat(&mut cluster), [ALLOWED; 3]);
+    cluster.change(grant("w", "b", "")).unwrap();
+    assert_eq!(repeat(&mut cluster), [ALLOWED, DENIED, DENIED]);
+}
+
 /// etcd 3.7.3 refuses them with "revision of auth store is old", too.
 #[test]
 fn a_token_of_an_earlier_auth_revision_does_nothing_with_a_lease_that_has_keys() {
