@@ -34,7 +34,10 @@ enum Place {
 impl Dialer {
     /// For connections with this ALPN protocol: `h2`, or `http/1.1`.
     pub fn new(options: &Options, endpoint: &str, protocol: &[u8]) -> Result<Dialer, String> {
-        let (place, is_encrypted) = place(endpoint, options.tls.is_wanted())?;
+        // As in etcd's client, the first endpoint decides for those without a scheme.
+        let is_first_encrypted =
+            options.endpoints.first().is_some_and(|first| matches!(place(first, false), Ok((_, true))));
+        let (place, is_encrypted) = place(endpoint, options.tls.is_wanted() || is_first_encrypted)?;
         if !is_encrypted {
             return Ok(Dialer { place, tls: None });
         }
