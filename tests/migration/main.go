@@ -24,6 +24,7 @@ var scenarios = []struct {
 	{"pause", "the same after a rolling restart of etcd, whose longest write pause is the reference", pause},
 	{"following", "both execute the same random requests, and Tenure catches up by a snapshot", following},
 	{"learner", "Tenure joins as a learner, is promoted, and is replaced by an etcd again", learner},
+	{"retreat", "two of three members are replaced, and then replaced by etcd again", retreat},
 	{"longest-log", "the leader dies, and only Tenure has its last entries", longestLog},
 	{"kills", "a rolling migration in random order, with kills at random times", kills},
 	{"export", "a cluster goes back to etcd after the switch", export},

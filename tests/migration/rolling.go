@@ -4,10 +4,16 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"slices"
 	"strings"
 	"syscall"
 	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/metadata"
 )
 
 // shuffled are the members in a random order.
@@ -66,7 +72,21 @@ func following(c *Cluster) {
 	c.agree()
 	first.awaitLog("HashKV matches")
 
-	// One token is good at all members, and a lease lives by renewals at Tenure and ends without.
+	// One token is good at all members.
+	for _, issuer := range c.members {
+		if !c.hasUsers {
+			break
+		}
+		token := must(c.connect(issuer).Authenticate(soon(), "root", "root")).Token
+		c.agree()
+		for _, member := range c.members {
+			connection := must(grpc.NewClient(strings.TrimPrefix(member.client, "http://"), grpc.WithTransportCredentials(insecure.NewCredentials())))
+			must(pb.NewKVClient(connection).Range(metadata.AppendToOutgoingContext(soon(), "token", token), &pb.RangeRequest{Key: []byte("k")}))
+			connection.Close()
+		}
+	}
+
+	// A lease lives by renewals at Tenure, and ends without.
 	client := c.connect(first)
 	lease := must(client.Grant(soon(), 3)).ID
 	for range 10 {
@@ -161,6 +181,32 @@ func learner(c *Cluster) {
 	member.wait()
 	member.awaitLog("permanently removed")
 	c.members = c.others(member)
+	c.agree()
+}
+
+// retreat needs three members.
+func retreat(c *Cluster) {
+	c.begin()
+	load, leader := c.startLoad(10), c.leader()
+	replaced := c.others(leader)
+	for _, member := range replaced {
+		member.replace(true)
+	}
+	for _, member := range replaced {
+		id := must(c.connect(member).Get(soon(), "ready")).Header.MemberId
+		member.stop(syscall.SIGTERM)
+		said, _ := exec.Command(tenure(), "migrate", "export", member.dataDir, "--output", c.path("early")).CombinedOutput()
+		check(strings.Contains(string(said), "has not switched"), "an export before the switch: %s", said)
+		eventually("the removal", func() error {
+			_, err := c.connect(leader).MemberRemove(soon(), id)
+			return err
+		})
+		c.members = c.others(member)
+		added, _ := c.join(leader, false, false)
+		added.awaitReady()
+	}
+	load.client.SetEndpoints(leader.client)
+	load.finish()
 	c.agree()
 }
 

@@ -17,7 +17,8 @@ pub enum MigrateError {
     /// A file of etcd is missing or damaged.
     #[error(
         "{path}: {why}. etcd's files are unchanged. If the cluster has a quorum without this member, remove it with `member \
-         remove`, empty its data directory and add it again; otherwise restore a snapshot"
+         remove`, empty its data directory and add it again. Otherwise try etcd on a copy, since it can \
+         rebuild a database from a complete WAL, or restore a snapshot"
     )]
     Damaged {
         /// The file, or its directory.

@@ -11,6 +11,7 @@ use super::layout::Layout;
 use super::source::{Database, Source};
 use crate::error::{MigrateError, damaged, failed};
 use crate::format::members::{Members, hex};
+use crate::format::wal::End;
 
 /// What a member reserves besides its state: two segments of the log, and the headroom of a checkpoint.
 const RESERVE_BYTES: u64 = 192 << 20;
@@ -59,13 +60,25 @@ pub(super) fn load(
     let machine = load_database(&source.database, source.snapshot.last_included, memory_budget_bytes)?;
     let store = machine.store();
     let disk_bytes = store.size_bytes() + RESERVE_BYTES;
-    let free_bytes = free_bytes(&layout.snap_dir())?;
-    if free_bytes < disk_bytes {
-        return Err(MigrateError::NoSpace { path: layout.snap_dir(), needed_bytes: disk_bytes, free_bytes });
+    for (path, needed_bytes) in
+        [(layout.snap_dir(), disk_bytes), (layout.log_dir().to_owned(), RESERVE_BYTES)]
+    {
+        let free_bytes = free_bytes(&path)?;
+        if free_bytes < needed_bytes {
+            return Err(MigrateError::NoSpace { path, needed_bytes, free_bytes });
+        }
     }
     let warnings = [
         (source.has_v2_keys, "keys of the v2 API are not taken over; they stay in etcd's files"),
-        (source.is_torn, "the WAL ends in an interrupted write, which was not acknowledged and is left out"),
+        (
+            matches!(source.end, End::Torn(_)),
+            "the WAL ends in an interrupted write, which was not acknowledged and is left out",
+        ),
+        (
+            matches!(source.end, End::Gap(_)),
+            "the WAL has a gap, and what follows it is left out, as by etcd. Unless a power loss has interrupted a write, the disk \
+             has lost entries that may have been acknowledged: replace this member if the cluster has a quorum without it",
+        ),
         (
             source.database.is_old(),
             "Tenure cannot follow etcd 3.4: stop all members before you start Tenure on any",

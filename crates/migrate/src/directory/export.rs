@@ -57,7 +57,14 @@ pub fn export(
         return refused(format!("{} is not empty", output.display()));
     }
     let options = Options { log_dir: wal_dir.map(Path::to_owned), ..Options::new("export", data_dir, "") };
-    let Stopped { identity, state, configuration, .. } = read_stopped(&options, Kv::default())?;
+    let Stopped { identity, state, configuration, follows_predecessor, .. } =
+        read_stopped(&options, Kv::default())?;
+    if follows_predecessor {
+        // Its term would depose the leader of the etcd members that are left.
+        let why = "this member has not switched to Tenure's protocol. If etcd still leads, remove the member and add an etcd in its \
+                   place; otherwise let it catch up first";
+        return refused(why.to_owned());
+    }
     if configuration.is_joint() {
         return refused(
             "a membership change is in progress: start the cluster, and let it finish".to_owned(),

@@ -35,8 +35,8 @@ pub(crate) struct Source {
     /// The entries after it.
     pub(crate) log: InheritedLog,
     pub(crate) has_v2_keys: bool,
-    /// Whether the WAL ends in a write that was interrupted.
-    pub(crate) is_torn: bool,
+    /// How the WAL ends.
+    pub(crate) end: End,
 }
 
 /// What a database says of itself.
@@ -168,7 +168,7 @@ impl Source {
             removed: Vec::new(),
             log: InheritedLog { hard_state, entries: Vec::new() },
             has_v2_keys: store.has_keys,
-            is_torn: end != End::Clean,
+            end,
             database,
         };
         source.take_entries(entries, store.members, outline.state.commit, max_learners)?;

@@ -14,7 +14,7 @@ mod verify;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tenure_kv::Kv;
@@ -91,6 +91,7 @@ struct Shared {
     /// For the members at `/members`; set when the member runs. It must not keep the member alive.
     members: OnceLock<watch::Receiver<Vec<tenure_runtime::ClusterMember>>>,
     stranded: Mutex<LogThrottle>,
+    started: Instant,
 }
 
 impl Shared {
@@ -130,6 +131,7 @@ impl Migration {
             restart: Notify::new(),
             members: OnceLock::new(),
             stranded: Mutex::default(),
+            started: Instant::now(),
         });
         recovered.serve_http(handler::new(shared.clone()));
         if is_following {

@@ -85,7 +85,11 @@ impl Reader {
 
 /// The body of a stream that an etcd has requested. It ends at the switch. etcd also requests one for appends alone, and takes a
 /// member for inactive without it: that one has no `peer`, and stays idle.
+///
+/// etcd's own stream of appends to the replaced member breaks some time after this one has started. etcd then takes this member for
+/// inactive, and refuses to add members, until a stream is opened again. So the idle one ends, at intervals that grow.
 pub(super) fn body(shared: Arc<Shared>, peer: Option<NodeId>) -> Body {
+    let max_age = if peer.is_some() { Duration::MAX } else { shared.started.elapsed() * 3 / 2 };
     let (sender, queue) = mpsc::channel(MAX_QUEUED);
     let (idle, kept) = if let Some(peer) = peer {
         let mut streams = lock(&shared.streams);
@@ -97,10 +101,11 @@ pub(super) fn body(shared: Arc<Shared>, peer: Option<NodeId>) -> Body {
     };
     Body::from_stream(stream::unfold(
         (queue, shared, idle, kept),
-        |(mut queue, shared, idle, kept)| async move {
+        move |(mut queue, shared, idle, kept)| async move {
             let bytes =
                 timeout(SILENCE_TIMEOUT / 4, queue.recv()).await.unwrap_or_else(|_| Some(idle.clone()))?;
-            shared.is_following().then_some((Ok::<_, Infallible>(bytes), (queue, shared, idle, kept)))
+            let goes_on = shared.is_following() && shared.started.elapsed() < max_age;
+            goes_on.then_some((Ok::<_, Infallible>(bytes), (queue, shared, idle, kept)))
         },
     ))
 }

@@ -63,6 +63,8 @@ impl Tokens {
                     let median = *times.select_nth_unstable(MAX_TOKENS / 2).1;
                     tokens.retain(|_, token| token.used_at > median);
                 }
+                // etcd names the entry that it has applied last.
+                let index = Index(index.0 - 1);
                 tokens.insert(prefix, Token { index, user, used_at: Instant::now() });
                 self.logins.send_replace(());
             }
@@ -80,13 +82,11 @@ impl Tokens {
         }
     }
 
-    /// The user of a token, which counts as used.
+    /// The user of a token, which counts as used. The index is no secret, and only tells etcd how long to wait.
     pub(super) fn user_of(&self, text: &str) -> Option<String> {
-        let (prefix, index) = text.split_once('.')?;
+        let (prefix, _) = text.split_once('.')?;
         let mut tokens = lock(&self.by_prefix);
-        let token = tokens
-            .get_mut(prefix)
-            .filter(|it| index == it.index.to_string() && it.used_at.elapsed() <= self.ttl)?;
+        let token = tokens.get_mut(prefix).filter(|it| it.used_at.elapsed() <= self.ttl)?;
         token.used_at = Instant::now();
         Some(token.user.clone())
     }
@@ -102,8 +102,8 @@ mod tests {
         for (index, user) in [(5, "ann"), (6, "bob"), (7, "eve")] {
             tokens.apply(Index(index), TokenEvent::Login { user: user.into(), prefix: user.to_uppercase() });
         }
-        assert_eq!(tokens.made("ANN").await, "ANN.5");
-        assert_eq!([tokens.user_of("ANN.5"), tokens.user_of("ANN.6")], [Some("ann".into()), None]);
+        assert_eq!(tokens.made("ANN").await, "ANN.4");
+        assert_eq!([tokens.user_of("ANN.5"), tokens.user_of("AN.5")], [Some("ann".into()), None]);
         tokens.apply(Index(8), TokenEvent::Logout(Some("ann".into())));
         for _ in 0..2 {
             tokio::time::advance(Duration::from_secs(6)).await;

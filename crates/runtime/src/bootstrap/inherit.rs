@@ -63,6 +63,8 @@ pub struct Stopped<M> {
     pub configuration: Configuration,
     /// The last entry.
     pub last: EntryId,
+    /// Whether that is still an entry of the predecessor.
+    pub follows_predecessor: bool,
 }
 
 /// Reads the data directory of a member that does not run. `machine` is in its initial state.
@@ -88,7 +90,9 @@ pub fn read_stopped<M: StateMachine>(options: &Options, machine: M) -> Result<St
     let mut recovery = recover(&start, &mut state, directories.log_disk()?, directories.checkpoint_disk()?)?;
     let (configuration, last) = (recovery.configuration().clone(), recovery.last());
     recovery.apply_log(&mut state)?;
-    Ok(Stopped { identity, state, configuration, last })
+    let follows_predecessor =
+        super::markers::initial_state(&disk)? == INHERITED_STATE && last.term < tenure_raft::Term::FENCE;
+    Ok(Stopped { identity, state, configuration, last, follows_predecessor })
 }
 
 fn member_disk(options: &Options) -> Result<RealDisk, StartError> {
