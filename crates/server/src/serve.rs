@@ -9,7 +9,7 @@ use tenure_etcd::{OnLogLevel, RestoreOptions, Scope, VERSION};
 use tenure_kv::Kv;
 use tenure_migrate::{EtcdLock, Migration, Settings};
 use tenure_net::Url;
-use tenure_net::tls::Tls;
+use tenure_net::tls::{Tls, TlsSettings};
 use tenure_runtime::{Recovered, StartError};
 use tenure_service::admission::fd_budget::FdBudget;
 use tenure_service::{Jwt, OnPhase, Phase, Running};
@@ -73,7 +73,10 @@ async fn run_once(
     let http_urls = config.listen_client_http_urls.iter().chain(&config.listen_metrics_urls);
     let is_encrypted = config.listen_client_urls.iter().chain(http_urls).any(Url::is_encrypted);
     let client_tls = if is_encrypted {
-        Some(Tls::for_urls(&config.client_tls, &config.tls_protocol, &config.listen_client_urls)?)
+        // Where etcd keeps it. Scripts read it there, and clients may have been told to trust it.
+        let self_signed_dir = Some(config.data_dir.join("fixtures/client"));
+        let settings = TlsSettings { self_signed_dir, ..config.client_tls.clone() };
+        Some(Tls::for_urls(&settings, &config.tls_protocol, &config.listen_client_urls)?)
     } else {
         None
     };

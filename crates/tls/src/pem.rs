@@ -33,6 +33,12 @@ pub(crate) fn blocks(text: &str) -> Vec<Block> {
     blocks
 }
 
+/// A PEM block with this label and these contents.
+pub fn to_pem(label: &str, contents: &[u8]) -> String {
+    let lines: Vec<_> = contents.chunks(48).map(|line| STANDARD.encode(line)).collect();
+    format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", lines.join("\n"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -77,7 +77,10 @@ impl Tls {
         if settings.is_empty() && protocol.provider().is_err() {
             protocol = TlsProtocol::default();
         }
-        let self_signed = settings.is_automatic().then(|| files::self_signed(hosts)).transpose()?;
+        let self_signed = settings
+            .is_automatic()
+            .then(|| files::self_signed(hosts, settings.self_signed_dir.as_deref()))
+            .transpose()?;
         let stamps = stamps(&settings);
         let contents = Arc::new(Contents::read(&settings, &protocol, self_signed.as_ref())?);
         Ok(Tls {

@@ -41,6 +41,8 @@ pub struct TlsSettings {
     pub offers_http2: bool,
     /// Without a certificate, one is made up that nobody can check.
     pub makes_up_certificate: bool,
+    /// Where that certificate is kept, as `cert.pem` and `key.pem`. Without a directory, each start makes a new one.
+    pub self_signed_dir: Option<PathBuf>,
 }
 
 /// What both ports have in common.

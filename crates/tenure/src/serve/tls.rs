@@ -120,6 +120,7 @@ impl TlsArguments {
             checks_address: false,
             offers_http2: true,
             makes_up_certificate: self.auto_tls,
+            self_signed_dir: None,
         }
     }
 
@@ -139,6 +140,7 @@ impl TlsArguments {
             checks_address: !self.peer_skip_client_san_verification,
             offers_http2: false,
             makes_up_certificate: self.peer_auto_tls,
+            self_signed_dir: None,
         }
     }
 

@@ -249,6 +249,15 @@ async fn a_cluster_can_make_up_its_certificates_and_who_speaks_plainly_gets_no_r
     assert_eq!(run(port, &["put", "a", "1"], &any).await.as_deref(), Ok("OK\n"));
     let error = run(port, &["get", "a"], &[]).await.expect_err("nobody vouches for it");
     assert!(error.contains("--cacert"), "{error}");
+    // It stays where etcd keeps it.
+    let kept = cluster.members[2].data_dir.join("fixtures/client/cert.pem");
+    let (trusting, before) =
+        (["--cacert".to_owned(), kept.display().to_string()], fs::read(&kept).expect("a file"));
+    cluster.members[2].kill();
+    let command = encrypted(&cluster, 2, &flags);
+    cluster.members[2].launch(command);
+    eventually("it serves", async || run(port, &["get", "a"], &trusting).await.ok()).await;
+    assert_eq!(fs::read(&kept).expect("a file"), before);
     let mut plain = TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
     tokio::io::AsyncWriteExt::write_all(&mut plain, b"GET /health HTTP/1.1\r\n\r\n").await.expect("it reads");
     let mut response = Vec::new();
