@@ -27,6 +27,7 @@ type Cluster struct {
 	hasWalDir          bool
 	flags              []string
 	members            []*Member
+	added              int
 	random             *rand.Rand
 	clients            []*etcd.Client
 }
@@ -79,7 +80,8 @@ func (c *Cluster) addMember() *Member {
 	if err != nil {
 		base = 25700
 	}
-	number, scheme := len(c.members), "http"
+	number, scheme := c.added, "http"
+	c.added++
 	if c.secure {
 		scheme = "https"
 	}

@@ -17,18 +17,15 @@ pub fn read(file: &Path) -> Result<Vec<u8>, TlsError> {
 }
 
 /// The PEM blocks of a file. Text around them, in any encoding, is ignored.
-fn blocks(file: &Path, bytes: &[u8]) -> Result<Vec<Block>, TlsError> {
-    let text = String::from_utf8_lossy(bytes);
-    if text.contains("Proc-Type: 4,ENCRYPTED") || text.contains("BEGIN ENCRYPTED PRIVATE KEY") {
-        return Err(TlsError::new(file, &"the key in it is encrypted with a password"));
-    }
-    Ok(pem::blocks(&text))
+fn blocks(file: &Path) -> Result<Vec<Block>, TlsError> {
+    Ok(pem::blocks(&String::from_utf8_lossy(&read(file)?)))
 }
 
 /// All certificates of a file, at least one.
 pub(crate) fn certificates(file: &Path) -> Result<Vec<Certificate>, TlsError> {
-    let is_certificate = |block: &Block| matches!(block.label.as_str(), "CERTIFICATE" | "X509 CERTIFICATE");
-    let blocks = blocks(file, &read(file)?)?.into_iter().filter(is_certificate);
+    // Also `X509 CERTIFICATE` and `TRUSTED CERTIFICATE`. One with trust settings is invalid, as for etcd.
+    let is_certificate = |block: &Block| block.label.ends_with("CERTIFICATE");
+    let blocks = blocks(file)?.into_iter().filter(is_certificate);
     let all: Result<Vec<_>, _> = blocks.map(|block| Certificate::parse(&block.contents)).collect();
     let all = all.map_err(|why| TlsError::new(file, &why))?;
     if all.is_empty() { Err(TlsError::new(file, &"there is no PEM certificate in it")) } else { Ok(all) }
@@ -36,10 +33,15 @@ pub(crate) fn certificates(file: &Path) -> Result<Vec<Certificate>, TlsError> {
 
 /// The first private key in a file, and its public half.
 pub fn read_private_key(file: &Path) -> Result<(Arc<dyn SigningKey>, PublicKey), TlsError> {
-    let block = blocks(file, &read(file)?)?.into_iter().find(|block| block.label.ends_with("PRIVATE KEY"));
+    let text = String::from_utf8_lossy(&read(file)?).into_owned();
+    let block = pem::blocks(&text).into_iter().find(|block| block.label.ends_with("PRIVATE KEY"));
     let block = block.ok_or_else(|| TlsError::new(file, &"there is no PEM private key in it"))?;
-    let unsupported = "the key is invalid, or none of RSA, P-256, P-384, P-521 and Ed25519";
-    let key = private_key::load(&block.contents).ok_or_else(|| TlsError::new(file, &unsupported))?;
+    let why = if text.contains("Proc-Type: 4,ENCRYPTED") || block.label.starts_with("ENCRYPTED") {
+        "the key in it is encrypted with a password"
+    } else {
+        "the key is invalid, or none of RSA with two primes, P-256, P-384, P-521 and Ed25519"
+    };
+    let key = private_key::load(&block.contents).ok_or_else(|| TlsError::new(file, &why))?;
     let public = PublicKey::parse(&key.public_key().expect("all our keys have one"));
     Ok((key, public.map_err(|why| TlsError::new(file, &why))?))
 }
@@ -54,7 +56,7 @@ pub fn read_public_key(file: &Path) -> Result<PublicKey, TlsError> {
         ),
         _ => None,
     };
-    let key = blocks(file, &read(file)?)?.iter().find_map(parse);
+    let key = blocks(file)?.iter().find_map(parse);
     key.unwrap_or_else(|| Err("there is no PEM public key in it".to_owned()))
         .map_err(|why| TlsError::new(file, &why))
 }
@@ -104,4 +106,22 @@ pub fn revoked_serial_numbers(file: &Path) -> Result<BTreeSet<Vec<u8>>, TlsError
         return Err(invalid());
     }
     Ok(numbers)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What `openssl pkcs12` and `openssl x509 -trustout` write. etcd 3.7.3 takes both.
+    #[test]
+    fn a_certificate_may_be_labelled_as_trusted_and_stand_beside_an_encrypted_key() {
+        let der = rcgen::generate_simple_self_signed([]).expect("a certificate").cert.der().to_vec();
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        let text = pem::to_pem("TRUSTED CERTIFICATE", &der) + &pem::to_pem("ENCRYPTED PRIVATE KEY", b"key");
+        fs::write(&file, text).expect("a file");
+        assert_eq!(certificates(file.path()).expect("it is valid")[0].der, der);
+        assert!(
+            read_private_key(file.path()).is_err_and(|error| error.to_string().contains("with a password"))
+        );
+    }
 }

@@ -13,7 +13,7 @@ pub(crate) struct Block {
 /// The well-formed blocks of a text. Everything else is skipped, and so are headers.
 pub(crate) fn blocks(text: &str) -> Vec<Block> {
     let (mut blocks, mut open) = (Vec::new(), None::<(&str, String)>);
-    for line in text.lines().map(str::trim_end) {
+    for line in text.lines().map(|line| line.trim_end_matches([' ', '\t'])) {
         let label_after = |prefix| line.strip_prefix(prefix)?.strip_suffix("-----");
         if let Some(label) = label_after("-----BEGIN ") {
             open = Some((label, String::new()));
@@ -53,6 +53,7 @@ mod tests {
             (block.replace('\n', " \r\n"), 2),
             (block.replace("\nYW", "\nComment: x\n\n YW"), 2),
             (format!("{}\n{block}", &block[..22]), 2),
+            (block.replace('\n', "\r\r\n"), 1),
             (format!("#{block}"), 1),
             (format!(" {block}"), 1),
             (block.replace('\n', "\n# "), 1),
