@@ -58,6 +58,18 @@ async function reach(page, element) {
   }
 }
 
+test('znodes can be browsed', async (t) => {
+  const zk = (...args) => execFileSync(BINARY, ['zk', '--server', `127.0.0.1:${PORT + 6}`, ...args]);
+  zk('create', '/app');
+  zk('create', '/app/colour', '<b>blue</b>');
+  const page = await open(t);
+  const znodes = page.getByRole('region', { name: 'Znodes' });
+  for (const name of ['Browse', 'app', 'colour']) await button(znodes, name).click();
+  await znodes.getByText('<b>blue</b>').waitFor();
+  await znodes.getByText('6 znodes').waitFor();
+  if (process.env.SHOTS) await page.screenshot({ path: join(process.env.SHOTS, 'znodes.png'), fullPage: true });
+});
+
 test('it shows the leader and all members', async (t) => {
   const page = await open(t);
   const name = await leader(page);

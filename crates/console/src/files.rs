@@ -11,6 +11,7 @@ const FILES: &[(&str, &str)] = files!(
     "console/api.js" "console/bytes.js" "console/changes.js" "console/claims.js" "console/cluster.js" "console/dialog.js"
     "console/diff.js" "console/history.js" "console/keys.js" "console/live.js" "console/main.js" "console/members.js"
     "console/metrics.js" "console/overview.js" "console/rights.js" "console/rows.js" "console/tree.js" "console/value.js"
+    "console/znodes.js"
 );
 
 /// The content type and the content of a file. The page itself has the empty name.

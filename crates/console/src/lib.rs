@@ -29,6 +29,7 @@ use tenure_ctl::stdout::tell;
 use tokio::net::TcpListener;
 
 use self::cluster::Cluster;
+pub use self::server::ReadZnode;
 
 const USUAL_PORT: u16 = 22334;
 const SECRET_BYTES: usize = 16;
@@ -44,7 +45,7 @@ pub struct ConsoleArguments {
 }
 
 /// Runs the command.
-pub fn main(arguments: ConsoleArguments) -> ExitCode {
+pub fn main(arguments: ConsoleArguments, znodes: ReadZnode) -> ExitCode {
     let ConsoleArguments { port, options } = arguments;
     // Prompt for a missing password now, not when the page is opened.
     let _ = options.credentials();
@@ -60,7 +61,7 @@ pub fn main(arguments: ConsoleArguments) -> ExitCode {
         runtime.block_on(async {
             let console = Console::open(options, endpoints, port).await?;
             tell(&format!("The console is at {} (Ctrl-C ends it)", console.address()));
-            console.serve().await
+            console.serve(znodes).await
         })
     });
     match result {
@@ -99,8 +100,8 @@ impl Console {
     }
 
     /// Serves until the process exits.
-    pub async fn serve(self) -> anyhow::Result<()> {
+    pub async fn serve(self, znodes: ReadZnode) -> anyhow::Result<()> {
         let Console { listener, port, secret, cluster } = self;
-        server::run(listener, port, &secret, cluster).await.context("the server failed")
+        server::run(listener, port, &secret, cluster, znodes).await.context("the server failed")
     }
 }

@@ -1,5 +1,6 @@
 //! The page's files, and its calls.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -20,11 +21,17 @@ const JSON: &str = "application/json";
 /// Values are bounded by a member's request size limit, and are larger in JSON.
 const MAX_REQUEST_BYTES: usize = 4 << 20;
 
+/// Reads the znode at a path for the page: an object with `data`, `stat`, `children` and `more`, or with `error`. The program
+/// supplies it, since the console knows nothing of ZooKeeper's protocol.
+pub type ReadZnode =
+    Box<dyn Fn(String) -> Pin<Box<dyn Future<Output = serde_json::Value> + Send>> + Send + Sync>;
+
 struct Server {
     names: OwnNames,
     /// The hash of the secret, so that the timing of a comparison reveals nothing.
     secret: Digest,
     cluster: Cluster,
+    znodes: ReadZnode,
 }
 
 /// Serves until the process exits.
@@ -33,10 +40,13 @@ pub(super) async fn run(
     port: u16,
     secret: &str,
     cluster: Cluster,
+    znodes: ReadZnode,
 ) -> std::io::Result<()> {
-    let server = Server { names: OwnNames::at(port), secret: digest(&SHA256, secret.as_bytes()), cluster };
+    let server =
+        Server { names: OwnNames::at(port), secret: digest(&SHA256, secret.as_bytes()), cluster, znodes };
     let router = Router::new()
         .route("/session", post(session))
+        .route("/znode", post(znode))
         .route("/cluster/{*call}", post(pass_on))
         .fallback(get(file))
         .layer(DefaultBodyLimit::max(MAX_REQUEST_BYTES))
@@ -59,6 +69,13 @@ async fn session(State(server): State<Arc<Server>>, headers: HeaderMap) -> Respo
         return refused();
     }
     respond(StatusCode::OK, JSON, server.cluster.describe().to_string())
+}
+
+async fn znode(State(server): State<Arc<Server>>, headers: HeaderMap, path: String) -> Response {
+    if !server.admits(&headers) {
+        return refused();
+    }
+    respond(StatusCode::OK, JSON, (server.znodes)(path).await.to_string())
 }
 
 async fn pass_on(

@@ -11,8 +11,6 @@ pub type OnLogLevel = Arc<dyn Fn(Level) + Send + Sync>;
 
 /// The settings, as etcd's flags give them.
 pub struct Options {
-    /// How many clients may be connected, at all listeners together.
-    pub max_connections: usize,
     /// Called when an operator changes the log level.
     pub on_log_level: OnLogLevel,
     /// How much the state may take; more puts are refused then. None for no limit.

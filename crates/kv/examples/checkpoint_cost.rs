@@ -47,7 +47,7 @@ fn take(worker: &mut CheckpointWorker<RealDisk>, store: &mut Store) -> (usize, u
     let CheckpointDone::Taken { base_cursor, segments, written_bytes, .. } = done else {
         panic!("a checkpoint was asked for")
     };
-    store.forget_compacted_tombstones(base_cursor as i64);
+    store.forget_deletions(tenure_store::Cursor::from_bits(base_cursor));
     (segments, written_bytes, took)
 }
 

@@ -3,9 +3,10 @@
 //! | level | introduced |
 //! |---|---|
 //! | 1 | keys |
-//! | 2 | everything else |
+//! | 2 | leases, sessions, users, alarms |
+//! | 3 | znodes |
 //!
-//! No release had level 1 alone. It exists so that rolling upgrades are tested with real commands.
+//! No release had a level below 3. They exist so that rolling upgrades are tested with real commands.
 
 use std::io;
 
@@ -14,7 +15,7 @@ use tenure_replica::Codec;
 use tenure_store::Command;
 
 /// The level that this version implements.
-pub(crate) const FEATURE_LEVEL: u8 = 2;
+pub(crate) const FEATURE_LEVEL: u8 = 3;
 
 /// A command of the store, as the state machine's.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -40,5 +41,6 @@ pub(crate) fn feature_level(command: &Command) -> u8 {
         | Command::Users(_)
         | Command::AsUser(_)
         | Command::Cluster(_) => 2,
+        Command::Znodes(_) => 3,
     }
 }

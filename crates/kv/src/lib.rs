@@ -10,6 +10,7 @@ mod machine;
 mod renewals;
 mod values;
 mod view;
+pub mod zookeeper;
 
 pub use command::Proposal;
 pub use machine::{Compacted, Kv, Written};

@@ -8,9 +8,10 @@ use bytes::Bytes;
 use tenure_raft::ClusterTime;
 use tenure_replica::{ClusterEvent, Context, Options, SnapshotFiles, StateMachine};
 use tenure_store::checkpoint::{Reader, Verifier, Writer};
+use tenure_store::znodes::TreeCommand;
 use tenure_store::{
-    Alarm, AlarmKind, Applied, Caller, CallerCommand, ClusterCommand, Command, KeyCommand, LeaseCommand,
-    Limits, OperationCounts, Rejection, Response, Snapshot, Store, ValueError, ValueFile,
+    Alarm, AlarmKind, Applied, Caller, CallerCommand, ClusterCommand, Command, Cursor, KeyCommand,
+    LeaseCommand, Limits, OperationCounts, Rejection, Response, Snapshot, Store, ValueError, ValueFile,
 };
 
 use crate::command::{self, Proposal};
@@ -117,6 +118,9 @@ impl Kv {
         if let Some(garbage) = self.store.take_garbage() {
             context.drop_in_background(garbage);
         }
+        if let Some(outcome) = self.store.take_outcome() {
+            context.notify(outcome);
+        }
         if let Some((before, revision)) = compaction.filter(|_| written.result.is_ok()) {
             self.storage.on_compacted(before.size_bytes() - self.store.size_bytes());
             context.notify(Compacted { before, revision, is_replay: context.is_replay });
@@ -202,6 +206,7 @@ impl StateMachine for Kv {
     fn advance(&mut self, context: &mut Context<'_>, event: ClusterEvent<'_>) {
         let index = context.index.0;
         self.store.set_time(context.time.0);
+        self.store.set_term(context.term.0);
         let alarm = match event {
             ClusterEvent::NoOp => return self.store.apply_nothing(index),
             // Only entries from etcd's log have no time, and etcd keeps the alarms of a removed member.
@@ -252,11 +257,21 @@ impl StateMachine for Kv {
     }
 
     fn next_timer(&self) -> Option<ClusterTime> {
-        self.store.next_lease_end_us().map(ClusterTime)
+        self.store
+            .next_lease_end_us()
+            .into_iter()
+            .chain(self.store.tree().next_expiry_us())
+            .min()
+            .map(ClusterTime)
     }
 
     fn on_timer(&self, now: ClusterTime) -> Option<Proposal> {
-        Some(Proposal(Command::Leases(LeaseCommand::Expire { ids: self.store.leases_over(now.0) })))
+        let tree_us = self.store.tree().next_expiry_us();
+        Some(Proposal(if tree_us.is_some() && tree_us == self.next_timer().map(|time| time.0) {
+            Command::Znodes(TreeCommand::Expire)
+        } else {
+            Command::Leases(LeaseCommand::Expire { ids: self.store.leases_over(now.0) })
+        }))
     }
 
     /// The leader's quota is the one that all members enforce when they apply an entry. The checks before a write is proposed
@@ -292,20 +307,21 @@ impl StateMachine for Kv {
         command.without_space().map(Proposal)
     }
 
-    fn cursor(&self) -> u64 {
-        self.store.revision() as u64
+    fn cursor(&self) -> u128 {
+        self.store.cursor().into()
     }
 
-    fn can_save_changes(&self, since: u64) -> bool {
-        self.store.snapshot().can_build_on(since as i64)
+    fn can_save_changes(&self, since: u128) -> bool {
+        self.store.snapshot().can_build_on(Cursor::from_bits(since))
     }
 
-    fn changes_bytes(&self, since: u64) -> u64 {
-        self.store.snapshot().part_bytes(since as i64)
+    fn changes_bytes(&self, since: u128) -> u64 {
+        self.store.snapshot().part_bytes(Cursor::from_bits(since))
     }
 
-    fn save_changes(&self, since: u64, out: &mut dyn Write) -> io::Result<()> {
-        self.write(Writer::part(self.store.snapshot(), since as i64), since as i64, out)
+    fn save_changes(&self, since: u128, out: &mut dyn Write) -> io::Result<()> {
+        let since = Cursor::from_bits(since);
+        self.write(Writer::part(self.store.snapshot(), since), since.revision, out)
     }
 
     fn load_changes(&mut self, input: &mut dyn Read) -> io::Result<()> {
@@ -313,8 +329,8 @@ impl StateMachine for Kv {
         self.read(reader, input)
     }
 
-    fn forget_changes(&mut self, through: u64) {
-        self.store.forget_compacted_tombstones(through as i64);
+    fn forget_changes(&mut self, through: u128) {
+        self.store.forget_deletions(Cursor::from_bits(through));
     }
 
     fn save_files(&mut self, files: &mut dyn SnapshotFiles) -> io::Result<()> {

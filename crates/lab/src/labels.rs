@@ -121,6 +121,7 @@ impl Names {
             Command::Leases(LeaseCommand::Renew { .. }) => "renew",
             Command::Leases(LeaseCommand::Revoke { .. } | LeaseCommand::Expire { .. }) => "expire",
             Command::Users(_) => "users",
+            Command::Znodes(command) => return crate::znodes::entry(command),
             Command::Cluster(_) => "version",
             Command::Sessions(inner) => return self.of_command(&inner.command),
             Command::AsUser(inner) => return self.of_command(&inner.command),

@@ -35,6 +35,7 @@ mod recorder;
 mod recording;
 mod state;
 mod story;
+mod znodes;
 
 mod page;
 

@@ -1,20 +1,21 @@
 //! Makes a recording of what the simulator reports.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use tenure_disk::Crash;
+use tenure_kv::zookeeper::Output;
 use tenure_raft::{Entry, EntryId, NodeId, Payload, Time};
 use tenure_replica::{CheckpointDone, LogJob, PeerMessage, RequestId};
 use tenure_sim::{
     Action, ClientResponse, Fault, LeaseAction, MemberView, Observation, OperationId, Plan, Response,
-    machine_of,
+    Traffic, machine_of,
 };
 
 use crate::labels::Names;
 use crate::recording::{Flight, Moment, Recording, Request};
 use crate::script::Step;
 use crate::state::{Health, Role, Seen, State};
-use crate::{labels, messages, story};
+use crate::{labels, messages, story, znodes};
 
 /// A recording has so many messages and states at most: about 15 MB.
 const MAX_ITEMS: usize = 200_000;
@@ -29,6 +30,8 @@ pub(crate) struct Recorder {
     requests: BTreeMap<OperationId, usize>,
     /// The same for requests about leases, by member and number.
     lease_requests: BTreeMap<(NodeId, RequestId), (usize, LeaseAction)>,
+    /// The same for the unanswered requests of each ZooKeeper connection, oldest first; none for one that is not shown.
+    znode_requests: BTreeMap<u64, VecDeque<Option<usize>>>,
     /// How many cuts each link is part of.
     cuts: BTreeMap<(usize, usize), u32>,
     /// What was told of votes and members.
@@ -293,6 +296,9 @@ impl Recorder {
             Observation::Completed { operation, action, response, .. } => {
                 self.on_completed(at_us, operation, action, response);
             }
+            Observation::ZooKeeper { client, connection, member, traffic } => {
+                self.on_traffic(at_us, (client, connection), member, traffic);
+            }
             Observation::LeaseAsked { member, request, action } if !is_of_session(action) => {
                 let text = labels::lease_request(action);
                 if self.tells_all {
@@ -315,6 +321,43 @@ impl Recorder {
             }
             _ => {}
         }
+    }
+
+    fn on_traffic(
+        &mut self,
+        at_us: u64,
+        (client, connection): (usize, u64),
+        member: NodeId,
+        traffic: Traffic<'_>,
+    ) {
+        let (waiting, requests) =
+            (self.znode_requests.entry(connection).or_default(), &mut self.recording.requests);
+        let text = match traffic {
+            Traffic::Sent(frame) => {
+                let text = znodes::request(frame).map(|text| format!("client {client}: {text}"));
+                waiting.push_back(text.as_ref().map(|_| requests.len()));
+                let Some(text) = text else { return };
+                let times = Request { asked_us: at_us, received_us: at_us, ..Request::default() };
+                requests.push(Request {
+                    id: requests.len() as u32,
+                    text: text.clone(),
+                    machine: machine_of(member),
+                    ..times
+                });
+                format!("{text} (at {member})")
+            }
+            Traffic::Output(_) => return,
+            Traffic::Received(output @ Output::Event { .. }) => {
+                format!("client {client}: {}", znodes::response(output))
+            }
+            Traffic::Received(output) => {
+                let Some(request) = waiting.pop_front().flatten().map(|at| &mut requests[at]) else { return };
+                (request.answered_us, request.known_us, request.response) =
+                    (at_us, at_us, znodes::response(output));
+                format!("{} → {}", request.text, request.response)
+            }
+        };
+        self.tell(at_us, Some(member), "client", text);
     }
 
     /// A client asks for something, perhaps again.

@@ -25,6 +25,8 @@
 //! 500 lease n1 7 2      client 7 asks n1 for a lease of 2 s; `renew n1 7`, `revoke n1 7`
 //! 600 claim n1 7        it claims the lock; `look n1 7`: does it have it?
 //! 700 use n1 7 2        it writes what the lock protects, with the fencing token 2; `release n1 7 2`
+//! 200 zk n1 7 connect 2 ZooKeeper client 7 begins or resumes its session at n1, with a timeout of 2 s; `zk n1 7 freeze`
+//! 300 zk n1 7 create /a it creates a znode; also `ephemeral /a`, `set /a red`, `delete /a`, `get /a`, `watch /a` and `sync`
 //! 800 add n1 n4         n1 is asked to add n4; `remove n1 n3`
 //! 800 learner n1 n4     to add n4 without a vote; `promote n1 n4`: to give it one; `replace n1 n4 n3`: that of n3, which goes
 //! ```
@@ -35,7 +37,9 @@ use serde::Serialize;
 use tenure_disk::Crash;
 use tenure_raft::{Learner, NodeId};
 use tenure_replica::MemberChange;
-use tenure_sim::{Action, Disturbance, Expected, Intervention, LeaseAction, LockStep, OperationId, Side};
+use tenure_sim::{
+    Action, Disturbance, Expected, Intervention, LeaseAction, LockStep, OperationId, Side, ZooKeeperAction,
+};
 use tenure_store::Relation;
 
 /// The most steps of a script.
@@ -217,6 +221,7 @@ impl Words<'_> {
             "release" => {
                 self.lease(3, |id, token| LeaseAction::Lock { id, step: LockStep::Release { token } })?
             }
+            "zk" => self.zookeeper()?,
             "transfer" => {
                 self.expect(2)?;
                 Intervention::Transfer { machine: self.machine(0)?, target: self.machine(1)? }
@@ -236,6 +241,32 @@ impl Words<'_> {
             "remove" => self.change(2, |id| MemberChange::Remove { id })?,
             _ => return Err(format!("nobody knows how to {verb}")),
         })
+    }
+
+    fn zookeeper(&self) -> Result<Intervention, String> {
+        let path = |word: &str| match word
+            .strip_prefix('/')
+            .filter(|name| !name.is_empty() && name.len() <= MAX_NAME)
+        {
+            Some(name) if name != "zookeeper" && name.bytes().all(|byte| byte.is_ascii_lowercase()) => {
+                Ok(word.to_owned())
+            }
+            _ => Err(format!("a path is a slash and up to {MAX_NAME} small letters")),
+        };
+        let action = match self.words.get(2..).unwrap_or_default() {
+            ["connect", _] => ZooKeeperAction::Connect(self.number(3)?.clamp(1, 10) as u32 * 1_000),
+            ["create", it] => ZooKeeperAction::Create { path: path(it)?, is_ephemeral: false },
+            ["ephemeral", it] => ZooKeeperAction::Create { path: path(it)?, is_ephemeral: true },
+            ["set", it, data] => ZooKeeperAction::Set(path(it)?, data.chars().take(MAX_NAME).collect()),
+            ["delete", it] => ZooKeeperAction::Delete(path(it)?),
+            ["get", it] => ZooKeeperAction::Get(path(it)?),
+            ["watch", it] => ZooKeeperAction::Watch(path(it)?),
+            ["sync"] => ZooKeeperAction::Sync,
+            ["freeze"] => ZooKeeperAction::Freeze,
+            _ => return Err("expected a member, a client, and connect, create, ephemeral, set, delete, get, watch, sync or freeze".to_owned()),
+        };
+        let client = u8::try_from(self.number(1)?).map_err(|_| "clients are numbered up to 255")?;
+        Ok(Intervention::ZooKeeper { machine: self.machine(0)?, client, action })
     }
 
     /// A member, and nothing else.

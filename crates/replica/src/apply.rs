@@ -116,7 +116,7 @@ impl<M: StateMachine> State<M> {
         let is_first_of_history =
             id.term > Term::FENCE && self.cluster.history_id == 0 && matches!(body, Some(Body::Cluster(_)));
         let before_bytes = self.machine.size_bytes();
-        let mut context = Context { index, time: entry.time, is_awaited, is_replay, effects };
+        let mut context = Context { index, term: id.term, time: entry.time, is_awaited, is_replay, effects };
         let output = catch_unwind(AssertUnwindSafe(|| self.change(&mut context, body, removed, apply)))
             .unwrap_or_else(|panic| {
                 let text = panic

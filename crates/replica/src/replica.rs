@@ -93,7 +93,7 @@ pub struct Replica<M: StateMachine> {
     comparison: ConsistencyCheck,
     applying: ApplyQueue,
     /// See [`StateMachine::forget_changes`]. A fork that comes back from the worker must forget them too.
-    forgotten_through: u64,
+    forgotten_through: u128,
     publication: Publication,
     /// The members that a joining server was told of.
     contacts: BTreeSet<NodeId>,

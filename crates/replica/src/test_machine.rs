@@ -48,23 +48,23 @@ impl StateMachine for Text {
         self.0.len() as u64
     }
 
-    fn cursor(&self) -> u64 {
-        self.0.len() as u64
+    fn cursor(&self) -> u128 {
+        self.0.len() as u128
     }
 
-    fn can_save_changes(&self, _: u64) -> bool {
+    fn can_save_changes(&self, _: u128) -> bool {
         true
     }
 
-    fn save_changes(&self, since: u64, out: &mut dyn Write) -> io::Result<()> {
+    fn save_changes(&self, since: u128, out: &mut dyn Write) -> io::Result<()> {
         out.write_all(&since.to_le_bytes())?;
         out.write_all(&self.0.as_bytes()[since as usize..])
     }
 
     fn load_changes(&mut self, input: &mut dyn Read) -> io::Result<()> {
-        let mut since = [0; 8];
+        let mut since = [0; 16];
         input.read_exact(&mut since)?;
-        self.0.truncate(u64::from_le_bytes(since) as usize);
+        self.0.truncate(u128::from_le_bytes(since) as usize);
         input.read_to_string(&mut self.0).map(drop)
     }
 }

@@ -11,7 +11,9 @@ pub trait Observer<M: StateMachine>: Send + 'static {
     fn before_batch(&mut self) {}
 
     /// The state machine has called [`Context::notify`](crate::Context::notify).
-    fn on_notice(&mut self, notice: &Notice, dropper: &Dropper) {}
+    fn on_notice(&mut self, notice: Notice, dropper: &Dropper) {
+        dropper.drop_in_background(notice);
+    }
 
     /// A batch has been processed. No response to it has been delivered yet.
     fn after_batch(&mut self, replica: &Replica<M>, dropper: &Dropper) {}

@@ -12,6 +12,7 @@ use tenure_net::tls::{TlsProtocol, TlsSettings};
 use tenure_replica::data_dir::names::{DISOWNED_FILE, MEMBER_DIR};
 use tenure_runtime::{FeatureLevel, Options, OptionsError};
 use tenure_service::{AutoCompaction, Jwt, JwtSettings};
+use tenure_zookeeper::Address;
 
 /// How much longer a command may be than the request that it comes from.
 const COMMAND_SLACK_BYTES: usize = 16 << 20;
@@ -110,6 +111,12 @@ pub struct Config {
     pub snapshot_count: u64,
     /// How many entries before a checkpoint are kept for followers that are a little behind.
     pub snapshot_catchup_entries: u64,
+    /// Where it listens for ZooKeeper's clients; nowhere by default.
+    pub listen_zookeeper_urls: Vec<Address>,
+    /// The address that it lists in `/zookeeper/config`, if not the first of those.
+    pub advertise_zookeeper_url: Option<Address>,
+    /// The settings of that port.
+    pub zookeeper: tenure_zookeeper::Options,
 }
 
 /// Invalid settings.
@@ -179,6 +186,9 @@ pub enum ConfigError {
         /// The flag that names the CAs.
         authorities: &'static str,
     },
+    /// An empty range.
+    #[error("--zookeeper-min-session-timeout must not be above --zookeeper-max-session-timeout")]
+    SessionTimeouts,
     /// A limit of zero.
     #[error("--{flag} must be at least 1")]
     Zero {
@@ -245,6 +255,14 @@ impl Config {
                 return Err(ConfigError::NoCertificate { url: url.to_string(), flag });
             }
         }
+        if let Some(address) =
+            self.listen_zookeeper_urls.iter().find(|it| it.url().is_encrypted() && self.client_tls.is_empty())
+        {
+            return Err(ConfigError::NoCertificate { url: address.to_string(), flag: "" });
+        }
+        if self.zookeeper.min_session_timeout_ms > self.zookeeper.max_session_timeout_ms {
+            return Err(ConfigError::SessionTimeouts);
+        }
         if self.client_tls.is_empty() && self.listen_metrics_urls.iter().any(Url::is_encrypted) {
             return Err(ConfigError::NoCertificateForMetrics);
         }
@@ -306,8 +324,13 @@ impl Config {
     }
 
     /// The settings of the service.
-    pub(crate) fn service_options(&self, jwt: Option<Jwt>) -> tenure_service::Options {
+    pub(crate) fn service_options(
+        &self,
+        jwt: Option<Jwt>,
+        max_connections: usize,
+    ) -> tenure_service::Options {
         tenure_service::Options {
+            max_connections,
             max_request_bytes: self.max_request_bytes,
             max_txn_ops: self.max_txn_ops,
             memory_budget_bytes: self.memory_budget_bytes,
@@ -324,13 +347,8 @@ impl Config {
     }
 
     /// The settings of the etcd front end.
-    pub(crate) fn front_end_options(
-        &self,
-        max_connections: usize,
-        on_log_level: OnLogLevel,
-    ) -> tenure_etcd::Options {
+    pub(crate) fn front_end_options(&self, on_log_level: OnLogLevel) -> tenure_etcd::Options {
         tenure_etcd::Options {
-            max_connections,
             on_log_level,
             quota_bytes: self.quota_bytes,
             is_certificate_a_user: self.is_certificate_a_user,
@@ -344,6 +362,23 @@ impl Config {
             slow_request: self.slow_request,
             election_timeout_ms: self.election_timeout_ms,
         }
+    }
+
+    /// The settings of the ZooKeeper front end.
+    pub(crate) fn zookeeper_options(&self) -> tenure_zookeeper::Options {
+        let is_encrypted = self.listen_zookeeper_urls.iter().any(|address| address.url().is_encrypted());
+        let has_certificates = is_encrypted && self.client_tls.trusted_ca_file.is_some();
+        tenure_zookeeper::Options { has_certificates, ..self.zookeeper.clone() }
+    }
+
+    /// The address for ZooKeeper's clients. One that stands for all interfaces gets the host that etcd's clients are told.
+    pub(crate) fn advertised_zookeeper_address(&self) -> Option<Address> {
+        let first = self.listen_zookeeper_urls.first()?;
+        if self.advertise_zookeeper_url.is_some() || !["0.0.0.0", "::"].contains(&first.url().host()) {
+            return Some(self.advertise_zookeeper_url.as_ref().unwrap_or(first).clone());
+        }
+        let client_url = self.advertise_client_urls.iter().find(|url| url.port().is_some())?;
+        format!("{}:{}", client_url.address().rsplit_once(':')?.0, first.url().port()?).parse().ok()
     }
 
     /// The settings of the runtime.

@@ -1,5 +1,5 @@
 //! The wiring of a Tenure server: from one configuration to a member of [`tenure_runtime`], the [`tenure_service`] on top of it, and
-//! the [`tenure_etcd`] front end.
+//! the front ends [`tenure_etcd`] and [`tenure_zookeeper`].
 //!
 //! What this crate does not know: any request, any file format, how a process gets its flags and its log.
 #![forbid(unsafe_code)]

@@ -50,6 +50,19 @@ pub(crate) async fn for_clients(
     Ok(listeners)
 }
 
+/// The listeners for ZooKeeper's clients.
+pub(crate) async fn for_zookeeper(
+    config: &Config,
+    tls: Option<&Arc<Tls>>,
+) -> Result<Vec<Listener>, ListenError> {
+    let mut listeners = Vec::new();
+    for address in &config.listen_zookeeper_urls {
+        let listener = open(config, address.url(), tls, "ZooKeeper's clients", "listen-zookeeper-urls").await;
+        listeners.push(listener.map_err(|error| ListenError { url: address.to_string(), ..error })?);
+    }
+    Ok(listeners)
+}
+
 async fn open(
     config: &Config,
     url: &Url,

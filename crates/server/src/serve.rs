@@ -13,6 +13,7 @@ use tenure_net::tls::{Tls, TlsSettings};
 use tenure_runtime::{Recovered, StartError};
 use tenure_service::admission::fd_budget::FdBudget;
 use tenure_service::{Jwt, OnPhase, Phase, Running};
+use tenure_zookeeper::Address;
 use tokio::task::JoinSet;
 
 use crate::config::{Config, ConfigError};
@@ -71,7 +72,9 @@ async fn run_once(
     (options.max_unknown_peers, options.max_handshakes) = (descriptors.peers / 4, descriptors.unknown_peers);
     // Files that nothing uses need not exist, as in etcd.
     let http_urls = config.listen_client_http_urls.iter().chain(&config.listen_metrics_urls);
-    let is_encrypted = config.listen_client_urls.iter().chain(http_urls).any(Url::is_encrypted);
+    let zookeeper_urls = config.listen_zookeeper_urls.iter().map(Address::url);
+    let is_encrypted =
+        config.listen_client_urls.iter().chain(http_urls).chain(zookeeper_urls).any(Url::is_encrypted);
     let client_tls = if is_encrypted {
         // Where etcd keeps it. Scripts read it there, and clients may have been told to trust it.
         let self_signed_dir = Some(config.data_dir.join("fixtures/client"));
@@ -82,6 +85,7 @@ async fn run_once(
     };
     let jwt = config.jwt.as_ref().map(Jwt::new).transpose()?;
     let client_listeners = listeners::for_clients(config, client_tls.as_ref()).await?;
+    let zookeeper_listeners = listeners::for_zookeeper(config, client_tls.as_ref()).await?;
     // Only now: after a mistake in the flags, etcd can still be started.
     if let Some(lock) = etcds {
         tenure_migrate::take_over(&options, config.memory_budget_bytes, lock).await?;
@@ -98,12 +102,26 @@ async fn run_once(
     let migration =
         Migration::attach(&mut recovered, &options, Settings { auth_token_ttl: config.auth_token_ttl });
     let with_data = client_listeners.iter().filter(|(scope, _)| *scope != Scope::Probes);
-    listeners::warn_of_plain_text(with_data.map(|(_, listener)| listener).chain(recovered.listeners()));
-    let service_options =
-        tenure_service::Options { predecessor: migration.predecessor(), ..config.service_options(jwt) };
+    listeners::warn_of_plain_text(
+        with_data.map(|(_, listener)| listener).chain(&zookeeper_listeners).chain(recovered.listeners()),
+    );
+    let service_options = tenure_service::Options {
+        predecessor: migration.predecessor(),
+        ..config.service_options(jwt, descriptors.clients)
+    };
     let mut running = Running::start(service_options, recovered)?;
-    let front_end = config.front_end_options(descriptors.clients, on_log_level.clone());
-    let clients = tenure_etcd::serve(running.service().clone(), front_end, client_listeners).await;
+    let front_end = config.front_end_options(on_log_level.clone());
+    let mut clients = tenure_etcd::serve(running.service().clone(), front_end, client_listeners).await;
+    let tree_updates = running.take_tree_updates();
+    tenure_zookeeper::serve(
+        running.service(),
+        config.zookeeper_options(),
+        zookeeper_listeners,
+        tree_updates,
+        &mut clients,
+    );
+    running
+        .spawn(tenure_zookeeper::advertise(running.service().clone(), config.advertised_zookeeper_address()));
     let identity = running.service().identity();
     tracing::info!(
         version = VERSION,

@@ -1,6 +1,7 @@
 //! Starts the service on a member, and stops it.
 
 use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use crate::admission::blocking_pool::BlockingPool;
+use crate::admission::connections::Connections;
 use crate::admission::fair_queue::{FairQueue, Policy};
 use crate::admission::memory_budget::MemoryBudget;
 use crate::admission::write_admission::WriteAdmission;
@@ -25,6 +27,7 @@ use crate::member::published_state::PublishedState;
 use crate::member::publisher::Publisher;
 use crate::member::read_batches::ReadBatches;
 use crate::member::renewals;
+use crate::member::tree_feed::{TreeFeed, TreeUpdate};
 use crate::member::value_reader::ValueReader;
 use crate::metrics::Metrics;
 use crate::predecessor::Predecessor;
@@ -42,6 +45,8 @@ const MAX_CACHE_BYTES: usize = 64 << 20;
 
 /// The settings of the service. The defaults are etcd's.
 pub struct Options {
+    /// How many clients may be connected, at all listeners together.
+    pub max_connections: usize,
     /// The largest request, in bytes.
     pub max_request_bytes: usize,
     /// The most operations of a transaction.
@@ -72,6 +77,7 @@ pub struct Options {
 impl Default for Options {
     fn default() -> Options {
         Options {
+            max_connections: 1 << 10,
             max_request_bytes: 3 << 19,
             max_txn_ops: 128,
             election_timeout: Duration::from_secs(1),
@@ -94,6 +100,7 @@ pub struct Running {
     faults: mpsc::UnboundedReceiver<String>,
     tasks: JoinSet<()>,
     stopping: watch::Sender<bool>,
+    tree_updates: Option<mpsc::UnboundedReceiver<TreeUpdate>>,
 }
 
 impl Running {
@@ -133,12 +140,25 @@ impl Running {
         let (publish_users, users) = watch::channel(store.users().clone());
         let (publish_readiness, auth_readiness) = watch::channel(AuthReadiness::NotYet);
         let state = PublishedState::default();
-        let publisher =
-            Publisher::new(state.clone(), slot, publish_users, compaction_hashes.clone(), pool.clone());
+        let (tree_feed, tree_updates) = TreeFeed::new(metrics.zookeeper.clone());
+        let publisher = Publisher::new(
+            state.clone(),
+            slot,
+            tree_feed,
+            publish_users,
+            compaction_hashes.clone(),
+            pool.clone(),
+        );
         let member = start(publisher, dispatcher, report_fault.clone())?;
         let budget_bytes =
             options.memory_budget_bytes.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(usize::MAX);
+        let memory = Arc::new(MemoryBudget::within(budget_bytes / 8));
         let service = Service::new(Shared {
+            connections: Connections::new(
+                options.max_connections,
+                memory.clone(),
+                metrics.connections.clone(),
+            ),
             values: ValueReader::new(member.clone(), (budget_bytes / 32).min(MAX_CACHE_BYTES)),
             limits: Limits { max_txn_ops: options.max_txn_ops },
             max_request_bytes: options.max_request_bytes,
@@ -169,7 +189,7 @@ impl Running {
             writes: WriteAdmission::new(),
             refused_proposals: 0.into(),
             no_space: NoSpaceAlarm::default(),
-            memory: Arc::new(MemoryBudget::within(budget_bytes / 8)),
+            memory,
             compaction_hashes,
             watches,
             lease_ids: LeaseIds::start().map_err(|error| thread_error(error.into()))?,
@@ -183,7 +203,7 @@ impl Running {
         tasks.spawn(memory_budget::run(service.clone(), options.memory_budget_bytes.unwrap_or(0)));
         tasks.spawn(secret::run(service.clone()));
         tasks.spawn(auto_compaction::run(service.clone(), options.auto_compaction));
-        Ok(Running { service, faults, tasks, stopping })
+        Ok(Running { service, faults, tasks, stopping, tree_updates: Some(tree_updates) })
     }
 
     /// The service, for an anonymous caller.
@@ -191,9 +211,19 @@ impl Running {
         &self.service
     }
 
+    /// Everything that is applied to the znodes from the start on. It queues up until it is taken, once; drop it if it is not needed.
+    pub fn take_tree_updates(&mut self) -> mpsc::UnboundedReceiver<TreeUpdate> {
+        self.tree_updates.take().expect("there is one reader")
+    }
+
     /// Reports the member's progress until it is ready. `client_urls` is for the log.
     pub fn announce(&mut self, client_urls: String, on_phase: OnPhase) {
         self.tasks.spawn(readiness::announce(self.service.clone(), client_urls, on_phase));
+    }
+
+    /// Runs another background task.
+    pub fn spawn(&mut self, task: Pin<Box<dyn Future<Output = ()> + Send>>) {
+        self.tasks.spawn(task);
     }
 
     /// Resolves if a background task finds that the member must stop, with the reason.

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tenure_kv::{Kv, KvReplica, Proposal, ReadPoint, Replica, Status, Written};
 use tenure_replica::{Failure, Identity, MemberChange};
 use tenure_runtime::{Leadership, Member};
+use tenure_store::znodes::TreeCommand;
 use tenure_store::{
     Access, Caller, CallerCommand, Command, HashKv, Limits, Operation, Rejection, SessionCommand, Snapshot,
     Users,
@@ -13,6 +14,7 @@ use tenure_store::{
 use tokio::sync::{mpsc, watch};
 
 use crate::admission::blocking_pool::BlockingPool;
+use crate::admission::connections::Connections;
 use crate::admission::fair_queue::FairQueue;
 use crate::admission::memory_budget::MemoryBudget;
 use crate::admission::write_admission::{self, WriteAdmission};
@@ -56,6 +58,7 @@ pub(crate) struct Shared {
     pub(crate) writes: WriteAdmission,
     pub(crate) refused_proposals: AtomicU64,
     pub(crate) no_space: NoSpaceAlarm,
+    pub(crate) connections: Connections,
     pub(crate) memory: Arc<MemoryBudget>,
     pub(crate) compaction_hashes: Arc<CompactionHashes>,
     pub(crate) watches: Hub,
@@ -174,6 +177,15 @@ impl Service {
             // A session that gives two requests one serial number gets the response to the first of them.
             Ok(Executed { response: R::output(result?).ok_or(Rejection::InvalidSerial)?, revision })
         }
+    }
+
+    /// Has the cluster execute a command on znodes, of about `size_bytes`. Its results are in the
+    /// [tree updates](crate::Running::take_tree_updates).
+    pub async fn execute_on_tree(&self, command: TreeCommand, size_bytes: usize) -> Result<(), Error> {
+        let command = Command::Znodes(command);
+        let permit = self.shared.writes.admit(write_admission::cost(&command, size_bytes)).await?;
+        let written = self.shared.member.propose_guarded(Proposal(command), Some(Box::new(permit))).await;
+        written.map(drop).map_err(|failure| self.failed(failure))
     }
 
     /// The proposal for a command, and its cost.
@@ -314,6 +326,11 @@ impl Service {
     /// The writes in flight.
     pub fn writes(&self) -> &WriteAdmission {
         &self.shared.writes
+    }
+
+    /// The limits on their connections.
+    pub fn connections(&self) -> &Connections {
+        &self.shared.connections
     }
 
     /// The memory for clients.

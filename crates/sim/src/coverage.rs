@@ -4,6 +4,7 @@
 use std::fmt;
 
 use tenure_disk::Crash;
+use tenure_kv::zookeeper::Output;
 use tenure_raft::{ChangeError, Event, Message, StepDownReason};
 use tenure_replica::{
     ChangeFailure, ChangeRefusal, CheckpointDone, CheckpointJob, Failure, LogJob, PeerMessage, Repair,
@@ -11,6 +12,7 @@ use tenure_replica::{
 use tenure_store::watch::WatchBody;
 
 use crate::observation::Reply;
+use crate::observation::Traffic;
 use crate::observation::{Fault, MemberView, Observation};
 use crate::workload::{ClientResponse, Content, LeaseAction, LockStep, Response};
 
@@ -109,6 +111,12 @@ pub enum Mark {
     WatchTold,
     /// A watcher was notified that the revisions it waited for are compacted.
     WatchForgotten,
+    /// A client of ZooKeeper received a watch event.
+    ZnodeEvent,
+    /// It learned of a change that it had missed between two connections.
+    ZnodeEventMissed,
+    /// It found that its session had ended.
+    SessionEnded,
     /// A lease was renewed.
     LeaseRenewed,
     /// A client found that its lease had ended.
@@ -129,7 +137,7 @@ pub enum Mark {
     SnapshotRequested,
 }
 
-const MARKS: [Mark; 55] = [
+const MARKS: [Mark; 58] = [
     Mark::Elected,
     Mark::LostQuorum,
     Mark::DiskStalled,
@@ -176,6 +184,9 @@ const MARKS: [Mark; 55] = [
     Mark::AppliedBeside,
     Mark::WatchTold,
     Mark::WatchForgotten,
+    Mark::ZnodeEvent,
+    Mark::ZnodeEventMissed,
+    Mark::SessionEnded,
     Mark::LeaseRenewed,
     Mark::LeaseEnded,
     Mark::LockUsed,
@@ -322,6 +333,12 @@ fn mark_of(observation: &Observation<'_>) -> Option<Mark> {
         | Observation::MembersProposed { result: Err(ChangeError::WouldLoseQuorum { .. }), .. } => {
             Mark::QuorumKept
         }
+        Observation::ZooKeeper { traffic: Traffic::Received(output), .. } => match output {
+            Output::Event { zxid: -1, .. } => Mark::ZnodeEventMissed,
+            Output::Event { .. } => Mark::ZnodeEvent,
+            Output::Connected(Err(_)) => Mark::SessionEnded,
+            _ => return None,
+        },
         Observation::WatchTold { response, .. } => match response.body {
             WatchBody::Events { .. } => Mark::WatchTold,
             WatchBody::Compacted { .. } => Mark::WatchForgotten,

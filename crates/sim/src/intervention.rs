@@ -5,7 +5,7 @@ use tenure_disk::Crash;
 use tenure_replica::MemberChange;
 
 use crate::plan::Disturbance;
-use crate::workload::{Action, LeaseAction};
+use crate::workload::{Action, LeaseAction, ZooKeeperAction};
 
 /// One intervention. Machines are numbered from 0, as in [`Observation::Cut`](crate::Observation::Cut). Where it makes no
 /// sense (a machine that is down cannot crash), nothing happens.
@@ -118,6 +118,15 @@ pub enum Intervention {
         /// The request.
         action: LeaseAction,
     },
+    /// A client of ZooKeeper acts.
+    ZooKeeper {
+        /// The machine that it connects to; other actions use the connection that it has.
+        machine: usize,
+        /// The client's number.
+        client: u8,
+        /// What it does.
+        action: ZooKeeperAction,
+    },
     /// A leader is asked to transfer leadership.
     Transfer {
         /// The machine of the leader.
@@ -152,6 +161,7 @@ impl Intervention {
             | Intervention::Send { machine, .. }
             | Intervention::SendAgain { machine, .. }
             | Intervention::Lease { machine, .. }
+            | Intervention::ZooKeeper { machine, .. }
             | Intervention::Change { machine, .. } => vec![*machine],
             Intervention::Transfer { machine, target } => vec![*machine, *target],
             Intervention::Cut { links }

@@ -45,14 +45,14 @@ pub use checkers::{Violation, rules};
 pub use coverage::{Coverage, Mark};
 pub use intervention::Intervention;
 pub use observation::{
-    Detail, DiskPart, Fault, Goal, MemberError, MemberView, Observation, Recovered, Reply, Sending,
+    Detail, DiskPart, Fault, Goal, MemberError, MemberView, Observation, Recovered, Reply, Sending, Traffic,
 };
 pub use observers::Listener;
 pub use plan::{ClientPlan, DiskPlan, Disturbance, FaultPlan, NetworkPlan, Plan, Weights};
 pub use run::{Failure, Report, Run, Sink, run, run_traced};
 pub use shrink::{Setting, Shrunk, UnknownSetting, shrink};
 pub use workload::{
-    Action, ClientResponse, Content, Expected, Filter, LeaseAction, LockStep, OperationId, Pair, Response,
-    Selection, Side,
+    Action, ClientResponse, Content, Expected, Filter, Frame, LeaseAction, LockStep, OperationId, Pair,
+    Response, Selection, Side, ZooKeeperAction,
 };
 pub use world::machine_of;

@@ -28,6 +28,8 @@ pub struct Plan {
     pub watchers: usize,
     /// The number of additional clients that hold leases.
     pub lease_clients: usize,
+    /// The number of clients of ZooKeeper.
+    pub zookeeper_clients: usize,
     /// The number of users besides `root`, whose permissions operators change. Without any, authentication is never
     /// enabled.
     pub users: usize,
@@ -64,6 +66,11 @@ impl Plan {
     /// The number of machines, with or without members on them.
     pub fn machines(&self) -> usize {
         self.members + self.spares
+    }
+
+    /// Whether members serve each read of a znode as if it followed a sync.
+    pub(crate) fn has_linearizable_znode_reads(&self) -> bool {
+        self.zookeeper_clients > 0 && self.seed.is_multiple_of(5)
     }
 
     /// A short description of the plan in one line.

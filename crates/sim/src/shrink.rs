@@ -87,6 +87,7 @@ const SETTINGS: &[(&str, Set)] = &[
     ("clients", |plan, clients| plan.clients.count = clients.min(1_000) as usize),
     ("sessions", |plan, sessions| plan.sessions = sessions.min(1_000) as usize),
     ("watchers", |plan, watchers| plan.watchers = watchers.min(1_000) as usize),
+    ("zookeeper-clients", |plan, clients| plan.zookeeper_clients = clients.min(1_000) as usize),
     ("lessees", |plan, lease_clients| plan.lease_clients = lease_clients.min(1_000) as usize),
     ("users", |plan, users| plan.users = users.min(1_000) as usize),
     ("quota-bytes", |plan, bytes| plan.replica.quota_bytes = (bytes > 0).then_some(bytes)),
@@ -193,7 +194,7 @@ fn what_happens(faults: &FaultPlan) -> [(&'static str, Option<u64>); 16] {
 }
 
 /// Of what else there is how much in a plan.
-fn amounts(plan: &Plan) -> [(&'static str, u64); 17] {
+fn amounts(plan: &Plan) -> [(&'static str, u64); 18] {
     [
         ("targeted-ppm", u64::from(plan.faults.targeted_ppm)),
         ("mid-job-ppm", u64::from(plan.faults.mid_job_ppm)),
@@ -209,6 +210,7 @@ fn amounts(plan: &Plan) -> [(&'static str, u64); 17] {
         ("spares", plan.spares as u64),
         ("sessions", plan.sessions as u64),
         ("watchers", plan.watchers as u64),
+        ("zookeeper-clients", plan.zookeeper_clients as u64),
         ("lessees", plan.lease_clients as u64),
         ("users", plan.users as u64),
         ("quota-bytes", plan.replica.quota_bytes.unwrap_or(0)),

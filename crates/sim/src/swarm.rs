@@ -78,6 +78,7 @@ impl Plan {
             sessions: 0,
             watchers: 0,
             lease_clients: 0,
+            zookeeper_clients: 0,
             users: users(seed),
             network,
             disks,
@@ -148,6 +149,7 @@ impl Plan {
         };
         // Their speed is measured with that of the builds before there were any.
         (plan.watchers, plan.lease_clients, plan.sessions, plan.users) = (0, 0, 0, 0);
+        plan.zookeeper_clients = 0;
         plan.has_value_files = false;
         plan.max_batching_us = 0;
         plan.mean_apply_us = 1_000;
@@ -279,6 +281,10 @@ fn draw_apart(plan: &mut Plan) {
     if plan.replica.quota_bytes.is_some() {
         // The responses that sessions keep count, too, and no delete removes them.
         plan.sessions = 0;
+    }
+    // Nobody deletes their znodes to get below a quota.
+    if plan.replica.quota_bytes.is_none() {
+        plan.zookeeper_clients = Random::new(plan.seed.rotate_left(41)).split().pick(&[0, 0, 0, 0, 2, 4]);
     }
     if has_slow_links {
         // Each part of a checkpoint contains the responses to all sessions. While many of them are sent over a slow link,

@@ -15,7 +15,7 @@
 //! The state is a list of tables, each in its own directory: see `tables`, which also explains how to add one.
 //!
 //! Reading order: `table` (the interface of every table), `tables` (the list), `tables/keys`, `tables/leases`, `tables/sessions`,
-//! `tables/users` and `tables/cluster` (the tables), `tables/access` (who may do what), `state`, `store` and `snapshot` (access to the state), [`checkpoint`] (the state as
+//! `tables/users`, `tables/cluster` and [`znodes`] (the tables), `tables/access` (who may do what), `state`, `store` and `snapshot` (access to the state), [`checkpoint`] (the state as
 //! bytes), [`watch`] (notifications of changes); `wire`, `hash`, `revision` and `garbage` are used by the others.
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
@@ -45,7 +45,7 @@ pub use garbage::Garbage;
 pub use hash::StateHash;
 pub use operation::Operation;
 pub use rejection::Rejection;
-pub use revision::Revision;
+pub use revision::{Cursor, Revision};
 pub use snapshot::Snapshot;
 pub use store::Store;
 pub use tables::access::Access;
@@ -72,7 +72,7 @@ pub use tables::users::caller::{Caller, CallerCommand, Proof};
 pub use tables::users::command::{Permission, UserCommand};
 pub use tables::users::rejection::UserRejection;
 pub use tables::users::{ROOT, User, Users};
-pub use tables::{Command, Response, check};
+pub use tables::{Command, Response, check, znodes};
 pub use value::{
     HasValues, LARGE_VALUE_BYTES, StoredValue, Value, ValueError, ValueFile, ValueFiles, ValueRef, ValueView,
 };

@@ -13,10 +13,12 @@ use crate::tables::keys::state::Keys;
 use crate::tables::keys::txn::execute::Plan;
 use crate::tables::keys::write::Writer;
 use crate::tables::keys::{command, hash_kv};
+use crate::tables::znodes::Tree;
 use crate::watch::Changes;
 use crate::{
-    Access, Alarm, ApiVersion, Budget, Caller, Event, EventKind, HashKv, KeyValue, Lease, RangeRequest,
-    RangeResponse, Rejection, Revision, Selection, StateHash, TxnRequest, TxnResponse, Users, Values,
+    Access, Alarm, ApiVersion, Budget, Caller, Cursor, Event, EventKind, HashKv, KeyValue, Lease,
+    RangeRequest, RangeResponse, Rejection, Revision, Selection, StateHash, TxnRequest, TxnResponse, Users,
+    Values,
 };
 
 /// The state at one moment. Cheap to take and to clone, and may be sent to another thread; later changes of the store
@@ -208,6 +210,11 @@ impl Snapshot {
         self.state.cluster().downgrade()
     }
 
+    /// The znodes.
+    pub fn tree(&self) -> &Tree {
+        &self.state.tables.tree
+    }
+
     /// The users and roles.
     pub fn users(&self) -> &Users {
         self.state.users()
@@ -236,15 +243,16 @@ impl Snapshot {
 
     /// Whether [`checkpoint::Writer::part`](crate::checkpoint::Writer::part) can write the changes after `since`: it
     /// can if all later deletes that the part must contain are still known.
-    pub fn can_build_on(&self, since: i64) -> bool {
+    pub fn can_build_on(&self, since: impl Into<Cursor>) -> bool {
+        let since = since.into().revision;
         (1..=self.revision()).contains(&since)
             && self.keys().compacted_tombstones().reaches_back_to(since, self.compact_revision())
     }
 
     /// The approximate size of a part after `since`, in bytes. Takes time in proportion to the size, if nothing was
     /// compacted since.
-    pub fn part_bytes(&self, since: i64) -> u64 {
-        self.state.part_bytes(since)
+    pub fn part_bytes(&self, since: impl Into<Cursor>) -> u64 {
+        self.state.part_bytes(since.into())
     }
 
     /// The approximate size of a checkpoint of one part, in bytes; an overestimate rather than an underestimate.

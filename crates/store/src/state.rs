@@ -1,5 +1,6 @@
 //! The state of the store: the tables, and the index of the last entry applied.
 
+use crate::Cursor;
 use crate::hash::{Hasher, StateHash};
 use crate::tables::Tables;
 use crate::tables::cluster::Cluster;
@@ -58,7 +59,7 @@ impl State {
     }
 
     /// The approximate size of a checkpoint part with the changes after `since`, in bytes.
-    pub(crate) fn part_bytes(&self, since: i64) -> u64 {
+    pub(crate) fn part_bytes(&self, since: Cursor) -> u64 {
         self.tables.all().into_iter().map(|(_, table)| table.part_bytes(since)).sum()
     }
 

@@ -7,10 +7,11 @@ use crate::snapshot::Snapshot;
 use crate::state::State;
 use crate::table::{Applying, Responses};
 use crate::tables::leases::MAX_LEASES_IN_ENTRY;
+use crate::tables::znodes::{Outcome, Tree};
 use crate::watch::Changes;
 use crate::{
-    Alarm, ApiVersion, Applied, Command, Limits, OperationCounts, Rejection, Revision, StateHash, Unheard,
-    Users, ValueError, ValueView, Values, check,
+    Alarm, ApiVersion, Applied, Command, Cursor, Limits, OperationCounts, Rejection, Revision, StateHash,
+    Unheard, Users, ValueError, ValueView, Values, check,
 };
 
 /// The replicated state, changed by one entry after another.
@@ -37,6 +38,8 @@ pub struct Store {
     time_us: u64,
     /// Memory to be freed after the last entry.
     garbage: Option<Garbage>,
+    /// What the last command has done to the znodes.
+    outcome: Option<Outcome>,
     /// What was executed since the caller last asked.
     operations: OperationCounts,
 }
@@ -54,12 +57,17 @@ impl Store {
     }
 
     pub(crate) fn from_state(state: State) -> Self {
-        Self { state, time_us: 0, garbage: None, operations: OperationCounts::default() }
+        Self { state, time_us: 0, garbage: None, outcome: None, operations: OperationCounts::default() }
     }
 
     /// Sets the time of the next entry, by the cluster's clock, in microseconds.
     pub fn set_time(&mut self, time_us: u64) {
         self.time_us = time_us;
+    }
+
+    /// Sets the term of the next entry, after its time. It must be called for the first entry of each term.
+    pub fn set_term(&mut self, term: u64) {
+        self.state.tables.tree.on_term(term, self.time_us);
     }
 
     /// Applies the command of the entry at `index`, which must be the one after the last.
@@ -114,7 +122,7 @@ impl Store {
         let mut applying = Applying::new(responses, self.time_us);
         let checked = check(command, &Limits::NONE);
         let result = checked.and_then(|()| self.state.tables.execute(command, &mut applying));
-        self.garbage = applying.garbage;
+        (self.garbage, self.outcome) = (applying.garbage, applying.outcome);
         self.operations += applying.operations;
         let revision = applying.done_at.unwrap_or(self.state.keys().revision());
         Applied { result, revision, changes: applying.changes }
@@ -145,6 +153,7 @@ impl Store {
             state: self.state.clone(),
             time_us: self.time_us,
             garbage: None,
+            outcome: None,
             operations: OperationCounts::default(),
         }
     }
@@ -164,6 +173,11 @@ impl Store {
     /// can drop it in the background; otherwise it is freed with the next entry.
     pub fn take_garbage(&mut self) -> Option<Garbage> {
         self.garbage.take()
+    }
+
+    /// What the last command has done, if it was one on znodes.
+    pub fn take_outcome(&mut self) -> Option<Outcome> {
+        self.outcome.take()
     }
 
     /// The operations that were executed since the last call.
@@ -208,6 +222,22 @@ impl Store {
     /// not change the state that members compare.
     pub fn forget_compacted_tombstones(&mut self, revision: i64) {
         self.state.tables.keys.compacted_tombstones_mut().forget_through(revision);
+    }
+
+    /// The same for the tombstones of keys and znodes.
+    pub fn forget_deletions(&mut self, through: Cursor) {
+        self.forget_compacted_tombstones(through.revision);
+        self.state.tables.tree.forget_deletions(through.zxid);
+    }
+
+    /// The position in the history of the whole state.
+    pub fn cursor(&self) -> Cursor {
+        Cursor { revision: self.revision(), zxid: self.tree().zxid() }
+    }
+
+    /// The znodes.
+    pub fn tree(&self) -> &Tree {
+        &self.state.tables.tree
     }
 
     /// The index of the last entry applied; 0 before the first.

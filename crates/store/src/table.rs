@@ -3,11 +3,12 @@
 //! The tables are listed in [`crate::tables`]. How a table stores its data is private to its directory: the state hash,
 //! checkpoints and invariants use this trait, one table after another.
 
-use crate::Rejection;
 use crate::checkpoint::error::CheckpointError;
 use crate::checkpoint::part::{Header, Progress};
 use crate::garbage::Garbage;
+use crate::tables::znodes::Outcome;
 use crate::wire::Reader;
+use crate::{Cursor, Rejection};
 
 /// A table of the state. A clone only costs a few counters, and later changes do not affect it.
 pub(crate) trait Table {
@@ -19,14 +20,14 @@ pub(crate) trait Table {
     fn size_bytes(&self) -> u64;
 
     /// The approximate size of the table's items in a checkpoint part with the changes after `since`, in bytes.
-    fn part_bytes(&self, since: i64) -> u64;
+    fn part_bytes(&self, since: Cursor) -> u64;
 
     /// The approximate size of the table's items in a checkpoint of one part, in bytes; an overestimate rather than an
     /// underestimate. Costs a few instructions if the table can be large.
     fn checkpoint_bytes(&self) -> u64;
 
-    /// The table's items in a checkpoint part with the changes after `since`; 0 means all.
-    fn items(&self, since: i64) -> Box<dyn Items>;
+    /// The table's items in a checkpoint part with the changes after `since`.
+    fn items(&self, since: Cursor) -> Box<dyn Items>;
 
     /// The number of these items, if it is known without iterating over them.
     fn item_count(&self) -> Option<u64>;
@@ -84,6 +85,8 @@ pub(crate) struct Applying {
     pub(crate) done_at: Option<i64>,
     /// Memory that takes a while to be freed.
     pub(crate) garbage: Option<Garbage>,
+    /// What a command on znodes has done.
+    pub(crate) outcome: Option<Outcome>,
 }
 
 impl Applying {
@@ -97,6 +100,7 @@ impl Applying {
             operations: crate::OperationCounts::default(),
             done_at: None,
             garbage: None,
+            outcome: None,
         }
     }
 

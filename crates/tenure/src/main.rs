@@ -16,6 +16,7 @@ mod restore;
 mod serve;
 #[cfg(feature = "lab")]
 mod sim;
+mod zk;
 
 use std::process::ExitCode;
 
@@ -43,7 +44,10 @@ fn main() -> ExitCode {
         #[cfg(feature = "lab")]
         Command::Lab(arguments) => lab::main(&arguments),
         Command::Migrate(command) => migrate::main(&command),
-        Command::Console(arguments) => tenure_console::main(*arguments),
+        Command::Zk(arguments) => zk::main(&arguments),
+        Command::Console { arguments, zookeeper } => {
+            tenure_console::main(*arguments, zk::for_console(zookeeper))
+        }
         Command::Completions { shell } => manual::print_completions(shell),
         Command::Man { directory } => manual::write_pages(&directory),
     }

@@ -185,7 +185,7 @@ impl<const FORKS: bool> StateMachine for Journal<FORKS> {
     }
 
     fn applied_index(&self) -> Option<Index> {
-        (!FORKS).then(|| Index(self.cursor()))
+        (!FORKS).then(|| Index(self.cursor() as u64))
     }
 
     fn next_timer(&self) -> Option<ClusterTime> {
@@ -196,16 +196,16 @@ impl<const FORKS: bool> StateMachine for Journal<FORKS> {
         Some(None)
     }
 
-    fn cursor(&self) -> u64 {
-        self.values.last_key_value().map_or(0, |(&index, _)| index)
+    fn cursor(&self) -> u128 {
+        self.values.last_key_value().map_or(0, |(&index, _)| index.into())
     }
 
-    fn can_save_changes(&self, _: u64) -> bool {
+    fn can_save_changes(&self, _: u128) -> bool {
         true
     }
 
-    fn save_changes(&self, since: u64, out: &mut dyn Write) -> io::Result<()> {
-        save_with_serde(&(self.values.range(since + 1..).collect::<Vec<_>>(), self.expires_us), out)
+    fn save_changes(&self, since: u128, out: &mut dyn Write) -> io::Result<()> {
+        save_with_serde(&(self.values.range(since as u64 + 1..).collect::<Vec<_>>(), self.expires_us), out)
     }
 
     fn load_changes(&mut self, input: &mut dyn Read) -> io::Result<()> {
@@ -273,14 +273,15 @@ impl StateMachine for Ledger {
     fn save_files(&mut self, files: &mut dyn SnapshotFiles) -> io::Result<()> {
         let mut write =
             |out: &mut dyn Write| self.unsaved.values().try_for_each(|it| out.write_all(&it.to_le_bytes()));
-        if self.unsaved.is_empty() { Ok(()) } else { files.create(self.len, &mut write).map(drop) }
+        if self.unsaved.is_empty() { Ok(()) } else { files.create(self.len.into(), &mut write).map(drop) }
     }
 
     fn open_files(&mut self, files: &dyn SnapshotFiles) -> io::Result<()> {
-        let open =
-            |info: &tenure_replica::FileInfo| Ok((info.cursor - info.len_bytes / 8, files.open(info.id)?));
+        let open = |info: &tenure_replica::FileInfo| {
+            Ok((info.cursor as u64 - info.len_bytes / 8, files.open(info.id)?))
+        };
         self.files = files.list().iter().map(open).collect::<io::Result<_>>()?;
-        self.saved_len = files.list().last().map_or(0, |info| info.cursor);
+        self.saved_len = files.list().last().map_or(0, |info| info.cursor as u64);
         self.unsaved = self.unsaved.split_off(&self.saved_len);
         Ok(())
     }

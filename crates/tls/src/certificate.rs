@@ -1,12 +1,14 @@
 //! A parsed X.509 certificate (RFC 5280), with the fields that Go's `crypto/x509` verifies. Its bytes may come from anybody.
 
 use std::collections::BTreeSet;
+use std::fmt::Write;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
-use x509_parser::asn1_rs::{Any, Tag};
+use x509_parser::asn1_rs::{Any, Tag, ToDer};
 use x509_parser::prelude::{
-    FromDer, GeneralName, GeneralSubtree, ParsedExtension, X509Certificate, X509Extension, X509Version,
+    AttributeTypeAndValue, FromDer, GeneralName, GeneralSubtree, ParsedExtension, X509Certificate,
+    X509Extension, X509Name, X509Version,
 };
 
 use crate::names::{Constraint, Name};
@@ -91,6 +93,13 @@ impl Certificate {
         })
     }
 
+    /// The subject in the form of RFC 2253, as Java writes it: `CN=ann,O=Example`. ZooKeeper takes it for the identity of a client.
+    pub fn distinguished_name(&self) -> String {
+        let Ok((_, name)) = X509Name::from_der(&self.subject) else { return String::new() };
+        let relative = name.iter().map(|names| names.iter().map(attribute).collect::<Vec<_>>().join("+"));
+        relative.collect::<Vec<_>>().into_iter().rev().collect::<Vec<_>>().join(",")
+    }
+
     /// The common name of the subject, which etcd takes for the name of a user.
     pub fn common_name(&self) -> Option<&str> {
         self.common_name.as_deref()
@@ -118,6 +127,37 @@ impl Certificate {
     pub fn is_for(&self, host: &str) -> bool {
         self.extensions.names.iter().any(|name| name.matches(host))
     }
+}
+
+/// `TYPE=value` (RFC 2253, §2.3 and §2.4).
+fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
+    const TYPES: [(&str, &str); 9] = [
+        ("2.5.4.3", "CN"),
+        ("2.5.4.6", "C"),
+        ("2.5.4.7", "L"),
+        ("2.5.4.8", "ST"),
+        ("2.5.4.9", "STREET"),
+        ("2.5.4.10", "O"),
+        ("2.5.4.11", "OU"),
+        ("0.9.2342.19200300.100.1.1", "UID"),
+        ("0.9.2342.19200300.100.1.25", "DC"),
+    ];
+    let id = attribute.attr_type().to_id_string();
+    let name = TYPES.iter().find(|(known, _)| *known == id).map(|(_, name)| *name);
+    let mut out = format!("{}=", name.unwrap_or(&id));
+    let Some(value) = name.and_then(|_| text(attribute.attr_value()).ok()) else {
+        out.push('#');
+        for byte in attribute.attr_value().to_der_vec().unwrap_or_default() {
+            write!(out, "{byte:02x}").expect("a string takes everything");
+        }
+        return out;
+    };
+    let inner = value.len() - value.trim_start_matches(' ').len()..value.trim_end_matches(' ').len();
+    for (at, c) in value.char_indices() {
+        out.extend((!inner.contains(&at) || ",=+<>#;\"\\".contains(c)).then_some('\\'));
+        out.push(c);
+    }
+    out
 }
 
 /// A directory string (RFC 5280, §4.1.2.4), decoded by its type.

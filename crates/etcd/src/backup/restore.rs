@@ -17,12 +17,13 @@ use tenure_api::pb::mvccpb::KeyValue;
 use tenure_bolt::{BoltError, read, read_with_offsets};
 use tenure_kv::Kv;
 use tenure_store::checkpoint::{CheckpointError, Imported, import};
+use tenure_store::znodes::Tree;
 use tenure_store::{
     Alarm, AlarmKind, Event, EventKind, LARGE_VALUE_BYTES, Permission, Revision, StoredValue, Value,
     ValueFile, ValueRef,
 };
 
-use crate::backup::save::{Lease, Role, User};
+use crate::backup::save::{Lease, Role, User, ZNODES_BUCKET};
 
 /// Half of the largest revision that a checkpoint may have.
 const MAX_BUMPED_REVISION: i64 = 1 << 61;
@@ -101,7 +102,11 @@ pub fn read_snapshot(file: File, options: RestoreOptions) -> Result<Kv, RestoreE
     if !options.skips_hash_check {
         verify_checksum(&file)?;
     }
-    load(file, options, Imported::default())
+    let mut records = Vec::new();
+    read(&file, ZNODES_BUCKET, |_, record| records.push(record))?;
+    let tree = Tree::restored(records, options.bump_revision)
+        .ok_or(RestoreError::Record { bucket: ZNODES_BUCKET })?;
+    load(file, options, Imported { tree, ..Imported::default() })
 }
 
 /// The state in the database of an etcd member, with its alarms. The last entry in it has the index `applied_index`.

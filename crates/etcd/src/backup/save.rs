@@ -30,6 +30,9 @@ use crate::version::STORAGE_VERSION;
 /// The length of a chunk of the file, as in etcd.
 const CHUNK_BYTES: usize = 32 << 10;
 
+/// The bucket with the znodes, by their numbers.
+pub(crate) const ZNODES_BUCKET: &str = "tenureZnodes";
+
 /// The chunks of a file.
 pub(crate) type SnapshotStream = ReceiverStream<Result<SnapshotResponse, Status>>;
 
@@ -114,6 +117,7 @@ pub fn write_database(
     let values =
         Arc::new(ValueSource { read, is_laid_out: AtomicBool::new(false), failure: OnceLock::new() });
     let mut buckets = buckets(state, 0, values.clone());
+    buckets.retain(|bucket| bucket.name != ZNODES_BUCKET);
     for bucket in buckets.iter_mut().filter(|bucket| bucket.name != "key") {
         let mut pairs = (bucket.pairs)().collect();
         own(bucket.name, &mut pairs);
@@ -246,12 +250,16 @@ fn buckets(state: &Snapshot, raft_term: u64, values: Arc<ValueSource>) -> Vec<Bu
         (name.clone(), Role { name, permissions }.encode_to_vec().into())
     };
     let (users, roles) = (users.users().map(user).collect(), users.roles().map(role).collect());
+    let tree = state.tree().clone();
+    let znodes = move || -> Pairs { Box::new((0..).map(big_endian).zip(tree.backup())) };
+    // etcd ignores a bucket that it does not know.
+    let znodes = state.tree().is_used().then(|| Bucket { name: ZNODES_BUCKET, pairs: Box::new(znodes) });
     let state = state.clone();
     let changes = move || -> Pairs {
         let values = values.clone();
         Box::new(state.records().map(move |record| change(record, &values)))
     };
-    vec![
+    let buckets = [
         Bucket { name: "key", pairs: Box::new(changes) },
         Bucket { name: "meta", pairs: few(meta) },
         Bucket { name: "lease", pairs: few(leases) },
@@ -262,7 +270,8 @@ fn buckets(state: &Snapshot, raft_term: u64, values: Arc<ValueSource>) -> Vec<Bu
         Bucket { name: "alarm", pairs: few(Vec::new()) },
         Bucket { name: "members", pairs: few(Vec::new()) },
         Bucket { name: "members_removed", pairs: few(Vec::new()) },
-    ]
+    ];
+    buckets.into_iter().chain(znodes).collect()
 }
 
 #[cfg(test)]

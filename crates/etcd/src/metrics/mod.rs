@@ -10,8 +10,6 @@ mod process;
 
 use std::sync::Arc;
 
-use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use tenure_runtime::metrics::Metrics as MemberMetrics;
 use tenure_service::Service;
@@ -28,10 +26,6 @@ pub(crate) struct Metrics {
     registry: Registry,
     pub(crate) calls: CallMetrics,
     service: tenure_service::Metrics,
-    pub(crate) max_clients: Gauge,
-    pub(crate) connections_over_limit: Counter,
-    pub(crate) memory_evictions: Counter,
-    clients: Gauge,
 }
 
 impl Metrics {
@@ -43,10 +37,6 @@ impl Metrics {
             calls: CallMetrics::register(&mut registry, options.are_calls_timed, options.slow_request),
             registry,
             service: service.metrics().clone(),
-            max_clients: Gauge::default(),
-            connections_over_limit: Counter::default(),
-            memory_evictions: Counter::default(),
-            clients: Gauge::default(),
         };
         all.register(member);
         all.register_cluster(member.clone());
@@ -54,9 +44,17 @@ impl Metrics {
     }
 
     fn register(&mut self, member: &MemberMetrics) {
+        let tenure_service::Metrics { connections, zookeeper, .. } = &self.service;
         for (name, help, gauge) in [
-            ("tenure_clients", "Connections of clients", &self.clients),
-            ("tenure_max_clients", "Most connections that clients may have; others wait", &self.max_clients),
+            ("tenure_clients", "Connections of clients", &connections.open),
+            ("tenure_max_clients", "Most connections that clients may have; others wait", &connections.limit),
+            ("tenure_zookeeper_connections", "Connections at the ZooKeeper port", &zookeeper.connections),
+            ("tenure_zookeeper_watches", "Watches of those connections", &zookeeper.watches),
+            ("tenure_zookeeper_sessions", "ZooKeeper sessions in the cluster", &zookeeper.sessions),
+            ("tenure_zookeeper_znodes", "Znodes", &zookeeper.znodes),
+            ("tenure_zookeeper_ephemerals", "Ephemeral znodes", &zookeeper.ephemerals),
+            ("tenure_zookeeper_size_bytes", "Size of the znodes and sessions", &zookeeper.size_bytes),
+            ("tenure_zookeeper_zxid", "The last zxid that was applied", &zookeeper.zxid),
         ] {
             self.registry.register(name, help, gauge.clone());
         }
@@ -72,16 +70,22 @@ impl Metrics {
                 "Renewals that this member has answered",
                 &self.service.renewals,
             ),
+            ("tenure_zookeeper_requests", "Requests at the ZooKeeper port", &zookeeper.requests),
+            (
+                "tenure_zookeeper_responses",
+                "Responses and watch events at the ZooKeeper port",
+                &zookeeper.responses,
+            ),
             ("tenure_disk_stalls", "Writes of the log that took a second or more", &member.disk_stalls),
             (
                 "tenure_client_connections_over_limit",
                 "Client connections that were queued or refused at the limit",
-                &self.connections_over_limit,
+                &connections.over_limit,
             ),
             (
                 "tenure_client_memory_evictions",
                 "Client connections that were closed at the client memory limit",
-                &self.memory_evictions,
+                &connections.memory_evictions,
             ),
             (
                 "tenure_snapshots_installed",
@@ -103,12 +107,6 @@ impl Metrics {
         ] {
             self.registry.register(name, help, histogram.clone());
         }
-    }
-
-    /// Counts a client's connection until the result is dropped.
-    pub(crate) fn connected(&self) -> Connected {
-        self.clients.inc();
-        Connected(self.clients.clone())
     }
 
     fn register_cluster(&mut self, MemberMetrics { elections, peers, .. }: MemberMetrics) {
@@ -137,14 +135,5 @@ impl Metrics {
     pub(crate) fn text(&self, moment: &Moment) -> String {
         exposition::text(&gauges::of(moment, &self.service.watches, self.service.local_ranges.get()))
             + &exposition::text(&self.registry)
-    }
-}
-
-/// A connection that is counted.
-pub(crate) struct Connected(Gauge);
-
-impl Drop for Connected {
-    fn drop(&mut self) {
-        self.0.dec();
     }
 }

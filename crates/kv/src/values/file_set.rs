@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tenure_replica::FileInfo;
-use tenure_store::{Revision, ValueFile, ValueFiles, ValueRef};
+use tenure_store::{Cursor, Revision, ValueFile, ValueFiles, ValueRef};
 
 use super::file::File;
 
@@ -130,7 +130,8 @@ impl ValueFiles for FileSet {
             return Some(self.open[at].file.clone());
         }
         // The cursor of a file is its last revision.
-        let may_have_it = self.lost.iter().filter(|lost| lost.info.cursor >= revision.main as u64);
+        let may_have_it =
+            self.lost.iter().filter(|lost| lost.info.cursor >= Cursor::from(revision.main).into());
         Some(Arc::new(*may_have_it.min_by_key(|lost| lost.info.cursor)?))
     }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use imbl::OrdSet;
 use tenure_replica::{FileId, SnapshotFiles};
-use tenure_store::{LARGE_VALUE_BYTES, Store, StoredValue, Value, ValueError, ValueFile, ValueRef};
+use tenure_store::{Cursor, LARGE_VALUE_BYTES, Store, StoredValue, Value, ValueError, ValueFile, ValueRef};
 
 use super::file::{self, File};
 use super::file_set::{FileSet, Listed, Lost};
@@ -314,7 +314,7 @@ impl Storage {
                 };
                 value.read().map_err(|error| unreadable.insert(reference, error)).ok()
             };
-            let (cursor, mut count) = (some[some.len() - 1].revision.main as u64, 0);
+            let (cursor, mut count) = (Cursor::from(some[some.len() - 1].revision.main).into(), 0);
             let id = files.create(cursor, &mut |out| {
                 file::write(out, some, self.options.compresses, &mut get).map(|written| count = written)
             })?;

@@ -3,7 +3,8 @@
 
 use tenure_kv::{Kv, KvReplica};
 use tenure_replica::{FeatureLevel, Halt, Options, Reply, StateMachine};
-use tenure_store::{ClusterCommand, Command};
+use tenure_store::Command;
+use tenure_store::znodes::TreeCommand;
 
 use crate::harness::{Cluster, Disks, Member};
 
@@ -14,7 +15,7 @@ fn older() -> Options {
 
 /// A command that needs the newest level.
 fn newest() -> Command {
-    Command::Cluster(ClusterCommand::SetQuota(Some(1 << 30)))
+    Command::Znodes(TreeCommand::Expire)
 }
 
 #[test]

@@ -65,7 +65,7 @@ impl Machine {
         self.written_bytes += written_bytes;
         self.segments.truncate(segments - 1);
         self.segments.push(written_bytes);
-        self.store.forget_compacted_tombstones(base_cursor as i64);
+        self.store.forget_deletions(tenure_store::Cursor::from_bits(base_cursor));
     }
 
     fn whole_bytes(&self) -> u64 {

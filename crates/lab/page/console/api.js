@@ -66,6 +66,9 @@ async function post(path, body, signal, headers = {}) {
 /** Where to begin, and in whose name. @returns {Promise<{endpoints: string[], user: string | null}>} */
 export const session = async () => (await post('/session', '')).json();
 
+/** A znode, or why it cannot be read. @param {string} path @returns {Promise<any>} */
+export const znode = async (path) => (await post('/znode', path)).json();
+
 /**
  * Makes a call at one endpoint.
  * @param {string} at

@@ -11,6 +11,7 @@ import { follow } from './live.js';
 import { Members } from './members.js';
 import { Overview } from './overview.js';
 import { Value, askToCreate } from './value.js';
+import { Znodes } from './znodes.js';
 
 const main = /** @type {HTMLElement} */ (document.querySelector('main'));
 const problem = /** @type {HTMLElement} */ (document.querySelector('.problem'));
@@ -23,7 +24,7 @@ function draw() {
   isDue = true;
   requestAnimationFrame(() => {
     isDue = false;
-    [overview, members, keys, value, claims].forEach((view) => view.draw());
+    [overview, members, keys, value, claims, znodes].forEach((view) => view.draw());
     problem.textContent = cluster.problem;
     problem.hidden = !cluster.problem;
     user.textContent = cluster.rights?.user ? `signed in as ${cluster.rights.user}` : '';
@@ -52,6 +53,7 @@ const folder = () => textOf((keys.chosen ?? '').replace(/[^/]*$/, '')) ?? '';
 const keys = new Keys(cluster, chooseKey, () => askToCreate(cluster, folder(), chooseKey));
 const value = new Value(cluster);
 const claims = new Claims(cluster);
+const znodes = new Znodes(cluster);
 
 addEventListener('keydown', (event) => {
   const target = /** @type {HTMLElement} */ (event.target);
@@ -65,7 +67,7 @@ addEventListener('keydown', (event) => {
 });
 
 async function start() {
-  main.replaceChildren(html('div', { class: 'console' }, overview.head, overview.place, members.element, overview.pulse, keys.element, value.element, claims.element), teller());
+  main.replaceChildren(html('div', { class: 'console' }, overview.head, overview.place, members.element, overview.pulse, keys.element, value.element, claims.element, znodes.element), teller());
   draw();
   await cluster.start();
   claims.start();

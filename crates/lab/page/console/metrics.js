@@ -7,6 +7,7 @@
  * @property {number} watches
  * @property {number} processor Seconds.
  * @property {number} memory Bytes.
+ * @property {Record<string, number>} tree The gauges of the znodes, without their prefix.
  *
  * @typedef {object} Load What was seen between two samples.
  * @property {number | null} fsyncMs 99 of 100 writes of the log were not slower. None without writes.
@@ -20,10 +21,12 @@ const LINE = /^(etcd_disk_wal_fsync_duration_seconds_bucket|grpc_server_started_
 /** @param {string} text @param {number} at @returns {Sample} */
 export function parse(text, at) {
   /** @type {Sample} */
-  const sample = { at, fsyncs: new Map(), watches: 0, processor: 0, memory: 0 };
+  const sample = { at, fsyncs: new Map(), watches: 0, processor: 0, memory: 0, tree: {} };
   /** @type {number | null} */
   let watchers = null;
   for (const line of text.split('\n')) {
+    const ofTree = /^tenure_zookeeper_(\w+) (\d+)$/.exec(line);
+    if (ofTree) sample.tree[ofTree[1]] = Number(ofTree[2]);
     const found = LINE.exec(line);
     if (!found) continue;
     const [, name, labels, number] = found;

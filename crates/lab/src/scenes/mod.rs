@@ -47,7 +47,9 @@ mod raft_remembers;
 mod raft_split;
 mod raft_two_writers;
 mod ready_flag;
+mod ready_znode;
 mod sent_again;
+mod session_expiry;
 mod shared_flag;
 mod slow_members;
 mod small_quorum;
@@ -59,6 +61,7 @@ mod two_minds;
 mod two_phase;
 mod viewstamped;
 mod zab_newest;
+mod zookeeper_sync;
 
 use crate::scene::Scene;
 
@@ -131,6 +134,11 @@ pub(crate) const CHAPTERS: &[Chapter] = &[
             lease_failover::SCENE,
             bench::SCENE,
         ],
+    },
+    Chapter {
+        title: "ZooKeeper's sessions and watches",
+        about: "The server's code for ZooKeeper's protocol",
+        scenes: &[session_expiry::SCENE, ready_znode::SCENE, zookeeper_sync::SCENE],
     },
     Chapter {
         title: "Other election and consensus protocols",

@@ -80,7 +80,11 @@ fn request(command: Command) -> Option<Request> {
         Command::Cluster(ClusterCommand::Raise(it)) => out.alarm = Some(alarm(AlarmAction::Activate, it)?),
         Command::Cluster(ClusterCommand::Disarm(it)) => out.alarm = Some(alarm(AlarmAction::Deactivate, it)?),
         Command::Users(command) => return user_request(command),
-        Command::Leases(_) | Command::Cluster(_) | Command::Sessions(_) | Command::AsUser(_) => return None,
+        Command::Leases(_)
+        | Command::Cluster(_)
+        | Command::Sessions(_)
+        | Command::AsUser(_)
+        | Command::Znodes(_) => return None,
     }
     Some(out)
 }

@@ -37,7 +37,7 @@ pub(crate) struct Listed {
 pub(crate) struct DataFile {
     pub(crate) id: FileId,
     /// See [`SnapshotFiles::create`](crate::SnapshotFiles::create).
-    pub(crate) cursor: u64,
+    pub(crate) cursor: u128,
     pub(crate) len_bytes: u64,
     pub(crate) crc: u32,
 }

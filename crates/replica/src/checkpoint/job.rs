@@ -84,7 +84,7 @@ pub enum CheckpointDone {
         snapshot: Snapshot,
         /// The cursor at the end of its first file. Later checkpoints contain only changes above it, unless they are
         /// written completely.
-        base_cursor: u64,
+        base_cursor: u128,
         /// How many files it has; those before the last are shared with earlier checkpoints.
         segments: usize,
         /// The length of the files that were written for it.

@@ -8,14 +8,14 @@
 //!    8  its term
 //!    8  its time, by the cluster's clock, in microseconds
 //!    4  number of segments, from 1
-//! 36 n  the segments in the order of their parts, the one that was written for this checkpoint last
+//! 44 n  the segments in the order of their parts, the one that was written for this checkpoint last
 //!          8  index, and
 //!          8  term, of the checkpoint that it was written for: its name
-//!          8  the cursor that it ends with
+//!         16  the cursor that it ends with
 //!          8  its length in bytes
 //!          4  CRC32C of it
 //!    4  number of data files
-//! 28 n  the data files, ascending by id: its id (8), cursor (8), length in bytes (8) and CRC32C (4)
+//! 36 n  the data files, ascending by id: its id (8), cursor (16), length in bytes (8) and CRC32C (4)
 //!    …  the configuration in force there
 //! ```
 
@@ -28,7 +28,7 @@ use crate::checkpoint::segments::{MAX_SEGMENTS, Segment};
 use crate::log::record::{decode_configuration, encode_configuration};
 use crate::machine::FileId;
 
-const FORMAT: SmallFile = SmallFile { magic: b"TENUREMF", version: 6 };
+const FORMAT: SmallFile = SmallFile { magic: b"TENUREMF", version: 7 };
 
 /// What a manifest says.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -78,15 +78,15 @@ impl Manifest {
         out.put_u32_le(self.segments.len() as u32);
         for segment in &self.segments {
             put_entry_id(segment.last_included, &mut out);
-            out.put_u64_le(segment.cursor);
+            out.put_u128_le(segment.cursor);
             out.put_u64_le(segment.len_bytes);
             out.put_u32_le(segment.crc);
         }
         out.put_u32_le(self.files.len() as u32);
         for file in &self.files {
-            for number in [file.id.0, file.cursor, file.len_bytes] {
-                out.put_u64_le(number);
-            }
+            out.put_u64_le(file.id.0);
+            out.put_u128_le(file.cursor);
+            out.put_u64_le(file.len_bytes);
             out.put_u32_le(file.crc);
         }
         out.extend_from_slice(&encode_configuration(&self.snapshot.configuration));
@@ -119,7 +119,7 @@ fn parse(body: &mut &[u8]) -> Result<(EntryId, ClusterTime, Vec<Segment>), TryGe
     for _ in 0..body.try_get_u32_le()? {
         segments.push(Segment {
             last_included: take_entry_id(body)?,
-            cursor: body.try_get_u64_le()?,
+            cursor: body.try_get_u128_le()?,
             len_bytes: body.try_get_u64_le()?,
             crc: body.try_get_u32_le()?,
         });
@@ -132,7 +132,7 @@ fn parse_files(body: &mut &[u8]) -> Result<Vec<DataFile>, TryGetError> {
     for _ in 0..body.try_get_u32_le()? {
         files.push(DataFile {
             id: FileId(body.try_get_u64_le()?),
-            cursor: body.try_get_u64_le()?,
+            cursor: body.try_get_u128_le()?,
             len_bytes: body.try_get_u64_le()?,
             crc: body.try_get_u32_le()?,
         });

@@ -4,7 +4,7 @@
 //! ```text
 //! part   = header-block body-block… empty-block                 numbers are little endian
 //! block  = length:4 checksum:4 payload                          CRC32C of the lengths and payloads of the part so far
-//! header = applied_index:8 cursor:8 is_whole:1 since:8 stored_index:8 cluster-state
+//! header = applied_index:8 cursor:16 is_whole:1 since:16 stored_index:8 cluster-state
 //! ```
 //!
 //! No byte reaches the state machine before its checksum is verified.
@@ -25,9 +25,9 @@ const MAX_PAYLOAD_BYTES: usize = 256 << 10;
 /// What a part says about itself.
 pub(crate) struct Header {
     pub(crate) applied_index: Index,
-    pub(crate) cursor: u64,
+    pub(crate) cursor: u128,
     /// The cursor that its changes begin after; none if it is a whole state.
-    pub(crate) since: Option<u64>,
+    pub(crate) since: Option<u128>,
     /// [`StateMachine::applied_index`] when it was saved.
     stored_index: Index,
     cluster: ClusterState,
@@ -46,14 +46,14 @@ pub(crate) enum PartError {
 /// Writes a part, and passes its blocks to `sink`.
 pub(crate) fn save<M: StateMachine>(
     state: &State<M>,
-    since: Option<u64>,
+    since: Option<u128>,
     sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
 ) -> Result<(), PartError> {
     let mut writer = BlockWriter { sink, block: vec![0; HEAD_BYTES], crc: 0, error: None };
     writer.block.put_u64_le(state.applied_index.0);
-    writer.block.put_u64_le(state.machine.cursor());
+    writer.block.put_u128_le(state.machine.cursor());
     writer.block.put_u8(since.is_none().into());
-    writer.block.put_u64_le(since.unwrap_or(0));
+    writer.block.put_u128_le(since.unwrap_or(0));
     writer.block.put_u64_le(state.machine.applied_index().unwrap_or(state.applied_index).0);
     state.cluster.encode(&mut writer.block);
     writer.end_block();
@@ -141,7 +141,7 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
     }
 
     /// Verifies all checksums. Returns where the first part begins, and the header of the last one.
-    pub(crate) fn verify(&mut self) -> Result<(Option<u64>, Header), PartError> {
+    pub(crate) fn verify(&mut self) -> Result<(Option<u128>, Header), PartError> {
         let mut last = self.begin_part()?;
         let since = last.since;
         self.end_part()?;
@@ -183,8 +183,9 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
         self.taken = self.payload.len();
         let mut input = &self.payload[..];
         let mut parse = || {
-            let (applied_index, cursor) = (Index(input.try_get_u64_le().ok()?), input.try_get_u64_le().ok()?);
-            let (is_whole, since) = (input.try_get_u8().ok()? != 0, input.try_get_u64_le().ok()?);
+            let (applied_index, cursor) =
+                (Index(input.try_get_u64_le().ok()?), input.try_get_u128_le().ok()?);
+            let (is_whole, since) = (input.try_get_u8().ok()? != 0, input.try_get_u128_le().ok()?);
             let stored_index = Index(input.try_get_u64_le().ok()?);
             let cluster = ClusterState::decode(&mut input)?;
             input.is_empty().then_some(Header {
@@ -254,7 +255,7 @@ mod tests {
     use super::*;
     use crate::test_machine::Text;
 
-    fn part(text: &str, index: u64, since: Option<u64>) -> Vec<u8> {
+    fn part(text: &str, index: u64, since: Option<u128>) -> Vec<u8> {
         let mut bytes = Vec::new();
         save(&State::new(Text(text.into()), Index(index)), since, &mut |block| bytes.write_all(block))
             .expect("it is saved");

@@ -31,7 +31,7 @@ pub(crate) struct Segment {
     /// The last entry of the checkpoint that it was written for. It gives the file its name.
     pub(crate) last_included: EntryId,
     /// The [`StateMachine::cursor`] at that entry.
-    pub(crate) cursor: u64,
+    pub(crate) cursor: u128,
     pub(crate) len_bytes: u64,
     pub(crate) crc: u32,
 }

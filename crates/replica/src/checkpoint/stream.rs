@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! stream = (header data-file)… segment…                              numbers are little endian
-//! header = "TENUREDF" cursor:8 length:8 file_crc:4 header_crc:4      no segment begins like this
+//! header = "TENUREDF" cursor:16 length:8 file_crc:4 header_crc:4      no segment begins like this
 //! ```
 
 use bytes::{Buf, BufMut};
@@ -13,7 +13,7 @@ use crate::checkpoint::manifest::Manifest;
 use crate::machine::FileId;
 
 const MAGIC: &[u8; 8] = b"TENUREDF";
-pub(crate) const HEADER_BYTES: usize = 32;
+pub(crate) const HEADER_BYTES: usize = 40;
 
 /// A part of the stream.
 #[derive(Clone, Copy)]
@@ -63,7 +63,7 @@ pub(crate) fn pieces_at(
 
 pub(crate) fn encode_header(file: &DataFile) -> Vec<u8> {
     let mut out = MAGIC.to_vec();
-    out.put_u64_le(file.cursor);
+    out.put_u128_le(file.cursor);
     out.put_u64_le(file.len_bytes);
     out.put_u32_le(file.crc);
     out.put_u32_le(crc32c::crc32c(&out));
@@ -75,7 +75,7 @@ pub(crate) fn decode_header(bytes: &[u8]) -> Option<DataFile> {
     let mut rest = bytes.strip_prefix(MAGIC)?;
     let file = DataFile {
         id: FileId(0),
-        cursor: rest.get_u64_le(),
+        cursor: rest.get_u128_le(),
         len_bytes: rest.get_u64_le(),
         crc: rest.get_u32_le(),
     };

@@ -4,12 +4,14 @@ use std::any::Any;
 use std::fmt;
 use std::sync::Arc;
 
-use tenure_raft::{ClusterTime, Index, NodeId};
+use tenure_raft::{ClusterTime, Index, NodeId, Term};
 
 /// The entry that is being applied.
 pub struct Context<'a> {
     /// Its index in the log. The same on all members.
     pub index: Index,
+    /// The term of the leader that appended it. The first entry of a term has no command.
+    pub term: Term,
     /// When the leader appended it, in microseconds of the cluster's clock. The same on all members. That clock starts at 0,
     /// never goes back, and stands still while all members are down.
     pub time: ClusterTime,

@@ -226,7 +226,7 @@ impl<M: StateMachine<Output: Codec>> StateMachine for ExactlyOnce<M> {
         self.inner.load(input)
     }
 
-    fn save_changes(&self, since: u64, out: &mut dyn Write) -> io::Result<()> {
+    fn save_changes(&self, since: u128, out: &mut dyn Write) -> io::Result<()> {
         self.sessions.save(out).and_then(|()| self.inner.save_changes(since, out))
     }
 
@@ -291,19 +291,19 @@ impl<M: StateMachine<Output: Codec>> StateMachine for ExactlyOnce<M> {
         self.inner.snapshot_bytes()
     }
 
-    fn cursor(&self) -> u64 {
+    fn cursor(&self) -> u128 {
         self.inner.cursor()
     }
 
-    fn can_save_changes(&self, since: u64) -> bool {
+    fn can_save_changes(&self, since: u128) -> bool {
         self.inner.can_save_changes(since)
     }
 
-    fn changes_bytes(&self, since: u64) -> u64 {
+    fn changes_bytes(&self, since: u128) -> u64 {
         self.inner.changes_bytes(since)
     }
 
-    fn forget_changes(&mut self, through: u64) {
+    fn forget_changes(&mut self, through: u128) {
         self.inner.forget_changes(through);
     }
 

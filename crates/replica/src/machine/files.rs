@@ -26,7 +26,7 @@ pub struct FileInfo {
     /// Its id.
     pub id: FileId,
     /// As given to [`SnapshotFiles::create`].
-    pub cursor: u64,
+    pub cursor: u128,
     /// Its length.
     pub len_bytes: u64,
     /// A read has failed, or its checksum was wrong. It cannot be sent to other members, and should be replaced.
@@ -50,7 +50,7 @@ pub trait SnapshotFiles {
     /// reached that [cursor](crate::StateMachine::cursor) is not sent it.
     fn create(
         &mut self,
-        cursor: u64,
+        cursor: u128,
         write: &mut dyn FnMut(&mut dyn Write) -> io::Result<()>,
     ) -> io::Result<FileId>;
 

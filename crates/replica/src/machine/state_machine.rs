@@ -167,23 +167,23 @@ pub trait StateMachine: Send + Sized + 'static {
     // ---- Incremental snapshots ----------------------------------------------------------------------
 
     /// A position in the history of changes, such as a revision or the index of the last command. It never decreases, and is
-    /// the same on all members after the same entry.
-    fn cursor(&self) -> u64 {
+    /// the same on all members after the same entry. There is room for two counters.
+    fn cursor(&self) -> u128 {
         0
     }
 
     /// Whether the changes after an earlier [`cursor`](Self::cursor) are known, including deletions.
-    fn can_save_changes(&self, since: u64) -> bool {
+    fn can_save_changes(&self, since: u128) -> bool {
         false
     }
 
     /// An estimate of what [`save_changes`](Self::save_changes) writes, in bytes. It decides when increments are merged.
-    fn changes_bytes(&self, since: u64) -> u64 {
+    fn changes_bytes(&self, since: u128) -> u64 {
         0
     }
 
     /// Writes the changes after `since`. Called only if [`can_save_changes`](Self::can_save_changes) allows it.
-    fn save_changes(&self, since: u64, out: &mut dyn Write) -> io::Result<()> {
+    fn save_changes(&self, since: u128, out: &mut dyn Write) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
 
@@ -194,7 +194,7 @@ pub trait StateMachine: Send + Sized + 'static {
     }
 
     /// Changes up to this cursor will not be asked for again. This must not affect outputs or the hash.
-    fn forget_changes(&mut self, through: u64) {}
+    fn forget_changes(&mut self, through: u128) {}
 
     // ---- Files in snapshots -------------------------------------------------------------------------
 

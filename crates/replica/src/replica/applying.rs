@@ -141,7 +141,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// From now on no incremental snapshot will begin before this cursor.
-    pub(super) fn forget_changes(&mut self, through: u64) {
+    pub(super) fn forget_changes(&mut self, through: u128) {
         self.forgotten_through = through;
         if let Some(state) = self.slot.state_mut() {
             state.machine.forget_changes(through);

@@ -262,10 +262,7 @@ impl<M: StateMachine> EventLoop<M> {
             Job::Checkpoint(job) => workers.checkpoints.give(job),
             Job::Apply(job) => workers.apply.give(job),
             Job::Discard(garbage) => workers.garbage.drop_in_background(garbage),
-            Job::Notice(notice) => {
-                observer.on_notice(&notice, &workers.garbage);
-                workers.garbage.drop_in_background(notice);
-            }
+            Job::Notice(notice) => observer.on_notice(notice, &workers.garbage),
             Job::Reply { request, reply, .. } => {
                 let response = self.response(request, reply).expect("every request has a caller");
                 self.context.callers.batch.push(response);

@@ -58,6 +58,12 @@ impl PeerMetrics {
         [vec![("To", hex(peer))], vec![("From", hex(peer))], both]
     }
 
+    /// Whether there is a connection to a peer.
+    pub fn has_connection(&self, peer: NodeId) -> bool {
+        let [_, _, both] = self.labels(peer);
+        self.is_connected.get(&both).is_some_and(|gauge| gauge.get() > 0)
+    }
+
     pub(crate) fn add(&self, peer: NodeId) -> (Link, RoundTrips) {
         let [to, from, both] = self.labels(peer);
         let link = Link {

@@ -118,17 +118,17 @@ impl StateMachine for Journal {
         load_with_serde(input).map(|lines| self.lines = lines)
     }
 
-    fn cursor(&self) -> u64 {
-        self.lines.len() as u64
+    fn cursor(&self) -> u128 {
+        self.lines.len() as u128
     }
 
-    fn can_save_changes(&self, _: u64) -> bool {
+    fn can_save_changes(&self, _: u128) -> bool {
         true
     }
 
-    fn save_changes(&self, since: u64, out: &mut dyn Write) -> io::Result<()> {
+    fn save_changes(&self, since: u128, out: &mut dyn Write) -> io::Result<()> {
         self.increments.fetch_add(1, SeqCst);
-        save_with_serde(&(since, &self.lines[since as usize..]), out)
+        save_with_serde(&(since as u64, &self.lines[since as usize..]), out)
     }
 
     fn load_changes(&mut self, input: &mut dyn Read) -> io::Result<()> {

@@ -1,6 +1,6 @@
 //! Admission control and backpressure, in four mechanisms:
 //!
-//! - [`ConnectionLimiter`](tenure_net::ConnectionLimiter) chooses the connection to evict when the [`fd_budget`] is used up;
+//! - [`connections`] chooses the connection to evict when the [`fd_budget`] is used up;
 //! - [`memory_budget`] counts what is held for each client;
 //! - [`fair_queue`] orders who waits for [`write_admission`], the [`blocking_pool`] or a lease renewal;
 //! - [`stall_timeout`] ends requests and responses that make no progress.
@@ -8,6 +8,7 @@
 //! Each refusal names its [`Limit`](crate::Limit).
 
 pub mod blocking_pool;
+pub mod connections;
 pub mod fair_queue;
 pub mod fd_budget;
 mod load_shedding;

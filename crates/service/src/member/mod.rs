@@ -7,4 +7,5 @@ pub(crate) mod published_state;
 pub(crate) mod publisher;
 pub(crate) mod read_batches;
 pub(crate) mod renewals;
+pub(crate) mod tree_feed;
 pub(crate) mod value_reader;

@@ -1,21 +1,24 @@
-//! Passes what the event loop has applied to the other tasks: changes to the watches, users to authentication.
+//! Passes what the event loop has applied to the other tasks: changes to the watches, znodes to their front end, users to authentication.
 
 use std::sync::Arc;
 
 use tenure_kv::{Compacted, Kv, KvReplica, Replica, ValueStatus};
 use tenure_runtime::{Dropper, Notice, Observer};
+use tenure_store::znodes::Outcome;
 use tenure_store::{Store, Users};
 use tokio::sync::watch;
 
 use crate::admission::blocking_pool::BlockingPool;
 use crate::member::compaction_hashes::CompactionHashes;
 use crate::member::published_state::PublishedState;
+use crate::member::tree_feed::TreeFeed;
 use crate::watch::ChangesSlot;
 
 /// The server's part of the event loop.
 pub(crate) struct Publisher {
     state: PublishedState,
     changes: ChangesSlot,
+    tree: TreeFeed,
     users: watch::Sender<Users>,
     compaction_hashes: Arc<CompactionHashes>,
     pool: Arc<BlockingPool>,
@@ -44,7 +47,10 @@ impl Observer<Kv> for Publisher {
         self.state.set(None);
     }
 
-    fn on_notice(&mut self, notice: &Notice, dropper: &Dropper) {
+    fn on_notice(&mut self, notice: Notice, dropper: &Dropper) {
+        if notice.get::<Outcome>().is_some() {
+            return self.tree.push(notice);
+        }
         let Some(Compacted { before, revision, is_replay }) = notice.get() else { return };
         if let Some(surplus) = self.changes.keep(before.history()) {
             dropper.drop_in_background(surplus.into_garbage());
@@ -54,11 +60,13 @@ impl Observer<Kv> for Publisher {
             tracing::info!("compact-revision" = revision, "finished scheduled compaction");
             self.compaction_hashes.begin(before.clone(), *revision);
         }
+        dropper.drop_in_background(notice);
     }
 
     fn after_batch(&mut self, replica: &Replica, dropper: &Dropper) {
         let values = replica.value_status();
         self.publish_changes(replica.store(), values.version, dropper);
+        self.tree.publish(replica.store().tree());
         self.log_storage(replica.store(), values);
         self.publish_users(replica.store().users());
         if let Some(percent) = replica.quota_percent() {
@@ -78,6 +86,7 @@ impl Publisher {
     pub(crate) fn new(
         state: PublishedState,
         changes: ChangesSlot,
+        tree: TreeFeed,
         users: watch::Sender<Users>,
         compaction_hashes: Arc<CompactionHashes>,
         pool: Arc<BlockingPool>,
@@ -85,6 +94,7 @@ impl Publisher {
         Publisher {
             state,
             changes,
+            tree,
             users,
             compaction_hashes,
             pool,

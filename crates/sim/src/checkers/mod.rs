@@ -8,6 +8,7 @@ mod checker;
 mod cluster;
 mod kv;
 mod raft;
+mod zookeeper;
 
 use checker::Checker;
 pub use checker::Violation;
@@ -68,6 +69,7 @@ checkers! {
     operations: kv::operations::Operations,
     watches: kv::watches::Watches,
     leases: kv::leases::Leases,
+    zookeeper: zookeeper::connections::Connections,
     state_machine: raft::state_machine::StateMachines,
     values: kv::values::Values,
     invariants: raft::invariants::Invariants,

@@ -53,6 +53,9 @@ impl fmt::Display for Observation<'_> {
             Observation::WatchTold { watcher, response } => {
                 write!(f, "w{watcher} is told {:?} up to {:?}", response.body, response.revision)
             }
+            Observation::ZooKeeper { client, connection, member, traffic } => {
+                write!(f, "z{client} #{connection} {member} {traffic:?}")
+            }
             Observation::LeaseAsked { member, action, .. } => write!(f, "a client → {member} {action:?}"),
             Observation::LeaseCompleted { member, request, reply } => {
                 write!(f, "{member} answers {request:?} about a lease: {reply:?}")

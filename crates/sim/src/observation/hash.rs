@@ -78,6 +78,10 @@ impl Hash for Observation<'_> {
                 put(&[watcher as u64, response.revision.unwrap_or(0) as u64]);
                 discriminant(&response.body).hash(state);
             }
+            Observation::ZooKeeper { connection, member, traffic, .. } => {
+                put(&[connection, member.as_u64()]);
+                discriminant(&traffic).hash(state);
+            }
             Observation::LeaseAsked { member, request, action } => {
                 put(&[member.as_u64(), request.0, action.id() as u64]);
             }

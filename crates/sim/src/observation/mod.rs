@@ -9,6 +9,7 @@ mod hash;
 mod message;
 mod reply;
 mod views;
+mod zookeeper;
 
 use std::collections::VecDeque;
 
@@ -28,6 +29,7 @@ pub(crate) use hash::hash_message;
 pub(crate) use message::ShownMessage;
 pub use reply::Reply;
 pub use views::{DiskPart, MemberError, MemberView, Recovered};
+pub use zookeeper::Traffic;
 
 /// The levels of detail of a trace.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -258,6 +260,17 @@ pub enum Observation<'a> {
         watcher: usize,
         /// The response.
         response: &'a WatchResponse,
+    },
+    /// Something happens on a connection of a client of ZooKeeper.
+    ZooKeeper {
+        /// The client.
+        client: usize,
+        /// The connection.
+        connection: u64,
+        /// The member at its other end.
+        member: NodeId,
+        /// What happens.
+        traffic: Traffic<'a>,
     },
     /// A client sends a member a request about a lease.
     LeaseAsked {
@@ -557,6 +570,7 @@ impl Observation<'_> {
             | Observation::Completed { .. }
             | Observation::WatchBegun { .. }
             | Observation::WatchTold { .. }
+            | Observation::ZooKeeper { .. }
             | Observation::LeaseAsked { .. }
             | Observation::LeaseCompleted { .. }
             | Observation::UnknownPeerSpoke { .. } => Detail::Full,

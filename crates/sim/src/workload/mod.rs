@@ -16,6 +16,7 @@ mod pace;
 mod response;
 mod selection;
 mod watchers;
+mod zookeeper;
 
 pub use action::Action;
 pub(crate) use auth_admins::AuthAdmins;
@@ -36,3 +37,5 @@ pub(crate) use outcome::{Change, Outcome, Seen, View, change_of, outcome_of, vie
 pub use response::{ClientResponse, Response};
 pub use selection::{Filter, Selection};
 pub(crate) use watchers::{Watcher, Watchers, next_after};
+pub(crate) use zookeeper::ZooKeeperClient;
+pub use zookeeper::{Frame, ZooKeeperAction};

@@ -1,11 +1,12 @@
 //! The events of the simulation.
 
 use tenure_disk::Crash;
+use tenure_kv::zookeeper;
 use tenure_raft::NodeId;
 use tenure_replica::PeerMessage;
 
 use crate::intervention::Intervention;
-use crate::workload::{ClientResponse, OperationId, Request};
+use crate::workload::{ClientResponse, Frame, OperationId, Request};
 use crate::world::faults::nemesis::FaultKind;
 use crate::world::network::{Cut, Way};
 
@@ -29,6 +30,10 @@ pub(super) enum Event {
     Act { client: usize },
     /// A client that holds or wants a lease acts.
     LeaseClient { lease_client: usize },
+    /// A client of ZooKeeper acts.
+    ZooKeeperClient { client: usize },
+    /// Something arrives on one of their connections.
+    Packet { connection: u64, packet: Box<Packet> },
     /// An operator changes the users or their permissions.
     AuthAdmin,
     /// Members try to connect to each other, after disks were wiped.
@@ -51,6 +56,18 @@ pub(super) enum Event {
     Flap { cut: Cut, every_us: u64, left: u32 },
     /// An external intervention.
     Intervention(Box<Intervention>),
+}
+
+/// What travels on a connection of a client of ZooKeeper.
+#[derive(Clone, Debug)]
+pub(crate) enum Packet {
+    ToMember {
+        member: usize,
+        frame: Frame,
+    },
+    ToClient(zookeeper::Output<zookeeper::Request>),
+    /// The member has closed it, or does not know it.
+    Reset,
 }
 
 /// An event for a running process.

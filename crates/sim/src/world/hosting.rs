@@ -80,11 +80,12 @@ impl World {
             process.renew_leases(it.clock.shows(self.now_us));
         }
         // A member that has broken a rule may emit jobs without end.
-        while self.observers.violation().is_none()
-            && let Some(job) =
-                self.members[member].process.as_mut().and_then(|process| process.replica.poll_job())
-        {
-            self.on_job(member, job);
+        while self.observers.violation().is_none() {
+            match self.members[member].process.as_mut().and_then(|process| process.replica.poll_job()) {
+                Some(job) => self.on_job(member, job),
+                None if self.serve_zookeeper(member) => {}
+                None => break,
+            }
         }
         self.show_settled(member);
         self.tell_watchers(member);
@@ -106,6 +107,9 @@ impl World {
                     && process.watches.is_some()
                 {
                     process.compacted.push(before.history());
+                }
+                if let Some(port) = &mut process.zookeeper {
+                    port.notices.push(notice);
                 }
             }
             Job::Discard(_) => {}

@@ -51,6 +51,9 @@ impl World {
             Intervention::Lease { machine, action } => {
                 self.ask_about_lease(machine, action, LeaseWaiter::Errand);
             }
+            Intervention::ZooKeeper { machine, client, action } => {
+                self.direct_zookeeper_client(machine, client.into(), action);
+            }
             Intervention::Transfer { machine, target } => {
                 let target = self.members[target].id;
                 self.hand_over(machine, Some(target));

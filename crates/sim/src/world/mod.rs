@@ -31,8 +31,9 @@ use tenure_raft::{Node, NodeId, RoleKind};
 use tenure_store::Store;
 use tenure_testkit::{Queue, Random};
 
+use self::clients::zookeeper::ZooKeeper;
 use self::clock::Clock;
-use self::event::Event;
+use self::event::{Event, Packet};
 use self::faults::nemesis::{FaultKind, Nemesis};
 use self::faults::wipes::Connections;
 use self::member::{Member, number_of};
@@ -60,6 +61,7 @@ pub(crate) struct World {
     clients: Clients,
     watchers: Watchers,
     lease_clients: LeaseClients,
+    zookeeper: ZooKeeper,
     auth_admins: AuthAdmins,
     nemesis: Nemesis,
     operators: Operators,
@@ -114,6 +116,7 @@ impl World {
             clients: Clients::new(&plan, random.split()),
             watchers: Watchers::new(plan.watchers, plan.clients.keys, waiting.split()),
             lease_clients: LeaseClients::new(plan.lease_clients, waiting.split()),
+            zookeeper: ZooKeeper::new(&plan),
             auth_admins: AuthAdmins::new(plan.users, plan.clients.keys, waiting.split()),
             nemesis,
             operators: Operators { restartable: (0..plan.members).collect(), ..Operators::default() },
@@ -137,6 +140,7 @@ impl World {
             self.add_in(in_us, Event::Act { client });
         }
         self.begin_leases();
+        self.begin_zookeeper();
         self.await_auth_admin();
         for kind in FaultKind::ALL {
             if let Some(in_us) = self.nemesis.next_in_us(kind) {
@@ -198,6 +202,8 @@ impl World {
             }
             Event::Act { client } => self.act(client),
             Event::LeaseClient { lease_client } => self.on_lease_client(lease_client),
+            Event::ZooKeeperClient { client } => self.on_zookeeper_client(client),
+            Event::Packet { connection, packet } => self.on_packet(connection, *packet),
             Event::AuthAdmin => self.on_auth_admin(),
             Event::Dial => self.dial(),
             Event::Fault(kind) => self.on_fault(kind),
@@ -218,11 +224,16 @@ impl World {
             Event::To { member, .. } => *member,
             Event::Request { request, .. } => request.member,
             Event::Arrival { to, .. } => number_of(*to),
+            Event::Packet { packet, .. } => {
+                let Packet::ToMember { member, .. } = **packet else { return None };
+                member
+            }
             Event::ClientResponse { .. }
             | Event::Wire(_)
             | Event::Timeout { .. }
             | Event::Act { .. }
             | Event::LeaseClient { .. }
+            | Event::ZooKeeperClient { .. }
             | Event::AuthAdmin
             | Event::Dial
             | Event::Fault(_)
@@ -253,10 +264,12 @@ impl World {
             | Event::Arrival { .. }
             | Event::Wire(_)
             | Event::Request { .. }
+            | Event::Packet { .. }
             | Event::ClientResponse { .. }
             | Event::Timeout { .. }
             | Event::Act { .. }
             | Event::LeaseClient { .. }
+            | Event::ZooKeeperClient { .. }
             | Event::AuthAdmin
             | Event::Dial
             | Event::Fault(_)

@@ -6,12 +6,13 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use tenure_disk::MemoryDisk;
+use tenure_kv::zookeeper::{Processor, Request};
 use tenure_kv::{Kv, Renewals, Replica, ValueCache};
 use tenure_raft::{Configuration, EntryId, Event, HardState, Index, NodeId, Term, Time};
 use tenure_replica::record::from_record;
 use tenure_replica::{
     ApplyDone, Begun, CheckpointJob, CheckpointOutcome, CheckpointWorker, FileId, LogJob, LogWorker,
-    MemberChange, MemberInfo, RequestId, Started,
+    MemberChange, MemberInfo, Notice, RequestId, Started,
 };
 use tenure_store::watch::{Changes, Watches};
 use tenure_store::{HasValues, ValueError};
@@ -39,6 +40,18 @@ pub(crate) enum LeaseWaiter {
     Session(usize),
     /// One that an intervention has started.
     Errand,
+}
+
+/// What a member has for ZooKeeper's clients. A request is its own tag.
+#[derive(Clone, Debug)]
+pub(super) struct ZooKeeperPort {
+    pub(super) processor: Processor<Request>,
+    /// The notices since the processor last advanced.
+    pub(super) notices: Vec<Notice>,
+    /// The connection of each proposal in flight.
+    pub(super) proposals: BTreeMap<RequestId, u64>,
+    /// The connections on which something has arrived.
+    pub(super) ready: Vec<u64>,
 }
 
 /// What is done about a log without space.
@@ -124,6 +137,8 @@ pub(super) struct Process {
     last_renewal: u64,
     /// The watches of its clients, if there were any.
     pub(super) watches: Option<Watches>,
+    /// From its first connection on.
+    pub(super) zookeeper: Option<ZooKeeperPort>,
     /// The changes from before each compaction since the watches received the latest ones.
     pub(super) compacted: Vec<Changes>,
     /// The membership changes that operators wait for.
@@ -163,6 +178,7 @@ impl Process {
             renewing: None,
             last_renewal: u64::MAX,
             watches: None,
+            zookeeper: None,
             compacted: Vec::new(),
             changes: BTreeMap::new(),
             heard_leader: None,
@@ -184,6 +200,7 @@ impl Process {
             renewing: self.renewing,
             last_renewal: self.last_renewal,
             watches: self.watches.clone(),
+            zookeeper: self.zookeeper.clone(),
             compacted: self.compacted.clone(),
             changes: self.changes.clone(),
             heard_leader: self.heard_leader,

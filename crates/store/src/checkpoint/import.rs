@@ -9,6 +9,7 @@ use super::part::Header;
 use super::restoring::Restoring;
 use crate::tables::KEYS;
 use crate::tables::keys::checkpoint::items::put_record;
+use crate::tables::znodes::Tree;
 use crate::wire::Reader;
 use crate::{Alarm, ClusterCommand, Event, Lease, Permission, Revision, Store, Users};
 
@@ -28,6 +29,8 @@ pub struct Imported {
     pub auth_revision: u64,
     /// The alarms in force.
     pub alarms: Vec<Alarm>,
+    /// The znodes.
+    pub tree: Tree,
     /// The index of the last entry that the state contains; 0 stands for 1.
     pub applied_index: u64,
 }
@@ -54,7 +57,8 @@ pub fn import(
     }
     restoring.end_part()?;
     let mut state = restoring.into_state();
-    let Imported { leases, roles, users, is_auth_enabled, auth_revision, alarms, .. } = rest;
+    let Imported { leases, roles, users, is_auth_enabled, auth_revision, alarms, tree, .. } = rest;
+    state.tables.tree = tree;
     for alarm in alarms {
         state.tables.cluster.apply(&ClusterCommand::Raise(alarm));
     }

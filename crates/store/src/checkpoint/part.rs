@@ -105,8 +105,8 @@ impl ItemCounts {
 
 /// The progress of reading a part.
 ///
-/// Parts are divided by revisions, so the position among the revisions is recorded here, for the table of the keys. The
-/// other tables are small, and each part contains them completely.
+/// Parts are divided by revisions, so the position among the revisions is recorded here, for the table of the keys. The tree
+/// has a position of its own. The other tables are small, and each part contains them completely.
 pub(crate) struct Progress {
     /// Records up to this revision are skipped, because they are known: parts that another member wrote may begin
     /// earlier.
@@ -119,6 +119,8 @@ pub(crate) struct Progress {
     pub(crate) gathered: Vec<Record>,
     /// The next records of the history, for a verifier to compare.
     pub(crate) expected: Option<Run>,
+    /// The zxid of the tree before this part.
+    pub(crate) known_zxid: i64,
     pub(super) counts: ItemCounts,
     position: u64,
 }
@@ -135,6 +137,7 @@ impl Progress {
             last_revision,
             gathered: Vec::new(),
             expected: None,
+            known_zxid: 0,
             counts,
             position: 0,
         }

@@ -4,16 +4,16 @@ use bytes::Bytes;
 
 use super::block::{self, Kind, MAX_PAYLOAD_BYTES};
 use super::part::{FORMAT_VERSION, Footer, ItemCounts, MAGIC};
-use crate::Snapshot;
 use crate::table::Items;
 use crate::wire::{put_signed, put_varint};
+use crate::{Cursor, Snapshot};
 
 /// The blocks of a part of a checkpoint, created on demand. Holds the snapshot, at most one additional block and one
 /// pair, and the tables' iterators.
 pub struct Writer {
     snapshot: Snapshot,
-    /// The part contains the changes after this revision; everything, if it is 0.
-    since: i64,
+    /// The part contains the changes after this position.
+    since: Cursor,
     stage: Stage,
     /// Encoded items, some of which were already returned in blocks.
     pending: Vec<u8>,
@@ -39,19 +39,20 @@ enum Stage {
 impl Writer {
     /// Writes the complete state of `snapshot`: a checkpoint of one part.
     pub fn new(snapshot: Snapshot) -> Self {
-        Self::of(snapshot, 0)
+        Self::of(snapshot, Cursor::default())
     }
 
-    /// Writes the part that turns the state at the revision `since` into that of `snapshot`. It must follow parts that
-    /// end with that revision and an earlier applied index.
-    pub fn part(snapshot: Snapshot, since: i64) -> Self {
+    /// Writes the part that turns the state at `since` into that of `snapshot`. It must follow parts that
+    /// end there, with an earlier applied index.
+    pub fn part(snapshot: Snapshot, since: impl Into<Cursor>) -> Self {
+        let since = since.into();
         assert!(snapshot.can_build_on(since), "a part is written where nothing below it is missing");
         Self::of(snapshot, since)
     }
 
-    fn of(snapshot: Snapshot, since: i64) -> Self {
+    fn of(snapshot: Snapshot, since: Cursor) -> Self {
         Self {
-            snapshot: snapshot.for_part(since),
+            snapshot: snapshot.for_part(since.revision),
             since,
             stage: Stage::Header,
             pending: Vec::new(),
@@ -73,7 +74,7 @@ impl Writer {
         let mut payload = Vec::new();
         payload.extend_from_slice(MAGIC);
         payload.push(FORMAT_VERSION);
-        put_signed(self.since, &mut payload);
+        put_signed(self.since.revision, &mut payload);
         put_varint(self.snapshot.applied_index(), &mut payload);
         put_signed(self.snapshot.revision(), &mut payload);
         put_signed(self.snapshot.compact_revision(), &mut payload);

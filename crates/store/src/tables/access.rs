@@ -70,6 +70,8 @@ impl Tables {
             command,
             Command::Cluster(ClusterCommand::SetQuota(_) | ClusterCommand::SetMemoryBudget { .. })
                 | Command::Leases(LeaseCommand::Renew { .. } | LeaseCommand::Expire { .. })
+                // Znodes have ACLs of their own.
+                | Command::Znodes(_)
         );
         if is_of_members || self.is_unchecked_in_etcd(caller, command) {
             return Ok(());
@@ -179,6 +181,7 @@ impl Authorizer<'_> {
             Command::Leases(_) => Ok(()),
             Command::Keys(KeyCommand::Compact { .. })
             | Command::Users(_)
+            | Command::Znodes(_)
             | Command::Cluster(_)
             | Command::AsUser(_) => Err(UserRejection::PermissionDenied),
         }

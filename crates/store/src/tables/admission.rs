@@ -38,6 +38,7 @@ impl Command {
                 let command = Box::new(command.without_space()?);
                 Some(Command::AsUser(CallerCommand { caller: caller.clone(), command }))
             }
+            Command::Znodes(command) => command.without_space().map(Command::Znodes),
             _ => None,
         }
     }
@@ -53,6 +54,7 @@ impl Command {
             )
             | Command::Cluster(_)
             | Command::Users(_) => false,
+            Command::Znodes(command) => command.needs_space(),
             Command::Sessions(SessionCommand { command, .. })
             | Command::AsUser(CallerCommand { command, .. }) => command.needs_space(),
         }
@@ -66,7 +68,8 @@ impl Command {
             }
             Command::Leases(LeaseCommand::Renew { .. } | LeaseCommand::Expire { .. })
             | Command::Cluster(_)
-            | Command::Users(_) => false,
+            | Command::Users(_)
+            | Command::Znodes(_) => false,
             Command::Sessions(SessionCommand { command, .. })
             | Command::AsUser(CallerCommand { command, .. }) => command.is_write(),
         }

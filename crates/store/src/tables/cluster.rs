@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::alarms::{Alarm, Alarms, MAX_ALARMS};
+use crate::Cursor;
 use crate::checkpoint::error::{CheckpointError, require};
 use crate::checkpoint::part::{Header, Progress};
 use crate::hash::Hasher;
@@ -264,7 +265,7 @@ impl Table for Cluster {
     }
 
     /// Each part contains the whole table.
-    fn part_bytes(&self, _since: i64) -> u64 {
+    fn part_bytes(&self, _since: Cursor) -> u64 {
         self.checkpoint_bytes()
     }
 
@@ -273,7 +274,7 @@ impl Table for Cluster {
         ITEM_BYTES * self.len()
     }
 
-    fn items(&self, _since: i64) -> Box<dyn Items> {
+    fn items(&self, _since: Cursor) -> Box<dyn Items> {
         Box::new(ClusterItems { cluster: self.clone(), next: 0 })
     }
 

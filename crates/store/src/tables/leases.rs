@@ -15,6 +15,7 @@
 
 use imbl::{OrdMap, OrdSet};
 
+use crate::Cursor;
 use crate::checkpoint::error::{CheckpointError, require};
 use crate::checkpoint::part::{Header, Progress};
 use crate::hash::Hasher;
@@ -302,7 +303,7 @@ impl Table for Leases {
     }
 
     /// Each part contains the whole table.
-    fn part_bytes(&self, _since: i64) -> u64 {
+    fn part_bytes(&self, _since: Cursor) -> u64 {
         self.checkpoint_bytes()
     }
 
@@ -310,7 +311,7 @@ impl Table for Leases {
         self.len() as u64 * LEASE_ITEM_BYTES
     }
 
-    fn items(&self, _since: i64) -> Box<dyn Items> {
+    fn items(&self, _since: Cursor) -> Box<dyn Items> {
         Box::new(LeaseItems { leases: self.by_id.clone(), last: None })
     }
 

@@ -19,6 +19,7 @@ pub(crate) mod keys;
 pub(crate) mod leases;
 pub(crate) mod sessions;
 pub(crate) mod users;
+pub mod znodes;
 
 use bytes::Bytes;
 
@@ -33,10 +34,11 @@ use self::users::Users;
 use self::users::caller::{Caller, CallerCommand};
 use self::users::command::UserCommand;
 use self::users::rejection::UserRejection;
+use self::znodes::{Tree, TreeCommand};
 use crate::hash::Hasher;
 use crate::table::{Applying, Responses, Table};
 use crate::wire::{DecodeError, Reader, put_signed, put_varint};
-use crate::{HasValues, Rejection, Value, ValueError};
+use crate::{AlarmKind, HasValues, Rejection, Value, ValueError};
 
 // A table's number is the prefix of its commands and of its items in a checkpoint.
 const CLUSTER: u8 = 1;
@@ -46,6 +48,7 @@ const SESSIONS: u8 = 4;
 const USERS: u8 = 5;
 /// The prefix of a command that names its caller. There is no table of this number.
 const CALLER: u8 = 6;
+const ZNODES: u8 = 7;
 
 /// All tables.
 #[derive(Debug, Clone, Default)]
@@ -55,27 +58,30 @@ pub(crate) struct Tables {
     pub(crate) leases: Leases,
     pub(crate) sessions: Sessions,
     pub(crate) users: Users,
+    pub(crate) tree: Tree,
 }
 
 impl Tables {
     /// Every table with its number, in the order of the numbers.
-    pub(crate) fn all(&self) -> [(u8, &dyn Table); 5] {
+    pub(crate) fn all(&self) -> [(u8, &dyn Table); 6] {
         [
             (CLUSTER, &self.cluster),
             (KEYS, &self.keys),
             (LEASES, &self.leases),
             (SESSIONS, &self.sessions),
             (USERS, &self.users),
+            (ZNODES, &self.tree),
         ]
     }
 
-    pub(crate) fn all_mut(&mut self) -> [(u8, &mut dyn Table); 5] {
+    pub(crate) fn all_mut(&mut self) -> [(u8, &mut dyn Table); 6] {
         [
             (CLUSTER, &mut self.cluster),
             (KEYS, &mut self.keys),
             (LEASES, &mut self.leases),
             (SESSIONS, &mut self.sessions),
             (USERS, &mut self.users),
+            (ZNODES, &mut self.tree),
         ]
     }
 
@@ -90,12 +96,13 @@ impl Tables {
     /// The approximate size of all tables.
     pub(crate) fn size_bytes(&self) -> u64 {
         // Not through `all`: this is asked several times for each entry.
-        let Tables { cluster, keys, leases, sessions, users } = self;
+        let Tables { cluster, keys, leases, sessions, users, tree } = self;
         cluster.size_bytes()
             + keys.size_bytes()
             + leases.size_bytes()
             + sessions.size_bytes()
             + users.size_bytes()
+            + tree.size_bytes()
     }
 
     /// The same without the large values. Deletes are never refused, so their tombstones count in advance.
@@ -141,8 +148,8 @@ impl Tables {
             let left_bytes = limit_bytes.checked_sub(self.index_bytes());
             applying.space_bytes = applying.space_bytes.min(left_bytes);
         }
-        // A session's write may have been executed before, when there was no alarm.
-        if !matches!(command, Command::Sessions(_)) {
+        // A session's write may have been executed before, when there was no alarm. In a batch on znodes, only some requests may fail.
+        if !matches!(command, Command::Sessions(_) | Command::Znodes(_)) {
             self.cluster.alarms().admit(command)?;
         }
         self.apply(caller, command, applying)
@@ -168,6 +175,12 @@ impl Tables {
                     self.users.count_as_imported(command);
                 }
                 Ok(Response::Users)
+            }
+            Command::Znodes(command) => {
+                let has = |kind| self.cluster.alarms().iter().any(|alarm| alarm.kind == kind);
+                applying.space_bytes.take_if(|_| has(AlarmKind::NoSpace));
+                applying.outcome = Some(self.tree.apply(command, applying, has(AlarmKind::Corrupt)));
+                Ok(Response::Znodes)
             }
             Command::AsUser(_) => unreachable!("a command has one caller, who was checked"),
         }
@@ -267,6 +280,7 @@ impl Tables {
             Command::Leases(LeaseCommand::Grant { .. } | LeaseCommand::Renew { .. })
             | Command::Cluster(_)
             | Command::Users(_) => false,
+            Command::Znodes(command) => self.tree.is_heavy(command, keys),
             Command::Sessions(SessionCommand { command, .. }) => self.is_heavy(command, keys, true),
             Command::AsUser(CallerCommand { command, .. }) => self.is_heavy(command, keys, keeps_response),
         }
@@ -288,6 +302,8 @@ pub enum Command {
     Users(UserCommand),
     /// Another command, in the name of a user. The response is that command's.
     AsUser(CallerCommand),
+    /// On znodes and their sessions.
+    Znodes(TreeCommand),
 }
 
 /// The response to a command.
@@ -301,13 +317,15 @@ pub enum Response {
     Leases(LeaseResponse),
     /// To a command on users: it was done.
     Users,
+    /// To a command on znodes: see [`Store::take_outcome`](crate::Store::take_outcome).
+    Znodes,
 }
 
 impl Response {
     /// The response with all deferred reads done.
     pub fn settled(self) -> Result<Response, ValueError> {
         match self {
-            Response::Cluster | Response::Leases(_) | Response::Users => Ok(self),
+            Response::Cluster | Response::Leases(_) | Response::Users | Response::Znodes => Ok(self),
             Response::Keys(response) => response.settled().map(Response::Keys),
         }
     }
@@ -324,7 +342,7 @@ impl HasValues for Response {
 /// Checks a command before it is proposed.
 pub fn check(command: &Command, limits: &Limits) -> Result<(), Rejection> {
     match command {
-        Command::Cluster(_) => Ok(()),
+        Command::Cluster(_) | Command::Znodes(_) => Ok(()),
         Command::Keys(command) => command.check(*limits),
         Command::Leases(command) => command.check(),
         Command::Sessions(command) => {
@@ -349,7 +367,7 @@ const FORMAT_VERSION: u8 = 2;
 ///
 /// ```text
 /// command  = version:u8 table:u8 kind:u8 body   version 2; table: 1 cluster, 2 keys, 3 leases,
-///                                             4 sessions, 5 users; or 6 and a caller
+///                                             4 sessions, 5 users, 7 znodes; or 6 and a caller
 /// ```
 ///
 /// Each table defines its own kinds and bodies (`cluster.rs`, `keys/codec.rs`, `leases.rs`). Counts, lengths and ids
@@ -385,6 +403,10 @@ impl Command {
             }
             Command::Users(command) => {
                 out.push(USERS);
+                command.encode(out);
+            }
+            Command::Znodes(command) => {
+                out.push(ZNODES);
                 command.encode(out);
             }
             Command::AsUser(CallerCommand { caller, command }) => {
@@ -430,6 +452,7 @@ impl Command {
             KEYS => Command::Keys(KeyCommand::decode(reader)?),
             LEASES => Command::Leases(LeaseCommand::decode(reader)?),
             USERS => Command::Users(UserCommand::decode(reader)?),
+            ZNODES => Command::Znodes(TreeCommand::decode(reader)?),
             other => return Err(DecodeError::UnknownTag("table", other)),
         })
     }

@@ -69,6 +69,7 @@ impl<'a> Members<'a> {
             .arg(&member.directory)
             .args(["--listen-client-urls", &member.client_url()])
             .args(["--advertise-client-urls", &member.client_url()])
+            .args(["--listen-zookeeper-urls", &format!("tcp://127.0.0.1:{}", member.zookeeper_port)])
             .args(["--listen-peer-urls", &member.peer_url()])
             .args(["--initial-advertise-peer-urls", &member.peer_url()])
             .args(["--initial-cluster", &self.initial_cluster])

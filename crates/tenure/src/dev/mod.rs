@@ -35,7 +35,7 @@ pub(crate) struct DevArguments {
     /// Where the members keep their data and logs
     #[arg(long, value_name = "DIR", default_value = "./tenure-data")]
     data: PathBuf,
-    /// The first of six ports: one for clients and one for peers, for each member
+    /// The first of nine ports: for each member, one each for etcd's clients, peers and ZooKeeper's clients
     #[arg(long, value_name = "PORT", default_value_t = 22379,
           value_parser = clap::value_parser!(u16).range(1..=i64::from(plan::LAST_BASE_PORT)))]
     base_port: u16,
@@ -69,7 +69,8 @@ async fn run(arguments: &DevArguments) -> anyhow::Result<()> {
     let console = console.await?;
     let mut display = Display::new();
     display.note(&greeting(&plan, &started.join("\n"), &console.address(), arguments.restart));
-    tokio::spawn(console.serve());
+    let zookeeper = plan.connect_string().split(',').filter_map(|address| address.parse().ok()).collect();
+    tokio::spawn(console.serve(crate::zk::for_console(zookeeper)));
 
     let mut watcher = Watcher::new(&plan)?;
     let mut tick = interval(FIRST_TICK);
@@ -118,7 +119,7 @@ fn interrupted() -> io::Result<impl Future<Output = ()>> {
 /// The commands to paste into a shell.
 fn greeting(plan: &Plan, members: &str, console: &str, restarts: bool) -> String {
     let tenure = program();
-    let endpoints = plan.endpoints();
+    let (endpoints, zookeeper) = (plan.endpoints(), plan.connect_string());
     let data = plan.data.display();
     let deaths = if restarts { "is started again" } else { "stays dead (see --restart)" };
     format!(
@@ -132,6 +133,11 @@ fn greeting(plan: &Plan, members: &str, console: &str, restarts: bool) -> String
          etcdctl put greeting hello\n  \
          {tenure} get greeting\n  \
          {tenure} status -w table\n\
+         \n\
+         For ZooKeeper's clients, the connect string:\n\
+         \n  \
+         export ZOOKEEPER_SERVERS={zookeeper}\n  \
+         {tenure} zk ls /\n\
          \n\
          In a browser, all of that and more:\n\
          \n  \

@@ -7,8 +7,8 @@ use std::{fs, io};
 use anyhow::{Context, bail};
 
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
-/// Each member takes two ports.
-const LAST_PORT_OFFSET: u16 = 2 * NAMES.len() as u16 - 1;
+/// Each member takes three ports.
+const LAST_PORT_OFFSET: u16 = 3 * NAMES.len() as u16 - 1;
 /// The highest first port that leaves enough ports for the others.
 pub(crate) const LAST_BASE_PORT: u16 = u16::MAX - LAST_PORT_OFFSET;
 
@@ -25,6 +25,7 @@ pub(crate) struct MemberPlan {
     pub(crate) directory: PathBuf,
     pub(crate) client_port: u16,
     pub(crate) peer_port: u16,
+    pub(crate) zookeeper_port: u16,
 }
 
 impl Plan {
@@ -34,6 +35,7 @@ impl Plan {
             directory: data.join(name),
             client_port: port,
             peer_port: port + 1,
+            zookeeper_port: base_port + 2 * NAMES.len() as u16 + (port - base_port) / 2,
         });
         Plan { data: data.to_owned(), base_port, members: members.collect() }
     }
@@ -41,7 +43,7 @@ impl Plan {
     /// One error here is better than the same error in three logs.
     pub(crate) fn check_ports(&self) -> anyhow::Result<()> {
         for member in &self.members {
-            for port in [member.client_port, member.peer_port] {
+            for port in [member.client_port, member.peer_port, member.zookeeper_port] {
                 if let Err(error) = TcpListener::bind(("127.0.0.1", port)) {
                     bail!(
                         "cannot listen at port {port}: {error}. Is another `tenure dev` running? --base-port \
@@ -77,6 +79,12 @@ impl Plan {
     pub(crate) fn endpoints(&self) -> String {
         let endpoints = self.members.iter().map(|member| format!("127.0.0.1:{}", member.client_port));
         endpoints.collect::<Vec<_>>().join(",")
+    }
+
+    /// The address for ZooKeeper's clients.
+    pub(crate) fn connect_string(&self) -> String {
+        let addresses = self.members.iter().map(|member| format!("127.0.0.1:{}", member.zookeeper_port));
+        addresses.collect::<Vec<_>>().join(",")
     }
 
     /// `--initial-cluster`.

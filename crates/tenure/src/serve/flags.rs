@@ -12,6 +12,7 @@ use super::auth_token::AuthToken;
 use super::discovery::DiscoveryArguments;
 use super::log_outputs::{self, DEFAULT_OUTPUTS, DEFAULT_ROTATION, Output};
 use super::tls::TlsArguments;
+use super::zookeeper::ZooKeeperArguments;
 
 const DEFAULT_TOKEN_TTL_S: u64 = 300;
 
@@ -181,6 +182,8 @@ pub(crate) struct ServeArguments {
     tls: TlsArguments,
     #[command(flatten)]
     pub(super) discovery: DiscoveryArguments,
+    #[command(flatten)]
+    zookeeper: ZooKeeperArguments,
     /// The parser's warnings, to be logged when the log is set up.
     #[arg(skip)]
     pub(crate) warnings: Vec<String>,
@@ -331,6 +334,9 @@ impl ServeArguments {
             },
             snapshot_count: or_default(self.snapshot_count, DEFAULT_SNAPSHOT_COUNT),
             snapshot_catchup_entries: or_default(self.snapshot_catchup_entries, DEFAULT_CATCHUP_ENTRIES),
+            listen_zookeeper_urls: self.zookeeper.listen_zookeeper_urls.0.clone(),
+            advertise_zookeeper_url: self.zookeeper.advertise_zookeeper_url.clone(),
+            zookeeper: self.zookeeper.options(),
         })
     }
 }

@@ -18,6 +18,7 @@ pub(crate) mod notify;
 mod shutdown;
 mod tls;
 mod yaml;
+mod zookeeper;
 
 use std::io;
 use std::num::NonZero;

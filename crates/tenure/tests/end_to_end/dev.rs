@@ -52,7 +52,7 @@ impl Dev {
 #[tokio::test]
 async fn dev_serves_stops_and_starts_again_on_the_same_data() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let port = free_ports(6);
+    let port = free_ports(9);
     let mut dev = Dev::start(directory.path(), port, &[]).await;
     for position in 0..3 {
         dev.client(position).put(&format!("k{position}"), "v").await.expect("a put");
@@ -74,7 +74,7 @@ async fn dev_serves_stops_and_starts_again_on_the_same_data() {
 #[tokio::test]
 async fn members_of_dev_do_not_outlive_it() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let port = free_ports(6);
+    let port = free_ports(9);
     let dev = Dev::start(directory.path(), port, &[]).await;
     dev.process.kill();
     // Their ports are free again only when they have exited.
@@ -89,7 +89,7 @@ async fn members_of_dev_do_not_outlive_it() {
 #[tokio::test]
 async fn a_member_that_dies_is_reported_and_started_again_only_if_wanted() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let port = free_ports(6);
+    let port = free_ports(9);
     let mut dev = Dev::start(directory.path(), port, &[]).await;
     dev.kill_member("n2");
     eventually("the death is reported", async || dev.process.log().contains("n2 died").then_some(())).await;
@@ -106,7 +106,7 @@ async fn a_member_that_dies_is_reported_and_started_again_only_if_wanted() {
 #[tokio::test]
 async fn dev_says_why_it_cannot_start() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let port = free_ports(6);
+    let port = free_ports(9);
     let dev = Dev::start(directory.path(), port, &[]).await;
     let again = |port: u16| {
         let mut command = tenure();
@@ -122,7 +122,7 @@ async fn dev_says_why_it_cannot_start() {
     );
     dev.process.kill();
 
-    let output = again(free_ports(6));
+    let output = again(free_ports(9));
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(!output.status.success());
     assert!(said.contains(&format!("was made with --base-port {port}")), "{said}");

@@ -64,6 +64,7 @@ mod values;
 mod watches;
 mod websockets;
 mod wiped_members;
+mod zookeeper;
 
 use std::time::{Duration, Instant};
 

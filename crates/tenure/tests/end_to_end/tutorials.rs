@@ -13,9 +13,9 @@ const DEV_PORT: u16 = 22379;
 /// Runs the `$` lines of a page in one shell. Each must succeed, and print the lines below it in their order; `…` stands for
 /// the beginning of a line.
 async fn follow(page: &str) {
-    let port = free_ports(6);
+    let port = free_ports(9);
     let page = page.split(&format!(":{}", DEV_PORT / 100)).collect::<Vec<_>>().join(":@");
-    let page = (0..6)
+    let page = (0..9)
         .fold(page, |page, at| page.replace(&format!("@{}", DEV_PORT % 100 + at), &(port + at).to_string()));
     let page = page.replace("$ tenure dev", &format!("$ tenure dev --base-port {port}"));
     let mut steps: Vec<(&str, Vec<&str>)> = Vec::new();

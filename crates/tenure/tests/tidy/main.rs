@@ -35,7 +35,8 @@ const BANNED: [&str; 14] = [
     "libc",
 ];
 /// The crates that read a clock.
-const WITH_CLOCK: [&str; 12] = [
+const WITH_CLOCK: [&str; 13] = [
+    "zookeeper",
     "bench",
     "client",
     "console",

@@ -44,6 +44,15 @@ fn no_wire_protocol_below_the_front_end_and_no_store_below_kv() {
 }
 
 #[test]
+fn the_front_ends_do_not_know_each_other() {
+    assert!(
+        dependencies("zookeeper")
+            .is_disjoint(&["tenure-etcd", "tenure-api", "tonic"].map(str::to_owned).into())
+    );
+    assert!(!dependencies("etcd").contains("tenure-zookeeper"));
+}
+
+#[test]
 fn only_the_wiring_knows_the_migration() {
     for name in crates().iter().filter(|name| dependencies(name).contains("tenure-migrate")) {
         assert!(["server", "tenure"].contains(&name.as_str()), "{name}");

@@ -10,7 +10,7 @@ fn member(number: u64) -> NodeId {
     NodeId::new(number).unwrap()
 }
 
-fn segment(last_included: EntryId, cursor: u64) -> Segment {
+fn segment(last_included: EntryId, cursor: u128) -> Segment {
     Segment { last_included, cursor, len_bytes: 12345, crc: 678 }
 }
 
@@ -82,11 +82,11 @@ fn bytes_with_a_right_checksum_need_not_make_sense_either() {
 #[test]
 fn another_version_is_refused_by_its_number() {
     let bytes = manifest().encode();
-    for version in [1_u32, 5, 7] {
+    for version in [1_u32, 6, 8] {
         let mut body = bytes[..bytes.len() - 4].to_vec();
         body[8..12].copy_from_slice(&version.to_le_bytes());
         let refused = Manifest::decode(&with_checksum(&body));
-        assert_eq!(refused, Err(FrameError::UnknownVersion { found: version, supported: 6 }.into()));
+        assert_eq!(refused, Err(FrameError::UnknownVersion { found: version, supported: 7 }.into()));
     }
 }
 

@@ -91,7 +91,7 @@ impl<D: Disk> SnapshotFiles for Directory<'_, D> {
 
     fn create(
         &mut self,
-        cursor: u64,
+        cursor: u128,
         write: &mut dyn FnMut(&mut dyn Write) -> io::Result<()>,
     ) -> io::Result<FileId> {
         let (id, mut output) = self.worker.create_data_file().map_err(|fault| self.fail(fault))?;

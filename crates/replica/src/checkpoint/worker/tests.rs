@@ -78,6 +78,6 @@ fn small_files_share_a_chunk() {
         let (pieces, done) = crate::checkpoint::stream::pieces_at(&manifest, Index(0), offset, max_bytes);
         (pieces.iter().map(|piece| piece.len).collect::<Vec<_>>(), done)
     };
-    assert_eq!(lengths(2, 200), (vec![30, 100, 32, 38], false));
-    assert_eq!(lengths(390, 9_999), (vec![6, manifest.segments[0].len_bytes], true));
+    assert_eq!(lengths(2, 200), (vec![38, 100, 40, 22], false));
+    assert_eq!(lengths(414, 9_999), (vec![6, manifest.segments[0].len_bytes], true));
 }

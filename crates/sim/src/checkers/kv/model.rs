@@ -114,7 +114,7 @@ impl Model {
     ) -> Result<(), Misplaced> {
         match command {
             Command::Keys(KeyCommand::Compact { revision, .. }) => self.compact(*revision),
-            Command::Cluster(_) => self.skip(),
+            Command::Cluster(_) | Command::Znodes(_) => self.skip(),
             // A session's write that found no space.
             Command::Sessions(once) if *once.command == Command::Cluster(ClusterCommand::NoSpace) => {
                 self.skip();

@@ -40,6 +40,7 @@ impl UserModel {
             Content::Command(command) => match &**command {
                 // Members make these by themselves.
                 Command::Cluster(_)
+                | Command::Znodes(_)
                 | Command::Leases(LeaseCommand::Renew { .. } | LeaseCommand::Expire { .. }) => true,
                 command => self.allows_command(caller, command),
             },

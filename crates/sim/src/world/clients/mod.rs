@@ -3,3 +3,4 @@
 pub(crate) mod requests;
 pub(crate) mod users;
 pub(crate) mod waiting;
+pub(crate) mod zookeeper;

@@ -74,6 +74,9 @@ impl World {
         number: RequestId,
         reply: tenure_replica::Reply<Written>,
     ) {
+        if self.on_zookeeper_reply(member, number, matches!(reply, tenure_replica::Reply::Write(Err(_)))) {
+            return;
+        }
         let process = self.process(member);
         let reply = match reply {
             tenure_replica::Reply::Write(outcome) if process.renewing == Some(number) => {

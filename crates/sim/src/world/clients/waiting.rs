@@ -194,15 +194,19 @@ impl World {
     pub(crate) fn end_waiting(&mut self) {
         self.lease_clients.is_over = true;
         self.watchers.is_over = true;
+        self.zookeeper.is_over = true;
     }
 
-    /// Whether all leases have expired, since they are not renewed any more, and all watchers are up to date.
+    /// Whether all leases and sessions have expired, since they are not renewed any more, and all watchers are up to date.
     pub(crate) fn has_nobody_waiting(&self) -> bool {
         let members = self.committed_members();
         let is_done = |&member: &usize| {
             let process = self.members[member].process.as_ref();
             let is_session = |lease: &Lease| lease.ttl_s == SESSION_TTL_S;
-            process.is_some_and(|process| process.replica.store().snapshot().leases().all(is_session))
+            let store = process.map(|process| process.replica.store());
+            store.is_some_and(|store| {
+                store.tree().session_count() == 0 && store.snapshot().leases().all(is_session)
+            })
         };
         let knows_all = |at: usize, next: i64| {
             let process = self.members[at].process.as_ref();

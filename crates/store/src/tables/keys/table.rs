@@ -1,5 +1,6 @@
 //! The keys as one of the tables of the state.
 
+use crate::Cursor;
 use crate::checkpoint::error::CheckpointError;
 use crate::checkpoint::part::{Header, Progress};
 use crate::table::{Items, Table};
@@ -18,16 +19,16 @@ impl Table for Keys {
         self.size_bytes()
     }
 
-    fn part_bytes(&self, since: i64) -> u64 {
-        part_bytes(self, since)
+    fn part_bytes(&self, since: Cursor) -> u64 {
+        part_bytes(self, since.revision)
     }
 
     fn checkpoint_bytes(&self) -> u64 {
         checkpoint_bytes(self)
     }
 
-    fn items(&self, since: i64) -> Box<dyn Items> {
-        Box::new(KeyItems::new(self.clone(), since))
+    fn items(&self, since: Cursor) -> Box<dyn Items> {
+        Box::new(KeyItems::new(self.clone(), since.revision))
     }
 
     fn item_count(&self) -> Option<u64> {

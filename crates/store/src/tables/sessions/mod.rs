@@ -17,6 +17,7 @@ pub(crate) mod response;
 use bytes::Bytes;
 use imbl::OrdMap;
 
+use crate::Cursor;
 use crate::checkpoint::error::{CheckpointError, require};
 use crate::checkpoint::part::{Header, Progress};
 use crate::hash::Hasher;
@@ -54,7 +55,11 @@ impl SessionCommand {
                 matches!(command, LeaseCommand::Grant { .. } | LeaseCommand::Revoke { .. })
             }
             Command::Cluster(ClusterCommand::NoSpace) => true,
-            Command::Cluster(_) | Command::Sessions(_) | Command::Users(_) | Command::AsUser(_) => false,
+            Command::Cluster(_)
+            | Command::Sessions(_)
+            | Command::Users(_)
+            | Command::AsUser(_)
+            | Command::Znodes(_) => false,
         };
         if self.serial > 0 && is_write { Ok(()) } else { Err(Rejection::InvalidSerial) }
     }
@@ -204,7 +209,7 @@ impl Table for Sessions {
     }
 
     /// Each part has the whole table.
-    fn part_bytes(&self, _since: i64) -> u64 {
+    fn part_bytes(&self, _since: Cursor) -> u64 {
         self.kept.len() as u64 * SHORT_ITEM_BYTES + self.response_bytes
     }
 
@@ -212,7 +217,7 @@ impl Table for Sessions {
         self.kept.len() as u64 * ITEM_BYTES + self.response_bytes
     }
 
-    fn items(&self, _since: i64) -> Box<dyn Items> {
+    fn items(&self, _since: Cursor) -> Box<dyn Items> {
         Box::new(SessionItems { kept: self.kept.clone(), last: None })
     }
 

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use super::command::{Permission, put_password, put_permission, take_password, take_permission};
 use super::permissions::Permissions;
 use super::{User, Users};
+use crate::Cursor;
 use crate::checkpoint::error::{CheckpointError, require};
 use crate::checkpoint::part::{Header, Progress};
 use crate::hash::Hasher;
@@ -194,7 +195,7 @@ impl Table for Users {
     }
 
     /// Each part contains the whole table.
-    fn part_bytes(&self, _since: i64) -> u64 {
+    fn part_bytes(&self, _since: Cursor) -> u64 {
         self.checkpoint_bytes()
     }
 
@@ -202,7 +203,7 @@ impl Table for Users {
         (self.by_name.len() + self.roles.len()) as u64 * ITEM_BYTES + self.total.bytes
     }
 
-    fn items(&self, _since: i64) -> Box<dyn Items> {
+    fn items(&self, _since: Cursor) -> Box<dyn Items> {
         Box::new(UserItems { users: self.clone(), last: None })
     }
 

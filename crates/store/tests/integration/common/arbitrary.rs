@@ -226,6 +226,7 @@ pub(crate) fn spoiled_command() -> impl Strategy<Value = Command> {
         | Command::Cluster(_)
         | Command::Leases(_)
         | Command::Users(_)
+        | Command::Znodes(_)
         | Command::AsUser(_) => command,
     })
 }

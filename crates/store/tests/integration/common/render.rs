@@ -41,7 +41,9 @@ pub(crate) fn response(response: &Response, revision: i64) -> String {
         Response::Keys(KeyResponse::DeleteRange(response)) => delete_range(response),
         Response::Keys(KeyResponse::Txn(response)) => txn(response),
         Response::Keys(KeyResponse::Compact) => format!("compact rev={revision}"),
-        Response::Cluster | Response::Users | Response::Leases(LeaseResponse::Done) => "done".to_owned(),
+        Response::Cluster | Response::Users | Response::Znodes | Response::Leases(LeaseResponse::Done) => {
+            "done".to_owned()
+        }
         Response::Leases(LeaseResponse::Granted { id, ttl_s }) => format!("granted {id} for {ttl_s} s"),
         Response::Leases(LeaseResponse::Renewed(ttls)) => format!("renewed {ttls:?}"),
     }

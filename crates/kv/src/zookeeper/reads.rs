@@ -1,0 +1,117 @@
+//! Serves a read from one tree, and sets its watches.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tenure_store::znodes::{Code, EventType, Identity, Node, Tree, perms};
+
+use super::request::{Read, Response, SetWatches};
+use super::watches::{WatchKinds, Watches};
+
+/// A read that is being served.
+pub(super) struct Reading<'a> {
+    pub(super) tree: &'a Arc<Tree>,
+    pub(super) watches: &'a mut Watches,
+    pub(super) connection: u64,
+    pub(super) session: i64,
+    pub(super) identities: &'a [Identity],
+    /// The events that the client has missed while it had no connection.
+    pub(super) missed: Vec<(EventType, Bytes)>,
+}
+
+impl Reading<'_> {
+    pub(super) fn serve(&mut self, read: Read) -> Result<Response, Code> {
+        Ok(match read {
+            Read::Exists { path, watch } => {
+                let node = self.readable(&path, perms::READ);
+                self.watch_if(watch && node != Err(Code::NoAuth), &path, WatchKinds::DATA);
+                Response::Node(node?)
+            }
+            Read::GetData { path, watch } => {
+                let node = self.readable(&path, perms::READ)?;
+                self.watch_if(watch, &path, WatchKinds::DATA);
+                Response::Node(node)
+            }
+            Read::GetChildren { path, watch } => {
+                let node = self.readable(&path, perms::READ)?;
+                self.watch_if(watch, &path, WatchKinds::CHILD);
+                Response::Children(self.tree.clone(), node)
+            }
+            Read::GetAcl { path } => match self.readable(&path, perms::READ | perms::ADMIN)? {
+                node if node.permits(self.identities, perms::ADMIN) => Response::Node(node),
+                node => Response::MaskedAcl(node),
+            },
+            Read::GetAllChildrenNumber { path } => {
+                Response::Descendants(self.tree.clone(), self.readable(&path, perms::READ)?)
+            }
+            Read::GetEphemerals { prefix } => Response::Ephemerals(self.tree.clone(), self.session, prefix),
+            Read::Multi(reads) => Response::Results(reads.into_iter().map(|read| self.serve(read)).collect()),
+            Read::AddWatch { path, kind } => {
+                self.watch_if(true, &path, kind);
+                Response::Empty
+            }
+            Read::CheckWatches { path, kinds, removes } => {
+                if !self.watches.has(self.connection, &path, kinds) {
+                    return Err(Code::NoWatcher);
+                }
+                if removes {
+                    self.watches.remove(self.connection, &path, kinds);
+                }
+                Response::Empty
+            }
+            Read::SetWatches(watches) => {
+                self.set_watches(*watches);
+                Response::Empty
+            }
+            Read::Sync => Response::Empty,
+            Read::Reply(result) => result.map(|()| Response::Empty)?,
+        })
+    }
+
+    fn readable(&self, path: &[u8], wanted: i32) -> Result<Node, Code> {
+        let node = self.tree.get(path).ok_or(Code::NoNode)?;
+        if node.permits(self.identities, wanted) { Ok(node.clone()) } else { Err(Code::NoAuth) }
+    }
+
+    fn watch_if(&mut self, watch: bool, path: &[u8], kind: WatchKinds) {
+        if watch {
+            self.watches.add(self.connection, path, kind);
+        }
+    }
+
+    /// A one-shot watch whose znode has changed since is triggered at once. Persistent ones report nothing that they have missed.
+    fn set_watches(&mut self, SetWatches { zxid, data, exist, child, persistent, recursive }: SetWatches) {
+        for path in data {
+            let changed = |node: &Node| (node.stat().mzxid > zxid).then_some(EventType::DataChanged);
+            self.resume(
+                self.tree.get(&path).map_or(Some(EventType::Deleted), changed),
+                path,
+                WatchKinds::DATA,
+            );
+        }
+        for path in exist {
+            self.resume(self.tree.get(&path).map(|_| EventType::Created), path, WatchKinds::DATA);
+        }
+        for path in child {
+            let changed = |node: &Node| (node.stat().pzxid > zxid).then_some(EventType::ChildrenChanged);
+            self.resume(
+                self.tree.get(&path).map_or(Some(EventType::Deleted), changed),
+                path,
+                WatchKinds::CHILD,
+            );
+        }
+        for (paths, kind) in [(persistent, WatchKinds::PERSISTENT), (recursive, WatchKinds::RECURSIVE)] {
+            for path in paths {
+                self.resume(None, path, kind);
+            }
+        }
+    }
+
+    fn resume(&mut self, missed: Option<EventType>, path: Bytes, kind: WatchKinds) {
+        match missed {
+            None => self.watches.add(self.connection, &path, kind),
+            Some(_) if self.readable(&path, perms::READ) == Err(Code::NoAuth) => {}
+            Some(event) => self.missed.push((event, path)),
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! The entries, requests and responses of ZooKeeper's clients, in a few letters.
+
+use tenure_kv::zookeeper::{Output, Read, Request, Response};
+use tenure_sim::Frame;
+use tenure_store::znodes::{Kind, Op, TreeCommand, Write};
+
+/// What an entry contains.
+pub(crate) fn entry(command: &TreeCommand) -> String {
+    match command {
+        TreeCommand::Connect(_) => "connect".to_owned(),
+        TreeCommand::Batch(batch) => {
+            batch.writes.iter().flat_map(Write::ops).next().map_or_else(|| "renew".to_owned(), op)
+        }
+        TreeCommand::Expire => "expire".to_owned(),
+        TreeCommand::Configure { .. } => "config".to_owned(),
+    }
+}
+
+fn op(op: &Op) -> String {
+    match op {
+        Op::Create { path, kind: Kind::Ephemeral(_), .. } => format!("ephemeral {}", path.escape_ascii()),
+        Op::Create { path, .. } => format!("create {}", path.escape_ascii()),
+        Op::Delete { path, .. } => format!("delete {}", path.escape_ascii()),
+        Op::SetData { path, data, .. } => {
+            format!("{}={}", path.escape_ascii(), data.clone().unwrap_or_default().escape_ascii())
+        }
+        Op::SetAcl { .. } | Op::Check { .. } | Op::Fail(_) => "refused".to_owned(),
+    }
+}
+
+/// What a client asks; none for what its library sends by itself, like pings.
+pub(crate) fn request(frame: &Frame) -> Option<String> {
+    match frame {
+        Frame::Connect(_) => Some("connect".to_owned()),
+        Frame::Request(Request::Write(write)) => write.ops().first().map(op),
+        Frame::Request(Request::Read(Read::GetData { path, .. })) => {
+            Some(format!("get {}", path.escape_ascii()))
+        }
+        Frame::Request(Request::Read(Read::Exists { path, .. })) => {
+            Some(format!("watch {}", path.escape_ascii()))
+        }
+        Frame::Request(Request::Read(Read::Sync)) => Some("sync".to_owned()),
+        Frame::Request(_) | Frame::Close => None,
+    }
+}
+
+/// What it learns.
+pub(crate) fn response(output: &Output<Request>) -> String {
+    match output {
+        Output::Connected(Ok(_)) => "connected".to_owned(),
+        Output::Connected(Err(_)) => "session expired".to_owned(),
+        Output::Event { event, path, .. } => format!("event {event:?} {}", path.escape_ascii()),
+        Output::Response { result: Err(code), .. } => format!("{code:?}"),
+        Output::Response {
+            tag: Request::Read(Read::GetData { .. }),
+            result: Ok(Response::Node(node)),
+            ..
+        } => node.data().unwrap_or(b"null").escape_ascii().to_string(),
+        Output::Response { tag: Request::Read(Read::Exists { .. }), .. } => "exists".to_owned(),
+        Output::Response { .. } => "done".to_owned(),
+    }
+}

@@ -1,0 +1,282 @@
+//! Accepts the connections of clients, of any protocol.
+//!
+//! There are so many descriptors for clients. After that a new connection takes the place of another one ([`ConnectionLimiter`]), or has to
+//! wait. A connection is closed if the client's machine is gone, or if it takes too much memory.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use prometheus_client::metrics::gauge::Gauge;
+use socket2::{SockRef, TcpKeepalive};
+use tenure_net::socket::{self, RemoteAddr, Socket};
+use tenure_net::tls::{Stream, Tls};
+use tenure_net::{ConnectionLimiter, ConnectionSlot, Listener, LogThrottle};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{sleep, timeout};
+
+use super::memory_budget::{Client, MemoryBudget};
+use crate::metrics::ConnectionMetrics;
+
+/// A new connection must send its first bytes within this time.
+pub const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a connection may be silent before TCP sends keep-alive probes, and their interval: Go's values.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
+/// After this many unanswered probes the connection is closed.
+const KEEPALIVE_PROBES: u32 = 9;
+/// How long to wait for the slot of an evicted connection, before another one is evicted.
+const EVICTION_RETRY: Duration = Duration::from_millis(100);
+/// How many connections may wait for a place. Further ones are closed, so that their clients try another member, and so that nobody
+/// holds up those that find a place.
+const MAX_WAITING: usize = 8;
+/// The wait after a connection could not be accepted, for lack of any resource.
+const RETRY: Duration = Duration::from_millis(50);
+/// How many scrapers and probes may be connected to a port of their own.
+const PROBES: usize = 16;
+
+/// The limits that all listeners for clients share. Clones are the same limits.
+#[derive(Clone)]
+pub struct Connections {
+    /// One permit per connection.
+    descriptors: Arc<Semaphore>,
+    limit: usize,
+    metrics: ConnectionMetrics,
+    /// The connections that can be evicted when all permits are taken.
+    limiter: Arc<ConnectionLimiter>,
+    evictions: Arc<Mutex<LogThrottle>>,
+    memory: Arc<MemoryBudget>,
+    failed_handshakes: Arc<Mutex<LogThrottle>>,
+}
+
+/// One listener.
+pub struct Acceptor {
+    connections: Connections,
+    listener: Listener,
+    /// Those for which there is no permit yet.
+    waiting: VecDeque<(Socket, RemoteAddr)>,
+    full: LogThrottle,
+    failed: LogThrottle,
+}
+
+/// A connection that has a permit, before its TLS handshake.
+pub struct Incoming {
+    connections: Connections,
+    socket: Socket,
+    remote: RemoteAddr,
+    permit: OwnedSemaphorePermit,
+    tls: Option<Arc<Tls>>,
+    accepts_plain_text: bool,
+}
+
+/// A connection that is ready for its protocol.
+pub struct Accepted {
+    /// Its bytes.
+    pub stream: Stream,
+    /// The client's address.
+    pub remote: RemoteAddr,
+    /// Until it has reported a request, the connection is among the first to be evicted.
+    pub slot: Arc<ConnectionSlot>,
+    /// Its share of the memory.
+    pub client: Arc<Client>,
+}
+
+impl Connections {
+    pub(crate) fn new(limit: usize, memory: Arc<MemoryBudget>, metrics: ConnectionMetrics) -> Connections {
+        let (limiter, evictions, failed_handshakes) = Default::default();
+        metrics.limit.set(limit as i64);
+        let descriptors = Arc::new(Semaphore::new(limit));
+        Connections { descriptors, limit, metrics, limiter, evictions, memory, failed_handshakes }
+    }
+
+    /// Separate limits: clients cannot crowd out scrapers and probes at a port of their own.
+    #[must_use]
+    pub fn for_probes(&self) -> Connections {
+        Connections {
+            descriptors: Arc::new(Semaphore::new(PROBES)),
+            limit: PROBES,
+            limiter: Arc::new(ConnectionLimiter::for_probes()),
+            metrics: ConnectionMetrics { open: Gauge::default(), ..self.metrics.clone() },
+            ..self.clone()
+        }
+    }
+
+    /// Accepts at a listener.
+    pub fn listen(&self, listener: Listener) -> Acceptor {
+        let (waiting, full, failed) = Default::default();
+        Acceptor { connections: self.clone(), listener, waiting, full, failed }
+    }
+
+    /// A permit for a new connection, if need be at the expense of another one.
+    async fn find_permit(&self, remote: RemoteAddr) -> Option<OwnedSemaphorePermit> {
+        if let Ok(permit) = self.descriptors.clone().try_acquire_owned() {
+            return Some(permit);
+        }
+        while self.limiter.evict_for(remote.host()) {
+            if let Ok(permit) = timeout(EVICTION_RETRY, self.descriptors.clone().acquire_owned()).await {
+                return permit.ok();
+            }
+        }
+        None
+    }
+
+    fn on_evicted(&self, remote: RemoteAddr, slot: &ConnectionSlot) {
+        if !slot.is_established() {
+            tracing::debug!(address = %remote, "a silent connection made space for a new one");
+            return;
+        }
+        let times = self.evictions.lock().unwrap_or_else(PoisonError::into_inner).again();
+        if let Some(times) = times {
+            tracing::warn!(
+                address = %remote,
+                times,
+                "client connection limit reached; evicted a connection of the busiest host (raise `ulimit -n`)"
+            );
+        }
+    }
+
+    /// The TLS handshake with a client; `None` if it failed.
+    async fn handshake(&self, tls: &Tls, stream: Socket, remote: RemoteAddr) -> Option<Stream> {
+        let error = match timeout(FIRST_BYTES_TIMEOUT, tls.accept(stream)).await {
+            Ok(Ok(stream)) => return Some(stream),
+            Ok(Err(error)) => error,
+            Err(_) => io::ErrorKind::TimedOut.into(),
+        };
+        if error.kind() == io::ErrorKind::UnexpectedEof {
+            // Probes only check whether the port is open.
+            tracing::debug!(address = %remote, "a connection ended before its TLS handshake");
+            return None;
+        }
+        let times = self.failed_handshakes.lock().unwrap_or_else(PoisonError::into_inner).again();
+        if let Some(times) = times {
+            tracing::warn!(address = %remote, %error, times, "rejected connection on client endpoint");
+        }
+        None
+    }
+}
+
+impl Acceptor {
+    /// The next connection that gets a permit. If the future is dropped, a connection may be lost.
+    pub async fn next(&mut self) -> Incoming {
+        let Acceptor { connections, listener, waiting, full, failed } = self;
+        let (socket, remote, permit) = loop {
+            let accepted = tokio::select! {
+                accepted = listener.socket.accept() => accepted,
+                Ok(permit) = connections.descriptors.clone().acquire_owned(), if !waiting.is_empty() => {
+                    let (socket, remote) = waiting.pop_front().expect("somebody waits");
+                    break (socket, remote, permit);
+                }
+            };
+            match accepted.and_then(|(socket, remote)| prepare(&socket).map(|()| (socket, remote))) {
+                Ok((socket, remote)) => {
+                    if let Some(permit) = connections.find_permit(remote).await {
+                        break (socket, remote, permit);
+                    }
+                    connections.metrics.over_limit.inc();
+                    if let Some(times) = full.again() {
+                        tracing::warn!(
+                            limit = connections.limit,
+                            times,
+                            "client connection limit reached; new connections wait or are refused (raise `ulimit -n`)"
+                        );
+                    }
+                    if waiting.len() < MAX_WAITING {
+                        waiting.push_back((socket, remote));
+                    }
+                }
+                Err(error) => {
+                    if let Some(times) = failed.again() {
+                        tracing::warn!(%error, times, "cannot accept a client connection");
+                    }
+                    sleep(RETRY).await;
+                }
+            }
+        };
+        let (tls, accepts_plain_text) = (listener.tls.clone(), listener.accepts_plain_text);
+        Incoming { connections: connections.clone(), socket, remote, permit, tls, accepts_plain_text }
+    }
+}
+
+impl Incoming {
+    /// Starts a task that does the TLS handshake and then runs `serve`, until that ends or the connection is evicted.
+    pub fn spawn<F: Future<Output = ()> + Send>(self, serve: impl FnOnce(Accepted) -> F + Send + 'static) {
+        let Incoming { connections, socket, remote, permit, tls, accepts_plain_text } = self;
+        let (slot, evicted) = connections.limiter.join(remote.host());
+        let open = Open::count(&connections.metrics.open);
+        tokio::spawn(async move {
+            let run = async {
+                let stream = match tls {
+                    None => Stream::Plain(socket),
+                    Some(_) if accepts_plain_text && is_plain_text(&socket).await => Stream::Plain(socket),
+                    Some(tls) => connections.handshake(&tls, socket, remote).await?,
+                };
+                let serve = |client| serve(Accepted { stream, remote, slot: slot.clone(), client });
+                connections
+                    .memory
+                    .serve_connection(remote, serve)
+                    .await
+                    .then(|| connections.metrics.memory_evictions.inc())
+            };
+            tokio::select! {
+                _ = run => {}
+                () = evicted => connections.on_evicted(remote, &slot),
+            }
+            drop((permit, open));
+        });
+    }
+}
+
+/// Counts a connection until it is dropped.
+struct Open(Gauge);
+
+impl Open {
+    fn count(gauge: &Gauge) -> Open {
+        gauge.inc();
+        Open(gauge.clone())
+    }
+}
+
+impl Drop for Open {
+    fn drop(&mut self) {
+        self.0.dec();
+    }
+}
+
+/// Whether the client begins with something else than a TLS handshake record (RFC 8446 §5.1).
+async fn is_plain_text(stream: &Socket) -> bool {
+    const HANDSHAKE: u8 = 22;
+    matches!(timeout(FIRST_BYTES_TIMEOUT, socket::peek(stream)).await, Ok(Ok(Some(byte))) if byte != HANDSHAKE)
+}
+
+/// Small responses are sent at once, and a client that vanished is detected.
+fn prepare(socket: &Socket) -> io::Result<()> {
+    let Socket::Left(stream) = socket else { return Ok(()) };
+    stream.set_nodelay(true)?;
+    let socket = SockRef::from(stream);
+    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL).with_interval(KEEPALIVE_INTERVAL);
+    socket.set_tcp_keepalive(&keepalive.with_retries(KEEPALIVE_PROBES))?;
+    // Unacknowledged data is given up after the same time. On other systems the system's own, longer timeout applies.
+    #[cfg(target_os = "linux")]
+    socket.set_tcp_user_timeout(Some(KEEPALIVE_INTERVAL * (KEEPALIVE_PROBES + 1)))?;
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn tcp_asks_whether_a_client_is_still_there() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let client = tokio::net::TcpStream::connect(listener.local_addr().expect("an address")).await;
+        let (stream, _) = listener.accept().await.expect("a connection");
+        let stream = Socket::Left(stream);
+        prepare(&stream).expect("the system can");
+        let Socket::Left(stream) = &stream else { unreachable!("it is one of TCP") };
+        let socket = SockRef::from(stream);
+        assert!(socket.keepalive().expect("known"));
+        assert_eq!(socket.tcp_keepalive_time().expect("known"), KEEPALIVE_INTERVAL);
+        assert_eq!(socket.tcp_keepalive_interval().expect("known"), KEEPALIVE_INTERVAL);
+        drop(client.expect("it listens"));
+    }
+}

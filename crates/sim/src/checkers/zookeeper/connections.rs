@@ -1,0 +1,282 @@
+//! What ZooKeeper guarantees to a session: its requests are executed in order and at most once, a read sees its earlier writes and
+//! none of its later ones, an event precedes every response that shows the change, the zxid never goes back, and the session does
+//! not expire within a timeout of any request that got a response.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use tenure_kv::KvReplica;
+use tenure_kv::zookeeper::{Output, Read, Request, Response};
+use tenure_store::Command;
+use tenure_store::znodes::{Batch, Code, EventType, Node, Op, Refusal, Session, TreeCommand, Write};
+
+use super::model::{Model, Results, Znodes, grace_us, parent_of, text};
+use super::watches::Watches;
+use crate::checkers::checker::{Checker, Moment, Verdict, require};
+use crate::observation::{Fault, Observation, Traffic};
+use crate::workload::{Content, Frame};
+
+const ORDER: &str = "session-order";
+const RESULTS: &str = "znode-results";
+const EVENTS: &str = "event-before-response";
+const MONOTONIC: &str = "zxid-never-falls";
+const SYNC: &str = "sync-sees-all";
+const EARLY: &str = "session-not-early";
+/// Every member is at the model's zxid: no session has ended, or written after it moved, that did not in the model.
+const TRANSACTIONS: &str = "znode-transactions";
+
+const PPM: u64 = 1_000_000;
+
+/// A request without a response.
+#[derive(Clone, Debug)]
+struct Sent {
+    request: Request,
+    at_us: u64,
+    /// The last zxid that was committed then.
+    committed: i64,
+}
+
+#[derive(Clone, Default, Debug)]
+struct Connection {
+    /// What the model made of its handshake: the session, and its zxid.
+    handshake: Option<Result<(i64, i64), Refusal>>,
+    session: Option<Session>,
+    sent: VecDeque<Sent>,
+    /// Its writes that are not executed yet, and the zxids of those that are, until their response.
+    unexecuted: VecDeque<Write>,
+    executed: VecDeque<i64>,
+    /// The zxid of its last response, and the events since.
+    zxid: i64,
+    events: Vec<(i64, EventType, String)>,
+    watches: Watches,
+}
+
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Connections {
+    model: Model,
+    /// The zxid from each index on at which it changed.
+    zxids: BTreeMap<u64, i64>,
+    by_id: BTreeMap<u64, Connection>,
+    /// The last zxid that each client has received.
+    seen: BTreeMap<usize, i64>,
+    /// Until when each session must last, and when it has expired.
+    sure_until_us: BTreeMap<i64, u64>,
+    expired_us: BTreeMap<i64, u64>,
+    /// When a clock has last jumped ahead.
+    jumped_us: Option<u64>,
+}
+
+impl Checker for Connections {
+    const RULES: &'static [&'static str] = &[ORDER, RESULTS, EVENTS, MONOTONIC, SYNC, EARLY, TRANSACTIONS];
+
+    #[inline]
+    fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
+        match observation {
+            &Observation::ZooKeeper { client, connection, traffic, .. } => {
+                return self.on_traffic(moment, client, connection, traffic);
+            }
+            Observation::Committed { entry, time, content, .. } => match content {
+                Content::Nothing | Content::Configuration(_) => self.model.on_no_op(entry.term.0, time.0),
+                Content::Command(command) => {
+                    let Command::Znodes(command) = &**command else { return Ok(()) };
+                    self.on_committed(moment, command, time.0)?;
+                    self.zxids.insert(entry.index.0, self.model.zxid());
+                }
+                Content::Operation(..) | Content::Unreadable(_) => {}
+            },
+            Observation::Settled { member, .. } if !self.zxids.is_empty() => {
+                let (index, zxid) =
+                    (member.replica.store().applied_index(), member.replica.store().tree().zxid());
+                let expected = self.zxids.range(..=index).next_back().map_or(zxid, |(_, zxid)| *zxid);
+                return require(TRANSACTIONS, zxid == expected, || {
+                    format!("at {index} {} has zxid {zxid}, not {expected}", member.id())
+                });
+            }
+            Observation::Fault { fault: Fault::ClockChanged { jump_us: 1.., .. }, .. } => {
+                self.jumped_us = Some(moment.at_us);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+impl Connections {
+    fn on_committed(&mut self, moment: &Moment<'_>, command: &TreeCommand, time_us: u64) -> Verdict {
+        match command {
+            TreeCommand::Connect(connect) => {
+                let result =
+                    self.model.connect(*connect, time_us).map(|session| (session, self.model.zxid()));
+                let before = self.by_id.entry(connect.connection).or_default().handshake.replace(result);
+                require(ORDER, before.is_none(), || format!("{connect:?} is executed twice"))
+            }
+            TreeCommand::Batch(batch) => self.on_batch(batch, time_us),
+            TreeCommand::Expire => self.model.expire(time_us).into_iter().try_for_each(|session| {
+                self.expired_us.insert(session, moment.at_us);
+                self.check_not_early(session)
+            }),
+            TreeCommand::Configure { .. } => Ok(()),
+        }
+    }
+
+    fn on_batch(&mut self, batch: &Batch, time_us: u64) -> Verdict {
+        let connection = self.by_id.entry(batch.connection).or_default();
+        let writes = batch.writes.iter().filter(|write| **write != Write::Barrier);
+        for (write, zxid) in writes.zip(self.model.batch(batch, time_us)) {
+            let next = connection.unexecuted.pop_front();
+            let lacks_space = write.ops().contains(&Op::Fail(Code::QuotaExceeded));
+            require(ORDER, lacks_space || next.as_ref() == Some(write), || {
+                format!("{write:?} is executed, and {next:?} is next")
+            })?;
+            connection.executed.push_back(zxid);
+        }
+        Ok(())
+    }
+
+    fn check_not_early(&self, session: i64) -> Verdict {
+        /// More than any session lasts.
+        const WINDOW_US: u64 = 30_000_000;
+        let (Some(&sure_us), Some(&at_us)) =
+            (self.sure_until_us.get(&session), self.expired_us.get(&session))
+        else {
+            return Ok(());
+        };
+        let has_jumped = self.jumped_us.is_some_and(|jumped_us| jumped_us + WINDOW_US > at_us);
+        require(EARLY, has_jumped || sure_us <= at_us, || {
+            format!("session {session:x} expires {} us early", sure_us - at_us)
+        })
+    }
+
+    fn on_traffic(&mut self, moment: &Moment<'_>, client: usize, id: u64, traffic: Traffic<'_>) -> Verdict {
+        let connection = self.by_id.entry(id).or_default();
+        match traffic {
+            Traffic::Sent(Frame::Request(request)) => {
+                connection.sent.push_back(Sent {
+                    request: request.clone(),
+                    at_us: moment.at_us,
+                    committed: self.model.zxid(),
+                });
+                if let Request::Write(write) = request {
+                    connection.unexecuted.push_back(write.clone());
+                }
+            }
+            Traffic::Output(Output::Connected(result)) => {
+                let found = result.map(|session| (session.id, session.generation));
+                require(RESULTS, Some(found) == connection.handshake, || {
+                    format!("#{id} gets {found:?}, not {:?}", connection.handshake)
+                })?;
+                (connection.session, connection.zxid) = (result.ok(), found.map_or(0, |(_, zxid)| zxid));
+            }
+            Traffic::Output(Output::Event { zxid, event, path }) => {
+                connection.events.push((*zxid, *event, text(path)));
+            }
+            Traffic::Output(Output::Response { zxid, result, .. }) => {
+                let sent_us = connection.on_response(
+                    &self.model,
+                    *zxid,
+                    result,
+                    moment.plan.has_linearizable_znode_reads(),
+                )?;
+                let Some(Session { id, timeout_ms, .. }) = connection.session else { return Ok(()) };
+                // The member's clock may be slow while the grace period runs, and the cluster's fast.
+                let (grace_us, drift_ppm) = (grace_us(timeout_ms), moment.plan.max_clock_drift_ppm);
+                let lasts_us = (u64::from(timeout_ms) * 1000 + grace_us) * PPM / (PPM + drift_ppm)
+                    - grace_us * PPM / (PPM - drift_ppm);
+                let sure_us = self.sure_until_us.entry(id).or_default();
+                *sure_us = (sent_us + lasts_us).max(*sure_us);
+                return self.check_not_early(id);
+            }
+            Traffic::Received(Output::Response { zxid, .. }) => {
+                let before = self.seen.insert(client, *zxid).unwrap_or(0);
+                return require(MONOTONIC, *zxid >= before, || {
+                    format!("z{client} sees zxid {zxid} after {before}")
+                });
+            }
+            Traffic::Sent(_) | Traffic::Received(_) => {}
+        }
+        Ok(())
+    }
+}
+
+impl Connection {
+    /// Checks the response to the oldest request, and returns when that was sent.
+    fn on_response(
+        &mut self,
+        model: &Model,
+        zxid: i64,
+        result: &Result<Response, Code>,
+        is_linearizable: bool,
+    ) -> Verdict<u64> {
+        let Sent { request, at_us, committed } = self.sent.pop_front().expect("a response has a request");
+        let what = || format!("{request:?} gets {result:?} at zxid {zxid}");
+        require(MONOTONIC, zxid >= self.zxid, || format!("{}, after {}", what(), self.zxid))?;
+        let is_write = matches!(request, Request::Write(_));
+        let next = if is_write { self.executed.pop_front() } else { self.executed.front().copied() };
+        let is_in_order = if is_write { next == Some(zxid) } else { next.is_none_or(|next| zxid < next) };
+        require(ORDER, is_in_order && zxid <= model.zxid(), || {
+            format!("{}, and the next write has {next:?}", what())
+        })?;
+
+        let mut due = Vec::new();
+        for zxid in std::mem::replace(&mut self.zxid, zxid) + 1..=zxid {
+            let changes = model.at(zxid).into_iter().flat_map(|transaction| &transaction.changes);
+            due.extend(
+                changes
+                    .filter(|(event, path)| self.watches.trigger(*event, path))
+                    .map(|(event, path)| (zxid, *event, path.clone())),
+            );
+        }
+        let transaction = model.at(zxid).expect("it is committed");
+        let is_right = match &request {
+            Request::Write(write) => *write == Write::Close || results_of(result) == transaction.results,
+            Request::Read(read) => {
+                due.extend(
+                    self.watches
+                        .on_read(read, &transaction.znodes)
+                        .into_iter()
+                        .map(|(event, path)| (-1, event, path)),
+                );
+                let is_fresh =
+                    matches!(read, Read::Sync) || is_linearizable && !matches!(read, Read::Reply(_));
+                require(SYNC, !is_fresh || zxid >= committed, || {
+                    format!("{}, and {committed} was committed before", what())
+                })?;
+                is_result_of(read, result, &transaction.znodes)
+            }
+        };
+        require(RESULTS, is_right, || format!("{}; the model has {transaction:?}", what()))?;
+        let events = std::mem::take(&mut self.events);
+        require(EVENTS, events == due, || format!("{} after the events {events:?}, not {due:?}", what()))
+            .map(|()| at_us)
+    }
+}
+
+fn results_of(result: &Result<Response, Code>) -> Results {
+    match result {
+        Err(code) => Err((0, *code)),
+        Ok(Response::Aborted(at, code)) => Err((*at, *code)),
+        Ok(Response::Results(results)) => {
+            results.iter().map(results_of).collect::<Result<Vec<_>, _>>().map(|all| all.concat())
+        }
+        Ok(Response::Node(node)) => Ok(vec![Some((text(node.path()), node.stat()))]),
+        Ok(_) => Ok(vec![None]),
+    }
+}
+
+fn is_result_of(read: &Read, result: &Result<Response, Code>, znodes: &Znodes) -> bool {
+    let (Read::Exists { path, .. } | Read::GetData { path, .. } | Read::GetChildren { path, .. }) = read
+    else {
+        return matches!(result, Ok(Response::Empty));
+    };
+    let path = text(path);
+    match (znodes.get(&path), result) {
+        (None, Err(Code::NoNode)) => true,
+        (Some(znode), Ok(Response::Node(node))) => {
+            (znode.stat, znode.data.as_deref()) == (node.stat(), node.data())
+        }
+        (Some(znode), Ok(Response::Children(tree, node))) => {
+            let children = znodes.keys().filter(|child| parent_of(child) == path).map(String::as_bytes);
+            znode.stat == node.stat() && children.eq(tree.children(node).map(Node::path))
+        }
+        _ => false,
+    }
+}

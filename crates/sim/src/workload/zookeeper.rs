@@ -1,0 +1,261 @@
+//! Clients of ZooKeeper. They pipeline requests, set watches and set them again, move between members with requests in flight, and
+//! sometimes fall silent until their session expires.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use tenure_kv::zookeeper::{Output, Read, Request, SetWatches, WatchKinds};
+use tenure_store::znodes::{
+    Acl, AclEntry, Code, Connect, EventType, Kind, Op, Password, Refusal, Write, perms,
+};
+use tenure_testkit::{CERTAIN_PPM, Random};
+
+const PATHS: [&str; 6] = ["/a", "/a", "/b", "/a/x", "/a/y", "/b/x"];
+/// Has sequential children, which are ephemeral, so that the tree stays small.
+const QUEUE: &str = "/b/n-";
+/// Is created with an ACL that permits only reading.
+const READ_ONLY: &str = "/a/y";
+/// How many requests a client has in flight at most.
+const MAX_IN_FLIGHT: usize = 12;
+
+/// What a client sends.
+#[derive(Clone, Debug)]
+pub enum Frame {
+    /// The handshake.
+    Connect(Connect),
+    /// A request.
+    Request(Request),
+    /// The end of the connection.
+    Close,
+}
+
+/// What a script makes a client of ZooKeeper do.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum ZooKeeperAction {
+    /// Begins or resumes its session with this timeout. From now on it sends pings.
+    Connect(u32),
+    /// Creates a znode.
+    Create {
+        /// Its path.
+        path: String,
+        /// Whether it ends with the session.
+        is_ephemeral: bool,
+    },
+    /// Sets the data of a znode to the second text.
+    Set(String, String),
+    /// Deletes a znode.
+    Delete(String),
+    /// Reads a znode.
+    Get(String),
+    /// Asks whether it exists, and sets a watch.
+    Watch(String),
+    /// Sends a sync.
+    Sync,
+    /// Sends nothing any more, like a frozen process.
+    Freeze,
+}
+
+/// The connection that a client uses.
+#[derive(Clone, Debug)]
+pub(crate) struct Link {
+    pub(crate) id: u64,
+    is_open: bool,
+    heard_us: u64,
+    in_flight: usize,
+}
+
+/// A client.
+#[derive(Clone, Debug)]
+pub(crate) struct ZooKeeperClient {
+    pub(crate) link: Option<Link>,
+    /// It only does what a script says.
+    pub(crate) is_scripted: bool,
+    pub(crate) silent_until_us: u64,
+    pub(crate) timeout_ms: u32,
+    session: Option<(i64, Password)>,
+    last_zxid: i64,
+    /// The one-shot watches that it has, by the list of `setWatches`: data, exist, child.
+    watches: [BTreeSet<Bytes>; 3],
+    random: Random,
+}
+
+impl ZooKeeperClient {
+    pub(crate) fn new(timeout_ms: u32, is_scripted: bool, random: Random) -> ZooKeeperClient {
+        let (link, session, watches) = Default::default();
+        ZooKeeperClient {
+            link,
+            is_scripted,
+            silent_until_us: 0,
+            timeout_ms,
+            session,
+            last_zxid: 0,
+            watches,
+            random,
+        }
+    }
+
+    /// When it acts next.
+    pub(crate) fn next_in_us(&mut self) -> u64 {
+        let third_us = u64::from(self.timeout_ms) * 1000 / 3;
+        if self.is_scripted { third_us } else { self.random.exponential(third_us / 2).min(third_us) }
+    }
+
+    pub(crate) fn choose(&mut self, members: &[usize]) -> usize {
+        self.random.pick(members)
+    }
+
+    /// Opens a connection, and returns its handshake.
+    pub(crate) fn connect(&mut self, id: u64, now_us: u64) -> Frame {
+        self.link = Some(Link { id, is_open: false, heard_us: now_us, in_flight: 0 });
+        let (session, password) =
+            self.session.unwrap_or((0, u128::from(self.random.next_u64()).to_le_bytes()));
+        Frame::Connect(Connect {
+            connection: id,
+            last_zxid: self.last_zxid,
+            timeout_ms: self.timeout_ms,
+            session,
+            password,
+        })
+    }
+
+    /// What it sends on its connection now, and whether it gives that up afterwards.
+    pub(crate) fn act(&mut self, now_us: u64) -> (Vec<Frame>, bool) {
+        let timeout_us = u64::from(self.timeout_ms) * 1000;
+        let Some(link) = &self.link else { return (Vec::new(), false) };
+        if self.is_scripted {
+            return (
+                link.is_open
+                    .then_some(Frame::Request(Request::Read(Read::Reply(Ok(())))))
+                    .into_iter()
+                    .collect(),
+                false,
+            );
+        }
+        // A handshake may wait for a slow log.
+        if now_us - link.heard_us > timeout_us * if link.is_open { 2 } else { 6 } / 3 {
+            return (vec![Frame::Close], true);
+        }
+        if !link.is_open || link.in_flight >= MAX_IN_FLIGHT {
+            return (Vec::new(), false);
+        }
+        let count = self.random.pick(&[1, 1, 2, 6]);
+        let mut frames: Vec<Frame> = (0..count).map(|_| Frame::Request(self.request())).collect();
+        let fate = self.random.below(60);
+        match fate {
+            0 => frames.push(Frame::Request(Request::Write(Write::Close))),
+            1 => self.silent_until_us = now_us + self.random.below(2 * timeout_us),
+            _ => {}
+        }
+        self.link.iter_mut().for_each(|link| link.in_flight += frames.len());
+        // The member does not notice.
+        (frames, fate >= 55)
+    }
+
+    fn request(&mut self) -> Request {
+        let (path, watch) = (Bytes::from(self.random.pick(&PATHS)), self.random.chance(CERTAIN_PPM * 2 / 3));
+        Request::Read(match self.random.below(20) {
+            0..8 => return Request::Write(Write::One(self.op())),
+            8..10 => {
+                return Request::Write(Write::Multi(
+                    (0..self.random.between(1, 3)).map(|_| self.op()).collect(),
+                ));
+            }
+            10..12 => Read::Exists { path, watch },
+            12..15 => Read::GetData { path, watch },
+            15..17 => Read::GetChildren { path, watch },
+            17 => Read::Sync,
+            18 if watch => Read::Reply(Ok(())),
+            18 => Read::AddWatch { path, kind: WatchKinds::PERSISTENT },
+            _ if watch => Read::Reply(Ok(())),
+            _ => Read::AddWatch { path, kind: WatchKinds::RECURSIVE },
+        })
+    }
+
+    fn op(&mut self) -> Op {
+        let (path, version) = (Bytes::from(self.random.pick(&PATHS)), self.random.pick(&[-1, -1, -1, 0, 1]));
+        let data = Some(Bytes::from(self.random.below(1000).to_string()));
+        let entry =
+            AclEntry { perms: if path == READ_ONLY { perms::READ } else { perms::ALL }, ..AclEntry::OPEN };
+        let acl = Acl::new([entry]).expect("it is short");
+        match self.random.below(12) {
+            0..3 => Op::Create { path, data, acl, kind: Kind::Persistent, is_sequential: false },
+            3 => Op::Create { path, data, acl, kind: Kind::Ephemeral(0), is_sequential: false },
+            4 => Op::Create { path: QUEUE.into(), data, acl, kind: Kind::Ephemeral(0), is_sequential: true },
+            5..8 => Op::Delete { path, version },
+            8..11 => Op::SetData { path, data, version },
+            _ => Op::Check { path, version },
+        }
+    }
+
+    /// Receives something on its connection; a response comes with its request. Returns what it sends in return.
+    pub(crate) fn receive(&mut self, now_us: u64, output: &Output<Request>) -> Option<Frame> {
+        let link = self.link.as_mut()?;
+        link.heard_us = now_us;
+        let [data, exist, child] = &mut self.watches;
+        match output {
+            Output::Connected(Ok(session)) => {
+                (link.is_open, self.session) =
+                    (true, session.password.map(|password| (session.id, password)));
+                let [data, exist, child] = self.watches.clone().map(Vec::from_iter);
+                let watches =
+                    SetWatches { zxid: self.last_zxid, data, exist, child, ..SetWatches::default() };
+                let has_any = self.watches.iter().any(|paths| !paths.is_empty());
+                return has_any.then(|| Frame::Request(Request::Read(Read::SetWatches(Box::new(watches)))));
+            }
+            Output::Connected(Err(Refusal::Expired)) => (self.session, self.watches) = Default::default(),
+            Output::Connected(Err(_)) => {}
+            Output::Event { event, path, .. } => {
+                if *event != EventType::ChildrenChanged {
+                    data.remove(path);
+                    exist.remove(path);
+                }
+                if [EventType::ChildrenChanged, EventType::Deleted].contains(event) {
+                    child.remove(path);
+                }
+            }
+            Output::Response { tag, zxid, result } => {
+                (self.last_zxid, link.in_flight) = (*zxid, link.in_flight.saturating_sub(1));
+                let (list, path) = match (tag, result) {
+                    (
+                        Request::Read(
+                            Read::Exists { path, watch: true } | Read::GetData { path, watch: true },
+                        ),
+                        Ok(_),
+                    ) => (data, path),
+                    (Request::Read(Read::Exists { path, watch: true }), Err(Code::NoNode)) => (exist, path),
+                    (Request::Read(Read::GetChildren { path, watch: true }), Ok(_)) => (child, path),
+                    _ => return None,
+                };
+                list.insert(path.clone());
+            }
+        }
+        None
+    }
+}
+
+impl ZooKeeperAction {
+    /// Its request, if it is one.
+    pub(crate) fn request(self) -> Option<Request> {
+        let write = |op| Request::Write(Write::One(op));
+        Some(match self {
+            ZooKeeperAction::Connect(_) | ZooKeeperAction::Freeze => return None,
+            ZooKeeperAction::Create { path, is_ephemeral } => {
+                let kind = if is_ephemeral { Kind::Ephemeral(0) } else { Kind::Persistent };
+                write(Op::Create {
+                    path: path.into(),
+                    data: None,
+                    acl: Acl::default(),
+                    kind,
+                    is_sequential: false,
+                })
+            }
+            ZooKeeperAction::Set(path, data) => {
+                write(Op::SetData { path: path.into(), data: Some(data.into()), version: -1 })
+            }
+            ZooKeeperAction::Delete(path) => write(Op::Delete { path: path.into(), version: -1 }),
+            ZooKeeperAction::Get(path) => Request::Read(Read::GetData { path: path.into(), watch: false }),
+            ZooKeeperAction::Watch(path) => Request::Read(Read::Exists { path: path.into(), watch: true }),
+            ZooKeeperAction::Sync => Request::Read(Read::Sync),
+        })
+    }
+}

@@ -1,0 +1,257 @@
+//! Commands and znodes as bytes.
+//!
+//! ```text
+//! command = 1 connection last_zxid timeout_ms session password:16
+//!         | 2 connection session generation time_ms count (scheme:1 id)… count write…
+//!         | 3                                                        expire
+//!         | 4 mzxid data time_ms
+//! write   = op | 16 count op… | 17 (barrier) | 18 (close) | 19 last_zxid | 20 count record… | 21 timeout_ms
+//! op      = 1 path data acl kind is_sequential:1 | 2 path version | 3 path data version | 4 path acl version
+//!         | 5 path version | 6 code
+//! record  = path data acl kind czxid mzxid pzxid ctime mtime version aversion created_children
+//! data    = 0 (null) | 1 bytes          kind = tag:1 argument
+//! ```
+
+use bytes::Bytes;
+
+use super::acl::{Acl, Identity, Scheme, is_bounded};
+use super::command::{Batch, Connect, ImportStep, Op, TreeCommand, Write};
+use super::node::{Kind, Meta, Record};
+use super::outcome::Code;
+use crate::wire::{DecodeError, Reader, put_bytes, put_list, put_signed, put_varint, take_flags, take_list};
+
+impl TreeCommand {
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        match self {
+            TreeCommand::Connect(Connect { connection, last_zxid, timeout_ms, session, password }) => {
+                out.push(1);
+                put_numbers([*connection as i64, *last_zxid, (*timeout_ms).into(), *session], out);
+                out.extend_from_slice(password);
+            }
+            TreeCommand::Batch(Batch { connection, session, generation, time_ms, identities, writes }) => {
+                out.push(2);
+                put_numbers([*connection as i64, *session, *generation, *time_ms], out);
+                put_list(identities, out, |Identity { scheme, id }, out| {
+                    out.push(*scheme as u8);
+                    put_bytes(id, out);
+                });
+                put_list(writes, out, put_write);
+            }
+            TreeCommand::Expire => out.push(3),
+            TreeCommand::Configure { mzxid, data, time_ms } => {
+                out.push(4);
+                put_signed(*mzxid, out);
+                put_bytes(data, out);
+                put_signed(*time_ms, out);
+            }
+        }
+    }
+
+    pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<TreeCommand, DecodeError> {
+        Ok(match reader.byte("command on znodes")? {
+            1 => {
+                let [connection, last_zxid, timeout_ms, session] = take_numbers(reader)?;
+                let (connection, timeout_ms, password) =
+                    (connection as u64, timeout_ms as u32, reader.array("password")?);
+                TreeCommand::Connect(Connect { connection, last_zxid, timeout_ms, session, password })
+            }
+            2 => {
+                let [connection, session, generation, time_ms] = take_numbers(reader)?;
+                let identities = take_list(reader, |reader| {
+                    Ok(Identity { scheme: Scheme::decode(reader)?, id: reader.bytes()? })
+                })?;
+                let (connection, writes) = (connection as u64, take_list(reader, take_write)?);
+                TreeCommand::Batch(Batch { connection, session, generation, time_ms, identities, writes })
+            }
+            3 => TreeCommand::Expire,
+            4 => TreeCommand::Configure {
+                mzxid: reader.signed()?,
+                data: reader.bytes()?,
+                time_ms: reader.signed()?,
+            },
+            other => return Err(DecodeError::UnknownTag("command on znodes", other)),
+        })
+    }
+}
+
+fn put_write(write: &Write, out: &mut Vec<u8>) {
+    match write {
+        Write::One(op) => put_op(op, out),
+        Write::Multi(ops) => {
+            out.push(16);
+            put_list(ops, out, put_op);
+        }
+        Write::Barrier => out.push(17),
+        Write::Close => out.push(18),
+        Write::Import(step) => step.encode(out),
+    }
+}
+
+fn take_write(reader: &mut Reader<'_>) -> Result<Write, DecodeError> {
+    Ok(match reader.byte("write")? {
+        16 => Write::Multi(take_list(reader, |reader| take_op(reader.byte("operation")?, reader))?),
+        17 => Write::Barrier,
+        18 => Write::Close,
+        19 => Write::Import(ImportStep::Begin { last_zxid: reader.signed()? }),
+        20 => Write::Import(ImportStep::Nodes(take_list(reader, take_record)?)),
+        21 => Write::Import(ImportStep::End { timeout_ms: reader.varint()? as u32 }),
+        tag => Write::One(take_op(tag, reader)?),
+    })
+}
+
+impl ImportStep {
+    /// Appends its bytes. The importer sends it to a member in this form.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        match self {
+            ImportStep::Begin { last_zxid } => {
+                out.push(19);
+                put_signed(*last_zxid, out);
+            }
+            ImportStep::Nodes(records) => {
+                out.push(20);
+                put_list(records, out, |Record { path, data, acl, meta }, out| {
+                    put_record(path, data.as_deref(), &acl.0, meta, out);
+                });
+            }
+            ImportStep::End { timeout_ms } => {
+                out.push(21);
+                put_varint((*timeout_ms).into(), out);
+            }
+        }
+    }
+
+    /// The step in these bytes, if they are one.
+    pub fn decode(bytes: &Bytes) -> Option<ImportStep> {
+        let Ok(Write::Import(step)) = take_write(&mut Reader::sharing(bytes)) else { return None };
+        Some(step)
+    }
+}
+
+fn put_op(op: &Op, out: &mut Vec<u8>) {
+    let mut begin = |tag, path| {
+        out.push(tag);
+        put_bytes(path, out);
+    };
+    let last = match op {
+        Op::Create { path, data, acl, kind, is_sequential } => {
+            begin(1, path);
+            put_data(data.as_deref(), out);
+            put_bytes(&acl.0, out);
+            put_kind(*kind, out);
+            return out.push((*is_sequential).into());
+        }
+        Op::Delete { path, version } => {
+            begin(2, path);
+            *version
+        }
+        Op::SetData { path, data, version } => {
+            begin(3, path);
+            put_data(data.as_deref(), out);
+            *version
+        }
+        Op::SetAcl { path, acl, version } => {
+            begin(4, path);
+            put_bytes(&acl.0, out);
+            *version
+        }
+        Op::Check { path, version } => {
+            begin(5, path);
+            *version
+        }
+        Op::Fail(code) => {
+            out.push(6);
+            *code as i32
+        }
+    };
+    put_signed(last.into(), out);
+}
+
+fn take_op(tag: u8, reader: &mut Reader<'_>) -> Result<Op, DecodeError> {
+    Ok(match tag {
+        1 => Op::Create {
+            path: reader.bytes()?,
+            data: take_data(reader)?,
+            acl: take_acl(reader)?,
+            kind: take_kind(reader)?,
+            is_sequential: take_flags::<1>(reader)?[0],
+        },
+        2 => Op::Delete { path: reader.bytes()?, version: reader.signed()? as i32 },
+        3 => {
+            Op::SetData { path: reader.bytes()?, data: take_data(reader)?, version: reader.signed()? as i32 }
+        }
+        4 => Op::SetAcl { path: reader.bytes()?, acl: take_acl(reader)?, version: reader.signed()? as i32 },
+        5 => Op::Check { path: reader.bytes()?, version: reader.signed()? as i32 },
+        6 => {
+            let number = reader.signed()? as i32;
+            Op::Fail(Code::from_number(number).ok_or(DecodeError::UnknownTag("error code", number as u8))?)
+        }
+        other => return Err(DecodeError::UnknownTag("operation", other)),
+    })
+}
+
+pub(super) fn put_record(path: &[u8], data: Option<&[u8]>, acl: &[u8], meta: &Meta, out: &mut Vec<u8>) {
+    let &Meta { kind, czxid, mzxid, pzxid, ctime, mtime, version, aversion, created_children } = meta;
+    put_bytes(path, out);
+    put_data(data, out);
+    put_bytes(acl, out);
+    put_kind(kind, out);
+    put_numbers(
+        [czxid, mzxid, pzxid, ctime, mtime, version.into(), aversion.into(), created_children.into()],
+        out,
+    );
+}
+
+pub(super) fn take_record(reader: &mut Reader<'_>) -> Result<Record, DecodeError> {
+    let (path, data, acl, kind) =
+        (reader.bytes()?, take_data(reader)?, take_acl(reader)?, take_kind(reader)?);
+    let [czxid, mzxid, pzxid, ctime, mtime] = take_numbers(reader)?;
+    let [version, aversion, created_children] = take_numbers(reader)?.map(|number| number as i32);
+    let meta = Meta { kind, czxid, mzxid, pzxid, ctime, mtime, version, aversion, created_children };
+    Ok(Record { path, data, acl, meta })
+}
+
+pub(super) fn put_numbers<const N: usize>(numbers: [i64; N], out: &mut Vec<u8>) {
+    for number in numbers {
+        put_signed(number, out);
+    }
+}
+
+pub(super) fn take_numbers<const N: usize>(reader: &mut Reader<'_>) -> Result<[i64; N], DecodeError> {
+    let mut numbers = [0; N];
+    for number in &mut numbers {
+        *number = reader.signed()?;
+    }
+    Ok(numbers)
+}
+
+fn put_data(data: Option<&[u8]>, out: &mut Vec<u8>) {
+    out.push(data.is_some().into());
+    if let Some(data) = data {
+        put_bytes(data, out);
+    }
+}
+
+fn take_data(reader: &mut Reader<'_>) -> Result<Option<Bytes>, DecodeError> {
+    take_flags::<1>(reader)?[0].then(|| reader.bytes()).transpose()
+}
+
+fn take_acl(reader: &mut Reader<'_>) -> Result<Acl, DecodeError> {
+    let acl = reader.bytes()?;
+    if is_bounded(&acl) { Ok(Acl(acl)) } else { Err(DecodeError::TrailingBytes(acl.len())) }
+}
+
+fn put_kind(kind: Kind, out: &mut Vec<u8>) {
+    let (tag, argument) = kind.to_parts();
+    out.push(tag);
+    put_signed(argument, out);
+}
+
+fn take_kind(reader: &mut Reader<'_>) -> Result<Kind, DecodeError> {
+    Ok(match (reader.byte("kind of znode")?, reader.signed()?) {
+        (0, 0) => Kind::Persistent,
+        (1, session) => Kind::Ephemeral(session),
+        (2, 0) => Kind::Container,
+        (3, ttl_ms) => Kind::Ttl(ttl_ms),
+        (other, _) => return Err(DecodeError::UnknownTag("kind of znode", other)),
+    })
+}

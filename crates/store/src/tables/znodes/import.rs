@@ -1,0 +1,152 @@
+//! Fills a tree with znodes that keep their metadata: from ZooKeeper, or from a backup.
+//!
+//! Their sessions cannot be resumed. A client would not notice that a restored tree lacks what it has seen, and ZooKeeper's files
+//! have no passwords. But ephemeral znodes remain for one more timeout, since their owners may still act on them until then.
+
+use bytes::Bytes;
+
+use super::acl::perms;
+use super::codec::{put_numbers, put_record, take_numbers, take_record};
+use super::command::ImportStep;
+use super::node::{Fields, Kind, Node, Record};
+use super::outcome::Code;
+use super::path::{BUILT_IN, CONFIG_PATH, is_valid_path, parent_path};
+use super::tree::{MAX_ZXID, Session, Tree};
+use super::writes::{Execution, due_us};
+use crate::wire::Reader;
+
+/// The first zxid of the epoch that comes so many after that of `zxid`; none if there is no room for it.
+fn later_epoch(zxid: i64, epochs: i64) -> Option<i64> {
+    (0..MAX_ZXID).contains(&zxid).then(|| ((zxid >> 32) + epochs) << 32)
+}
+
+impl Execution<'_> {
+    pub(super) fn import(&mut self, step: &ImportStep) -> Result<(), Code> {
+        self.admit(true)?;
+        match step {
+            ImportStep::Begin { last_zxid } => {
+                self.permitted(b"/", perms::ADMIN)?;
+                if self.tree.nodes.len() > BUILT_IN.len() {
+                    return Err(Code::NotEmpty);
+                }
+                if self.tree.sessions.len() > 1 {
+                    return Err(Code::NodeExists);
+                }
+                // Half of the range stays free, so that backups can be restored.
+                self.tree.zxid = self.tree.zxid.max(
+                    later_epoch(*last_zxid, 1)
+                        .filter(|&zxid| zxid < MAX_ZXID / 2)
+                        .ok_or(Code::BadArguments)?,
+                );
+                self.tree.importer = self.session;
+                Ok(())
+            }
+            _ if self.tree.importer != self.session => Err(Code::BadArguments),
+            ImportStep::Nodes(records) => {
+                records.iter().try_for_each(|record| self.tree.add_record(record, self.now_us, self.time_ms))
+            }
+            ImportStep::End { timeout_ms } => {
+                self.tree.importer = 0;
+                self.tree.add_owners(*timeout_ms, self.now_us);
+                Ok(())
+            }
+        }
+    }
+}
+
+impl Tree {
+    fn add_record(&mut self, record: &Record, now_us: u64, time_ms: i64) -> Result<(), Code> {
+        let Record { path, data, acl, meta } = record;
+        let is_built_in = BUILT_IN.contains(&&path[..]);
+        let is_possible = is_valid_path(path)
+            && meta.czxid.max(meta.mzxid).max(meta.pzxid) <= self.zxid
+            && meta.kind != Kind::Ephemeral(0)
+            && (meta.kind == Kind::Persistent || !is_built_in);
+        if !is_possible {
+            return Err(Code::BadArguments);
+        }
+        let num_children = match self.get(path) {
+            // It lists the members of this cluster.
+            Some(_) if path == CONFIG_PATH => return Ok(()),
+            Some(node) if is_built_in => node.fields().num_children,
+            Some(_) => return Err(Code::NodeExists),
+            None => {
+                let parent = parent_path(path).and_then(|path| self.get(path)).ok_or(Code::NoNode)?;
+                if let Kind::Ephemeral(_) = parent.kind() {
+                    return Err(Code::NoChildrenForEphemerals);
+                }
+                let fields = parent.fields();
+                self.put(parent.with(Fields {
+                    num_children: fields.num_children + 1,
+                    changed: self.zxid,
+                    ..fields
+                }));
+                0
+            }
+        };
+        let due_us = due_us(meta, now_us, time_ms.saturating_sub(meta.mtime));
+        // An ACL that the operator has set on a built-in znode stays.
+        let own = self.get(path).map(Node::encoded_acl).filter(|own| !own.is_empty());
+        self.put(Node::new(
+            path,
+            data.as_deref(),
+            own.unwrap_or(&acl.0),
+            Fields { meta: *meta, num_children, due_us, changed: self.zxid },
+        ));
+        Ok(())
+    }
+
+    /// Gives the ephemeral znodes sessions that can only expire.
+    fn add_owners(&mut self, timeout_ms: u32, now_us: u64) {
+        for &(id, _) in &self.ephemerals.clone() {
+            if !self.sessions.contains_key(&id) {
+                self.put_session(
+                    Session { id, timeout_ms, password: None, generation: 0, end_us: 0 }.renewed(now_us),
+                );
+            }
+        }
+    }
+
+    /// Leaves only the built-in znodes, with the ACLs that they have, and no session.
+    pub(super) fn undo_import(&mut self) {
+        let before = std::mem::replace(self, Tree::without_root(self.zxid));
+        self.term = before.term;
+        for new in &Tree::default().nodes {
+            let node = before.get(new.path()).unwrap_or(new);
+            self.put(node.with(Fields { num_children: new.fields().num_children, ..node.fields() }));
+        }
+    }
+
+    /// The records of a backup: a header, and each znode. There are none if the tree was never used.
+    pub fn backup(&self) -> impl Iterator<Item = Bytes> + Send + use<> {
+        let mut tree = self.clone();
+        if tree.importer != 0 {
+            tree.undo_import();
+        }
+        let timeout_ms = tree.sessions.values().map(|session| session.timeout_ms).max().unwrap_or(0);
+        let mut header = Vec::new();
+        put_numbers([tree.zxid, timeout_ms.into()], &mut header);
+        let records = tree.nodes.into_iter().map(|node| {
+            let mut out = Vec::new();
+            put_record(node.path(), node.data(), node.encoded_acl(), &node.fields().meta, &mut out);
+            out
+        });
+        self.is_used().then(|| std::iter::once(header).chain(records)).into_iter().flatten().map(Bytes::from)
+    }
+
+    /// The tree in the records of a [backup](Tree::backup); none if they are invalid.
+    ///
+    /// Clients may have seen later zxids than the backup has, so those of the restored tree are at least 2^32 higher, and higher still
+    /// by `bump`. The clock of the restored cluster begins at 0.
+    pub fn restored(records: impl IntoIterator<Item = Bytes>, bump: u64) -> Option<Tree> {
+        let (mut tree, mut records) = (Tree::default(), records.into_iter());
+        let Some(header) = records.next() else { return Some(tree) };
+        let [zxid, timeout_ms] = take_numbers(&mut Reader::sharing(&header)).ok()?;
+        tree.zxid = later_epoch(zxid.saturating_add_unsigned(bump), 2)?;
+        for record in records {
+            tree.add_record(&take_record(&mut Reader::sharing(&record)).ok()?, 0, 0).ok()?;
+        }
+        tree.add_owners(timeout_ms as u32, 0);
+        Some(tree)
+    }
+}

@@ -1,0 +1,30 @@
+//! ZooKeeper's data model: a tree of znodes, and the sessions that own ephemeral ones.
+//!
+//! The table shares nothing with the keys. It counts its own transactions, the *zxid*: as in ZooKeeper every write takes one, also
+//! a failed one, and one entry of the log may have many. Applying a [`TreeCommand`] yields an [`Outcome`], from which a member makes
+//! responses and watch events (ADR 42).
+//!
+//! Reading order: `node` and `acl` (the data), `command` and `outcome` (the interface), `tree` (the table), `writes` and `sessions`
+//! (how commands are applied), `import` (migration and backups), `items` (checkpoints).
+
+mod acl;
+mod codec;
+mod command;
+mod import;
+mod items;
+mod node;
+mod outcome;
+mod path;
+mod sessions;
+mod tree;
+mod writes;
+
+pub use acl::{Acl, AclEntry, Identity, MAX_ACL_BYTES, Scheme, parse_network, perms};
+pub use command::{Batch, Connect, ImportStep, Op, TreeCommand, Write};
+pub use node::{Kind, MAX_TTL_MS, Meta, Node, Record, Stat};
+pub use outcome::{Change, Code, Effect, EventType, Outcome, Refusal, WriteResult};
+pub use path::{CONFIG_PATH, QUOTA_PATH, is_valid_path, parent_path};
+pub use tree::{Password, Session, Tree, grace_us};
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,274 @@
+//! A znode.
+
+use std::borrow::Borrow;
+use std::cmp::Ordering;
+use std::fmt;
+
+use bytes::Bytes;
+use triomphe::{Arc, ThinArc};
+
+use super::acl::{self, Acl, AclEntry, Identity};
+use super::path::{self, DEPTH_BYTES};
+use crate::hash::Hasher;
+
+/// The longest TTL, as in ZooKeeper.
+pub const MAX_TTL_MS: i64 = (1 << 40) - 1;
+
+/// The memory of a znode besides its path, ACL and data.
+const OVERHEAD_BYTES: u64 = 200;
+
+const CONTENT_DOMAIN: u64 = 20;
+
+/// What ends the life of a znode, besides a delete.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Kind {
+    /// Nothing.
+    #[default]
+    Persistent,
+    /// The end of this session. It cannot have children.
+    Ephemeral(i64),
+    /// Having been without children for a while.
+    Container,
+    /// Having no children, and data that is older than this many milliseconds.
+    Ttl(i64),
+}
+
+/// What ZooKeeper stores about a znode. [`Stat`] explains the fields that it shares.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[expect(missing_docs, reason = "see Stat")]
+pub struct Meta {
+    pub kind: Kind,
+    pub czxid: i64,
+    pub mzxid: i64,
+    pub pzxid: i64,
+    pub ctime: i64,
+    pub mtime: i64,
+    pub version: i32,
+    pub aversion: i32,
+    /// How many children were ever created: the suffix of the next sequential one.
+    pub created_children: i32,
+}
+
+/// What clients see of it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Stat {
+    /// The zxid of its creation.
+    pub czxid: i64,
+    /// The zxid of the last change of its data.
+    pub mzxid: i64,
+    /// The time of its creation, in milliseconds since 1970.
+    pub ctime: i64,
+    /// The time of the last change of its data.
+    pub mtime: i64,
+    /// How often its data was set.
+    pub version: i32,
+    /// How often a child was created or deleted.
+    pub cversion: i32,
+    /// How often its ACL was set.
+    pub aversion: i32,
+    /// The session of an ephemeral znode, or 0.
+    pub ephemeral_owner: i64,
+    /// The length of its data.
+    pub data_length: i32,
+    /// How many children it has.
+    pub num_children: i32,
+    /// The zxid of the last creation or deletion of a child.
+    pub pzxid: i64,
+}
+
+/// A znode outside a tree, as it is imported.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Record {
+    /// Its path.
+    pub path: Bytes,
+    /// Its data. ZooKeeper distinguishes null from empty.
+    pub data: Option<Bytes>,
+    /// Its ACL.
+    pub acl: Acl,
+    /// The rest.
+    pub meta: Meta,
+}
+
+/// The fields of fixed size.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Fields {
+    pub(super) meta: Meta,
+    pub(super) num_children: u32,
+    /// When a container or a TTL node is deleted if it has no children, by the cluster's clock.
+    pub(super) due_us: u64,
+    /// The zxid of its last change of any kind, for incremental checkpoints.
+    pub(super) changed: i64,
+}
+
+/// The sort key and the ACL, with their hash and the length of the key.
+type Head = ThinArc<(u64, usize), u8>;
+/// The data with its hash; none for null.
+type Data = Option<ThinArc<u64, u8>>;
+
+fn head(path: &[u8], acl: &[u8]) -> Head {
+    let hash = Hasher::new(CONTENT_DOMAIN).bytes(path).bytes(acl).finish();
+    let bytes = [&path::depth(path).to_be_bytes(), path, acl].concat();
+    ThinArc::from_header_and_slice((hash, DEPTH_BYTES + path.len()), &bytes)
+}
+
+fn hashed(data: Option<&[u8]>) -> Data {
+    data.map(|data| ThinArc::from_header_and_slice(Hasher::new(CONTENT_DOMAIN).bytes(data).finish(), data))
+}
+
+/// A znode at one moment. A clone only costs a counter. Znodes are ordered, and equal, by their paths.
+///
+/// Its versions share the parts that have not changed, so no write copies more than its request contains.
+#[derive(Clone)]
+pub struct Node(Arc<(Fields, Head, Data)>);
+
+impl Node {
+    pub(super) fn new(path: &[u8], data: Option<&[u8]>, acl: &[u8], fields: Fields) -> Node {
+        Node(Arc::new((fields, head(path, acl), hashed(data))))
+    }
+
+    /// The same path, data and ACL with other fields.
+    pub(super) fn with(&self, fields: Fields) -> Node {
+        Node(Arc::new((fields, self.0.1.clone(), self.0.2.clone())))
+    }
+
+    pub(super) fn with_data(&self, data: Option<&[u8]>, fields: Fields) -> Node {
+        Node(Arc::new((fields, self.0.1.clone(), hashed(data))))
+    }
+
+    pub(super) fn with_acl(&self, acl: &[u8], fields: Fields) -> Node {
+        Node(Arc::new((fields, head(self.path(), acl), self.0.2.clone())))
+    }
+
+    pub(super) fn fields(&self) -> Fields {
+        self.0.0
+    }
+
+    pub(super) fn key(&self) -> &[u8] {
+        &self.0.1.slice[..self.0.1.header.header.1]
+    }
+
+    pub(super) fn encoded_acl(&self) -> &[u8] {
+        &self.0.1.slice[self.0.1.header.header.1..]
+    }
+
+    /// Its path.
+    pub fn path(&self) -> &[u8] {
+        &self.key()[DEPTH_BYTES..]
+    }
+
+    /// The last name in its path.
+    pub fn name(&self) -> &[u8] {
+        self.path().rsplit(|&byte| byte == b'/').next().unwrap_or_default()
+    }
+
+    /// Its data; none for null.
+    pub fn data(&self) -> Option<&[u8]> {
+        self.0.2.as_ref().map(|data| &data.slice)
+    }
+
+    /// Its ACL.
+    pub fn acl(&self) -> impl Iterator<Item = AclEntry<'_>> {
+        acl::entries(self.encoded_acl())
+    }
+
+    /// Whether a client with these identities has any of the `wanted` [permissions](super::perms).
+    pub fn permits(&self, identities: &[Identity], wanted: i32) -> bool {
+        self.encoded_acl().is_empty() || acl::permits(self.encoded_acl(), identities, wanted)
+    }
+
+    /// What ends its life.
+    pub fn kind(&self) -> Kind {
+        self.0.0.meta.kind
+    }
+
+    /// Its metadata, as clients see it.
+    pub fn stat(&self) -> Stat {
+        let Fields { meta, num_children, .. } = self.fields();
+        let Meta { kind, czxid, mzxid, pzxid, ctime, mtime, version, aversion, created_children } = meta;
+        Stat {
+            czxid,
+            mzxid,
+            ctime,
+            mtime,
+            version,
+            // Each child that is gone was created and deleted.
+            cversion: created_children.wrapping_mul(2).wrapping_sub(num_children as i32),
+            aversion,
+            ephemeral_owner: if let Kind::Ephemeral(session) = kind { session } else { 0 },
+            data_length: self.data().unwrap_or_default().len() as i32,
+            num_children: num_children as i32,
+            pzxid,
+        }
+    }
+
+    /// Its approximate size in memory.
+    pub fn size_bytes(&self) -> u64 {
+        // The index of a session's znodes has the path again.
+        let index_bytes = if let Kind::Ephemeral(_) = self.kind() { 64 + self.path().len() } else { 0 };
+        OVERHEAD_BYTES + (self.0.1.slice.len() + self.data().unwrap_or_default().len() + index_bytes) as u64
+    }
+
+    /// When the leader deletes it, if it does.
+    pub(super) fn due_us(&self) -> Option<u64> {
+        let Fields { meta, num_children, due_us, .. } = &self.0.0;
+        (*num_children == 0 && matches!(meta.kind, Kind::Container | Kind::Ttl(_))).then_some(*due_us)
+    }
+
+    pub(super) fn hash(&self) -> u64 {
+        let Fields { meta, num_children, due_us, changed } = self.fields();
+        let Meta { kind, czxid, mzxid, pzxid, ctime, mtime, version, aversion, created_children } = meta;
+        let (tag, argument) = kind.to_parts();
+        let data_hash = self.0.2.as_ref().map_or(0, |data| data.header.header);
+        let small = [version, aversion, created_children, num_children as i32, tag.into()].map(i64::from);
+        let words =
+            [argument, czxid, mzxid, pzxid, ctime, mtime, due_us as i64, changed].into_iter().chain(small);
+        words
+            .fold(Hasher::new(self.0.1.header.header.0).word(data_hash), |hasher, word| {
+                hasher.word(word as u64)
+            })
+            .finish()
+    }
+}
+
+impl Kind {
+    pub(super) fn to_parts(self) -> (u8, i64) {
+        match self {
+            Kind::Persistent => (0, 0),
+            Kind::Ephemeral(session) => (1, session),
+            Kind::Container => (2, 0),
+            Kind::Ttl(ttl_ms) => (3, ttl_ms),
+        }
+    }
+}
+
+impl Borrow<[u8]> for Node {
+    fn borrow(&self) -> &[u8] {
+        self.key()
+    }
+}
+
+impl Ord for Node {
+    fn cmp(&self, other: &Node) -> Ordering {
+        self.key().cmp(other.key())
+    }
+}
+
+impl PartialOrd for Node {
+    fn partial_cmp(&self, other: &Node) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Node {
+    fn eq(&self, other: &Node) -> bool {
+        self.key() == other.key()
+    }
+}
+
+impl Eq for Node {}
+
+impl fmt::Debug for Node {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}@{:x}", self.path().escape_ascii(), self.fields().changed)
+    }
+}

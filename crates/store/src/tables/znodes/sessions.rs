@@ -1,0 +1,185 @@
+//! Applies commands: the life of sessions, and the batches of their requests.
+//!
+//! Sessions are renewed and ended by entries, at the time at which the leader created them, as leases are. Unlike a lease, a session
+//! gets its whole timeout again with each new leader: its client may have been unable to renew it, and ZooKeeper does the same.
+
+use std::sync::Arc;
+
+use super::command::{Batch, Connect, ImportStep, TreeCommand, Write};
+use super::outcome::{Effect, Outcome, Refusal, WriteResult};
+use super::path::CONFIG_PATH;
+use super::tree::{Session, Tree};
+use super::writes::Execution;
+use crate::table::{Applying, Responses};
+
+/// Beyond this number no session begins. Sessions outlive their connections, and are admitted without space.
+const MAX_SESSIONS: usize = 1 << 18;
+/// How many sessions, and how many znodes, one entry expires.
+const MAX_EXPIRED: usize = 1024;
+/// The top byte of a session id. ZooKeeper has the number of a server there.
+const SESSION_ID_PREFIX: i64 = 0x7e << 56;
+/// How many operations take as long as one on a key.
+const OPS_PER_KEY: usize = 4;
+
+impl Tree {
+    /// Applies a command. It cannot fail as a whole: errors are among its effects.
+    pub(crate) fn apply(&mut self, command: &TreeCommand, applying: &Applying, is_corrupt: bool) -> Outcome {
+        let (before, is_awaited) = (self.zxid, applying.responses != Responses::None);
+        let mut execution = Execution {
+            now_us: applying.time_us,
+            time_ms: 0,
+            session: 0,
+            identities: &[],
+            max_bytes: applying.space_bytes.map(|bytes| bytes.saturating_add(self.size_bytes())),
+            is_corrupt,
+            effects: Vec::new(),
+            tree: self,
+        };
+        let (connection, result) = match command {
+            TreeCommand::Connect(connect) => (Some(connect.connection), execution.connect(connect)),
+            TreeCommand::Batch(batch) => {
+                (execution.session, execution.identities) = (batch.session, &batch.identities);
+                execution.time_ms = batch.time_ms;
+                (Some(batch.connection), execution.batch(batch, is_awaited))
+            }
+            TreeCommand::Expire => {
+                execution.expire();
+                (None, Ok(()))
+            }
+            TreeCommand::Configure { mzxid, data, time_ms } => {
+                execution.time_ms = *time_ms;
+                execution.configure(*mzxid, data);
+                (None, Ok(()))
+            }
+        };
+        let mut effects = execution.effects;
+        effects.extend(result.err().map(Effect::Refused));
+        Outcome { zxids: (before, self.zxid), connection: connection.filter(|_| is_awaited), effects }
+    }
+
+    /// An entry of `term` is applied. The first one restarts the timeouts of all sessions.
+    pub(crate) fn on_term(&mut self, term: u64, now_us: u64) {
+        if self.is_used() && std::mem::replace(&mut self.term, term) != term {
+            for session in self.sessions.clone().values() {
+                self.put_session(session.renewed(now_us));
+            }
+        }
+    }
+
+    /// Whether a command may take more work than `keys` small keys do.
+    pub(crate) fn is_heavy(&self, command: &TreeCommand, keys: usize) -> bool {
+        let most = keys.saturating_mul(OPS_PER_KEY);
+        let batch = match command {
+            TreeCommand::Batch(batch) => batch,
+            TreeCommand::Expire => {
+                return self.importer != 0 || self.ephemerals.len() + self.due.len() > most;
+            }
+            TreeCommand::Connect(_) | TreeCommand::Configure { .. } => return false,
+        };
+        let work = |write: &Write| match write {
+            Write::Close if self.importer == 0 => self.ephemerals(batch.session).take(most).count() + 1,
+            Write::Close | Write::Import(ImportStep::Nodes(_) | ImportStep::End { .. }) => usize::MAX,
+            write => write.ops().len(),
+        };
+        batch.writes.iter().map(work).fold(0, usize::saturating_add) > most
+    }
+}
+
+impl Execution<'_> {
+    fn connect(&mut self, connect: &Connect) -> Result<(), Refusal> {
+        let &Connect { last_zxid, timeout_ms, session: mut id, password, .. } = connect;
+        if last_zxid > self.tree.zxid {
+            return Err(Refusal::Ahead);
+        }
+        if id == 0 {
+            if self.tree.importer != 0 || self.tree.sessions.len() >= MAX_SESSIONS {
+                return Err(Refusal::Busy);
+            }
+            // Zxids never repeat, also not after a restore. An imported session may have any id.
+            id = SESSION_ID_PREFIX | (self.tree.zxid + 1) & ((1 << 56) - 1);
+            while self.tree.sessions.contains_key(&id) {
+                id += 1;
+            }
+        } else if self.tree.session(id).is_none_or(|session| session.password != Some(password)) {
+            return Err(Refusal::Expired);
+        }
+        self.tree.zxid += 1;
+        let session =
+            Session { id, timeout_ms, password: Some(password), generation: self.tree.zxid, end_us: 0 };
+        self.tree.put_session(session.renewed(self.now_us));
+        self.effects.push(Effect::Attached(session));
+        Ok(())
+    }
+
+    fn batch(&mut self, batch: &Batch, is_awaited: bool) -> Result<(), Refusal> {
+        let session = *self.tree.session(batch.session).ok_or(Refusal::Expired)?;
+        // The batch of a broken connection may arrive after the client has read the tree through its next one.
+        if session.generation != batch.generation {
+            return Err(Refusal::Moved);
+        }
+        self.tree.put_session(session.renewed(self.now_us));
+        for write in &batch.writes {
+            self.tree.zxid += i64::from(!matches!(write, Write::Barrier));
+            let result = match write {
+                Write::Barrier => {
+                    self.effects.extend(is_awaited.then(|| Effect::Barrier(Arc::new(self.tree.clone()))));
+                    continue;
+                }
+                Write::One(op) => WriteResult::One(self.execute(op)),
+                Write::Multi(ops) => WriteResult::Multi(self.multi(ops)),
+                Write::Import(step) => WriteResult::One(self.import(step).map(|()| None)),
+                Write::Close => {
+                    self.end_session(session.id);
+                    WriteResult::One(Ok(None))
+                }
+            };
+            self.effects.extend(is_awaited.then_some(Effect::Done { zxid: self.tree.zxid, result }));
+            if matches!(write, Write::Close) {
+                self.effects.push(Effect::Ended(session.id));
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whatever was renewed since the leader proposed this stays.
+    fn expire(&mut self) {
+        for _ in 0..MAX_EXPIRED {
+            let Some(&(_, id)) = self.tree.by_end.get_min().filter(|(end_us, _)| *end_us <= self.now_us)
+            else {
+                break;
+            };
+            self.tree.zxid += 1;
+            self.end_session(id);
+            self.effects.push(Effect::Ended(id));
+        }
+        for _ in 0..MAX_EXPIRED {
+            // During an import, the children may still be to come.
+            let is_due = |(due_us, _): &&(u64, _)| *due_us <= self.now_us && self.tree.importer == 0;
+            let Some((_, node)) = self.tree.due.get_min().filter(is_due).cloned() else { break };
+            self.tree.zxid += 1;
+            self.delete(node);
+        }
+    }
+
+    /// Deletes a session and all its ephemeral znodes, in one transaction.
+    fn end_session(&mut self, id: i64) {
+        if self.tree.importer == id {
+            self.tree.undo_import();
+        }
+        self.tree.remove_session(id);
+        let owned: Vec<_> =
+            self.tree.ephemerals(id).filter_map(|path| self.tree.get(path).cloned()).collect();
+        for node in owned {
+            self.delete(node);
+        }
+    }
+
+    fn configure(&mut self, mzxid: i64, data: &[u8]) {
+        if let Some(node) = self.tree.get(CONFIG_PATH).filter(|node| node.stat().mzxid == mzxid).cloned() {
+            self.tree.zxid += 1;
+            // ZooKeeper never counts its versions.
+            self.set_data(&node, Some(data), -1);
+        }
+    }
+}

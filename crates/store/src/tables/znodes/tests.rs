@@ -1,0 +1,210 @@
+//! What the simulator and the comparison with ZooKeeper do not reach: long timers, imports, quotas, the size of checkpoints.
+
+use bytes::Bytes;
+
+use super::*;
+use crate::checkpoint::{Reader, Writer};
+use crate::{ClusterCommand, Command, Store};
+
+/// A store with one session.
+struct Client {
+    store: Store,
+    session: Session,
+}
+
+fn apply(store: &mut Store, command: TreeCommand) -> Vec<Effect> {
+    let (command, mut bytes) = (Command::Znodes(command), Vec::new());
+    command.encode(&mut bytes);
+    assert_eq!(Command::decode(&bytes.into()).as_ref(), Ok(&command));
+    assert!(store.apply(store.applied_index() + 1, &command).result.is_ok());
+    store.check_invariants();
+    store.take_outcome().expect("it is a command on znodes").effects
+}
+
+fn connect(store: &mut Store) -> Result<Session, Refusal> {
+    let connect =
+        Connect { connection: 1, last_zxid: 0, timeout_ms: 3_600_000, session: 0, password: [7; 16] };
+    match apply(store, TreeCommand::Connect(connect))[..] {
+        [Effect::Attached(session)] => Ok(session),
+        [Effect::Refused(refusal)] => Err(refusal),
+        ref other => panic!("{other:?}"),
+    }
+}
+
+impl Client {
+    fn new() -> Client {
+        let mut store = Store::new();
+        Client { session: connect(&mut store).expect("a session"), store }
+    }
+
+    fn write(&mut self, write: Write) -> Result<(), Code> {
+        let Session { id: session, generation, .. } = self.session;
+        let batch = Batch {
+            connection: 1,
+            session,
+            generation,
+            time_ms: 0,
+            identities: Vec::new(),
+            writes: vec![write],
+        };
+        let result = |effect| match effect {
+            Effect::Done { result: WriteResult::One(result), .. } => Some(result.map(drop)),
+            _ => None,
+        };
+        apply(&mut self.store, TreeCommand::Batch(batch)).into_iter().find_map(result).expect("a result")
+    }
+
+    fn create(&mut self, path: &str, kind: Kind) -> Result<(), Code> {
+        let (path, data) = (Bytes::from(path.to_owned()), Some(Bytes::from(vec![0; 100])));
+        self.write(Write::One(Op::Create { path, data, acl: Acl::default(), kind, is_sequential: false }))
+    }
+
+    fn delete(&mut self, path: &str) {
+        assert_eq!(self.write(Write::One(Op::Delete { path: path.to_owned().into(), version: -1 })), Ok(()));
+    }
+
+    /// The children of the root that are left at a time.
+    fn at(&mut self, seconds: u64) -> String {
+        self.store.set_time(seconds * 1_000_000);
+        apply(&mut self.store, TreeCommand::Expire);
+        let tree = self.store.tree();
+        let names =
+            tree.children(tree.get(b"/").expect("the root")).map(Node::name).filter(|name| name.len() == 1);
+        String::from_utf8(names.collect::<Vec<_>>().concat()).expect("text")
+    }
+}
+
+#[test]
+fn containers_and_ttl_nodes_go_when_they_have_been_unused() {
+    let mut client = Client::new();
+    for (path, kind) in [
+        ("/c", Kind::Container),
+        ("/n", Kind::Container),
+        ("/p", Kind::Ttl(10_000)),
+        ("/t", Kind::Ttl(10_000)),
+    ] {
+        assert_eq!(client.create(path, kind), Ok(()));
+    }
+    assert_eq!(
+        [client.create("/c/x", Kind::Persistent), client.create("/p/x", Kind::Persistent)],
+        [Ok(()); 2]
+    );
+    assert_eq!(client.at(9), "cnpt");
+    assert_eq!(client.write(Write::One(Op::SetData { path: "/t".into(), data: None, version: -1 })), Ok(()));
+    assert_eq!([client.at(18), client.at(19), client.at(100)], ["cnpt", "cnp", "cnp"]);
+    client.delete("/c/x");
+    client.delete("/p/x");
+    assert_eq!(
+        [client.at(100), client.at(129), client.at(130), client.at(299), client.at(300)],
+        ["cn", "cn", "n", "n", ""]
+    );
+}
+
+#[test]
+fn an_import_is_undone_with_its_session_and_keeps_others_out_until_its_end() {
+    let owned = Record {
+        path: "/e".into(),
+        meta: Meta { kind: Kind::Ephemeral(5), czxid: 9 << 32, ..Meta::default() },
+        ..Record::default()
+    };
+    for is_complete in [false, true] {
+        let mut client = Client::new();
+        let nodes = || Write::Import(ImportStep::Nodes(vec![owned.clone()]));
+        assert_eq!(client.write(nodes()), Err(Code::BadArguments));
+        assert_eq!(
+            [client.write(Write::Import(ImportStep::Begin { last_zxid: 9 << 32 })), client.write(nodes())],
+            [Ok(()); 2]
+        );
+        assert_eq!(connect(&mut client.store), Err(Refusal::Busy));
+        if is_complete {
+            assert_eq!(client.write(Write::Import(ImportStep::End { timeout_ms: 4_000 })), Ok(()));
+        }
+        assert_eq!(client.write(Write::Close), Ok(()));
+        assert_eq!([client.at(4), client.at(5)], [if is_complete { "e" } else { "" }, ""]);
+        assert!(connect(&mut client.store).expect("a session").generation > 9 << 32);
+    }
+}
+
+#[test]
+fn a_restored_tree_is_beyond_the_zxids_of_the_original_and_has_no_session_to_resume() {
+    let mut client = Client::new();
+    assert_eq!(client.create("/e", Kind::Ephemeral(0)), Ok(()));
+    let before = client.store.tree();
+    let tree = Tree::restored(before.backup(), 0).expect("its own records");
+    assert_eq!(tree.get(b"/e").map(Node::stat), before.get(b"/e").map(Node::stat));
+    assert!(tree.zxid() > before.zxid() + (1 << 32));
+    assert_eq!(tree.session(client.session.id).expect("it owns a znode").password, None);
+    assert!(Tree::restored(before.backup().chain([Bytes::from("x")]), 0).is_none());
+    assert_eq!(Tree::default().backup().count(), 0);
+}
+
+#[test]
+fn beyond_the_quota_znodes_can_only_be_deleted() {
+    let mut client = Client::new();
+    let quota = Command::Cluster(ClusterCommand::SetQuota(Some(client.store.size_bytes() + 1_000)));
+    assert!(client.store.apply(2, &quota).result.is_ok());
+    let results: Vec<_> =
+        (0..9).map(|number| client.create(&format!("/{number}"), Kind::Persistent)).collect();
+    assert_eq!((results[0], results[8]), (Ok(()), Err(Code::QuotaExceeded)));
+    client.delete("/0");
+    client.delete("/1");
+    assert_eq!(client.create("/8", Kind::Persistent), Ok(()));
+}
+
+#[test]
+fn a_part_has_only_the_changed_znodes_unless_the_deletions_are_forgotten() {
+    let mut client = Client::new();
+    (0..200).for_each(|number| client.create(&format!("/n{number}"), Kind::Persistent).expect("it is new"));
+    let (first, since) =
+        (Writer::new(client.store.snapshot()).flatten().collect::<Vec<u8>>(), client.store.cursor());
+    client.delete("/n7");
+    assert_eq!(client.create("/new", Kind::Ephemeral(0)), Ok(()));
+    for is_forgotten in [false, true] {
+        if is_forgotten {
+            client.store.forget_deletions(client.store.cursor());
+        }
+        let part: Vec<u8> = Writer::part(client.store.snapshot(), since).flatten().collect();
+        assert_eq!(part.len() > first.len() / 20, is_forgotten);
+        let mut reader = Reader::new();
+        reader.push(&[&first[..], &part].concat()).expect("its own parts");
+        let restored = reader.finish().expect("they are complete");
+        restored.check_invariants();
+        assert_eq!(restored.state_hash(), client.store.state_hash());
+    }
+}
+
+#[test]
+fn an_import_neither_opens_the_root_nor_uses_up_the_zxids() {
+    let mut client = Client::new();
+    let acl = Acl::new([AclEntry { perms: perms::ADMIN, ..AclEntry::OPEN }]).expect("it is short");
+    assert_eq!(client.write(Write::One(Op::SetAcl { path: "/".into(), acl, version: -1 })), Ok(()));
+    assert_eq!(
+        client.write(Write::Import(ImportStep::Begin { last_zxid: (1 << 62) - 1 })),
+        Err(Code::BadArguments)
+    );
+    let root = Record { path: "/".into(), ..Record::default() };
+    for write in [
+        Write::Import(ImportStep::Begin { last_zxid: 0 }),
+        Write::Import(ImportStep::Nodes(vec![root])),
+        Write::Close,
+    ] {
+        assert_eq!(client.write(write), Ok(()));
+        assert!(!client.store.tree().get(b"/").expect("the root").permits(&[], perms::CREATE));
+    }
+}
+
+#[test]
+fn a_write_copies_only_what_it_changes() {
+    let mut client = Client::new();
+    assert_eq!(client.create("/a", Kind::Persistent), Ok(()));
+    let node = |client: &Client| client.store.tree().get(b"/a").expect("it exists").clone();
+    let first = node(&client);
+    assert_eq!(
+        client.write(Write::One(Op::SetAcl { path: "/a".into(), acl: Acl::default(), version: -1 })),
+        Ok(())
+    );
+    let second = node(&client);
+    assert_eq!(client.write(Write::One(Op::SetData { path: "/a".into(), data: None, version: -1 })), Ok(()));
+    assert_eq!(first.data().map(<[u8]>::as_ptr), second.data().map(<[u8]>::as_ptr));
+    assert_eq!(second.path().as_ptr(), node(&client).path().as_ptr());
+}

@@ -1,0 +1,287 @@
+//! The znodes and sessions, with their indexes and sums.
+
+use std::fmt;
+use std::ops::Bound;
+
+use bytes::Bytes;
+use imbl::{OrdMap, OrdSet, Vector};
+
+use super::acl::{Acl, AclEntry, perms};
+use super::node::{Fields, Kind, Meta, Node};
+use super::path::{self, BUILT_IN, CONFIG_PATH};
+use crate::hash::Hasher;
+
+/// The zxid of a new tree: the beginning of epoch 1.
+pub(super) const FIRST_ZXID: i64 = 1 << 32;
+/// No zxid is set above this, so counting never overflows.
+pub(super) const MAX_ZXID: i64 = 1 << 62;
+
+/// The memory of a session, and of a remembered deletion besides its path.
+pub(super) const SESSION_BYTES: u64 = 160;
+const DELETION_BYTES: u64 = 64;
+/// Deletions are remembered up to this size, or a quarter of the tree's.
+const MIN_DELETIONS_BYTES: u64 = 4 << 10;
+
+const SESSION_DOMAIN: u64 = 21;
+
+/// What a client needs to resume its session.
+pub type Password = [u8; 16];
+
+/// How much longer than its timeout a session lasts after a renewal. For this long a member may serve its reads without another one.
+pub fn grace_us(timeout_ms: u32) -> u64 {
+    (u64::from(timeout_ms) * 1000 / 4).min(1_000_000)
+}
+
+/// A session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Session {
+    /// Its id: not 0.
+    pub id: i64,
+    /// How long it lasts without a request.
+    pub timeout_ms: u32,
+    /// None if it was imported or restored: then it can only expire.
+    pub password: Option<Password>,
+    /// The zxid at which its current connection got it.
+    pub generation: i64,
+    /// When it expires if it is not renewed, by the cluster's clock.
+    pub end_us: u64,
+}
+
+impl Session {
+    #[must_use]
+    pub(super) fn renewed(self, now_us: u64) -> Session {
+        let end_us = now_us.saturating_add(u64::from(self.timeout_ms) * 1000 + grace_us(self.timeout_ms));
+        Session { end_us, ..self }
+    }
+
+    pub(super) fn hash(&self) -> u64 {
+        let hasher = Hasher::new(SESSION_DOMAIN).word(self.id as u64).word(self.timeout_ms.into());
+        let password = self.password.as_ref().map_or(&[][..], |password| password);
+        hasher.word(self.generation as u64).word(self.end_us).bytes(password).finish()
+    }
+}
+
+/// The recent deletions, for incremental checkpoints. They are local to a member, and may be forgotten at any time.
+#[derive(Clone)]
+pub(super) struct Deletions {
+    /// All deletions after this zxid are known.
+    pub(super) complete_above: i64,
+    /// Zxids and paths, oldest first.
+    pub(super) list: Vector<(i64, Bytes)>,
+    bytes: u64,
+}
+
+impl Deletions {
+    pub(super) fn complete_above(zxid: i64) -> Deletions {
+        Deletions { complete_above: zxid, list: Vector::new(), bytes: 0 }
+    }
+}
+
+/// The tree at one moment. A clone only costs a few counters, and later changes do not affect it.
+#[derive(Clone)]
+pub struct Tree {
+    pub(super) zxid: i64,
+    /// The Raft term in which the sessions' timeouts were last restarted.
+    pub(super) term: u64,
+    /// The session of an import in progress, or 0.
+    pub(super) importer: i64,
+    pub(super) nodes: OrdSet<Node>,
+    pub(super) sessions: OrdMap<i64, Session>,
+    /// By session and path.
+    pub(super) ephemerals: OrdSet<(i64, Bytes)>,
+    /// The containers and TTL nodes without children, by the time of their deletion.
+    pub(super) due: OrdSet<(u64, Node)>,
+    /// The sessions by the time of their expiry.
+    pub(super) by_end: OrdSet<(u64, i64)>,
+    /// The sum of the hashes of all znodes and sessions.
+    pub(super) sum: u64,
+    pub(super) node_bytes: u64,
+    pub(super) deletions: Deletions,
+}
+
+impl Default for Tree {
+    fn default() -> Tree {
+        let mut tree = Tree::without_root(FIRST_ZXID);
+        let read_only = Acl::new([AclEntry { perms: perms::READ, ..AclEntry::OPEN }]).expect("it is short");
+        for (path, num_children) in BUILT_IN.into_iter().zip([1, 2, 0, 0]) {
+            let (acl, version) = if path == CONFIG_PATH { (&read_only.0[..], -1) } else { (&[][..], 0) };
+            let meta = Meta { version, aversion: version, ..Meta::default() };
+            tree.put(Node::new(path, Some(b""), acl, Fields { meta, num_children, ..Fields::default() }));
+        }
+        tree
+    }
+}
+
+impl fmt::Debug for Tree {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Tree({} znodes at {:x})", self.nodes.len(), self.zxid)
+    }
+}
+
+/// Reading.
+impl Tree {
+    /// The zxid of the last transaction.
+    pub fn zxid(&self) -> i64 {
+        self.zxid
+    }
+
+    /// Whether there was any transaction. Until then the tree is in no hash, size or checkpoint.
+    pub fn is_used(&self) -> bool {
+        self.zxid != FIRST_ZXID
+    }
+
+    /// The znode at a path, which need not be valid. As in ZooKeeper, the empty path is the root.
+    pub fn get(&self, path: &[u8]) -> Option<&Node> {
+        self.nodes.get(&path::key(if path.is_empty() { b"/" } else { path })[..])
+    }
+
+    /// The children of a znode, ascending.
+    pub fn children(&self, parent: &Node) -> impl Iterator<Item = &Node> + use<'_> {
+        self.below(parent, path::depth(parent.path()) + 1)
+    }
+
+    /// How many znodes are below this one. Takes time in proportion to their number.
+    pub fn descendant_count(&self, node: &Node) -> usize {
+        let levels = (path::depth(node.path()) + 1..).map(|depth| self.below(node, depth).count());
+        levels.take_while(|&count| count > 0).sum()
+    }
+
+    fn below(&self, node: &Node, depth: u32) -> impl Iterator<Item = &Node> + use<'_> {
+        let prefix = path::prefix_below(node.path(), depth);
+        let rest = self.nodes.range::<_, [u8]>((Bound::Included(&prefix[..]), Bound::Unbounded));
+        rest.take_while(move |node| node.key().starts_with(&prefix))
+    }
+
+    /// The paths of a session's ephemeral znodes, ascending.
+    pub fn ephemerals(&self, session: i64) -> impl Iterator<Item = &Bytes> {
+        let rest = self.ephemerals.range((session, Bytes::new())..);
+        rest.take_while(move |(owner, _)| *owner == session).map(|(_, path)| path)
+    }
+
+    /// A session.
+    pub fn session(&self, id: i64) -> Option<&Session> {
+        self.sessions.get(&id)
+    }
+
+    /// How many znodes there are.
+    pub fn node_count(&self) -> usize {
+        self.nodes.len()
+    }
+
+    /// How many of them are ephemeral.
+    pub fn ephemeral_count(&self) -> usize {
+        self.ephemerals.len()
+    }
+
+    /// How many sessions there are.
+    pub fn session_count(&self) -> usize {
+        self.sessions.len()
+    }
+
+    /// The approximate size in memory, the same on all members.
+    pub fn size_bytes(&self) -> u64 {
+        if self.is_used() { self.node_bytes + self.sessions.len() as u64 * SESSION_BYTES } else { 0 }
+    }
+
+    /// When [`TreeCommand::Expire`](super::TreeCommand::Expire) will have something to do, by the cluster's clock.
+    pub fn next_expiry_us(&self) -> Option<u64> {
+        let node_us = self.due.get_min().filter(|_| self.importer == 0).map(|(due_us, _)| *due_us);
+        self.by_end.get_min().map(|(end_us, _)| *end_us).into_iter().chain(node_us).min()
+    }
+}
+
+/// Changing single znodes and sessions. These keep the indexes and sums; the caller keeps the parents.
+impl Tree {
+    pub(super) fn without_root(zxid: i64) -> Tree {
+        let (nodes, sessions, ephemerals, due, by_end) = Default::default();
+        let deletions = Deletions::complete_above(zxid);
+        Tree {
+            zxid,
+            term: 0,
+            importer: 0,
+            nodes,
+            sessions,
+            ephemerals,
+            due,
+            by_end,
+            sum: 0,
+            node_bytes: 0,
+            deletions,
+        }
+    }
+
+    /// Adds or replaces a znode.
+    pub(super) fn put(&mut self, node: Node) {
+        if let Some(old) = self.nodes.insert(node.clone()) {
+            self.unindex(old);
+        }
+        self.sum = self.sum.wrapping_add(node.hash());
+        self.node_bytes += node.size_bytes();
+        if let Kind::Ephemeral(session) = node.kind() {
+            self.ephemerals.insert((session, Bytes::copy_from_slice(node.path())));
+        }
+        if let Some(due_us) = node.due_us() {
+            self.due.insert((due_us, node));
+        }
+    }
+
+    /// Removes a znode, if it exists.
+    pub(super) fn remove(&mut self, path: &[u8]) {
+        if let Some(old) = self.nodes.remove(&path::key(path)[..]) {
+            self.unindex(old);
+        }
+    }
+
+    fn unindex(&mut self, node: Node) {
+        self.sum = self.sum.wrapping_sub(node.hash());
+        self.node_bytes -= node.size_bytes();
+        if let Kind::Ephemeral(session) = node.kind() {
+            self.ephemerals.remove(&(session, Bytes::copy_from_slice(node.path())));
+        }
+        if let Some(due_us) = node.due_us() {
+            self.due.remove(&(due_us, node));
+        }
+    }
+
+    /// Adds or replaces a session.
+    pub(super) fn put_session(&mut self, session: Session) {
+        if let Some(old) = self.sessions.insert(session.id, session) {
+            self.unindex_session(old);
+        }
+        self.by_end.insert((session.end_us, session.id));
+        self.sum = self.sum.wrapping_add(session.hash());
+    }
+
+    pub(super) fn remove_session(&mut self, id: i64) {
+        if let Some(old) = self.sessions.remove(&id) {
+            self.unindex_session(old);
+        }
+    }
+
+    fn unindex_session(&mut self, session: Session) {
+        self.by_end.remove(&(session.end_us, session.id));
+        self.sum = self.sum.wrapping_sub(session.hash());
+    }
+
+    /// Remembers a deletion, unless writing the whole tree has become about as cheap as writing all deletions.
+    pub(super) fn remember_deletion(&mut self, zxid: i64, path: &[u8]) {
+        if zxid <= self.deletions.complete_above {
+            return;
+        }
+        self.deletions.list.push_back((zxid, Bytes::copy_from_slice(path)));
+        self.deletions.bytes += DELETION_BYTES + path.len() as u64;
+        if self.deletions.bytes > MIN_DELETIONS_BYTES.max(self.node_bytes / 4) {
+            self.deletions = Deletions::complete_above(zxid);
+        }
+    }
+
+    /// Forgets the deletions up to a zxid: no part of a checkpoint will begin before it.
+    pub(crate) fn forget_deletions(&mut self, through: i64) {
+        let Deletions { complete_above, list, bytes } = &mut self.deletions;
+        *complete_above = through.max(*complete_above);
+        while let Some((_, path)) = list.front().filter(|(zxid, _)| *zxid <= through) {
+            *bytes -= DELETION_BYTES + path.len() as u64;
+            list.pop_front();
+        }
+    }
+}

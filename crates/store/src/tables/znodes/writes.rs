@@ -1,0 +1,203 @@
+//! Executes operations on znodes. The checks of each come in ZooKeeper's order, which decides the error that a client gets.
+
+use std::borrow::Cow;
+
+use super::acl::{Identity, perms};
+use super::command::Op;
+use super::node::{Fields, Kind, MAX_TTL_MS, Meta, Node};
+use super::outcome::{Change, Code, Effect, EventType};
+use super::path::{BUILT_IN, QUOTA_PATH, is_valid_path, parent_path};
+use super::tree::Tree;
+
+/// The longest path of a new znode. The cost of listing children is estimated from their number.
+const MAX_PATH_BYTES: usize = 4 << 10;
+/// How long a container stays after its last child. ZooKeeper looks for empty ones once a minute.
+const EMPTY_CONTAINER_US: u64 = 30_000_000;
+/// How long a container stays that never had a child, as in ZooKeeper 3.10.
+const UNUSED_CONTAINER_US: u64 = 300_000_000;
+
+/// A command that is being applied.
+pub(super) struct Execution<'a> {
+    pub(super) tree: &'a mut Tree,
+    /// The time of the entry, by the cluster's clock.
+    pub(super) now_us: u64,
+    /// The time of day at the proposer.
+    pub(super) time_ms: i64,
+    pub(super) session: i64,
+    pub(super) identities: &'a [Identity],
+    /// The size beyond which nothing is added to the tree; none if it is beyond it.
+    pub(super) max_bytes: Option<u64>,
+    /// Whether an alarm forbids all writes.
+    pub(super) is_corrupt: bool,
+    pub(super) effects: Vec<Effect>,
+}
+
+/// When a znode that is now without children is deleted. The data of a TTL node has this age.
+pub(super) fn due_us(meta: &Meta, now_us: u64, age_ms: i64) -> u64 {
+    let lasts_us = match meta.kind {
+        Kind::Persistent | Kind::Ephemeral(_) => return 0,
+        Kind::Container if meta.created_children == 0 => UNUSED_CONTAINER_US,
+        Kind::Container => EMPTY_CONTAINER_US,
+        Kind::Ttl(ttl_ms) => ttl_ms.saturating_sub(age_ms.max(0)).clamp(0, MAX_TTL_MS) as u64 * 1000,
+    };
+    now_us.saturating_add(lasts_us)
+}
+
+fn require(holds: bool, code: Code) -> Result<(), Code> {
+    if holds { Ok(()) } else { Err(code) }
+}
+
+/// The version after `current`, if that is the expected one. It wraps around, and skips -1, which matches any.
+fn next_version(current: i32, expected: i32) -> Result<i32, Code> {
+    require(expected == -1 || expected == current, Code::BadVersion)?;
+    Ok(if current == -2 { 0 } else { current.wrapping_add(1) })
+}
+
+impl Execution<'_> {
+    /// Executes all operations, or none.
+    pub(super) fn multi(&mut self, ops: &[Op]) -> Result<Vec<Option<Node>>, (usize, Code)> {
+        let (before, effects) = (self.tree.clone(), self.effects.len());
+        let results: Result<Vec<_>, _> =
+            ops.iter().enumerate().map(|(at, op)| self.execute(op).map_err(|code| (at, code))).collect();
+        if results.is_err() {
+            *self.tree = before;
+            self.effects.truncate(effects);
+        }
+        results
+    }
+
+    /// Executes an operation within the current zxid. After an error nothing has changed.
+    pub(super) fn execute(&mut self, op: &Op) -> Result<Option<Node>, Code> {
+        self.admit(op.needs_space())?;
+        match op {
+            Op::Create { path, data, acl, kind, is_sequential } => {
+                self.create(path, data.as_deref(), &acl.0, *kind, *is_sequential).map(Some)
+            }
+            Op::Delete { path, version } => {
+                require(!BUILT_IN.contains(&&path[..]), Code::BadArguments)?;
+                self.parent(path, perms::DELETE)?;
+                let node = self.tree.get(path).ok_or(Code::NoNode)?.clone();
+                next_version(node.fields().meta.version, *version)?;
+                require(node.fields().num_children == 0, Code::NotEmpty)?;
+                self.delete(node);
+                Ok(None)
+            }
+            Op::SetData { path, data, version } => {
+                let node = self.existing(path, perms::WRITE)?;
+                let version = next_version(node.fields().meta.version, *version)?;
+                Ok(Some(self.set_data(&node, data.as_deref(), version)))
+            }
+            Op::SetAcl { path, acl, version } => {
+                let node = self.existing(path, perms::ADMIN)?;
+                let mut fields = Fields { changed: self.tree.zxid, ..node.fields() };
+                fields.meta.aversion = next_version(fields.meta.aversion, *version)?;
+                let node = node.with_acl(&acl.0, fields);
+                self.tree.put(node.clone());
+                Ok(Some(node))
+            }
+            Op::Check { path, version } => {
+                next_version(self.existing(path, perms::READ)?.fields().meta.version, *version).map(|_| None)
+            }
+            Op::Fail(code) => Err(*code),
+        }
+    }
+
+    /// As with puts, the last write may cross the quota by its own size.
+    pub(super) fn admit(&self, needs_space: bool) -> Result<(), Code> {
+        require(!self.is_corrupt, Code::SystemError)?;
+        require(!needs_space || Some(self.tree.size_bytes()) <= self.max_bytes, Code::QuotaExceeded)
+    }
+
+    fn existing(&self, path: &[u8], wanted: i32) -> Result<Node, Code> {
+        require(is_valid_path(path), Code::BadArguments)?;
+        self.permitted(path, wanted)
+    }
+
+    /// The parent is looked up before the path is validated.
+    fn parent(&self, path: &[u8], wanted: i32) -> Result<Node, Code> {
+        self.permitted(parent_path(path).filter(|_| !path.contains(&0)).ok_or(Code::BadArguments)?, wanted)
+    }
+
+    pub(super) fn permitted(&self, path: &[u8], wanted: i32) -> Result<Node, Code> {
+        let node = self.tree.get(path).ok_or(Code::NoNode)?;
+        require(node.permits(self.identities, wanted), Code::NoAuth)?;
+        Ok(node.clone())
+    }
+
+    fn create(
+        &mut self,
+        path: &[u8],
+        data: Option<&[u8]>,
+        acl: &[u8],
+        kind: Kind,
+        is_sequential: bool,
+    ) -> Result<Node, Code> {
+        let parent = self.parent(path, perms::CREATE)?;
+        let mut of_parent = parent.fields();
+        let mut path = Cow::from(path);
+        if is_sequential {
+            path.to_mut().extend_from_slice(format!("{:010}", of_parent.meta.created_children).as_bytes());
+        }
+        require(is_valid_path(&path) && path.len() <= MAX_PATH_BYTES, Code::BadArguments)?;
+        require(self.tree.get(&path).is_none(), Code::NodeExists)?;
+        require(!matches!(parent.kind(), Kind::Ephemeral(_)), Code::NoChildrenForEphemerals)?;
+        // Better than accepting a quota that is not enforced.
+        require(parent.path() != QUOTA_PATH, Code::Unimplemented)?;
+
+        let (zxid, time_ms) = (self.tree.zxid, self.time_ms);
+        let kind = if let Kind::Ephemeral(_) = kind { Kind::Ephemeral(self.session) } else { kind };
+        let meta = Meta {
+            kind,
+            czxid: zxid,
+            mzxid: zxid,
+            pzxid: zxid,
+            ctime: time_ms,
+            mtime: time_ms,
+            ..Meta::default()
+        };
+        let fields = Fields { meta, num_children: 0, due_us: due_us(&meta, self.now_us, 0), changed: zxid };
+        let node = Node::new(&path, data, acl, fields);
+        self.tree.put(node.clone());
+        self.changed(EventType::Created, node.clone());
+        of_parent.meta.created_children = of_parent.meta.created_children.wrapping_add(1);
+        of_parent.num_children += 1;
+        self.children_changed(&parent, of_parent);
+        Ok(node)
+    }
+
+    /// Deletes a znode without children.
+    pub(super) fn delete(&mut self, node: Node) {
+        self.tree.remove(node.path());
+        self.tree.remember_deletion(self.tree.zxid, node.path());
+        let parent = parent_path(node.path()).and_then(|path| self.tree.get(path)).cloned();
+        self.changed(EventType::Deleted, node);
+        let Some(parent) = parent else { return };
+        let mut fields = parent.fields();
+        fields.num_children = fields.num_children.saturating_sub(1);
+        if fields.meta.kind == Kind::Container {
+            fields.due_us = due_us(&fields.meta, self.now_us, 0);
+        }
+        self.children_changed(&parent, fields);
+    }
+
+    pub(super) fn set_data(&mut self, node: &Node, data: Option<&[u8]>, version: i32) -> Node {
+        let mut fields = Fields { changed: self.tree.zxid, ..node.fields() };
+        fields.meta = Meta { mzxid: self.tree.zxid, mtime: self.time_ms, version, ..fields.meta };
+        fields.due_us = due_us(&fields.meta, self.now_us, 0);
+        let node = node.with_data(data, fields);
+        self.tree.put(node.clone());
+        self.changed(EventType::DataChanged, node.clone());
+        node
+    }
+
+    fn children_changed(&mut self, parent: &Node, mut fields: Fields) {
+        (fields.meta.pzxid, fields.changed) = (self.tree.zxid, self.tree.zxid);
+        let parent = parent.with(fields);
+        self.tree.put(parent.clone());
+        self.changed(EventType::ChildrenChanged, parent);
+    }
+
+    fn changed(&mut self, event: EventType, node: Node) {
+        self.effects.push(Effect::Changed(Change { zxid: self.tree.zxid, event, node }));
+    }
+}

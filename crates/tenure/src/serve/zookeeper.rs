@@ -1,0 +1,73 @@
+//! The flags of the port for ZooKeeper's clients.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use tenure_zookeeper::{Address, Options};
+
+/// Flags of `serve`.
+#[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "ZooKeeper")]
+pub(super) struct ZooKeeperArguments {
+    /// Where to listen for ZooKeeper's clients, separated by commas: tcp://HOST:PORT, or tls://HOST:PORT with the certificates of the
+    /// client port [default: nowhere]
+    #[arg(long, value_name = "URLS", default_value = "", hide_default_value = true, value_parser = addresses)]
+    pub(super) listen_zookeeper_urls: Addresses,
+    /// The address that this member lists in /zookeeper/config [default: the first one above; for 0.0.0.0, with the host of
+    /// --advertise-client-urls]
+    #[arg(long, value_name = "URL")]
+    pub(super) advertise_zookeeper_url: Option<Address>,
+    /// The shortest session timeout, in milliseconds
+    #[arg(long, value_name = "MS", default_value_t = 4_000, value_parser = clap::value_parser!(i32).range(100..))]
+    zookeeper_min_session_timeout: i32,
+    /// The longest session timeout, in milliseconds
+    #[arg(long, value_name = "MS", default_value_t = 40_000, value_parser = clap::value_parser!(i32).range(100..))]
+    zookeeper_max_session_timeout: i32,
+    /// Largest request to accept, in bytes, as jute.maxbuffer; from 128 KiB to 6 MiB
+    #[arg(long, value_name = "BYTES", default_value_t = 0xf_ffff, value_parser = clap::value_parser!(u32).range(128 << 10..=6 << 20))]
+    zookeeper_max_request_bytes: u32,
+    /// Serve every read as if it followed a sync
+    #[arg(long)]
+    zookeeper_linearizable_reads: bool,
+    /// A JAAS file whose section Server lists the users of SASL DIGEST-MD5
+    #[arg(long, value_name = "FILE", value_parser = sasl_users)]
+    zookeeper_jaas_file: Option<SaslUsers>,
+    /// The digest id that passes every ACL check: USER:BASE64(SHA1(USER:PASSWORD))
+    #[arg(long, value_name = "ID")]
+    zookeeper_super_digest: Option<String>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Addresses(pub(super) Vec<Address>);
+
+#[derive(Clone)]
+struct SaslUsers(BTreeMap<String, String>);
+
+impl std::fmt::Debug for SaslUsers {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_set().entries(self.0.keys()).finish()
+    }
+}
+
+fn addresses(text: &str) -> Result<Addresses, String> {
+    text.split(',').filter(|it| !it.is_empty()).map(str::parse).collect::<Result<_, _>>().map(Addresses)
+}
+
+fn sasl_users(path: &str) -> Result<SaslUsers, String> {
+    tenure_zookeeper::sasl_users(&std::fs::read_to_string(path).map_err(|error| error.to_string())?)
+        .map(SaslUsers)
+}
+
+impl ZooKeeperArguments {
+    pub(super) fn options(&self) -> Options {
+        Options {
+            min_session_timeout_ms: self.zookeeper_min_session_timeout as u32,
+            max_session_timeout_ms: self.zookeeper_max_session_timeout as u32,
+            max_request_bytes: self.zookeeper_max_request_bytes as usize,
+            are_reads_linearizable: self.zookeeper_linearizable_reads,
+            sasl_users: self.zookeeper_jaas_file.clone().map(|users| users.0).unwrap_or_default(),
+            super_digest: self.zookeeper_super_digest.clone(),
+            ..Options::default()
+        }
+    }
+}

@@ -1,0 +1,232 @@
+//! `tenure zk`: a quick look at the znodes, and the import of ZooKeeper's files.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::Context;
+use clap::{Args, Subcommand};
+use serde_json::json;
+use tenure_console::ReadZnode;
+use tenure_net::tls::{Tls, TlsProtocol, TlsSettings};
+use tenure_zookeeper::import::{self, Database};
+use tenure_zookeeper::{Address, Client, ClientError, Stat};
+
+use crate::stdout;
+
+/// `tenure zk`.
+#[derive(Debug, Args)]
+pub(crate) struct ZkArguments {
+    /// The servers, separated by commas: HOST:PORT, or tls://HOST:PORT
+    #[arg(
+        long,
+        global = true,
+        value_name = "ADDRESSES",
+        env = "ZOOKEEPER_SERVERS",
+        default_value = "127.0.0.1:2181",
+        value_delimiter = ','
+    )]
+    server: Vec<Address>,
+    /// Authenticate with the digest scheme
+    #[arg(
+        long,
+        global = true,
+        value_name = "USER:PASSWORD",
+        env = "ZOOKEEPER_DIGEST",
+        hide_env_values = true
+    )]
+    digest: Option<String>,
+    /// The CAs of the servers' certificates
+    #[arg(long, global = true, value_name = "FILE")]
+    ca_file: Option<PathBuf>,
+    /// The client's certificate
+    #[arg(long, global = true, value_name = "FILE", requires = "key_file")]
+    cert_file: Option<PathBuf>,
+    /// Its key
+    #[arg(long, global = true, value_name = "FILE", requires = "cert_file")]
+    key_file: Option<PathBuf>,
+    #[command(subcommand)]
+    command: ZkCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum ZkCommand {
+    /// List the children of a znode
+    Ls {
+        /// The znode
+        #[arg(default_value = "/")]
+        path: String,
+    },
+    /// Print the data of a znode
+    Get {
+        /// The znode
+        path: String,
+    },
+    /// Print the metadata of a znode
+    Stat {
+        /// The znode
+        path: String,
+    },
+    /// Create a persistent znode that is open to all, and print its path
+    Create {
+        /// The znode
+        path: String,
+        /// Its data
+        #[arg(default_value = "")]
+        data: String,
+        /// Append the parent's counter to the path
+        #[arg(short, long)]
+        sequential: bool,
+    },
+    /// Set the data of a znode
+    Set {
+        /// The znode
+        path: String,
+        /// Its data
+        data: String,
+        /// Only if it has this version
+        #[arg(short = 'v', long, value_name = "VERSION")]
+        if_version: Option<i32>,
+    },
+    /// Delete a znode without children
+    Delete {
+        /// The znode
+        path: String,
+        /// Only if it has this version
+        #[arg(short = 'v', long, value_name = "VERSION")]
+        if_version: Option<i32>,
+    },
+    /// Load the data of a stopped ZooKeeper server into a running cluster without znodes
+    Import {
+        /// ZooKeeper's dataDir
+        #[arg(value_name = "DIR")]
+        data_dir: PathBuf,
+        /// Its dataLogDir, if it has one
+        #[arg(long, value_name = "DIR")]
+        log_dir: Option<PathBuf>,
+        /// Only read and verify the files
+        #[arg(long)]
+        dry_run: bool,
+    },
+}
+
+pub(crate) fn main(arguments: &ZkArguments) -> ExitCode {
+    match run(arguments).and_then(|output| Ok(stdout::write(output)?)) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("Error: {error:#}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn run(arguments: &ZkArguments) -> anyhow::Result<Vec<u8>> {
+    let ZkArguments { server, digest, ca_file, cert_file, key_file, command } = arguments;
+    // Before the session begins: it may take longer than its timeout.
+    let mut database = Database::default();
+    if let ZkCommand::Import { data_dir, log_dir, dry_run } = command {
+        database = import::read(data_dir, log_dir.as_ref().unwrap_or(data_dir))?;
+        for warning in &database.warnings {
+            eprintln!("Warning: {warning}");
+        }
+        let digest = if database.is_verified {
+            "ZooKeeper's digest matches"
+        } else {
+            "the files have no digest to verify"
+        };
+        stdout::tell(&format!(
+            "read {} znodes up to zxid {:#x}; {digest}",
+            database.node_count(),
+            database.last_zxid
+        ));
+        if *dry_run {
+            return Ok(Vec::new());
+        }
+    }
+    let (trusted_ca_file, cert_file, key_file) = (ca_file.clone(), cert_file.clone(), key_file.clone());
+    let settings = TlsSettings { cert_file, key_file, trusted_ca_file, ..TlsSettings::default() };
+    let tls = Tls::for_urls(&settings, &TlsProtocol::default(), &[])?;
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+        let mut client = Client::connect(server, &tls).await.context(
+            "no session (check --server; a cluster grants none without a leader, or during an import)",
+        )?;
+        if let Some(credentials) = digest {
+            client.authenticate(credentials).await?;
+        }
+        let output = execute(&mut client, command, &database).await;
+        client.close().await;
+        output
+    })
+}
+
+async fn execute(client: &mut Client, command: &ZkCommand, database: &Database) -> anyhow::Result<Vec<u8>> {
+    let line = |text: String| (text + "\n").into_bytes();
+    let (path, output): (_, Result<_, ClientError>) = match command {
+        ZkCommand::Ls { path } => {
+            (path, client.children(path).await.map(|names| names.into_iter().flat_map(line).collect()))
+        }
+        ZkCommand::Get { path } => {
+            (path, client.get(path).await.map(|(data, _)| [&data[..], b"\n"].concat()))
+        }
+        ZkCommand::Stat { path } => (path, client.stat(path).await.map(|stat| line(describe(&stat)))),
+        ZkCommand::Create { path, data, sequential } => {
+            (path, client.create(path, data.as_bytes(), *sequential).await.map(line))
+        }
+        ZkCommand::Set { path, data, if_version } => {
+            (path, client.set(path, data.as_bytes(), if_version.unwrap_or(-1)).await.map(|_| Vec::new()))
+        }
+        ZkCommand::Delete { path, if_version } => {
+            (path, client.delete(path, if_version.unwrap_or(-1)).await.map(|()| Vec::new()))
+        }
+        ZkCommand::Import { .. } => {
+            import::load(database, client).await?;
+            return Ok(line("imported; clients can connect now".to_owned()));
+        }
+    };
+    output.with_context(|| path.clone())
+}
+
+/// Reads znodes for the console, each in a session of its own.
+pub(crate) fn for_console(servers: Vec<Address>) -> ReadZnode {
+    const MAX_CHILDREN: usize = 500;
+    let read = |servers: Vec<Address>, path: String| async move {
+        anyhow::ensure!(
+            !servers.is_empty(),
+            "start the console with --zookeeper HOST:PORT to browse the znodes"
+        );
+        let tls = Tls::for_urls(&TlsSettings::default(), &TlsProtocol::default(), &[])?;
+        let mut client = Client::connect(&servers, &tls).await?;
+        let (node, children) = (client.get(&path).await, client.children(&path).await);
+        client.close().await;
+        let ((data, stat), mut children) = (node?, children?);
+        let more = children.drain(MAX_CHILDREN.min(children.len())..).count();
+        Ok(
+            json!({ "data": String::from_utf8_lossy(&data), "stat": describe(&stat), "children": children, "more": more }),
+        )
+    };
+    Box::new(move |path| {
+        let found = read(servers.clone(), path);
+        Box::pin(async { found.await.unwrap_or_else(|error| json!({ "error": error.to_string() })) })
+    })
+}
+
+/// With the names that zkCli prints; the times are in milliseconds since 1970.
+fn describe(stat: &Stat) -> String {
+    let Stat {
+        czxid,
+        mzxid,
+        ctime,
+        mtime,
+        version,
+        cversion,
+        aversion,
+        ephemeral_owner,
+        data_length,
+        num_children,
+        pzxid,
+    } = stat;
+    format!(
+        "cZxid = {czxid:#x}\nctime = {ctime}\nmZxid = {mzxid:#x}\nmtime = {mtime}\npZxid = {pzxid:#x}\ncversion = {cversion}\n\
+         dataVersion = {version}\naclVersion = {aversion}\nephemeralOwner = {ephemeral_owner:#x}\ndataLength = {data_length}\n\
+         numChildren = {num_children}"
+    )
+}

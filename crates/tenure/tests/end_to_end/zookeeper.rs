@@ -1,0 +1,202 @@
+//! The ZooKeeper port: sessions through failures, and bad input. `tests/zookeeper` has stock clients and the comparison with ZooKeeper.
+
+use std::io;
+
+use bytes::{Buf, Bytes};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use crate::cluster::{Cluster, DEFAULT_TIMEOUT};
+use crate::eventually;
+use crate::ports::free_ports;
+
+const CREATE: i32 = 1;
+const EXISTS: i32 = 3;
+const GET_DATA: i32 = 4;
+const SET_DATA: i32 = 5;
+const PING: i32 = 11;
+const ADD_WATCH: i32 = 106;
+const WHO_AM_I: i32 = 107;
+const MARSHALLING_ERROR: i32 = -5;
+const NO_NODE: i32 = -101;
+
+fn buffer(bytes: &[u8]) -> Vec<u8> {
+    [&(bytes.len() as i32).to_be_bytes(), bytes].concat()
+}
+
+fn request(opcode: i32, fields: &[&[u8]]) -> Vec<u8> {
+    buffer(&[&[0; 4], &opcode.to_be_bytes()[..], &fields.concat()].concat())
+}
+
+fn create(path: &str, data: &[u8], flags: i32) -> Vec<u8> {
+    let acl = [&[0, 0, 0, 1, 0, 0, 0, 31][..], &buffer(b"world"), &buffer(b"anyone")].concat();
+    request(CREATE, &[&buffer(path.as_bytes()), &buffer(data), &acl, &flags.to_be_bytes()])
+}
+
+fn read(opcode: i32, path: &str) -> Vec<u8> {
+    request(opcode, &[&buffer(path.as_bytes()), &[0]])
+}
+
+struct Session {
+    stream: TcpStream,
+    /// The id and the password, as they are sent.
+    credentials: Bytes,
+    timeout_ms: i32,
+}
+
+impl Session {
+    async fn open(port: u16, timeout_ms: i32, resumes: Option<&Session>) -> Session {
+        let credentials = resumes.map_or_else(|| Bytes::from(vec![0; 12]), |it| it.credentials.clone());
+        eventually("a handshake", async || {
+            let stream = TcpStream::connect(("127.0.0.1", port)).await.ok()?;
+            let mut session = Session { stream, credentials: Bytes::new(), timeout_ms };
+            session.send(&buffer(&[&[0; 12], &timeout_ms.to_be_bytes()[..], &credentials].concat())).await;
+            let mut response = session.frame().await.ok()?.slice(4..);
+            Some(Session { timeout_ms: response.get_i32(), credentials: response, ..session })
+        })
+        .await
+    }
+
+    async fn send(&mut self, bytes: &[u8]) {
+        // The test notices a closed connection when it reads.
+        let _ = self.stream.write_all(bytes).await;
+    }
+
+    async fn frame(&mut self) -> io::Result<Bytes> {
+        let mut frame = vec![0; self.stream.read_u32().await? as usize];
+        self.stream.read_exact(&mut frame).await.map(|_| frame.into())
+    }
+
+    /// The error code of the next response, and its body.
+    async fn response(&mut self) -> (i32, Bytes) {
+        let mut response = self.frame().await.expect("the connection is open").slice(12..);
+        (response.get_i32(), response)
+    }
+
+    async fn call(&mut self, request: &[u8]) -> i32 {
+        self.send(request).await;
+        self.response().await.0
+    }
+}
+
+async fn start(cluster: &mut Cluster, port: u16) {
+    for position in 0..cluster.members.len() {
+        let mut command = cluster.command(position);
+        command.arg(format!("--listen-zookeeper-urls=tcp://127.0.0.1:{}", port + position as u16));
+        cluster.members[position].launch(command);
+    }
+    cluster.healthy().await;
+}
+
+#[tokio::test]
+async fn writes_in_flight_complete_once_and_in_order_when_the_leader_is_killed() {
+    let (mut cluster, port) = (Cluster::of(3, &[DEFAULT_TIMEOUT]), free_ports(3));
+    start(&mut cluster, port).await;
+    let leader = cluster.leader().await;
+    let mut session = Session::open(port + (leader as u16 + 1) % 3, 40_000, None).await;
+    assert_eq!(session.call(&create("/q", b"", 0)).await, 0);
+    for round in 0..20 {
+        session.send(&create("/q/", b"", 2).repeat(50)).await;
+        if round == 10 {
+            cluster.members[leader].kill();
+        }
+    }
+    for number in 0..1_000 {
+        assert_eq!(session.response().await, (0, buffer(format!("/q/{number:010}").as_bytes()).into()));
+    }
+}
+
+#[tokio::test]
+async fn a_session_survives_a_restart_of_all_members_and_then_expires_with_its_znode() {
+    let flags = ["--snapshot-count=8", "--zookeeper-min-session-timeout=100", DEFAULT_TIMEOUT];
+    let (mut cluster, port) = (Cluster::of(3, &flags), free_ports(3));
+    start(&mut cluster, port).await;
+    let mut first = Session::open(port, 99_000, None).await;
+    assert_eq!(first.timeout_ms, 40_000);
+    for number in 0..30 {
+        assert_eq!(first.call(&create(&format!("/e{number}"), b"", 1)).await, 0);
+    }
+    cluster.members.iter_mut().for_each(crate::cluster::Member::kill);
+    start(&mut cluster, port).await;
+    let mut other = Session::open(port + 1, 40_000, None).await;
+    assert_eq!(other.call(&read(EXISTS, "/e0")).await, 0);
+    assert_eq!(Session::open(port + 2, 100, Some(&first)).await.timeout_ms, 100);
+    eventually("the znode goes", async || (other.call(&read(EXISTS, "/e0")).await == NO_NODE).then_some(()))
+        .await;
+    assert_eq!(Session::open(port, 4_000, Some(&first)).await.timeout_ms, 0, "it has expired");
+}
+
+#[tokio::test]
+async fn bad_frames_get_an_error_or_a_closed_connection_and_the_session_goes_on() {
+    let (mut cluster, port) = (Cluster::of(1, &[]), free_ports(1));
+    start(&mut cluster, port).await;
+    let mut session = Session::open(port, 40_000, None).await;
+    let largest = vec![7; 1_048_526];
+    assert_eq!(session.call(&create("/a", &largest, 0)).await, 0);
+    let whole = create("/b", b"data", 0);
+    for length in 12..whole.len() {
+        assert_eq!(session.call(&buffer(&whole[4..length])).await, MARSHALLING_ERROR, "{length}");
+    }
+    for (closes, error) in [
+        (create("/bb", &largest, 0), None),
+        ((-1_i32).to_be_bytes().to_vec(), None),
+        (buffer(b"short"), None),
+        (request(999, &[]), Some(-6)),
+        (request(100, &[&[0; 4], &buffer(b"unknown"), &buffer(b"")]), Some(-115)),
+    ] {
+        session.send(&closes).await;
+        if let Some(error) = error {
+            assert_eq!(session.response().await.0, error);
+        }
+        assert!(session.frame().await.is_err());
+        session = Session::open(port, 40_000, Some(&session)).await;
+        assert_eq!(session.call(&request(PING, &[])).await, 0);
+    }
+    for (word, expected) in
+        [("ruok", "imok"), ("isro", "rw"), ("srvr", "Mode: standalone"), ("mntr", "zk_znode_count\t5\n")]
+    {
+        let (mut stream, mut text) =
+            (TcpStream::connect(("127.0.0.1", port)).await.expect("it listens"), String::new());
+        stream.write_all(word.as_bytes()).await.expect("it is open");
+        stream.read_to_string(&mut text).await.expect("text");
+        assert!(text.contains(expected), "{text}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_client_that_reads_nothing_is_closed_or_waits_and_others_are_served() {
+    let (mut cluster, port) = (Cluster::of(1, &["--memory-budget-bytes=268435456"]), free_ports(1));
+    start(&mut cluster, port).await;
+    let (mut writer, mut reader) =
+        (Session::open(port, 40_000, None).await, Session::open(port, 40_000, None).await);
+    assert_eq!(writer.call(&create("/large", &vec![7; 1_000_000], 0)).await, 0);
+    reader.send(&read(GET_DATA, "/large").repeat(2_000)).await;
+    let mut asker = Session::open(port, 40_000, None).await;
+    for user in 0..30 {
+        let credentials = format!("{user}{}:password", "u".repeat(900));
+        assert_eq!(
+            asker.call(&request(100, &[&[0; 4], &buffer(b"digest"), &buffer(credentials.as_bytes())])).await,
+            0
+        );
+    }
+    asker.send(&request(WHO_AM_I, &[]).repeat(5_000)).await;
+    for _ in 0..5_000 {
+        assert_eq!(asker.response().await.0, 0);
+    }
+    let (mut watcher, path) = (Session::open(port, 40_000, None).await, format!("/{}", "p".repeat(4_000)));
+    assert_eq!(watcher.call(&request(ADD_WATCH, &[&buffer(b"/"), &[0, 0, 0, 1]])).await, 0);
+    assert_eq!(writer.call(&create(&path, b"", 0)).await, 0);
+    let member = &mut cluster.members[0];
+    eventually("the watcher is closed", async || {
+        writer
+            .send(&request(SET_DATA, &[&buffer(path.as_bytes()), &buffer(b""), &[255; 4]]).repeat(200))
+            .await;
+        for _ in 0..200 {
+            assert_eq!(writer.response().await.0, 0);
+        }
+        (member.metric("tenure_zookeeper_watches", "").await == 0).then_some(())
+    })
+    .await;
+    assert!(crate::process::resident_bytes(member.process().id()) < 500 << 20);
+}

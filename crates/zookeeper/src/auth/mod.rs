@@ -1,0 +1,136 @@
+//! What a connection has proved about its client, and the ACLs that it may set.
+
+mod sasl;
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use sha1::{Digest, Sha1};
+use tenure_store::znodes::{Acl, AclEntry, Code, Identity, Scheme, parse_network};
+
+use crate::options::Options;
+use crate::wire::jute::RawAclEntry;
+
+/// Identities are part of every entry of a connection, and of every ACL check.
+const MAX_IDENTITIES: usize = 32;
+const MAX_ID_BYTES: usize = 1 << 10;
+
+/// The SASL user that passes every check, as in ZooKeeper.
+const SASL_SUPERUSER: &str = "super";
+
+/// The state of authentication. It belongs to the connection: after a reconnect the client authenticates again.
+pub(crate) struct Auth {
+    options: Arc<Options>,
+    identities: Arc<[Identity]>,
+    /// Of the SASL challenge that was sent.
+    nonce: Option<String>,
+}
+
+impl Auth {
+    /// For a client at this address, with a verified certificate of this subject.
+    pub(crate) fn new(options: Arc<Options>, address: Option<IpAddr>, subject: Option<String>) -> Auth {
+        let address = address
+            .map(|address| Identity { scheme: Scheme::Ip, id: address.to_canonical().to_string().into() });
+        let subject = subject.map(|subject| Identity { scheme: Scheme::X509, id: subject.into() });
+        Auth { options, identities: address.into_iter().chain(subject).collect(), nonce: None }
+    }
+
+    /// The same allocation, until there is a new one.
+    pub(crate) fn identities(&self) -> &Arc<[Identity]> {
+        &self.identities
+    }
+
+    /// Each identity's scheme and user name.
+    pub(crate) fn users(&self) -> impl Iterator<Item = (&'static str, &[u8])> {
+        self.identities.iter().map(|Identity { scheme, id }| {
+            (scheme.name(), if *scheme == Scheme::Digest { user_of(id) } else { &id[..] })
+        })
+    }
+
+    /// An auth request. Any password is accepted: it only yields another id.
+    pub(crate) fn add(&mut self, scheme: &[u8], credentials: &[u8]) -> Result<(), Code> {
+        match Scheme::named(scheme) {
+            Some(Scheme::Digest) => {
+                let hash = BASE64_STANDARD.encode(Sha1::digest(credentials));
+                let id = [user_of(credentials), b":", hash.as_bytes()].concat();
+                if self.options.super_digest.as_ref().is_some_and(|digest| digest.as_bytes() == id) {
+                    self.insert(Scheme::Super, Vec::new())?;
+                }
+                self.insert(Scheme::Digest, id)
+            }
+            // The connection has these from its beginning.
+            Some(scheme @ (Scheme::Ip | Scheme::X509))
+                if self.identities.iter().any(|it| it.scheme == scheme) =>
+            {
+                Ok(())
+            }
+            _ => Err(Code::AuthFailed),
+        }
+    }
+
+    /// Takes the client's next SASL token, and returns the server's.
+    pub(crate) fn step_sasl(&mut self, token: &[u8]) -> Result<Vec<u8>, Code> {
+        if self.options.sasl_users.is_empty() {
+            return Err(Code::AuthFailed);
+        }
+        let Some(nonce) = self.nonce.take() else {
+            let mut random = [0; 24];
+            getrandom::fill(&mut random).map_err(|_| Code::AuthFailed)?;
+            return Ok(sasl::challenge(self.nonce.insert(BASE64_STANDARD.encode(random))));
+        };
+        let (user, proof) = sasl::verify(token, &nonce, &self.options.sasl_users).ok_or(Code::AuthFailed)?;
+        if user == SASL_SUPERUSER {
+            self.insert(Scheme::Super, Vec::new())?;
+        }
+        self.insert(Scheme::Sasl, user.into_bytes()).map(|()| proof)
+    }
+
+    fn insert(&mut self, scheme: Scheme, id: Vec<u8>) -> Result<(), Code> {
+        let identity = Identity { scheme, id: id.into() };
+        if self.identities.contains(&identity) {
+            return Ok(());
+        }
+        if self.identities.len() >= MAX_IDENTITIES || identity.id.len() > MAX_ID_BYTES {
+            return Err(Code::AuthFailed);
+        }
+        self.identities = self.identities.iter().cloned().chain([identity]).collect();
+        Ok(())
+    }
+
+    /// The ACL to store for one in a request; none if that is invalid. Duplicates are dropped, and then each entry of the scheme
+    /// `auth` is replaced by one for each identity that the client has authenticated.
+    pub(crate) fn resolve(&self, entries: &[RawAclEntry]) -> Option<Acl> {
+        let (mut resolved, mut seen) = (Vec::new(), BTreeSet::new());
+        for (perms, scheme, id) in entries.iter().filter(|entry| entries.len() == 1 || seen.insert(*entry)) {
+            if scheme != "auth" {
+                let scheme = Scheme::named(scheme).filter(|&scheme| self.is_valid(scheme, id))?;
+                resolved.push(AclEntry { perms: *perms, scheme, id });
+                continue;
+            }
+            let own = self.identities.iter().filter(|it| ![Scheme::Ip, Scheme::Super].contains(&it.scheme));
+            own.clone().next()?;
+            resolved.extend(own.map(|it| AclEntry { perms: *perms, scheme: it.scheme, id: &it.id }));
+        }
+        Acl::new(resolved).filter(|_| !entries.is_empty())
+    }
+
+    fn is_valid(&self, scheme: Scheme, id: &[u8]) -> bool {
+        let Ok(text) = std::str::from_utf8(id) else { return false };
+        match scheme {
+            Scheme::World => text == "anyone",
+            Scheme::Digest => text.trim_end_matches(':').matches(':').count() == 1,
+            Scheme::Ip => parse_network(id).is_some(),
+            // No client could ever match them otherwise.
+            Scheme::Sasl => !self.options.sasl_users.is_empty(),
+            Scheme::X509 => self.options.has_certificates && text.contains('='),
+            Scheme::Super => false,
+        }
+    }
+}
+
+fn user_of(id: &[u8]) -> &[u8] {
+    id.split(|&byte| byte == b':').next().unwrap_or_default()
+}

@@ -1,0 +1,86 @@
+//! The server's side of SASL DIGEST-MD5 (RFC 2831), without a security layer: ZooKeeper uses none.
+
+use std::collections::BTreeMap;
+
+use md5::{Digest, Md5};
+
+/// The RFC's limit for the client's response.
+const MAX_TOKEN_BYTES: usize = 4096;
+
+/// The first token. The realm is the one that ZooKeeper's clients expect.
+pub(super) fn challenge(nonce: &str) -> Vec<u8> {
+    format!(r#"realm="zk-sasl-md5",nonce="{nonce}",qop="auth",charset=utf-8,algorithm=md5-sess"#).into_bytes()
+}
+
+/// Checks the client's response. Returns the user, and the token that proves that the server knows the password too.
+pub(super) fn verify(
+    token: &[u8],
+    nonce: &str,
+    users: &BTreeMap<String, String>,
+) -> Option<(String, Vec<u8>)> {
+    let directives = directives(std::str::from_utf8(token).ok().filter(|it| it.len() < MAX_TOKEN_BYTES)?)?;
+    let get = |name: &str| directives.get(name).map(String::as_str);
+    let (user, cnonce, uri) = (get("username")?, get("cnonce")?, get("digest-uri")?);
+    let is_ours = get("nonce")? == nonce
+        && get("nc")? == "00000001"
+        && get("qop").is_none_or(|qop| qop == "auth")
+        && get("authzid").is_none_or(|other| other == user);
+    let secret = [user, get("realm").unwrap_or_default(), users.get(user).filter(|_| is_ours)?]
+        .map(latin1)
+        .join(&b':');
+    let authzid = get("authzid").map(|it| format!(":{it}")).unwrap_or_default();
+    let key = Md5::new()
+        .chain_update(Md5::digest(secret))
+        .chain_update(format!(":{nonce}:{cnonce}{authzid}"))
+        .finalize();
+    let sign = |method: &str| {
+        let request = Md5::digest(format!("{method}:{uri}"));
+        format!("{:x}", Md5::digest(format!("{key:x}:{nonce}:00000001:{cnonce}:auth:{request:x}")))
+    };
+    // The nonce is used once, so the time of this comparison reveals nothing of use.
+    (get("response")? == sign("AUTHENTICATE"))
+        .then(|| (user.to_owned(), format!("rspauth={}", sign("")).into_bytes()))
+}
+
+/// Text is hashed as ISO 8859-1 if it can be (§2.1.2.1).
+fn latin1(text: &str) -> Vec<u8> {
+    text.chars().map(|c| u8::try_from(c).ok()).collect::<Option<_>>().unwrap_or_else(|| text.into())
+}
+
+/// The pairs `name=value` or `name="value"`, separated by commas; none if a name is repeated.
+fn directives(mut text: &str) -> Option<BTreeMap<String, String>> {
+    let mut directives = BTreeMap::new();
+    while let Some((name, rest)) = text.trim_start_matches([',', ' ']).split_once('=') {
+        let mut value = String::new();
+        if let Some(mut quoted) = rest.strip_prefix('"').map(str::chars) {
+            while let Some(c) = Some(quoted.next()?).filter(|&c| c != '"') {
+                value.push(if c == '\\' { quoted.next()? } else { c });
+            }
+            text = quoted.as_str();
+        } else {
+            let (token, rest) = rest.split_once(',').unwrap_or((rest, ""));
+            (value, text) = (token.trim().to_owned(), rest);
+        }
+        if directives.insert(name.trim().to_ascii_lowercase(), value).is_some() {
+            return None;
+        }
+    }
+    Some(directives)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The values are those of the example in §4.
+    #[test]
+    fn the_right_password_is_accepted_for_its_own_nonce() {
+        let token = br#"charset=utf-8,username="chris",realm="elwood.innosoft.com",nonce="OA6MG9tEQGm2hh",nc=00000001,
+            cnonce="OA6MHXh6VqTrRk",digest-uri="imap/elwood.innosoft.com",response=d388dad90d4bbd760a152321f2143af7,qop=auth"#;
+        let users = |password: &str| BTreeMap::from([("chris".to_owned(), password.to_owned())]);
+        let proof = b"rspauth=ea40f60335c427b5527b84dbabcdfffd".to_vec();
+        assert_eq!(verify(token, "OA6MG9tEQGm2hh", &users("secret")), Some(("chris".to_owned(), proof)));
+        assert_eq!(verify(token, "OA6MG9tEQGm2hh", &users("other")), None);
+        assert_eq!(verify(token, "another", &users("secret")), None);
+    }
+}

@@ -1,0 +1,186 @@
+//! A client for the command line: one request at a time, on one connection, without watches. It works with ZooKeeper too.
+
+use std::io;
+use std::time::Duration;
+
+use bytes::{BufMut, Bytes};
+use tenure_net::socket;
+use tenure_net::tls::{self, Stream, Tls};
+use tenure_store::znodes::{AclEntry, Code, ImportStep, Stat};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::timeout;
+
+use crate::options::Address;
+use crate::wire::jute::{Reader, put_acl_entry, put_bytes, put_frame, put_list};
+use crate::wire::opcode;
+
+const SESSION_TIMEOUT_MS: i32 = 10_000;
+/// How long a server may take to respond.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Why a request has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ClientError {
+    /// The server has refused it.
+    #[error("{}", Code::from_number(*.0).map_or_else(|| format!("error {}", .0), |code| format!("{code:?}")))]
+    Refused(i32),
+    /// The connection has failed. The request may have been executed.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+/// A session.
+pub struct Client {
+    stream: Stream,
+}
+
+impl Client {
+    /// Begins a session at the first of these servers that grants one.
+    pub async fn connect(addresses: &[Address], tls: &Tls) -> Result<Client, ClientError> {
+        let mut errors = Vec::new();
+        for address in addresses {
+            match timeout(TIMEOUT, Client::open(address, tls))
+                .await
+                .unwrap_or_else(|elapsed| Err(elapsed.into()))
+            {
+                Ok(client) => return Ok(client),
+                Err(error) => errors.push(format!("{address}: {error}")),
+            }
+        }
+        Err(io::Error::other(format!("cannot connect to {}", errors.join("; "))).into())
+    }
+
+    async fn open(address: &Address, tls: &Tls) -> io::Result<Client> {
+        let socket = socket::connect(address.url()).await?;
+        let mut client = Client { stream: tls::connect(address.url(), socket, tls).await? };
+        let handshake = |out: &mut Vec<u8>| {
+            out.put_i32(0);
+            out.put_i64(0);
+            out.put_i32(SESSION_TIMEOUT_MS);
+            out.put_i64(0);
+            put_bytes(&[0; 16], out);
+        };
+        client.exchange(&handshake).await.map(|_| client)
+    }
+
+    async fn exchange(&mut self, put: &(dyn Fn(&mut Vec<u8>) + Sync)) -> io::Result<Reader> {
+        let mut frame = Vec::new();
+        put_frame(&mut frame, put);
+        self.stream.write_all(&frame).await?;
+        self.stream.flush().await?;
+        let closed = || io::Error::other("the server has closed the connection; its log may say why");
+        let length = self.stream.read_u32().await.map_err(|_| closed())?;
+        frame.clear();
+        let count = (&mut self.stream).take(length.into()).read_to_end(&mut frame).await?;
+        if count == length as usize { Ok(Reader(frame.into())) } else { Err(closed()) }
+    }
+
+    async fn call<T>(
+        &mut self,
+        opcode: i32,
+        put: &(dyn Fn(&mut Vec<u8>) + Sync),
+        take: fn(&mut Reader) -> Option<T>,
+    ) -> Result<T, ClientError> {
+        let request = |out: &mut Vec<u8>| {
+            out.put_i32(if opcode == opcode::AUTH { -4 } else { 1 });
+            out.put_i32(opcode);
+            put(out);
+        };
+        let mut reader = timeout(TIMEOUT, self.exchange(&request)).await.map_err(io::Error::from)??;
+        let malformed = || io::Error::other("the response is malformed").into();
+        match (reader.int(), reader.long(), reader.int()) {
+            (_, _, Some(0)) => take(&mut reader).ok_or_else(malformed),
+            (_, _, error) => Err(error.map_or_else(malformed, ClientError::Refused)),
+        }
+    }
+
+    async fn read<T>(
+        &mut self,
+        opcode: i32,
+        path: &str,
+        take: fn(&mut Reader) -> Option<T>,
+    ) -> Result<T, ClientError> {
+        let put = |out: &mut Vec<u8>| {
+            put_bytes(path.as_bytes(), out);
+            out.put_u8(0);
+        };
+        self.call(opcode, &put, take).await
+    }
+
+    /// Authenticates with the digest scheme, as `user:password`.
+    pub async fn authenticate(&mut self, credentials: &str) -> Result<(), ClientError> {
+        let put = |out: &mut Vec<u8>| {
+            out.put_i32(0);
+            put_bytes(b"digest", out);
+            put_bytes(credentials.as_bytes(), out);
+        };
+        self.call(opcode::AUTH, &put, |_| Some(())).await
+    }
+
+    /// The names of a znode's children, ascending.
+    pub async fn children(&mut self, path: &str) -> Result<Vec<String>, ClientError> {
+        let mut names = self.read(opcode::GET_CHILDREN, path, |reader| reader.list(text)).await?;
+        names.sort_unstable();
+        Ok(names)
+    }
+
+    /// Its data; null is empty.
+    pub async fn get(&mut self, path: &str) -> Result<(Bytes, Stat), ClientError> {
+        self.read(opcode::GET_DATA, path, |reader| Some((reader.bytes()?, reader.stat()?))).await
+    }
+
+    /// Its metadata.
+    pub async fn stat(&mut self, path: &str) -> Result<Stat, ClientError> {
+        self.read(opcode::EXISTS, path, Reader::stat).await
+    }
+
+    /// Creates a persistent znode that is open to all, and returns its path.
+    pub async fn create(
+        &mut self,
+        path: &str,
+        data: &[u8],
+        is_sequential: bool,
+    ) -> Result<String, ClientError> {
+        let put = |out: &mut Vec<u8>| {
+            put_bytes(path.as_bytes(), out);
+            put_bytes(data, out);
+            put_list([AclEntry::OPEN].into_iter(), out, put_acl_entry);
+            out.put_i32(if is_sequential { 2 } else { 0 });
+        };
+        self.call(opcode::CREATE, &put, text).await
+    }
+
+    /// Sets the data, if the znode has this version or that is -1.
+    pub async fn set(&mut self, path: &str, data: &[u8], version: i32) -> Result<Stat, ClientError> {
+        let put = |out: &mut Vec<u8>| {
+            put_bytes(path.as_bytes(), out);
+            put_bytes(data, out);
+            out.put_i32(version);
+        };
+        self.call(opcode::SET_DATA, &put, Reader::stat).await
+    }
+
+    /// Deletes a znode without children, if it has this version or that is -1.
+    pub async fn delete(&mut self, path: &str, version: i32) -> Result<(), ClientError> {
+        let put = |out: &mut Vec<u8>| {
+            put_bytes(path.as_bytes(), out);
+            out.put_i32(version);
+        };
+        self.call(opcode::DELETE, &put, |_| Some(())).await
+    }
+
+    pub(crate) async fn import(&mut self, step: &ImportStep) -> Result<(), ClientError> {
+        let mut bytes = Vec::new();
+        step.encode(&mut bytes);
+        self.call(opcode::IMPORT, &|out| put_bytes(&bytes, out), |_| Some(())).await
+    }
+
+    /// Ends the session. If that fails, it expires.
+    pub async fn close(mut self) {
+        let _ = self.call(opcode::CLOSE_SESSION, &|_| (), |_| Some(())).await;
+    }
+}
+
+fn text(reader: &mut Reader) -> Option<String> {
+    Some(String::from_utf8_lossy(&reader.bytes()?).into_owned())
+}

@@ -1,0 +1,179 @@
+//! A file of the transaction log.
+//!
+//! ```text
+//! log    = "ZKLG" 2 db_id (adler32 length record "B")… zeros
+//! record = session xid zxid time type body (version digest)?
+//! ```
+
+use bytes::Bytes;
+use tenure_store::znodes::{Kind, Meta, Record, parent_path};
+
+use super::database::{Database, acl_of};
+use super::snapshot::DIGEST_VERSION;
+use crate::wire::jute::Reader;
+use crate::wire::opcode;
+
+const HEADER_BYTES: usize = 16;
+
+/// What all operations of a transaction share.
+#[derive(Clone, Copy)]
+struct Header {
+    session: i64,
+    zxid: i64,
+    time_ms: i64,
+}
+
+impl Database {
+    /// Applies the transactions of a file that come after the last one. Returns false if the file ends within a record, as a crash
+    /// leaves it; ZooKeeper has not acknowledged that one.
+    pub fn replay(&mut self, mut bytes: Bytes) -> Result<bool, String> {
+        // A crash may also leave a file without a header.
+        if bytes.len() < HEADER_BYTES || bytes.iter().all(|&byte| byte == 0) {
+            return Ok(true);
+        }
+        if !bytes.starts_with(b"ZKLG\0\0\0\x02") {
+            return Err("this is no log of a known version".to_owned());
+        }
+        let mut reader = Reader(bytes.split_off(HEADER_BYTES));
+        loop {
+            let rest = reader.0.clone();
+            let (checksum, record) = (reader.long(), reader.bytes().filter(|record| !record.is_empty()));
+            let is_end = |rest: &[u8]| rest.iter().all(|&byte| byte == 0);
+            match (record, reader.boolean()) {
+                (Some(record), Some(true)) if checksum == Some(adler2::adler32_slice(&record).into()) => {
+                    // A copy, so that a znode does not keep the whole file in memory.
+                    self.apply_record(Reader(Bytes::copy_from_slice(&record)))?;
+                }
+                // ZooKeeper pads its files with zeros.
+                _ if is_end(&rest) => return Ok(!rest.is_empty()),
+                (None, _) if rest.len() < 12 => return Ok(false),
+                (_, None | Some(false)) if is_end(&reader.0) => return Ok(false),
+                _ => return Err(format!("the record after zxid {:#x} is damaged", self.last_zxid)),
+            }
+        }
+    }
+
+    fn apply_record(&mut self, mut reader: Reader) -> Result<(), String> {
+        let last = self.last_zxid;
+        let malformed = || format!("the record after zxid {last:#x} is malformed");
+        let (Some(session), Some(_xid), Some(zxid), Some(time_ms), Some(kind)) =
+            (reader.long(), reader.int(), reader.long(), reader.long(), reader.int())
+        else {
+            return Err(malformed());
+        };
+        if zxid <= last {
+            return Ok(());
+        }
+        // Each epoch counts from 1.
+        if zxid - 1 != last && zxid as u32 > 1 {
+            return Err(format!("the transactions between zxid {last:#x} and {zxid:#x} are missing"));
+        }
+        self.apply(Header { session, zxid, time_ms }, kind, &mut reader).ok_or_else(malformed)??;
+        self.last_zxid = zxid;
+        match (reader.int(), reader.long()) {
+            (Some(DIGEST_VERSION), Some(digest)) => self.digest = Some(digest),
+            _ if kind == opcode::ERROR => {}
+            _ => self.digest = None,
+        }
+        Ok(())
+    }
+
+    /// None if the body is malformed.
+    fn apply(&mut self, header: Header, kind: i32, reader: &mut Reader) -> Option<Result<(), String>> {
+        match kind {
+            opcode::CREATE | opcode::CREATE2 | opcode::CREATE_CONTAINER | opcode::CREATE_TTL => {
+                return self.create(header, kind, reader);
+            }
+            opcode::DELETE | opcode::DELETE_CONTAINER => self.delete(header, &reader.bytes()?),
+            opcode::SET_DATA | opcode::RECONFIG => {
+                let (path, data, version) = (reader.bytes()?, reader.nullable()?, reader.int()?);
+                if let Some(record) = self.nodes.get_mut(&path) {
+                    record.meta = Meta { mzxid: header.zxid, mtime: header.time_ms, version, ..record.meta };
+                    record.data = data;
+                }
+            }
+            opcode::SET_ACL => {
+                let (path, acl, aversion) = (reader.bytes()?, acl_of(&reader.acl()?), reader.int()?);
+                if let Some(record) = self.nodes.get_mut(&path) {
+                    return Some(acl.map(|acl| (record.acl, record.meta.aversion) = (acl, aversion)));
+                }
+            }
+            opcode::MULTI => {
+                let ops = reader.list(|reader| Some((reader.int()?, reader.bytes()?)))?;
+                // A failed multi is logged with the operations before the failure.
+                if ops.iter().all(|(kind, _)| *kind != opcode::ERROR) {
+                    for (kind, body) in ops {
+                        if let Err(why) =
+                            (kind != opcode::MULTI).then(|| self.apply(header, kind, &mut Reader(body)))??
+                        {
+                            return Some(Err(why));
+                        }
+                    }
+                }
+            }
+            opcode::CREATE_SESSION => self.note_timeout(reader.int()?),
+            opcode::CLOSE_SESSION => self.close_session(header, reader)?,
+            opcode::CHECK => drop((reader.bytes()?, reader.int()?)),
+            opcode::ERROR => drop(reader.int()?),
+            _ => return Some(Err(format!("the transaction {:#x} has the unknown type {kind}", header.zxid))),
+        }
+        Some(Ok(()))
+    }
+
+    /// If the snapshot has the znode already, all its later changes are in the log too.
+    fn create(&mut self, header: Header, opcode: i32, reader: &mut Reader) -> Option<Result<(), String>> {
+        let (path, data, acl) = (reader.bytes()?, reader.nullable()?, acl_of(&reader.acl()?));
+        let is_ephemeral = [opcode::CREATE, opcode::CREATE2].contains(&opcode) && reader.boolean()?;
+        let created_children = reader.int()?;
+        let Header { session, zxid, time_ms } = header;
+        let kind = match opcode {
+            opcode::CREATE_CONTAINER => Kind::Container,
+            opcode::CREATE_TTL => Kind::Ttl(reader.long()?),
+            _ if is_ephemeral => Kind::Ephemeral(session),
+            _ => Kind::Persistent,
+        };
+        if let Some(parent) =
+            self.nodes.get_mut(parent_path(&path)?).filter(|it| created_children > it.meta.created_children)
+        {
+            parent.meta = Meta { created_children, pzxid: zxid.max(parent.meta.pzxid), ..parent.meta };
+        }
+        let meta = Meta {
+            kind,
+            czxid: zxid,
+            mzxid: zxid,
+            pzxid: zxid,
+            ctime: time_ms,
+            mtime: time_ms,
+            ..Meta::default()
+        };
+        Some(acl.map(|acl| self.insert(Record { path, data, acl, meta })))
+    }
+
+    fn delete(&mut self, header: Header, path: &Bytes) {
+        if let Some(Kind::Ephemeral(session)) = self.nodes.remove(path).map(|record| record.meta.kind) {
+            self.ephemerals.remove(&(session, path.clone()));
+        }
+        if let Some(parent) = parent_path(path).and_then(|parent| self.nodes.get_mut(parent)) {
+            parent.meta.pzxid = parent.meta.pzxid.max(header.zxid);
+        }
+    }
+
+    fn close_session(&mut self, header: Header, reader: &mut Reader) -> Option<()> {
+        // The list of znodes is optional. The digest alone begins with its version and has 12 bytes; a list with two paths is longer.
+        let has_list = !reader.0.is_empty()
+            && (reader.0.len() != 12 || !reader.0.starts_with(&DIGEST_VERSION.to_be_bytes()));
+        let mut paths = if has_list { reader.list(Reader::bytes)? } else { Vec::new() };
+        let owned = self
+            .ephemerals
+            .range((header.session, Bytes::new())..)
+            .take_while(|(owner, _)| *owner == header.session);
+        let is_still = |path: &&Bytes| {
+            self.nodes.get(*path).is_some_and(|it| it.meta.kind == Kind::Ephemeral(header.session))
+        };
+        paths.extend(owned.map(|(_, path)| path).filter(is_still).cloned());
+        for path in paths {
+            self.delete(header, &path);
+        }
+        Some(())
+    }
+}

@@ -1,0 +1,171 @@
+//! Reads the files of a stopped ZooKeeper server, and loads its tree into a running cluster.
+//!
+//! A snapshot is *fuzzy*: it was written while the tree changed. So the log is replayed from the zxid in the snapshot's name, and
+//! each transaction sets its final values, whether or not the snapshot has them already.
+
+mod database;
+mod log;
+mod snapshot;
+
+use std::fs;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use tenure_store::znodes::{Code, ImportStep, QUOTA_PATH, Record};
+
+pub use self::database::Database;
+use crate::client::{Client, ClientError};
+
+/// How many bytes of znodes one request has; a single one may be larger.
+const CHUNK_BYTES: usize = 128 << 10;
+
+/// Why an import has failed. The cluster is unchanged.
+#[derive(Debug, thiserror::Error)]
+pub enum ImportError {
+    /// A file or a directory is missing, unreadable or damaged.
+    #[error("{}: {why}", path.display())]
+    File {
+        /// Which.
+        path: PathBuf,
+        /// What is wrong.
+        why: String,
+    },
+    /// The cluster has refused it, or the connection has failed.
+    #[error("{0}")]
+    Cluster(String),
+}
+
+fn error_at(path: &Path, why: &dyn ToString) -> ImportError {
+    ImportError::File { path: path.to_owned(), why: why.to_string() }
+}
+
+/// The files `PREFIX.ZXID` in a directory or in its `version-2`, ascending.
+fn list(directory: &Path, prefix: &str) -> Result<Vec<(i64, PathBuf)>, ImportError> {
+    let directory =
+        Some(directory.join("version-2")).filter(|it| it.is_dir()).unwrap_or_else(|| directory.to_owned());
+    let entries = fs::read_dir(&directory).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+    let named = |entry: fs::DirEntry| {
+        let zxid =
+            i64::from_str_radix(entry.file_name().to_str()?.strip_prefix(prefix)?.split('.').next()?, 16)
+                .ok()?;
+        Some((zxid, entry.path()))
+    };
+    let mut files: Vec<_> =
+        entries.map_err(|error| error_at(&directory, &error))?.into_iter().filter_map(named).collect();
+    files.sort_unstable();
+    Ok(files)
+}
+
+fn read_snapshot(path: &Path, zxid: i64) -> Result<Database, String> {
+    let mut bytes = fs::read(path).map_err(|error| error.to_string())?;
+    if bytes.starts_with(b"\x82SNAPPY") {
+        return Err(
+            "Snappy is not supported: start ZooKeeper once without snapshot.compression.method".to_owned()
+        );
+    }
+    if bytes.starts_with(&[0x1f, 0x8b]) {
+        let compressed = std::mem::take(&mut bytes);
+        flate2::read::GzDecoder::new(&compressed[..])
+            .read_to_end(&mut bytes)
+            .map_err(|error| error.to_string())?;
+    }
+    Database::from_snapshot(&bytes.into(), zxid)
+}
+
+/// Reads the newest intact snapshot in `data_dir` and the log after it, which is in `log_dir`, and verifies ZooKeeper's digest.
+pub fn read(data_dir: &Path, log_dir: &Path) -> Result<Database, ImportError> {
+    let (mut found, mut skipped) = (None, Vec::new());
+    for (zxid, path) in list(data_dir, "snapshot.")?.into_iter().rev() {
+        match read_snapshot(&path, zxid) {
+            Ok(database) => {
+                found = Some(database);
+                break;
+            }
+            Err(why) => skipped.push((zxid, error_at(&path, &why))),
+        }
+    }
+    let logs = list(log_dir, "log.")?;
+    // ZooKeeper 3.4 takes no snapshot at its first start.
+    if found.is_none() && skipped.is_empty() && logs.first().is_some_and(|(zxid, _)| *zxid == 1) {
+        let database = found.insert(Database::default());
+        for path in ["/", "/zookeeper", "/zookeeper/quota"] {
+            database.insert(Record { path: path.into(), data: Some("".into()), ..Record::default() });
+        }
+    }
+    let Some(mut database) = found else {
+        let none = || error_at(data_dir, &"there is no snapshot.ZXID: is this ZooKeeper's dataDir?");
+        return Err(skipped.into_iter().next().map_or_else(none, |(_, error)| error));
+    };
+    if logs.is_empty() && database.last_zxid != 0 {
+        let why =
+            "there is no log.ZXID, so recent writes would be lost: pass ZooKeeper's dataLogDir as --log-dir";
+        return Err(error_at(log_dir, &why));
+    }
+    // The last file that begins before the snapshot may go on after it.
+    for (_, path) in &logs[logs.iter().rposition(|(zxid, _)| *zxid <= database.last_zxid).unwrap_or(0)..] {
+        let bytes = fs::read(path).map_err(|error| error_at(path, &error))?;
+        if !database.replay(bytes.into()).map_err(|why| error_at(path, &why))? {
+            database.warnings.push(format!(
+                "{}: the file ends abruptly; compare the last zxid with that of the server",
+                path.display()
+            ));
+        }
+    }
+    for (zxid, error) in skipped {
+        if zxid > database.last_zxid {
+            return Err(error);
+        }
+        database.warnings.push(format!("{error}; used an older snapshot and the log"));
+    }
+    // After an election clients see the zxid of the new epoch, also if it has no transaction.
+    for name in ["currentEpoch", "acceptedEpoch", "version-2/currentEpoch", "version-2/acceptedEpoch"] {
+        let epoch =
+            fs::read_to_string(data_dir.join(name)).ok().and_then(|text| text.trim().parse::<i32>().ok());
+        database.seen_zxid = database.seen_zxid.max(i64::from(epoch.unwrap_or(0)) << 32);
+    }
+    database.verify().map_err(|why| error_at(data_dir, &why))?;
+    Ok(database)
+}
+
+/// Loads the tree into a cluster whose own is empty and has no other sessions. If it fails, ending the client's session undoes it.
+pub async fn load(database: &Database, client: &mut Client) -> Result<(), ImportError> {
+    let explain = |error: ClientError| {
+        let code = if let ClientError::Refused(number) = error { Code::from_number(number) } else { None };
+        ImportError::Cluster(match code {
+            Some(Code::NotEmpty) => {
+                "the cluster has znodes already; an import needs an empty tree".to_owned()
+            }
+            Some(Code::NodeExists) => {
+                "the cluster has other sessions: stop its ZooKeeper clients, and wait for their timeout"
+                    .to_owned()
+            }
+            Some(Code::QuotaExceeded) => {
+                "the tree does not fit: raise --quota-backend-bytes or --memory-budget-bytes".to_owned()
+            }
+            Some(Code::NoAuth) => "an import needs the permission ADMIN on / (see --digest)".to_owned(),
+            Some(Code::Unimplemented) => "this server is not Tenure".to_owned(),
+            _ => format!("the import has failed: {error}"),
+        })
+    };
+    client
+        .import(&ImportStep::Begin { last_zxid: database.last_zxid.max(database.seen_zxid) })
+        .await
+        .map_err(explain)?;
+    let is_quota =
+        |record: &&Record| record.path.strip_prefix(QUOTA_PATH).is_some_and(|rest| rest.starts_with(b"/"));
+    let (mut chunk, mut bytes) = (Vec::new(), 0);
+    // A path sorts before all that begin with it, so parents come first. The root comes last: undoing an import does not undo its ACL.
+    let (root, others) = (database.nodes.values().take(1), database.nodes.values().skip(1));
+    for record in others.filter(|record| !is_quota(record)).chain(root) {
+        let acl_bytes: usize = record.acl.entries().map(|entry| 16 + entry.id.len()).sum();
+        let size = 96 + record.path.len() + record.data.as_ref().map_or(0, bytes::Bytes::len) + acl_bytes;
+        if bytes + size > CHUNK_BYTES {
+            client.import(&ImportStep::Nodes(std::mem::take(&mut chunk))).await.map_err(explain)?;
+            bytes = 0;
+        }
+        bytes += size;
+        chunk.push(record.clone());
+    }
+    client.import(&ImportStep::Nodes(chunk)).await.map_err(explain)?;
+    client.import(&ImportStep::End { timeout_ms: database.max_timeout_ms }).await.map_err(explain)
+}

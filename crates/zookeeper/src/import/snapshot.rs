@@ -1,0 +1,82 @@
+//! A snapshot file.
+//!
+//! ```text
+//! snapshot = "ZKSN" 2 db_id [session timeout] [key [ACL]] node… "/" seal (zxid version digest seal (last_zxid seal)?)?
+//! node     = path data acl_key czxid mzxid ctime mtime version created_children aversion owner pzxid
+//! seal     = adler32_of_all_before "/"
+//! ```
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use tenure_store::znodes::{Acl, Meta, Record};
+
+use super::database::{Database, acl_of, kind_of};
+use crate::wire::jute::Reader;
+
+/// The way of computing the digest that this importer knows.
+pub(super) const DIGEST_VERSION: i32 = 2;
+/// The key of the open ACL.
+const OPEN_ACL: i64 = -1;
+
+const DAMAGED: &str = "the snapshot is truncated or damaged";
+
+impl Database {
+    /// The state in a snapshot file whose name has this zxid.
+    pub fn from_snapshot(bytes: &Bytes, zxid: i64) -> Result<Database, String> {
+        if !bytes.starts_with(b"ZKSN\0\0\0\x02") {
+            return Err("this is no snapshot of a known version".to_owned());
+        }
+        let reader = &mut Reader(bytes.slice(8..));
+        let mut database = Database { last_zxid: zxid, ..Database::default() };
+        reader.long().ok_or(DAMAGED)?;
+        for (_, timeout_ms) in reader.list(|reader| Some((reader.long()?, reader.int()?))).ok_or(DAMAGED)? {
+            database.note_timeout(timeout_ms);
+        }
+        let acls = reader.list(|reader| Some((reader.long()?, acl_of(&reader.acl()?)))).ok_or(DAMAGED)?;
+        let acls: BTreeMap<_, _> = acls.into_iter().chain([(OPEN_ACL, Ok(Acl::default()))]).collect();
+        let mut records = Vec::new();
+        while let Some(path) = Some(reader.bytes().ok_or(DAMAGED)?).filter(|path| path != "/") {
+            records.push(node(if path.is_empty() { "/".into() } else { path }, reader).ok_or(DAMAGED)?);
+        }
+        check_seal(bytes, reader)?;
+        for (key, mut record) in records {
+            // The ACLs are written first. A znode with a newer one gets it from the log; until then it permits nothing.
+            let closed = || acl_of(&[(0, "world".into(), "anyone".into())]);
+            record.acl = acls.get(&key).cloned().unwrap_or_else(closed)?;
+            database.insert(record);
+        }
+        if !reader.0.is_empty() {
+            let (Some(at), Some(version), Some(digest)) = (reader.long(), reader.int(), reader.long()) else {
+                return Err(DAMAGED.to_owned());
+            };
+            check_seal(bytes, reader)?;
+            database.snapshot_end = at;
+            // With zxid 0 there is none. At a later one, the log has a later one too.
+            database.digest = (at != 0 && at == zxid && version == DIGEST_VERSION).then_some(digest);
+        }
+        Ok(database)
+    }
+}
+
+/// A znode, and the key of its ACL.
+fn node(path: Bytes, reader: &mut Reader) -> Option<(i64, Record)> {
+    let (data, key) = (reader.nullable()?, reader.long()?);
+    let meta = Meta {
+        czxid: reader.long()?,
+        mzxid: reader.long()?,
+        ctime: reader.long()?,
+        mtime: reader.long()?,
+        version: reader.int()?,
+        created_children: reader.int()?,
+        aversion: reader.int()?,
+        kind: kind_of(reader.long()?),
+        pzxid: reader.long()?,
+    };
+    Some((key, Record { path, data, acl: Acl::default(), meta }))
+}
+
+fn check_seal(file: &[u8], reader: &mut Reader) -> Result<(), &'static str> {
+    let checksum = adler2::adler32_slice(&file[..file.len() - reader.0.len()]);
+    if reader.long() == Some(checksum.into()) && reader.bytes().is_some() { Ok(()) } else { Err(DAMAGED) }
+}

@@ -1,0 +1,29 @@
+//! The ZooKeeper front end of [`tenure_service`]: the client protocol of ZooKeeper 3.10, authentication and the four-letter words. Also
+//! a small [`Client`], and the [`import`] of ZooKeeper's files.
+//!
+//! This crate translates. What a request does is decided by [`tenure_store::znodes`], and when by [`tenure_kv::zookeeper`], both of
+//! which the simulator runs.
+//!
+//! What this crate does not know: etcd's API, keys, flags, the data directory.
+#![forbid(unsafe_code)]
+#![warn(missing_docs)]
+
+mod auth;
+mod client;
+pub mod import;
+mod options;
+mod server;
+mod wire;
+
+pub use client::{Client, ClientError};
+pub use options::{Address, Options, sasl_users};
+pub use server::{advertise, serve};
+pub use tenure_store::znodes::{Code, Stat};
+
+/// Decodes a request from any bytes, for the fuzzer. Returns the write, if it is one.
+#[doc(hidden)]
+pub fn decode_for_fuzzing(frame: &bytes::Bytes) -> Option<tenure_kv::zookeeper::Request> {
+    let mut auth = auth::Auth::new(std::sync::Arc::new(Options::default()), None, None);
+    auth.add(b"digest", b"user:password").ok()?;
+    wire::request::decode(frame, &mut auth).map(|decoded| decoded.request)
+}

@@ -1,0 +1,156 @@
+//! The settings of the front end.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+
+use tenure_net::Url;
+
+/// Where ZooKeeper's clients connect: `tcp://host:port`, or `tls://host:port`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Address(Url);
+
+impl Address {
+    /// The same with the scheme `http` or `https`, as listeners take it.
+    pub fn url(&self) -> &Url {
+        &self.0
+    }
+}
+
+impl FromStr for Address {
+    type Err = String;
+
+    /// Without a scheme, as in a connect string, it is `tcp`.
+    fn from_str(text: &str) -> Result<Address, String> {
+        let url = match text.trim().split_once("://").unwrap_or(("tcp", text.trim())) {
+            ("tcp", address) => format!("http://{address}").parse().ok(),
+            ("tls", address) => format!("https://{address}").parse().ok(),
+            _ => None,
+        };
+        url.map(Address).ok_or_else(|| format!("{text:?}: expected tcp://host:port or tls://host:port"))
+    }
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}://{}", if self.0.is_encrypted() { "tls" } else { "tcp" }, self.0.address())
+    }
+}
+
+/// The settings. The defaults are ZooKeeper's.
+#[derive(Clone)]
+pub struct Options {
+    /// The shortest session timeout.
+    pub min_session_timeout_ms: u32,
+    /// The longest; not below the shortest.
+    pub max_session_timeout_ms: u32,
+    /// The longest request, without its length: `jute.maxbuffer`.
+    pub max_request_bytes: usize,
+    /// Whether each read is served as if it followed a sync.
+    pub are_reads_linearizable: bool,
+    /// The passwords of the users of SASL DIGEST-MD5, by name.
+    pub sasl_users: BTreeMap<String, String>,
+    /// The id in the digest scheme that passes every ACL check.
+    pub super_digest: Option<String>,
+    /// Whether clients can show certificates, so that ACLs may use the scheme `x509`.
+    pub has_certificates: bool,
+}
+
+impl Default for Options {
+    fn default() -> Options {
+        Options {
+            min_session_timeout_ms: 4_000,
+            max_session_timeout_ms: 40_000,
+            max_request_bytes: 0xf_ffff,
+            are_reads_linearizable: false,
+            sasl_users: BTreeMap::new(),
+            super_digest: None,
+            has_certificates: false,
+        }
+    }
+}
+
+/// Leaves out the passwords.
+impl fmt::Debug for Options {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Options").finish_non_exhaustive()
+    }
+}
+
+/// The users in a JAAS file: the options `user_NAME="password"` of its section `Server`.
+pub fn sasl_users(jaas: &str) -> Result<BTreeMap<String, String>, String> {
+    let tokens = tokens(jaas)?;
+    let section = tokens.windows(2).position(|pair| pair == [Token::Word("Server".into()), Token::Sign('{')]);
+    let rest = &tokens[section.ok_or("it has no section `Server`")?..];
+    let section = rest.split(|token| *token == Token::Sign('}')).next().unwrap_or_default();
+    let user = |option: &[Token]| match option {
+        [Token::Word(name), Token::Sign('='), Token::Word(password)] => {
+            Some((name.strip_prefix("user_")?.to_owned(), password.clone()))
+        }
+        _ => None,
+    };
+    let users: BTreeMap<_, _> = section.windows(3).filter_map(user).collect();
+    if users.is_empty() {
+        return Err(
+            "its section `Server` has no option user_NAME=\"password\"; Kerberos is not supported".to_owned()
+        );
+    }
+    Ok(users)
+}
+
+#[derive(PartialEq, Eq)]
+enum Token {
+    Word(String),
+    Sign(char),
+}
+
+fn tokens(mut text: &str) -> Result<Vec<Token>, String> {
+    let mut tokens = Vec::new();
+    loop {
+        text = text.trim_start();
+        let Some(first) = text.chars().next() else { return Ok(tokens) };
+        text = if let Some(comment) = text.strip_prefix("/*") {
+            comment.split_once("*/").ok_or("a comment has no end")?.1
+        } else if text.starts_with("//") {
+            text.split_once('\n').unwrap_or_default().1
+        } else if "{};=".contains(first) {
+            tokens.push(Token::Sign(first));
+            &text[1..]
+        } else if "\"'".contains(first) {
+            let (mut word, mut rest) = (String::new(), text[1..].chars());
+            loop {
+                match rest.next().ok_or("a string has no end")? {
+                    '\\' => word.extend(rest.next()),
+                    c if c == first => break,
+                    c => word.push(c),
+                }
+            }
+            tokens.push(Token::Word(word));
+            rest.as_str()
+        } else {
+            let end = text.find(|c: char| c.is_whitespace() || "{};=".contains(c)).unwrap_or(text.len());
+            tokens.push(Token::Word(text[..end].to_owned()));
+            &text[end..]
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_users_of_the_server_section_count() {
+        let jaas = r#"QuorumServer { x.DigestLoginModule required user_peer="a"; };
+            Server { x.DigestLoginModule required
+                // user_former="b"
+                /* user_other="c" */ user_ann = "d;}\"//" user_bob=e; };
+            Client { x.DigestLoginModule required user_late="f"; };"#;
+        let users =
+            [("ann", "d;}\"//"), ("bob", "e")].map(|(name, password)| (name.to_owned(), password.to_owned()));
+        assert_eq!(sasl_users(jaas), Ok(users.into()));
+        for bad in ["", "Server { x.Krb5LoginModule required useKeyTab=true; };", "Server { user_a=\"b"] {
+            assert!(sasl_users(bad).is_err(), "{bad}");
+        }
+    }
+}

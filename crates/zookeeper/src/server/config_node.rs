@@ -1,0 +1,94 @@
+//! Keeps `/zookeeper/config` true. Each member maintains its own line, and removes those of former members.
+//!
+//! Curator replaces its connect string with the client addresses in these lines.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::pin::Pin;
+use std::time::Duration;
+
+use tenure_kv::{KvReplica, Replica};
+use tenure_raft::NodeId;
+use tenure_service::Service;
+use tenure_store::znodes::{CONFIG_PATH, Tree, TreeCommand};
+use tokio::time::{sleep, timeout};
+
+use super::shared::time_ms;
+use crate::options::Address;
+
+/// How long to wait after a failed proposal.
+const RETRY: Duration = Duration::from_millis(500);
+/// How often the node is checked although the members have not changed.
+const INTERVAL: Duration = Duration::from_mins(1);
+
+/// A member's number as a server. Solr parses it as a Java `int`.
+pub(super) fn server_id(member: NodeId) -> u64 {
+    member.as_u64() % (1 << 31)
+}
+
+/// The data of the node.
+pub(super) fn text(tree: &Tree) -> String {
+    String::from_utf8_lossy(tree.get(CONFIG_PATH).and_then(|node| node.data()).unwrap_or_default())
+        .into_owned()
+}
+
+/// Publishes this member's address, or that it has none. Runs until it is dropped.
+pub fn advertise(service: Service, address: Option<Address>) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+    Box::pin(async move {
+        let mut members = service.member().membership();
+        // The format needs two more ports, which differ. Nothing connects to them.
+        let line = address.map(|address| {
+            let address = address.url().address();
+            format!(
+                "{}:0:1:participant;{address}",
+                address.rsplit_once(':').map_or(address, |(host, _)| host)
+            )
+        });
+        loop {
+            // etcd's log has no such command.
+            if service.predecessor().is_some() {
+                sleep(RETRY).await;
+                continue;
+            }
+            let line = line.clone();
+            match service.member().read_replica(move |replica| correction(replica, line.as_deref())).await {
+                Ok(Some(command)) if service.execute_on_tree(command.clone(), 0).await.is_ok() => {}
+                Ok(None) => {
+                    if let Ok(Err(_)) = timeout(INTERVAL, members.changed()).await {
+                        return;
+                    }
+                }
+                Ok(Some(_)) | Err(_) => sleep(RETRY).await,
+            }
+        }
+    })
+}
+
+fn correction(replica: &Replica, own: Option<&str>) -> Option<TreeCommand> {
+    let tree = replica.store().tree();
+    let before = text(tree);
+    let parse = |line| {
+        str::strip_prefix(line, "server.")?
+            .split_once('=')
+            .and_then(|(id, rest)| Some((id.parse().ok()?, rest)))
+    };
+    let listed: BTreeMap<u64, &str> = before.lines().filter_map(parse).collect();
+    let line = |member| {
+        let id = server_id(member);
+        Some((id, if member == replica.node().id() { own? } else { listed.get(&id)? }))
+    };
+    let servers: BTreeMap<u64, &str> = replica.applied_configuration().members().filter_map(line).collect();
+    if servers == listed {
+        return None;
+    }
+    let mut data = String::new();
+    for (id, line) in servers {
+        writeln!(data, "server.{id}={line}").ok()?;
+    }
+    write!(data, "version={:x}", tree.zxid()).ok()?;
+    Some(TreeCommand::Configure {
+        mzxid: tree.get(CONFIG_PATH)?.stat().mzxid,
+        data: data.into(),
+        time_ms: time_ms(),
+    })
+}

@@ -1,0 +1,400 @@
+//! One connection: frames in, frames out, and at most one proposal in flight.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use bytes::{Buf, Bytes, BytesMut};
+use tenure_kv::zookeeper::{Output, Request, Response, Usage};
+use tenure_net::socket::RemoteAddr;
+use tenure_net::tls::Stream;
+use tenure_raft::Time;
+use tenure_service::Error;
+use tenure_service::admission::connections::{Accepted, FIRST_BYTES_TIMEOUT};
+use tenure_service::admission::memory_budget::Reservation;
+use tenure_store::znodes::{Connect, Identity, Password, Refusal, TreeCommand, Write};
+use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::admin;
+use super::shared::{Peer, Server, time_ms};
+use crate::auth::Auth;
+use crate::wire::request::{self, Handshake, Tag};
+use crate::wire::response::{put_event, put_handshake, put_response};
+
+/// The longest handshake.
+const MAX_HANDSHAKE_BYTES: usize = 1 << 10;
+/// How much is read, and encoded, at a time.
+const CHUNK_BYTES: usize = 16 << 10;
+/// With this much in requests without a response, no more is read.
+const MAX_QUEUED_BYTES: usize = 1 << 20;
+/// A longer list is made on the blocking pool.
+const MAX_INLINE_BYTES: usize = 128 << 10;
+/// The memory of a result that waits to be encoded.
+const OUTPUT_BYTES: usize = 256;
+/// How long the last frames of a closed connection may take.
+const LINGER: Duration = Duration::from_secs(2);
+/// The wait after admission control has refused a proposal.
+const RETRY: Duration = Duration::from_millis(50);
+
+type Proposal = Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>;
+
+/// Serves a connection until it ends.
+pub(super) async fn serve(server: Arc<Server>, accepted: Accepted) {
+    let Accepted { mut stream, remote, slot, client } = accepted;
+    let mut input = BytesMut::new();
+    let result = match timeout(FIRST_BYTES_TIMEOUT, greet(&server, &mut stream, &mut input)).await {
+        Ok(Ok(Some(handshake))) => {
+            slot.on_request();
+            let address = if let RemoteAddr::Address(address) = remote { Some(address.ip()) } else { None };
+            let subject = stream.certificate().map(|certificate| certificate.distinguished_name());
+            let auth = Auth::new(server.options.clone(), address, subject);
+            let mut connection =
+                Connection::new(server, remote, auth, Reservation::new(client.clone()), input);
+            let mut run = std::pin::pin!(connection.run(&handshake, &mut stream));
+            poll_fn(|context| client.serve(|| run.as_mut().poll(context))).await
+        }
+        Ok(result) => result.map(drop),
+        Err(_) => Err(io::ErrorKind::TimedOut.into()),
+    };
+    if let Err(error) = result {
+        return tracing::debug!(address = %remote, %error, "closed a ZooKeeper connection");
+    }
+    // Closing with unread requests would reset the connection, and the client might lose the last response.
+    let linger = async {
+        stream.shutdown().await?;
+        tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
+    };
+    let _ = timeout(LINGER, linger).await;
+}
+
+/// Reads the handshake; or a four-letter word, and responds to it.
+async fn greet(server: &Server, stream: &mut Stream, input: &mut BytesMut) -> io::Result<Option<Handshake>> {
+    loop {
+        if let Some(word) = input.first_chunk()
+            && let Some(text) = admin::respond(server, *word).await
+        {
+            return stream.write_all(text.as_bytes()).await.map(|()| None);
+        }
+        if let Some(frame) = next_frame(input, MAX_HANDSHAKE_BYTES)? {
+            return Handshake::decode(frame).map(Some).ok_or_else(|| io::Error::other("malformed handshake"));
+        }
+        if stream.read_buf(input).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+}
+
+/// Takes a complete frame from the input, if there is one.
+fn next_frame(input: &mut BytesMut, max_bytes: usize) -> io::Result<Option<Bytes>> {
+    let Some(length) = input.first_chunk().map(|length| u32::from_be_bytes(*length) as usize) else {
+        return Ok(None);
+    };
+    if length > max_bytes {
+        return Err(io::Error::other(format!("a frame of {length} bytes exceeds the limit of {max_bytes}")));
+    }
+    Ok((input.len() >= 4 + length).then(|| {
+        input.advance(4);
+        input.split_to(length).freeze()
+    }))
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Open,
+    /// No more requests are read; those that were get their responses.
+    Draining,
+    /// Only the remaining output is sent, until this time.
+    Closed(Instant),
+}
+
+struct Connection {
+    server: Arc<Server>,
+    id: u64,
+    peer: Arc<Peer>,
+    auth: Auth,
+    memory: Reservation,
+    stage: Stage,
+    max_request_bytes: usize,
+    input: BytesMut,
+    /// Decoding has paused at [`MAX_QUEUED_BYTES`]: a request may take far more memory than its frame.
+    is_paused: bool,
+    outputs: VecDeque<Output<(Tag, Time)>>,
+    /// Encoded frames, and how much of them is sent.
+    out: Vec<u8>,
+    sent_bytes: usize,
+    proposal: Option<Proposal>,
+}
+
+impl Connection {
+    fn new(
+        server: Arc<Server>,
+        remote: RemoteAddr,
+        auth: Auth,
+        memory: Reservation,
+        input: BytesMut,
+    ) -> Connection {
+        let (ready, received, sent, outputs, out) = Default::default();
+        let peer = Arc::new(Peer { remote, ready, received, sent });
+        let mut state = server.lock();
+        state.last_id += 1;
+        let id = state.last_id;
+        state.peers.insert(id, peer.clone());
+        drop(state);
+        server.service.metrics().zookeeper.connections.inc();
+        let max_request_bytes = server.options.max_request_bytes;
+        Connection {
+            server,
+            id,
+            peer,
+            auth,
+            memory,
+            stage: Stage::Open,
+            is_paused: false,
+            max_request_bytes,
+            input,
+            outputs,
+            out,
+            sent_bytes: 0,
+            proposal: None,
+        }
+    }
+
+    async fn run(&mut self, handshake: &Handshake, stream: &mut Stream) -> io::Result<()> {
+        self.connect(handshake)?;
+        let (mut reader, mut writer) = tokio::io::split(stream);
+        loop {
+            let usage = self.exchange();
+            self.encode(handshake.has_flag).await?;
+            let is_idle = self.out.is_empty();
+            if is_idle
+                && self.stage != Stage::Open
+                && usage.requests == 0
+                && (usage.is_closed || self.proposal.is_none())
+            {
+                return Ok(());
+            }
+            let has_room = self.stage == Stage::Open && usage.request_bytes < MAX_QUEUED_BYTES;
+            if has_room && is_idle && self.is_paused {
+                continue;
+            }
+            let reads = has_room && !self.is_paused;
+            if reads {
+                // The buffer grows with what arrives, whatever a length announces.
+                self.input.reserve(CHUNK_BYTES / 2);
+            }
+            let buffers_bytes =
+                self.input.capacity() + self.out.capacity() + self.outputs.len() * OUTPUT_BYTES;
+            self.memory
+                .set(buffers_bytes + usage.request_bytes + usage.watch_bytes)
+                .map_err(io::Error::other)?;
+            let deadline = if let Stage::Closed(deadline) = self.stage { Some(deadline) } else { None };
+            let Connection { proposal, out, sent_bytes, input, peer, .. } = self;
+            tokio::select! {
+                biased;
+                result = poll_fn(|context| proposal.as_mut().expect("there is one").as_mut().poll(context)), if proposal.is_some() => {
+                    self.proposal = None;
+                    if let Err(error) = result {
+                        tracing::debug!(address = %self.peer.remote, %error, "a ZooKeeper request has failed");
+                        self.server.lock().processor.close(self.id);
+                    }
+                }
+                result = send(&mut writer, out, sent_bytes), if !is_idle => result?,
+                count = reader.read_buf(input), if reads => {
+                    if count? == 0 {
+                        self.stage = Stage::Draining;
+                    }
+                }
+                () = peer.ready.notified() => {}
+                () = async { sleep_until(deadline.expect("there is one")).await }, if deadline.is_some() => {
+                    return Err(io::ErrorKind::TimedOut.into());
+                }
+            }
+        }
+    }
+
+    fn connect(&mut self, handshake: &Handshake) -> io::Result<()> {
+        let &Handshake { last_zxid, timeout_ms, session, .. } = handshake;
+        let options = &self.server.options;
+        let timeout_ms =
+            (timeout_ms.max(0) as u32).clamp(options.min_session_timeout_ms, options.max_session_timeout_ms);
+        // A random one is also certainly wrong.
+        let mut password = Password::default();
+        match Password::try_from(&handshake.password[..]) {
+            Ok(given) if session != 0 => password = given,
+            _ => getrandom::fill(&mut password)?,
+        }
+        let connect = Connect { connection: self.id, last_zxid, timeout_ms, session, password };
+        let command =
+            self.server.lock().processor.connect(self.server.now(), connect, self.auth.identities().clone());
+        self.propose(command, 0);
+        Ok(())
+    }
+
+    fn propose(&mut self, command: TreeCommand, bytes: usize) {
+        let service = self.server.service.clone();
+        // The result of the previous one has arrived with its outcome.
+        self.proposal = Some(Box::pin(async move {
+            loop {
+                match service.execute_on_tree(command.clone(), bytes).await {
+                    // Certainly not executed. ZooKeeper's clients know no overload: they wait.
+                    Err(Error::Overloaded(_)) => sleep(RETRY).await,
+                    result => return result,
+                }
+            }
+        }));
+    }
+
+    /// Decodes the complete frames of the input.
+    fn decode(&mut self) -> Vec<(request::Decoded, Option<Arc<[Identity]>>)> {
+        let mut requests = Vec::new();
+        let mut queued_bytes =
+            if self.input.is_empty() { 0 } else { self.server.lock().processor.usage(self.id).request_bytes };
+        while self.stage == Stage::Open {
+            self.is_paused = queued_bytes >= MAX_QUEUED_BYTES;
+            if self.is_paused {
+                break;
+            }
+            let frame = match next_frame(&mut self.input, self.max_request_bytes) {
+                Ok(None) => break,
+                Ok(frame) => frame,
+                Err(error) => {
+                    if let Some(times) = self.server.lock().refusals.again() {
+                        let address = self.peer.remote;
+                        tracing::warn!(%address, %error, times, "closed a ZooKeeper connection (see --zookeeper-max-request-bytes)");
+                    }
+                    None
+                }
+            };
+            let identities = self.auth.identities().len();
+            let Some(decoded) = frame.and_then(|frame| request::decode(&frame, &mut self.auth)) else {
+                self.stage = Stage::Draining;
+                break;
+            };
+            queued_bytes += decoded.bytes;
+            match decoded.request {
+                // A znode may be as large as a request, and comes with its metadata.
+                Request::Write(Write::Import(_)) => {
+                    self.max_request_bytes = 2 * self.server.options.max_request_bytes;
+                }
+                Request::Write(Write::Close) => self.stage = Stage::Draining,
+                _ if decoded.tag.is_last => self.stage = Stage::Draining,
+                _ => {}
+            }
+            requests
+                .push((decoded, Some(self.auth.identities()).filter(|now| now.len() != identities).cloned()));
+        }
+        requests
+    }
+
+    /// Passes new requests to the processor, and takes its output and its next proposal.
+    fn exchange(&mut self) -> Usage {
+        let requests = self.decode();
+        let (id, now, metrics) = (self.id, self.server.now(), &self.server.service.metrics().zookeeper);
+        self.peer.received.fetch_add(requests.len() as u64, Relaxed);
+        metrics.requests.inc_by(requests.len() as u64);
+        let mut state = self.server.lock();
+        for (decoded, identities) in requests {
+            if let Some(identities) = identities {
+                state.processor.set_identities(id, identities);
+            }
+            state.processor.push(id, (decoded.tag, now), decoded.request, decoded.bytes);
+        }
+        let command = state.processor.poll(id, now, time_ms());
+        if self.outputs.is_empty() && self.out.is_empty() {
+            self.outputs = state.processor.take_output(id).into();
+            for output in &self.outputs {
+                if let Output::Response { tag: (_, arrived), .. } = output {
+                    state.latency.record(now.since_us(*arrived));
+                }
+            }
+            self.peer.sent.fetch_add(self.outputs.len() as u64, Relaxed);
+            metrics.responses.inc_by(self.outputs.len() as u64);
+        }
+        metrics.watches.set(state.processor.watch_count() as i64);
+        let usage = state.processor.usage(id);
+        drop(state);
+        if let Some((command, bytes)) = command {
+            self.propose(command, bytes);
+        }
+        if usage.is_closed && !matches!(self.stage, Stage::Closed(_)) {
+            self.stage = Stage::Closed(Instant::now() + LINGER);
+        }
+        usage
+    }
+
+    /// Encodes the next chunk of output, if the last one is sent.
+    async fn encode(&mut self, has_flag: bool) -> io::Result<()> {
+        let is_sent = self.out.is_empty();
+        while is_sent
+            && self.out.len() < CHUNK_BYTES
+            && let Some(output) = self.outputs.pop_front()
+        {
+            let is_large = output.cost_bytes() > MAX_INLINE_BYTES;
+            match output {
+                Output::Connected(Ok(session)) => put_handshake(Some(session), has_flag, &mut self.out),
+                Output::Connected(Err(Refusal::Expired)) => put_handshake(None, has_flag, &mut self.out),
+                // A response would tell the client that its session has expired.
+                Output::Connected(Err(refusal)) => {
+                    if let Some(times) = self.server.lock().refusals.again() {
+                        let reason = if refusal == Refusal::Ahead {
+                            "it has seen a later zxid than this cluster has, and must be restarted"
+                        } else {
+                            "an import is in progress, or there are too many sessions"
+                        };
+                        tracing::warn!(address = %self.peer.remote, reason, times, "refused a ZooKeeper client");
+                    }
+                }
+                Output::Event { zxid, event, path } => put_event(zxid, event, &path, &mut self.out),
+                Output::Response { tag: (tag, _), zxid, result }
+                    if is_large && !matches!(result, Ok(Response::Node(_))) =>
+                {
+                    let (pool, mut out) = (self.server.service.pool(), std::mem::take(&mut self.out));
+                    let permit = pool.read_permit().await.map_err(io::Error::other)?;
+                    let encoded = pool.run(move || {
+                        put_response(&tag, zxid, &result, &mut out);
+                        drop(permit);
+                        out
+                    });
+                    self.out = encoded.await.map_err(io::Error::other)?;
+                }
+                Output::Response { tag: (tag, _), zxid, result } => {
+                    put_response(&tag, zxid, &result, &mut self.out);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Sends the rest of `out`, and empties it. Cancel safe.
+async fn send(
+    writer: &mut (impl AsyncWrite + Unpin),
+    out: &mut Vec<u8>,
+    sent_bytes: &mut usize,
+) -> io::Result<()> {
+    while *sent_bytes < out.len() {
+        *sent_bytes += Some(writer.write(&out[*sent_bytes..]).await?)
+            .filter(|&count| count > 0)
+            .ok_or(io::ErrorKind::WriteZero)?;
+    }
+    writer.flush().await?;
+    out.clear();
+    out.shrink_to(2 * CHUNK_BYTES);
+    *sent_bytes = 0;
+    Ok(())
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        let (metrics, mut state) = (&self.server.service.metrics().zookeeper, self.server.lock());
+        state.processor.remove(self.id);
+        state.peers.remove(&self.id);
+        metrics.watches.set(state.processor.watch_count() as i64);
+        metrics.connections.dec();
+    }
+}

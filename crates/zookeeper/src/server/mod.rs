@@ -1,0 +1,65 @@
+//! The port: a task for each connection, and one that passes on what the member has applied.
+
+mod admin;
+mod config_node;
+mod connection;
+mod shared;
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use tenure_net::Listener;
+use tenure_service::admission::connections::Acceptor;
+use tenure_service::{Service, TreeUpdate};
+use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::task::JoinSet;
+
+pub use self::config_node::advertise;
+use self::shared::Server;
+use crate::options::Options;
+
+/// Serves clients at these listeners. The tasks end, and all connections are closed, when the service [stops](Service::stopping).
+/// Without a listener it does nothing.
+pub fn serve(
+    service: &Service,
+    options: Options,
+    listeners: Vec<Listener>,
+    updates: UnboundedReceiver<TreeUpdate>,
+    tasks: &mut JoinSet<()>,
+) {
+    let Some(first) = listeners.first() else { return };
+    let server =
+        Arc::new(Server::new(service.clone(), options, first.socket.address().map_or(0, |it| it.port())));
+    let mut spawn = |task: Pin<Box<dyn Future<Output = ()> + Send>>| {
+        let mut stopping = service.stopping().clone();
+        tasks.spawn(async move {
+            tokio::select! {
+                () = task => {}
+                _ = stopping.wait_for(|stop| *stop) => {}
+            }
+        });
+    };
+    for listener in listeners {
+        let address = listener.socket.address().map(tracing::field::display);
+        tracing::info!(address, tls = listener.tls.is_some(), "serving ZooKeeper clients");
+        spawn(Box::pin(accept(server.clone(), service.connections().listen(listener))));
+    }
+    spawn(Box::pin(warn_of_auth(service.clone())));
+    tasks.spawn(server.follow(updates));
+}
+
+async fn accept(server: Arc<Server>, mut acceptor: Acceptor) {
+    loop {
+        let server = server.clone();
+        acceptor.next().await.spawn(|accepted| connection::serve(server, accepted));
+    }
+}
+
+async fn warn_of_auth(service: Service) {
+    if service.users().clone().wait_for(tenure_store::Users::is_enabled).await.is_ok() {
+        tracing::warn!(
+            "etcd authentication does not cover the ZooKeeper port: znodes are protected only by their ACLs and by client \
+             certificates, and count towards the same quota (set an ACL on /)"
+        );
+    }
+}

@@ -1,0 +1,128 @@
+//! What the connections of a member share.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use tenure_kv::zookeeper::Processor;
+use tenure_net::LogThrottle;
+use tenure_net::socket::RemoteAddr;
+use tenure_raft::Time;
+use tenure_service::{Service, TreeUpdate};
+use tenure_store::znodes::Tree;
+use tokio::sync::Notify;
+use tokio::sync::mpsc::UnboundedReceiver;
+
+use crate::options::Options;
+use crate::wire::request::Tag;
+
+/// How long requests in flight may take when the member stops.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
+
+pub(super) struct Server {
+    pub(super) service: Service,
+    pub(super) options: Arc<Options>,
+    pub(super) port: u16,
+    pub(super) started: Instant,
+    state: Mutex<State>,
+}
+
+/// The lock is held for lookups and queues only: responses are encoded without it.
+pub(super) struct State {
+    /// A request carries the time of its arrival.
+    pub(super) processor: Processor<(Tag, Time)>,
+    pub(super) peers: BTreeMap<u64, Arc<Peer>>,
+    pub(super) last_id: u64,
+    pub(super) latency: Latency,
+    pub(super) refusals: LogThrottle,
+}
+
+/// A connection, as other tasks see it.
+pub(super) struct Peer {
+    pub(super) remote: RemoteAddr,
+    pub(super) ready: Notify,
+    pub(super) received: AtomicU64,
+    pub(super) sent: AtomicU64,
+}
+
+/// From the arrival of requests to their results.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Latency {
+    pub(super) count: u64,
+    pub(super) sum_us: u64,
+    pub(super) min_us: u64,
+    pub(super) max_us: u64,
+}
+
+impl Latency {
+    pub(super) fn record(&mut self, us: u64) {
+        let min_us = if self.count == 0 { us } else { self.min_us.min(us) };
+        *self = Latency {
+            count: self.count + 1,
+            sum_us: self.sum_us.saturating_add(us),
+            min_us,
+            max_us: self.max_us.max(us),
+        };
+    }
+}
+
+impl State {
+    /// Wakes the connections for which something has happened.
+    fn wake(&mut self) {
+        for id in self.processor.take_ready() {
+            self.peers.get(&id).inspect(|peer| peer.ready.notify_one());
+        }
+    }
+}
+
+impl Server {
+    pub(super) fn new(service: Service, options: Options, port: u16) -> Server {
+        let processor = Processor::new(Tree::default(), options.are_reads_linearizable);
+        let (peers, last_id, latency, refusals) = Default::default();
+        let state = Mutex::new(State { processor, peers, last_id, latency, refusals });
+        Server { service, options: Arc::new(options), port, started: Instant::now(), state }
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn now(&self) -> Time {
+        Time(self.started.elapsed().as_micros() as u64)
+    }
+
+    /// Passes on what the member applies, until it stops. Then all connections are closed, and their clients go to other members.
+    pub(super) async fn follow(self: Arc<Self>, mut updates: UnboundedReceiver<TreeUpdate>) {
+        let mut stopping = self.service.stopping().clone();
+        let drained = async {
+            let _ = stopping.wait_for(|stop| *stop).await;
+            if !self.lock().peers.is_empty() {
+                tokio::time::sleep(DRAIN_TIMEOUT).await;
+            }
+        };
+        let follow = async {
+            while let Some(update) = updates.recv().await {
+                let mut state = self.lock();
+                // Freed without the lock.
+                let before = state.processor.tree().clone();
+                state.processor.advance(update.outcomes(), update.tree.clone());
+                state.wake();
+                drop(state);
+                drop(before);
+            }
+        };
+        tokio::select! {
+            () = drained => {}
+            () = follow => {}
+        }
+        let state = &mut *self.lock();
+        state.peers.keys().for_each(|&id| state.processor.close(id));
+        state.wake();
+    }
+}
+
+/// The time of day, in milliseconds since 1970.
+pub(super) fn time_ms() -> i64 {
+    std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64
+}

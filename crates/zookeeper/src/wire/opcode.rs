@@ -1,0 +1,36 @@
+//! The numbers of the operations, and of the transactions in ZooKeeper's log.
+
+pub(crate) const CLOSE_SESSION: i32 = -11;
+pub(crate) const CREATE_SESSION: i32 = -10;
+pub(crate) const ERROR: i32 = -1;
+pub(crate) const CREATE: i32 = 1;
+pub(crate) const DELETE: i32 = 2;
+pub(crate) const EXISTS: i32 = 3;
+pub(crate) const GET_DATA: i32 = 4;
+pub(crate) const SET_DATA: i32 = 5;
+pub(crate) const GET_ACL: i32 = 6;
+pub(crate) const SET_ACL: i32 = 7;
+pub(crate) const GET_CHILDREN: i32 = 8;
+pub(crate) const SYNC: i32 = 9;
+pub(crate) const PING: i32 = 11;
+pub(crate) const GET_CHILDREN2: i32 = 12;
+pub(crate) const CHECK: i32 = 13;
+pub(crate) const MULTI: i32 = 14;
+pub(crate) const CREATE2: i32 = 15;
+pub(crate) const RECONFIG: i32 = 16;
+pub(crate) const CHECK_WATCHES: i32 = 17;
+pub(crate) const REMOVE_WATCHES: i32 = 18;
+pub(crate) const CREATE_CONTAINER: i32 = 19;
+pub(crate) const DELETE_CONTAINER: i32 = 20;
+pub(crate) const CREATE_TTL: i32 = 21;
+pub(crate) const MULTI_READ: i32 = 22;
+pub(crate) const AUTH: i32 = 100;
+pub(crate) const SET_WATCHES: i32 = 101;
+pub(crate) const SASL: i32 = 102;
+pub(crate) const GET_EPHEMERALS: i32 = 103;
+pub(crate) const GET_ALL_CHILDREN_NUMBER: i32 = 104;
+pub(crate) const SET_WATCHES2: i32 = 105;
+pub(crate) const ADD_WATCH: i32 = 106;
+pub(crate) const WHO_AM_I: i32 = 107;
+/// Ours, for `tenure zk import`. The body is a buffer with an [`ImportStep`](tenure_store::znodes::ImportStep).
+pub(crate) const IMPORT: i32 = 0x7e01;

@@ -1,0 +1,265 @@
+//! From a frame to a request. It is parsed whole, and everything that needs no state is checked, before anything is proposed.
+
+use bytes::{BufMut, Bytes};
+use tenure_kv::zookeeper::{Read, Request, SetWatches, WatchKinds};
+use tenure_store::znodes::{Acl, Code, ImportStep, Kind, MAX_TTL_MS, Op, Write, is_valid_path, parent_path};
+
+use super::jute::{Reader, put_bytes, put_list};
+use super::opcode;
+use crate::auth::Auth;
+
+/// The memory of an element of a list in a request.
+const ELEMENT_BYTES: usize = 128;
+/// A multi is executed without a pause, and each operation may check an ACL and trigger watches.
+const MAX_MULTI_OPS: usize = 10_000;
+/// By how much the scheme `auth` may enlarge the ACLs of one request.
+const MAX_EXPANSION_BYTES: usize = 1 << 20;
+
+/// The first frame of a connection.
+pub(crate) struct Handshake {
+    pub(crate) last_zxid: i64,
+    pub(crate) timeout_ms: i32,
+    pub(crate) session: i64,
+    pub(crate) password: Bytes,
+    /// Whether it ends with the read-only flag. Older clients send none, and expect none.
+    pub(crate) has_flag: bool,
+}
+
+impl Handshake {
+    pub(crate) fn decode(frame: Bytes) -> Option<Handshake> {
+        let mut reader = Reader(frame);
+        let (_protocol, last_zxid, timeout_ms) = (reader.int()?, reader.long()?, reader.int()?);
+        let (session, password) = (reader.long()?, reader.bytes()?);
+        Some(Handshake { last_zxid, timeout_ms, session, password, has_flag: reader.boolean().is_some() })
+    }
+}
+
+/// What is needed to encode the response to a request.
+#[derive(Debug, Default)]
+pub(crate) struct Tag {
+    pub(crate) xid: i32,
+    pub(crate) opcode: i32,
+    /// The operations of a multi.
+    pub(crate) opcodes: Vec<i32>,
+    /// The body of the response, if it needs no state.
+    pub(crate) body: Vec<u8>,
+    /// The zxid of the response, if it is a fixed one.
+    pub(crate) zxid: Option<i64>,
+    /// Whether the connection is closed after the response.
+    pub(crate) is_last: bool,
+}
+
+/// A request.
+pub(crate) struct Decoded {
+    pub(crate) tag: Tag,
+    pub(crate) request: Request,
+    /// About the memory that it takes.
+    pub(crate) bytes: usize,
+}
+
+/// Decodes a frame; none if it lacks even a header. Authentication takes effect at once.
+pub(crate) fn decode(frame: &Bytes, auth: &mut Auth) -> Option<Decoded> {
+    let mut reader = Reader(frame.clone());
+    let tag = Tag { xid: reader.int()?, opcode: reader.int()?, ..Tag::default() };
+    let mut decoder = Decoder {
+        reader,
+        auth,
+        tag,
+        elements: 0,
+        acl_bytes: 0,
+        max_acl_bytes: frame.len() + MAX_EXPANSION_BYTES,
+    };
+    let request = decoder.request().unwrap_or(Request::Read(Read::Reply(Err(Code::MarshallingError))));
+    let bytes = frame.len() + decoder.tag.body.len() + decoder.acl_bytes + decoder.elements * ELEMENT_BYTES;
+    Some(Decoded { tag: decoder.tag, request, bytes })
+}
+
+struct Decoder<'a> {
+    reader: Reader,
+    auth: &'a mut Auth,
+    tag: Tag,
+    elements: usize,
+    acl_bytes: usize,
+    max_acl_bytes: usize,
+}
+
+impl Decoder<'_> {
+    fn request(&mut self) -> Option<Request> {
+        Some(Request::Write(match self.tag.opcode {
+            opcode::CREATE | opcode::CREATE2 | opcode::CREATE_CONTAINER | opcode::CREATE_TTL => {
+                Write::One(self.create(self.tag.opcode, false)?.1)
+            }
+            opcode::DELETE | opcode::SET_DATA | opcode::SET_ACL => Write::One(self.op(self.tag.opcode)?),
+            opcode::MULTI => Write::Multi(self.multi(|this, opcode| match opcode {
+                opcode::CREATE | opcode::CREATE2 | opcode::CREATE_CONTAINER | opcode::CREATE_TTL => {
+                    this.create(opcode, true)
+                }
+                opcode::DELETE | opcode::SET_DATA | opcode::CHECK => Some((opcode, this.op(opcode)?)),
+                _ => None,
+            })?),
+            opcode::CLOSE_SESSION => Write::Close,
+            opcode::IMPORT => {
+                let step = ImportStep::decode(&self.reader.bytes()?)?;
+                self.elements += if let ImportStep::Nodes(records) = &step { records.len() } else { 0 };
+                Write::Import(step)
+            }
+            _ => return self.read().map(Request::Read),
+        }))
+    }
+
+    /// The operations of a multi, each behind a header: its opcode, whether the list has ended, and an unused error.
+    fn multi<T>(&mut self, one: impl Fn(&mut Self, i32) -> Option<(i32, T)>) -> Option<Vec<T>> {
+        let mut ops = Vec::new();
+        while let (opcode, false, _) = (self.reader.int()?, self.reader.boolean()?, self.reader.int()?) {
+            let (result_opcode, op) = one(self, opcode)?;
+            self.tag.opcodes.push(result_opcode);
+            self.elements += 1;
+            ops.push(op);
+            if ops.len() > MAX_MULTI_OPS {
+                return None;
+            }
+        }
+        Some(ops)
+    }
+
+    /// A create, and the opcode of its result in a multi.
+    fn create(&mut self, opcode: i32, is_in_multi: bool) -> Option<(i32, Op)> {
+        const CONTAINER: i32 = 4;
+        let (path, data, acl, flags) =
+            (self.reader.bytes()?, self.reader.nullable()?, self.acl()?, self.reader.int()?);
+        let ttl_ms = if opcode == opcode::CREATE_TTL { self.reader.long()? } else { -1 };
+        // Outside a multi only the opcode makes a container, and within one only the flags do.
+        let is_container = if is_in_multi { flags == CONTAINER } else { opcode == opcode::CREATE_CONTAINER };
+        let kind = match flags {
+            5 | 6 => Some(Kind::Ttl(ttl_ms)).filter(|_| (1..=MAX_TTL_MS).contains(&ttl_ms)),
+            0..=CONTAINER if opcode == opcode::CREATE_TTL => None,
+            0..=CONTAINER if is_container => Some(Kind::Container),
+            0 | 2 | CONTAINER => Some(Kind::Persistent),
+            1 | 3 => Some(Kind::Ephemeral(0)),
+            _ if is_in_multi => return None,
+            _ => None,
+        };
+        let op = match (kind.filter(|_| parent_path(&path).is_some() && !path.contains(&0)), acl) {
+            (None, _) => Op::Fail(Code::BadArguments),
+            (Some(_), Err(code)) => Op::Fail(code),
+            (Some(kind), Ok(acl)) => {
+                Op::Create { path, data, acl, kind, is_sequential: [2, 3, 6].contains(&flags) }
+            }
+        };
+        Some((if opcode == opcode::CREATE && !is_container { opcode::CREATE } else { opcode::CREATE2 }, op))
+    }
+
+    fn op(&mut self, opcode: i32) -> Option<Op> {
+        let path = self.reader.bytes()?;
+        Some(match opcode {
+            opcode::DELETE => Op::Delete { path, version: self.reader.int()? },
+            opcode::SET_DATA => {
+                Op::SetData { path, data: self.reader.nullable()?, version: self.reader.int()? }
+            }
+            opcode::SET_ACL => match (self.acl()?, self.reader.int()?) {
+                _ if !is_valid_path(&path) => Op::Fail(Code::BadArguments),
+                (Ok(acl), version) => Op::SetAcl { path, acl, version },
+                (Err(code), _) => Op::Fail(code),
+            },
+            _ => Op::Check { path, version: self.reader.int()? },
+        })
+    }
+
+    fn acl(&mut self) -> Option<Result<Acl, Code>> {
+        let entries = self.reader.acl()?;
+        let acl = (self.acl_bytes <= self.max_acl_bytes).then(|| self.auth.resolve(&entries)).flatten();
+        self.acl_bytes += acl.iter().flat_map(Acl::entries).map(|entry| entry.id.len()).sum::<usize>();
+        Some(acl.ok_or(Code::InvalidAcl))
+    }
+
+    fn read(&mut self) -> Option<Read> {
+        let Decoder { reader, tag, .. } = self;
+        Some(match tag.opcode {
+            opcode::EXISTS => Read::Exists { path: reader.bytes()?, watch: reader.boolean()? },
+            opcode::GET_DATA => Read::GetData { path: reader.bytes()?, watch: reader.boolean()? },
+            opcode::GET_CHILDREN | opcode::GET_CHILDREN2 => {
+                Read::GetChildren { path: reader.bytes()?, watch: reader.boolean()? }
+            }
+            opcode::GET_ACL => Read::GetAcl { path: reader.bytes()? },
+            opcode::GET_ALL_CHILDREN_NUMBER => Read::GetAllChildrenNumber { path: reader.bytes()? },
+            opcode::GET_EPHEMERALS => Read::GetEphemerals {
+                prefix: Some(reader.bytes()?).filter(|it| !it.trim_ascii().is_empty()).unwrap_or_default(),
+            },
+            // As in ZooKeeper, these set no watches.
+            opcode::MULTI_READ => Read::Multi(self.multi(|this, opcode| {
+                match (opcode, this.reader.bytes()?, this.reader.boolean()?) {
+                    (opcode::GET_DATA, path, _) => Some((opcode, Read::GetData { path, watch: false })),
+                    (opcode::GET_CHILDREN, path, _) => {
+                        Some((opcode, Read::GetChildren { path, watch: false }))
+                    }
+                    _ => None,
+                }
+            })?),
+            opcode::SYNC => {
+                put_bytes(&reader.bytes()?, &mut tag.body);
+                Read::Sync
+            }
+            opcode::ADD_WATCH => {
+                // Java's client disconnects if the response has no error code of its own.
+                tag.body.put_i32(0);
+                let kinds = [WatchKinds::PERSISTENT, WatchKinds::RECURSIVE];
+                Read::AddWatch { path: reader.bytes()?, kind: *kinds.get(reader.int()? as usize)? }
+            }
+            opcode::CHECK_WATCHES | opcode::REMOVE_WATCHES => {
+                let kinds = [
+                    WatchKinds::CHILD,
+                    WatchKinds::DATA,
+                    WatchKinds::ANY,
+                    WatchKinds::PERSISTENT,
+                    WatchKinds::RECURSIVE,
+                ];
+                let (path, kinds) = (reader.bytes()?, *kinds.get((reader.int()? as usize).checked_sub(1)?)?);
+                Read::CheckWatches { path, kinds, removes: tag.opcode == opcode::REMOVE_WATCHES }
+            }
+            opcode::SET_WATCHES | opcode::SET_WATCHES2 => {
+                let mut it = SetWatches { zxid: reader.long()?, ..SetWatches::default() };
+                let lists =
+                    [&mut it.data, &mut it.exist, &mut it.child, &mut it.persistent, &mut it.recursive];
+                for list in lists.into_iter().take(if tag.opcode == opcode::SET_WATCHES { 3 } else { 5 }) {
+                    *list = reader.list(Reader::bytes)?;
+                    self.elements += list.len();
+                }
+                Read::SetWatches(Box::new(it))
+            }
+            _ => Read::Reply(self.stateless()?),
+        })
+    }
+
+    fn stateless(&mut self) -> Option<Result<(), Code>> {
+        let Decoder { reader, auth, tag, .. } = self;
+        let result = match tag.opcode {
+            opcode::PING => {
+                tag.xid = -2;
+                Ok(())
+            }
+            opcode::AUTH => {
+                let (_type, scheme, credentials) = (reader.int()?, reader.bytes()?, reader.bytes()?);
+                tag.zxid = Some(0);
+                auth.add(&scheme, &credentials)
+            }
+            opcode::SASL => {
+                tag.zxid = Some(0);
+                auth.step_sasl(&reader.bytes()?).map(|token| put_bytes(&token, &mut tag.body))
+            }
+            opcode::WHO_AM_I => {
+                put_list(auth.users(), &mut tag.body, |(scheme, user), out| {
+                    put_bytes(scheme.as_bytes(), out);
+                    put_bytes(user, out);
+                });
+                Ok(())
+            }
+            opcode::RECONFIG => return Some(Err(Code::ReconfigDisabled)),
+            _ => {
+                tag.zxid = Some(-1);
+                Err(Code::Unimplemented)
+            }
+        };
+        tag.is_last = result.is_err();
+        Some(result)
+    }
+}
