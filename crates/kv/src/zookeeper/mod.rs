@@ -20,3 +20,6 @@ mod watches;
 pub use processor::{Processor, Usage};
 pub use request::{Output, Read, Request, Response, SetWatches};
 pub use watches::WatchKinds;
+
+#[cfg(test)]
+mod tests;

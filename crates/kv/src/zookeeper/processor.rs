@@ -17,9 +17,11 @@ use super::watches::Watches;
 const MAX_BATCH_BYTES: usize = 256 << 10;
 /// With this much output that the caller has not taken, a connection's requests wait.
 const MAX_OUTPUT_BYTES: usize = 1 << 20;
-/// Events cannot wait. When all connections together have this many bytes of them, one with more than [`MIN_EVENT_BYTES`] is closed.
-const MAX_EVENT_BYTES: usize = 128 << 20;
-const MIN_EVENT_BYTES: usize = 256 << 10;
+/// Events cannot wait. When those of all connections cost this much, a connection with more than an equal share of it is closed. That
+/// limits their memory to twice as much, and the time of one [`Processor::advance`] to a fraction of a second.
+const MAX_EVENT_BYTES: usize = 32 << 20;
+/// How many watches are removed at a time: about a millisecond of work.
+const RELEASED_WATCHES: usize = 1 << 10;
 
 #[derive(Debug, Clone)]
 struct Pending<T> {
@@ -51,9 +53,19 @@ struct Connection<T> {
     renewed_at: Time,
     output: Vec<Output<T>>,
     output_bytes: usize,
-    /// The part of that for events.
+    /// What the output keeps alive at most, and what the output that was taken last does.
+    pinned: [Pinned; 2],
+    /// The cost of the events since the output was last taken.
     event_bytes: usize,
     is_closed: bool,
+}
+
+/// Responses refer to znodes, or to a whole tree, until they are encoded.
+#[derive(Debug, Clone, Copy, Default)]
+struct Pinned {
+    bytes: u64,
+    /// [`Tree::replaced_bytes`] before the first of them.
+    since: u64,
 }
 
 /// What a connection holds.
@@ -120,6 +132,12 @@ impl<T> Processor<T> {
         })
     }
 
+    /// At most how much memory only the unsent responses of a connection keep alive, counting those that were taken last.
+    pub fn pinned_bytes(&self, id: u64) -> u64 {
+        let pinned = self.connections.get(&id).into_iter().flat_map(|connection| connection.pinned);
+        pinned.map(|it| it.bytes.min(self.tree.replaced_bytes().saturating_sub(it.since))).sum()
+    }
+
     // ---- From clients -------------------------------------------------------------------------------
 
     /// Adds a connection, and returns the command to propose for its handshake. That goes through the log also for an existing
@@ -134,6 +152,7 @@ impl<T> Processor<T> {
             renewed_at: now,
             output: Vec::new(),
             output_bytes: 0,
+            pinned: Default::default(),
             event_bytes: 0,
             is_closed: false,
         };
@@ -203,6 +222,7 @@ impl<T> Processor<T> {
         let Some(connection) = self.connections.get_mut(&id) else { return Vec::new() };
         self.event_bytes -= std::mem::take(&mut connection.event_bytes);
         connection.output_bytes = 0;
+        connection.pinned = [Pinned { bytes: 0, since: self.tree.replaced_bytes() }, connection.pinned[0]];
         std::mem::take(&mut connection.output)
     }
 
@@ -213,13 +233,20 @@ impl<T> Processor<T> {
         if let Some(session) = connection.session {
             self.by_session.remove(&session.id);
         }
-        self.watches.remove_all(id);
+        self.release_watches(id);
         self.ready.insert(id);
+    }
+
+    /// Removes some watches of a closed connection, and returns whether that was all. Removing a million at once would hold up the
+    /// other connections for half a second.
+    pub fn release_watches(&mut self, id: u64) -> bool {
+        self.watches.remove_some(id, RELEASED_WATCHES)
     }
 
     /// Forgets a connection.
     pub fn remove(&mut self, id: u64) {
         self.close(id);
+        self.watches.remove_some(id, usize::MAX);
         self.take_output(id);
         self.connections.remove(&id);
         self.ready.remove(&id);
@@ -313,19 +340,27 @@ impl<T> Processor<T> {
 
     fn trigger(&mut self, Change { zxid, event, node }: &Change) {
         let mut path = None;
-        for id in self.watches.trigger(node.path(), *event) {
+        let share_bytes = MAX_EVENT_BYTES / self.connections.len().max(1);
+        for watches in self.watches.trigger(node.path(), *event).chunk_by(u64::eq) {
+            let id = watches[0];
             let connection = self.connections.get_mut(&id).expect("a watch has a connection");
-            // As in ZooKeeper, a one-shot watch is used up even so.
-            if !node.permits(&connection.identities, perms::READ) {
+            if connection.is_closed {
+                self.release_watches(id);
                 continue;
             }
-            if self.event_bytes > MAX_EVENT_BYTES && connection.event_bytes > MIN_EVENT_BYTES {
+            if self.event_bytes > MAX_EVENT_BYTES && connection.event_bytes > share_bytes {
                 self.take_output(id);
                 self.close(id);
                 continue;
             }
             let path = path.get_or_insert_with(|| Bytes::copy_from_slice(node.path())).clone();
-            let bytes = connection.send(Output::Event { zxid: *zxid, event: *event, path });
+            let output = Output::Event { zxid: *zxid, event: *event, path };
+            // Each watch takes time, and so does the ACL, also if it denies the event.
+            let bytes = output.cost_bytes() + (watches.len() - 1) * QUEUED_BYTES + node.acl_bytes();
+            // As in ZooKeeper, a one-shot watch is used up even so.
+            if node.permits(&connection.identities, perms::READ) {
+                connection.send(output);
+            }
             connection.event_bytes += bytes;
             self.event_bytes += bytes;
             self.ready.insert(id);
@@ -334,11 +369,10 @@ impl<T> Processor<T> {
 }
 
 impl<T> Connection<T> {
-    fn send(&mut self, output: Output<T>) -> usize {
-        let bytes = output.cost_bytes();
-        self.output_bytes += bytes;
+    fn send(&mut self, output: Output<T>) {
+        self.output_bytes += output.cost_bytes();
+        self.pinned[0].bytes += output.pinned_bytes();
         self.output.push(output);
-        bytes
     }
 
     fn pop(&mut self) -> Pending<T> {
@@ -358,9 +392,18 @@ impl<T> Connection<T> {
         // The tag may hold the body of the response.
         self.output_bytes += bytes;
         let session = self.session.map_or(0, |session| session.id);
-        let mut reading =
-            Reading { tree, watches, connection: id, session, identities: &identities, missed: Vec::new() };
+        let mut reading = Reading {
+            tree,
+            watches,
+            connection: id,
+            session,
+            identities: &identities,
+            acl_bytes: 0,
+            is_readable: BTreeMap::new(),
+            missed: Vec::new(),
+        };
         let result = reading.serve(read);
+        self.output_bytes += reading.acl_bytes;
         for (event, path) in reading.missed {
             self.send(Output::Event { zxid: -1, event, path });
         }

@@ -1,9 +1,10 @@
 //! Serves a read from one tree, and sets its watches.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tenure_store::znodes::{Code, EventType, Identity, Node, Tree, perms};
+use tenure_store::znodes::{Code, EventType, Identity, MAX_CHECKED_ACL_BYTES, Node, Tree, perms};
 
 use super::request::{Read, Response, SetWatches};
 use super::watches::{WatchKinds, Watches};
@@ -15,6 +16,10 @@ pub(super) struct Reading<'a> {
     pub(super) connection: u64,
     pub(super) session: i64,
     pub(super) identities: &'a [Identity],
+    /// The size of the ACLs that were checked.
+    pub(super) acl_bytes: usize,
+    /// The verdicts on the paths of missed events.
+    pub(super) is_readable: BTreeMap<Bytes, bool>,
     /// The events that the client has missed while it had no connection.
     pub(super) missed: Vec<(EventType, Bytes)>,
 }
@@ -24,7 +29,7 @@ impl Reading<'_> {
         Ok(match read {
             Read::Exists { path, watch } => {
                 let node = self.readable(&path, perms::READ);
-                self.watch_if(watch && node != Err(Code::NoAuth), &path, WatchKinds::DATA);
+                self.watch_if(watch && !matches!(node, Err(Code::NoAuth)), &path, WatchKinds::DATA);
                 Response::Node(node?)
             }
             Read::GetData { path, watch } => {
@@ -68,8 +73,12 @@ impl Reading<'_> {
         })
     }
 
-    fn readable(&self, path: &[u8], wanted: i32) -> Result<Node, Code> {
+    fn readable(&mut self, path: &[u8], wanted: i32) -> Result<Node, Code> {
         let node = self.tree.get(path).ok_or(Code::NoNode)?;
+        self.acl_bytes += node.acl_bytes();
+        if self.acl_bytes > MAX_CHECKED_ACL_BYTES {
+            return Err(Code::MarshallingError);
+        }
         if node.permits(self.identities, wanted) { Ok(node.clone()) } else { Err(Code::NoAuth) }
     }
 
@@ -110,8 +119,14 @@ impl Reading<'_> {
     fn resume(&mut self, missed: Option<EventType>, path: Bytes, kind: WatchKinds) {
         match missed {
             None => self.watches.add(self.connection, &path, kind),
-            Some(_) if self.readable(&path, perms::READ) == Err(Code::NoAuth) => {}
-            Some(event) => self.missed.push((event, path)),
+            Some(event) => {
+                // An event must not be lost to the limit on checked ACLs. Instead, none is checked twice.
+                let is_readable =
+                    || self.tree.get(&path).is_none_or(|node| node.permits(self.identities, perms::READ));
+                if *self.is_readable.entry(path.clone()).or_insert_with(is_readable) {
+                    self.missed.push((event, path));
+                }
+            }
         }
     }
 }

@@ -73,13 +73,20 @@ impl Watches {
         self.set(connection, path, self.kinds(connection, path) & !kinds.0);
     }
 
-    pub(super) fn remove_all(&mut self, connection: u64) {
-        for path in self.by_connection.remove(&connection).unwrap_or_default().paths {
+    /// Removes up to `count` watched paths of a connection, and returns whether that was all.
+    pub(super) fn remove_some(&mut self, connection: u64, count: usize) -> bool {
+        for _ in 0..count {
+            let Some(path) = self.by_connection.get(&connection).and_then(|own| own.paths.first()).cloned()
+            else {
+                self.by_connection.remove(&connection);
+                return true;
+            };
             self.set(connection, &path, 0);
         }
+        false
     }
 
-    /// The connections that get an event for a change, each once. Their one-shot watches are used up.
+    /// The connections that get an event for a change, ascending, once for each watched path. Their one-shot watches are used up.
     pub(super) fn trigger(&mut self, path: &[u8], event: EventType) -> Vec<u64> {
         let (mut connections, triggered) = (Vec::new(), WatchKinds::triggered_by(event));
         for (connection, kinds) in self.by_path.get(path).cloned().unwrap_or_default().into_iter().rev() {
@@ -99,7 +106,6 @@ impl Watches {
             below = ancestor;
         }
         connections.sort_unstable();
-        connections.dedup();
         connections
     }
 

@@ -20,7 +20,7 @@ impl TreeUpdate {
     }
 }
 
-/// The event loop's end. The channel is unbounded: the reader does less for an entry than the event loop, and never waits for a client.
+/// The event loop's end. The channel is unbounded: the reader never waits for a client, and disconnects watchers before it falls far behind.
 pub(crate) struct TreeFeed {
     updates: mpsc::UnboundedSender<TreeUpdate>,
     notices: Vec<Notice>,

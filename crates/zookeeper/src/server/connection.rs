@@ -36,6 +36,11 @@ const MAX_QUEUED_BYTES: usize = 1 << 20;
 const MAX_INLINE_BYTES: usize = 128 << 10;
 /// The memory of a result that waits to be encoded.
 const OUTPUT_BYTES: usize = 256;
+/// A connection whose output waits for this long is charged for the old versions of znodes that it refers to. Others may refer to the
+/// same ones, so an earlier charge would close clients that keep up.
+const STALL: Duration = Duration::from_secs(1);
+/// After this much work, other tasks get their turn.
+const TIME_SLICE: Duration = Duration::from_millis(1);
 /// How long the last frames of a closed connection may take.
 const LINGER: Duration = Duration::from_secs(2);
 /// The wait after admission control has refused a proposal.
@@ -55,7 +60,11 @@ pub(super) async fn serve(server: Arc<Server>, accepted: Accepted) {
             let auth = Auth::new(server.options.clone(), address, subject);
             let mut connection =
                 Connection::new(server, remote, auth, Reservation::new(client.clone()), input);
-            let mut run = std::pin::pin!(connection.run(&handshake, &mut stream));
+            let mut run = std::pin::pin!(async {
+                let result = connection.run(&handshake, &mut stream).await;
+                connection.close().await;
+                result
+            });
             poll_fn(|context| client.serve(|| run.as_mut().poll(context))).await
         }
         Ok(result) => result.map(drop),
@@ -124,6 +133,8 @@ struct Connection {
     /// Decoding has paused at [`MAX_QUEUED_BYTES`]: a request may take far more memory than its frame.
     is_paused: bool,
     outputs: VecDeque<Output<(Tag, Time)>>,
+    /// When those were taken from the processor.
+    taken_at: Instant,
     /// Encoded frames, and how much of them is sent.
     out: Vec<u8>,
     sent_bytes: usize,
@@ -158,6 +169,7 @@ impl Connection {
             max_request_bytes,
             input,
             outputs,
+            taken_at: Instant::now(),
             out,
             sent_bytes: 0,
             proposal: None,
@@ -168,8 +180,15 @@ impl Connection {
         self.connect(handshake)?;
         let (mut reader, mut writer) = tokio::io::split(stream);
         loop {
+            let started = Instant::now();
             let usage = self.exchange();
             self.encode(handshake.has_flag).await?;
+            if started.elapsed() > TIME_SLICE {
+                tokio::task::yield_now().await;
+            }
+            let is_stalled = started > self.taken_at + STALL;
+            let pinned_bytes =
+                if is_stalled { self.server.lock().processor.pinned_bytes(self.id) as usize } else { 0 };
             let is_idle = self.out.is_empty();
             if is_idle
                 && self.stage != Stage::Open
@@ -190,7 +209,7 @@ impl Connection {
             let buffers_bytes =
                 self.input.capacity() + self.out.capacity() + self.outputs.len() * OUTPUT_BYTES;
             self.memory
-                .set(buffers_bytes + usage.request_bytes + usage.watch_bytes)
+                .set(buffers_bytes + usage.request_bytes + usage.watch_bytes + pinned_bytes)
                 .map_err(io::Error::other)?;
             let deadline = if let Stage::Closed(deadline) = self.stage { Some(deadline) } else { None };
             let Connection { proposal, out, sent_bytes, input, peer, .. } = self;
@@ -210,10 +229,19 @@ impl Connection {
                     }
                 }
                 () = peer.ready.notified() => {}
+                () = async { sleep(STALL).await }, if !is_idle => {}
                 () = async { sleep_until(deadline.expect("there is one")).await }, if deadline.is_some() => {
                     return Err(io::ErrorKind::TimedOut.into());
                 }
             }
+        }
+    }
+
+    /// Removes the connection's watches, a few at a time. Their memory stays reserved until then.
+    async fn close(&mut self) {
+        self.server.lock().processor.close(self.id);
+        while !self.server.lock().processor.release_watches(self.id) {
+            tokio::task::yield_now().await;
         }
     }
 
@@ -306,7 +334,7 @@ impl Connection {
         }
         let command = state.processor.poll(id, now, time_ms());
         if self.outputs.is_empty() && self.out.is_empty() {
-            self.outputs = state.processor.take_output(id).into();
+            (self.outputs, self.taken_at) = (state.processor.take_output(id).into(), Instant::now());
             for output in &self.outputs {
                 if let Output::Response { tag: (_, arrived), .. } = output {
                     state.latency.record(now.since_us(*arrived));

@@ -102,14 +102,21 @@ impl Server {
             }
         };
         let follow = async {
-            while let Some(update) = updates.recv().await {
-                let mut state = self.lock();
-                // Freed without the lock.
-                let before = state.processor.tree().clone();
-                state.processor.advance(update.outcomes(), update.tree.clone());
-                state.wake();
-                drop(state);
-                drop(before);
+            let mut batch = Vec::new();
+            // All at once: if the watchers cost more than this task can do, their limit closes them, and it catches up.
+            while updates.recv_many(&mut batch, usize::MAX).await > 0 {
+                {
+                    let mut state = self.lock();
+                    let tree = batch.last().expect("there is one").tree.clone();
+                    // Freed without the lock.
+                    let before = state.processor.tree().clone();
+                    state.processor.advance(batch.iter().flat_map(TreeUpdate::outcomes), tree);
+                    state.wake();
+                    drop(state);
+                    drop(before);
+                }
+                batch.clear();
+                tokio::task::yield_now().await;
             }
         };
         tokio::select! {

@@ -106,7 +106,7 @@ fn put_body(opcode: i32, response: &Response, out: &mut Vec<u8>) {
             put_stat(&node.stat(), out);
         }
         Response::Children(tree, node) => {
-            put_names(tree.children(node).map(Node::name), out);
+            put_names(tree.children(node), out);
             if opcode == opcode::GET_CHILDREN2 {
                 put_stat(&node.stat(), out);
             }

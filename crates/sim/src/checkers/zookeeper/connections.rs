@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use tenure_kv::KvReplica;
 use tenure_kv::zookeeper::{Output, Read, Request, Response};
 use tenure_store::Command;
-use tenure_store::znodes::{Batch, Code, EventType, Node, Op, Refusal, Session, TreeCommand, Write};
+use tenure_store::znodes::{Batch, Code, EventType, Op, Refusal, Session, TreeCommand, Write};
 
 use super::model::{Model, Results, Znodes, grace_us, parent_of, text};
 use super::watches::Watches;
@@ -274,8 +274,9 @@ fn is_result_of(read: &Read, result: &Result<Response, Code>, znodes: &Znodes) -
             (znode.stat, znode.data.as_deref()) == (node.stat(), node.data())
         }
         (Some(znode), Ok(Response::Children(tree, node))) => {
-            let children = znodes.keys().filter(|child| parent_of(child) == path).map(String::as_bytes);
-            znode.stat == node.stat() && children.eq(tree.children(node).map(Node::path))
+            let children = znodes.keys().filter(|child| parent_of(child) == path);
+            let names = children.filter_map(|child| child.rsplit('/').next()).map(str::as_bytes);
+            znode.stat == node.stat() && names.eq(tree.children(node))
         }
         _ => false,
     }

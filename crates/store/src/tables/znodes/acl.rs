@@ -1,5 +1,6 @@
 //! Access control lists. Each znode has its own; nothing is inherited.
 
+use core::cell::LazyCell;
 use core::net::IpAddr;
 
 use bytes::Bytes;
@@ -86,16 +87,10 @@ pub struct AclEntry<'a> {
 impl AclEntry<'_> {
     /// Everything, for everybody.
     pub const OPEN: AclEntry<'static> = AclEntry { perms: perms::ALL, scheme: Scheme::World, id: b"anyone" };
-
-    fn matches(&self, identity: &Identity) -> bool {
-        self.scheme == identity.scheme
-            && if self.scheme == Scheme::Ip {
-                is_in_network(&identity.id, self.id)
-            } else {
-                self.id == identity.id
-            }
-    }
 }
+
+/// How many bytes of ACLs the operations of one multi may check: some tens of milliseconds of work.
+pub const MAX_CHECKED_ACL_BYTES: usize = 2 << 20;
 
 /// An encoded list of entries. The default is [`AclEntry::OPEN`] alone, which most znodes have, and takes no memory.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -139,9 +134,15 @@ pub(super) fn entries(encoded: &[u8]) -> impl Iterator<Item = AclEntry<'_>> {
 
 /// Whether the list grants any of the `wanted` permissions to any of the identities.
 pub(super) fn permits(encoded: &[u8], identities: &[Identity], wanted: i32) -> bool {
+    let address =
+        LazyCell::new(|| Some(parse_network(&identities.iter().find(|it| it.scheme == Scheme::Ip)?.id)?.0));
     let grants = |entry: AclEntry<'_>| {
         entry.perms & wanted != 0
-            && (entry.scheme == Scheme::World || identities.iter().any(|it| entry.matches(it)))
+            && match entry.scheme {
+                Scheme::World => true,
+                Scheme::Ip => address.is_some_and(|address| is_in_network(address, entry.id)),
+                scheme => identities.iter().any(|it| it.scheme == scheme && it.id == entry.id),
+            }
     };
     entries(encoded).any(grants) || identities.iter().any(|identity| identity.scheme == Scheme::Super)
 }
@@ -156,12 +157,12 @@ pub fn parse_network(id: &[u8]) -> Option<(IpAddr, u32)> {
     (bits <= width).then_some((address, bits))
 }
 
-fn is_in_network(address: &[u8], network: &[u8]) -> bool {
-    match (parse_network(address), parse_network(network)) {
-        (Some((IpAddr::V4(one), _)), Some((IpAddr::V4(other), bits))) => {
+fn is_in_network(address: IpAddr, network: &[u8]) -> bool {
+    match (address, parse_network(network)) {
+        (IpAddr::V4(one), Some((IpAddr::V4(other), bits))) => {
             (one.to_bits() ^ other.to_bits()).leading_zeros() >= bits
         }
-        (Some((IpAddr::V6(one), _)), Some((IpAddr::V6(other), bits))) => {
+        (IpAddr::V6(one), Some((IpAddr::V6(other), bits))) => {
             (one.to_bits() ^ other.to_bits()).leading_zeros() >= bits
         }
         _ => false,

@@ -76,7 +76,7 @@ impl Tree {
                     return Err(Code::NoChildrenForEphemerals);
                 }
                 let fields = parent.fields();
-                self.put(parent.with(Fields {
+                self.put(&parent.with(Fields {
                     num_children: fields.num_children + 1,
                     changed: self.zxid,
                     ..fields
@@ -87,7 +87,7 @@ impl Tree {
         let due_us = due_us(meta, now_us, time_ms.saturating_sub(meta.mtime));
         // An ACL that the operator has set on a built-in znode stays.
         let own = self.get(path).map(Node::encoded_acl).filter(|own| !own.is_empty());
-        self.put(Node::new(
+        self.put(&Node::new(
             path,
             data.as_deref(),
             own.unwrap_or(&acl.0),
@@ -111,9 +111,9 @@ impl Tree {
     pub(super) fn undo_import(&mut self) {
         let before = std::mem::replace(self, Tree::without_root(self.zxid));
         self.term = before.term;
-        for new in &Tree::default().nodes {
-            let node = before.get(new.path()).unwrap_or(new);
-            self.put(node.with(Fields { num_children: new.fields().num_children, ..node.fields() }));
+        for new in Tree::default().nodes.top_down() {
+            let node = before.get(new.path()).unwrap_or(&new);
+            self.put(&node.with(Fields { num_children: new.fields().num_children, ..node.fields() }));
         }
     }
 
@@ -126,7 +126,7 @@ impl Tree {
         let timeout_ms = tree.sessions.values().map(|session| session.timeout_ms).max().unwrap_or(0);
         let mut header = Vec::new();
         put_numbers([tree.zxid, timeout_ms.into()], &mut header);
-        let records = tree.nodes.into_iter().map(|node| {
+        let records = tree.nodes.top_down().map(|node| {
             let mut out = Vec::new();
             put_record(node.path(), node.data(), node.encoded_acl(), &node.fields().meta, &mut out);
             out

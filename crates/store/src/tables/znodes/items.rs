@@ -11,7 +11,6 @@
 //! ```
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 
 use bytes::Bytes;
 
@@ -106,20 +105,12 @@ impl Tree {
         let since = if since >= self.deletions.complete_above { since } else { 0 };
         let Tree { zxid, term, importer, nodes, sessions, deletions, .. } = self.clone();
         let deletions = deletions.list.into_iter().filter(move |(zxid, _)| since > 0 && *zxid > since);
-        let mut last = None::<Node>;
-        // The owning iterator of the set would copy it.
-        let runs = std::iter::from_fn(move || {
-            let rest = last.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
-            let rest = nodes.range::<_, Node>((rest, Bound::Unbounded));
-            let run: Vec<Node> =
-                rest.filter(|node| since == 0 || node.fields().changed > since).take(256).cloned().collect();
-            last = Some(run.last()?.clone());
-            Some(run)
-        });
+        // The built-in znodes of a new tree have the zxid 0.
+        let changed = nodes.changed_after(if since == 0 { -1 } else { since });
         std::iter::once(Item::Header { since, zxid, term, importer })
             .chain(sessions.into_iter().map(|(_, session)| Item::Session(session)))
             .chain(deletions.map(|(zxid, path)| Item::Deletion(zxid, path)))
-            .chain(runs.flatten().take_while(move |_| since < zxid).map(Item::Node))
+            .chain(changed.take_while(move |_| since < zxid).map(Item::Node))
             .take(if self.is_used() { usize::MAX } else { 0 })
     }
 }
@@ -188,7 +179,7 @@ impl Table for Tree {
                     self.remember_deletion(zxid, &path);
                 }
             }
-            Item::Node(node) => self.put(node),
+            Item::Node(node) => self.put(&node),
         }
         Ok(())
     }
@@ -200,16 +191,18 @@ impl Table for Tree {
             }
             Item::Session(session) => self.session(session.id) == Some(&session),
             Item::Deletion(zxid, _) => zxid <= self.zxid,
-            Item::Node(node) => self.nodes.get(&node).is_some_and(|own| own.hash() == node.hash()),
+            Item::Node(node) => self.nodes.get(node.path()).is_some_and(|own| own.hash() == node.hash()),
         };
         require(is_the_same, "the tree is not as the state has it")
     }
 
     fn check_invariants(&self) {
         let mut rebuilt = Tree::without_root(self.zxid);
+        let nodes: Vec<Node> = self.nodes.top_down().collect();
+        assert_eq!(self.nodes.changed_after(-1).count(), nodes.len(), "every znode has a key");
         let mut children = BTreeMap::<&[u8], u32>::new();
         self.sessions.values().for_each(|session| rebuilt.put_session(*session));
-        for node in &self.nodes {
+        for node in &nodes {
             assert!(is_valid_path(node.path()) && node.fields().changed <= self.zxid, "{node:?} is possible");
             if let Kind::Ephemeral(owner) = node.kind() {
                 assert!(self.importer != 0 || self.session(owner).is_some(), "{node:?} has a session");
@@ -218,9 +211,9 @@ impl Table for Tree {
             if let Some(parent) = parent_path(node.path()).filter(|_| node.path() != b"/") {
                 *children.entry(parent).or_default() += 1;
             }
-            rebuilt.put(node.clone());
+            rebuilt.put(node);
         }
-        for node in &self.nodes {
+        for node in &nodes {
             assert_eq!(
                 children.remove(node.path()).unwrap_or(0),
                 node.fields().num_children,

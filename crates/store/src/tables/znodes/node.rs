@@ -15,7 +15,7 @@ use crate::hash::Hasher;
 pub const MAX_TTL_MS: i64 = (1 << 40) - 1;
 
 /// The memory of a znode besides its path, ACL and data.
-const OVERHEAD_BYTES: u64 = 200;
+const OVERHEAD_BYTES: u64 = 232;
 
 const CONTENT_DOMAIN: u64 = 20;
 
@@ -100,30 +100,58 @@ pub(super) struct Fields {
     pub(super) changed: i64,
 }
 
-/// The sort key and the ACL, with their hash and the length of the key.
-type Head = ThinArc<(u64, usize), u8>;
+/// The part of a znode that rarely changes: its [sort key](path::key) and its ACL, with their hash and the length of the key.
+/// Keys are ordered, and equal, by the sort key.
+#[derive(Clone)]
+pub(super) struct Key(ThinArc<(u64, usize), u8>);
+
+impl Key {
+    fn new(path: &[u8], acl: &[u8]) -> Key {
+        let hash = Hasher::new(CONTENT_DOMAIN).bytes(path).bytes(acl).finish();
+        let bytes = [&path::depth(path).to_be_bytes(), path, acl].concat();
+        Key(ThinArc::from_header_and_slice((hash, DEPTH_BYTES + path.len()), &bytes))
+    }
+
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.0.slice[..self.0.header.header.1]
+    }
+
+    pub(super) fn path(&self) -> &[u8] {
+        &self.bytes()[DEPTH_BYTES..]
+    }
+
+    /// The same key for an index. The branches of a B-tree keep keys that were removed, so it must not hold a large ACL.
+    pub(super) fn for_index(&self) -> Key {
+        const MAX_SHARED_ACL_BYTES: usize = 128;
+        if self.0.slice.len() - self.bytes().len() > MAX_SHARED_ACL_BYTES {
+            Key::new(self.path(), &[])
+        } else {
+            self.clone()
+        }
+    }
+}
+
 /// The data with its hash; none for null.
 type Data = Option<ThinArc<u64, u8>>;
-
-fn head(path: &[u8], acl: &[u8]) -> Head {
-    let hash = Hasher::new(CONTENT_DOMAIN).bytes(path).bytes(acl).finish();
-    let bytes = [&path::depth(path).to_be_bytes(), path, acl].concat();
-    ThinArc::from_header_and_slice((hash, DEPTH_BYTES + path.len()), &bytes)
-}
 
 fn hashed(data: Option<&[u8]>) -> Data {
     data.map(|data| ThinArc::from_header_and_slice(Hasher::new(CONTENT_DOMAIN).bytes(data).finish(), data))
 }
 
-/// A znode at one moment. A clone only costs a counter. Znodes are ordered, and equal, by their paths.
+/// A znode at one moment. A clone only costs a counter.
 ///
 /// Its versions share the parts that have not changed, so no write copies more than its request contains.
 #[derive(Clone)]
-pub struct Node(Arc<(Fields, Head, Data)>);
+pub struct Node(Arc<(Fields, Key, Data)>);
 
 impl Node {
+    #[cfg(test)]
+    pub(super) fn is_unique(&self) -> bool {
+        self.0.is_unique()
+    }
+
     pub(super) fn new(path: &[u8], data: Option<&[u8]>, acl: &[u8], fields: Fields) -> Node {
-        Node(Arc::new((fields, head(path, acl), hashed(data))))
+        Node(Arc::new((fields, Key::new(path, acl), hashed(data))))
     }
 
     /// The same path, data and ACL with other fields.
@@ -136,29 +164,24 @@ impl Node {
     }
 
     pub(super) fn with_acl(&self, acl: &[u8], fields: Fields) -> Node {
-        Node(Arc::new((fields, head(self.path(), acl), self.0.2.clone())))
+        Node(Arc::new((fields, Key::new(self.path(), acl), self.0.2.clone())))
     }
 
     pub(super) fn fields(&self) -> Fields {
         self.0.0
     }
 
-    pub(super) fn key(&self) -> &[u8] {
-        &self.0.1.slice[..self.0.1.header.header.1]
+    pub(super) fn key(&self) -> &Key {
+        &self.0.1
     }
 
     pub(super) fn encoded_acl(&self) -> &[u8] {
-        &self.0.1.slice[self.0.1.header.header.1..]
+        &self.key().0.slice[self.key().bytes().len()..]
     }
 
     /// Its path.
     pub fn path(&self) -> &[u8] {
-        &self.key()[DEPTH_BYTES..]
-    }
-
-    /// The last name in its path.
-    pub fn name(&self) -> &[u8] {
-        self.path().rsplit(|&byte| byte == b'/').next().unwrap_or_default()
+        self.key().path()
     }
 
     /// Its data; none for null.
@@ -169,6 +192,11 @@ impl Node {
     /// Its ACL.
     pub fn acl(&self) -> impl Iterator<Item = AclEntry<'_>> {
         acl::entries(self.encoded_acl())
+    }
+
+    /// The size of its ACL, to which the time of [`Node::permits`] is proportional.
+    pub fn acl_bytes(&self) -> usize {
+        self.encoded_acl().len()
     }
 
     /// Whether a client with these identities has any of the `wanted` [permissions](super::perms).
@@ -205,7 +233,8 @@ impl Node {
     pub fn size_bytes(&self) -> u64 {
         // The index of a session's znodes has the path again.
         let index_bytes = if let Kind::Ephemeral(_) = self.kind() { 64 + self.path().len() } else { 0 };
-        OVERHEAD_BYTES + (self.0.1.slice.len() + self.data().unwrap_or_default().len() + index_bytes) as u64
+        OVERHEAD_BYTES
+            + (self.key().0.slice.len() + self.data().unwrap_or_default().len() + index_bytes) as u64
     }
 
     /// When the leader deletes it, if it does.
@@ -223,7 +252,7 @@ impl Node {
         let words =
             [argument, czxid, mzxid, pzxid, ctime, mtime, due_us as i64, changed].into_iter().chain(small);
         words
-            .fold(Hasher::new(self.0.1.header.header.0).word(data_hash), |hasher, word| {
+            .fold(Hasher::new(self.key().0.header.header.0).word(data_hash), |hasher, word| {
                 hasher.word(word as u64)
             })
             .finish()
@@ -241,31 +270,31 @@ impl Kind {
     }
 }
 
-impl Borrow<[u8]> for Node {
+impl Borrow<[u8]> for Key {
     fn borrow(&self) -> &[u8] {
-        self.key()
+        self.bytes()
     }
 }
 
-impl Ord for Node {
-    fn cmp(&self, other: &Node) -> Ordering {
-        self.key().cmp(other.key())
+impl Ord for Key {
+    fn cmp(&self, other: &Key) -> Ordering {
+        self.bytes().cmp(other.bytes())
     }
 }
 
-impl PartialOrd for Node {
-    fn partial_cmp(&self, other: &Node) -> Option<Ordering> {
+impl PartialOrd for Key {
+    fn partial_cmp(&self, other: &Key) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl PartialEq for Node {
-    fn eq(&self, other: &Node) -> bool {
-        self.key() == other.key()
+impl PartialEq for Key {
+    fn eq(&self, other: &Key) -> bool {
+        self.bytes() == other.bytes()
     }
 }
 
-impl Eq for Node {}
+impl Eq for Key {}
 
 impl fmt::Debug for Node {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

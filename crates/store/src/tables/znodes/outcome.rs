@@ -27,7 +27,7 @@ codes! {
     SystemError = -1,
     /// An earlier operation of the multi has failed.
     RuntimeInconsistency = -2,
-    /// The request is malformed.
+    /// The request is malformed, or too large.
     MarshallingError = -5,
     /// The operation is not supported.
     Unimplemented = -6,

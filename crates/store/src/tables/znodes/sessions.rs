@@ -32,6 +32,7 @@ impl Tree {
             identities: &[],
             max_bytes: applying.space_bytes.map(|bytes| bytes.saturating_add(self.size_bytes())),
             is_corrupt,
+            acl_bytes: 0,
             effects: Vec::new(),
             tree: self,
         };
@@ -120,6 +121,7 @@ impl Execution<'_> {
         self.tree.put_session(session.renewed(self.now_us));
         for write in &batch.writes {
             self.tree.zxid += i64::from(!matches!(write, Write::Barrier));
+            self.acl_bytes = 0;
             let result = match write {
                 Write::Barrier => {
                     self.effects.extend(is_awaited.then(|| Effect::Barrier(Arc::new(self.tree.clone()))));
@@ -156,7 +158,8 @@ impl Execution<'_> {
         for _ in 0..MAX_EXPIRED {
             // During an import, the children may still be to come.
             let is_due = |(due_us, _): &&(u64, _)| *due_us <= self.now_us && self.tree.importer == 0;
-            let Some((_, node)) = self.tree.due.get_min().filter(is_due).cloned() else { break };
+            let Some((_, key)) = self.tree.due.get_min().filter(is_due) else { break };
+            let node = self.tree.get(key.path()).expect("a znode that is due exists").clone();
             self.tree.zxid += 1;
             self.delete(node);
         }

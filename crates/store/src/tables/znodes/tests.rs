@@ -49,6 +49,9 @@ impl Client {
         };
         let result = |effect| match effect {
             Effect::Done { result: WriteResult::One(result), .. } => Some(result.map(drop)),
+            Effect::Done { result: WriteResult::Multi(result), .. } => {
+                Some(result.map(drop).map_err(|(_, code)| code))
+            }
             _ => None,
         };
         apply(&mut self.store, TreeCommand::Batch(batch)).into_iter().find_map(result).expect("a result")
@@ -68,8 +71,7 @@ impl Client {
         self.store.set_time(seconds * 1_000_000);
         apply(&mut self.store, TreeCommand::Expire);
         let tree = self.store.tree();
-        let names =
-            tree.children(tree.get(b"/").expect("the root")).map(Node::name).filter(|name| name.len() == 1);
+        let names = tree.children(tree.get(b"/").expect("the root")).filter(|name| name.len() == 1);
         String::from_utf8(names.collect::<Vec<_>>().concat()).expect("text")
     }
 }
@@ -207,4 +209,30 @@ fn a_write_copies_only_what_it_changes() {
     assert_eq!(client.write(Write::One(Op::SetData { path: "/a".into(), data: None, version: -1 })), Ok(()));
     assert_eq!(first.data().map(<[u8]>::as_ptr), second.data().map(<[u8]>::as_ptr));
     assert_eq!(second.path().as_ptr(), node(&client).path().as_ptr());
+}
+
+#[test]
+fn no_index_keeps_a_deleted_znode_alive() {
+    let mut client = Client::new();
+    let paths: Vec<_> = (100..200).map(|number| format!("/{number}")).collect();
+    for path in &paths {
+        client.create(path, Kind::Ttl(10_000)).expect("it is new");
+    }
+    for path in &paths {
+        let node = client.store.tree().get(path.as_bytes()).expect("it exists").clone();
+        client.delete(path);
+        assert!(node.is_unique(), "{path}");
+    }
+}
+
+#[test]
+fn a_multi_checks_a_limited_amount_of_acls() {
+    let mut client = Client::new();
+    let acl = Acl::new([AclEntry::OPEN; 128]).expect("it is within the limit");
+    assert_eq!(client.write(Write::One(Op::SetAcl { path: "/".into(), acl, version: -1 })), Ok(()));
+    let checks = |count| Write::Multi(vec![Op::Check { path: "/".into(), version: -1 }; count]);
+    assert_eq!(
+        [1_000, 1_000, 10_000].map(|count| client.write(checks(count))),
+        [Ok(()), Ok(()), Err(Code::MarshallingError)]
+    );
 }

@@ -1,13 +1,13 @@
 //! The znodes and sessions, with their indexes and sums.
 
 use std::fmt;
-use std::ops::Bound;
 
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet, Vector};
 
 use super::acl::{Acl, AclEntry, perms};
-use super::node::{Fields, Kind, Meta, Node};
+use super::index::Index;
+use super::node::{Fields, Key, Kind, Meta, Node};
 use super::path::{self, BUILT_IN, CONFIG_PATH};
 use crate::hash::Hasher;
 
@@ -85,18 +85,20 @@ pub struct Tree {
     pub(super) term: u64,
     /// The session of an import in progress, or 0.
     pub(super) importer: i64,
-    pub(super) nodes: OrdSet<Node>,
+    pub(super) nodes: Index,
     pub(super) sessions: OrdMap<i64, Session>,
     /// By session and path.
     pub(super) ephemerals: OrdSet<(i64, Bytes)>,
     /// The containers and TTL nodes without children, by the time of their deletion.
-    pub(super) due: OrdSet<(u64, Node)>,
+    pub(super) due: OrdSet<(u64, Key)>,
     /// The sessions by the time of their expiry.
     pub(super) by_end: OrdSet<(u64, i64)>,
     /// The sum of the hashes of all znodes and sessions.
     pub(super) sum: u64,
     pub(super) node_bytes: u64,
     pub(super) deletions: Deletions,
+    /// The size of all versions of znodes that this member has replaced or removed.
+    replaced_bytes: u64,
 }
 
 impl Default for Tree {
@@ -106,7 +108,7 @@ impl Default for Tree {
         for (path, num_children) in BUILT_IN.into_iter().zip([1, 2, 0, 0]) {
             let (acl, version) = if path == CONFIG_PATH { (&read_only.0[..], -1) } else { (&[][..], 0) };
             let meta = Meta { version, aversion: version, ..Meta::default() };
-            tree.put(Node::new(path, Some(b""), acl, Fields { meta, num_children, ..Fields::default() }));
+            tree.put(&Node::new(path, Some(b""), acl, Fields { meta, num_children, ..Fields::default() }));
         }
         tree
     }
@@ -132,24 +134,22 @@ impl Tree {
 
     /// The znode at a path, which need not be valid. As in ZooKeeper, the empty path is the root.
     pub fn get(&self, path: &[u8]) -> Option<&Node> {
-        self.nodes.get(&path::key(if path.is_empty() { b"/" } else { path })[..])
+        self.nodes.get(if path.is_empty() { b"/" } else { path })
     }
 
-    /// The children of a znode, ascending.
-    pub fn children(&self, parent: &Node) -> impl Iterator<Item = &Node> + use<'_> {
-        self.below(parent, path::depth(parent.path()) + 1)
+    /// The names of a znode's children, ascending.
+    pub fn children(&self, parent: &Node) -> impl Iterator<Item = &[u8]> + use<'_> {
+        let name_at = if parent.path() == b"/" { 1 } else { parent.path().len() + 1 };
+        self.nodes
+            .paths_below(parent.path(), path::depth(parent.path()) + 1)
+            .map(move |path| &path[name_at..])
     }
 
     /// How many znodes are below this one. Takes time in proportion to their number.
     pub fn descendant_count(&self, node: &Node) -> usize {
-        let levels = (path::depth(node.path()) + 1..).map(|depth| self.below(node, depth).count());
+        let levels =
+            (path::depth(node.path()) + 1..).map(|depth| self.nodes.paths_below(node.path(), depth).count());
         levels.take_while(|&count| count > 0).sum()
-    }
-
-    fn below(&self, node: &Node, depth: u32) -> impl Iterator<Item = &Node> + use<'_> {
-        let prefix = path::prefix_below(node.path(), depth);
-        let rest = self.nodes.range::<_, [u8]>((Bound::Included(&prefix[..]), Bound::Unbounded));
-        rest.take_while(move |node| node.key().starts_with(&prefix))
     }
 
     /// The paths of a session's ephemeral znodes, ascending.
@@ -183,6 +183,11 @@ impl Tree {
         if self.is_used() { self.node_bytes + self.sessions.len() as u64 * SESSION_BYTES } else { 0 }
     }
 
+    /// A counter of this member. An older clone of the tree keeps at most as much memory alive as it has grown since.
+    pub fn replaced_bytes(&self) -> u64 {
+        self.replaced_bytes
+    }
+
     /// When [`TreeCommand::Expire`](super::TreeCommand::Expire) will have something to do, by the cluster's clock.
     pub fn next_expiry_us(&self) -> Option<u64> {
         let node_us = self.due.get_min().filter(|_| self.importer == 0).map(|(due_us, _)| *due_us);
@@ -206,14 +211,15 @@ impl Tree {
             by_end,
             sum: 0,
             node_bytes: 0,
+            replaced_bytes: 0,
             deletions,
         }
     }
 
     /// Adds or replaces a znode.
-    pub(super) fn put(&mut self, node: Node) {
-        if let Some(old) = self.nodes.insert(node.clone()) {
-            self.unindex(old);
+    pub(super) fn put(&mut self, node: &Node) {
+        if let Some(old) = self.nodes.insert(node) {
+            self.unindex(&old);
         }
         self.sum = self.sum.wrapping_add(node.hash());
         self.node_bytes += node.size_bytes();
@@ -221,25 +227,26 @@ impl Tree {
             self.ephemerals.insert((session, Bytes::copy_from_slice(node.path())));
         }
         if let Some(due_us) = node.due_us() {
-            self.due.insert((due_us, node));
+            self.due.insert((due_us, node.key().for_index()));
         }
     }
 
     /// Removes a znode, if it exists.
     pub(super) fn remove(&mut self, path: &[u8]) {
-        if let Some(old) = self.nodes.remove(&path::key(path)[..]) {
-            self.unindex(old);
+        if let Some(old) = self.nodes.remove(path) {
+            self.unindex(&old);
         }
     }
 
-    fn unindex(&mut self, node: Node) {
+    fn unindex(&mut self, node: &Node) {
         self.sum = self.sum.wrapping_sub(node.hash());
         self.node_bytes -= node.size_bytes();
+        self.replaced_bytes += node.size_bytes();
         if let Kind::Ephemeral(session) = node.kind() {
             self.ephemerals.remove(&(session, Bytes::copy_from_slice(node.path())));
         }
         if let Some(due_us) = node.due_us() {
-            self.due.remove(&(due_us, node));
+            self.due.remove(&(due_us, node.key().clone()));
         }
     }
 

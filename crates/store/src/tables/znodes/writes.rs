@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::acl::{Identity, perms};
+use super::acl::{Identity, MAX_CHECKED_ACL_BYTES, perms};
 use super::command::Op;
 use super::node::{Fields, Kind, MAX_TTL_MS, Meta, Node};
 use super::outcome::{Change, Code, Effect, EventType};
@@ -29,6 +29,8 @@ pub(super) struct Execution<'a> {
     pub(super) max_bytes: Option<u64>,
     /// Whether an alarm forbids all writes.
     pub(super) is_corrupt: bool,
+    /// The size of the ACLs that the current write has checked.
+    pub(super) acl_bytes: usize,
     pub(super) effects: Vec<Effect>,
 }
 
@@ -92,7 +94,7 @@ impl Execution<'_> {
                 let mut fields = Fields { changed: self.tree.zxid, ..node.fields() };
                 fields.meta.aversion = next_version(fields.meta.aversion, *version)?;
                 let node = node.with_acl(&acl.0, fields);
-                self.tree.put(node.clone());
+                self.tree.put(&node);
                 Ok(Some(node))
             }
             Op::Check { path, version } => {
@@ -108,18 +110,20 @@ impl Execution<'_> {
         require(!needs_space || Some(self.tree.size_bytes()) <= self.max_bytes, Code::QuotaExceeded)
     }
 
-    fn existing(&self, path: &[u8], wanted: i32) -> Result<Node, Code> {
+    fn existing(&mut self, path: &[u8], wanted: i32) -> Result<Node, Code> {
         require(is_valid_path(path), Code::BadArguments)?;
         self.permitted(path, wanted)
     }
 
     /// The parent is looked up before the path is validated.
-    fn parent(&self, path: &[u8], wanted: i32) -> Result<Node, Code> {
+    fn parent(&mut self, path: &[u8], wanted: i32) -> Result<Node, Code> {
         self.permitted(parent_path(path).filter(|_| !path.contains(&0)).ok_or(Code::BadArguments)?, wanted)
     }
 
-    pub(super) fn permitted(&self, path: &[u8], wanted: i32) -> Result<Node, Code> {
+    pub(super) fn permitted(&mut self, path: &[u8], wanted: i32) -> Result<Node, Code> {
         let node = self.tree.get(path).ok_or(Code::NoNode)?;
+        self.acl_bytes += node.acl_bytes();
+        require(self.acl_bytes <= MAX_CHECKED_ACL_BYTES, Code::MarshallingError)?;
         require(node.permits(self.identities, wanted), Code::NoAuth)?;
         Ok(node.clone())
     }
@@ -157,7 +161,7 @@ impl Execution<'_> {
         };
         let fields = Fields { meta, num_children: 0, due_us: due_us(&meta, self.now_us, 0), changed: zxid };
         let node = Node::new(&path, data, acl, fields);
-        self.tree.put(node.clone());
+        self.tree.put(&node);
         self.changed(EventType::Created, node.clone());
         of_parent.meta.created_children = of_parent.meta.created_children.wrapping_add(1);
         of_parent.num_children += 1;
@@ -185,7 +189,7 @@ impl Execution<'_> {
         fields.meta = Meta { mzxid: self.tree.zxid, mtime: self.time_ms, version, ..fields.meta };
         fields.due_us = due_us(&fields.meta, self.now_us, 0);
         let node = node.with_data(data, fields);
-        self.tree.put(node.clone());
+        self.tree.put(&node);
         self.changed(EventType::DataChanged, node.clone());
         node
     }
@@ -193,7 +197,7 @@ impl Execution<'_> {
     fn children_changed(&mut self, parent: &Node, mut fields: Fields) {
         (fields.meta.pzxid, fields.changed) = (self.tree.zxid, self.tree.zxid);
         let parent = parent.with(fields);
-        self.tree.put(parent.clone());
+        self.tree.put(&parent);
         self.changed(EventType::ChildrenChanged, parent);
     }
 

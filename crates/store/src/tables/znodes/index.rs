@@ -1,0 +1,128 @@
+//! The znodes by path.
+//!
+//! A search in a map that is ordered by path follows two pointers for each comparison, and replacing an entry of a shared map
+//! counts a reference for each key on the way. So the znodes are ordered by the hash of their path, and the order of the paths is
+//! kept apart, where only a create or a delete changes it.
+
+use std::ops::Bound;
+
+use imbl::{OrdMap, OrdSet};
+
+use super::node::{Key, Node};
+use super::path;
+use crate::hash::Hasher;
+
+const PATH_DOMAIN: u64 = 23;
+/// How many znodes a scan takes from the map at a time.
+const RUN: usize = 256;
+
+fn hash(path: &[u8]) -> u32 {
+    Hasher::new(PATH_DOMAIN).bytes(path).finish() as u32
+}
+
+/// A persistent map: a clone only costs a few counters.
+#[derive(Clone, Default)]
+pub(super) struct Index {
+    /// Each znode with the zxid of its last change, so that a scan touches only the changed ones.
+    by_hash: OrdMap<u32, (i64, Node)>,
+    /// The znodes whose hash another one had first. Deliberate collisions make a lookup no slower than in an ordered map.
+    collided: OrdMap<Key, Node>,
+    keys: OrdSet<Key>,
+}
+
+impl Index {
+    pub(super) fn len(&self) -> usize {
+        self.keys.len()
+    }
+
+    pub(super) fn get(&self, path: &[u8]) -> Option<&Node> {
+        match self.by_hash.get(&hash(path)) {
+            Some((_, node)) if node.path() == path => Some(node),
+            _ => self.collided.get(&path::key(path)[..]),
+        }
+    }
+
+    /// Returns the znode that this one replaces.
+    pub(super) fn insert(&mut self, node: &Node) -> Option<Node> {
+        let (hash, entry) = (hash(node.path()), (node.fields().changed, node.clone()));
+        let old = match self.by_hash.get_mut(&hash) {
+            Some(own) if own.1.path() == node.path() => Some(std::mem::replace(own, entry).1),
+            None if !self.collided.contains_key(node.key()) => {
+                self.by_hash.insert(hash, entry).map(|(_, old)| old)
+            }
+            _ => self.collided.insert(node.key().for_index(), entry.1),
+        };
+        if old.is_none() {
+            self.keys.insert(node.key().for_index());
+        }
+        old
+    }
+
+    pub(super) fn remove(&mut self, path: &[u8]) -> Option<Node> {
+        let key = path::key(path);
+        self.keys.remove(&key[..])?;
+        self.collided.remove(&key[..]).or_else(|| self.by_hash.remove(&hash(path)).map(|(_, node)| node))
+    }
+
+    /// The paths at `depth` below `ancestor`, ascending.
+    pub(super) fn paths_below(&self, ancestor: &[u8], depth: u32) -> impl Iterator<Item = &[u8]> + use<'_> {
+        let prefix = path::prefix_below(ancestor, depth);
+        let rest = self.keys.range::<_, [u8]>((Bound::Included(&prefix[..]), Bound::Unbounded));
+        rest.take_while(move |key| key.bytes().starts_with(&prefix)).map(Key::path)
+    }
+
+    /// All znodes, parents before their children.
+    pub(super) fn top_down(&self) -> impl Iterator<Item = Node> + use<> {
+        let index = self.clone();
+        self.keys
+            .clone()
+            .into_iter()
+            .map(move |key| index.get(key.path()).expect("a key has a znode").clone())
+    }
+
+    /// The znodes that have changed after a zxid, in no particular order.
+    pub(super) fn changed_after(&self, zxid: i64) -> impl Iterator<Item = Node> + use<> {
+        let (by_hash, mut rest) = (self.by_hash.clone(), Bound::Unbounded);
+        // The owning iterator of the map would copy it.
+        let runs = std::iter::from_fn(move || {
+            let changed = by_hash.range((rest, Bound::Unbounded)).filter(|(_, (changed, _))| *changed > zxid);
+            let run: Vec<Node> = changed.take(RUN).map(|(_, (_, node))| node.clone()).collect();
+            rest = Bound::Excluded(hash(run.last()?.path()));
+            Some(run)
+        });
+        let collided = self.collided.clone().into_iter().map(|(_, node)| node);
+        runs.flatten().chain(collided.filter(move |node| node.fields().changed > zxid))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::znodes::node::Fields;
+
+    #[test]
+    fn paths_with_the_same_hash_are_different_znodes() {
+        let mut seen = BTreeMap::new();
+        let collision = |path: String| Some([seen.insert(hash(path.as_bytes()), path.clone())?, path]);
+        let paths = (0..).map(|number| format!("/{number}")).find_map(collision).expect("there is no end");
+        // Every sequence of five inserts and removals.
+        for steps in 0..4_usize.pow(5) {
+            let (mut index, mut model) = (Index::default(), BTreeMap::new());
+            let changed = |node: Node| node.fields().changed;
+            for zxid in 0..5 {
+                let (path, removes) =
+                    (paths[steps >> (2 * zxid) & 1].as_bytes(), steps >> (2 * zxid) & 2 != 0);
+                if removes {
+                    assert_eq!(index.remove(path).map(changed), model.remove(path));
+                } else {
+                    let node = Node::new(path, None, &[], Fields { changed: zxid, ..Fields::default() });
+                    assert_eq!(index.insert(&node).map(changed), model.insert(path, zxid));
+                }
+                assert!(index.top_down().map(changed).eq(model.values().copied()));
+                assert_eq!(index.changed_after(1).count(), model.values().filter(|&&zxid| zxid > 1).count());
+            }
+        }
+    }
+}
