@@ -53,17 +53,19 @@ enum ZkCommand {
     /// List the children of a znode
     Ls {
         /// The znode
-        #[arg(default_value = "/")]
+        #[arg(default_value = "/", value_parser = path)]
         path: String,
     },
     /// Print the data of a znode
     Get {
         /// The znode
+        #[arg(value_parser = path)]
         path: String,
     },
     /// Print the metadata of a znode
     Stat {
         /// The znode
+        #[arg(value_parser = path)]
         path: String,
     },
     /// Create a persistent znode that is open to all, and print its path
@@ -80,6 +82,7 @@ enum ZkCommand {
     /// Set the data of a znode
     Set {
         /// The znode
+        #[arg(value_parser = path)]
         path: String,
         /// Its data
         data: String,
@@ -90,6 +93,7 @@ enum ZkCommand {
     /// Delete a znode without children
     Delete {
         /// The znode
+        #[arg(value_parser = path)]
         path: String,
         /// Only if it has this version
         #[arg(short = 'v', long, value_name = "VERSION")]
@@ -107,6 +111,14 @@ enum ZkCommand {
         #[arg(long)]
         dry_run: bool,
     },
+}
+
+/// A server would only say that there is no such znode.
+fn path(text: &str) -> Result<String, &'static str> {
+    let is_valid = tenure_zookeeper::is_valid_path(text.as_bytes());
+    is_valid
+        .then(|| text.to_owned())
+        .ok_or("expected an absolute path, without a trailing slash and without . or ..")
 }
 
 pub(crate) fn main(arguments: &ZkArguments) -> ExitCode {

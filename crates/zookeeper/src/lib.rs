@@ -16,9 +16,9 @@ mod server;
 mod wire;
 
 pub use client::{Client, ClientError};
-pub use options::{Address, Options, sasl_users};
+pub use options::{Address, Options, sasl_users, super_digest};
 pub use server::{advertise, serve};
-pub use tenure_store::znodes::{Code, Stat};
+pub use tenure_store::znodes::{Code, Stat, is_valid_path};
 
 /// Decodes a request from any bytes, for the fuzzer. Returns the write, if it is one.
 #[doc(hidden)]

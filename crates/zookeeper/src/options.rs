@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use tenure_net::Url;
 
 /// Where ZooKeeper's clients connect: `tcp://host:port`, or `tls://host:port`.
@@ -77,6 +78,15 @@ impl fmt::Debug for Options {
     }
 }
 
+/// Checks a value for [`Options::super_digest`]. A password in its place would match no client.
+pub fn super_digest(id: &str) -> Result<String, &'static str> {
+    let digest = id.split_once(':').and_then(|(_, digest)| BASE64_STANDARD.decode(digest).ok());
+    digest
+        .filter(|digest| digest.len() == 20)
+        .map(|_| id.to_owned())
+        .ok_or("expected USER:BASE64(SHA1(USER:PASSWORD))")
+}
+
 /// The users in a JAAS file: the options `user_NAME="password"` of its section `Server`.
 pub fn sasl_users(jaas: &str) -> Result<BTreeMap<String, String>, String> {
     let tokens = tokens(jaas)?;
@@ -138,6 +148,12 @@ fn tokens(mut text: &str) -> Result<Vec<Token>, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_super_digest_is_no_password() {
+        assert!(super_digest("u:Jq7wMyA/w2Vd5WIDAKdu4OIIFEQ=").is_ok());
+        assert!(["", "u", "u:", "u:password"].iter().all(|id| super_digest(id).is_err()));
+    }
 
     #[test]
     fn only_the_users_of_the_server_section_count() {

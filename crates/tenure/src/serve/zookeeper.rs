@@ -24,7 +24,7 @@ pub(super) struct ZooKeeperArguments {
     #[arg(long, value_name = "MS", default_value_t = 40_000, value_parser = clap::value_parser!(i32).range(100..))]
     zookeeper_max_session_timeout: i32,
     /// Largest request to accept, in bytes, as jute.maxbuffer; from 128 KiB to 6 MiB
-    #[arg(long, value_name = "BYTES", default_value_t = 0xf_ffff, value_parser = clap::value_parser!(u32).range(128 << 10..=6 << 20))]
+    #[arg(long, value_name = "BYTES", default_value_t = 0xf_ffff, value_parser = request_bytes)]
     zookeeper_max_request_bytes: u32,
     /// Serve every read as if it followed a sync
     #[arg(long)]
@@ -33,7 +33,7 @@ pub(super) struct ZooKeeperArguments {
     #[arg(long, value_name = "FILE", value_parser = sasl_users)]
     zookeeper_jaas_file: Option<SaslUsers>,
     /// The digest id that passes every ACL check: USER:BASE64(SHA1(USER:PASSWORD))
-    #[arg(long, value_name = "ID")]
+    #[arg(long, value_name = "ID", value_parser = tenure_zookeeper::super_digest)]
     zookeeper_super_digest: Option<String>,
 }
 
@@ -51,6 +51,16 @@ impl std::fmt::Debug for SaslUsers {
 
 fn addresses(text: &str) -> Result<Addresses, String> {
     text.split(',').filter(|it| !it.is_empty()).map(str::parse).collect::<Result<_, _>>().map(Addresses)
+}
+
+/// ZooKeeper's documentation gives `jute.maxbuffer` in hexadecimal.
+fn request_bytes(text: &str) -> Result<u32, &'static str> {
+    let bytes =
+        text.strip_prefix("0x").map_or_else(|| text.parse(), |digits| u32::from_str_radix(digits, 16));
+    bytes
+        .ok()
+        .filter(|bytes| (128 << 10..=6 << 20).contains(bytes))
+        .ok_or("expected a number from 131072 to 6291456")
 }
 
 fn sasl_users(path: &str) -> Result<SaslUsers, String> {

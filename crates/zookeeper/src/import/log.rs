@@ -25,7 +25,7 @@ struct Header {
 
 impl Database {
     /// Applies the transactions of a file that come after the last one. Returns false if the file ends within a record, as a crash
-    /// leaves it; ZooKeeper has not acknowledged that one.
+    /// leaves it, or without padding, as a partial copy or large records do.
     pub fn replay(&mut self, mut bytes: Bytes) -> Result<bool, String> {
         // A crash may also leave a file without a header.
         if bytes.len() < HEADER_BYTES || bytes.iter().all(|&byte| byte == 0) {
@@ -61,14 +61,16 @@ impl Database {
         else {
             return Err(malformed());
         };
-        if zxid <= last {
+        if zxid < last {
             return Ok(());
         }
         // Each epoch counts from 1.
-        if zxid - 1 != last && zxid as u32 > 1 {
+        if zxid != last && zxid - 1 != last && zxid as u32 > 1 {
             return Err(format!("the transactions between zxid {last:#x} and {zxid:#x} are missing"));
         }
-        self.apply(Header { session, zxid, time_ms }, kind, &mut reader).ok_or_else(malformed)??;
+        // The snapshot has its own last transaction already, but may lack the digest that follows the body.
+        let target = if zxid == last { &mut Database::default() } else { &mut *self };
+        target.apply(Header { session, zxid, time_ms }, kind, &mut reader).ok_or_else(malformed)??;
         self.last_zxid = zxid;
         match (reader.int(), reader.long()) {
             (Some(DIGEST_VERSION), Some(digest)) => self.digest = Some(digest),

@@ -104,9 +104,11 @@ pub fn read(data_dir: &Path, log_dir: &Path) -> Result<Database, ImportError> {
     // The last file that begins before the snapshot may go on after it.
     for (_, path) in &logs[logs.iter().rposition(|(zxid, _)| *zxid <= database.last_zxid).unwrap_or(0)..] {
         let bytes = fs::read(path).map_err(|error| error_at(path, &error))?;
-        if !database.replay(bytes.into()).map_err(|why| error_at(path, &why))? {
+        let is_complete = database.replay(bytes.into()).map_err(|why| error_at(path, &why))?;
+        // What an earlier file lacks shows as a gap, or in the digest.
+        if !is_complete && logs.last().is_some_and(|(_, last)| last == path) {
             database.warnings.push(format!(
-                "{}: the file ends abruptly; compare the last zxid with that of the server",
+                "{}: the file may be incomplete; compare the last zxid with that of the server",
                 path.display()
             ));
         }
