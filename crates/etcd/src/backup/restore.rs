@@ -205,6 +205,10 @@ fn record(key: &[u8], value: Bytes) -> Option<(Revision, Event)> {
     let KeyValue { key, create_revision, version, value, lease, .. } = KeyValue::decode(value).ok()?;
     let kind = if is_deletion { EventKind::Delete } else { EventKind::Put };
     let mod_revision = revision.main;
+    // `etcdutl snapshot restore --bump-revision` leaves an empty record, which HashKV covers from then on. As in etcd, it is kept as
+    // a put of the empty key, which no request can reach.
+    let (create_revision, version) =
+        if key.is_empty() { (mod_revision, 1) } else { (create_revision, version) };
     // Copies: as slices they would keep their whole page in memory.
     let (key, value) = (
         Bytes::copy_from_slice(&key),

@@ -192,6 +192,8 @@ fn revision_key(revision: Revision) -> Vec<u8> {
 fn change((revision, event): (Revision, Event), values: &ValueSource) -> (Bytes, Bytes) {
     let mut key = revision_key(revision);
     let pair = match event.kind {
+        // The marker of a bumped revision.
+        EventKind::Put if event.kv.key.is_empty() => tenure_api::pb::mvccpb::KeyValue::default(),
         EventKind::Put => {
             key_value(tenure_store::KeyValue { value: values.load(event.kv.value), ..event.kv })
         }

@@ -1,7 +1,8 @@
 //! A restored state is the one that was saved, also where today's requests could not produce it.
 
 use tenure_store::{
-    Access, Caller, Command, LeaseCommand, Proof, PutRequest, Rejection, SessionCommand, Store, UserCommand,
+    Access, Caller, Command, LeaseCommand, Proof, PutRequest, RangeRequest, Rejection, SessionCommand, Store,
+    UserCommand,
 };
 
 use super::*;
@@ -104,4 +105,26 @@ fn permissions_that_would_be_refused_today_are_loaded_and_allow_no_more_than_the
 fn a_permission_of_an_unknown_type_allows_nothing() {
     let unknown = permission(authpb::Permission { perm_type: 9, key: "k".into(), range_end: Bytes::new() });
     assert!(!unknown.reads && !unknown.writes);
+}
+
+#[test]
+fn the_marker_of_etcds_bump_is_kept_and_is_no_key() {
+    let change = |main: i64, pair: KeyValue| {
+        let key = [&main.to_be_bytes()[..], b"_", &[0; 8]].concat();
+        record(&key, pair.encode_to_vec().into()).expect("a record")
+    };
+    let pair = |main: i64| {
+        let key = main.to_string().into();
+        change(
+            main,
+            KeyValue { key, create_revision: main, mod_revision: main, version: 1, ..KeyValue::default() },
+        )
+    };
+    let records = (2..500).map(pair).chain([change(1_000, KeyValue::default()), pair(1_001)]);
+    let store = import(1_001, 1_000, records, Imported::default()).expect("a store");
+    let restored = saved_and_restored(&store);
+    restored.check_invariants();
+    assert_eq!(restored.snapshot().hash_kv(0), store.snapshot().hash_kv(0));
+    let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), ..RangeRequest::default() };
+    assert_eq!(restored.snapshot().range(&all).expect("a list").count, 499);
 }

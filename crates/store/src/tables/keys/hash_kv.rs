@@ -123,6 +123,8 @@ fn append_record(mut crc: u32, record: &Record, out: &mut Vec<u8>) -> u32 {
     out.extend_from_slice(&u64::from(record.revision().sub).to_be_bytes());
     // `mvccpb.KeyValue` in protobuf: fields in the order of their numbers, zero values left out.
     match record.change() {
+        // The marker of a bumped revision has no pair.
+        Change::Put { .. } if record.key().is_empty() => {}
         Change::Put { create_revision, version, lease, value } => {
             encode_bytes_field(1, record.key(), out);
             encode_int_field(2, create_revision, out);

@@ -87,7 +87,7 @@ fn merge(keys: &mut Keys, records: &mut [Record]) -> Result<(), CheckpointError>
 
 /// Has the processor fetch these records from memory all at once. Otherwise it would wait for one after another.
 fn read_ahead(records: &[Record], places: &[usize]) {
-    hint::black_box(places.iter().fold(0, |sum, &place| sum ^ records[place].key()[0]));
+    hint::black_box(places.iter().fold(0, |sum, &place| sum ^ records[place].key().first().unwrap_or(&0)));
 }
 
 fn check(keys: &Keys, record: &Record, present: Option<&Record>) -> Result<(), CheckpointError> {

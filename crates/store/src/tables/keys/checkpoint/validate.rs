@@ -16,7 +16,8 @@ pub(crate) fn check_place(
     require(progress.last_revision < revision, "records are out of order")?;
     require(revision.sub < u32::MAX, "a revision has more changes than can be counted")?;
     require(revision.main <= keys.revision(), "a record lies above the latest revision")?;
-    require(!key.is_empty(), "a key is empty")
+    // etcd's restore marks a bumped revision with the empty key, and compacts there.
+    require(!key.is_empty() || revision.main <= keys.compact_revision(), "a key is empty")
 }
 
 /// Checks that the change can follow the key's previous one. Up to the compact revision the previous one is dropped: it
