@@ -29,7 +29,7 @@ fn header(member: NodeId) -> Header {
 /// The request for a command. None if etcd has no such request, or if the caller may not make it and etcd would not check that.
 /// `users` are this member's.
 pub fn proposal(id: ProposalId, command: Command, users: &Users) -> Option<Bytes> {
-    let (caller, command) = match command {
+    let (caller, mut command) = match command {
         Command::AsUser(CallerCommand { caller, command }) => (Some(caller), *command),
         command => (None, command),
     };
@@ -41,12 +41,33 @@ pub fn proposal(id: ProposalId, command: Command, users: &Users) -> Option<Bytes
         Some(Caller::User { name, .. }) => (name, users.revision()),
         _ => (String::new(), 0),
     };
+    if let Command::Keys(KeyCommand::Txn(request)) = &mut command
+        && !["", "root"].contains(&username.as_str())
+    {
+        authorize_reads(request);
+    }
     let request = Request {
         header: Some(Header { username, auth_revision, ..header(id.member) }),
         proposal: Some(Proposal { member: id.member.as_u64(), boot: id.boot, attempt: id.attempt }),
         ..request(command)?
     };
     Some(request.encode_to_vec().into())
+}
+
+/// Before 3.7, an etcd member drops the reads of a transaction whose response it does not need, and Tenure never does. So that all
+/// members reach the same verdict, each read is accompanied by a comparison that needs the same permission and always holds.
+fn authorize_reads(TxnRequest { compare, success, failure }: &mut TxnRequest) {
+    for operation in success.iter().chain(&*failure) {
+        if let RequestOp::Range(RangeRequest { key, range_end, .. }) = operation {
+            let (key, range_end) = (key.clone(), range_end.clone());
+            compare.push(Compare {
+                key,
+                range_end,
+                relation: Relation::Greater,
+                operand: Operand::Version(-1),
+            });
+        }
+    }
 }
 
 /// The request that publishes a member's name and client URLs.
