@@ -140,6 +140,7 @@ func (l *Load) finish() {
 // mix makes random requests of every kind, many of which are refused. Only `compacts` lets it drop history.
 func (c *Cluster) mix(count int, compacts bool) {
 	var roots, anns []*etcd.Client
+	var running []*Member
 	root := c.connect()
 	root.UserAdd(soon(), "ann", "ann")
 	root.RoleAdd(soon(), "role0")
@@ -149,19 +150,23 @@ func (c *Cluster) mix(count int, compacts bool) {
 	for _, member := range c.members {
 		if member.isRunning() {
 			roots, anns = append(roots, c.connect(member)), append(anns, c.connectAs("ann", member))
+			running = append(running, member)
 		}
 	}
 	for range count {
-		clients := roots
-		if c.random.IntN(3) == 0 && !c.isOld() {
+		clients, isRestricted := roots, c.random.IntN(3) == 0 && !c.isOld()
+		if isRestricted {
 			clients = anns
 		}
-		err := randomRequest(clients[c.random.IntN(len(clients))], c.random, compacts)
+		at := c.random.IntN(len(clients))
+		// Before 3.7, etcd's members may disagree among themselves if a read fails (docs/start/from-etcd.md).
+		reads := !isRestricted || running[at].isTenure || c.version >= "3.7"
+		err := randomRequest(clients[at], c.random, compacts, reads)
 		check(!errors.Is(err, context.DeadlineExceeded), "a request has timed out")
 	}
 }
 
-func randomRequest(client *etcd.Client, random *rand.Rand, compacts bool) (err error) {
+func randomRequest(client *etcd.Client, random *rand.Rand, compacts, reads bool) (err error) {
 	name := func(prefix string, count int) string { return fmt.Sprint(prefix, random.IntN(count)) }
 	lease := func() etcd.LeaseID { return etcd.LeaseID(1 + random.IntN(4)) }
 	// Whether etcd permits a range that ends before it begins depends on the shape of a tree (docs/start/from-etcd.md).
@@ -190,6 +195,9 @@ func randomRequest(client *etcd.Client, random *rand.Rand, compacts bool) (err e
 		case 7:
 			return etcd.OpDelete(key, until(key), etcd.WithPrevKV())
 		case 8:
+			if !reads {
+				return etcd.OpDelete(key)
+			}
 			return etcd.OpGet(key, until(key))
 		}
 		comparison := etcd.Compare(etcd.Version(key), []string{"=", ">", "<"}[random.IntN(3)], random.IntN(3))

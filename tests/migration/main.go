@@ -19,6 +19,8 @@ var scenarios = []struct {
 	{"take-over", "all members are killed under load, and Tenure starts on their directories", takeOver},
 	{"wal-dir", "the same with --wal-dir", takeOverWithWalDir},
 	{"restored", "Tenure starts on directories made by etcd's restore, and names a member with other data", restored},
+	{"bumped", "a cluster that was restored with --bump-revision is replaced member by member, and exported", bumped},
+	{"diverged", "a member whose keys differ from those of etcd's leader never serves", diverged},
 	{"interrupted", "Tenure is killed while it converts a directory, and etcd is tried on it", interrupted},
 	{"rolling", "one member after the other is replaced under load", rolling},
 	{"pause", "the same after a rolling restart of etcd, whose longest write pause is the reference", pause},

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	etcd "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
@@ -83,6 +84,16 @@ func following(c *Cluster) {
 			connection := must(grpc.NewClient(strings.TrimPrefix(member.client, "http://"), grpc.WithTransportCredentials(insecure.NewCredentials())))
 			must(pb.NewKVClient(connection).Range(metadata.AppendToOutgoingContext(soon(), "token", token), &pb.RangeRequest{Key: []byte("k")}))
 			connection.Close()
+		}
+	}
+
+	// All members execute a restricted user's transaction, or none.
+	if c.hasUsers {
+		ann := c.connectAs("ann", first)
+		for key, isPermitted := range map[string]bool{"k2": true, "other": false} {
+			response, err := ann.Txn(soon()).Then(etcd.OpPut("k1", key), etcd.OpGet(key)).Commit()
+			check((err == nil && response.Succeeded) == isPermitted, "a transaction that reads %s: %v", key, err)
+			c.agree()
 		}
 	}
 

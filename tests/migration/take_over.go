@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"fmt"
 	"io"
 	"os"
@@ -152,13 +153,8 @@ func interrupted(c *Cluster) {
 	}
 }
 
-func export(c *Cluster) {
-	c.begin()
-	c.mix(100, true)
-	c.signalAll(syscall.SIGKILL)
-	c.startAll(true)
-	c.mix(200, true)
-	raise(c.connect())
+// exportAll stops Tenure and starts etcd on its exports.
+func (c *Cluster) exportAll() {
 	state := c.agree()
 	for _, member := range c.members {
 		member.stop(syscall.SIGTERM)
@@ -169,13 +165,69 @@ func export(c *Cluster) {
 	}
 	c.startAll(false)
 	same("etcd", state, c.agree())
+}
+
+func export(c *Cluster) {
+	c.begin()
+	c.mix(100, true)
+	c.signalAll(syscall.SIGKILL)
+	c.startAll(true)
+	c.mix(200, true)
+	raise(c.connect())
+	c.exportAll()
 	must(c.connect().AlarmDisarm(soon(), &etcd.AlarmMember{}))
 	c.mix(50, true)
-	state = c.agree()
+	state := c.agree()
 	// etcd can restart on what it has added, and Tenure can take that over again.
 	for _, isTenure := range []bool{false, true} {
 		c.signalAll(syscall.SIGKILL)
 		c.startAll(isTenure)
 		same("after a restart", state, c.agree())
+	}
+}
+
+func bumped(c *Cluster) {
+	c.begin()
+	c.mix(100, true)
+	c.agree()
+	snapshot := c.saveSnapshot("snapshot.db")
+	c.killAll()
+	for _, member := range c.members {
+		must(0, os.RemoveAll(member.dataDir))
+		output(c.tool("etcdutl"), "snapshot", "restore", snapshot, "--name", member.name, "--data-dir", member.dataDir,
+			"--initial-cluster", c.initialCluster(), "--initial-advertise-peer-urls", member.peer,
+			"--bump-revision", "1000", "--mark-compacted")
+	}
+	c.startAll(false)
+	for _, member := range c.members {
+		member.replace(true)
+		c.agree()
+		c.mix(50, true)
+		c.agree()
+	}
+	c.exportAll()
+}
+
+func diverged(c *Cluster) {
+	c.begin()
+	must(c.connect().Put(soon(), "key", "the value"))
+	c.agree()
+	member := c.others(c.leader())[0]
+	client := c.connect(member)
+	member.stop(syscall.SIGTERM)
+	database := filepath.Join(member.dataDir, "member", "snap", "db")
+	must(0, os.WriteFile(database, bytes.ReplaceAll(must(os.ReadFile(database)), []byte("the value"), []byte("different")), 0o600))
+	// A supervisor starts it again.
+	for start := 1; start <= 2; start++ {
+		member.start(true)
+		eventually(member.name+" exits", func() error {
+			_, err := client.Get(within(time.Second), "key", etcd.WithSerializable())
+			check(err != nil, "%s serves a read", member.name)
+			if member.isRunning() {
+				return err
+			}
+			return nil
+		})
+		check(strings.Count(member.log(), "keys differ") >= start, "%s does not say why it exits", member.name)
 	}
 }

@@ -1,13 +1,14 @@
 //! Starts a member, runs it, and stops it cleanly.
 
+use std::convert::Infallible;
 use std::fs::File;
 use std::future::Future;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use tenure_etcd::{OnLogLevel, RestoreOptions, Scope, VERSION};
 use tenure_kv::Kv;
-use tenure_migrate::{EtcdLock, Migration, Settings};
+use tenure_migrate::{EtcdLock, Migration, Settings, Stop};
 use tenure_net::Url;
 use tenure_net::tls::{Tls, TlsSettings};
 use tenure_runtime::{Recovered, StartError};
@@ -110,8 +111,13 @@ async fn run_once(
         ..config.service_options(jwt, descriptors.clients)
     };
     let mut running = Running::start(service_options, recovered)?;
+    let (service, mut shutdown) = (running.service().clone(), pin!(shutdown));
+    // Until then, connections wait in the listeners' backlog.
+    if let Err(cause) = supervise(&mut running, &mut shutdown, migration.verified(&service)).await {
+        return stop(running, cause, JoinSet::new(), on_phase).await;
+    }
     let front_end = config.front_end_options(on_log_level.clone());
-    let mut clients = tenure_etcd::serve(running.service().clone(), front_end, client_listeners).await;
+    let mut clients = tenure_etcd::serve(service.clone(), front_end, client_listeners).await;
     let tree_updates = running.take_tree_updates();
     tenure_zookeeper::serve(
         running.service(),
@@ -134,31 +140,50 @@ async fn run_once(
         "started"
     );
     running.announce(texts(&config.advertise_client_urls), on_phase.clone());
-    supervise(running, &migration, clients, shutdown, on_phase).await
+    let runs = async { Err::<Infallible, _>(migration.run(&service).await) };
+    let Err(cause) = supervise(&mut running, shutdown, runs).await;
+    stop(running, cause, clients, on_phase).await
 }
 
-/// Waits until the member has to stop, and stops its parts in order.
-async fn supervise(
-    mut running: Running,
-    migration: &Migration,
-    mut clients: JoinSet<()>,
+/// Why a member stops.
+enum Cause {
+    Shutdown,
+    /// The event loop has ended, and knows why.
+    Ended,
+    Fault(String),
+    Restart,
+}
+
+/// Waits for a step of the migration, unless the member has to stop first.
+async fn supervise<T>(
+    running: &mut Running,
     shutdown: impl Future<Output = ()>,
+    step: impl Future<Output = Result<T, Stop>>,
+) -> Result<T, Cause> {
+    let mut leadership = running.service().member().leadership();
+    tokio::select! {
+        // The channel closes with the event loop.
+        _ = leadership.wait_for(|_| false) => Err(Cause::Ended),
+        Some(why) = running.fault() => Err(Cause::Fault(why)),
+        result = step => result.map_err(|stop| match stop {
+            Stop::Restart => Cause::Restart,
+            Stop::Diverged(why) => Cause::Fault(why),
+        }),
+        () = shutdown => Err(Cause::Shutdown),
+    }
+}
+
+/// Stops the parts of a member in order.
+async fn stop(
+    running: Running,
+    cause: Cause,
+    mut clients: JoinSet<()>,
     on_phase: &OnPhase,
 ) -> Result<Then, ServeError> {
-    let service = running.service().clone();
-    let (member, mut then) = (service.member(), Then::Exit);
-    let mut leadership = member.leadership();
-    let (is_graceful, error) = tokio::select! {
-        // The channel closes with the event loop.
-        _ = leadership.wait_for(|_| false) => (false, None),
-        Some(why) = running.fault() => (false, Some(why)),
-        error = migration.run(&service) => {
-            then = Then::Restart;
-            (false, error)
-        }
-        () = shutdown => (true, None),
-    };
-    if then == Then::Exit || error.is_some() {
+    let (member, is_graceful) = (running.service().member(), matches!(cause, Cause::Shutdown));
+    let then = if matches!(cause, Cause::Restart) { Then::Restart } else { Then::Exit };
+    let error = if let Cause::Fault(why) = cause { Some(why) } else { None };
+    if then == Then::Exit {
         on_phase(Phase::Stopping);
     }
     if is_graceful {

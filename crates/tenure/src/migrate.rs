@@ -66,6 +66,10 @@ pub(crate) fn main(command: &MigrateCommand) -> ExitCode {
 }
 
 fn run(command: &MigrateCommand) -> Result<String, MigrateError> {
+    let (MigrateCommand::Check { directories, .. }
+    | MigrateCommand::Export { directories, .. }
+    | MigrateCommand::Cleanup { directories }) = command;
+    directories.layout().check_access()?;
     Ok(match command {
         MigrateCommand::Check { directories, max_learners } => {
             let layout = directories.layout();

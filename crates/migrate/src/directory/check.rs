@@ -3,6 +3,7 @@
 use std::fmt;
 use std::path::Path;
 
+use rustix::fs::Access;
 use tenure_kv::Kv;
 use tenure_raft::{EntryId, NodeId};
 use tenure_store::Store;
@@ -68,7 +69,12 @@ pub(super) fn load(
             return Err(MigrateError::NoSpace { path, needed_bytes, free_bytes });
         }
     }
+    let is_read_only = |path: &Path| rustix::fs::access(path, Access::WRITE_OK).is_err();
     let warnings = [
+        (
+            is_read_only(&layout.snap_dir()) || is_read_only(layout.log_dir()),
+            "this process cannot write to the directory (a read-only mount, or another owner), and the take-over must",
+        ),
         (source.has_v2_keys, "keys of the v2 API are not taken over; they stay in etcd's files"),
         (
             matches!(source.end, End::Torn(_)),

@@ -39,10 +39,11 @@ pub struct Exported {
     member_id: NodeId,
     cluster_id: u64,
     revision: i64,
+    applied_index: u64,
     term: u64,
 }
 
-/// Exports the member in `data_dir` to `output`, which must not exist. With `member`, the directory is for the member of that name.
+/// Exports the member in `data_dir` to `output`, which must be empty or missing. With `member`, the directory is for the member of that name.
 pub fn export(
     data_dir: &Path,
     wal_dir: Option<&Path>,
@@ -53,7 +54,10 @@ pub fn export(
     if !Layout::new(data_dir, wal_dir).is_tenures() {
         return refused(format!("{} is not a data directory of Tenure", data_dir.display()));
     }
-    if output.read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
+    if output
+        .read_dir()
+        .is_ok_and(|mut entries| entries.any(|entry| entry.is_ok_and(|it| it.file_name() != "lost+found")))
+    {
         return refused(format!("{} is not empty", output.display()));
     }
     let options = Options { log_dir: wal_dir.map(Path::to_owned), ..Options::new("export", data_dir, "") };
@@ -94,6 +98,7 @@ pub fn export(
         member_id,
         cluster_id: identity.cluster_id,
         revision: store.revision(),
+        applied_index: store.applied_index(),
         term,
     })
 }
@@ -172,17 +177,17 @@ fn own_pairs(bucket: &str, pairs: &mut Vec<(Bytes, Bytes)>, store: &Store, membe
 
 impl fmt::Display for Exported {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Exported { output, name, member_id, cluster_id, revision, term } = self;
+        let Exported { output, name, member_id, cluster_id, revision, applied_index, term } = self;
         writeln!(
             f,
             "exported member {name} ({}) of cluster {cluster_id:x} to {}",
             hex(*member_id),
             output.display()
         )?;
-        writeln!(f, "revision {revision}, state {term}")?;
+        writeln!(f, "revision {revision}, applied index {applied_index}, state {term}")?;
         writeln!(
             f,
-            "All members must have the same state. If they differ, export all with --member from the one that stopped last."
+            "All members must have the same state. If they differ, export all with --member from the one with the highest applied index."
         )
     }
 }

@@ -64,6 +64,19 @@ impl Layout {
         (self.snap_dir().join("received-database"), self.snap_dir().join("received-snapshot"))
     }
 
+    /// Fails if the data directory is missing, or if one of the directories cannot be listed: it would look empty.
+    pub fn check_access(&self) -> Result<(), MigrateError> {
+        fs::read_dir(&self.data_dir).map_err(failed("read", &self.data_dir))?;
+        for directory in [self.snap_dir(), self.log_dir.clone()] {
+            if let Some(error) =
+                fs::read_dir(&directory).err().filter(|it| it.kind() != io::ErrorKind::NotFound)
+            {
+                return Err(failed("read", &directory)(error));
+            }
+        }
+        Ok(())
+    }
+
     /// Whether Tenure has given the directory an identity.
     pub fn is_tenures(&self) -> bool {
         self.data_dir.join(MEMBER_DIR).join(IDENTITY_FILE).exists()
@@ -162,6 +175,12 @@ impl Layout {
             return Err(MigrateError::Refused(format!(
                 "Tenure has not taken over {}: nothing is removed",
                 self.data_dir.display()
+            )));
+        }
+        if self.backups() == [self.snap_dir().join(BACKUP_DIR)] {
+            return Err(MigrateError::Refused(format!(
+                "{} has no backup of etcd's WAL: give the member's --wal-dir. Nothing is removed",
+                self.log_dir.display()
             )));
         }
         let mut bytes = 0;

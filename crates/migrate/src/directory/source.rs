@@ -129,6 +129,7 @@ struct Logged {
 
 impl Source {
     pub(crate) fn read(layout: &Layout, max_learners: usize) -> Result<Source, MigrateError> {
+        layout.check_access()?;
         let (log_dir, segments) = (layout.log_dir(), segments(layout)?);
         let mut outline = Outline::default();
         let end = read_log(&segments, &mut |record| match record {

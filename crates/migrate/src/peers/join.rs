@@ -67,8 +67,25 @@ pub async fn take_over(
     _lock: EtcdLock,
 ) -> Result<(), MigrateError> {
     let source = take_over::read(options)?;
+    check_name(options, &source)?;
     check_peers(options, &source).await?;
     take_over::convert(options, source, memory_budget_bytes)
+}
+
+/// Fails if the files are those of another member, by its name. A new name is no mistake: etcd permits it.
+fn check_name(options: &Options, source: &Source) -> Result<(), MigrateError> {
+    let members = Members::of(&source.snapshot.configuration).by_id;
+    match members.get(&source.member_id).map(|own| &own.info.name) {
+        Some(own) if *own != options.name && members.values().any(|it| it.info.name == options.name) => {
+            let why = format!(
+                "the WAL in {} is that of member {own}, not of {}: check --name, --data-dir and --wal-dir",
+                Layout::of(options).log_dir().display(),
+                options.name
+            );
+            Err(MigrateError::Unsupported { why })
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Fails if the member could not follow the others that run.

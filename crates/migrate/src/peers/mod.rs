@@ -147,13 +147,29 @@ impl Migration {
         self.0.is_following().then(|| self.0.clone() as Arc<dyn Predecessor>)
     }
 
-    /// Runs beside the service. It resolves if the member must stop: with the reason, or with none if it is to be started again, after
-    /// [`finish_snapshot`](crate::finish_snapshot).
-    pub async fn run(&self, service: &Service) -> Option<String> {
+    /// Resolves when the member may serve clients: it follows no etcd, or has found its keys equal to those of etcd's leader.
+    pub async fn verified(&self, service: &Service) -> Result<(), Stop> {
         let _ = self.0.members.set(service.member().membership());
         tokio::select! {
-            () = self.0.restart.notified() => None,
-            why = verify::run(&self.0, service) => Some(why),
+            () = self.0.restart.notified() => Err(Stop::Restart),
+            result = verify::first(&self.0, service) => result.map_err(Stop::Diverged),
         }
     }
+
+    /// Runs beside the service after that. Resolves if the member must stop.
+    pub async fn run(&self, service: &Service) -> Stop {
+        tokio::select! {
+            () = self.0.restart.notified() => Stop::Restart,
+            why = verify::run(&self.0, service) => Stop::Diverged(why),
+        }
+    }
+}
+
+/// Why a member that follows etcd must stop.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Stop {
+    /// It has received a snapshot, and is to be started again after [`finish_snapshot`](crate::finish_snapshot).
+    Restart,
+    /// Its keys differ from etcd's. The text says what to do.
+    Diverged(String),
 }

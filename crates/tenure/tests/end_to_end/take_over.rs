@@ -65,6 +65,15 @@ async fn a_cluster_keeps_its_ids_and_etcds_files_until_they_are_removed() {
     let before = contents(&data_dir);
     let report = migrate("check", &data_dir, &[]).expect("it can be taken over");
     assert!(migrate("cleanup", &data_dir, &[]).is_err() && contents(&data_dir) == before);
+    assert!(
+        migrate("check", &data_dir.join("none"), &[]).expect_err("it is missing").contains("No such file")
+    );
+    let (other, aside) = (cluster.members[1].data_dir.join(SEGMENT), data_dir.with_extension("wal"));
+    fs::rename(data_dir.join(SEGMENT), &aside)
+        .and_then(|()| fs::copy(other, data_dir.join(SEGMENT)))
+        .expect("a copy");
+    refuses(&mut cluster, "is that of member").await;
+    fs::rename(aside, data_dir.join(SEGMENT)).expect("its own");
     cluster.start().await;
     let client = cluster.members[0].client();
     let header = client.status().await.expect("a status").header.expect("a header");
