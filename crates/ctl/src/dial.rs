@@ -131,6 +131,8 @@ fn place(endpoint: &str, is_tls_wanted: bool) -> Result<(Place, bool), String> {
 
 #[cfg(test)]
 mod tests {
+    use clap::{Args, FromArgMatches};
+
     use super::*;
 
     #[test]
@@ -149,5 +151,16 @@ mod tests {
         assert_eq!(place("unix://a:1", true), Ok((Place::File("a:1".to_owned()), false)));
         assert!(place("a:1", true).expect("an address").1, "with certificates, TLS is meant");
         assert!(place("ftp://a:1", false).is_err());
+    }
+
+    #[test]
+    fn the_first_endpoint_decides_for_those_without_a_scheme() {
+        for (endpoints, is_encrypted) in [("https://a:1,b:1", true), ("http://a:1,b:1", false)] {
+            let command = Options::augment_args(clap::Command::new("ctl"));
+            let options =
+                Options::from_arg_matches(&command.get_matches_from(["ctl", "--endpoints", endpoints]));
+            let dialer = Dialer::new(&options.expect("they are valid"), "b:1", b"h2").expect("an address");
+            assert_eq!(dialer.tls.is_some(), is_encrypted, "{endpoints}");
+        }
     }
 }

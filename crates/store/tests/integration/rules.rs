@@ -341,3 +341,20 @@ fn a_compaction_hashes_what_it_finds_as_etcd_does() {
     assert_eq!(compact(&mut apply, 14), (1_495_317_303, 12));
     assert_eq!(compact(&mut apply, 15), (3_473_955_865, 14));
 }
+
+/// A member that has imported the database of an older etcd lacks that tombstone.
+#[test]
+fn members_do_not_compare_a_tombstone_at_the_compact_revision() {
+    let hashes = ["a", "b"].map(|key| {
+        let mut store = Store::new();
+        let delete = KeyCommand::DeleteRange(DeleteRangeRequest { key: key.into(), ..Default::default() });
+        let compact = KeyCommand::Compact { revision: 3, physical: false };
+        for (index, command) in
+            (1..).zip([put(key, Bytes::new()), Command::Keys(delete), Command::Keys(compact)])
+        {
+            assert!(store.apply(index, &command).result.is_ok());
+        }
+        store.state_hash()
+    });
+    assert_eq!(hashes[0], hashes[1]);
+}

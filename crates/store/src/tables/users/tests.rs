@@ -404,3 +404,21 @@ fn as_in_etcd_only_the_first_permission_with_a_key_is_replaced_and_every_grant_c
     cluster.change(grant("w", "a", "")).unwrap();
     assert_eq!(cluster.store.users().revision(), revision + 1);
 }
+
+#[test]
+fn an_entry_of_etcds_log_is_authorized_as_etcd_does() {
+    let mut cluster = Cluster::with_ann(&[("rw", "a", "")]);
+    let revision = cluster.store.snapshot().users().revision;
+    let write = |key| Command::Keys(KeyCommand::Put(put(key)));
+    for (name, auth_revision, command, expected) in [
+        ("ann", revision, write("a"), ALLOWED),
+        ("ann", revision + 1, write("a"), ALLOWED),
+        ("ann", revision - 1, write("a"), Err(UserRejection::OldRevision)),
+        ("ann", revision, write("b"), DENIED),
+        ("", 0, write("a"), Err(UserRejection::NoUser)),
+        ("", 0, Command::Keys(KeyCommand::Compact { revision: 2, physical: false }), ALLOWED),
+    ] {
+        let caller = Caller::Etcd { name: name.into(), auth_revision };
+        assert_eq!(cluster.run(caller, command.clone()), expected, "{name}, {auth_revision}: {command:?}");
+    }
+}
