@@ -25,8 +25,10 @@ pub(crate) struct FailureDetector {
     leader: Option<(NodeId, Time)>,
     /// The same of one that was suspected. If it is heard again soon, the suspicion was false.
     suspect: Option<(NodeId, Time)>,
-    /// The longest recent silence, and when it ended.
+    /// The longest recent silence, and until when it is recent.
     longest: (u64, Time),
+    /// When this member first followed a leader.
+    started_at: Option<Time>,
 }
 
 impl FailureDetector {
@@ -34,7 +36,14 @@ impl FailureDetector {
         let timeout_us = options.election_timeout_us + options.election_spread_us;
         // Three heartbeats must be missing. An operator who has raised the timeout wants more tolerance here too.
         let least_us = (options.heartbeat_interval_us * 7 / 2).max(timeout_us / 3);
-        FailureDetector { least_us, timeout_us, leader: None, suspect: None, longest: (0, Time(0)) }
+        FailureDetector {
+            least_us,
+            timeout_us,
+            leader: None,
+            suspect: None,
+            longest: (0, Time(0)),
+            started_at: None,
+        }
     }
 
     /// Says which other member leads, if one does.
@@ -42,19 +51,25 @@ impl FailureDetector {
         let is_known = self.leader.or(self.suspect).map(|(known, _)| known) == leader;
         if !is_known {
             self.leader = leader.map(|leader| (leader, now));
+            self.started_at.get_or_insert(now);
         }
     }
 
     /// Something has arrived from a member.
     pub(crate) fn hear(&mut self, now: Time, from: NodeId) {
-        let heard_at = match &mut self.leader {
-            Some((leader, heard_at)) if *leader == from => Some(std::mem::replace(heard_at, now)),
-            _ => self.suspect.take_if(|(suspect, _)| *suspect == from).map(|(_, heard_at)| heard_at),
+        let (heard_at, memory_us) = match &mut self.leader {
+            // Members are late while they replay their logs, which says little about the time after. So an early silence is soon
+            // forgotten, unless it has caused a false suspicion.
+            Some((leader, heard_at)) if *leader == from => {
+                let uptime_us = now.since_us(self.started_at.unwrap_or(now));
+                (Some(std::mem::replace(heard_at, now)), MEMORY_US.min(uptime_us))
+            }
+            _ => (self.suspect.take_if(|(suspect, _)| *suspect == from).map(|(_, at)| at), MEMORY_US),
         };
         let Some(silence_us) = heard_at.map(|heard_at| now.since_us(heard_at)) else { return };
-        let (longest_us, ended_at) = self.longest;
-        if silence_us < self.timeout_us && (silence_us >= longest_us || now.since_us(ended_at) > MEMORY_US) {
-            self.longest = (silence_us, now);
+        let (longest_us, until) = self.longest;
+        if silence_us < self.timeout_us && (silence_us >= longest_us || now > until) {
+            self.longest = (silence_us, now.after(memory_us).max(until));
         }
     }
 
@@ -117,6 +132,15 @@ mod tests {
     fn a_leader_that_was_late_gets_more_time_until_that_is_forgotten() {
         assert_eq!(after([100, 300, 400]).deadline(), ms(1000));
         assert_eq!(after((2..=7000).map(|beat| beat * 100)).deadline(), ms(700_350));
+    }
+
+    #[test]
+    fn an_early_silence_is_soon_forgotten_and_a_later_one_is_not() {
+        let missing = |missed: u64| {
+            let beats = (1..missed + 20).filter(|&beat| beat != missed);
+            after(beats.map(|beat| beat * 100)).deadline().since_us(ms((missed + 19) * 100))
+        };
+        assert_eq!([2, 600].map(missing), [350_000, 600_000]);
     }
 
     #[test]
