@@ -154,7 +154,7 @@ async fn a_log_that_nobody_reads_holds_up_neither_requests_nor_the_end() {
     for _ in 0..1500 {
         let mut noise =
             TcpStream::connect(("127.0.0.1", cluster.members[0].peer_port)).await.expect("it listens");
-        let _ = noise.write_all(b"GET / HTTP/1.1\r\n\r\n").await;
+        let _ = noise.write_all(b"neither a peer nor HTTP\r\n\r\n").await;
         let _ = noise.read_to_end(&mut Vec::new()).await;
     }
     client.put("k", "v").await.expect("a put");
