@@ -11,10 +11,10 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::client::Client;
-use crate::eventually;
 use crate::metrics::Scrape;
 use crate::ports::free_ports;
 use crate::process::{Process, tenure};
+use crate::{POLL_INTERVAL, eventually};
 
 /// A test that takes longer waits for something that will not happen.
 const MAX_DURATION: Duration = Duration::from_mins(5);
@@ -121,8 +121,9 @@ impl Cluster {
 
     /// Waits until all running members are ready.
     pub(crate) async fn healthy(&mut self) {
-        for member in self.members.iter_mut().filter(|member| member.is_running()) {
-            member.healthy().await;
+        for member in self.members.iter().filter(|member| member.is_running()) {
+            // It may never be ready if another one has exited.
+            unless_exited(&self.members, member.serves()).await;
         }
     }
 
@@ -139,7 +140,7 @@ impl Cluster {
 
     /// Waits until all running members agree on a leader, which is one of them. Returns its position.
     pub(crate) async fn leader(&self) -> usize {
-        eventually("all members follow one leader", async || {
+        let agreed = eventually("all members follow one leader", async || {
             let mut position = None;
             let mut leaders = Vec::new();
             for (at, member) in self.members.iter().enumerate().filter(|(_, member)| member.process.is_some())
@@ -151,13 +152,13 @@ impl Cluster {
                 leaders.push((status.leader, status.raft_term));
             }
             position.filter(|_| leaders.windows(2).all(|pair| pair[0] == pair[1]))
-        })
-        .await
+        });
+        unless_exited(&self.members, agreed).await
     }
 
     /// Waits until all members have applied the same entries, and asserts that their states are equal.
     pub(crate) async fn assert_equal(&self) {
-        let (applied, state) = eventually("all members have applied the same", async || {
+        let states = eventually("all members have applied the same", async || {
             let mut all = Vec::new();
             for member in &self.members {
                 let client = member.client();
@@ -171,9 +172,25 @@ impl Cluster {
             all.windows(2).all(|pair| pair[0].0 == pair[1].0).then_some(())?;
             let states: Vec<_> = all.iter().map(|(_, state)| *state).collect();
             Some((all[0].0, states))
-        })
-        .await;
+        });
+        let (applied, state) = unless_exited(&self.members, states).await;
         assert!(state.windows(2).all(|pair| pair[0] == pair[1]), "hashes at {applied} differ: {state:?}");
+    }
+}
+
+/// Waits for something that needs these members, and fails as soon as one that was started has exited. The cluster then shows the logs.
+async fn unless_exited<T>(members: &[Member], wait: impl Future<Output = T>) -> T {
+    let exited = async {
+        loop {
+            match members.iter().find(|member| member.has_exited()) {
+                Some(member) => return member,
+                None => tokio::time::sleep(POLL_INTERVAL).await,
+            }
+        }
+    };
+    tokio::select! {
+        result = wait => result,
+        member = exited => panic!("{} has exited", member.name),
     }
 }
 
@@ -262,6 +279,10 @@ impl Member {
         self.process.is_some()
     }
 
+    fn has_exited(&self) -> bool {
+        self.process.as_ref().is_some_and(Process::has_exited)
+    }
+
     pub(crate) fn process(&mut self) -> &mut Process {
         self.process.as_mut().expect("it was started")
     }
@@ -273,8 +294,12 @@ impl Member {
 
     /// Waits until its log contains a text: lines are written in the background.
     pub(crate) async fn await_log(&self, text: &str) {
-        eventually(&format!("{} logs {text:?}", self.name), async || self.log().contains(text).then_some(()))
-            .await;
+        eventually(&format!("{} logs {text:?}", self.name), async || {
+            let (has_exited, has_logged) = (self.has_exited(), self.log().contains(text));
+            assert!(has_logged || !has_exited, "{} has exited, and has not logged {text:?}", self.name);
+            has_logged.then_some(())
+        })
+        .await;
     }
 
     /// The sum of a metric's samples that have this among their labels.
@@ -288,9 +313,12 @@ impl Member {
 
     /// Waits until it is ready: it knows a leader and can do a linearizable read.
     pub(crate) async fn healthy(&mut self) {
+        unless_exited(std::slice::from_ref(self), self.serves()).await;
+    }
+
+    async fn serves(&self) {
         let client = self.client();
-        let name = self.name.clone();
-        eventually(&format!("{name} serves"), async || client.get("health").await.ok()).await;
+        eventually(&format!("{} serves", self.name), async || client.get("health").await.ok()).await;
     }
 
     /// `kill -9`.
@@ -310,4 +338,13 @@ impl Member {
         let mut process = self.process.take().expect("it was started");
         process.ended().await
     }
+}
+
+#[tokio::test]
+#[should_panic(expected = "n2 has exited")]
+async fn a_test_fails_at_once_when_its_member_exits() {
+    let mut cluster = Cluster::of(2, &[]);
+    let _taken =
+        std::net::TcpListener::bind(("127.0.0.1", cluster.members[1].client_port)).expect("a free port");
+    cluster.start().await;
 }

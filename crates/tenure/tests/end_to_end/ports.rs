@@ -1,24 +1,66 @@
 //! Free ports.
+//!
+//! Ports are handed out from blocks. A process owns a block for as long as it listens at the block's first port, so no port is
+//! given to two tests, also not by two test runs at a time, and also while the member that has it is stopped.
 
 use std::net::TcpListener;
+use std::ops::Range;
 use std::process;
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::Mutex;
 
 /// Below the ephemeral ports of the system, which could take one between its choice here and its use.
 const FIRST_PORT: u16 = 20_000;
-const PORT_COUNT: u16 = 12_000;
+const BLOCK_PORTS: u16 = 100;
+const BLOCKS: u16 = 120;
 
-/// Several consecutive free ports that no other test of this process gets.
-pub(crate) fn free_ports(count: u16) -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    // Two simultaneous runs begin at different ports.
-    let offset = (process::id() % u32::from(PORT_COUNT)) as u16;
-    loop {
-        let position = NEXT.fetch_add(count, Ordering::Relaxed);
-        let first = FIRST_PORT + (offset + position) % (PORT_COUNT - count);
-        let is_free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok();
-        if (first..first + count).all(is_free) {
-            return first;
+struct Allocator {
+    /// The listener of each block that this allocator owns.
+    blocks: Vec<TcpListener>,
+    /// What is left of the last block.
+    left: Range<u16>,
+}
+
+fn listen(port: u16) -> Option<TcpListener> {
+    TcpListener::bind(("127.0.0.1", port)).ok()
+}
+
+impl Allocator {
+    const NEW: Allocator = Allocator { blocks: Vec::new(), left: 0..0 };
+
+    /// The search for a block begins at `first_block`, and wraps around.
+    fn take(&mut self, count: u16, first_block: u16) -> u16 {
+        assert!(count < BLOCK_PORTS, "the ports fit into a block");
+        loop {
+            if self.left.len() < usize::from(count) {
+                let mut firsts =
+                    (0..BLOCKS).map(|step| FIRST_PORT + (first_block + step) % BLOCKS * BLOCK_PORTS);
+                let (first, listener) =
+                    firsts.find_map(|first| Some((first, listen(first)?))).expect("a free block of ports");
+                self.blocks.push(listener);
+                self.left = first + 1..first + BLOCK_PORTS;
+            }
+            let first = self.left.start;
+            self.left.start += count;
+            if (first..first + count).all(|port| listen(port).is_some()) {
+                return first;
+            }
         }
+    }
+}
+
+/// The first of several consecutive free ports that no other test gets.
+pub(crate) fn free_ports(count: u16) -> u16 {
+    static ALLOCATOR: Mutex<Allocator> = Mutex::new(Allocator::NEW);
+    // A run does not begin at the ports that the members of the previous one may still have.
+    let first_block = (process::id() % u32::from(BLOCKS)) as u16;
+    ALLOCATOR.lock().expect("no test has run out of ports").take(count, first_block)
+}
+
+#[test]
+fn no_port_is_given_out_twice_also_after_the_last_block() {
+    let (mut allocators, mut taken) = ([Allocator::NEW; 2], std::collections::BTreeSet::new());
+    for (turn, count) in [1, 2, 3, 6, 9, 10].into_iter().cycle().take(120).enumerate() {
+        let first = allocators[turn % 2].take(count, BLOCKS - 1);
+        assert!((first..first + count).all(|port| taken.insert(port)), "{count} ports from {first} on");
     }
 }
