@@ -10,9 +10,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::fs;
+use std::path::Path;
 
 use clap::error::ErrorKind;
 use clap::{ArgAction, Command};
+use tenure_migrate::Layout;
 
 use super::config_file::{self, Settings};
 use super::etcd_flags::{self, Effect, EtcdFlag};
@@ -219,7 +221,13 @@ impl Parser<'_> {
 
     /// All flags are known, each with its effective value.
     fn finish(mut self, wants_version: bool) -> Result<Rewritten, clap::Error> {
-        let values = std::mem::take(&mut self.values);
+        let given = std::mem::take(&mut self.values).into_iter();
+        let mut values: BTreeMap<_, _> =
+            given.map(|(name, value)| (etcd_flags::current_name(&name).to_owned(), value)).collect();
+        // The v2 discovery service only tells a new member of the others.
+        if values.contains_key("discovery") && has_data(&values) {
+            values.remove("discovery");
+        }
         if let Some(why) = etcd_flags::contradiction(|name| values.get(name).map(String::as_str)) {
             return Err(self.error(ErrorKind::ValueValidation, &why));
         }
@@ -285,6 +293,15 @@ impl Parser<'_> {
     }
 }
 
+/// Whether the member with these flags has been bootstrapped, by either program.
+fn has_data(values: &BTreeMap<String, String>) -> bool {
+    let value = |name: &str| values.get(name).map(String::as_str).filter(|value| !value.is_empty());
+    let data_dir = value("data-dir")
+        .map_or_else(|| format!("{}.etcd", value("name").unwrap_or("default")), str::to_owned);
+    let layout = Layout::new(Path::new(&data_dir), value("wal-dir").map(Path::new));
+    layout.is_etcds() || layout.is_tenures()
+}
+
 /// `INITIAL_CLUSTER` → `initial-cluster`.
 fn flag_of(variable: &str) -> String {
     variable.to_ascii_lowercase().replace('_', "-")
@@ -298,6 +315,7 @@ mod tests {
 
     fn rewritten(words: &str, environment: &[(&str, &str)]) -> Result<Rewritten, String> {
         let mut serve = Command::new("serve").args([
+            Arg::new("max-learners").long("max-learners"),
             Arg::new("name").long("name"),
             Arg::new("data-dir").long("data-dir"),
             Arg::new("switch").long("switch").action(ArgAction::SetTrue),
@@ -408,6 +426,15 @@ mod tests {
         let rewritten = rewritten(words, &[("ETCD_MAX_SNAPSHOTS", "5")]).unwrap_or_else(|e| panic!("{e}"));
         assert_eq!(rewritten.words, ["--name=a"]);
         assert_eq!(rewritten.warnings.len(), 5, "{:?}", rewritten.warnings);
+    }
+
+    #[test]
+    fn flags_of_earlier_versions_are_taken_under_their_current_names() {
+        let words = "--enable-v2=false --proxy off --experimental-enable-lease-checkpoint --experimental-max-learners 3";
+        assert_eq!(rewritten(words, &[]).unwrap_or_else(|e| panic!("{e}")).words, ["--max-learners=3"]);
+        for words in ["--enable-v2", "--proxy on", "--experimental-memory-mlock", "--discovery http://a/b"] {
+            assert!(rewritten(words, &[]).expect_err(words).contains("does not support"), "{words}");
+        }
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! Most keys are the names of flags; some flags are in nested blocks instead, and some cannot be set in a file. As in etcd, the
 //! case of a key does not matter and an unknown key is no error. Here it causes a warning.
 
-use super::etcd_flags::{EtcdFlag, Kind};
+use super::etcd_flags::{DROPPED, EtcdFlag, Kind};
 use super::yaml::{self, Value};
 
 /// The keys in blocks, with their flags.
@@ -124,6 +124,7 @@ fn flag_of(path: &str) -> Option<&str> {
     }
     let is_elsewhere = NESTED.iter().any(|(_, flag)| *flag == path) || ONLY_FLAGS.contains(&path);
     let is_obsolete = path.starts_with("experimental-")
+        || DROPPED.iter().any(|flag| flag.name == path)
         || EtcdFlag::named(path).is_some_and(|flag| matches!(flag.kind, Kind::Anything));
     (!is_elsewhere && !is_obsolete).then_some(path)
 }

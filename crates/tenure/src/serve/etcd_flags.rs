@@ -1,9 +1,9 @@
-//! The flags of etcd 3.7, with the formats of their values, and how Tenure treats those that it does not have itself.
+//! The flags of etcd 3.4 to 3.7, with the formats of their values, and how Tenure treats those that it does not have itself.
 //!
 //! A flag without effect in Tenure is accepted, so that existing manifests work; its value is still checked, since a
-//! typing error is an error with either server. A flag for a missing feature (a separate directory for the log, say) is
-//! refused with any value that asks for the feature: a member that starts without it would be worse than one that does
-//! not start. It is accepted with a value that asks for nothing, or for what Tenure does anyway.
+//! typing error is an error with either server. A flag for a missing feature (distributed tracing, say) is refused with
+//! any value that asks for the feature: a member that starts without it would be worse than one that does not start. It
+//! is accepted with a value that asks for nothing, or for what Tenure does anyway.
 
 use super::go;
 use super::log_outputs::{self, DEFAULT_OUTPUTS, DEFAULT_ROTATION};
@@ -57,8 +57,8 @@ const UINT: Kind = Kind::Unsigned { bits: 64 };
 const OFF: Effect = Effect::NoneIf(|value| go::boolean(value) == Some(false));
 const TLS_VERSIONS: &[&str] = &["", "TLS1.2", "TLS1.3"];
 
-/// The flags, in the order of etcd's own list.
-pub(crate) const FLAGS: &[EtcdFlag] = &[
+/// The flags of etcd 3.7, in the order of its own list.
+const FLAGS: &[EtcdFlag] = &[
     // Member.
     flag("data-dir", Kind::Text, Effect::Ours),
     flag("wal-dir", Kind::Text, Effect::Ours),
@@ -141,7 +141,7 @@ pub(crate) const FLAGS: &[EtcdFlag] = &[
     flag("cors", Kind::Text, Effect::Ours),
     flag("host-whitelist", Kind::Text, Effect::Ours),
     // Logging.
-    flag("logger", Kind::Text, Effect::NoneIf(|value| value == "zap")),
+    flag("logger", Kind::Word(&["zap", "capnslog"]), Effect::None),
     flag("log-outputs", Kind::Text, Effect::Ours),
     flag("log-level", Kind::Text, Effect::Ours),
     flag("log-format", Kind::Text, Effect::Ours),
@@ -199,19 +199,62 @@ pub(crate) const FLAGS: &[EtcdFlag] = &[
     flag("vv", Kind::Anything, Effect::None),
     flag("test.coverprofile", Kind::Anything, Effect::None),
     flag("test.outputdir", Kind::Anything, Effect::None),
-    // Flags of earlier versions of etcd.
-    flag("experimental-compact-hash-check-enabled", Kind::Bool, Effect::None),
-    flag("experimental-compact-hash-check-time", Kind::Duration, Effect::None),
-    flag("experimental-compaction-batch-limit", Kind::Signed, Effect::None),
-    flag("experimental-corrupt-check-time", Kind::Duration, Effect::None),
-    flag("experimental-initial-corrupt-check", Kind::Bool, Effect::None),
-    flag("experimental-snapshot-catchup-entries", UINT, Effect::None),
-    flag("experimental-warning-apply-duration", Kind::Duration, Effect::None),
-    flag("experimental-warning-unary-request-duration", Kind::Duration, Effect::None),
-    flag("experimental-watch-progress-notify-interval", Kind::Duration, Effect::None),
 ];
 
-const V2_STAGES: &[&str] = &["write-only", "write-only-skip-check", "write-only-drop-data", "gone"];
+/// The flags of earlier versions that etcd 3.7 does not have under any name.
+pub(crate) const DROPPED: &[EtcdFlag] = &[
+    flag("debug", Kind::Bool, Effect::None),
+    // A member that has data ignores it: see `arguments`.
+    flag("discovery", Kind::Text, Effect::NoneIf(str::is_empty)),
+    flag("discovery-proxy", Kind::Text, Effect::None),
+    flag("enable-v2", Kind::Bool, OFF),
+    flag("experimental-compact-hash-check-enabled", Kind::Bool, Effect::None),
+    flag("experimental-enable-lease-checkpoint", Kind::Bool, Effect::None),
+    flag("experimental-enable-lease-checkpoint-persist", Kind::Bool, Effect::None),
+    flag("experimental-enable-v2v3", Kind::Text, Effect::NoneIf(str::is_empty)),
+    flag("experimental-initial-corrupt-check", Kind::Bool, Effect::None),
+    flag("experimental-stop-grpc-service-on-defrag", Kind::Bool, Effect::None),
+    flag("experimental-txn-mode-write-with-shared-buffer", Kind::Bool, Effect::None),
+    flag("log-output", Kind::Text, Effect::None),
+    flag("log-package-levels", Kind::Text, Effect::None),
+    flag("proxy", Kind::Word(&["off", "readonly", "on"]), Effect::NoneIf(|value| value == "off")),
+    flag("proxy-dial-timeout", UINT, Effect::None),
+    flag("proxy-failure-wait", UINT, Effect::None),
+    flag("proxy-read-timeout", UINT, Effect::None),
+    flag("proxy-refresh-interval", UINT, Effect::None),
+    flag("proxy-write-timeout", UINT, Effect::None),
+];
+
+/// The flags that began with `experimental-` before etcd 3.6. Both names have the same effect.
+const GRADUATED: [&str; 19] = [
+    "backend-bbolt-freelist-type",
+    "bootstrap-defrag-threshold-megabytes",
+    "compact-hash-check-time",
+    "compaction-batch-limit",
+    "compaction-sleep-interval",
+    "corrupt-check-time",
+    "distributed-tracing-address",
+    "distributed-tracing-instance-id",
+    "distributed-tracing-sampling-rate",
+    "distributed-tracing-service-name",
+    "downgrade-check-time",
+    "enable-distributed-tracing",
+    "max-learners",
+    "memory-mlock",
+    "peer-skip-client-san-verification",
+    "snapshot-catchup-entries",
+    "warning-apply-duration",
+    "warning-unary-request-duration",
+    "watch-progress-notify-interval",
+];
+
+/// The name that a flag has in etcd 3.7.
+pub(crate) fn current_name(name: &str) -> &str {
+    name.strip_prefix("experimental-").filter(|name| GRADUATED.contains(name)).unwrap_or(name)
+}
+
+const V2_STAGES: &[&str] =
+    &["not-yet", "write-only", "write-only-skip-check", "write-only-drop-data", "gone"];
 
 /// The feature gates of etcd 3.7. One of them has a visible effect; the others choose between equivalent implementations,
 /// or enable checks that Tenure always makes.
@@ -234,7 +277,7 @@ const LOCAL_ADDRESS: &str = "SetMemberLocalAddr";
 impl EtcdFlag {
     /// The flag of that name.
     pub(crate) fn named(name: &str) -> Option<&'static EtcdFlag> {
-        FLAGS.iter().find(|flag| flag.name == name)
+        FLAGS.iter().chain(DROPPED).find(|flag| flag.name == current_name(name))
     }
 
     /// Whether it needs no value, and so never takes the next word.
@@ -324,7 +367,7 @@ mod tests {
     #[test]
     fn the_document_says_what_each_flag_does() {
         let document = include_str!("../../../../docs/reference/flags.md");
-        for EtcdFlag { name, effect, .. } in FLAGS {
+        for EtcdFlag { name, effect, .. } in FLAGS.iter().chain(DROPPED) {
             let here = match effect {
                 Effect::Ours => "works",
                 Effect::None => "no effect",
@@ -332,12 +375,15 @@ mod tests {
             };
             assert!(document.contains(&format!("| `--{name}` | {here} |")), "{name}: {here}");
         }
-        assert_eq!(document.matches("| `--").count(), FLAGS.len());
+        assert_eq!(document.matches("| `--").count(), FLAGS.len() + DROPPED.len());
+        for name in GRADUATED {
+            assert!(EtcdFlag::named(name).is_some() && document.contains(&format!("`{name}`")), "{name}");
+        }
     }
 
     #[test]
     fn no_flag_is_there_twice() {
-        let mut names: Vec<_> = FLAGS.iter().map(|flag| flag.name).collect();
+        let mut names: Vec<_> = FLAGS.iter().chain(DROPPED).map(|flag| flag.name).collect();
         names.sort_unstable();
         assert!(names.windows(2).all(|pair| pair[0] != pair[1]), "{names:?}");
     }
