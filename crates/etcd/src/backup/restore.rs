@@ -245,15 +245,18 @@ fn leases_and_users(file: &File, mut imported: Imported) -> Result<Imported, Res
         let remaining_s = if remaining_s > 0 && is_backup { remaining_s } else { ttl_s };
         imported.leases.push(tenure_store::Lease::restored(id, ttl_s, remaining_s));
     }
-    // Two names that are not UTF-8 could otherwise become one.
-    let text =
-        |name: Bytes, bucket| String::from_utf8(name.into()).map_err(|_| RestoreError::Record { bucket });
     for Role { name, permissions } in all(file, "authRoles")? {
-        imported.roles.insert(text(name, "authRoles")?, permissions.into_iter().map(permission).collect());
+        let permissions = permissions.into_iter().map(permission).collect();
+        if imported.roles.insert(escaped(&name), permissions).is_some() {
+            return Err(RestoreError::Record { bucket: "authRoles" });
+        }
     }
     for User { name, password, roles, options } in all(file, "authUsers")? {
         let password = Some(password).filter(|_| !options.is_some_and(|options| options.no_password));
-        imported.users.insert(text(name, "authUsers")?, (password, roles));
+        let roles = roles.iter().map(|role| escaped(role)).collect();
+        if imported.users.insert(escaped(&name), (password, roles)).is_some() {
+            return Err(RestoreError::Record { bucket: "authUsers" });
+        }
     }
     let mut revision = Some(0);
     read(file, "auth", |key, value| match &key[..] {
@@ -263,6 +266,14 @@ fn leases_and_users(file: &File, mut imported: Imported) -> Result<Imported, Res
     })?;
     imported.auth_revision = revision.ok_or(RestoreError::Record { bucket: "auth" })?;
     Ok(imported)
+}
+
+/// Before 3.7, etcd takes any bytes for a name. Each one that is not UTF-8 becomes a character of Unicode's last private use plane.
+fn escaped(name: &[u8]) -> String {
+    let escape = |&byte: &u8| char::from_u32(0x10_0000 + u32::from(byte)).expect("a character");
+    name.utf8_chunks()
+        .flat_map(|chunk| chunk.valid().chars().chain(chunk.invalid().iter().map(escape)))
+        .collect()
 }
 
 /// As in etcd, an unknown type allows nothing.

@@ -168,8 +168,8 @@ pub(crate) struct User {
     pub(crate) name: Bytes,
     #[prost(bytes = "bytes", tag = "2")]
     pub(crate) password: Bytes,
-    #[prost(string, repeated, tag = "3")]
-    pub(crate) roles: Vec<String>,
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub(crate) roles: Vec<Bytes>,
     #[prost(message, optional, tag = "4")]
     pub(crate) options: Option<tenure_api::pb::authpb::UserAddOptions>,
 }
@@ -243,7 +243,8 @@ fn buckets(state: &Snapshot, raft_term: u64, values: Arc<ValueSource>) -> Vec<Bu
         let name = Bytes::from(name.clone());
         let password = user.password.clone().unwrap_or_default();
         let options = Some(tenure_api::pb::authpb::UserAddOptions { no_password: user.password.is_none() });
-        let value = User { name: name.clone(), password, roles: user.roles.clone(), options };
+        let roles = user.roles.iter().map(|role| role.clone().into()).collect();
+        let value = User { name: name.clone(), password, roles, options };
         (name, value.encode_to_vec().into())
     };
     let role = |(name, permissions): (&String, &[tenure_store::Permission])| {

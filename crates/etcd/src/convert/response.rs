@@ -124,16 +124,17 @@ pub(crate) fn member(id: NodeId, info: MemberInfo, is_learner: bool) -> pb::Memb
     pb::Member { id: id.as_u64(), name, peer_urls, client_urls, is_learner }
 }
 
-/// A permission of a role.
 /// etcd's form of a permission.
 pub fn permission(permission: &store::Permission) -> authpb::Permission {
     let store::Permission { reads, writes, key, range_end } = permission;
-    let kind = match (reads, writes) {
-        (true, true) => Type::Readwrite,
-        (false, true) => Type::Write,
-        (_, false) => Type::Read,
+    let perm_type = match (reads, writes) {
+        (true, true) => Type::Readwrite.into(),
+        (false, true) => Type::Write.into(),
+        (true, false) => Type::Read.into(),
+        // etcd stores any number, and an undefined one allows nothing.
+        (false, false) => i32::from(Type::Readwrite) + 1,
     };
-    authpb::Permission { perm_type: kind.into(), key: key.clone(), range_end: range_end.clone() }
+    authpb::Permission { perm_type, key: key.clone(), range_end: range_end.clone() }
 }
 
 #[cfg(test)]

@@ -29,8 +29,9 @@ impl Default for Limits {
 }
 
 /// The maximum nesting depth of transactions, the outermost being 1. Bounds the recursion here and when an entry is
-/// decoded; a deeper one is rejected like one with too many operations.
-pub const MAX_TXN_DEPTH: usize = 64;
+/// decoded; a deeper one is rejected like one with too many operations. It is more than etcd executes with its default
+/// `--max-txn-ops`.
+pub const MAX_TXN_DEPTH: usize = 150;
 
 /// Checks a read before it is done.
 pub fn check_range(request: &RangeRequest) -> Result<(), Rejection> {

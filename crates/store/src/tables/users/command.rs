@@ -7,7 +7,7 @@
 //!   8 add a role: name    9 delete a role: name
 //!   10 grant a permission: role permission    11 revoke a permission: role key range_end
 //! password    = 0, or 1 and a string
-//! permission  = kind:u8 key range_end           1 read, 2 write, 3 both
+//! permission  = kind:u8 key range_end           0 nothing (a type that etcd does not define), 1 read, 2 write, 3 both
 //! ```
 
 use bytes::Bytes;
@@ -107,9 +107,9 @@ pub struct Permission {
 impl Permission {
     /// As in etcd, all keys are the range from a zero byte on: an empty key is none.
     fn is_valid(&self) -> bool {
-        let Permission { reads, writes, key, range_end } = self;
+        let Permission { key, range_end, .. } = self;
         let is_range = range_end.is_empty() || range_end == "\0" || key < range_end;
-        (*reads || *writes) && !key.is_empty() && is_range
+        !key.is_empty() && is_range
     }
 }
 
@@ -219,7 +219,7 @@ pub(super) fn put_permission(permission: &Permission, out: &mut Vec<u8>) {
 
 pub(super) fn take_permission(reader: &mut Reader<'_>) -> Result<Permission, DecodeError> {
     let kind = reader.byte("permission")?;
-    if !(1..=3).contains(&kind) {
+    if kind > 3 {
         return Err(DecodeError::UnknownTag("permission", kind));
     }
     let (reads, writes) = (kind & 1 != 0, kind & 2 != 0);

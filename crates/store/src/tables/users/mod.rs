@@ -91,7 +91,6 @@ impl Users {
         table.changes = table.imported_changes().max(u64::from(!roles.is_empty() || !users.is_empty()));
         for (name, mut permissions) in roles {
             permissions.sort_by(|one, other| one.key.cmp(&other.key));
-            permissions.retain(|permission| permission.reads || permission.writes);
             table.put_role(&name, permissions);
         }
         for (name, (password, mut roles)) in users {
