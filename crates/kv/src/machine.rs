@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tenure_raft::ClusterTime;
-use tenure_replica::{ClusterEvent, Context, Options, SnapshotFiles, StateMachine};
+use tenure_replica::{ClusterEvent, Context, Digest, Options, SnapshotFiles, StateMachine};
 use tenure_store::checkpoint::{Reader, Verifier, Writer};
 use tenure_store::znodes::TreeCommand;
 use tenure_store::{
@@ -246,6 +246,12 @@ impl StateMachine for Kv {
 
     fn state_hash(&self) -> Option<u64> {
         Some(self.store.state_hash().0)
+    }
+
+    /// Keys are the data. Of two sets of users, the one with the higher auth revision has seen more changes.
+    fn digest(&self) -> Digest {
+        let (hash, data_hash) = (self.store.state_hash().0, self.store.keys_hash());
+        Digest { hash, data_hash, rank: self.store.users().revision() }
     }
 
     fn fork(&self) -> Option<Kv> {

@@ -12,7 +12,8 @@ use tenure_raft::{
 use tenure_replica::data_dir::peer_identities::Incarnation;
 use tenure_replica::record::{self, RecordError};
 use tenure_replica::{
-    Acknowledged, Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, PeerMessage, Repair,
+    Acknowledged, Digest, Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, PeerMessage,
+    Repair, StateReport,
 };
 
 use self::members::{parse_change_members, parse_members, parse_members_changed};
@@ -104,6 +105,10 @@ pub fn decode_frame(frame: Bytes) -> Result<Frame, DecodeError> {
         }
         pb::frame::Body::StateHash(pb::StateHash { index, hash }) => {
             Frame::Message(PeerMessage::StateHash { index, hash })
+        }
+        pb::frame::Body::StateReport(pb::StateReport { origin, hash, data_hash, rank }) => {
+            let report = StateReport { origin: node_id(origin)?, digest: Digest { hash, data_hash, rank } };
+            Frame::Message(PeerMessage::StateReport(report))
         }
         pb::frame::Body::Repair(repair) => Frame::Message(PeerMessage::Repair(parse_repair(repair)?)),
     })

@@ -10,8 +10,8 @@ use tenure_raft::{
 };
 use tenure_replica::data_dir::peer_identities::Incarnation;
 use tenure_replica::{
-    Acknowledged, Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, PeerMessage, Repair,
-    record,
+    Acknowledged, Digest, Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, PeerMessage,
+    Repair, StateReport, record,
 };
 
 use self::members::{change_members, members, members_changed};
@@ -37,6 +37,9 @@ pub fn encode_frame(message: &PeerMessage, out: &mut BytesMut) -> Result<(), Fra
         PeerMessage::Acknowledged(message) => pb::frame::Body::Acknowledged(acknowledged(message)),
         PeerMessage::StateHash { index, hash } => {
             pb::frame::Body::StateHash(pb::StateHash { index: *index, hash: *hash })
+        }
+        &PeerMessage::StateReport(StateReport { origin, digest: Digest { hash, data_hash, rank } }) => {
+            pb::frame::Body::StateReport(pb::StateReport { origin: origin.as_u64(), hash, data_hash, rank })
         }
         PeerMessage::Repair(message) => pb::frame::Body::Repair(repair(message)),
     };

@@ -11,8 +11,8 @@ use tenure_raft::{
 };
 use tenure_replica::data_dir::peer_identities::Incarnation;
 use tenure_replica::{
-    Acknowledged, ChangeMembers, ChangeRefusal, ChangeResponse, Forward, ForwardRefusal, ForwardRefused,
-    MemberChange, MemberInfo, MembersChanged, Repair, RequestId,
+    Acknowledged, ChangeMembers, ChangeRefusal, ChangeResponse, Digest, Forward, ForwardRefusal,
+    ForwardRefused, MemberChange, MemberInfo, MembersChanged, Repair, RequestId, StateReport,
 };
 
 use super::*;
@@ -183,6 +183,9 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
     });
     let state_hash =
         (any::<u64>(), any::<u64>()).prop_map(|(index, hash)| PeerMessage::StateHash { index, hash });
+    let state_report = (any_node(), any::<[u64; 3]>()).prop_map(|(origin, [hash, data_hash, rank])| {
+        PeerMessage::StateReport(StateReport { origin, digest: Digest { hash, data_hash, rank } })
+    });
     let members = prop_oneof![any_change_members(), any_members_changed()];
     let repair = prop_oneof![
         vec(any::<u8>(), 0..9).prop_map(|data| Repair::Request(data.into())),
@@ -190,7 +193,8 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
         any_index().prop_map(Repair::NeedsSnapshot),
         any_index().prop_map(Repair::NeedsEntry),
     ];
-    let said = prop_oneof![space, acknowledged, state_hash, repair.prop_map(PeerMessage::Repair)];
+    let said =
+        prop_oneof![space, acknowledged, state_hash, state_report, repair.prop_map(PeerMessage::Repair)];
     prop_oneof![6 => raft, 1 => forward, 1 => refused, 3 => said, 2 => members]
 }
 

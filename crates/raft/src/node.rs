@@ -104,6 +104,8 @@ pub struct Node {
     pub(crate) incoming: Option<IncomingSnapshot>,
     /// See [`Node::pause_apply`].
     pub(crate) is_apply_paused: bool,
+    /// See [`Node::require_whole_snapshots`].
+    pub(crate) requires_whole_snapshots: bool,
     /// See [`Node::allow_switch`].
     pub(crate) is_switch_allowed: bool,
     /// When this server last received from a leader or last led; initially, when it started.
@@ -138,6 +140,7 @@ impl Node {
             role: Role::Follower(Follower::new(now, None)),
             incoming: None,
             is_apply_paused: false,
+            requires_whole_snapshots: false,
             is_switch_allowed: false,
             leader_seen_at: now,
             next_read,

@@ -8,11 +8,11 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
-use tenure_raft::{Configuration, Entry, EntryId, NodeId, Payload, Term};
+use tenure_raft::{Configuration, Entry, EntryId, NodeId, Payload};
 
 use crate::FeatureLevel;
 use crate::machine::{ClusterEvent, Context, Effects, StateMachine};
-use crate::membership::cluster_state::ClusterCommand;
+use crate::membership::cluster_state::{ClusterCommand, Inheritance};
 use crate::proposal::command::{self, Body, CommandError, ProposalId};
 use crate::state::State;
 
@@ -57,6 +57,12 @@ pub(crate) fn decode<M: StateMachine>(
 ) -> Result<Decoded<M::Command>, NotUnderstood> {
     let Payload::Command(bytes) = &entry.payload else { return Ok(None) };
     command::decode::<M>(bytes, level).map(Some).map_err(|why| NotUnderstood { id: entry.id, why })
+}
+
+/// Whether only the replica can tell if its state may get this entry: see [`settlement`](crate::settlement).
+fn needs_admission(entry: &Entry) -> bool {
+    let Payload::Command(bytes) = &entry.payload else { return false };
+    matches!(command::of_cluster(bytes), Some(ClusterCommand::Settle { .. } | ClusterCommand::Unknown))
 }
 
 /// The members that a configuration removes, which follows the one `before`. (A joint one removes only learners.)
@@ -112,9 +118,6 @@ impl<M: StateMachine> State<M> {
         let (proposal, body) = decoded.unzip();
         let changes_cluster =
             matches!(entry.payload, Payload::Configuration(_)) || matches!(body, Some(Body::Cluster(_)));
-        // Members that have inherited their states compare them as soon as they have a leader of their own.
-        let is_first_of_history =
-            id.term > Term::FENCE && self.cluster.history_id == 0 && matches!(body, Some(Body::Cluster(_)));
         let before_bytes = self.machine.size_bytes();
         let mut context = Context { index, term: id.term, time: entry.time, is_awaited, is_replay, effects };
         let output = catch_unwind(AssertUnwindSafe(|| self.change(&mut context, body, removed, apply)))
@@ -131,9 +134,10 @@ impl<M: StateMachine> State<M> {
             })?;
         self.applied_index = index;
         // More often at the beginning: members may have begun with different states.
-        let is_compared = is_first_of_history
-            || index.0.is_multiple_of(compare_entries)
-            || index.0 < compare_entries && index.0.is_power_of_two();
+        let is_due =
+            index.0.is_multiple_of(compare_entries) || index.0 < compare_entries && index.0.is_power_of_two();
+        // Inherited states are expected to differ until one is chosen.
+        let is_compared = is_due && !matches!(self.cluster.inheritance, Inheritance::Unsettled { .. });
         Ok(Outcome {
             id,
             entry_bytes: entry.size_bytes(),
@@ -174,6 +178,22 @@ impl<M: StateMachine> State<M> {
                 self.cluster.disagrees = M::STOPS_ON_DISAGREEMENT;
                 ClusterEvent::Disagreement
             }
+            Some(Body::Cluster(ClusterCommand::Settle { data_hash, is_confirmed, .. })) => {
+                if let Inheritance::Unsettled { .. } = self.cluster.inheritance {
+                    self.cluster.inheritance = if is_confirmed {
+                        Inheritance::Settled
+                    } else {
+                        Inheritance::Unconfirmed { data_hash }
+                    };
+                }
+                ClusterEvent::NoOp
+            }
+            Some(Body::Cluster(ClusterCommand::Confirm)) => {
+                self.cluster.inheritance = Inheritance::Settled;
+                ClusterEvent::NoOp
+            }
+            // A replica does not get here. An operator who forces a new cluster gives up the entry.
+            Some(Body::Cluster(ClusterCommand::Unknown)) => ClusterEvent::NoOp,
             None if removed.is_empty() => ClusterEvent::NoOp,
             None => {
                 for &id in removed {
@@ -261,6 +281,9 @@ impl<M: StateMachine> ApplyJob<M> {
         let mut done =
             ApplyDone { state, outcomes, effects: Effects::default(), remaining: entries, error: None };
         while let Some(committed) = done.remaining.front() {
+            if needs_admission(&committed.entry) {
+                break;
+            }
             match done.state.apply_slowly(committed, (level, compare_entries), &mut done.effects) {
                 Ok(outcome) => done.outcomes.push(outcome),
                 Err(error) => return ApplyDone { error: Some(error), ..done },

@@ -12,12 +12,13 @@ use crate::checkpoint::worker::CheckpointWorker;
 use crate::data_dir::names::{DATA_SUFFIX, MANIFEST_SUFFIX, SEGMENT_SUFFIX};
 use crate::log::record::{position, to_record};
 use crate::machine::StateMachine;
+use crate::membership::cluster_state::{ClusterCommand, Inheritance};
 use crate::proposal::command::{self, ProposalId};
 use crate::recovery::{RecoveryError, take_checkpoint};
 use crate::state::State;
 
 /// The [initial state](crate::bootstrap::Introduction::initial_state) of all members of such a cluster. They begin at different
-/// indexes, so they compare their states later.
+/// indexes, so they compare their states at the switch.
 pub const INHERITED_STATE: u64 = 1;
 
 /// The predecessor's state after an entry.
@@ -28,9 +29,11 @@ pub struct InheritedState<M> {
     pub snapshot: Snapshot,
     /// The members that were removed before.
     pub removed: Vec<NodeId>,
+    /// The member whose database it is: this one, or the leader that has sent it.
+    pub origin: NodeId,
 }
 
-/// The predecessor's log after that entry. It may not be committed.
+/// The end of the predecessor's log. What follows the state may not be committed.
 #[derive(Clone, Debug)]
 pub struct InheritedLog {
     /// The term and the vote.
@@ -44,7 +47,7 @@ pub fn write_state<M: StateMachine, D: Disk>(
     disk: D,
     inherited: InheritedState<M>,
 ) -> Result<(), RecoveryError> {
-    let InheritedState { machine, snapshot, removed } = inherited;
+    let InheritedState { machine, snapshot, removed, origin } = inherited;
     let fault = |op, name: &str, source| CheckpointFault::Io { op, path: disk.path_of(name), source };
     for name in disk.list().map_err(|source| fault("list", "", source))? {
         if [MANIFEST_SUFFIX, SEGMENT_SUFFIX, DATA_SUFFIX].iter().any(|suffix| name.ends_with(suffix)) {
@@ -52,6 +55,7 @@ pub fn write_state<M: StateMachine, D: Disk>(
         }
     }
     let mut state = State::new(machine, snapshot.last_included.index);
+    state.cluster.inheritance = Inheritance::Unsettled { origin };
     for id in removed {
         state.cluster.remove(id);
     }
@@ -83,4 +87,9 @@ pub fn write_log<D: Disk>(
 /// The payload of an entry with this command. None if it cannot be decoded again.
 pub fn encode_command<M: StateMachine>(id: ProposalId, command: &M::Command) -> Option<Bytes> {
     command::encode::<M>(id, command)
+}
+
+/// The payload of an entry that only the predecessor can execute. A member [rejects](crate::Rejection::UnknownEntry) its state there.
+pub fn encode_unknown(id: ProposalId) -> Bytes {
+    command::encode_for_cluster(id, ClusterCommand::Unknown)
 }

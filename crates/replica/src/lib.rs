@@ -25,6 +25,7 @@ mod proposal;
 mod recovery;
 mod replica;
 mod request;
+mod settlement;
 mod state;
 #[cfg(test)]
 mod test_machine;
@@ -42,8 +43,8 @@ pub use log::job::{LogDone, LogJob};
 pub use log::record;
 pub use log::worker::{Begun, LogWorker};
 pub use machine::{
-    ClusterEvent, Codec, Context, ExactlyOnce, FileId, FileInfo, Garbage, Notice, SessionCommand, SessionId,
-    SessionOutput, SnapshotFiles, StateMachine,
+    ClusterEvent, Codec, Context, Digest, ExactlyOnce, FileId, FileInfo, Garbage, Notice, SessionCommand,
+    SessionId, SessionOutput, SnapshotFiles, StateMachine,
 };
 #[cfg(feature = "serde")]
 pub use machine::{load_with_serde, save_with_serde};
@@ -56,7 +57,8 @@ pub use message::{
 pub use options::Options;
 pub use proposal::command::{CommandError, ProposalId, command_bytes};
 pub use recovery::{Recovery, RecoveryError, Start, Started, begin_with, prepare_log, recover, start};
-pub use replica::{Halt, Lag, Loss, Replica, ReplicaStatus};
+pub use replica::{Halt, Lag, Loss, Rejection, Replica, ReplicaStatus, Settlement};
 pub use request::{ChangeFailure, Changed, Failure, Reply, RequestId};
+pub use settlement::StateReport;
 pub use state::State;
 pub use tenure_disk::SharedFile;

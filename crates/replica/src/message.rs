@@ -7,6 +7,7 @@ use tenure_raft::{Envelope, Index, Message, NodeId, Term};
 
 use crate::membership::changes::{ChangeResponse, MemberChange};
 use crate::request::RequestId;
+use crate::settlement::StateReport;
 
 /// A message between two members.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -39,6 +40,8 @@ pub enum PeerMessage {
         /// The hash of the state.
         hash: u64,
     },
+    /// The state that the sender has inherited, for the leader.
+    StateReport(StateReport),
     /// Help for a member with damaged or obsolete files.
     Repair(Repair),
 }
@@ -198,6 +201,7 @@ impl PeerMessage {
             | PeerMessage::MembersChanged(_)
             | PeerMessage::DiskSpace { .. }
             | PeerMessage::Repair(Repair::NeedsSnapshot(_) | Repair::NeedsEntry(_))
+            | PeerMessage::StateReport(_)
             | PeerMessage::StateHash { .. } => 0,
             PeerMessage::Repair(Repair::Request(data) | Repair::Response(data)) => data.len(),
         };
@@ -222,6 +226,7 @@ impl PeerMessage {
             | PeerMessage::MembersChanged(_)
             | PeerMessage::DiskSpace { .. }
             | PeerMessage::Acknowledged(_)
+            | PeerMessage::StateReport(_)
             | PeerMessage::StateHash { .. } => false,
         }
     }

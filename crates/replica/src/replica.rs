@@ -15,7 +15,9 @@ mod halt;
 mod levels;
 mod members;
 mod proposals;
+mod reads;
 mod repair;
+mod settling;
 mod start;
 mod status;
 mod timers;
@@ -36,6 +38,8 @@ use self::files::Upkeep;
 pub use self::halt::{Halt, Loss};
 use self::members::Publication;
 use self::repair::Repairs;
+use self::settling::Settling;
+pub use self::settling::{Rejection, Settlement};
 use self::start::StartState;
 pub use self::status::{Lag, ReplicaStatus};
 use self::timers::Timers;
@@ -91,6 +95,7 @@ pub struct Replica<M: StateMachine> {
     space: DiskSpace,
     acknowledgements: Acknowledgements,
     comparison: ConsistencyCheck,
+    settling: Settling,
     applying: ApplyQueue,
     /// See [`StateMachine::forget_changes`]. A fork that comes back from the worker must forget them too.
     forgotten_through: u128,
@@ -155,6 +160,7 @@ impl<M: StateMachine> Replica<M> {
             suspicions: 0,
             upkeep: Upkeep::new(now, &options),
             repairs: Repairs::default(),
+            settling: Settling::new(state.cluster.inheritance),
             identity,
             options,
             node,
@@ -198,18 +204,6 @@ impl<M: StateMachine> Replica<M> {
         let request = self.next_request();
         if let Err(failure) = self.take_write(request, command) {
             self.reply(request, Reply::Write(Err(failure)));
-        }
-        request
-    }
-
-    /// Takes a linearizable read. Always answered by a [`Job::Reply`].
-    pub fn read(&mut self, now: Time) -> RequestId {
-        self.observe(now);
-        let request = self.next_request();
-        if self.reads.len() >= self.options.max_requests {
-            self.reply(request, Reply::Read(Err(Failure::TooManyRequests)));
-        } else {
-            self.reads.insert(self.now.after(self.options.request_timeout_us), request);
         }
         request
     }
@@ -271,6 +265,7 @@ impl<M: StateMachine> Replica<M> {
             }
             PeerMessage::Acknowledged(acknowledged) => self.on_acknowledged(from, acknowledged),
             PeerMessage::StateHash { index, hash } => self.on_state_hash(from, index, hash),
+            PeerMessage::StateReport(report) => self.on_state_report(from, report),
             PeerMessage::Repair(repair) => self.on_repair(from, repair),
         }
     }
@@ -322,6 +317,7 @@ impl<M: StateMachine> Replica<M> {
             | PeerMessage::DiskSpace { .. }
             | PeerMessage::Acknowledged(_)
             | PeerMessage::Repair(_)
+            | PeerMessage::StateReport(_)
             | PeerMessage::StateHash { .. } => {}
         }
     }
@@ -360,7 +356,7 @@ impl<M: StateMachine> Replica<M> {
     /// When [`Replica::on_time`] is to be called at the latest.
     pub fn next_deadline(&self) -> Time {
         let Options { read_retry_us, forward_repeat_us, max_forwarded_bytes, .. } = self.options;
-        let (offer, probe) = match self.node.leader_id() {
+        let (offer, probe) = match self.leader_for_writes() {
             None => (Time::NEVER, Time::NEVER),
             Some(leader_id) if leader_id == self.node.id() => {
                 (self.writes.next_offer(usize::MAX), Time::NEVER)
@@ -382,6 +378,7 @@ impl<M: StateMachine> Replica<M> {
             self.next_apply_deadline(),
             self.upkeep.next_deadline(),
             self.repairs.next_deadline(),
+            self.settling.next_deadline(),
             self.failure_detector.as_ref().map_or(Time::NEVER, FailureDetector::deadline),
         ];
         deadlines.into_iter().min().unwrap_or(Time::NEVER)
@@ -483,7 +480,7 @@ impl<M: StateMachine> Replica<M> {
 
     /// As the leader, proposes a command of the state machine for which no client waits.
     fn propose_own(&mut self, command: &M::Command) -> Option<EntryId> {
-        let is_allowed = command::level_of::<M>(command) <= self.allowed_level();
+        let is_allowed = command::level_of::<M>(command) <= self.allowed_level() && !self.is_settling();
         let command = is_allowed.then(|| command::encode::<M>(self.own_proposal(), command))??;
         self.node.propose(self.now, command).ok()
     }
@@ -518,7 +515,7 @@ impl<M: StateMachine> Replica<M> {
             self.serve_reads();
             self.send_change_requests();
             // Applied entries may allow the next step.
-            let has_raised = self.raise_level() | self.propose_leader_command();
+            let has_raised = self.settle() | self.raise_level() | self.propose_leader_command();
             let has_fired = self.run_timers() | self.maintain_files();
             if !self.run_change_tasks() && !has_raised && !has_fired {
                 break;
@@ -550,6 +547,9 @@ impl<M: StateMachine> Replica<M> {
             Effect::LoadEntries { to, first, last, max_bytes } => {
                 self.jobs.push_back(Job::Log(LogJob::Read { to, first, last, max_bytes }));
             }
+            Effect::LoadSnapshotChunk { to, last_included, .. } if self.withholds_snapshots() => {
+                self.node.on_snapshot_unavailable(self.now, to, last_included);
+            }
             Effect::LoadSnapshotChunk { to, last_included, above, offset, max_bytes } => {
                 let job = CheckpointJob::Load { to, last_included, above, offset, max_bytes };
                 self.jobs.extend(self.loads.begin(to, job).map(Job::Checkpoint));
@@ -565,32 +565,6 @@ impl<M: StateMachine> Replica<M> {
                     self.membership_version += 1;
                 }
                 self.jobs.push_back(Job::Event(event));
-            }
-        }
-    }
-
-    // ---- Reads --------------------------------------------------------------------------------------
-
-    fn ask_for_reads(&mut self) {
-        if self.reads.wants_to_ask()
-            && let Ok(read) = self.node.read_index(self.now)
-        {
-            self.reads.asked(self.now, read);
-        }
-    }
-
-    fn serve_reads(&mut self) {
-        if self.slot.state().is_none() {
-            return;
-        }
-        let ready = self.reads.take_ready(self.node.log().last_applied());
-        if ready.is_empty() {
-            return;
-        }
-        self.start.on_read();
-        for request in ready {
-            if !self.begin_change(request) {
-                self.reply(request, Reply::Read(Ok(())));
             }
         }
     }

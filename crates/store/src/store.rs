@@ -260,6 +260,11 @@ impl Store {
         self.state.hash()
     }
 
+    /// The part of that hash that covers the keys, their history and the revisions.
+    pub fn keys_hash(&self) -> u64 {
+        self.state.keys().hash()
+    }
+
     /// The size beyond which puts are refused, in bytes; none without a limit.
     pub fn quota_bytes(&self) -> Option<u64> {
         self.state.cluster().quota_bytes()

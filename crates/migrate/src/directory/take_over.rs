@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use tenure_kv::Kv;
-use tenure_raft::{ClusterTime, EntryId, Index, Snapshot, Term};
+use tenure_raft::{ClusterTime, EntryId, Index, NodeId, Snapshot, Term};
 use tenure_replica::inherit::InheritedState;
 use tenure_runtime::Options;
 use tenure_runtime::inherit::{self, Place};
@@ -67,7 +67,7 @@ pub(crate) fn convert(
     report.log();
     let Source { cluster_id, member_id, snapshot, removed, log, .. } = source;
     let (last_included, configuration) = (snapshot.last_included, snapshot.configuration.clone());
-    write_state(options, InheritedState { machine, snapshot, removed })?;
+    write_state(options, InheritedState { machine, snapshot, removed, origin: member_id })?;
     inherit::write_log(options, last_included, &log)?;
     layout.move_aside()?;
     inherit::claim::<Kv>(options, Place { cluster_id, member_id, configuration, contacts: [].into() })?;
@@ -85,7 +85,11 @@ pub fn finish_snapshot(options: &Options) -> Result<(), MigrateError> {
     layout.finish()?;
     let (database_path, message_path) = layout.received_snapshot();
     // A message that cannot be read was being written, and nothing has changed yet.
-    if let Some(snapshot) = fs::read(&message_path).ok().and_then(|bytes| snap::decode(bytes.into())) {
+    let bytes = fs::read(&message_path).unwrap_or_default();
+    if let Some((sender, message)) = bytes.split_first_chunk()
+        && let Some(origin) = NodeId::new(u64::from_be_bytes(*sender))
+        && let Some(snapshot) = snap::decode(message.to_vec().into())
+    {
         let database = Database::open(&database_path)?;
         let members = database.members_at(&snapshot, V2Store::decode(&snapshot.data));
         let members =
@@ -100,7 +104,7 @@ pub fn finish_snapshot(options: &Options) -> Result<(), MigrateError> {
             with_progress("reading etcd's database", None, || load_database(&database, last_included, None))?;
         let snapshot =
             Snapshot { last_included, time: ClusterTime(0), configuration: members.configuration() };
-        write_state(options, InheritedState { machine, snapshot, removed: members.removed })?;
+        write_state(options, InheritedState { machine, snapshot, removed: members.removed, origin })?;
     }
     remove_durably(&message_path)?;
     remove_durably(&database_path)

@@ -190,6 +190,7 @@ async fn receive_snapshot(shared: &Arc<Shared>, body: Body) -> io::Result<()> {
     let mut reader = Reader::new(body);
     let message = reader.message().await?;
     let snapshot = message.snapshot.clone().ok_or_else(|| io::Error::other("the message has no snapshot"))?;
+    let sender = message.from;
     let (database_path, message_path) = shared.layout.received_snapshot();
     tracing::info!(
         index = snapshot.metadata.as_ref().map(|it| it.index),
@@ -213,8 +214,8 @@ async fn receive_snapshot(shared: &Arc<Shared>, body: Body) -> io::Result<()> {
         {
             // No other snapshot may replace this one before the restart.
             receiving.forget();
-            let written =
-                spawn_blocking(move || write_durably(&message_path, &snap::encode(&snapshot))).await;
+            let bytes = [sender.to_be_bytes().to_vec(), snap::encode(&snapshot)].concat();
+            let written = spawn_blocking(move || write_durably(&message_path, &bytes)).await;
             tokio::spawn(async move {
                 sleep(RESPONSE_TIME).await;
                 shared.restart.notify_one();

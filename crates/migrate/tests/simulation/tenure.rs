@@ -80,7 +80,8 @@ impl Disks {
         let identity = Identity { cluster_id: 1, member_id: id(etcd.id), directory_id: etcd.id, boot: 0 };
         let disks = Disks { identity, log: MemoryDisk::new(), checkpoints: MemoryDisk::new() };
         write_log(disks.log.clone(), LOG_OPTIONS, snapshot.last_included, &log).expect("a log");
-        let state = InheritedState { machine: state.machine().clone(), snapshot, removed: Vec::new() };
+        let (machine, origin) = (state.machine().clone(), id(etcd.id));
+        let state = InheritedState { machine, snapshot, removed: Vec::new(), origin };
         write_state(disks.checkpoints.clone(), state).expect("a checkpoint");
         disks
     }

@@ -3,7 +3,7 @@
 pub struct Frame {
     #[prost(
         oneof = "frame::Body",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16"
     )]
     pub body: ::core::option::Option<frame::Body>,
 }
@@ -46,6 +46,8 @@ pub mod frame {
         StateHash(super::StateHash),
         #[prost(message, tag = "15")]
         Repair(super::Repair),
+        #[prost(message, tag = "16")]
+        StateReport(super::StateReport),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -551,6 +553,19 @@ pub struct StateHash {
     pub index: u64,
     #[prost(fixed64, tag = "2")]
     pub hash: u64,
+}
+/// The state that the sender has inherited from etcd, for the leader, which chooses one.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StateReport {
+    /// The member whose database it descends from.
+    #[prost(fixed64, tag = "1")]
+    pub origin: u64,
+    #[prost(fixed64, tag = "2")]
+    pub hash: u64,
+    #[prost(fixed64, tag = "3")]
+    pub data_hash: u64,
+    #[prost(uint64, tag = "4")]
+    pub rank: u64,
 }
 /// Help for a member with damaged or obsolete files.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -37,6 +37,12 @@ impl Node {
         }
     }
 
+    /// Whether transfers that begin from now on are of a whole snapshot, because this server's own may be wrong. Otherwise it is sent
+    /// only [what lies above](SnapshotChunk::above) its own.
+    pub fn require_whole_snapshots(&mut self, is_required: bool) {
+        self.requires_whole_snapshots = is_required;
+    }
+
     /// Discards the log up to `through`, at most up to the newest snapshot.
     pub fn compact_log(&mut self, through: Index) {
         self.observe(self.now);
@@ -167,7 +173,8 @@ impl Node {
             self.decline_snapshot(leader_id, last_included);
             return;
         }
-        let above = self.log.snapshot.last_included.index;
+        let above =
+            if self.requires_whole_snapshots { Index(0) } else { self.log.snapshot.last_included.index };
         let Some(incoming) = incoming_from(&mut self.incoming, leader_id, &snapshot, above) else { return };
         match incoming.on_chunk(&chunk, &self.options) {
             ChunkVerdict::Store => {

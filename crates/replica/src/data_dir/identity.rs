@@ -112,6 +112,11 @@ pub fn read<D: Disk>(disk: &D) -> Result<Identity, IdentityError> {
     }
 }
 
+/// The identity in the content of its file, for a tool that must not lock the directory. None if it is damaged.
+pub fn parse(bytes: &[u8]) -> Option<Identity> {
+    decode(FORMAT.decode(bytes).ok()?)
+}
+
 fn decode(mut body: &[u8]) -> Option<Identity> {
     let input = &mut body;
     let cluster_id = input.try_get_u64_le().ok()?;

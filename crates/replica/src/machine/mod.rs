@@ -13,4 +13,4 @@ pub(crate) use self::context::Effects;
 pub use self::context::{ClusterEvent, Context, Garbage, Notice};
 pub use self::exactly_once::{ExactlyOnce, SessionCommand, SessionId, SessionOutput};
 pub use self::files::{FileId, FileInfo, SnapshotFiles};
-pub use self::state_machine::StateMachine;
+pub use self::state_machine::{Digest, StateMachine};

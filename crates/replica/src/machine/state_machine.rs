@@ -87,6 +87,12 @@ pub trait StateMachine: Send + Sized + 'static {
     /// [`ClusterEvent::Disagreement`].
     const STOPS_ON_DISAGREEMENT: bool = true;
 
+    /// What members compare if they have [inherited](crate::inherit) their states from another system.
+    fn digest(&self) -> Digest {
+        let hash = self.state_hash().unwrap_or(0);
+        Digest { hash, data_hash: hash, rank: 0 }
+    }
+
     // ---- Background work ----------------------------------------------------------------------------
 
     /// An independent copy, if one takes only microseconds to make. Snapshots and slow commands then use the copy, and do not
@@ -249,4 +255,16 @@ pub trait StateMachine: Send + Sized + 'static {
     fn repair(&mut self, response: &Bytes) -> bool {
         false
     }
+}
+
+/// A summary of an inherited state. Entries without a command must not change it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Digest {
+    /// The hash of the whole state.
+    pub hash: u64,
+    /// The hash of the part that is replaced only if a quorum agrees on another. Members that agree on it take the rest from one of
+    /// them.
+    pub data_hash: u64,
+    /// Of two versions of the rest that equally many members have, that with the higher rank is taken.
+    pub rank: u64,
 }

@@ -1,8 +1,10 @@
 //! The replicated state that belongs to the cluster, whatever its state machine, and the commands that change it.
 //!
 //! ```text
-//! state    = level:1 disagrees:1 history:8 removed diverged     ids = count:2 id:8…     numbers are little endian
-//! command  = 1 level:1 history:8 | 2 id:8 | 3                   raise the level; a member has diverged; no quorum agrees
+//! state    = level:1 flags:1 [number:8] history:8 removed diverged     ids = count:2 id:8…     numbers are little endian
+//! flags    = 1 no quorum agrees; 2 unsettled, with the origin as the number; 4 unconfirmed, with the hash of the data
+//! command  = 1 level:1 history:8 | 2 id:8 | 3       raise the level; a member has diverged; no quorum agrees
+//!          | 4 confirmed:1 hash:8 data:8 | 5 | 6    settle; confirm; an unknown entry of the predecessor
 //! ```
 
 use std::sync::Arc;
@@ -23,11 +25,28 @@ pub(crate) struct ClusterState {
     pub(crate) history_id: u64,
     /// The members' states differ, and none is known to be right.
     pub(crate) disagrees: bool,
+    pub(crate) inheritance: Inheritance,
     /// The most recently removed members, in that order.
     removed: Arc<Vec<NodeId>>,
     /// The members whose state differs from that of a quorum.
     diverged: Vec<NodeId>,
 }
+
+/// What is known of a state that was inherited from a predecessor: see [`settlement`](crate::settlement).
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) enum Inheritance {
+    /// No state has been chosen. This one descends from the database of the member `origin`, so it differs between members.
+    Unsettled { origin: NodeId },
+    /// The chosen state had data with this hash, and too few witnesses. A member that differs may be the one that is right.
+    Unconfirmed { data_hash: u64 },
+    /// A quorum has confirmed the state, or nothing was inherited.
+    #[default]
+    Settled,
+}
+
+const DISAGREES: u8 = 1;
+const UNSETTLED: u8 = 2;
+const UNCONFIRMED: u8 = 4;
 
 /// A command that a leader proposes by itself.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -39,6 +58,16 @@ pub(crate) enum ClusterCommand {
     },
     Diverged(NodeId),
     Disagreement,
+    /// The first of these names the inherited state that the cluster goes on with.
+    Settle {
+        hash: u64,
+        data_hash: u64,
+        is_confirmed: bool,
+    },
+    /// All voters have been seen to have the same state.
+    Confirm,
+    /// Stands for an entry that only the predecessor can execute. A member gets past it by a snapshot.
+    Unknown,
 }
 
 impl ClusterState {
@@ -64,7 +93,13 @@ impl ClusterState {
     }
 
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        out.extend([self.level, self.disagrees.into()]);
+        let (flags, number) = match self.inheritance {
+            Inheritance::Unsettled { origin } => (UNSETTLED, Some(origin.as_u64())),
+            Inheritance::Unconfirmed { data_hash } => (UNCONFIRMED, Some(data_hash)),
+            Inheritance::Settled => (0, None),
+        };
+        out.extend([self.level, flags | u8::from(self.disagrees)]);
+        out.extend(number.into_iter().flat_map(u64::to_le_bytes));
         out.put_u64_le(self.history_id);
         for ids in [&self.removed[..], &self.diverged] {
             out.put_u16_le(ids.len() as u16);
@@ -75,13 +110,27 @@ impl ClusterState {
     }
 
     pub(crate) fn decode(input: &mut &[u8]) -> Option<ClusterState> {
-        let (level, disagrees) = (input.try_get_u8().ok()?, input.try_get_u8().ok()? != 0);
+        let (level, flags) = (input.try_get_u8().ok()?, input.try_get_u8().ok()?);
+        let inheritance = match flags & !DISAGREES {
+            0 => Inheritance::Settled,
+            UNSETTLED => Inheritance::Unsettled { origin: NodeId::new(input.try_get_u64_le().ok()?)? },
+            UNCONFIRMED => Inheritance::Unconfirmed { data_hash: input.try_get_u64_le().ok()? },
+            _ => return None,
+        };
+        let disagrees = flags & DISAGREES != 0;
         let history_id = input.try_get_u64_le().ok()?;
         let mut ids = || -> Option<Vec<NodeId>> {
             let count = input.try_get_u16_le().ok().filter(|&count| usize::from(count) <= MAX_IDS)?;
             (0..count).map(|_| NodeId::new(input.try_get_u64_le().ok()?)).collect()
         };
-        Some(ClusterState { level, history_id, disagrees, removed: Arc::new(ids()?), diverged: ids()? })
+        Some(ClusterState {
+            level,
+            history_id,
+            disagrees,
+            inheritance,
+            removed: Arc::new(ids()?),
+            diverged: ids()?,
+        })
     }
 }
 
@@ -107,6 +156,12 @@ impl ClusterCommand {
                 out.put_u64_le(id.as_u64());
             }
             ClusterCommand::Disagreement => out.push(3),
+            ClusterCommand::Settle { hash, data_hash, is_confirmed } => {
+                out.extend([4, is_confirmed.into()]);
+                out.extend([hash, data_hash].into_iter().flat_map(u64::to_le_bytes));
+            }
+            ClusterCommand::Confirm => out.push(5),
+            ClusterCommand::Unknown => out.push(6),
         }
     }
 
@@ -120,6 +175,13 @@ impl ClusterCommand {
                 NodeId::new(u64::from_le_bytes(id.try_into().ok()?)).map(ClusterCommand::Diverged)
             }
             [3] => Some(ClusterCommand::Disagreement),
+            [4, is_confirmed @ (0 | 1), hashes @ ..] => {
+                let ([hash, data_hash], []) = hashes.as_chunks() else { return None };
+                let [hash, data_hash] = [*hash, *data_hash].map(u64::from_le_bytes);
+                Some(ClusterCommand::Settle { hash, data_hash, is_confirmed: *is_confirmed == 1 })
+            }
+            [5] => Some(ClusterCommand::Confirm),
+            [6] => Some(ClusterCommand::Unknown),
             _ => None,
         }
     }
@@ -151,13 +213,24 @@ mod tests {
         state.remove(id(6));
         state.mark_diverged(id(2));
         let mut bytes = Vec::new();
-        state.encode(&mut bytes);
-        assert_eq!(ClusterState::decode(&mut &bytes[..]), Some(state));
-        assert!((0..bytes.len()).all(|length| ClusterState::decode(&mut &bytes[..length]).is_none()));
+        for inheritance in [
+            Inheritance::Settled,
+            Inheritance::Unsettled { origin: id(4) },
+            Inheritance::Unconfirmed { data_hash: 0 },
+        ] {
+            state.inheritance = inheritance;
+            bytes.clear();
+            state.encode(&mut bytes);
+            assert_eq!(ClusterState::decode(&mut &bytes[..]).as_ref(), Some(&state));
+            assert!((0..bytes.len()).all(|length| ClusterState::decode(&mut &bytes[..length]).is_none()));
+        }
         for command in [
             ClusterCommand::RaiseLevel { level: 9, history_id: 8 },
             ClusterCommand::Diverged(id(5)),
             ClusterCommand::Disagreement,
+            ClusterCommand::Settle { hash: 1, data_hash: 2, is_confirmed: true },
+            ClusterCommand::Confirm,
+            ClusterCommand::Unknown,
         ] {
             bytes.clear();
             command.encode(&mut bytes);

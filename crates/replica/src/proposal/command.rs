@@ -134,7 +134,7 @@ pub(crate) fn decode<M: StateMachine>(
         Some(command) => Body::Machine(
             M::Command::decode(&command).map_err(|error| CommandError::Undecodable(error.to_string()))?,
         ),
-        None => Body::Cluster(ClusterCommand::decode(&bytes[FIXED_BYTES..]).ok_or(CommandError::Malformed)?),
+        None => Body::Cluster(of_cluster(bytes).ok_or(CommandError::Malformed)?),
     };
     Ok((id, body))
 }
@@ -168,6 +168,11 @@ pub(crate) fn decode_id(bytes: &Bytes) -> Option<ProposalId> {
 pub fn command_bytes(bytes: &Bytes) -> Option<Bytes> {
     let offset = (bytes.len() >= FIXED_BYTES && bytes[1] > 0).then(|| command_offset(bytes))?;
     (offset <= bytes.len()).then(|| bytes.slice(offset..))
+}
+
+/// The cluster's command in the payload of an entry. None for a command of the state machine.
+pub(crate) fn of_cluster(bytes: &Bytes) -> Option<ClusterCommand> {
+    ClusterCommand::decode(bytes.get(FIXED_BYTES..).filter(|_| bytes[1] == 0)?)
 }
 
 fn command_offset(bytes: &Bytes) -> usize {

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use tenure_raft::{Entry, Payload, Time};
+use tenure_raft::{Entry, Index, Payload, Time};
 
 use super::{Halt, Replica};
 use crate::apply::{self, ApplyDone, ApplyError, ApplyJob, Committed, Outcome, removed_between};
@@ -24,6 +24,9 @@ pub(super) struct ApplyQueue {
 
 impl<M: StateMachine> Replica<M> {
     pub(super) fn on_committed(&mut self, entries: Vec<Entry>) {
+        if entries.first().is_some_and(|first| first.id.index == Index(1)) {
+            self.inherit_empty_state();
+        }
         for entry in entries {
             let (removed, is_awaited) = match &entry.payload {
                 Payload::Configuration(configuration) => {
@@ -48,18 +51,27 @@ impl<M: StateMachine> Replica<M> {
             && self.applying.slow_at.is_none()
             && !self.applying.is_running
             && !self.awaits_checkpoint()
-            && let Some(state) = self.slot.state_mut()
+            && !self.settling.is_rejected()
+            && let Some(machine) = self.slot.machine()
             && let Some(committed) = self.applying.entries.front()
         {
+            let index = committed.entry.id.index;
             match apply::decode::<M>(&committed.entry, self.options.feature_level) {
                 Err(not_understood) => self.halt = Some(Halt::NotUnderstood(not_understood)),
-                Ok(Some((_, Body::Machine(command)))) if state.machine.is_slow(&command) => {
+                Ok(Some((_, Body::Machine(command)))) if machine.is_slow(&command) => {
                     self.applying.slow_at = Some(self.now);
                 }
                 Ok(decoded) => {
-                    let outcome = state.apply(committed, decoded, self.options.compare_entries, &mut effects);
-                    self.applying.entries.pop_front();
-                    last_applied = Some(outcome.id.index);
+                    if let Some((_, Body::Cluster(command))) = &decoded
+                        && !self.admits(index, *command)
+                    {
+                        break;
+                    }
+                    let committed = self.applying.entries.pop_front().expect("it is the first");
+                    let state = self.slot.state_mut().expect("it has the machine");
+                    let outcome =
+                        state.apply(&committed, decoded, self.options.compare_entries, &mut effects);
+                    last_applied = Some(index);
                     self.pass_on(&mut effects);
                     self.on_applied(outcome);
                 }
@@ -67,6 +79,10 @@ impl<M: StateMachine> Replica<M> {
         }
         if let Some(index) = last_applied {
             self.node.on_applied(self.now, index);
+        }
+        if self.settling.is_rejected() && !self.applying.is_running && !self.applying.entries.is_empty() {
+            self.applying = ApplyQueue::default();
+            self.pause_apply();
         }
     }
 

@@ -230,6 +230,7 @@ impl<M: StateMachine> Replica<M> {
     pub(super) fn finish_install(&mut self, snapshot: &Snapshot, state: State<M>) {
         let last_included = snapshot.last_included;
         assert!(!self.applying.is_running, "a snapshot is installed while nothing is being executed");
+        self.on_state_replaced(state.cluster.inheritance);
         self.replace_state(state);
         self.start.on_applied(last_included);
         self.checkpoint.install(last_included.index, self.slot.size_bytes());

@@ -13,7 +13,7 @@ use tenure_raft::{Configuration, Index, NodeId, Quorum, RoleKind};
 use super::{Halt, Replica};
 use crate::job::Job;
 use crate::machine::StateMachine;
-use crate::membership::cluster_state::ClusterCommand;
+use crate::membership::cluster_state::{ClusterCommand, Inheritance};
 use crate::message::PeerMessage;
 
 /// For how many points the hashes are kept: those of a follower that is a little behind arrive later.
@@ -28,8 +28,10 @@ pub(super) struct ConsistencyCheck {
 /// What the hashes after one entry show.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Verdict {
-    /// Too few are known, or all known ones are equal.
+    /// Too few are known.
     Nothing,
+    /// All voters are known, and all known hashes are equal.
+    Unanimous,
     /// A quorum agrees on another state than these members have.
     Diverged(Vec<NodeId>),
     /// All voters are known, and no quorum agrees.
@@ -56,13 +58,17 @@ impl ConsistencyCheck {
         let Some(hashes) = self.points.get(&index) else { return Verdict::Nothing };
         let agrees =
             |hash: u64| quorum_value(configuration, Quorum::Commit, |id| hashes.get(&id) == Some(&hash));
+        let is_complete =
+            configuration.members().all(|id| !configuration.is_voter(id) || hashes.contains_key(&id));
         if let Some(agreed) = hashes.values().copied().find(|&hash| agrees(hash)) {
             let others = hashes.iter().filter(|&(_, &hash)| hash != agreed).map(|(&id, _)| id);
             let diverged: Vec<NodeId> = others.filter(|&id| configuration.is_member(id)).collect();
-            return if diverged.is_empty() { Verdict::Nothing } else { Verdict::Diverged(diverged) };
+            if !diverged.is_empty() {
+                return Verdict::Diverged(diverged);
+            }
+            return if is_complete { Verdict::Unanimous } else { Verdict::Nothing };
         }
-        let is_known = |id: NodeId| !configuration.is_voter(id) || hashes.contains_key(&id);
-        if configuration.members().all(is_known) { Verdict::Disagreement } else { Verdict::Nothing }
+        if is_complete { Verdict::Disagreement } else { Verdict::Nothing }
     }
 }
 
@@ -93,17 +99,22 @@ impl<M: StateMachine> Replica<M> {
         if self.node.role() != RoleKind::Leader {
             return;
         }
+        // The quorum may consist of copies of one inherited state.
+        let is_unconfirmed = matches!(self.slot.cluster().inheritance, Inheritance::Unconfirmed { .. });
         // If a proposal is lost, the states are compared again soon.
         match self.comparison.verdict_of(index, self.node.configuration()) {
-            Verdict::Nothing => {}
-            Verdict::Diverged(members) => {
+            Verdict::Unanimous if is_unconfirmed => {
+                self.propose_for_cluster(ClusterCommand::Confirm);
+            }
+            Verdict::Nothing | Verdict::Unanimous => {}
+            Verdict::Diverged(members) if !is_unconfirmed => {
                 for id in members {
                     if !self.slot.cluster().has_diverged(id) {
                         self.propose_for_cluster(ClusterCommand::Diverged(id));
                     }
                 }
             }
-            Verdict::Disagreement => {
+            Verdict::Diverged(_) | Verdict::Disagreement => {
                 self.propose_for_cluster(ClusterCommand::Disagreement);
             }
         }
@@ -145,6 +156,7 @@ mod tests {
     fn a_member_that_a_quorum_contradicts_has_diverged() {
         assert_eq!(verdict_of(&[(1, 5), (2, 6)]), Verdict::Nothing, "it may be either");
         assert_eq!(verdict_of(&[(1, 5), (2, 5)]), Verdict::Nothing);
+        assert_eq!(verdict_of(&[(1, 5), (2, 5), (3, 5)]), Verdict::Unanimous);
         assert_eq!(verdict_of(&[(1, 5), (2, 6), (3, 5)]), Verdict::Diverged(vec![id(2)]));
         assert_eq!(verdict_of(&[(1, 6), (2, 5), (3, 5)]), Verdict::Diverged(vec![id(1)]), "even the leader");
         assert_eq!(verdict_of(&[(1, 5), (2, 5), (4, 6)]), Verdict::Diverged(vec![id(4)]), "or a learner");

@@ -45,9 +45,14 @@ impl<M: StateMachine> Replica<M> {
         Ok(())
     }
 
+    /// The member that writes are offered to, if they do not have to wait.
+    pub(super) fn leader_for_writes(&self) -> Option<NodeId> {
+        self.node.leader_id().filter(|_| !self.is_settling())
+    }
+
     /// Offers parked writes to the leader: this member, or another.
     pub(super) fn offer_writes(&mut self) {
-        let Some(leader_id) = self.node.leader_id() else { return };
+        let Some(leader_id) = self.leader_for_writes() else { return };
         let term = self.node.current_term();
         if leader_id == self.node.id() {
             for attempt in self.writes.offer(self.now, term, usize::MAX) {

@@ -60,7 +60,7 @@ impl<M: StateMachine> Replica<M> {
     /// Whether the state is certain to contain all that this member has shown before this start. The commit index is not
     /// stored, so a member that starts without a quorum has only its last checkpoint.
     pub fn has_caught_up(&self) -> bool {
-        self.start.has_caught_up
+        self.start.has_caught_up && !self.settling.is_unusable()
     }
 
     /// A handshake with a peer, in either direction, has shown how the peer sees this member.

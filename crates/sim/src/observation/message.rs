@@ -59,6 +59,9 @@ impl fmt::Display for ShownMessage<'_> {
                     Repair::NeedsEntry(index) => write!(f, "NeedsEntry {index}"),
                 }
             }
+            PeerMessage::StateReport(report) => {
+                write!(f, "{} → {} inherited state {:016x}", self.from, self.to, report.digest.hash)
+            }
             PeerMessage::StateHash { index, hash } => {
                 write!(f, "{} → {} state {hash:016x} after entry {index}", self.from, self.to)
             }

@@ -156,6 +156,7 @@ fn is_question(message: &PeerMessage) -> bool {
         | PeerMessage::MembersChanged(_)
         | PeerMessage::DiskSpace { .. }
         | PeerMessage::Repair(_)
+        | PeerMessage::StateReport(_)
         | PeerMessage::StateHash { .. }
         | PeerMessage::Acknowledged(_) => false,
     }

@@ -1,0 +1,123 @@
+//! Which state a cluster goes on with after it has [inherited](crate::inherit) its log.
+//!
+//! Each member has imported a database of its own, and has re-executed some of the predecessor's entries, so the states may differ.
+//! Before any command follows the inherited entries, each voter reports a [`Digest`] of its state, and the leader chooses one by the
+//! function here. A member with another state replaces it by a snapshot.
+//!
+//! A snapshot copies a state with all its faults. So each state names the member whose database it descends from, and states of the same
+//! origin count as one witness.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tenure_raft::{Configuration, NodeId};
+
+use crate::machine::Digest;
+
+/// The state that a member has after all inherited entries.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct StateReport {
+    /// The member whose database the state descends from.
+    pub origin: NodeId,
+    /// What the state is.
+    pub digest: Digest,
+}
+
+/// The state that the cluster goes on with.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Choice {
+    /// A member that has it: the leader, if possible.
+    pub(crate) source: NodeId,
+    /// Whether its data overrules a member with other data. If not, such a member is evidence that it is wrong.
+    pub(crate) is_confirmed: bool,
+}
+
+/// Chooses from the reports so far, which include the leader's. None if further ones are needed. `has_waited` says that the voters that
+/// run have had time to report.
+pub(crate) fn choose(
+    reports: &BTreeMap<NodeId, StateReport>,
+    configuration: &Configuration,
+    leader: NodeId,
+    has_waited: bool,
+) -> Option<Choice> {
+    let voters = configuration.voters.len();
+    let reports = || reports.iter().filter(|(id, _)| configuration.is_voter(**id));
+    let witnesses = |agrees: &dyn Fn(&Digest) -> bool| {
+        let origins = reports().filter(|(_, it)| agrees(&it.digest)).map(|(_, it)| it.origin);
+        origins.collect::<BTreeSet<_>>().len()
+    };
+    let is_quorum = |count: usize| 2 * count > voters;
+    let is_complete = reports().count() == voters;
+    if !is_quorum(reports().count()) {
+        return None;
+    }
+
+    let data: BTreeSet<u64> = reports().map(|(_, it)| it.digest.data_hash).collect();
+    let agreed = data.iter().copied().find(|&hash| is_quorum(witnesses(&|it| it.data_hash == hash)));
+    let (data_hash, is_confirmed) = match (agreed, data.first().filter(|_| data.len() == 1)) {
+        (Some(hash), _) => (hash, true),
+        (None, Some(&hash)) => (hash, is_complete),
+        // Nobody knows who is right. Each member keeps its data, and the operator decides.
+        (None, None) if is_complete => return Some(Choice { source: leader, is_confirmed: false }),
+        (None, None) => return None,
+    };
+
+    let candidates = || reports().filter(|(_, it)| it.digest.data_hash == data_hash);
+    let support = |report: &StateReport| witnesses(&|it| *it == report.digest);
+    let (&source, best) =
+        candidates().max_by_key(|&(&id, it)| (support(it), it.digest.rank, id == leader))?;
+    let is_clear = is_quorum(support(best)) || candidates().all(|(_, it)| it.digest == best.digest);
+    (is_clear || is_complete || has_waited).then_some(Choice { source, is_confirmed })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn id(number: u64) -> NodeId {
+        NodeId::new(number).expect("not 0")
+    }
+
+    /// The source that member 1 of three voters chooses, and whether it is confirmed. Member 4 is no voter. The reports are those of the
+    /// members from 1 on: the origin, the data, and the rest, which is also the rank.
+    fn chosen(reports: &[(u64, u64, u64)], has_waited: bool) -> Option<(u64, bool)> {
+        let report = |&(origin, data_hash, rest): &(u64, u64, u64)| StateReport {
+            origin: id(origin),
+            digest: Digest { hash: 100 * data_hash + rest, data_hash, rank: rest },
+        };
+        let reports = (1..).map(id).zip(reports.iter().map(report)).collect();
+        choose(&reports, &Configuration::of_voters([1, 2, 3].map(id)), id(1), has_waited)
+            .map(|choice| (choice.source.as_u64(), choice.is_confirmed))
+    }
+
+    #[test]
+    fn a_quorum_that_agrees_decides_at_once() {
+        assert_eq!(chosen(&[(1, 7, 0)], true), None);
+        assert_eq!(chosen(&[(1, 7, 0), (2, 7, 0)], false), Some((1, true)));
+        assert_eq!(chosen(&[(1, 8, 0), (2, 7, 0), (3, 7, 0)], false), Some((3, true)), "against the leader");
+        assert_eq!(
+            chosen(&[(1, 7, 5), (2, 7, 0), (3, 7, 0)], false),
+            Some((3, true)),
+            "and against the rank"
+        );
+    }
+
+    #[test]
+    fn with_the_same_data_the_highest_rank_wins() {
+        assert_eq!(chosen(&[(1, 7, 3), (2, 7, 5), (3, 7, 4)], false), Some((2, true)));
+        assert_eq!(chosen(&[(1, 7, 3), (2, 7, 5)], false), None, "the third may be about to report");
+        assert_eq!(chosen(&[(1, 7, 3), (2, 7, 5)], true), Some((2, true)));
+    }
+
+    #[test]
+    fn different_data_needs_a_quorum_however_long_that_takes() {
+        assert_eq!(chosen(&[(1, 7, 0), (2, 8, 0)], true), None);
+        assert_eq!(chosen(&[(1, 7, 0), (2, 8, 0), (3, 9, 0), (4, 8, 0)], false), Some((1, false)));
+    }
+
+    #[test]
+    fn a_copy_is_not_a_witness() {
+        assert_eq!(chosen(&[(1, 7, 0), (1, 7, 0)], false), Some((1, false)));
+        assert_eq!(chosen(&[(1, 7, 0), (1, 7, 0), (3, 8, 0)], false), Some((1, false)));
+        assert_eq!(chosen(&[(1, 7, 0), (1, 7, 0), (1, 7, 0)], false), Some((1, true)), "nobody can object");
+    }
+}
