@@ -5,7 +5,7 @@ use bytes::BytesMut;
 use libfuzzer_sys::fuzz_target;
 use tenure_migrate::format::members::{Members, V2Store};
 use tenure_migrate::next_message;
-use tenure_migrate::translate::{meaning, translate};
+use tenure_migrate::translate::{Rules, meaning, translate};
 
 fuzz_target!(|bytes: &[u8]| {
     let framed = [&(bytes.len() as u64).to_be_bytes()[..], bytes].concat();
@@ -15,7 +15,8 @@ fuzz_target!(|bytes: &[u8]| {
             let mut configuration = store.map_or_else(Members::default, |store| store.members).configuration();
             let was_valid = configuration.is_empty() || configuration.check().is_ok();
             for entry in &message.entries {
-                let _ = meaning(entry).and_then(|meaning| translate(entry, meaning, &mut configuration, 1));
+                let rules = Rules::default();
+                let _ = meaning(entry, rules).and_then(|it| translate(entry, it, &mut configuration, rules));
             }
             assert!(!was_valid || configuration.is_empty() || configuration.check().is_ok());
         }

@@ -7,7 +7,7 @@ use tenure_fuzz::edited;
 use tenure_migrate::format::raftpb::{Entry, HardState};
 use tenure_migrate::format::snap;
 use tenure_migrate::format::wal::{Metadata, Reader, Record, encode_segment};
-use tenure_migrate::translate::meaning;
+use tenure_migrate::translate::{Rules, meaning};
 
 fuzz_target!(|bytes: &[u8]| {
     let data = Bytes::copy_from_slice(bytes);
@@ -24,7 +24,7 @@ fuzz_target!(|bytes: &[u8]| {
         assert!(segment != valid || records == written);
         for record in records {
             if let Record::Entry(entry) = record {
-                let _ = meaning(&entry);
+                let _ = meaning(&entry, Rules::default());
             }
         }
     }

@@ -26,4 +26,4 @@ pub use directory::take_over::{EtcdLock, finish_snapshot};
 pub use error::MigrateError;
 pub use peers::join::{join, take_over};
 pub use peers::streams::next_message;
-pub use peers::{Migration, Settings, Stop};
+pub use peers::{Migration, Settings};

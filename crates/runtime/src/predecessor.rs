@@ -11,7 +11,7 @@ use tenure_raft::{NodeId, Time};
 use tenure_replica::{PeerMessage, Replica, StateMachine};
 
 /// The transport to the members that still run the predecessor. It is called by the event loop, so it must not block, and it is
-/// dropped when this member has passed the fence.
+/// dropped when this member has passed the fence and [its state is settled](Replica::is_inheriting).
 pub trait Predecessor<M: StateMachine>: Send + 'static {
     /// Ready when something has arrived for [`Predecessor::deliver`].
     fn poll_input(&mut self, context: &mut Context<'_>) -> Poll<()>;

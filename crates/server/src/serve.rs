@@ -2,13 +2,13 @@
 
 use std::convert::Infallible;
 use std::fs::File;
-use std::future::Future;
+use std::future::{Future, pending};
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use tenure_etcd::{OnLogLevel, RestoreOptions, Scope, VERSION};
 use tenure_kv::Kv;
-use tenure_migrate::{EtcdLock, Migration, Settings, Stop};
+use tenure_migrate::{EtcdLock, Migration, Settings};
 use tenure_net::Url;
 use tenure_net::tls::{Tls, TlsSettings};
 use tenure_runtime::{Recovered, StartError};
@@ -53,7 +53,7 @@ async fn run(
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Then {
     Exit,
-    /// It has received a snapshot from etcd.
+    /// A snapshot has replaced the state that it had from etcd.
     Restart,
 }
 
@@ -112,8 +112,9 @@ async fn run_once(
     };
     let mut running = Running::start(service_options, recovered)?;
     let (service, mut shutdown) = (running.service().clone(), pin!(shutdown));
+    running.spawn(migration.verifier(&service));
     // Until then, connections wait in the listeners' backlog.
-    if let Err(cause) = supervise(&mut running, &mut shutdown, migration.verified(&service)).await {
+    if let Err(cause) = supervise(&mut running, &migration, &mut shutdown, migration.verified()).await {
         return stop(running, cause, JoinSet::new(), on_phase).await;
     }
     let front_end = config.front_end_options(on_log_level.clone());
@@ -140,8 +141,7 @@ async fn run_once(
         "started"
     );
     running.announce(texts(&config.advertise_client_urls), on_phase.clone());
-    let runs = async { Err::<Infallible, _>(migration.run(&service).await) };
-    let Err(cause) = supervise(&mut running, shutdown, runs).await;
+    let Err(cause) = supervise(&mut running, &migration, shutdown, pending::<Infallible>()).await;
     stop(running, cause, clients, on_phase).await
 }
 
@@ -154,21 +154,20 @@ enum Cause {
     Restart,
 }
 
-/// Waits for a step of the migration, unless the member has to stop first.
+/// Waits for a step, unless the member has to stop first.
 async fn supervise<T>(
     running: &mut Running,
+    migration: &Migration,
     shutdown: impl Future<Output = ()>,
-    step: impl Future<Output = Result<T, Stop>>,
+    step: impl Future<Output = T>,
 ) -> Result<T, Cause> {
     let mut leadership = running.service().member().leadership();
     tokio::select! {
         // The channel closes with the event loop.
         _ = leadership.wait_for(|_| false) => Err(Cause::Ended),
         Some(why) = running.fault() => Err(Cause::Fault(why)),
-        result = step => result.map_err(|stop| match stop {
-            Stop::Restart => Cause::Restart,
-            Stop::Diverged(why) => Cause::Fault(why),
-        }),
+        () = migration.needs_restart() => Err(Cause::Restart),
+        result = step => Ok(result),
         () = shutdown => Err(Cause::Shutdown),
     }
 }

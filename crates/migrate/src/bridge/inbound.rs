@@ -1,6 +1,6 @@
 //! etcd's messages, for the replica.
 
-use tenure_kv::Replica;
+use tenure_kv::{KvReplica, Replica};
 use tenure_raft::{
     ClusterTime, Entry, EntryId, Envelope, Index, LogSlice, Message, NodeId, Payload, ReadId, Round, Term,
     Time,
@@ -9,7 +9,7 @@ use tenure_replica::PeerMessage;
 
 use super::{Bridge, Presence, Transport};
 use crate::format::raftpb::{self, CAMPAIGN_TRANSFER, kind};
-use crate::translate::{UnknownEntry, meaning, translate};
+use crate::translate::{Meaning, UnknownEntry, is_undecidable, meaning, translate};
 
 /// How many heartbeats may wait for their responses.
 const MAX_CONTEXTS: usize = 4_096;
@@ -33,6 +33,11 @@ impl Bridge {
             self.relay(from, last, transport);
         }
         let message = match message.kind {
+            kind::APPEND
+                if self.resync.as_mut().is_some_and(|it| it.rejects(replica, message, transport)) =>
+            {
+                return Ok(());
+            }
             kind::APPEND => match self.slice(replica, message) {
                 Ok(Some(slice)) => Message::AppendEntries { slice, leader_commit: Index(message.commit) },
                 Err(error) if node.knows(from) || node.configuration().is_empty() => return Err(error),
@@ -87,10 +92,16 @@ impl Bridge {
         if message.term < node.current_term().0 || metadata.term > message.term || !is_believed {
             return false;
         }
-        if last.index > node.log().commit_index() && !node.log().matches(last) {
+        let commit_index = node.log().commit_index();
+        // With all that may have been applied or compacted here, the snapshot fits the log or replaces it.
+        let is_requested = self.resync.is_some() && last.index >= commit_index;
+        if is_requested || last.index > commit_index && !node.log().matches(last) {
             self.is_installing = true;
-            self.on_time(now, replica);
+            self.update_switch(now, replica);
             return true;
+        }
+        if self.resync.is_some() {
+            return false;
         }
         let slice = LogSlice::parse(last, Vec::new()).expect("no entries are contiguous");
         step(
@@ -132,9 +143,14 @@ impl Bridge {
                 entries.push(Entry { id, time: ClusterTime(0), payload: Payload::Empty });
                 continue;
             }
-            let meaning = meaning(entry)?;
+            let meaning = match meaning(entry, self.options.rules)? {
+                Meaning::Command(_, command) if is_undecidable(&command, replica.store().users()) => {
+                    Meaning::Unknown("a transaction that only etcd can authorize")
+                }
+                meaning => meaning,
+            };
             self.token_events.extend(meaning.token_event().map(|event| (id.index, (id.term, event))));
-            entries.push(translate(entry, meaning, &mut configuration, self.options.max_learners)?);
+            entries.push(translate(entry, meaning, &mut configuration, self.options.rules)?);
         }
         if !entries.is_empty() {
             self.remember(append);

@@ -5,15 +5,18 @@
 
 mod inbound;
 mod outbound;
+mod resync;
 
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use tenure_kv::Replica;
+use tenure_kv::{KvReplica, Replica};
 use tenure_raft::{EntryId, Index, NodeId, Round, Term, Time};
+use tenure_store::Users;
 
+use self::resync::Resync;
 use crate::format::raftpb::{self, kind};
-use crate::translate::{self, TokenEvent};
+use crate::translate::{self, Rules, TokenEvent};
 
 /// How many bytes of the leader's latest appends are kept, to be [relayed](Bridge::relay).
 const MAX_RELAYED_BYTES: usize = 4 << 20;
@@ -35,8 +38,8 @@ pub type Transport<'a> = &'a mut dyn FnMut(raftpb::Message) -> bool;
 /// The settings of a bridge.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// etcd's `--max-learners`: a change that exceeds it has no effect.
-    pub max_learners: usize,
+    /// What entries do.
+    pub rules: Rules,
     /// How long the etcd members that run may fail to elect a leader, in microseconds. Then they are not waited for any more.
     pub patience_us: u64,
 }
@@ -55,13 +58,17 @@ pub struct Bridge {
     appends_bytes: usize,
     /// The entries that concern tokens and are not applied yet, with their terms.
     token_events: BTreeMap<Index, (Term, TokenEvent)>,
+    /// The users and roles at the last tick.
+    users: Users,
+    /// While the member asks for a snapshot.
+    resync: Option<Resync>,
     /// A snapshot was accepted, and the member is about to restart with it.
     is_installing: bool,
 }
 
 impl Bridge {
     /// For a replica that has just started.
-    pub fn new(options: Options) -> Bridge {
+    pub fn new(options: Options, replica: &Replica) -> Bridge {
         Bridge {
             options,
             presence: BTreeMap::new(),
@@ -70,6 +77,8 @@ impl Bridge {
             appends: VecDeque::new(),
             appends_bytes: 0,
             token_events: BTreeMap::new(),
+            users: replica.store().users().clone(),
+            resync: None,
             is_installing: false,
         }
     }
@@ -79,11 +88,28 @@ impl Bridge {
         if self.presence.insert(peer, presence) == Some(Presence::Etcd) && presence != Presence::Etcd {
             replica.on_unreachable(now, peer);
         }
-        self.on_time(now, replica);
+        self.update_switch(now, replica);
     }
 
-    /// Allows the switch if no etcd can be expected to lead. To be called about once per heartbeat interval.
-    pub fn on_time(&mut self, now: Time, replica: &mut Replica) {
+    /// To be called about once per heartbeat interval.
+    pub fn on_time(&mut self, now: Time, replica: &mut Replica, transport: Transport<'_>) {
+        self.update_switch(now, replica);
+        if !replica.node().follows_predecessor() || self.is_installing {
+            return;
+        }
+        if replica.store().users().changes() != self.users.changes() {
+            let before = std::mem::replace(&mut self.users, replica.store().users().clone());
+            if resync::may_be_reordered(&before, &self.users) {
+                replica.reject_state();
+            }
+        }
+        if resync::is_needed(replica) {
+            self.resync.get_or_insert_with(|| Resync::new(replica)).on_time(now, replica, transport);
+        }
+    }
+
+    /// Allows the switch if no etcd can be expected to lead.
+    fn update_switch(&self, now: Time, replica: &mut Replica) {
         let may_be_etcd = |id| self.presence.get(&id).is_none_or(|&presence| presence == Presence::Etcd);
         let is_hopeless = replica.node().leaderless_us(now) >= self.options.patience_us;
         let is_allowed = is_hopeless || !other_voters(replica).any(may_be_etcd);

@@ -13,6 +13,7 @@ use super::source::{Database, Source};
 use crate::error::{MigrateError, damaged, failed};
 use crate::format::members::{Members, hex};
 use crate::format::wal::End;
+use crate::translate::Rules;
 
 /// What a member reserves besides its state: two segments of the log, and the headroom of a checkpoint.
 const RESERVE_BYTES: u64 = 192 << 20;
@@ -49,7 +50,8 @@ pub fn check(
         };
         return Err(MigrateError::Refused(format!("there is nothing to take over: {why}")));
     }
-    load(layout, &Source::read(layout, max_learners)?, memory_budget_bytes).map(|(_, report)| report)
+    load(layout, &Source::read(layout, Rules { max_learners, ..Rules::default() })?, memory_budget_bytes)
+        .map(|(_, report)| report)
 }
 
 /// The state in the database, if it fits into the memory and onto the disk.

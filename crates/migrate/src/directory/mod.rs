@@ -3,5 +3,6 @@
 pub(crate) mod check;
 pub(crate) mod export;
 pub(crate) mod layout;
+mod recent;
 pub(crate) mod source;
 pub(crate) mod take_over;

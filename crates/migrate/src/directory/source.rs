@@ -9,16 +9,17 @@ use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use tenure_raft::{ClusterTime, EntryId, HardState, Index, NodeId, Snapshot, Term};
+use tenure_raft::{ClusterTime, Configuration, Entry, EntryId, HardState, Index, NodeId, Snapshot, Term};
 use tenure_replica::inherit::InheritedLog;
 use tenure_store::{Caller, CallerCommand, Command, ROOT};
 
 use super::layout::Layout;
+use super::recent::{Recent, id_of};
 use crate::error::{MigrateError, damaged, failed};
 use crate::format::members::{Members, V2Store, parse_id};
 use crate::format::wal::{self, End, Metadata, Record};
 use crate::format::{NEWEST_MINOR, OLDEST_FOLLOWED_MINOR, minor_version, raftpb, snap};
-use crate::translate::{Meaning, UnknownEntry, meaning, translate};
+use crate::translate::{Meaning, Rules, UnknownEntry, meaning, translate};
 
 /// The oldest etcd whose files are known.
 const OLDEST_MINOR: u32 = 4;
@@ -32,7 +33,8 @@ pub(crate) struct Source {
     /// The last entry that is known to have no effect beyond the database, and the members at that point.
     pub(crate) snapshot: Snapshot,
     pub(crate) removed: Vec<NodeId>,
-    /// The entries after it.
+    /// The entry before those of `log`: that of the snapshot, or an earlier one.
+    pub(crate) log_start: EntryId,
     pub(crate) log: InheritedLog,
     pub(crate) has_v2_keys: bool,
     /// How the WAL ends.
@@ -66,10 +68,17 @@ impl Database {
             meta.iter().chain(&cluster).find(|(key, _)| key == name).map(|(_, value)| &value[..])
         };
         let number = |name| Some(u64::from_be_bytes(get(name)?.try_into().ok()?));
+        let (index, term) =
+            (number("consistent_index").unwrap_or(0), number("term").filter(|&term| term > 0));
         let mut minor = None;
         for version in
             ["clusterVersion", "storageVersion"].into_iter().filter_map(get).map(String::from_utf8_lossy)
         {
+            // The version of a cluster until its leader has reached every founder.
+            if version == "3.0.0" {
+                minor = term.is_none().then_some(OLDEST_MINOR);
+                continue;
+            }
             let known = minor_version(&version).filter(|minor| (OLDEST_MINOR..=NEWEST_MINOR).contains(minor));
             let why = format!(
                 "{} is of etcd {version}, and this Tenure reads those of 3.{OLDEST_MINOR} to 3.{NEWEST_MINOR}: upgrade the older \
@@ -85,14 +94,24 @@ impl Database {
             .filter_map(|(id, _)| parse_id(str::from_utf8(id).ok()?))
             .collect();
         let members = Members { removed, ..Members::from_list(&records) };
-        let (index, term) =
-            (number("consistent_index").unwrap_or(0), number("term").filter(|&term| term > 0));
         Ok(Database { path: path.to_owned(), file, index, term, minor, members })
     }
 
     /// Whether it is of etcd 3.4, whose entries Tenure can only execute in part.
     pub(crate) fn is_old(&self) -> bool {
         self.minor.is_some_and(|minor| minor < OLDEST_FOLLOWED_MINOR)
+    }
+
+    /// The meaning of an entry of this member, as far as Tenure can execute it.
+    fn executable(&self, meaning: Meaning) -> Meaning {
+        if let Meaning::Command(_, Command::AsUser(CallerCommand { caller, command })) = &meaning
+            && let Caller::Etcd { name, .. } = caller
+            && self.is_old()
+            && (matches!(**command, Command::Users(_)) || !name.is_empty() && name != ROOT)
+        {
+            return Meaning::Unknown("a request that etcd 3.4 authorizes by other rules");
+        }
+        meaning
     }
 
     /// Checks that a database that a leader has sent is complete, and belongs to its message.
@@ -119,6 +138,30 @@ struct Outline {
     state: raftpb::HardState,
     /// The index and the term of each snapshot.
     marks: Vec<(u64, u64)>,
+    /// The indexes of the entries after the last gap; none without entries.
+    run: Option<(u64, u64)>,
+    recent: Recent,
+}
+
+impl Outline {
+    fn take(&mut self, record: Record) {
+        match record {
+            Record::Metadata(metadata) => self.metadata.push(metadata),
+            Record::State(state) => self.state = state,
+            Record::Snapshot(mark) => self.marks.push((mark.index, mark.term)),
+            Record::Entry(entry) => {
+                let continued = self.run.filter(|&(_, last)| entry.index <= last.saturating_add(1));
+                self.run =
+                    Some((continued.map_or(entry.index, |(first, _)| first.min(entry.index)), entry.index));
+                self.recent.push(entry);
+            }
+        }
+    }
+
+    /// Whether no entry after this index is missing, up to the end of the WAL.
+    fn follows(&self, index: u64) -> bool {
+        self.run.is_none_or(|(first, _)| first <= index.saturating_add(1))
+    }
 }
 
 /// An entry after the snapshot file. Commands that the database has are left out.
@@ -128,23 +171,18 @@ struct Logged {
 }
 
 impl Source {
-    pub(crate) fn read(layout: &Layout, max_learners: usize) -> Result<Source, MigrateError> {
+    pub(crate) fn read(layout: &Layout, rules: Rules) -> Result<Source, MigrateError> {
         layout.check_access()?;
         let (log_dir, segments) = (layout.log_dir(), segments(layout)?);
         let mut outline = Outline::default();
-        let end = read_log(&segments, &mut |record| match record {
-            Record::Metadata(metadata) => outline.metadata.push(metadata),
-            Record::State(state) => outline.state = state,
-            Record::Snapshot(mark) => outline.marks.push((mark.index, mark.term)),
-            Record::Entry(_) => {}
-        })?;
+        let end = read_log(&segments, &mut |record| outline.take(record))?;
         outline.metadata.dedup();
         let [Metadata { member_id, cluster_id }] = outline.metadata[..] else {
             return Err(damaged(log_dir, "the WAL names no member, or several"));
         };
         let member_id = NodeId::new(member_id).ok_or_else(|| damaged(log_dir, "the WAL names no member"))?;
         let (start, database, store) = base(layout, &outline)?;
-        let entries = entries_after(&segments, start, database.index)?;
+        let entries = entries_after(&segments, start, database.index, rules)?;
         let last_index = start.index.0 + entries.len() as u64;
         if let End::Gap(offset) = end
             && database.index > last_index
@@ -167,13 +205,15 @@ impl Source {
                 configuration: store.members.configuration(),
             },
             removed: Vec::new(),
+            log_start: start,
             log: InheritedLog { hard_state, entries: Vec::new() },
             has_v2_keys: store.has_keys,
             end,
             database,
         };
-        source.take_entries(entries, store.members, outline.state.commit, max_learners)?;
+        source.take_entries(entries, store.members, outline.state.commit, rules)?;
         source.validate(layout)?;
+        source.keep_recent(outline, rules);
         Ok(source)
     }
 
@@ -183,7 +223,7 @@ impl Source {
         entries: Vec<Logged>,
         mut members: Members,
         commit_index: u64,
-        max_learners: usize,
+        rules: Rules,
     ) -> Result<(), MigrateError> {
         let unsupported = |error: UnknownEntry| MigrateError::Unsupported { why: error.to_string() };
         self.has_v2_keys |= entries.iter().any(|logged| logged.meaning == Ok(Meaning::V2Write));
@@ -192,13 +232,15 @@ impl Source {
         let is_contained = |Logged { entry, meaning }: &Logged| {
             entry.index <= self.database.index
                 || entry.index <= commit_index
-                    && meaning.as_ref().is_ok_and(|it| !matches!(it, Meaning::Command(..)))
+                    && meaning
+                        .as_ref()
+                        .is_ok_and(|it| !matches!(it, Meaning::Command(..) | Meaning::Unknown(_)))
         };
         while let Some(Logged { entry, meaning }) = entries.next_if(is_contained) {
             if let Meaning::Member(id, event) = meaning.map_err(unsupported)? {
-                event.apply(&mut members, id, max_learners);
+                event.apply(&mut members, id, rules.max_learners);
             }
-            self.snapshot.last_included = EntryId::new(Index(entry.index), Term(entry.term));
+            self.snapshot.last_included = id_of(&entry);
         }
         if let Database { index, term: Some(term), .. } = self.database
             && (self.snapshot.last_included.index.0 < index
@@ -212,17 +254,38 @@ impl Source {
         let mut configuration = members.configuration();
         (self.snapshot.configuration, self.removed) = (configuration.clone(), members.removed);
         for Logged { entry, meaning } in entries {
-            let meaning = meaning.map_err(unsupported)?;
-            if self.database.is_old() && depends_on_users(&meaning) {
-                let why = "etcd 3.4 authorizes by other rules, and its database lacks entries that they apply to: start etcd, put \
-                           a key as root, and stop it with SIGTERM";
-                return Err(MigrateError::Unsupported { why: why.to_owned() });
+            let meaning = self.database.executable(meaning.map_err(unsupported)?);
+            // It may be in no member's database, and then no snapshot could get past it.
+            if let Meaning::Unknown(what) = meaning {
+                let why = format!(
+                    "entry {} of etcd's log has {what}, and its database lacks that entry: start etcd, put a key as root, and stop it \
+                     with SIGTERM",
+                    entry.index
+                );
+                return Err(MigrateError::Unsupported { why });
             }
             self.log
                 .entries
-                .push(translate(&entry, meaning, &mut configuration, max_learners).map_err(unsupported)?);
+                .push(translate(&entry, meaning, &mut configuration, rules).map_err(unsupported)?);
         }
         Ok(())
+    }
+
+    /// Puts entries that the database has before the others.
+    fn keep_recent(&mut self, outline: Outline, rules: Rules) {
+        let last_included = self.snapshot.last_included;
+        let (start, recent) = outline.recent.through(last_included, &outline.marks, rules);
+        let translated = recent.into_iter().map(|(entry, meaning)| {
+            translate(&entry, self.database.executable(meaning), &mut Configuration::default(), rules)
+        });
+        let entries: Vec<Entry> = translated.collect::<Result<_, _>>().unwrap_or_default();
+        let is_possible =
+            start.term > Term(0) && [start].into_iter().chain(entries.iter().map(|it| it.id)).is_sorted();
+        self.log_start = last_included;
+        if is_possible && !entries.is_empty() {
+            self.log_start = start;
+            self.log.entries.splice(..0, entries);
+        }
     }
 
     fn validate(&mut self, layout: &Layout) -> Result<(), MigrateError> {
@@ -258,15 +321,6 @@ impl Source {
     }
 }
 
-fn depends_on_users(meaning: &Meaning) -> bool {
-    let Meaning::Command(_, Command::AsUser(CallerCommand { caller: Caller::Etcd { name, .. }, command })) =
-        meaning
-    else {
-        return false;
-    };
-    matches!(**command, Command::Users(_)) || !name.is_empty() && name != ROOT
-}
-
 /// The segments of the WAL, in order.
 pub(crate) fn segments(layout: &Layout) -> Result<Vec<PathBuf>, MigrateError> {
     let files = layout.etcd_files(layout.log_dir()).into_iter();
@@ -300,26 +354,36 @@ fn read_log(segments: &[PathBuf], take: &mut dyn FnMut(Record)) -> Result<End, M
     Ok(End::Clean)
 }
 
-/// The newest snapshot that the WAL confirms, the database that goes with it, and its members.
+/// The entry from which the members are replayed, the database, and the members at that entry. It is the newest snapshot that has a
+/// file and that the WAL confirms; else the beginning of the log; else the last entry in the database, as in etcd 3.7.
 fn base(layout: &Layout, outline: &Outline) -> Result<(EntryId, Database, V2Store), MigrateError> {
     let (snap_dir, files) = (layout.snap_dir(), layout.etcd_files(&layout.snap_dir()));
     let find = |name: &str| files.iter().find(|(other, _)| other == name).map(|(_, path)| path);
     let mut marks: Vec<_> =
         outline.marks.iter().filter(|(index, _)| (1..=outline.state.commit).contains(index)).collect();
     marks.sort_unstable();
-    let snapshot = marks.into_iter().rev().find_map(|&(index, term)| {
-        let snapshot = snap::decode(fs::read(find(&snap::file_name(term, index))?).ok()?.into())?;
-        Some((EntryId::new(Index(index), Term(term)), snapshot))
-    });
+    let snapshot =
+        marks.iter().rev().filter(|(index, _)| outline.follows(*index)).find_map(|&&(index, term)| {
+            let snapshot = snap::decode(fs::read(find(&snap::file_name(term, index))?).ok()?.into())?;
+            Some((EntryId::new(Index(index), Term(term)), snapshot))
+        });
     let mut database =
         Database::open(find("db").ok_or_else(|| damaged(&snap_dir.join("db"), "the database is missing"))?)?;
-    let Some((last, snapshot)) = snapshot else { return Ok((EntryId::ZERO, database, V2Store::default())) };
-    if database.index < last.index.0 {
-        // etcd was stopped between receiving a database and renaming it.
-        let why = "the database is older than the newest snapshot";
-        let received =
-            find(&snap::received_database_name(last.index.0)).ok_or_else(|| damaged(&database.path, why))?;
+    // etcd may have been stopped between receiving a database and renaming it.
+    if let Some(&&(index, _)) = marks.last().filter(|(index, _)| database.index < *index)
+        && let Some(received) = find(&snap::received_database_name(index))
+    {
         database = Database::open(received)?;
+    }
+    let Some((last, snapshot)) = snapshot else {
+        let Some(term) = database.term.filter(|_| !outline.follows(0) || outline.run.is_none()) else {
+            return Ok((EntryId::ZERO, database, V2Store::default()));
+        };
+        let store = V2Store { members: database.members.clone(), has_keys: false };
+        return Ok((EntryId::new(Index(database.index), Term(term)), database, store));
+    };
+    if database.index < last.index.0 {
+        return Err(damaged(&database.path, "the database is older than the newest snapshot"));
     }
     let store = V2Store::decode(&snapshot.data);
     let has_keys = store.has_keys;
@@ -334,13 +398,14 @@ fn entries_after(
     segments: &[PathBuf],
     start: EntryId,
     database_index: u64,
+    rules: Rules,
 ) -> Result<Vec<Logged>, MigrateError> {
     let mut entries: Vec<Logged> = Vec::new();
     read_log(segments, &mut |record| {
         let Record::Entry(entry) = record else { return };
         entries.truncate(entries.partition_point(|logged| logged.entry.index < entry.index));
         if entry.index > start.index.0 {
-            let meaning = match meaning(&entry) {
+            let meaning = match meaning(&entry, rules) {
                 found @ Ok(Meaning::Member(..) | Meaning::V2Write) => found,
                 _ if entry.index <= database_index && entry.kind == raftpb::NORMAL_ENTRY => {
                     Ok(Meaning::Nothing)

@@ -25,6 +25,7 @@ use super::source::{Database, Source};
 use crate::error::{MigrateError, damaged, failed};
 use crate::format::members::V2Store;
 use crate::format::snap;
+use crate::translate::Rules;
 
 /// How often a long step reports that it is still running.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
@@ -52,7 +53,7 @@ impl EtcdLock {
 /// The first half of a take-over, which changes nothing.
 pub(crate) fn read(options: &Options) -> Result<Source, MigrateError> {
     tracing::info!(data_dir = %options.data_dir.display(), "taking over the data directory of etcd");
-    with_progress("reading etcd's WAL", None, || Source::read(&Layout::of(options), options.max_learners))
+    with_progress("reading etcd's WAL", None, || Source::read(&Layout::of(options), Rules::of(options)))
 }
 
 /// The second half.
@@ -65,10 +66,10 @@ pub(crate) fn convert(
     let (machine, report) =
         with_progress("reading etcd's database", None, || load(&layout, &source, memory_budget_bytes))?;
     report.log();
-    let Source { cluster_id, member_id, snapshot, removed, log, .. } = source;
-    let (last_included, configuration) = (snapshot.last_included, snapshot.configuration.clone());
+    let Source { cluster_id, member_id, snapshot, removed, log_start, log, .. } = source;
+    let configuration = snapshot.configuration.clone();
     write_state(options, InheritedState { machine, snapshot, removed, origin: member_id })?;
-    inherit::write_log(options, last_included, &log)?;
+    inherit::write_log(options, log_start, &log)?;
     layout.move_aside()?;
     inherit::claim::<Kv>(options, Place { cluster_id, member_id, configuration, contacts: [].into() })?;
     layout.finish()?;

@@ -17,8 +17,9 @@ pub struct Request {
     pub put: Option<pb::PutRequest>,
     #[prost(message, optional, tag = "5")]
     pub delete_range: Option<pb::DeleteRangeRequest>,
-    #[prost(message, optional, tag = "6")]
-    pub txn: Option<pb::TxnRequest>,
+    /// An encoded [`pb::TxnRequest`], which may be nested deeper than prost decodes.
+    #[prost(bytes = "bytes", optional, tag = "6")]
+    pub txn: Option<Bytes>,
     #[prost(message, optional, tag = "7")]
     pub compaction: Option<pb::CompactionRequest>,
     #[prost(message, optional, tag = "8")]

@@ -8,14 +8,16 @@ use std::time::Duration;
 use tenure_kv::{Kv, Replica};
 use tenure_net::Url;
 use tenure_raft::{NodeId, Time};
-use tenure_replica::{MemberInfo, PeerMessage};
-use tenure_runtime::{Options, Predecessor, PredecessorError};
+use tenure_replica::{MemberInfo, PeerMessage, Settlement};
+use tenure_runtime::{Options, Predecessor, PredecessorError, Recovered};
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
 
+use super::settlement_log::SettlementLog;
 use super::{Event, MAX_EVENTS, Shared, View, lock, streams};
 use crate::bridge::{self, Bridge};
 use crate::format::raftpb;
+use crate::translate::Rules;
 
 /// For how many election timeouts etcd members may fail to elect a leader. An election takes up to two.
 const PATIENCE: u32 = 10;
@@ -23,6 +25,7 @@ const PATIENCE: u32 = 10;
 pub(super) struct Driver {
     shared: Arc<Shared>,
     bridge: Bridge,
+    log: SettlementLog,
     queue: mpsc::Receiver<Event>,
     events: Vec<Event>,
     /// The members that a joining server was told of.
@@ -40,21 +43,41 @@ impl Driver {
         shared: Arc<Shared>,
         queue: mpsc::Receiver<Event>,
         options: &Options,
-        contacts: BTreeMap<NodeId, MemberInfo>,
+        recovered: &Recovered<Kv>,
     ) -> Driver {
         let patience_us = (PATIENCE * options.election_timeout).as_micros() as u64;
-        let bridge = Bridge::new(bridge::Options { max_learners: options.max_learners, patience_us });
+        let bridge =
+            Bridge::new(bridge::Options { rules: Rules::of(options), patience_us }, recovered.replica());
         let (events, dialed, tasks) = Default::default();
         Driver {
             shared,
             bridge,
+            log: SettlementLog::new(recovered.replica()),
             queue,
             events,
-            contacts,
+            contacts: recovered.contacts().clone(),
             dialed,
             seen: None,
             tick: options.heartbeat_interval,
             tasks,
+        }
+    }
+
+    /// Leaves etcd, and waits for the state to be settled.
+    fn after_switch(&mut self, replica: &Replica) {
+        if self.shared.is_following() {
+            tracing::info!(
+                term = replica.node().current_term().0,
+                "switched to Tenure's protocol; this member never follows etcd again"
+            );
+            self.shared.view.send_replace(View::default());
+            lock(&self.shared.streams).clear();
+            self.tasks.abort_all();
+        }
+        match replica.settlement() {
+            Settlement::Pending | Settlement::Rejected(_) => {}
+            Settlement::Replaced => self.shared.restart.notify_one(),
+            Settlement::Disputed | Settlement::Settled => drop(self.shared.is_verified.send_replace(true)),
         }
     }
 
@@ -115,7 +138,8 @@ impl Predecessor<Kv> for Driver {
                 Event::Presence(peer, presence) => self.bridge.on_presence(now, replica, peer, presence),
                 Event::Removed => return Err(PredecessorError::Removed),
                 Event::Login { user, prefix } => self.bridge.log_in(replica, user, prefix, transport),
-                Event::Tick => self.bridge.on_time(now, replica),
+                Event::Differs => replica.reject_state(),
+                Event::Tick => self.bridge.on_time(now, replica, transport),
             }
         }
         Ok(())
@@ -133,13 +157,9 @@ impl Predecessor<Kv> for Driver {
 
     fn after_batch(&mut self, replica: &Replica) {
         let node = replica.node();
+        self.log.update(replica);
         if !node.follows_predecessor() {
-            tracing::info!(
-                term = node.current_term().0,
-                "switched to Tenure's protocol; this member never follows etcd again"
-            );
-            self.shared.view.send_replace(View::default());
-            return lock(&self.shared.streams).clear();
+            return self.after_switch(replica);
         }
         while let Some((index, event)) = self.bridge.next_token_event(replica) {
             self.shared.tokens.apply(index, event);
@@ -157,8 +177,17 @@ impl Predecessor<Kv> for Driver {
         }
         if before != Some(now) {
             self.sync_members(replica);
-            let leader = node.leader_id().and_then(|id| self.dialed.get(&id)).map(|(urls, _)| urls.clone());
-            self.shared.view.send_replace(View { is_following: true, leader: leader.unwrap_or_default() });
+            let is_leader = |id: &NodeId| node.leader_id() == Some(*id);
+            let urls = |of_leader| {
+                self.dialed.iter().filter(move |(id, _)| is_leader(id) == of_leader).map(|(_, it)| &it.0)
+            };
+            self.shared.view.send_replace(View {
+                is_following: true,
+                leader_id: node.leader_id(),
+                leader: urls(true).flatten().cloned().collect(),
+                others: urls(false).filter_map(|urls| urls.first().cloned()).collect(),
+                origin: replica.origin(),
+            });
         }
     }
 }

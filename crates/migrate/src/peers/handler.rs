@@ -16,6 +16,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use prost::Message;
 use serde_json::{Value, json};
 use tenure_etcd::API_VERSION;
+use tenure_raft::NodeId;
 use tenure_replica::MemberInfo;
 use tenure_runtime::{ClusterMember, HttpHandler};
 use tokio::io::AsyncReadExt;
@@ -25,6 +26,7 @@ use tokio::time::{sleep, timeout};
 
 use super::client::{CLUSTER_ID, FOLLOWING, SERVER_VERSION, TENURE, text};
 use super::streams::{self, MAX_MESSAGE_BYTES, Reader};
+use super::verify::VOUCHED;
 use super::{Event, Shared, lock};
 use crate::directory::layout::{remove_durably, write_durably};
 use crate::directory::source::Database;
@@ -61,6 +63,9 @@ async fn respond(shared: Arc<Shared>, request: Request<Incoming>) -> Result<Resp
     let mut response = match (request.method(), request.uri().path()) {
         (&Method::GET, "/version") => own_version(&shared),
         (&Method::GET, "/members") => members(&shared),
+        (&Method::GET, "/members/hashkv") if request.headers().contains_key(TENURE) => {
+            as_json(&json!({VOUCHED: lock(&shared.vouched).map(NodeId::as_u64)}))
+        }
         (&Method::GET, "/downgrade/enabled") => Response::new("false".into()),
         (&Method::GET, "/raft/probing") => as_json(&json!({"OK": true, "Now": now()})),
         (_, path) if path.starts_with("/raft") => {

@@ -75,6 +75,14 @@ impl Shared {
         })
         .await
     }
+
+    /// Waits until an etcd has applied all that it knows to be committed, as it does before it looks up a lease. None if it has not.
+    pub(super) async fn await_apply(&self, url: &Url) -> Option<()> {
+        let body = TimeToLiveRequest { request: Some(pb::LeaseTimeToLiveRequest::default()) }.encode_to_vec();
+        let request = client::request(Method::POST, "/leases/internal", body);
+        let response = self.client.call(url, request, 2 * self.client.timeout).await.ok()?;
+        (response.status() == StatusCode::NOT_FOUND).then_some(())
+    }
 }
 
 impl Predecessor for Shared {

@@ -8,16 +8,18 @@ mod driver;
 mod handler;
 pub(crate) mod join;
 mod leader;
+mod settlement_log;
 pub(crate) mod streams;
 mod tokens;
 mod verify;
 
 use std::collections::BTreeMap;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tenure_kv::Kv;
+use tenure_kv::{Kv, KvReplica};
 use tenure_net::LogThrottle;
 use tenure_net::Url;
 use tenure_raft::NodeId;
@@ -28,6 +30,7 @@ use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
 use self::client::Client;
 use self::driver::Driver;
 use self::tokens::Tokens;
+use self::verify::Verifier;
 use crate::bridge::Presence;
 use crate::directory::layout::Layout;
 use crate::format::raftpb;
@@ -52,6 +55,8 @@ enum Event {
     Presence(NodeId, Presence),
     /// An etcd says that this member was removed.
     Removed,
+    /// This member's keys differ from the leader's.
+    Differs,
     Login {
         user: String,
         prefix: String,
@@ -63,8 +68,13 @@ enum Event {
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 struct View {
     is_following: bool,
+    leader_id: Option<NodeId>,
     /// The peer URLs of etcd's leader.
     leader: Vec<Url>,
+    /// A peer URL of each remaining member.
+    others: Vec<Url>,
+    /// The member whose database this member's state descends from.
+    origin: Option<NodeId>,
 }
 
 /// What the tasks of a member have in common.
@@ -86,8 +96,12 @@ struct Shared {
     receiving: Arc<Semaphore>,
     /// For the messages that are posted.
     posts: Semaphore,
-    /// A snapshot is ready to be installed.
+    /// A snapshot is ready to be installed, or has replaced the state.
     restart: Notify,
+    /// Whether the member may accept clients: its keys are those of an etcd, or of the state that was chosen at the switch.
+    is_verified: watch::Sender<bool>,
+    /// The leader whose keys this member has found equal to its own, unless they are a copy.
+    vouched: Mutex<Option<NodeId>>,
     /// For the members at `/members`; set when the member runs. It must not keep the member alive.
     members: OnceLock<watch::Receiver<Vec<tenure_runtime::ClusterMember>>>,
     stranded: Mutex<LogThrottle>,
@@ -107,13 +121,18 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// A member's part in etcd's peer protocol. Every member responds to `/version` and `/members`; one that has taken over from etcd
 /// follows it until the switch.
 #[derive(Clone)]
-pub struct Migration(Arc<Shared>);
+pub struct Migration {
+    shared: Arc<Shared>,
+    /// That of the state with which the member starts.
+    revision: i64,
+}
 
 impl Migration {
     /// Attaches it to a member that is about to start.
     pub fn attach(recovered: &mut Recovered<Kv>, options: &Options, settings: Settings) -> Migration {
-        let (identity, is_following) =
-            (*recovered.replica().identity(), recovered.replica().node().follows_predecessor());
+        let replica = recovered.replica();
+        let (identity, is_following) = (*replica.identity(), replica.node().follows_predecessor());
+        let (is_inheriting, revision) = (replica.is_inheriting(), replica.store().revision());
         let (events, queue) = mpsc::channel(MAX_EVENTS);
         let shared = Arc::new(Shared {
             cluster_id: identity.cluster_id,
@@ -122,13 +141,15 @@ impl Migration {
             client: Client::new(recovered.tls().clone(), options.election_timeout),
             request_timeout: options.request_timeout + 2 * options.election_timeout,
             events,
-            view: watch::Sender::new(View { is_following, leader: Vec::new() }),
+            view: watch::Sender::new(View { is_following, ..View::default() }),
             streams: Mutex::default(),
             version: Mutex::default(),
             tokens: Tokens::new(settings.auth_token_ttl),
             receiving: Arc::new(Semaphore::new(1)),
             posts: Semaphore::new(MAX_POSTS),
             restart: Notify::new(),
+            is_verified: watch::Sender::new(!is_inheriting),
+            vouched: Mutex::default(),
             members: OnceLock::new(),
             stranded: Mutex::default(),
             started: Instant::now(),
@@ -136,40 +157,40 @@ impl Migration {
         recovered.serve_http(handler::new(shared.clone()));
         if is_following {
             tracing::info!("following etcd until no etcd leads any more");
-            let driver = Driver::new(shared.clone(), queue, options, recovered.contacts().clone());
+        }
+        if is_inheriting {
+            let driver = Driver::new(shared.clone(), queue, options, recovered);
             recovered.follow(Box::new(driver));
         }
-        Migration(shared)
+        Migration { shared, revision }
     }
 
     /// What the service forwards to etcd; none if the member does not follow one.
     pub fn predecessor(&self) -> Option<Arc<dyn Predecessor>> {
-        self.0.is_following().then(|| self.0.clone() as Arc<dyn Predecessor>)
+        self.shared.is_following().then(|| self.shared.clone() as Arc<dyn Predecessor>)
     }
 
-    /// Resolves when the member may serve clients: it follows no etcd, or has found its keys equal to those of etcd's leader.
-    pub async fn verified(&self, service: &Service) -> Result<(), Stop> {
-        let _ = self.0.members.set(service.member().membership());
-        tokio::select! {
-            () = self.0.restart.notified() => Err(Stop::Restart),
-            result = verify::first(&self.0, service) => result.map_err(Stop::Diverged),
-        }
+    /// The task that compares the keys with etcd's until the switch.
+    pub fn verifier(&self, service: &Service) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        let _ = self.shared.members.set(service.member().membership());
+        let verifier = Verifier::new(self.shared.clone(), service.clone(), self.revision);
+        let mut view = self.shared.view.subscribe();
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                () = async { drop(view.wait_for(|view| !view.is_following).await) } => {}
+                () = verifier.run() => {}
+            }
+        })
     }
 
-    /// Runs beside the service after that. Resolves if the member must stop.
-    pub async fn run(&self, service: &Service) -> Stop {
-        tokio::select! {
-            () = self.0.restart.notified() => Stop::Restart,
-            why = verify::run(&self.0, service) => Stop::Diverged(why),
-        }
+    /// Resolves when the member may accept clients: its keys are those of an etcd, or its state is settled.
+    pub async fn verified(&self) {
+        let _ = self.shared.is_verified.subscribe().wait_for(|&is_verified| is_verified).await;
     }
-}
 
-/// Why a member that follows etcd must stop.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Stop {
-    /// It has received a snapshot, and is to be started again after [`finish_snapshot`](crate::finish_snapshot).
-    Restart,
-    /// Its keys differ from etcd's. The text says what to do.
-    Diverged(String),
+    /// Resolves when the member has received a snapshot, and is to be started again after [`finish_snapshot`](crate::finish_snapshot).
+    pub async fn needs_restart(&self) {
+        self.shared.restart.notified().await;
+    }
 }

@@ -9,25 +9,51 @@ use tenure_etcd::{IntoStore, alarm_of, permission_of};
 use tenure_kv::{Kv, Proposal};
 use tenure_raft::{ClusterTime, Configuration, Entry, EntryId, Index, NodeId, Payload, Term};
 use tenure_replica::ProposalId;
-use tenure_replica::inherit::encode_command;
+use tenure_replica::inherit::{encode_command, encode_unknown};
+use tenure_runtime::Options;
 use tenure_store::{Caller, CallerCommand, ClusterCommand, Command, KeyCommand, LeaseCommand, UserCommand};
 
 use super::membership::MemberEvent;
+use super::txn;
 use crate::format::members::{Member, Members, parse_id};
 use crate::format::raftpb::{self, CONF_CHANGE_ENTRY, NORMAL_ENTRY};
 use crate::format::request::{Method, Request, V2Request};
 
-/// The shortest lease with etcd's default election timeout. etcd raises a TTL when it applies the grant, by each member's own flag.
-const MIN_LEASE_TTL_S: i64 = 2;
-
 /// The id of the requests that etcd's members have taken. Attempts are counted from one, so no member waits for it.
 const OF_ETCD: ProposalId = ProposalId { member: NodeId(std::num::NonZeroU64::MAX), boot: 0, attempt: 0 };
+
+/// The flags that decide what an entry does. In etcd they may differ between members.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Rules {
+    /// `--max-learners`: a change that exceeds it has no effect.
+    pub max_learners: usize,
+    /// A shorter lease is granted for this many seconds.
+    pub min_lease_ttl_s: i64,
+}
+
+impl Default for Rules {
+    fn default() -> Rules {
+        Rules { max_learners: 1, min_lease_ttl_s: 2 }
+    }
+}
+
+impl Rules {
+    /// Those of an etcd with the same flags.
+    pub fn of(options: &Options) -> Rules {
+        // One and a half election timeouts, in whole heartbeat intervals, rounded up to seconds.
+        let heartbeat_ms = options.heartbeat_interval.as_millis().max(1);
+        let min_ttl_ms = 3 * (options.election_timeout.as_millis() / heartbeat_ms) / 2 * heartbeat_ms;
+        Rules { max_learners: options.max_learners, min_lease_ttl_s: min_ttl_ms.div_ceil(1_000) as i64 }
+    }
+}
 
 /// What an entry does.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Meaning {
     /// Nothing that Tenure stores.
     Nothing,
+    /// A request that only etcd can execute, for this reason. A member gets past it by a snapshot.
+    Unknown(&'static str),
     /// It changes a key of the v2 API, which Tenure does not have.
     V2Write,
     /// A command for the store, in the name of [`Caller::Etcd`].
@@ -71,44 +97,49 @@ impl Meaning {
                 ) => Some(TokenEvent::Logout(Some(name.clone()))),
                 _ => None,
             },
-            Meaning::Nothing | Meaning::V2Write | Meaning::Member(..) => None,
+            Meaning::Nothing | Meaning::Unknown(_) | Meaning::V2Write | Meaning::Member(..) => None,
         }
     }
 }
 
-/// An entry whose effect in etcd is not known. To skip it could make this member's state differ.
+/// An entry that no etcd up to 3.7 writes. It may change the members, so it cannot even be stored.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("entry {index} of etcd's log {why}")]
+#[error(
+    "entry {index} of etcd's log is of a kind that this version does not know: use a newer Tenure, or an etcd from 3.5 to 3.7"
+)]
 pub struct UnknownEntry {
     /// Its index.
     pub index: u64,
-    /// What is unknown, and what to do.
-    pub why: &'static str,
 }
 
-const UNKNOWN_KIND: &str =
-    "is of a kind that this version does not know: use a newer Tenure, or an etcd from 3.5 to 3.7";
-const PLAIN_PASSWORD: &str = "has a password that each member of etcd 3.4 hashes itself: start etcd, put a key, and stop it with SIGTERM";
+const UNKNOWN_REQUEST: &str = "a request that this version cannot decode";
+const DEEP_TXN: &str = "a transaction that is nested too deeply";
+const PLAIN_PASSWORD: &str = "a password that each member of etcd 3.4 hashes itself";
 
 /// What an entry does.
-pub fn meaning(entry: &raftpb::Entry) -> Result<Meaning, UnknownEntry> {
-    let unknown = |why| UnknownEntry { index: entry.index, why };
-    let of_member = |id, event| NodeId::new(id).map_or(Meaning::Nothing, |id| Meaning::Member(id, event));
-    if entry.kind == CONF_CHANGE_ENTRY {
-        let (id, event) = MemberEvent::decode(&entry.data).ok_or(unknown(UNKNOWN_KIND))?;
-        return Ok(of_member(id, event));
+pub fn meaning(entry: &raftpb::Entry, rules: Rules) -> Result<Meaning, UnknownEntry> {
+    let unknown = UnknownEntry { index: entry.index };
+    match entry.kind {
+        CONF_CHANGE_ENTRY => {
+            MemberEvent::decode(&entry.data).map(|(id, event)| of_member(id, event)).ok_or(unknown)
+        }
+        NORMAL_ENTRY if entry.data.is_empty() => Ok(Meaning::Nothing),
+        NORMAL_ENTRY => Ok(request_meaning(&entry.data, rules).unwrap_or_else(Meaning::Unknown)),
+        _ => Err(unknown),
     }
-    if entry.kind != NORMAL_ENTRY {
-        return Err(unknown(UNKNOWN_KIND));
+}
+
+fn of_member(id: u64, event: MemberEvent) -> Meaning {
+    NodeId::new(id).map_or(Meaning::Nothing, |id| Meaning::Member(id, event))
+}
+
+fn request_meaning(data: &Bytes, rules: Rules) -> Result<Meaning, &'static str> {
+    let undecodable = |_| UNKNOWN_REQUEST;
+    if Method::decode(data.clone()).map_err(undecodable)?.method.is_some() {
+        // It has no effect on the database.
+        return Ok(V2Request::decode(data.clone()).map_or(Meaning::V2Write, |request| v2_meaning(&request)));
     }
-    if entry.data.is_empty() {
-        return Ok(Meaning::Nothing);
-    }
-    let undecodable = |_| unknown(UNKNOWN_KIND);
-    if Method::decode(entry.data.clone()).map_err(undecodable)?.method.is_some() {
-        return Ok(v2_meaning(&V2Request::decode(entry.data.clone()).map_err(undecodable)?));
-    }
-    let mut request = Request::decode(entry.data.clone()).map_err(undecodable)?;
+    let mut request = Request::decode(data.clone()).map_err(undecodable)?;
     if let Some(set) = request.member_attributes_set {
         let attributes = set.attributes.unwrap_or_default();
         return Ok(of_member(set.member_id, MemberEvent::Publish(attributes.name, attributes.client_urls)));
@@ -126,7 +157,7 @@ pub fn meaning(entry: &raftpb::Entry) -> Result<Meaning, UnknownEntry> {
     let id = request.proposal.take().and_then(|id| {
         Some(ProposalId { member: NodeId::new(id.member)?, boot: id.boot, attempt: id.attempt })
     });
-    let Some(command) = command(request).map_err(unknown)? else { return Ok(Meaning::Nothing) };
+    let Some(command) = command(request, rules)? else { return Ok(Meaning::Nothing) };
     let caller = Caller::Etcd { name: header.username, auth_revision: header.auth_revision };
     Ok(Meaning::Command(
         id.unwrap_or(OF_ETCD),
@@ -148,14 +179,14 @@ fn v2_meaning(V2Request { method, path, value }: &V2Request) -> Meaning {
 }
 
 /// The command of a request; none if it has no effect.
-fn command(request: Request) -> Result<Option<Command>, &'static str> {
+fn command(request: Request, rules: Rules) -> Result<Option<Command>, &'static str> {
     Ok(Some(match request {
         Request { put: Some(put), .. } => Command::put(put.into_store()),
         Request { delete_range: Some(delete), .. } => Command::delete_range(delete.into_store()),
-        Request { txn: Some(txn), .. } => Command::Keys(KeyCommand::Txn(txn.into_store())),
+        Request { txn: Some(txn), .. } => Command::Keys(KeyCommand::Txn(txn::decode(txn).ok_or(DEEP_TXN)?)),
         Request { compaction: Some(compaction), .. } => Command::Keys(compaction.into_store()),
         Request { lease_grant: Some(grant), .. } => {
-            Command::Leases(LeaseCommand::Grant { id: grant.id, ttl_s: grant.ttl.max(MIN_LEASE_TTL_S) })
+            Command::Leases(LeaseCommand::Grant { id: grant.id, ttl_s: grant.ttl.max(rules.min_lease_ttl_s) })
         }
         Request { lease_revoke: Some(revoke), .. } => Command::Leases(LeaseCommand::Revoke { id: revoke.id }),
         Request { alarm: Some(request), .. } => {
@@ -206,7 +237,7 @@ fn user_command(request: Request) -> Result<Option<UserCommand>, &'static str> {
             range_end: revoke.range_end,
         }),
         // What is left has no effect. Leases begin again at the switch, so their checkpoints have none either.
-        request if request == Request::default() => return Err(UNKNOWN_KIND),
+        request if request == Request::default() => return Err(UNKNOWN_REQUEST),
         _ => None,
     })
 }
@@ -216,20 +247,20 @@ pub fn translate(
     entry: &raftpb::Entry,
     meaning: Meaning,
     configuration: &mut Configuration,
-    max_learners: usize,
+    rules: Rules,
 ) -> Result<Entry, UnknownEntry> {
-    let unknown = UnknownEntry { index: entry.index, why: UNKNOWN_KIND };
     if !(1..Term::FENCE.0).contains(&entry.term) || !(1..Index::LIMIT.0).contains(&entry.index) {
-        return Err(unknown);
+        return Err(UnknownEntry { index: entry.index });
     }
     let payload = match meaning {
         Meaning::Nothing | Meaning::V2Write | Meaning::Login { .. } => Payload::Empty,
-        Meaning::Command(id, command) => {
-            Payload::Command(encode_command::<Kv>(id, &Proposal(command)).ok_or(unknown)?)
-        }
+        Meaning::Unknown(_) => Payload::Command(encode_unknown(OF_ETCD)),
+        Meaning::Command(id, command) => Payload::Command(
+            encode_command::<Kv>(id, &Proposal(command)).unwrap_or_else(|| encode_unknown(id)),
+        ),
         Meaning::Member(id, event) => {
             let mut members = Members::of(configuration);
-            event.apply(&mut members, id, max_learners);
+            event.apply(&mut members, id, rules.max_learners);
             let next = members.configuration();
             if next == *configuration {
                 Payload::Empty

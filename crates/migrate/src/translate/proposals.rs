@@ -19,6 +19,7 @@ use tenure_store::{
     SortTarget, TxnRequest, UserCommand, Users,
 };
 
+use super::txn::is_undecidable;
 use crate::format::request::{Attributes, Authenticate, Header, MemberAttributesSet, Proposal, Request};
 
 /// A header whose id no other member waits for: etcd's ids begin with the low bits of the member's.
@@ -26,9 +27,12 @@ fn header(member: NodeId) -> Header {
     Header { id: member.as_u64() << 48 | 1, ..Header::default() }
 }
 
-/// The request for a command. None if etcd has no such request, or if the caller may not make it and etcd would not check that.
-/// `users` are this member's.
+/// The request for a command. None if etcd has no such request, if only etcd could tell its result, or if the caller may not make it
+/// and etcd would not check that. `users` are this member's.
 pub fn proposal(id: ProposalId, command: Command, users: &Users) -> Option<Bytes> {
+    if is_undecidable(&command, users) {
+        return None;
+    }
     let (caller, mut command) = match command {
         Command::AsUser(CallerCommand { caller, command }) => (Some(caller), *command),
         command => (None, command),
@@ -83,12 +87,19 @@ pub fn login(member: NodeId, name: String, simple_token: String) -> Bytes {
     Request { header: Some(header(member)), authenticate, ..Request::default() }.encode_to_vec().into()
 }
 
+/// A request without an effect.
+pub(crate) fn no_op(member: NodeId) -> Bytes {
+    Request { header: Some(header(member)), auth_status: Some(Bytes::new()), ..Request::default() }
+        .encode_to_vec()
+        .into()
+}
+
 fn request(command: Command) -> Option<Request> {
     let mut out = Request::default();
     match command {
         Command::Keys(KeyCommand::Put(request)) => out.put = Some(put(request)),
         Command::Keys(KeyCommand::DeleteRange(request)) => out.delete_range = Some(delete_range(request)),
-        Command::Keys(KeyCommand::Txn(request)) => out.txn = Some(txn(request)?),
+        Command::Keys(KeyCommand::Txn(request)) => out.txn = Some(txn(request)?.encode_to_vec().into()),
         Command::Keys(KeyCommand::Compact { revision, physical }) => {
             out.compaction = Some(pb::CompactionRequest { revision, physical });
         }

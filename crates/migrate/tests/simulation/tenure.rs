@@ -6,7 +6,7 @@ use tenure_disk::{Crash, MemoryDisk};
 use tenure_kv::{Kv, Replica};
 use tenure_migrate::bridge::{self, Bridge};
 use tenure_migrate::format::raftpb;
-use tenure_migrate::translate::{meaning, translate};
+use tenure_migrate::translate::{Rules, meaning, translate};
 use tenure_raft::{Configuration, HardState, NodeId, Snapshot, Term, Time};
 use tenure_replica::inherit::{InheritedLog, InheritedState, write_log, write_state};
 use tenure_replica::{
@@ -55,11 +55,11 @@ pub(crate) fn id(number: u64) -> NodeId {
 impl Disks {
     /// Takes over the files of an etcd whose database has the entries up to `applied`.
     pub(crate) fn take_over(etcd: &Etcd, applied: u64, founders: &Configuration) -> Disks {
-        let mut configuration = founders.clone();
+        let (mut configuration, rules) = (founders.clone(), Rules::default());
         let mut next = |entry| {
             let before = configuration.clone();
             (
-                translate(entry, meaning(entry).expect("it is known"), &mut configuration, 1)
+                translate(entry, meaning(entry, rules).expect("it is known"), &mut configuration, rules)
                     .expect("it is known"),
                 before,
             )
@@ -111,7 +111,8 @@ impl Disks {
         let Started { replica, log, checkpoints, .. } =
             tenure_replica::start(start, Kv::default(), self.log.clone(), self.checkpoints.clone(), now)
                 .expect("it recovers");
-        let bridge = Bridge::new(bridge::Options { max_learners: 1, patience_us: 4_000_000 });
+        let bridge =
+            Bridge::new(bridge::Options { rules: Rules::default(), patience_us: 4_000_000 }, &replica);
         let (jobs, puts, acknowledged, outbox) = Default::default();
         Tenure { replica, bridge, log, checkpoints, jobs, begun: None, puts, acknowledged, outbox }
     }
@@ -141,7 +142,7 @@ impl Tenure {
     }
 
     pub(crate) fn tick(&mut self, now: Time, random: &mut Random) {
-        self.bridge.on_time(now, &mut self.replica);
+        self.bridge.on_time(now, &mut self.replica, &mut transport(&mut self.outbox));
         self.replica.on_time(now);
         if let Some(begun) = self.begun.take_if(|_| random.chance(600_000)) {
             self.replica.on_log_done(now, self.log.finish(begun).expect("a sound disk"));

@@ -17,13 +17,13 @@ use super::open::{self, Origin, log_options};
 use crate::error::StartError;
 use crate::options::Options;
 
-/// Makes a state the member's only checkpoint. If the member has run, the state must be ahead of all that it has applied.
+/// Makes a state the member's only checkpoint. If the member has run, the state must contain all entries that it has applied.
 pub fn write_state<M: StateMachine>(options: &Options, state: InheritedState<M>) -> Result<(), StartError> {
     let _lock = member_disk(options)?;
     Ok(inherit::write_state(Directories::of(options).checkpoint_disk()?, state)?)
 }
 
-/// Writes the log that follows the state, which ends with the entry `start`.
+/// Writes the log that follows the entry `start`, which is the last one of the state or an earlier one.
 pub fn write_log(options: &Options, start: EntryId, log: &InheritedLog) -> Result<(), StartError> {
     assert!(!options.is_bootstrapped(), "the log of a member is never replaced");
     let _lock = member_disk(options)?;

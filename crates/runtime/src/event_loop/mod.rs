@@ -23,7 +23,8 @@ use tenure_net::LogThrottle;
 use tenure_raft::{Event, NodeId, Time};
 use tenure_replica::bootstrap::Recognition;
 use tenure_replica::{
-    ChangeFailure, Changed, CheckpointDone, Halt, Job, MemberInfo, Replica, Reply, RequestId, StateMachine,
+    ChangeFailure, Changed, CheckpointDone, Halt, Job, MemberInfo, Replica, Reply, RequestId, Settlement,
+    StateMachine,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -214,10 +215,13 @@ impl<M: StateMachine> EventLoop<M> {
             self.on_job(job);
         }
         // Before the responses: a client that has its response and then starts a watch must not get its write as a new event.
-        self.context.observer.after_batch(&self.replica, &self.context.workers.garbage);
+        // An observer need not expect a state that has gone back.
+        if self.replica.settlement() != Settlement::Replaced {
+            self.context.observer.after_batch(&self.replica, &self.context.workers.garbage);
+        }
         if let Some(predecessor) = &mut self.context.predecessor {
             predecessor.after_batch(&self.replica);
-            if !self.replica.node().follows_predecessor() {
+            if !self.replica.is_inheriting() {
                 self.context.predecessor = None;
             }
         }

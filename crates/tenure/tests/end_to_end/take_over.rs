@@ -120,7 +120,7 @@ async fn what_cannot_be_taken_over_is_named_and_left_alone() {
         (
             SEGMENT,
             Some(|bytes| append(bytes, 0, b"\xea\x04\x00")),
-            "of a kind that this version does not know",
+            "a request that this version cannot decode",
         ),
         (SEGMENT, None, "give the same --wal-dir"),
         (DATABASE, None, "the database is missing"),

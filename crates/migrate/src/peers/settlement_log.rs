@@ -1,0 +1,88 @@
+//! Tells the operator how the state that a member has from etcd is settled.
+
+use std::time::{Duration, Instant};
+
+use tenure_kv::Replica;
+use tenure_replica::{Rejection, Settlement, StateReport};
+
+use crate::format::members::hex;
+
+/// How long a member waits without a word, and between two warnings.
+const WARN_INTERVAL: Duration = Duration::from_secs(5);
+
+/// What was logged last.
+pub(super) struct SettlementLog {
+    settlement: Settlement,
+    /// Since the switch, or the last warning.
+    waits_since: Option<Instant>,
+}
+
+impl SettlementLog {
+    pub(super) fn new(replica: &Replica) -> SettlementLog {
+        SettlementLog { settlement: replica.settlement(), waits_since: None }
+    }
+
+    pub(super) fn update(&mut self, replica: &Replica) {
+        let settlement = replica.settlement();
+        if std::mem::replace(&mut self.settlement, settlement) != settlement {
+            log_change(settlement);
+        }
+        let node = replica.node();
+        if node.follows_predecessor() || node.leader_id().is_none() {
+            self.waits_since = None;
+        } else if self.waits_since.get_or_insert_with(Instant::now).elapsed() >= WARN_INTERVAL {
+            self.waits_since = None;
+            log_wait(replica);
+        }
+    }
+}
+
+fn log_change(settlement: Settlement) {
+    match settlement {
+        Settlement::Pending => {}
+        Settlement::Settled => tracing::info!("this member's state is the one that the cluster has chosen"),
+        Settlement::Rejected(Rejection::UnknownEntry(index)) => {
+            tracing::warn!(
+                index = index.0,
+                "only etcd can execute an entry of its log; requesting a snapshot"
+            );
+        }
+        Settlement::Rejected(Rejection::DiffersFromPredecessor) => tracing::warn!(
+            "this member's keys, or the order of a role's permissions, differ from those of etcd's leader; requesting a snapshot"
+        ),
+        Settlement::Rejected(Rejection::DataDiffers) => tracing::error!(
+            "this member's keys differ from those of a quorum; requesting a snapshot. etcd's files are kept until `tenure migrate cleanup`"
+        ),
+        Settlement::Rejected(Rejection::RestDiffers) => tracing::warn!(
+            "this member's leases, users, roles or alarms differ from those that the cluster has chosen; requesting a snapshot"
+        ),
+        Settlement::Replaced => {
+            tracing::info!("replaced this member's state by the leader's snapshot; restarting")
+        }
+        Settlement::Disputed => tracing::error!(
+            "this member's keys differ from the leader's, and no quorum confirms either; raising the CORRUPT alarm. Compare the members \
+             by serializable reads, stop all, and restart the right one with --force-new-cluster"
+        ),
+    }
+}
+
+fn log_wait(replica: &Replica) {
+    match replica.settlement() {
+        Settlement::Pending => {
+            let describe = |(&id, StateReport { origin, digest }): (&_, &StateReport)| {
+                format!("{}: keys {:016x} from the database of {}", hex(id), digest.data_hash, hex(*origin))
+            };
+            let reports: Vec<String> = replica.state_reports().iter().map(describe).collect();
+            tracing::warn!(
+                reports = (!reports.is_empty()).then(|| reports.join(", ")),
+                "waiting for a quorum of members with the same keys. Start the remaining members; if they are lost, restart the one \
+                 with the right keys with --force-new-cluster"
+            );
+        }
+        Settlement::Rejected(_) => tracing::warn!(
+            "waiting for a snapshot from a member with the right state. Start the remaining members; if they are lost, \
+             --force-new-cluster goes on with this member's state, without the entries that only etcd can execute"
+        ),
+        Settlement::Replaced | Settlement::Disputed | Settlement::Settled => {}
+    }
+}

@@ -1,0 +1,84 @@
+//! The transactions in etcd's log: how they are decoded, and which of them only etcd can authorize.
+
+use bytes::Bytes;
+use prost::Message;
+use tenure_api::pb::etcdserverpb as pb;
+use tenure_etcd::IntoStore;
+use tenure_store::{CallerCommand, Command, KeyCommand, MAX_TXN_DEPTH, RequestOp, TxnRequest, Users};
+
+/// `TxnRequest`.
+#[derive(Clone, PartialEq, Message)]
+struct Level {
+    #[prost(message, repeated, tag = "1")]
+    compare: Vec<pb::Compare>,
+    #[prost(message, repeated, tag = "2")]
+    success: Vec<Operation>,
+    #[prost(message, repeated, tag = "3")]
+    failure: Vec<Operation>,
+}
+
+/// `RequestOp`: one field is set.
+#[derive(Clone, PartialEq, Message)]
+struct Operation {
+    #[prost(message, optional, tag = "1")]
+    range: Option<pb::RangeRequest>,
+    #[prost(message, optional, tag = "2")]
+    put: Option<pb::PutRequest>,
+    #[prost(message, optional, tag = "3")]
+    delete_range: Option<pb::DeleteRangeRequest>,
+    #[prost(bytes = "bytes", optional, tag = "4")]
+    txn: Option<Bytes>,
+}
+
+/// Decodes one level at a time: prost gives up at 50, and etcd executes as many as its `--max-txn-ops`. None if it is malformed,
+/// or nested deeper than the store allows.
+pub(super) fn decode(bytes: Bytes) -> Option<TxnRequest> {
+    decode_level(bytes, MAX_TXN_DEPTH)
+}
+
+fn decode_level(bytes: Bytes, max_depth: usize) -> Option<TxnRequest> {
+    let (Level { compare, success, failure }, max_depth) =
+        (Level::decode(bytes).ok()?, max_depth.checked_sub(1)?);
+    let compare = compare.into_iter().map(IntoStore::into_store).collect();
+    let mut request = TxnRequest { compare, success: Vec::new(), failure: Vec::new() };
+    // Loops, since iterator adapters would take several stack frames for each level.
+    for (operations, branch) in [(success, &mut request.success), (failure, &mut request.failure)] {
+        for mut operation in operations {
+            branch.push(match operation.txn.take() {
+                Some(txn) => RequestOp::Txn(decode_level(txn, max_depth)?),
+                None => operation.into_flat(),
+            });
+        }
+    }
+    Some(request)
+}
+
+impl Operation {
+    fn into_flat(self) -> RequestOp {
+        match self {
+            Operation { range: Some(range), .. } => RequestOp::Range(range.into_store()),
+            Operation { put: Some(put), .. } => RequestOp::Put(put.into_store()),
+            Operation { delete_range: Some(delete), .. } => RequestOp::DeleteRange(delete.into_store()),
+            Operation { .. } => RequestOp::Unset,
+        }
+    }
+}
+
+/// Whether it is a restricted user's transaction with a range that ends before it begins. Whether etcd permits that depends on the shape of
+/// the tree in which it keeps the user's permissions.
+pub(crate) fn is_undecidable(command: &Command, users: &Users) -> bool {
+    let Command::AsUser(CallerCommand { caller, command }) = command else { return false };
+    matches!(&**command, Command::Keys(KeyCommand::Txn(txn)) if has_inverted_range(txn))
+        && users.permit(Some(caller), true).is_err()
+}
+
+fn has_inverted_range(txn: &TxnRequest) -> bool {
+    let is_inverted = |key: &Bytes, end: &Bytes| !end.is_empty() && end != "\0" && key > end;
+    txn.compare.iter().any(|compare| is_inverted(&compare.key, &compare.range_end))
+        || txn.success.iter().chain(&txn.failure).any(|operation| match operation {
+            RequestOp::Range(range) => is_inverted(&range.key, &range.range_end),
+            RequestOp::DeleteRange(delete) => is_inverted(&delete.key, &delete.range_end),
+            RequestOp::Txn(txn) => has_inverted_range(txn),
+            RequestOp::Put(_) | RequestOp::Unset => false,
+        })
+}
