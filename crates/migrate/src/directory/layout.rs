@@ -5,10 +5,12 @@ use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use tenure_replica::data_dir::identity;
 use tenure_replica::data_dir::names::{CHECKPOINT_DIR, IDENTITY_FILE, LOG_DIR, MEMBER_DIR};
 use tenure_runtime::Options;
 
 use crate::error::{MigrateError, failed};
+use crate::format::wal;
 
 /// etcd takes a directory without a `*.wal` file for an empty one: it replaces the log, and serves an empty store under
 /// the same cluster id. With such a file that it cannot read, it exits.
@@ -59,7 +61,7 @@ impl Layout {
         self.snap_dir().join(BACKUP_DIR).join(UNFINISHED)
     }
 
-    /// The database that a leader has sent, and the message that came with it. The second exists once the member has accepted them.
+    /// The database that a leader has sent, and its id with the snapshot message. The second exists once the member has accepted them.
     pub(crate) fn received_snapshot(&self) -> (PathBuf, PathBuf) {
         (self.snap_dir().join("received-database"), self.snap_dir().join("received-snapshot"))
     }
@@ -183,6 +185,7 @@ impl Layout {
                 self.log_dir.display()
             )));
         }
+        self.check_owner_of_backup()?;
         let mut bytes = 0;
         for backup in self.backups() {
             bytes += files(&backup)
@@ -194,6 +197,30 @@ impl Layout {
         }
         Ok(bytes)
     }
+
+    /// Fails if the backup of the WAL is another member's.
+    fn check_owner_of_backup(&self) -> Result<(), MigrateError> {
+        let path = self.data_dir.join(MEMBER_DIR).join(IDENTITY_FILE);
+        let own = identity::parse(&fs::read(&path).map_err(failed("read", &path))?).ok_or_else(|| {
+            MigrateError::Refused(format!("{} is damaged: nothing is removed", path.display()))
+        })?;
+        let segments = files(&self.log_dir.join(BACKUP_DIR))
+            .into_iter()
+            .filter(|(name, _)| wal::sequence_of(name).is_some());
+        let mut owners = segments.filter_map(|(_, path)| wal::owner_of(File::open(path).ok()?));
+        match owners.find(|it| (it.cluster_id, it.member_id) != (own.cluster_id, own.member_id.as_u64())) {
+            Some(other) => Err(MigrateError::Refused(format!(
+                "{} has the WAL of member {:x} of cluster {:x}, and the data directory is that of member {:x} of cluster {:x}: check \
+                 --wal-dir. Nothing is removed",
+                self.log_dir.display(),
+                other.member_id,
+                other.cluster_id,
+                own.member_id.as_u64(),
+                own.cluster_id
+            ))),
+            None => Ok(()),
+        }
+    }
 }
 
 fn extension(name: &str) -> &str {
@@ -201,7 +228,14 @@ fn extension(name: &str) -> &str {
 }
 
 fn is_etcds(name: &str) -> bool {
-    name == "db" || name != WAL_GUARD && ["wal", "snap", "db", "tmp", "broken"].contains(&extension(name))
+    // A defragmentation writes `db.tmp.` and a number, and a snapshot is received as `tmp` and a number.
+    let is_temporary = ["db.tmp.", "tmp"]
+        .into_iter()
+        .filter_map(|it| name.strip_prefix(it))
+        .any(|it| it.parse::<u64>().is_ok());
+    name == "db"
+        || is_temporary
+        || name != WAL_GUARD && ["wal", "snap", "db", "tmp", "broken"].contains(&extension(name))
 }
 
 /// An error in listing a directory is reported when it is opened next.

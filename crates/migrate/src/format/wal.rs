@@ -162,6 +162,17 @@ impl Reader {
     }
 }
 
+/// Whose log a segment belongs to; none if its beginning is damaged.
+pub(crate) fn owner_of(segment: impl Read) -> Option<Metadata> {
+    let mut owner = None;
+    let _ = Reader::default().read_segment(&mut segment.take(SECTOR_BYTES), &mut |record| {
+        if let Record::Metadata(metadata) = record {
+            owner = Some(metadata);
+        }
+    });
+    owner
+}
+
 /// Memory grows with what is there, whatever `len` claims.
 fn read_up_to(input: &mut dyn Read, len: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::with_capacity(len.min(64 << 10) as usize);
