@@ -5,13 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message as _;
 use tenure_migrate::format::raftpb::{
-    CAMPAIGN_TRANSFER, CONF_CHANGE_ENTRY, ConfChange, Entry, Message, change, kind,
+    CAMPAIGN_TRANSFER, CONF_CHANGE_ENTRY, ConfChange, Entry, Message, Snapshot, SnapshotMetadata, change,
+    kind,
 };
 use tenure_testkit::Random;
 
 /// In ticks.
 const ELECTION_TIMEOUT: u64 = 30;
 const HEARTBEAT_INTERVAL: u64 = 5;
+/// A member that has applied this many entries has compacted the first one.
+const SNAPSHOT_COUNT: u64 = 1_000;
 
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) enum Role {
@@ -19,6 +22,15 @@ pub(crate) enum Role {
     /// The kind of its requests, and who has granted them.
     Candidate(i32, BTreeSet<u64>),
     Leader,
+}
+
+/// How the database of an etcd differs from what its log says.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Oddity {
+    /// The first put has another value.
+    pub(crate) has_wrong_value: bool,
+    /// What its flags make of a lease of one second, besides the default.
+    pub(crate) extra_ttl_s: i64,
 }
 
 #[derive(Clone, Debug)]
@@ -43,6 +55,7 @@ pub(crate) struct Etcd {
     /// No change may be proposed before this index is applied.
     pending_change: u64,
     transferee: Option<u64>,
+    pub(crate) oddity: Oddity,
     pub(crate) outbox: Vec<Message>,
 }
 
@@ -66,6 +79,7 @@ impl Etcd {
             heard: BTreeSet::new(),
             pending_change: 0,
             transferee: None,
+            oddity: Oddity::default(),
             outbox: Vec::new(),
         }
     }
@@ -207,6 +221,13 @@ impl Etcd {
     fn replicate(&mut self, to: u64) {
         let last_index = self.last_index();
         let index = *self.next.entry(to).or_insert(last_index) - 1;
+        if index == 0 && self.applied >= SNAPSHOT_COUNT {
+            let (index, term) = (self.applied, self.log[self.applied as usize - 1].term);
+            let metadata = Some(SnapshotMetadata { conf_state: None, index, term });
+            self.next.insert(to, index + 1);
+            let snapshot = Some(Snapshot { metadata, ..Snapshot::default() });
+            return self.send(to, kind::SNAPSHOT, Message { snapshot, ..Message::default() });
+        }
         let entries: Vec<Entry> = self.log[index as usize..].iter().take(8).cloned().collect();
         self.next.insert(to, index + entries.len() as u64 + 1);
         let log_term = self.term_at(index).expect("it is in the log");

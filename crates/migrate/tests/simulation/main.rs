@@ -3,6 +3,7 @@
 //! `MIGRATION_SEEDS=FIRST..END` plays other seeds than the fixed ones.
 
 mod etcd;
+mod settlement;
 mod tenure;
 mod world;
 
@@ -23,8 +24,14 @@ fn play(seed: u64) -> World {
     let (replace_ppm, mid_fence_ppm) =
         (world.random.pick(&[2_000, 10_000]), world.random.pick(&[0, 300_000]));
     world.loss_ppm = world.random.pick(&[0, 20_000, 200_000]);
+    // The flags of the members differ, and so do their leases.
+    world.kept_entries = world.random.pick(&[0, 20]);
+    for number in 1..=voters {
+        let extra_ttl_s = world.random.pick(&[1_000, 1_000, 2_000, 3_000]);
+        world.etcd(number).expect("it runs").oddity.extra_ttl_s = extra_ttl_s * i64::from(seed % 3 > 0);
+    }
     let mut spares = voters + 1..=voters + 2;
-    for _ in 0..1_500 {
+    for step in 0..1_500 {
         world.step();
         let [one, other] = std::array::from_fn(|_| world.random.between(1, voters + 2));
         let mut happens = |ppm| world.random.chance(ppm);
@@ -45,6 +52,9 @@ fn play(seed: u64) -> World {
                 .is_some_and(|it| it.begun.is_some() && !it.replica.node().follows_predecessor());
         if puts {
             world.put(one);
+        }
+        if step % 50 == 49 {
+            world.grant(one, step);
         }
         if starts {
             world.start(one);

@@ -2,12 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use prost::Message as _;
+use tenure_api::pb::etcdserverpb::PutRequest;
 use tenure_disk::{Crash, MemoryDisk};
 use tenure_kv::{Kv, Replica};
 use tenure_migrate::bridge::{self, Bridge};
 use tenure_migrate::format::raftpb;
+use tenure_migrate::format::request::Request;
 use tenure_migrate::translate::{Rules, meaning, translate};
-use tenure_raft::{Configuration, HardState, NodeId, Snapshot, Term, Time};
+use tenure_raft::{Configuration, Entry, HardState, Index, NodeId, Snapshot, Term, Time};
 use tenure_replica::inherit::{InheritedLog, InheritedState, write_log, write_state};
 use tenure_replica::{
     Begun, CheckpointWorker, Identity, Job, LogJob, LogWorker, PeerMessage, Reply, RequestId, Start, Started,
@@ -15,10 +18,15 @@ use tenure_replica::{
 };
 use tenure_testkit::Random;
 
-use crate::etcd::Etcd;
+use crate::etcd::{Etcd, Oddity};
 
 const LOG_OPTIONS: tenure_wal::Options =
     tenure_wal::Options { first_segment_bytes: 64 << 10, segment_bytes: 64 << 10, max_spares: 0, salt: 1 };
+
+/// The value that a damaged database has.
+pub(crate) const WRONG: &str = "wrong";
+/// A request after these bytes is one that only etcd can decode.
+pub(crate) const OPAQUE: &[u8] = &[0xff; 11];
 
 #[derive(Clone, Debug)]
 pub(crate) enum Packet {
@@ -52,38 +60,67 @@ pub(crate) fn id(number: u64) -> NodeId {
     NodeId::new(number).expect("not zero")
 }
 
-impl Disks {
-    /// Takes over the files of an etcd whose database has the entries up to `applied`.
-    pub(crate) fn take_over(etcd: &Etcd, applied: u64, founders: &Configuration) -> Disks {
-        let (mut configuration, rules) = (founders.clone(), Rules::default());
-        let mut next = |entry| {
-            let before = configuration.clone();
-            (
-                translate(entry, meaning(entry, rules).expect("it is known"), &mut configuration, rules)
-                    .expect("it is known"),
-                before,
-            )
+/// The database of an etcd with the entries up to `applied`, and its whole log.
+fn import(etcd: &Etcd, applied: u64, founders: &Configuration) -> (InheritedState<Kv>, Vec<Entry>) {
+    let Oddity { mut has_wrong_value, extra_ttl_s } = etcd.oddity;
+    let own_rules =
+        Rules { min_lease_ttl_s: Rules::default().min_lease_ttl_s + extra_ttl_s, ..Rules::default() };
+    let (mut configuration, mut entries) = (founders.clone(), Vec::new());
+    let (mut state, mut snapshot) = (State::new(Kv::default(), Index(0)), Snapshot::default());
+    for entry in &etcd.log {
+        let before = configuration.clone();
+        let mut translated = |entry: &raftpb::Entry, rules| {
+            configuration.clone_from(&before);
+            translate(entry, meaning(entry, rules).expect("it is known"), &mut configuration, rules)
+                .expect("it is known")
         };
-        let (mut state, mut snapshot) =
-            (State::new(Kv::default(), tenure_raft::Index(0)), Snapshot::default());
-        let (contained, tail) = etcd.log.split_at(applied as usize);
-        for (entry, before) in contained.iter().map(&mut next) {
-            snapshot.last_included = entry.id;
-            snapshot.configuration = match &entry.payload {
-                tenure_raft::Payload::Configuration(after) => (**after).clone(),
-                _ => before.clone(),
-            };
-            state.replay(entry, &before).expect("it is applied");
+        if entry.index <= applied {
+            let mut executed = entry.clone();
+            if let Ok(Request { put: Some(put), .. }) = Request::decode(entry.data.clone())
+                && entry.kind == raftpb::NORMAL_ENTRY
+                && std::mem::take(&mut has_wrong_value)
+            {
+                let put = Some(PutRequest { value: WRONG.into(), ..put });
+                executed.data = Request { put, ..Request::default() }.encode_to_vec().into();
+            }
+            executed.data =
+                executed.data.strip_prefix(OPAQUE).map_or(executed.data.clone(), |it| it.to_vec().into());
+            state.replay(translated(&executed, own_rules), &before).expect("it is applied");
         }
+        entries.push(translated(entry, Rules::default()));
+        if entry.index == applied {
+            (snapshot.last_included, snapshot.configuration) =
+                (entries[entries.len() - 1].id, configuration.clone());
+        }
+    }
+    (
+        InheritedState {
+            machine: state.machine().clone(),
+            snapshot,
+            removed: Vec::new(),
+            origin: id(etcd.id),
+        },
+        entries,
+    )
+}
+
+impl Disks {
+    /// Takes over the files of an etcd whose database has the entries up to `applied`. The log keeps `kept` of those.
+    pub(crate) fn take_over(etcd: &Etcd, applied: u64, kept: u64, founders: &Configuration) -> Disks {
+        let (state, mut entries) = import(etcd, applied, founders);
+        let tail = entries.split_off(applied.saturating_sub(kept).max(1) as usize);
         let hard_state = HardState { current_term: Term(etcd.term), voted_for: NodeId::new(etcd.vote) };
-        let log = InheritedLog { hard_state, entries: tail.iter().map(|entry| next(entry).0).collect() };
         let identity = Identity { cluster_id: 1, member_id: id(etcd.id), directory_id: etcd.id, boot: 0 };
         let disks = Disks { identity, log: MemoryDisk::new(), checkpoints: MemoryDisk::new() };
-        write_log(disks.log.clone(), LOG_OPTIONS, snapshot.last_included, &log).expect("a log");
-        let (machine, origin) = (state.machine().clone(), id(etcd.id));
-        let state = InheritedState { machine, snapshot, removed: Vec::new(), origin };
+        let (start, log) = (entries[entries.len() - 1].id, InheritedLog { hard_state, entries: tail });
+        write_log(disks.log.clone(), LOG_OPTIONS, start, &log).expect("a log");
         write_state(disks.checkpoints.clone(), state).expect("a checkpoint");
         disks
+    }
+
+    /// Installs the database of an etcd, which has the entries up to `applied`.
+    pub(crate) fn install(&self, etcd: &Etcd, applied: u64, founders: &Configuration) {
+        write_state(self.checkpoints.clone(), import(etcd, applied, founders).0).expect("a checkpoint");
     }
 
     pub(crate) fn lose_power(&self, seed: u64) {

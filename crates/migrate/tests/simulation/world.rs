@@ -8,15 +8,15 @@ use tenure_api::pb::etcdserverpb as pb;
 use tenure_kv::{KvReplica, Proposal};
 use tenure_migrate::bridge::Presence;
 use tenure_migrate::format::members::{Member, Members};
-use tenure_migrate::format::raftpb::{CONF_CHANGE_ENTRY, ConfChange, Entry};
+use tenure_migrate::format::raftpb::{self, CONF_CHANGE_ENTRY, ConfChange, Entry};
 use tenure_migrate::format::request::Request;
 use tenure_raft::{Configuration, EntryId, Index, Message, RoleKind, Term, Time};
-use tenure_replica::PeerMessage;
+use tenure_replica::{PeerMessage, Settlement};
 use tenure_store::{Command, PutRequest, RangeRequest};
 use tenure_testkit::Random;
 
 use crate::etcd::{Etcd, Role};
-use crate::tenure::{Disks, Packet, Tenure, id};
+use crate::tenure::{Disks, OPAQUE, Packet, Tenure, WRONG, id};
 
 const TICK_US: u64 = 10_000;
 
@@ -34,6 +34,8 @@ pub(crate) struct World {
     /// The links that lose everything, by sender and receiver.
     pub(crate) cut: BTreeSet<(u64, u64)>,
     pub(crate) loss_ppm: u32,
+    /// How many of the entries in its database a take-over keeps in the log.
+    pub(crate) kept_entries: u64,
     /// The time of arrival, the sender and the receiver.
     in_flight: Vec<(u64, u64, u64, Packet)>,
     next_key: u64,
@@ -64,6 +66,7 @@ impl World {
             founders: founders.configuration(),
             cut,
             loss_ppm: 0,
+            kept_entries: 0,
             in_flight,
             next_key: 0,
             acknowledged,
@@ -125,8 +128,8 @@ impl World {
     pub(crate) fn replace(&mut self, number: u64) {
         if let Some(Machine::Etcd(etcd, _)) = self.machines.get(&number) {
             let applied = self.random.between(etcd.applied.saturating_sub(5).max(1), etcd.applied);
-            self.machines
-                .insert(number, Machine::Tenure(Disks::take_over(etcd, applied, &self.founders), None));
+            let disks = Disks::take_over(etcd, applied, self.kept_entries, &self.founders);
+            self.machines.insert(number, Machine::Tenure(disks, None));
         }
         self.start(number);
     }
@@ -155,6 +158,24 @@ impl World {
             tenure.puts.insert(request, key_number);
         }
         key_number
+    }
+
+    /// Has an etcd grant a lease of one second.
+    pub(crate) fn grant(&mut self, number: u64, id: i64) {
+        let request =
+            Request { lease_grant: Some(pb::LeaseGrantRequest { id, ttl: 1 }), ..Request::default() };
+        if let Some(etcd) = self.etcd(number) {
+            etcd.propose(Entry { data: request.encode_to_vec().into(), ..Entry::default() });
+        }
+    }
+
+    /// Has an etcd put a new key by a request that Tenure cannot decode. It counts as acknowledged.
+    pub(crate) fn put_opaque(&mut self, number: u64) {
+        self.next_key += 1;
+        self.acknowledged.insert(self.next_key);
+        let put = Some(pb::PutRequest { key: self.next_key.to_string().into(), ..Default::default() });
+        let data = [OPAQUE, &Request { put, ..Request::default() }.encode_to_vec()].concat().into();
+        assert!(self.etcd(number).expect("it runs").propose(Entry { data, ..Entry::default() }));
     }
 
     /// Returns whether the etcd has appended the change.
@@ -186,6 +207,7 @@ impl World {
         let arrived: Vec<_> = self.in_flight.extract_if(.., |(at, ..)| *at <= tick).collect();
         for (_, from, to, packet) in arrived {
             match (self.machines.get_mut(&to), packet) {
+                (_, Packet::Etcd(message)) if message.snapshot.is_some() => self.deliver_snapshot(&message),
                 (Some(Machine::Etcd(etcd, true)), Packet::Etcd(message)) => etcd.step(message),
                 (Some(Machine::Tenure(_, Some(tenure))), packet) => tenure.receive(now, from, packet),
                 _ => {}
@@ -211,8 +233,26 @@ impl World {
                 self.send(number, to, packet);
             }
             self.check(number);
+            if self.tenure(number).is_some_and(|it| it.replica.settlement() == Settlement::Replaced) {
+                self.crash(number);
+                self.start(number);
+            }
         }
         self.check_exclusion();
+    }
+
+    /// The member restarts with the sender's database, if it accepts that.
+    fn deliver_snapshot(&mut self, message: &raftpb::Message) {
+        let now = self.now();
+        let Some(Machine::Etcd(sender, _)) = self.machines.get(&message.from) else { return };
+        let sender = sender.clone();
+        if let Some(Machine::Tenure(disks, running)) = self.machines.get_mut(&message.to)
+            && running.take_if(|it| it.bridge.on_snapshot(now, &mut it.replica, message)).is_some()
+        {
+            let metadata = message.snapshot.as_ref().and_then(|it| it.metadata.as_ref()).expect("a snapshot");
+            disks.install(&sender, metadata.index, &self.founders);
+            self.start(message.to);
+        }
     }
 
     fn probe(&mut self, number: u64, peers: &[u64]) {
@@ -338,7 +378,8 @@ impl World {
         }
     }
 
-    /// Ends all faults and replaces all members. Then writes succeed, and each acknowledged one was executed once.
+    /// Ends all faults and replaces all members. Then writes succeed, each acknowledged one was executed once, and all members have one
+    /// state, without a wrong value.
     pub(crate) fn finish(&mut self) {
         (self.cut, self.loss_ppm) = Default::default();
         let numbers: Vec<u64> = self.machines.keys().copied().collect();
@@ -351,6 +392,7 @@ impl World {
             node.role() == RoleKind::Leader
                 && log.last() == applied
                 && node.configuration().is_voter(node.id())
+                && !tenure.replica.is_inheriting()
         };
         let mut leader = None;
         self.run(200);
@@ -361,12 +403,17 @@ impl World {
         let leader = leader.expect("there is one");
         let key = self.put(leader);
         self.run_until("a write", |world| world.acknowledged.contains(&key));
-        self.run(300);
+        self.run(600);
         let replica = &self.tenure(leader).expect("it runs").replica;
         let (store, members) = (replica.store().clone(), replica.node().configuration().clone());
         let all = RangeRequest { key: vec![0].into(), range_end: vec![0].into(), ..RangeRequest::default() };
         let pairs = store.snapshot().range(&all).expect("a range").kvs;
         assert!(pairs.iter().all(|pair| pair.version == 1), "no write is executed twice");
+        assert!(
+            pairs.iter().all(|pair| pair.value.read().expect("it is small") != WRONG),
+            "no wrong value is kept"
+        );
+        assert_eq!(store.alarms().len(), 0, "there is no alarm");
         for key in &self.acknowledged {
             assert!(pairs.iter().any(|pair| pair.key == key.to_string()), "the write of {key} is not lost");
         }
