@@ -25,24 +25,29 @@ type Cluster struct {
 	version, directory string
 	secure, hasUsers   bool
 	hasWalDir          bool
-	flags              []string
-	members            []*Member
-	added              int
-	random             *rand.Rand
-	clients            []*etcd.Client
+	// Whether there are requests after which Tenure needs a snapshot.
+	isUnusual      bool
+	compactsAtZero bool
+	seed           uint64
+	flags          []string
+	members        []*Member
+	added          int
+	random         *rand.Rand
+	clients        []*etcd.Client
 }
 
 // A Member is a data directory and its addresses.
 type Member struct {
 	cluster                     *Cluster
 	name, client, peer, dataDir string
+	flags                       []string
 	joins, isTenure             bool
 	process                     *exec.Cmd
 	exited                      chan struct{}
 }
 
 func newCluster(version string, size int, secure bool, seed uint64) *Cluster {
-	cluster := &Cluster{version: version, secure: secure, random: rand.New(rand.NewPCG(seed, 0))}
+	cluster := &Cluster{version: version, secure: secure, seed: seed, random: rand.New(rand.NewPCG(seed, 0))}
 	cluster.directory = must(os.MkdirTemp("", "migration"))
 	cluster.flags = []string{"--bcrypt-cost", "4"}
 	if secure {
@@ -211,7 +216,7 @@ func (m *Member) start(isTenure bool) {
 	}
 	words := slices.Concat([]string{"--name", m.name, "--data-dir", m.dataDir, "--listen-client-urls", m.client,
 		"--advertise-client-urls", m.client, "--listen-peer-urls", m.peer, "--initial-advertise-peer-urls", m.peer,
-		"--initial-cluster", c.initialCluster(), "--initial-cluster-state", state}, m.walFlags(), c.flags)
+		"--initial-cluster", c.initialCluster(), "--initial-cluster-state", state}, m.walFlags(), c.flags, m.flags)
 	process := exec.Command(c.tool("etcd"), words...)
 	if isTenure {
 		process = exec.Command(tenure(), append([]string{"serve"}, words...)...)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -159,19 +158,21 @@ func (c *Cluster) mix(count int, compacts bool) {
 			clients = anns
 		}
 		at := c.random.IntN(len(clients))
-		// Before 3.7, etcd's members may disagree among themselves if a read fails (docs/start/from-etcd.md).
-		reads := !isRestricted || running[at].isTenure || c.version >= "3.7"
-		err := randomRequest(clients[at], c.random, compacts, reads)
+		// Before 3.7, etcd's members may disagree among themselves if a read fails, and then no state is the right one.
+		etcds := len(slices.DeleteFunc(slices.Clone(c.members), func(member *Member) bool { return member.isTenure }))
+		reads := !isRestricted || running[at].isTenure || c.version >= "3.7" || etcds == 1
+		err := c.randomRequest(clients[at], compacts, reads)
 		check(!errors.Is(err, context.DeadlineExceeded), "a request has timed out")
 	}
 }
 
-func randomRequest(client *etcd.Client, random *rand.Rand, compacts, reads bool) (err error) {
+func (c *Cluster) randomRequest(client *etcd.Client, compacts, reads bool) (err error) {
+	random := c.random
 	name := func(prefix string, count int) string { return fmt.Sprint(prefix, random.IntN(count)) }
 	lease := func() etcd.LeaseID { return etcd.LeaseID(1 + random.IntN(4)) }
-	// Whether etcd permits a range that ends before it begins depends on the shape of a tree (docs/start/from-etcd.md).
+	// Whether etcd permits a range that ends before it begins depends on the user's other permissions.
 	until := func(key string) etcd.OpOption {
-		if client.Username == "ann" {
+		if client.Username == "ann" && !c.isUnusual {
 			return etcd.WithRange(max(key, name("k", 10)))
 		}
 		return etcd.WithRange(name("k", 10))
@@ -227,15 +228,25 @@ func randomRequest(client *etcd.Client, random *rand.Rand, compacts, reads bool)
 		_, err = client.UserRevokeRole(ctx, user, role)
 	case 10, 11:
 		// etcd does not keep the order of more than twelve, on which the effect of a grant may depend.
-		if response, _ := client.RoleGet(ctx, role); response != nil && len(response.Perm) >= 11 {
+		if response, _ := client.RoleGet(ctx, role); response != nil && len(response.Perm) >= 11 && !c.isUnusual {
 			_, err = client.RoleRevokePermission(ctx, role, string(response.Perm[0].Key), string(response.Perm[0].RangeEnd))
 			break
 		}
-		_, err = client.RoleGrantPermission(ctx, role, name("k", 4), []string{"", "k5", "k9"}[random.IntN(3)], etcd.PermissionType(random.IntN(3)))
+		_, err = client.RoleGrantPermission(ctx, role, name("k", 4), []string{"", "k5", "k9"}[random.IntN(3)], etcd.PermissionType(random.IntN(4)))
 	case 12:
 		_, err = client.RoleRevokePermission(ctx, role, name("k", 4), "k5")
 	case 13:
 		_, err = client.RoleDelete(ctx, "role1")
+	case 14:
+		depth := 1 + random.IntN(128)
+		if c.isUnusual && random.IntN(4) == 0 {
+			depth *= 3
+		}
+		_, err = client.Do(ctx, nested(depth, name("k", 10)))
+	case 15:
+		for count := random.IntN(16); c.isUnusual && count > 0; count-- {
+			_, err = client.RoleGrantPermission(ctx, role, name("k", 4), name("k", 10), etcd.PermissionType(random.IntN(3)))
+		}
 	default:
 		_, err = client.Do(ctx, operation(4))
 	}

@@ -18,9 +18,18 @@ var scenarios = []struct {
 }{
 	{"take-over", "all members are killed under load, and Tenure starts on their directories", takeOver},
 	{"wal-dir", "the same with --wal-dir", takeOverWithWalDir},
-	{"restored", "Tenure starts on directories made by etcd's restore, and names a member with other data", restored},
+	{"restored", "Tenure starts on directories made by etcd's restore, and repairs a member with other data", restored},
 	{"bumped", "a cluster that was restored with --bump-revision is replaced member by member, and exported", bumped},
-	{"diverged", "a member whose keys differ from those of etcd's leader never serves", diverged},
+	{"diverged", "one etcd has a wrong value, which Tenure never serves or copies", diverged},
+	{"witness", "a member with a wrong value is elected beside one that is behind, and the healthy one starts last", witness},
+	{"auth-revisions", "each etcd has another auth revision", authRevisions},
+	{"short-leases", "etcd raises the TTL of leases, by an election timeout that is not the default", shortLeases},
+	{"unusual", "the last etcd executes requests that Tenure's own port refuses", unusual},
+	{"random", "a rolling migration with random flags, short leases and unusual random requests", random},
+	{"absent-founder", "one of the founders has never started", absentFounder},
+	{"no-snap-files", "there are no .snap files, and the first WAL segment is purged", withoutSnapFiles},
+	{"flags", "Tenure takes the flags of this version", oldFlags},
+	{"cleanup", "removes etcd's temporary files, and not another member's backup", cleanup},
 	{"interrupted", "Tenure is killed while it converts a directory, and etcd is tried on it", interrupted},
 	{"rolling", "one member after the other is replaced under load", rolling},
 	{"pause", "the same after a rolling restart of etcd, whose longest write pause is the reference", pause},
@@ -65,7 +74,7 @@ func main() {
 	flag.Usage = func() {
 		flag.PrintDefaults()
 		for _, scenario := range scenarios {
-			fmt.Printf("  %-12s %s\n", scenario.name, scenario.what)
+			fmt.Printf("  %-15s %s\n", scenario.name, scenario.what)
 		}
 	}
 	flag.Parse()

@@ -1,7 +1,9 @@
 package main
 
 import (
+	"errors"
 	"fmt"
+	"hash/crc32"
 	"slices"
 	"strings"
 
@@ -63,10 +65,18 @@ func (m *Member) revision() int64 {
 	return must(m.cluster.connect(m).Get(soon(), "ready")).Header.Revision
 }
 
-// state is all that a member has.
-func (m *Member) state() string {
-	return fmt.Sprint("revision ", m.revision(), "\n", m.hashAt(0), "\n", m.rest())
+// keys are the member's revision and HashKV. After a compaction at 0, etcd's HashKV is that of the empty store, so the pairs are read.
+func (m *Member) keys() string {
+	revision := m.revision()
+	if !m.cluster.compactsAtZero {
+		return fmt.Sprint("revision ", revision, "\n", m.hashAt(0))
+	}
+	pairs := must(m.cluster.connect(m).Get(soon(), "", etcd.WithPrefix())).Kvs
+	return fmt.Sprint("revision ", revision, "\npairs ", crc32.ChecksumIEEE(fmt.Append(nil, pairs)))
 }
+
+// state is all that a member has.
+func (m *Member) state() string { return m.keys() + "\n" + m.rest() }
 
 func same(what, expected, found string) {
 	only := func(one, other string) []string {
@@ -75,11 +85,40 @@ func same(what, expected, found string) {
 	check(expected == found, "%s: %q instead of %q", what, only(found, expected), only(expected, found))
 }
 
-// agree checks that all members run and have the same state, and returns it. Nothing may be writing.
-func (c *Cluster) agree() string {
-	state := c.members[0].state()
+// compare returns an error unless all members respond, and are alike in some respect.
+func (c *Cluster) compare(respect func(*Member) string) (err error) {
+	for _, member := range c.members {
+		check(member.isRunning(), "%s has exited", member.name)
+	}
+	defer func() {
+		switch problem := recover().(type) {
+		case nil:
+		case failure:
+			err = errors.New(string(problem))
+		default:
+			panic(problem)
+		}
+	}()
+	first := respect(c.members[0])
 	for _, member := range c.members[1:] {
-		same("the state of "+member.name, state, member.state())
+		same("the state of "+member.name, first, respect(member))
+	}
+	return nil
+}
+
+// agree checks that all members run and have the same state, and returns it. Nothing may be writing.
+func (c *Cluster) agree() (state string) {
+	compare := func() error {
+		return c.compare(func(member *Member) string {
+			state = member.state()
+			return state
+		})
+	}
+	if c.isUnusual {
+		// A member may be about to get a snapshot.
+		eventually("the members agree", compare)
+	} else {
+		must(0, compare())
 	}
 	return state
 }

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"fmt"
 	"io"
 	"os"
@@ -105,9 +104,7 @@ func restored(c *Cluster) {
 		member.start(true)
 	}
 	if size >= 3 {
-		odd.wait()
-		odd.awaitLog("differs from")
-		c.members = c.others(odd)
+		odd.awaitLog("keys differ from those of a quorum")
 	}
 	for _, member := range c.members {
 		member.awaitReady()
@@ -206,28 +203,4 @@ func bumped(c *Cluster) {
 		c.agree()
 	}
 	c.exportAll()
-}
-
-func diverged(c *Cluster) {
-	c.begin()
-	must(c.connect().Put(soon(), "key", "the value"))
-	c.agree()
-	member := c.others(c.leader())[0]
-	client := c.connect(member)
-	member.stop(syscall.SIGTERM)
-	database := filepath.Join(member.dataDir, "member", "snap", "db")
-	must(0, os.WriteFile(database, bytes.ReplaceAll(must(os.ReadFile(database)), []byte("the value"), []byte("different")), 0o600))
-	// A supervisor starts it again.
-	for start := 1; start <= 2; start++ {
-		member.start(true)
-		eventually(member.name+" exits", func() error {
-			_, err := client.Get(within(time.Second), "key", etcd.WithSerializable())
-			check(err != nil, "%s serves a read", member.name)
-			if member.isRunning() {
-				return err
-			}
-			return nil
-		})
-		check(strings.Count(member.log(), "keys differ") >= start, "%s does not say why it exits", member.name)
-	}
 }

@@ -1,0 +1,308 @@
+package main
+
+// Scenarios in which members have different states, or Tenure cannot execute what etcd has.
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/authpb"
+	etcd "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/encoding/protowire"
+)
+
+// edit changes the database of a stopped etcd. Its pages have no checksums.
+func (m *Member) edit(change func([]byte) []byte) {
+	path := filepath.Join(m.dataDir, "member", "snap", "db")
+	before := must(os.ReadFile(path))
+	after := change(slices.Clone(before))
+	check(!bytes.Equal(before, after) && len(before) == len(after), "the database of %s was not changed in place", m.name)
+	must(0, os.WriteFile(path, after, 0o600))
+}
+
+func (m *Member) damage() {
+	m.edit(func(file []byte) []byte { return bytes.ReplaceAll(file, []byte("the value"), []byte("different")) })
+}
+
+// awaitValue waits until the member serves the key, which must never have the damaged value.
+func (m *Member) awaitValue(client *etcd.Client) {
+	eventually(m.name+" serves", func() error {
+		check(m.isRunning(), "%s has exited", m.name)
+		response, err := client.Get(within(time.Second), "key", etcd.WithSerializable())
+		check(err != nil || string(response.Kvs[0].Value) == "the value", "%s serves a wrong value", m.name)
+		return err
+	})
+}
+
+// conclude checks that all members have one state, without an alarm, and take writes.
+func (c *Cluster) conclude() string {
+	c.isUnusual = true
+	for _, member := range c.members {
+		member.awaitReady()
+	}
+	state := c.agree()
+	check(!strings.Contains(state, "alarm"), "there is an alarm: %s", state)
+	must(c.connect().Put(soon(), "last", ""))
+	return state
+}
+
+// diverged has the damaged member replaced first, second or last, by the seed. It needs three members.
+func diverged(c *Cluster) {
+	c.begin()
+	must(c.connect().Put(soon(), "key", "the value"))
+	c.agree()
+	order, turn := c.shuffled(), int(c.seed%3)
+	odd := order[turn]
+	odd.stop(syscall.SIGTERM)
+	odd.damage()
+	odd.start(false)
+	odd.awaitReady()
+	if leader := c.leader(); leader != odd {
+		must(c.connect(leader).MoveLeader(soon(), must(c.connect(odd).Get(soon(), "ready")).Header.MemberId))
+	}
+	for position, member := range order {
+		client := c.connect(member)
+		member.stop(syscall.SIGTERM)
+		member.start(true)
+		if position == 1 && turn == 2 {
+			// Nobody but the damaged leader can be asked.
+			member.awaitLog("no other member tells which are right")
+			continue
+		}
+		member.awaitValue(client)
+	}
+	odd.awaitLog("requesting a snapshot")
+	c.conclude()
+	for _, member := range c.members {
+		member.awaitValue(c.connect(member))
+		check(member == odd || !strings.Contains(member.log(), "requesting a snapshot"), "the healthy %s was overwritten", member.name)
+	}
+}
+
+// witness needs three members. In even runs the member that lags can catch up by the log.
+func witness(c *Cluster) {
+	c.begin()
+	leader := c.leader()
+	behind, healthy, client := c.others(leader)[0], c.others(leader)[1], c.connect(leader)
+	must(client.Put(soon(), "key", "the value"))
+	c.agree()
+	behind.stop(syscall.SIGTERM)
+	isFar := c.seed%2 == 1
+	for number := range 40 {
+		value := "small"
+		if isFar {
+			value = strings.Repeat("x", 1<<20)
+		}
+		must(client.Put(soon(), fmt.Sprint("later", number), value))
+	}
+	c.signalAll(syscall.SIGTERM)
+	leader.damage()
+	leader.start(true)
+	behind.start(true)
+	leader.awaitLog("switched to")
+	if isFar {
+		behind.awaitReady()
+	} else {
+		leader.awaitLog("waiting for a quorum of members with the same keys")
+	}
+	healthy.start(true)
+	healthy.awaitReady()
+	if isFar {
+		healthy.awaitLog("no quorum confirms either")
+		eventually("the alarm", func() error {
+			if !strings.Contains(healthy.rest(), "CORRUPT") {
+				return errors.New("there is none")
+			}
+			return nil
+		})
+	} else {
+		leader.awaitLog("keys differ from those of a quorum")
+		c.conclude()
+		leader.awaitValue(client)
+	}
+	healthy.awaitValue(c.connect(healthy))
+}
+
+// authRevisions gives each member another auth revision. Odd runs replace all members at once.
+func authRevisions(c *Cluster) {
+	c.begin()
+	client := c.connect()
+	must(client.UserAdd(soon(), "ann", "ann"))
+	must(client.Put(soon(), "key", "the value"))
+	c.agree()
+	c.signalAll(syscall.SIGTERM)
+	for position, member := range c.members {
+		member.edit(func(file []byte) []byte {
+			for _, at := range regexp.MustCompile("authRevision\x00").FindAllIndex(file, -1) {
+				binary.BigEndian.PutUint64(file[at[1]-1:], uint64(30+position))
+			}
+			return file
+		})
+	}
+	isCold := c.seed%2 == 1 || c.isOld() || c.hasUsers
+	c.startAll(isCold)
+	for _, member := range c.shuffled() {
+		if !isCold {
+			member.replace(true)
+		}
+	}
+	c.conclude()
+	repaired := slices.DeleteFunc(slices.Clone(c.members), func(it *Member) bool { return !strings.Contains(it.log(), "users, roles or alarms differ") })
+	check(len(repaired) == len(c.members)-1, "%d members have logged a repair", len(repaired))
+}
+
+// shortLeases has leases granted during the migration, whose TTL etcd raises to one and a half election timeouts.
+func shortLeases(c *Cluster) {
+	c.flags = append(c.flags, "--election-timeout", []string{"5000", "600"}[c.seed%2], "--heartbeat-interval", "100")
+	c.begin()
+	members := c.shuffled()
+	last := members[len(members)-1]
+	for _, member := range members[:len(members)-1] {
+		member.replace(true)
+		lease := must(c.connect(last).Grant(soon(), 1))
+		must(c.connect().KeepAlive(context.Background(), lease.ID))
+		granted := must(c.connect(member).TimeToLive(soon(), lease.ID)).GrantedTTL
+		check(granted == lease.TTL, "etcd has granted %d s, and Tenure %d s", lease.TTL, granted)
+	}
+	last.replace(true)
+	c.conclude()
+	for _, member := range c.members {
+		check(!strings.Contains(member.log(), "requesting a snapshot"), "%s has needed a repair", member.name)
+	}
+}
+
+// nested is a transaction of this depth with one put.
+func nested(depth int, key string) etcd.Op {
+	operation := etcd.OpPut(key, fmt.Sprint("at depth ", depth))
+	for range depth {
+		operation = etcd.OpTxn(nil, []etcd.Op{operation}, nil)
+	}
+	return operation
+}
+
+// verbatim sends bytes that the client would not encode.
+type verbatim struct{}
+
+func (verbatim) Marshal(message any) ([]byte, error) { return message.([]byte), nil }
+func (verbatim) Unmarshal([]byte, any) error         { return nil }
+func (verbatim) Name() string                        { return "proto" }
+
+// withName calls a method of the Auth service whose request is a name.
+func withName(client *etcd.Client, method, name string) error {
+	request := protowire.AppendString(protowire.AppendTag(nil, 1, protowire.BytesType), name)
+	return client.ActiveConnection().Invoke(soon(), "/etcdserverpb.Auth/"+method, request, nil, grpc.ForceCodec(verbatim{}))
+}
+
+// unusual has all members but the leader replaced, so that etcd commits nothing without Tenure.
+func unusual(c *Cluster) {
+	c.flags = append(c.flags, "--max-txn-ops", "1000")
+	c.isUnusual, c.compactsAtZero = true, true
+	c.begin()
+	leader := c.leader()
+	client := c.connect(leader)
+	// etcd keeps a hash for this revision, which then stands for the latest one.
+	must(client.Compact(soon(), 0))
+	must(client.Put(soon(), "key", "first"))
+	must(client.Compact(soon(), must(client.Put(soon(), "key", "second")).Header.Revision))
+	for _, member := range c.others(leader) {
+		member.replace(true)
+	}
+	follower, snapshots := c.others(leader)[0], 0
+	step := func(what string, needsSnapshot bool, requests func()) {
+		requests()
+		if needsSnapshot {
+			eventually("a snapshot after "+what, func() error {
+				if strings.Count(follower.log(), "installing a snapshot") == snapshots {
+					return errors.New("none was installed")
+				}
+				return nil
+			})
+		}
+		c.agree()
+		count := strings.Count(follower.log(), "installing a snapshot")
+		check(needsSnapshot || count == snapshots, "%s has needed a snapshot", what)
+		check(!follower.hasSwitched(), "%s has caused the switch", what)
+		snapshots = count
+	}
+	step("nested transactions", false, func() {
+		for _, depth := range []int{60, 129} {
+			must(client.Do(soon(), nested(depth, "key")))
+		}
+	})
+	step("an undefined type of permission", false, func() {
+		must(client.RoleAdd(soon(), "role"))
+		must(client.RoleGrantPermission(soon(), "role", "k", "", etcd.PermissionType(authpb.Permission_WRITE)))
+		must(client.RoleGrantPermission(soon(), "role", "k", "", 3))
+	})
+	if c.hasUsers {
+		step("a restricted user's inverted range", true, func() {
+			must(client.UserAdd(soon(), "ann", "ann"))
+			must(client.RoleGrantPermission(soon(), "role", "m", "p", etcd.PermissionType(authpb.Permission_READWRITE)))
+			must(client.UserGrantRole(soon(), "ann", "role"))
+			c.connectAs("ann", leader).Txn(soon()).Then(etcd.OpPut("m", ""), etcd.OpDelete("o", etcd.WithRange("n"))).Commit()
+		})
+	}
+	step("a very deep transaction", true, func() { must(client.Do(soon(), nested(400, "key"))) })
+	step("many permissions", true, func() {
+		for number := range 20 {
+			must(client.RoleGrantPermission(soon(), "role", fmt.Sprint("k", number%3), fmt.Sprint("l", number), 0))
+		}
+	})
+	if c.version < "3.7" {
+		step("a name that is not UTF-8", true, func() {
+			must(0, withName(client, "RoleAdd", "r\xf4le"))
+			time.Sleep(5 * time.Second)
+			must(0, withName(client, "RoleDelete", "r\xf4le"))
+		})
+	}
+	// The last etcd stops before anybody has its snapshot.
+	must(client.Do(soon(), nested(400, "last")))
+	state := leader.state()
+	leader.stop(syscall.SIGTERM)
+	leader.start(true)
+	same("after the switch", state, c.conclude())
+}
+
+// random replaces members with random flags among random requests, also those that Tenure may execute otherwise than etcd.
+func random(c *Cluster) {
+	c.flags = append(c.flags, "--max-txn-ops", []string{"128", "1000"}[c.random.IntN(2)])
+	if c.random.IntN(2) == 0 {
+		c.snapshotOften()
+	}
+	for _, member := range c.members {
+		member.flags = []string{"--election-timeout", []string{"600", "1000", "2500", "5000"}[c.random.IntN(4)]}
+	}
+	c.isUnusual, c.compactsAtZero = true, c.random.IntN(2) == 0
+	c.begin()
+	if c.compactsAtZero {
+		must(c.connect().Compact(soon(), 0))
+	}
+	c.mix(100, true)
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	for _, member := range c.shuffled() {
+		// Each member raises its TTL by its own flags.
+		client := c.connect()
+		var lease *etcd.LeaseGrantResponse
+		eventually("a short lease", func() (err error) {
+			lease, err = client.Grant(soon(), 5)
+			return err
+		})
+		must(client.KeepAlive(ctx, lease.ID))
+		member.replace(true)
+		c.mix(150, true)
+		eventually("the keys agree", func() error { return c.compare((*Member).keys) })
+	}
+	c.conclude()
+}

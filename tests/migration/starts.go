@@ -1,0 +1,121 @@
+package main
+
+// Scenarios with directories and flags that etcd starts with, and that are not the usual ones.
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+)
+
+// absentFounder needs three members. etcd sets the version of a cluster only when it has reached all of them.
+func absentFounder(c *Cluster) {
+	all := c.members
+	for _, member := range all[1:] {
+		member.start(false)
+	}
+	for _, member := range all[1:] {
+		member.awaitReady()
+	}
+	must(c.connect(all[1]).Put(soon(), "key", "the value"))
+	state := all[1].keys()
+	if c.isOld() {
+		c.signalAll(syscall.SIGTERM)
+	}
+	for _, member := range all[1:] {
+		member.stop(syscall.SIGTERM)
+		check(strings.Contains(member.migrate("check"), "It can be taken over"), "the check fails")
+		member.start(true)
+		if !c.isOld() {
+			member.awaitReady()
+		}
+	}
+	for _, member := range all[1:] {
+		member.awaitReady()
+		same("the keys of "+member.name, state, member.keys())
+	}
+}
+
+// withoutSnapFiles has a WAL without its first segment. etcd starts without the files from 3.7 on.
+func withoutSnapFiles(c *Cluster) {
+	c.members = c.members[:1]
+	c.flags = append(c.flags, "--snapshot-count", "10")
+	c.begin()
+	member, client := c.members[0], c.connect()
+	for number := range 120 {
+		must(client.Put(soon(), "key", strings.Repeat(fmt.Sprint(number%10), 700_000)))
+	}
+	state := c.agree()
+	member.stop(syscall.SIGKILL)
+	segments := must(filepath.Glob(member.dataDir + "/member/wal/*.wal"))
+	check(len(segments) > 1, "the WAL has one segment")
+	for _, path := range append(must(filepath.Glob(member.dataDir+"/member/snap/*.snap")), segments[0]) {
+		must(0, os.Remove(path))
+	}
+	if c.version >= "3.7" {
+		// On a copy, since it writes a new file.
+		original := member.dataDir
+		member.dataDir += ".copy"
+		output("cp", "-a", original, member.dataDir)
+		c.startAll(false)
+		same("etcd", state, c.agree())
+		member.stop(syscall.SIGKILL)
+		member.dataDir = original
+	}
+	c.startAll(true)
+	same("Tenure", state, c.agree())
+}
+
+// oldFlags gives Tenure each flag that this etcd lists, and then runs both with some that etcd 3.7 has dropped.
+func oldFlags(c *Cluster) {
+	help, _ := exec.Command(c.tool("etcd"), "--help").CombinedOutput()
+	listed := regexp.MustCompile(`(?m)^\s+(--[a-z0-9-]+)`).FindAllStringSubmatch(string(help), -1)
+	check(len(listed) > 50, "etcd lists %d flags", len(listed))
+	var unknown []string
+	for _, match := range listed {
+		isUnknown := func(program string, words ...string) bool {
+			said, _ := exec.Command(program, append(words, match[1]+"=0", "--version")...).CombinedOutput()
+			return strings.Contains(string(said), "flag provided but not defined")
+		}
+		if isUnknown(tenure(), "serve") && !isUnknown(c.tool("etcd")) {
+			unknown = append(unknown, match[1])
+		}
+	}
+	check(len(unknown) == 0, "Tenure does not know %v", unknown)
+	if c.version < "3.6" {
+		c.flags = append(c.flags, "--enable-v2=false", "--proxy=off")
+	}
+	if c.version < "3.7" {
+		c.flags = append(c.flags, "--experimental-enable-lease-checkpoint", "--experimental-peer-skip-client-san-verification")
+	}
+	c.begin()
+	state := c.agree()
+	c.signalAll(syscall.SIGTERM)
+	c.startAll(true)
+	same("Tenure", state, c.agree())
+}
+
+// cleanup needs two members or more.
+func cleanup(c *Cluster) {
+	c.hasWalDir = true
+	c.begin()
+	c.signalAll(syscall.SIGTERM)
+	member, other := c.members[0], c.members[1]
+	// As an interrupted defragmentation and an interrupted transfer leave them.
+	for _, name := range []string{"db.tmp.2938475610", "tmp1029384756"} {
+		must(0, os.WriteFile(filepath.Join(member.dataDir, "member", "snap", name), []byte("etcd"), 0o600))
+	}
+	c.startAll(true)
+	said, err := exec.Command(tenure(), append([]string{"migrate", "cleanup", member.dataDir}, other.walFlags()...)...).CombinedOutput()
+	check(err != nil && strings.Contains(string(said), "check --wal-dir"), "with another member's --wal-dir: %s", said)
+	for _, pattern := range []string{other.dataDir + ".wal/etcd-backup/*.wal", member.dataDir + "/member/snap/etcd-backup/db"} {
+		check(len(must(filepath.Glob(pattern))) > 0, "%s was removed", pattern)
+	}
+	member.migrate("cleanup")
+	left := output("find", member.dataDir, member.dataDir+".wal", "-name", "*tmp*", "-o", "-name", "etcd-backup")
+	check(left == "", "these are left: %s", left)
+}
