@@ -37,6 +37,8 @@ pub(super) struct Resync {
     fill_to: Index,
     /// nor before this time.
     not_before: Time,
+    /// The next entries are proposed when this index is committed, or at this time if the last ones were lost.
+    filling: (Index, Time),
 }
 
 /// Whether the member needs a snapshot although it may have the entries.
@@ -60,7 +62,12 @@ pub(super) fn may_be_reordered(before: &Users, after: &Users) -> bool {
 
 impl Resync {
     pub(super) fn new(replica: &Replica) -> Resync {
-        Resync { acknowledged_in: replica.node().current_term(), fill_to: Index(0), not_before: Time(0) }
+        Resync {
+            acknowledged_in: replica.node().current_term(),
+            fill_to: Index(0),
+            not_before: Time(0),
+            filling: (Index(0), Time(0)),
+        }
     }
 
     /// Fills the leader's log, or has the leader campaign.
@@ -70,11 +77,11 @@ impl Resync {
         let Some(leader) = node.leader_id().filter(|_| term == self.acknowledged_in) else { return };
         if log.commit_index() < self.fill_to {
             self.not_before = now.after(PAUSE_US);
-            let lacked = self.fill_to.0.saturating_sub(log.last_index().0);
-            let is_idle = log.last_index().0 - log.commit_index().0 < FILL_ENTRIES;
-            if is_idle && lacked > 0 && FILLED_LENGTHS.contains(&self.fill_to.0) {
-                let requests = vec![translate::no_op(own); lacked.min(FILL_ENTRIES) as usize];
-                transport(outbound::proposal(own, leader, term, requests));
+            let count = self.fill_to.0.saturating_sub(log.last_index().0).min(FILL_ENTRIES);
+            let is_due = self.filling.0 <= log.commit_index() || self.filling.1 <= now;
+            if is_due && count > 0 && FILLED_LENGTHS.contains(&self.fill_to.0) {
+                self.filling = (Index(log.last_index().0 + count), self.not_before);
+                transport(outbound::proposal(own, leader, term, vec![translate::no_op(own); count as usize]));
             }
         } else if self.not_before <= now && term.0 + 2 < Term::FENCE.0 {
             self.not_before = now.after(PAUSE_US);

@@ -203,14 +203,20 @@ impl Etcd {
 
     /// Returns whether it was appended.
     pub(crate) fn propose(&mut self, entry: Entry) -> bool {
-        let is_change = entry.kind == CONF_CHANGE_ENTRY;
+        self.propose_all(vec![entry])
+    }
+
+    fn propose_all(&mut self, entries: Vec<Entry>) -> bool {
+        let is_change = entries.iter().any(|entry| entry.kind == CONF_CHANGE_ENTRY);
         if self.role != Role::Leader
             || self.transferee.is_some()
             || is_change && self.pending_change > self.applied
         {
             return false;
         }
-        self.log.push(Entry { index: self.last_index() + 1, term: self.term, ..entry });
+        for entry in entries {
+            self.log.push(Entry { index: self.last_index() + 1, term: self.term, ..entry });
+        }
         self.stored_commit = self.commit;
         self.pending_change = if is_change { self.last_index() } else { self.pending_change };
         self.advance_commit();
@@ -228,7 +234,8 @@ impl Etcd {
             let snapshot = Some(Snapshot { metadata, ..Snapshot::default() });
             return self.send(to, kind::SNAPSHOT, Message { snapshot, ..Message::default() });
         }
-        let entries: Vec<Entry> = self.log[index as usize..].iter().take(8).cloned().collect();
+        let lacked = &self.log[index as usize..];
+        let entries: Vec<Entry> = lacked.iter().take(8.max(lacked.len() / 4)).cloned().collect();
         self.next.insert(to, index + entries.len() as u64 + 1);
         let log_term = self.term_at(index).expect("it is in the log");
         self.send(
@@ -240,8 +247,11 @@ impl Etcd {
 
     fn advance_commit(&mut self) {
         let has = |id, index| id == self.id || self.matched.get(&id).is_some_and(|&matched| matched >= index);
-        let is_committed =
-            |&index: &u64| self.term_at(index) == Some(self.term) && self.is_quorum(|id| has(id, index));
+        let voters = self.voters();
+        let is_committed = |&index: &u64| {
+            self.term_at(index) == Some(self.term)
+                && 2 * voters.iter().filter(|&&id| has(id, index)).count() > voters.len()
+        };
         self.commit = (self.commit..=self.last_index()).rev().find(is_committed).unwrap_or(self.commit);
     }
 
@@ -287,11 +297,7 @@ impl Etcd {
             kind::PROPOSE | kind::TRANSFER_LEADER | kind::READ_INDEX if self.role != Role::Leader => {
                 assert_eq!(self.leader, 0, "etcd must not be made to forward a message that has a term");
             }
-            kind::PROPOSE => {
-                for entry in message.entries {
-                    self.propose(entry);
-                }
-            }
+            kind::PROPOSE => drop(self.propose_all(message.entries)),
             kind::TRANSFER_LEADER => self.transfer(from),
             kind::APPEND_RESPONSE | kind::HEARTBEAT_RESPONSE if self.role == Role::Leader => {
                 self.on_response(&message);

@@ -335,7 +335,8 @@ impl World {
                 found,
                 "members agree on entry {index}"
             );
-            let is_late = found < Term::FENCE.0 && self.switched_at.is_some_and(|last| index > last.0);
+            // A later Tenure leader may have more of etcd's entries than the first, and commit them.
+            let is_late = term < Term::FENCE.0 && self.switched_at.is_some_and(|last| index > last.0);
             assert!(!is_late, "etcd commits nothing that the first Tenure leader lacked");
         }
         if !leads {
