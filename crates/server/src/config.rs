@@ -113,7 +113,7 @@ pub struct Config {
     pub snapshot_catchup_entries: u64,
     /// Where it listens for ZooKeeper's clients; nowhere by default.
     pub listen_zookeeper_urls: Vec<Address>,
-    /// The address that it lists in `/zookeeper/config`, if not the first of those.
+    /// The client address that it lists in `/zookeeper/config`; none by default.
     pub advertise_zookeeper_url: Option<Address>,
     /// The settings of that port.
     pub zookeeper: tenure_zookeeper::Options,

@@ -127,8 +127,11 @@ async fn run_once(
         tree_updates,
         &mut clients,
     );
-    running
-        .spawn(tenure_zookeeper::advertise(running.service().clone(), config.advertised_zookeeper_address()));
+    running.spawn(tenure_zookeeper::advertise(
+        running.service().clone(),
+        config.advertised_zookeeper_address(),
+        config.advertise_zookeeper_url.is_some(),
+    ));
     let identity = running.service().identity();
     tracing::info!(
         version = VERSION,

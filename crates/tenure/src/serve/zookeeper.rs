@@ -13,8 +13,8 @@ pub(super) struct ZooKeeperArguments {
     /// client port [default: nowhere]
     #[arg(long, value_name = "URLS", default_value = "", hide_default_value = true, value_parser = addresses)]
     pub(super) listen_zookeeper_urls: Addresses,
-    /// The address that this member lists in /zookeeper/config [default: the first one above; for 0.0.0.0, with the host of
-    /// --advertise-client-urls]
+    /// A client address to list in /zookeeper/config. Curator replaces its connect string with these, and before 5.6 loses its chroot
+    /// [default: none]
     #[arg(long, value_name = "URL")]
     pub(super) advertise_zookeeper_url: Option<Address>,
     /// The shortest session timeout, in milliseconds

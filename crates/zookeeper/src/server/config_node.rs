@@ -1,6 +1,7 @@
 //! Keeps `/zookeeper/config` true. Each member maintains its own line, and removes those of former members.
 //!
-//! Curator replaces its connect string with the client addresses in these lines.
+//! A line has a client address only on request. Curator replaces its connect string with those addresses, and before 5.6 it drops its
+//! chroot in doing so: its next session writes to other znodes than the other clients of the same application.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -32,17 +33,20 @@ pub(super) fn text(tree: &Tree) -> String {
         .into_owned()
 }
 
-/// Publishes this member's address, or that it has none. Runs until it is dropped.
-pub fn advertise(service: Service, address: Option<Address>) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+/// Publishes this member's line, or that it has none if it has no `address`. Runs until it is dropped.
+pub fn advertise(
+    service: Service,
+    address: Option<Address>,
+    lists_client_address: bool,
+) -> Pin<Box<dyn Future<Output = ()> + Send>> {
     Box::pin(async move {
         let mut members = service.member().membership();
         // The format needs two more ports, which differ. Nothing connects to them.
         let line = address.map(|address| {
             let address = address.url().address();
-            format!(
-                "{}:0:1:participant;{address}",
-                address.rsplit_once(':').map_or(address, |(host, _)| host)
-            )
+            let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+            let for_clients = if lists_client_address { format!(";{address}") } else { String::new() };
+            format!("{host}:0:1:participant{for_clients}")
         });
         loop {
             // etcd's log has no such command.
