@@ -32,6 +32,8 @@ pub(crate) fn of(message: &PeerMessage, names: &Names) -> Option<(&'static str, 
         | PeerMessage::Acknowledged(_)
         | PeerMessage::Repair(_)
         | PeerMessage::StateReport(_)
+        | PeerMessage::ExtendTimers(_)
+        | PeerMessage::ExtendTimersReply(_)
         | PeerMessage::StateHash { .. } => {
             return None;
         }

@@ -12,8 +12,8 @@ use tenure_raft::{
 use tenure_replica::data_dir::peer_identities::Incarnation;
 use tenure_replica::record::{self, RecordError};
 use tenure_replica::{
-    Acknowledged, Digest, Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, PeerMessage,
-    Repair, StateReport,
+    Acknowledged, Digest, ExtendTimers, ExtendTimersReply, Forward, ForwardMissing, ForwardProbe,
+    ForwardRefusal, ForwardRefused, PeerMessage, Repair, RequestId, StateReport,
 };
 
 use self::members::{parse_change_members, parse_members, parse_members_changed};
@@ -111,6 +111,22 @@ pub fn decode_frame(frame: Bytes) -> Result<Frame, DecodeError> {
             Frame::Message(PeerMessage::StateReport(report))
         }
         pb::frame::Body::Repair(repair) => Frame::Message(PeerMessage::Repair(parse_repair(repair)?)),
+        pb::frame::Body::ExtendTimers(pb::ExtendTimers { boot, number, command }) => {
+            Frame::Message(PeerMessage::ExtendTimers(ExtendTimers {
+                boot,
+                number: RequestId(number),
+                command,
+            }))
+        }
+        pb::frame::Body::ExtendTimersReply(reply) => {
+            Frame::Message(PeerMessage::ExtendTimersReply(ExtendTimersReply {
+                boot: reply.boot,
+                number: RequestId(reply.number),
+                voted_term: Term(reply.voted_term),
+                led_term: Term(reply.led_term),
+                applied_time: ClusterTime(reply.applied_time_us),
+            }))
+        }
     })
 }
 

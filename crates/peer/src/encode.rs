@@ -42,6 +42,18 @@ pub fn encode_frame(message: &PeerMessage, out: &mut BytesMut) -> Result<(), Fra
             pb::frame::Body::StateReport(pb::StateReport { origin: origin.as_u64(), hash, data_hash, rank })
         }
         PeerMessage::Repair(message) => pb::frame::Body::Repair(repair(message)),
+        PeerMessage::ExtendTimers(message) => pb::frame::Body::ExtendTimers(pb::ExtendTimers {
+            boot: message.boot,
+            number: message.number.0,
+            command: message.command.clone(),
+        }),
+        PeerMessage::ExtendTimersReply(reply) => pb::frame::Body::ExtendTimersReply(pb::ExtendTimersReply {
+            boot: reply.boot,
+            number: reply.number.0,
+            voted_term: reply.voted_term.0,
+            led_term: reply.led_term.0,
+            applied_time_us: reply.applied_time.0,
+        }),
     };
     put_frame(body, MAX_FRAME_BYTES, out)
 }

@@ -11,8 +11,9 @@ use tenure_raft::{
 };
 use tenure_replica::data_dir::peer_identities::Incarnation;
 use tenure_replica::{
-    Acknowledged, ChangeMembers, ChangeRefusal, ChangeResponse, Digest, Forward, ForwardRefusal,
-    ForwardRefused, MemberChange, MemberInfo, MembersChanged, Repair, RequestId, StateReport,
+    Acknowledged, ChangeMembers, ChangeRefusal, ChangeResponse, Digest, ExtendTimers, ExtendTimersReply,
+    Forward, ForwardRefusal, ForwardRefused, MemberChange, MemberInfo, MembersChanged, Repair, RequestId,
+    StateReport,
 };
 
 use super::*;
@@ -193,8 +194,32 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
         any_index().prop_map(Repair::NeedsSnapshot),
         any_index().prop_map(Repair::NeedsEntry),
     ];
-    let said =
-        prop_oneof![space, acknowledged, state_hash, state_report, repair.prop_map(PeerMessage::Repair)];
+    let extend = any::<(u64, u64, [u8; 3])>().prop_map(|(boot, number, command)| {
+        PeerMessage::ExtendTimers(ExtendTimers {
+            boot,
+            number: RequestId(number),
+            command: command.to_vec().into(),
+        })
+    });
+    let extended = any::<[u64; 5]>().prop_map(|[boot, number, voted, led, time]| {
+        let (number, voted_term, led_term) = (RequestId(number), Term(voted), Term(led));
+        PeerMessage::ExtendTimersReply(ExtendTimersReply {
+            boot,
+            number,
+            voted_term,
+            led_term,
+            applied_time: ClusterTime(time),
+        })
+    });
+    let said = prop_oneof![
+        extend,
+        extended,
+        space,
+        acknowledged,
+        state_hash,
+        state_report,
+        repair.prop_map(PeerMessage::Repair)
+    ];
     prop_oneof![6 => raft, 1 => forward, 1 => refused, 3 => said, 2 => members]
 }
 

@@ -146,6 +146,11 @@ impl RaftLog {
         self.last_applied
     }
 
+    /// The time of the last applied entry.
+    pub fn applied_time(&self) -> ClusterTime {
+        self.applied_time
+    }
+
     /// The newest snapshot that the caller reported.
     pub fn snapshot(&self) -> &Snapshot {
         &self.snapshot

@@ -51,8 +51,8 @@ pub use machine::{load_with_serde, save_with_serde};
 pub use membership::changes::{ChangeRefusal, ChangeResponse, MemberChange};
 pub use membership::info::MemberInfo;
 pub use message::{
-    Acknowledged, ChangeMembers, Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused,
-    MembersChanged, PeerMessage, Repair,
+    Acknowledged, ChangeMembers, ExtendTimers, ExtendTimersReply, Forward, ForwardMissing, ForwardProbe,
+    ForwardRefusal, ForwardRefused, MembersChanged, PeerMessage, Repair,
 };
 pub use options::Options;
 pub use proposal::command::{CommandError, ProposalId, command_bytes};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use tenure_raft::{Envelope, Index, Message, NodeId, Term};
+use tenure_raft::{ClusterTime, Envelope, Index, Message, NodeId, Term};
 
 use crate::membership::changes::{ChangeResponse, MemberChange};
 use crate::request::RequestId;
@@ -44,6 +44,36 @@ pub enum PeerMessage {
     StateReport(StateReport),
     /// Help for a member with damaged or obsolete files.
     Repair(Repair),
+    /// A command that extends timers, for whichever voter leads.
+    ExtendTimers(ExtendTimers),
+    /// The response of a voter that has appended that command, or does not lead.
+    ExtendTimersReply(ExtendTimersReply),
+}
+
+/// See [`Replica::extend_timers`](crate::Replica::extend_timers).
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ExtendTimers {
+    /// The start of the sender.
+    pub boot: u64,
+    /// The sender's number for the request.
+    pub number: RequestId,
+    /// The command with its header.
+    pub command: Bytes,
+}
+
+/// The response to [`ExtendTimers`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ExtendTimersReply {
+    /// The start of the receiver.
+    pub boot: u64,
+    /// The receiver's number for the request.
+    pub number: RequestId,
+    /// The sender has voted in no later term.
+    pub voted_term: Term,
+    /// The last term that it has led since its start, or 0.
+    pub led_term: Term,
+    /// The time of the last entry that it has applied.
+    pub applied_time: ClusterTime,
 }
 
 /// Help for a member with damaged or obsolete files. Each request is repeated as long as it is needed.
@@ -202,7 +232,9 @@ impl PeerMessage {
             | PeerMessage::DiskSpace { .. }
             | PeerMessage::Repair(Repair::NeedsSnapshot(_) | Repair::NeedsEntry(_))
             | PeerMessage::StateReport(_)
+            | PeerMessage::ExtendTimersReply(_)
             | PeerMessage::StateHash { .. } => 0,
+            PeerMessage::ExtendTimers(message) => message.command.len(),
             PeerMessage::Repair(Repair::Request(data) | Repair::Response(data)) => data.len(),
         };
         FRAME_BYTES + body_bytes
@@ -227,6 +259,8 @@ impl PeerMessage {
             | PeerMessage::DiskSpace { .. }
             | PeerMessage::Acknowledged(_)
             | PeerMessage::StateReport(_)
+            | PeerMessage::ExtendTimers(_)
+            | PeerMessage::ExtendTimersReply(_)
             | PeerMessage::StateHash { .. } => false,
         }
     }

@@ -10,6 +10,7 @@ mod applying;
 mod checkpoints;
 mod consistency_check;
 mod disk_space;
+mod extension;
 mod files;
 mod halt;
 mod levels;
@@ -26,14 +27,15 @@ use std::collections::{BTreeSet, VecDeque};
 use std::marker::PhantomData;
 
 use tenure_raft::{
-    ChangeError, ClusterTime, Configuration, Effect, EntryId, Event, Index, Node, NodeId, Restored, RoleKind,
-    Snapshot, Term, Time, TransferError,
+    ChangeError, ClusterTime, Configuration, Effect, EntryId, Envelope, Event, Index, Node, NodeId, Restored,
+    RoleKind, Snapshot, Term, Time, TransferError,
 };
 
 use self::acknowledged::Acknowledgements;
 use self::applying::ApplyQueue;
 use self::checkpoints::Loads;
 use self::consistency_check::ConsistencyCheck;
+use self::extension::Extensions;
 use self::files::Upkeep;
 pub use self::halt::{Halt, Loss};
 use self::members::Publication;
@@ -77,6 +79,7 @@ pub struct Replica<M: StateMachine> {
     forwards: ForwardDedup,
     change_requests: ChangeRequests,
     timers: Timers,
+    extensions: Extensions,
     failure_detector: Option<FailureDetector>,
     suspicions: u64,
     /// The index of the last entry with which this leader raised the feature level.
@@ -155,6 +158,7 @@ impl<M: StateMachine> Replica<M> {
             StartState::new(&restored, Bootstrap::begin(identity.member_id, &restored, seed, &options, now));
         let node = Node::new(identity.member_id, options.raft.clone(), seed, restored, now);
         let mut replica = Replica {
+            extensions: Extensions::new(node.current_term()),
             writes: PendingProposals::new(identity.member_id, identity.boot),
             failure_detector: options.suspects_silent_leader.then(|| FailureDetector::new(&options.raft)),
             suspicions: 0,
@@ -267,6 +271,8 @@ impl<M: StateMachine> Replica<M> {
             PeerMessage::StateHash { index, hash } => self.on_state_hash(from, index, hash),
             PeerMessage::StateReport(report) => self.on_state_report(from, report),
             PeerMessage::Repair(repair) => self.on_repair(from, repair),
+            PeerMessage::ExtendTimers(message) => self.on_extend_timers(from, message),
+            PeerMessage::ExtendTimersReply(reply) => self.on_extension_reply(from, reply),
         }
     }
 
@@ -318,6 +324,8 @@ impl<M: StateMachine> Replica<M> {
             | PeerMessage::Acknowledged(_)
             | PeerMessage::Repair(_)
             | PeerMessage::StateReport(_)
+            | PeerMessage::ExtendTimers(_)
+            | PeerMessage::ExtendTimersReply(_)
             | PeerMessage::StateHash { .. } => {}
         }
     }
@@ -350,6 +358,9 @@ impl<M: StateMachine> Replica<M> {
         for (request, failure) in self.change_requests.expire(self.now) {
             self.end_change(request, Err(failure.into()));
         }
+        if self.extensions.next_deadline() <= self.now {
+            self.fail_extension();
+        }
         self.space.expire(self.now);
     }
 
@@ -375,6 +386,7 @@ impl<M: StateMachine> Replica<M> {
             self.space.next_deadline(&self.options),
             self.next_acknowledged_report(),
             self.next_timer_deadline(),
+            self.extensions.next_deadline(),
             self.next_apply_deadline(),
             self.upkeep.next_deadline(),
             self.repairs.next_deadline(),
@@ -390,7 +402,7 @@ impl<M: StateMachine> Replica<M> {
         match done {
             LogDone::Written(token) => {
                 for envelope in self.log.complete(token) {
-                    self.jobs.push_back(Job::Send { to: envelope.to, message: PeerMessage::Raft(envelope) });
+                    self.send_raft(envelope);
                 }
                 self.node.on_persisted(self.now, token);
             }
@@ -500,6 +512,11 @@ impl<M: StateMachine> Replica<M> {
         self.jobs.push_back(Job::Reply { request, reply, index: self.node.log().last_applied() });
     }
 
+    fn send_raft(&mut self, envelope: Envelope) {
+        self.extensions.on_send(&envelope);
+        self.jobs.push_back(Job::Send { to: envelope.to, message: PeerMessage::Raft(envelope) });
+    }
+
     /// Creates the jobs that follow from the inputs so far.
     fn work(&mut self) {
         self.publish_if_needed();
@@ -538,9 +555,7 @@ impl<M: StateMachine> Replica<M> {
     fn on_effect(&mut self, effect: Effect) {
         match effect {
             Effect::Persist(write) => self.log.push(write),
-            Effect::Send(envelope) => {
-                self.jobs.push_back(Job::Send { to: envelope.to, message: PeerMessage::Raft(envelope) });
-            }
+            Effect::Send(envelope) => self.send_raft(envelope),
             Effect::Apply(entries) => self.on_committed(entries),
             Effect::ReadReady { read, index } => self.reads.on_ready(read, index),
             Effect::ReadFailed { read } => self.reads.on_failed(read),
@@ -563,6 +578,9 @@ impl<M: StateMachine> Replica<M> {
             Effect::Event(event) => {
                 if let Event::ConfigurationChanged { .. } = event {
                     self.membership_version += 1;
+                }
+                if let Event::BecameLeader { term, .. } = event {
+                    self.extensions.on_elected(term);
                 }
                 self.jobs.push_back(Job::Event(event));
             }

@@ -12,7 +12,8 @@ pub enum Reply<O> {
     /// To [`Replica::propose`](crate::Replica::propose): the output of the state machine.
     Write(Result<O, Failure>),
     /// To [`Replica::read`](crate::Replica::read). If it succeeds, [`Replica::machine`](crate::Replica::machine) is present
-    /// until the next job is polled, and contains every write that completed before the read began.
+    /// until the next job is polled, and contains every write that completed before the read began. Also to
+    /// [`Replica::extend_timers`](crate::Replica::extend_timers), which promises neither.
     Read(Result<(), Failure>),
     /// To [`Replica::change_members`](crate::Replica::change_members).
     Change(Result<Changed, ChangeFailure>),

@@ -71,6 +71,11 @@ impl<M: StateMachine> Member<M> {
         self.request(|reply| Request::Propose(command, Proposer { reply, guard })).await?
     }
 
+    /// Proposes a command that extends timers, and waits for no disk: see [`Replica::extend_timers`].
+    pub async fn extend_timers(&self, command: M::Command) -> Result<(), Failure> {
+        self.query(|query| Request::ExtendTimers(command, query), |_| ()).await
+    }
+
     /// A linearizable read: `read` sees every command whose proposal completed, on any member, before this call (ReadIndex, thesis
     /// §6.4). It needs a quorum, and no write to the log.
     ///
@@ -257,7 +262,7 @@ impl<M: StateMachine> Member<M> {
 
     async fn query<T: Send + 'static>(
         &self,
-        kind: fn(Box<dyn Query<M>>) -> Request<M>,
+        kind: impl FnOnce(Box<dyn Query<M>>) -> Request<M>,
         function: impl FnOnce(&Replica<M>) -> T + Send + 'static,
     ) -> Result<T, Failure> {
         self.request(|reply| kind(Box::new(Closure::new(function, reply)))).await?

@@ -31,6 +31,8 @@ fn capture(cluster: &mut Cluster, copies: usize) -> Captured {
         | PeerMessage::DiskSpace { .. }
         | PeerMessage::Repair(_)
         | PeerMessage::StateReport(_)
+        | PeerMessage::ExtendTimers(_)
+        | PeerMessage::ExtendTimersReply(_)
         | PeerMessage::StateHash { .. }
         | PeerMessage::Acknowledged(_) => 1,
     });
@@ -85,6 +87,8 @@ fn a_second_copy_is_not_refused_when_the_first_is_in_a_log() {
         | PeerMessage::DiskSpace { .. }
         | PeerMessage::Repair(_)
         | PeerMessage::StateReport(_)
+        | PeerMessage::ExtendTimers(_)
+        | PeerMessage::ExtendTimersReply(_)
         | PeerMessage::StateHash { .. }
         | PeerMessage::Acknowledged(_) => usize::from(from != old && to != old),
     });

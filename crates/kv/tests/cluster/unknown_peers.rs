@@ -169,6 +169,8 @@ fn replace_forwards(cluster: &mut Cluster, with: impl Fn(NodeId, u64, u64) -> By
         | PeerMessage::DiskSpace { .. }
         | PeerMessage::Repair(_)
         | PeerMessage::StateReport(_)
+        | PeerMessage::ExtendTimers(_)
+        | PeerMessage::ExtendTimersReply(_)
         | PeerMessage::StateHash { .. }
         | PeerMessage::Acknowledged(_) => 1,
     });

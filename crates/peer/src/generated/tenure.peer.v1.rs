@@ -3,7 +3,7 @@
 pub struct Frame {
     #[prost(
         oneof = "frame::Body",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18"
     )]
     pub body: ::core::option::Option<frame::Body>,
 }
@@ -48,6 +48,10 @@ pub mod frame {
         Repair(super::Repair),
         #[prost(message, tag = "16")]
         StateReport(super::StateReport),
+        #[prost(message, tag = "17")]
+        ExtendTimers(super::ExtendTimers),
+        #[prost(message, tag = "18")]
+        ExtendTimersReply(super::ExtendTimersReply),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -566,6 +570,30 @@ pub struct StateReport {
     pub data_hash: u64,
     #[prost(uint64, tag = "4")]
     pub rank: u64,
+}
+/// A command that extends timers while the disks stall, for whichever voter leads.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExtendTimers {
+    #[prost(uint64, tag = "1")]
+    pub boot: u64,
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub command: ::prost::bytes::Bytes,
+}
+/// From a voter that has appended that command, or does not lead.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExtendTimersReply {
+    #[prost(uint64, tag = "1")]
+    pub boot: u64,
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
+    #[prost(uint64, tag = "3")]
+    pub voted_term: u64,
+    #[prost(uint64, tag = "4")]
+    pub led_term: u64,
+    #[prost(uint64, tag = "5")]
+    pub applied_time_us: u64,
 }
 /// Help for a member with damaged or obsolete files.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

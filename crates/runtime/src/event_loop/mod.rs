@@ -176,6 +176,9 @@ impl<M: StateMachine> EventLoop<M> {
                 self.proposals.insert(self.replica.propose(now, &command), proposer);
             }
             Request::Read(query) => drop(self.reads.insert(self.replica.read(now), query)),
+            Request::ExtendTimers(command, query) => {
+                self.reads.insert(self.replica.extend_timers(now, &command), query);
+            }
             Request::Inspect(query) => self.inspections.push(query),
             Request::Transfer(target, reply) => {
                 let result = self.replica.transfer_leadership(now, target);

@@ -22,6 +22,8 @@ pub(crate) enum Request<M: StateMachine> {
     Propose(M::Command, Proposer<M::Output>),
     /// Runs after a ReadIndex round.
     Read(Box<dyn Query<M>>),
+    /// The query runs when the extension is certain.
+    ExtendTimers(M::Command, Box<dyn Query<M>>),
     /// Runs at the end of the batch.
     Inspect(Box<dyn Query<M>>),
     Transfer(Option<NodeId>, oneshot::Sender<Result<(), TransferError>>),

@@ -182,6 +182,8 @@ fn is_missed(message: &PeerMessage) -> bool {
         | PeerMessage::DiskSpace { .. }
         | PeerMessage::Repair(_)
         | PeerMessage::StateReport(_)
+        | PeerMessage::ExtendTimers(_)
+        | PeerMessage::ExtendTimersReply(_)
         | PeerMessage::StateHash { .. }
         | PeerMessage::Acknowledged(_) => false,
     }

@@ -62,6 +62,13 @@ impl fmt::Display for ShownMessage<'_> {
             PeerMessage::StateReport(report) => {
                 write!(f, "{} → {} inherited state {:016x}", self.from, self.to, report.digest.hash)
             }
+            PeerMessage::ExtendTimers(message) => {
+                write!(f, "{} → {} ExtendTimers #{}", self.from, self.to, message.number.0)
+            }
+            PeerMessage::ExtendTimersReply(reply) => {
+                let (number, voted, led) = (reply.number.0, reply.voted_term, reply.led_term);
+                write!(f, "{} → {} ExtendTimersReply #{number} voted {voted} led {led}", self.from, self.to)
+            }
             PeerMessage::StateHash { index, hash } => {
                 write!(f, "{} → {} state {hash:016x} after entry {index}", self.from, self.to)
             }

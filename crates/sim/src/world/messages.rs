@@ -157,6 +157,8 @@ fn is_question(message: &PeerMessage) -> bool {
         | PeerMessage::DiskSpace { .. }
         | PeerMessage::Repair(_)
         | PeerMessage::StateReport(_)
+        | PeerMessage::ExtendTimers(_)
+        | PeerMessage::ExtendTimersReply(_)
         | PeerMessage::StateHash { .. }
         | PeerMessage::Acknowledged(_) => false,
     }

@@ -1,0 +1,136 @@
+//! Extends timers while the disks stall, when no entry can be committed.
+//!
+//! A member sends a command that extends some timers to all voters. A leader appends it, and every voter responds from its memory.
+//! The member waits for a quorum that includes the winner of the latest election in which any of them has voted. No later leader
+//! existed when the member asked, since it would have needed a vote of that quorum. So one of two things is certain: the winner has
+//! appended the command and it is committed, or a leader is elected in the future.
+
+use std::collections::BTreeMap;
+
+use tenure_raft::quorum::quorum_value;
+use tenure_raft::{Envelope, Message, NodeId, Quorum, RoleKind, Term, Time};
+
+use super::Replica;
+use crate::job::Job;
+use crate::machine::StateMachine;
+use crate::message::{ExtendTimers, ExtendTimersReply, PeerMessage};
+use crate::proposal::command::{self, Body};
+use crate::request::{Failure, Reply, RequestId};
+
+/// This member's part in the extensions of any member.
+#[derive(Clone, Default, Debug)]
+pub(super) struct Extensions {
+    /// No vote of this member has reached a candidate of a later term. The current term would not do: a campaign raises it even if
+    /// the disk never stores that.
+    voted_term: Term,
+    /// The last term that it has led since its start.
+    led_term: Term,
+    pending: Option<Pending>,
+}
+
+#[derive(Clone, Debug)]
+struct Pending {
+    request: RequestId,
+    deadline: Time,
+    replies: BTreeMap<NodeId, ExtendTimersReply>,
+}
+
+impl Extensions {
+    /// For a member that starts in this term.
+    pub(super) fn new(term: Term) -> Extensions {
+        Extensions { voted_term: term, ..Extensions::default() }
+    }
+
+    pub(super) fn on_send(&mut self, envelope: &Envelope) {
+        if matches!(envelope.message, Message::RequestVoteReply { granted: true }) {
+            self.voted_term = self.voted_term.max(envelope.term);
+        }
+    }
+
+    pub(super) fn on_elected(&mut self, term: Term) {
+        (self.voted_term, self.led_term) = (self.voted_term.max(term), term);
+    }
+
+    pub(super) fn next_deadline(&self) -> Time {
+        self.pending.as_ref().map_or(Time::NEVER, |pending| pending.deadline)
+    }
+}
+
+impl<M: StateMachine> Replica<M> {
+    /// Proposes a command that extends timers, and waits for no disk. It is of use only to a state machine that restarts those timers
+    /// in each new term, and the command must be harmless if it is applied late or twice.
+    ///
+    /// Always followed by a [`Reply::Read`]. Success means that the command will be applied, or that a term begins after this call; and
+    /// that this member's state is at most a few seconds behind. A further call makes the previous one fail.
+    pub fn extend_timers(&mut self, now: Time, command: &M::Command) -> RequestId {
+        self.observe(now);
+        self.fail_extension();
+        let request = self.next_request();
+        let Some(command) = command::encode::<M>(self.own_proposal(), command) else {
+            self.reply(request, Reply::Read(Err(Failure::Undecodable)));
+            return request;
+        };
+        let deadline = self.now.after(self.options.raft.election_timeout_us / 2);
+        self.extensions.pending = Some(Pending { request, deadline, replies: BTreeMap::new() });
+        let (own_id, configuration) = (self.node.id(), self.node.configuration());
+        let message = ExtendTimers { boot: self.identity.boot, number: request, command };
+        for to in configuration.members().filter(|&id| id != own_id && configuration.is_voter(id)) {
+            self.jobs.push_back(Job::Send { to, message: PeerMessage::ExtendTimers(message.clone()) });
+        }
+        if let Some(reply) = self.take_extension(message) {
+            self.on_extension_reply(own_id, reply);
+        }
+        request
+    }
+
+    pub(super) fn on_extend_timers(&mut self, from: NodeId, message: ExtendTimers) {
+        if let Some(reply) = self.take_extension(message) {
+            self.jobs.push_back(Job::Send { to: from, message: PeerMessage::ExtendTimersReply(reply) });
+        }
+    }
+
+    /// A leader responds only if it has appended the command.
+    fn take_extension(&mut self, message: ExtendTimers) -> Option<ExtendTimersReply> {
+        let ExtendTimers { boot, number, command } = message;
+        if self.node.role() == RoleKind::Leader {
+            let decoded = command::decode::<M>(&command, self.allowed_level());
+            let is_valid =
+                matches!(decoded, Ok((id, Body::Machine(it))) if id.attempt == 0 && M::is_valid(&it));
+            is_valid.then(|| self.node.propose(self.now, command).ok())??;
+            // Its event may not have been polled yet.
+            self.extensions.on_elected(self.node.current_term());
+        }
+        let Extensions { voted_term, led_term, .. } = self.extensions;
+        let applied_time = self.node.log().applied_time();
+        Some(ExtendTimersReply { boot, number, voted_term, led_term, applied_time })
+    }
+
+    pub(super) fn on_extension_reply(&mut self, from: NodeId, reply: ExtendTimersReply) {
+        let is_awaited =
+            |pending: &&mut Pending| (self.identity.boot, pending.request) == (reply.boot, reply.number);
+        let Some(Pending { request, replies, .. }) = self.extensions.pending.as_mut().filter(is_awaited)
+        else {
+            return;
+        };
+        replies.insert(from, reply);
+        let has_quorum =
+            quorum_value(self.node.configuration(), Quorum::Commit, |id| replies.contains_key(&id));
+        let latest_term = replies.values().map(|it| it.voted_term).max();
+        let has_winner = replies.values().any(|it| Some(it.led_term) == latest_term);
+        // If only this member's disk stalls, its clients are better off elsewhere.
+        let tolerated_us =
+            self.node.log().applied_time().0.saturating_add(self.options.raft.disk_stall_timeout_us);
+        let is_behind = replies.values().any(|it| it.applied_time.0 > tolerated_us);
+        if has_quorum && has_winner && !is_behind {
+            let request = *request;
+            self.extensions.pending = None;
+            self.reply(request, Reply::Read(Ok(())));
+        }
+    }
+
+    pub(super) fn fail_extension(&mut self) {
+        if let Some(Pending { request, .. }) = self.extensions.pending.take() {
+            self.reply(request, Reply::Read(Err(Failure::TimedOut)));
+        }
+    }
+}
