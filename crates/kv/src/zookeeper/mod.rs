@@ -10,14 +10,15 @@
 //!
 //! **Sessions never expire early.** Every entry renews its session for the timeout and a [grace period](tenure_store::znodes::grace_us).
 //! A read is served locally only within that period of the last renewal, and otherwise goes through the log. So a client that gets a
-//! response has a whole timeout left, and a member that is cut off stops responding, also to pings.
+//! response has a whole timeout left, and a member that is cut off stops responding, also to pings. While the disks stall, a
+//! [`Renewal`] gives the same guarantee without them.
 
 mod processor;
 mod reads;
 mod request;
 mod watches;
 
-pub use processor::{Processor, Usage};
+pub use processor::{Processor, Renewal, Usage};
 pub use request::{Output, Read, Request, Response, SetWatches};
 pub use watches::WatchKinds;
 

@@ -1,5 +1,7 @@
 //! The connections of a member: their queues of requests and of output.
 
+mod renewal;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -9,6 +11,7 @@ use tenure_store::znodes::{
     Batch, Change, Connect, Effect, Identity, Outcome, Session, Tree, TreeCommand, Write, grace_us, perms,
 };
 
+pub use self::renewal::Renewal;
 use super::reads::Reading;
 use super::request::{Output, QUEUED_BYTES, Read, Request, Response};
 use super::watches::Watches;
@@ -39,6 +42,10 @@ struct InFlight {
     requests: usize,
     /// When it was proposed: the leader's time for it is later.
     since: Time,
+    /// The time of day in it.
+    time_ms: i64,
+    /// Whether it may change anything but the end of the session.
+    has_writes: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -49,7 +56,7 @@ struct Connection<T> {
     queue: VecDeque<Pending<T>>,
     queued_bytes: usize,
     in_flight: Option<InFlight>,
-    /// When the last entry that was applied had been proposed.
+    /// When the last renewal that is certain had been proposed.
     renewed_at: Time,
     output: Vec<Output<T>>,
     output_bytes: usize,
@@ -148,7 +155,7 @@ impl<T> Processor<T> {
             identities,
             queue: VecDeque::new(),
             queued_bytes: 0,
-            in_flight: Some(InFlight { requests: 0, since: now }),
+            in_flight: Some(InFlight { requests: 0, since: now, time_ms: 0, has_writes: true }),
             renewed_at: now,
             output: Vec::new(),
             output_bytes: 0,
@@ -176,22 +183,16 @@ impl<T> Processor<T> {
     }
 
     /// Serves the reads that need not wait. Returns the next command to propose, with its size; if that fails, the caller must
-    /// [close](Processor::close) the connection. `time_ms` is the time of day.
+    /// [report that](Processor::on_failure). `time_ms` is the time of day.
     pub fn poll(&mut self, id: u64, now: Time, time_ms: i64) -> Option<(TreeCommand, usize)> {
         let connection = self.connections.get_mut(&id).filter(|it| !it.is_closed)?;
         let session = connection.session?;
         let (age_us, grace_us) = (now.since_us(connection.renewed_at), grace_us(session.timeout_ms));
-        let is_local = |pending: &Pending<T>| match &pending.request {
-            Request::Write(_) | Request::Read(Read::Sync) => false,
-            Request::Read(read) => {
-                age_us < grace_us && (!self.are_reads_linearizable || matches!(read, Read::Reply(_)))
-            }
-        };
+        let is_local =
+            |pending: &Pending<T>| age_us < grace_us && pending.request.is_local(self.are_reads_linearizable);
         let mut has_served = false;
-        while connection.in_flight.is_none_or(|it| it.requests == 0)
-            && connection.output_bytes < MAX_OUTPUT_BYTES
-            && connection.queue.front().is_some_and(is_local)
-        {
+        // The oldest reads precede the entry in flight, so they need not wait for it, even if it has a barrier for them.
+        while connection.output_bytes < MAX_OUTPUT_BYTES && connection.queue.front().is_some_and(is_local) {
             connection.serve_read(id, &self.tree, &mut self.watches);
             has_served = true;
         }
@@ -202,7 +203,8 @@ impl<T> Processor<T> {
             return None;
         }
         let (writes, requests, bytes) = connection.next_batch(if has_work { MAX_BATCH_BYTES } else { 0 });
-        connection.in_flight = Some(InFlight { requests, since: now });
+        let has_writes = writes.iter().any(|write| !matches!(write, Write::Barrier));
+        connection.in_flight = Some(InFlight { requests, since: now, time_ms, has_writes });
         let identities =
             connection.queue.front().filter(|_| requests > 0).map(|first| first.identities.to_vec());
         let Session { id: session, generation, .. } = session;
@@ -281,6 +283,12 @@ impl<T> Processor<T> {
     }
 
     fn on_outcome(&mut self, outcome: &Outcome) {
+        // An entry may be applied just after it has timed out, when the connection has proposed its next one.
+        let is_awaited = |id: &u64| {
+            let in_flight = self.connections.get(id).and_then(|connection| connection.in_flight);
+            in_flight.is_some_and(|it| it.time_ms == outcome.time_ms)
+        };
+        let proposer = outcome.connection.filter(is_awaited);
         for effect in &outcome.effects {
             match effect {
                 Effect::Changed(change) => self.trigger(change),
@@ -291,17 +299,16 @@ impl<T> Processor<T> {
                 }
                 Effect::Refused(_) | Effect::Done { .. } | Effect::Barrier(_) => {}
             }
-            if let Some(id) = outcome.connection {
+            if let Some(id) = proposer {
                 self.respond(id, effect);
             }
         }
-        let Some((id, connection)) =
-            outcome.connection.and_then(|id| Some((id, self.connections.get_mut(&id)?)))
+        let Some((id, connection)) = proposer.and_then(|id| Some((id, self.connections.get_mut(&id)?)))
         else {
             return;
         };
         if let Some(in_flight) = connection.in_flight.take() {
-            connection.renewed_at = in_flight.since;
+            connection.renewed_at = connection.renewed_at.max(in_flight.since);
         }
         self.ready.insert(id);
     }

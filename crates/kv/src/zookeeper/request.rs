@@ -19,6 +19,16 @@ pub enum Request {
     Read(Read),
 }
 
+impl Request {
+    /// Whether it can be served without an entry of its own, if its session was renewed recently.
+    pub(super) fn is_local(&self, are_reads_linearizable: bool) -> bool {
+        match self {
+            Request::Write(_) | Request::Read(Read::Sync) => false,
+            Request::Read(read) => !are_reads_linearizable || matches!(read, Read::Reply(_)),
+        }
+    }
+}
+
 /// A request that changes at most the watches of its connection.
 #[derive(Debug, Clone)]
 #[expect(missing_docs, reason = "the fields are ZooKeeper's")]

@@ -50,6 +50,8 @@ pub(super) struct ZooKeeperPort {
     pub(super) notices: Vec<Notice>,
     /// The connection of each proposal in flight.
     pub(super) proposals: BTreeMap<RequestId, u64>,
+    /// The renewal in flight that waits for no disk.
+    pub(super) renewal: Option<(RequestId, tenure_kv::zookeeper::Renewal)>,
     /// The connections on which something has arrived.
     pub(super) ready: Vec<u64>,
 }

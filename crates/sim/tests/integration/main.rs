@@ -10,3 +10,4 @@ mod interventions;
 mod members;
 mod persistence;
 mod seeds;
+mod zookeeper;

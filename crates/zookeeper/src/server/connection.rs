@@ -219,7 +219,7 @@ impl Connection {
                     self.proposal = None;
                     if let Err(error) = result {
                         tracing::debug!(address = %self.peer.remote, %error, "a ZooKeeper request has failed");
-                        self.server.lock().processor.close(self.id);
+                        self.server.lock().processor.on_failure(self.id);
                     }
                 }
                 result = send(&mut writer, out, sent_bytes), if !is_idle => result?,

@@ -45,6 +45,7 @@ pub fn serve(
         spawn(Box::pin(accept(server.clone(), service.connections().listen(listener))));
     }
     spawn(Box::pin(warn_of_auth(service.clone())));
+    spawn(Box::pin(server.clone().renew_overdue()));
     tasks.spawn(server.follow(updates));
 }
 

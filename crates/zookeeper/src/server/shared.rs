@@ -5,11 +5,13 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use tenure_kv::Proposal;
 use tenure_kv::zookeeper::Processor;
 use tenure_net::LogThrottle;
 use tenure_net::socket::RemoteAddr;
 use tenure_raft::Time;
 use tenure_service::{Service, TreeUpdate};
+use tenure_store::Command;
 use tenure_store::znodes::Tree;
 use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -19,6 +21,8 @@ use crate::wire::request::Tag;
 
 /// How long requests in flight may take when the member stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
+/// How often it is checked whether reads wait for a stalled disk.
+const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct Server {
     pub(super) service: Service,
@@ -90,6 +94,21 @@ impl Server {
 
     pub(super) fn now(&self) -> Time {
         Time(self.started.elapsed().as_micros() as u64)
+    }
+
+    /// Renews the sessions whose entries wait for stalled disks. Runs until it is dropped.
+    pub(super) async fn renew_overdue(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(STALL_CHECK_INTERVAL).await;
+            let overdue = self.lock().processor.overdue_renewal(self.now());
+            if let Some((renewal, command)) = overdue
+                && self.service.member().extend_timers(Proposal(Command::Znodes(command))).await.is_ok()
+            {
+                let mut state = self.lock();
+                state.processor.on_renewed(self.now(), renewal);
+                state.wake();
+            }
+        }
     }
 
     /// Passes on what the member applies, until it stops. Then all connections are closed, and their clients go to other members.

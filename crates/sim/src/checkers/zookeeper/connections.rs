@@ -110,6 +110,10 @@ impl Connections {
                 require(ORDER, before.is_none(), || format!("{connect:?} is executed twice"))
             }
             TreeCommand::Batch(batch) => self.on_batch(batch, time_us),
+            TreeCommand::Renew(sessions) => {
+                self.model.renew(sessions, time_us);
+                Ok(())
+            }
             TreeCommand::Expire => self.model.expire(time_us).into_iter().try_for_each(|session| {
                 self.expired_us.insert(session, moment.at_us);
                 self.check_not_early(session)

@@ -132,6 +132,10 @@ impl Model {
         zxids
     }
 
+    pub(super) fn renew(&mut self, ids: &[i64], now_us: u64) {
+        self.sessions.iter_mut().filter(|(id, _)| ids.contains(id)).for_each(|(_, it)| it.renew(now_us));
+    }
+
     /// Returns the sessions that end.
     pub(super) fn expire(&mut self, now_us: u64) -> Vec<i64> {
         let mut over: Vec<_> =

@@ -74,7 +74,9 @@ impl World {
         number: RequestId,
         reply: tenure_replica::Reply<Written>,
     ) {
-        if self.on_zookeeper_reply(member, number, matches!(reply, tenure_replica::Reply::Write(Err(_)))) {
+        let has_failed =
+            matches!(reply, tenure_replica::Reply::Write(Err(_)) | tenure_replica::Reply::Read(Err(_)));
+        if self.on_zookeeper_reply(member, number, has_failed) {
             return;
         }
         let process = self.process(member);

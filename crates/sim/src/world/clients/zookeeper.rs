@@ -157,7 +157,8 @@ impl World {
         let port = zookeeper.get_or_insert_with(|| {
             let processor =
                 Processor::new(replica.store().tree().clone(), self.plan.has_linearizable_znode_reads());
-            ZooKeeperPort { processor, notices: Vec::new(), proposals: BTreeMap::new(), ready: Vec::new() }
+            let (notices, proposals, renewal, ready) = Default::default();
+            ZooKeeperPort { processor, notices, proposals, renewal, ready }
         });
         match frame {
             Frame::Connect(connect) => {
@@ -171,11 +172,21 @@ impl World {
         self.wake(member);
     }
 
-    /// The end of a proposal. Returns whether it was one of a connection.
+    /// The end of a request. Returns whether it was one for ZooKeeper's clients.
     pub(crate) fn on_zookeeper_reply(&mut self, member: usize, request: RequestId, has_failed: bool) -> bool {
+        let now = self.members[member].clock.shows(self.now_us);
         let Some(port) = &mut self.process(member).zookeeper else { return false };
+        if let Some((_, renewal)) = port.renewal.take_if(|(id, _)| *id == request) {
+            if !has_failed {
+                port.processor.on_renewed(now, renewal);
+            }
+            return true;
+        }
         let connection = port.proposals.remove(&request);
-        connection.filter(|_| has_failed).into_iter().for_each(|connection| port.processor.close(connection));
+        connection
+            .filter(|_| has_failed)
+            .into_iter()
+            .for_each(|connection| port.processor.on_failure(connection));
         connection.is_some()
     }
 
@@ -186,7 +197,7 @@ impl World {
         let Some(Process { replica, zookeeper: Some(port), .. }) = it.process.as_deref_mut() else {
             return false;
         };
-        let ZooKeeperPort { processor, notices, proposals, ready } = port;
+        let ZooKeeperPort { processor, notices, proposals, renewal, ready } = port;
         processor
             .advance(std::mem::take(notices).iter().filter_map(Notice::get), replica.store().tree().clone());
         let mut connections = processor.take_ready();
@@ -204,6 +215,12 @@ impl World {
                 processor.remove(connection);
                 packets.push((connection, None));
             }
+        }
+        if renewal.is_none()
+            && let Some((overdue, command)) = processor.overdue_renewal(now)
+        {
+            *renewal = Some((replica.extend_timers(now, &Proposal(Command::Znodes(command))), overdue));
+            has_proposed = true;
         }
         for (connection, output) in packets {
             if let Some(output) = &output {

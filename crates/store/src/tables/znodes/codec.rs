@@ -5,6 +5,7 @@
 //!         | 2 connection session generation time_ms count (scheme:1 id)… count write…
 //!         | 3                                                        expire
 //!         | 4 mzxid data time_ms
+//!         | 5 count session…                                         renew
 //! write   = op | 16 count op… | 17 (barrier) | 18 (close) | 19 last_zxid | 20 count record… | 21 timeout_ms
 //! op      = 1 path data acl kind is_sequential:1 | 2 path version | 3 path data version | 4 path acl version
 //!         | 5 path version | 6 code
@@ -36,6 +37,10 @@ impl TreeCommand {
                     put_bytes(id, out);
                 });
                 put_list(writes, out, put_write);
+            }
+            TreeCommand::Renew(sessions) => {
+                out.push(5);
+                put_list(sessions, out, |session, out| put_signed(*session, out));
             }
             TreeCommand::Expire => out.push(3),
             TreeCommand::Configure { mzxid, data, time_ms } => {
@@ -69,9 +74,14 @@ impl TreeCommand {
                 data: reader.bytes()?,
                 time_ms: reader.signed()?,
             },
+            5 => TreeCommand::Renew(take_list(reader, take_session)?),
             other => return Err(DecodeError::UnknownTag("command on znodes", other)),
         })
     }
+}
+
+fn take_session(reader: &mut Reader<'_>) -> Result<i64, DecodeError> {
+    reader.signed()
 }
 
 fn put_write(write: &Write, out: &mut Vec<u8>) {

@@ -14,6 +14,8 @@ pub enum TreeCommand {
     Connect(Connect),
     /// Requests of a session.
     Batch(Batch),
+    /// Renews those of these sessions that exist. For a member whose batches wait for a stalled disk.
+    Renew(Vec<i64>),
     /// Ends the sessions, containers and TTL nodes that have expired by the entry's time.
     Expire,
     /// Sets the data of `/zookeeper/config`, unless it has changed since it was read.

@@ -132,6 +132,8 @@ pub struct Outcome {
     pub zxids: (i64, i64),
     /// The connection that waits for it, if that is one of this member.
     pub connection: Option<u64>,
+    /// The time of day in the command, or 0. It tells a batch from an earlier one of that connection.
+    pub time_ms: i64,
     /// The effects.
     pub effects: Vec<Effect>,
 }

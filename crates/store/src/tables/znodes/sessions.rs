@@ -43,6 +43,10 @@ impl Tree {
                 execution.time_ms = batch.time_ms;
                 (Some(batch.connection), execution.batch(batch, is_awaited))
             }
+            TreeCommand::Renew(sessions) => {
+                execution.renew(sessions);
+                (None, Ok(()))
+            }
             TreeCommand::Expire => {
                 execution.expire();
                 (None, Ok(()))
@@ -53,9 +57,14 @@ impl Tree {
                 (None, Ok(()))
             }
         };
-        let mut effects = execution.effects;
+        let (time_ms, mut effects) = (execution.time_ms, execution.effects);
         effects.extend(result.err().map(Effect::Refused));
-        Outcome { zxids: (before, self.zxid), connection: connection.filter(|_| is_awaited), effects }
+        Outcome {
+            zxids: (before, self.zxid),
+            connection: connection.filter(|_| is_awaited),
+            time_ms,
+            effects,
+        }
     }
 
     /// An entry of `term` is applied. The first one restarts the timeouts of all sessions.
@@ -75,6 +84,7 @@ impl Tree {
             TreeCommand::Expire => {
                 return self.importer != 0 || self.ephemerals.len() + self.due.len() > most;
             }
+            TreeCommand::Renew(sessions) => return sessions.len() > most,
             TreeCommand::Connect(_) | TreeCommand::Configure { .. } => return false,
         };
         let work = |write: &Write| match write {
@@ -142,6 +152,14 @@ impl Execution<'_> {
             }
         }
         Ok(())
+    }
+
+    fn renew(&mut self, sessions: &[i64]) {
+        for &id in sessions {
+            if let Some(&session) = self.tree.session(id) {
+                self.tree.put_session(session.renewed(self.now_us));
+            }
+        }
     }
 
     /// Whatever was renewed since the leader proposed this stays.
