@@ -74,9 +74,9 @@ class Reader:
 
 
 class Session:
-    def __init__(self, address, timeout_ms=40000, resumes=None, last_zxid=0):
+    def __init__(self, address, timeout_ms=40000, resumes=None, last_zxid=0, wait_s=30):
         host, port = address.rsplit(":", 1)
-        self.socket = socket.create_connection((host, int(port)), timeout=30)
+        self.socket = socket.create_connection((host, int(port)), timeout=wait_s)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.input, self.opcodes, self.xid = self.socket.makefile("rb"), {-2: PING}, 0
         session, password = (resumes.id, resumes.password) if resumes else (0, bytes(16))

@@ -13,9 +13,9 @@ use tenure_kv::zookeeper::{Output, Request, Response, Usage};
 use tenure_net::socket::RemoteAddr;
 use tenure_net::tls::Stream;
 use tenure_raft::Time;
-use tenure_service::Error;
 use tenure_service::admission::connections::{Accepted, FIRST_BYTES_TIMEOUT};
 use tenure_service::admission::memory_budget::Reservation;
+use tenure_service::{Error, Service};
 use tenure_store::znodes::{Connect, Identity, Password, Refusal, TreeCommand, Write};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -45,6 +45,10 @@ const TIME_SLICE: Duration = Duration::from_millis(1);
 const LINGER: Duration = Duration::from_secs(2);
 /// The wait after admission control has refused a proposal.
 const RETRY: Duration = Duration::from_millis(50);
+/// How long a handshake waits for a leader. Most elections are over by then, and a client that every member has refused pauses for a second.
+const ELECTION_WAIT: Duration = Duration::from_millis(200);
+/// A handshake may take a third of its session timeout, which leaves the client time for another member; but at least this long.
+const MIN_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Proposal = Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>;
 
@@ -177,6 +181,11 @@ impl Connection {
     }
 
     async fn run(&mut self, handshake: &Handshake, stream: &mut Stream) -> io::Result<()> {
+        // Without a leader the client tries the next server. A proposal would wait, and might later take the session back from there.
+        let mut leadership = self.server.service.leadership().clone();
+        if timeout(ELECTION_WAIT, leadership.wait_for(|now| now.leader_id.is_some())).await.is_err() {
+            return Err(io::Error::other("there is no leader"));
+        }
         self.connect(handshake)?;
         let (mut reader, mut writer) = tokio::io::split(stream);
         loop {
@@ -259,22 +268,10 @@ impl Connection {
         let connect = Connect { connection: self.id, last_zxid, timeout_ms, session, password };
         let command =
             self.server.lock().processor.connect(self.server.now(), connect, self.auth.identities().clone());
-        self.propose(command, 0);
+        let limit = Duration::from_millis((timeout_ms / 3).into()).max(MIN_HANDSHAKE_TIMEOUT);
+        let proposal = timeout(limit, propose(self.server.service.clone(), command, 0));
+        self.proposal = Some(Box::pin(async { proposal.await.unwrap_or(Err(Error::Canceled)) }));
         Ok(())
-    }
-
-    fn propose(&mut self, command: TreeCommand, bytes: usize) {
-        let service = self.server.service.clone();
-        // The result of the previous one has arrived with its outcome.
-        self.proposal = Some(Box::pin(async move {
-            loop {
-                match service.execute_on_tree(command.clone(), bytes).await {
-                    // Certainly not executed. ZooKeeper's clients know no overload: they wait.
-                    Err(Error::Overloaded(_)) => sleep(RETRY).await,
-                    result => return result,
-                }
-            }
-        }));
     }
 
     /// Decodes the complete frames of the input.
@@ -347,7 +344,8 @@ impl Connection {
         let usage = state.processor.usage(id);
         drop(state);
         if let Some((command, bytes)) = command {
-            self.propose(command, bytes);
+            // The result of the previous one has arrived with its outcome.
+            self.proposal = Some(Box::pin(propose(self.server.service.clone(), command, bytes)));
         }
         if usage.is_closed && !matches!(self.stage, Stage::Closed(_)) {
             self.stage = Stage::Closed(Instant::now() + LINGER);
@@ -396,6 +394,16 @@ impl Connection {
             }
         }
         Ok(())
+    }
+}
+
+async fn propose(service: Service, command: TreeCommand, bytes: usize) -> Result<(), Error> {
+    loop {
+        match service.execute_on_tree(command.clone(), bytes).await {
+            // Certainly not executed. ZooKeeper's clients know no overload: they wait.
+            Err(Error::Overloaded(_)) => sleep(RETRY).await,
+            result => return result,
+        }
     }
 }
 
