@@ -189,6 +189,11 @@ pub enum ConfigError {
     /// An empty range.
     #[error("--zookeeper-min-session-timeout must not be above --zookeeper-max-session-timeout")]
     SessionTimeouts,
+    /// A required scheme with which no client could authenticate.
+    #[error(
+        "--zookeeper-require-auth {0} cannot be met: sasl needs --zookeeper-jaas-file, and x509 a tls:// address with --trusted-ca-file"
+    )]
+    UnavailableScheme(&'static str),
     /// A limit of zero.
     #[error("--{flag} must be at least 1")]
     Zero {
@@ -262,6 +267,10 @@ impl Config {
         }
         if self.zookeeper.min_session_timeout_ms > self.zookeeper.max_session_timeout_ms {
             return Err(ConfigError::SessionTimeouts);
+        }
+        let zookeeper = self.zookeeper_options();
+        if let Some(scheme) = zookeeper.required_schemes.iter().find(|&&scheme| !zookeeper.offers(scheme)) {
+            return Err(ConfigError::UnavailableScheme(scheme.name()));
         }
         if self.client_tls.is_empty() && self.listen_metrics_urls.iter().any(Url::is_encrypted) {
             return Err(ConfigError::NoCertificateForMetrics);

@@ -18,7 +18,7 @@ mod wire;
 pub use client::{Client, ClientError};
 pub use options::{Address, Options, sasl_users, super_digest};
 pub use server::{advertise, serve};
-pub use tenure_store::znodes::{Code, Stat, is_valid_path};
+pub use tenure_store::znodes::{Code, Scheme, Stat, is_valid_path};
 
 /// Decodes a request from any bytes, for the fuzzer. Returns the write, if it is one.
 #[doc(hidden)]

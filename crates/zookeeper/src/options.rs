@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use tenure_net::Url;
+use tenure_store::znodes::Scheme;
 
 /// Where ZooKeeper's clients connect: `tcp://host:port`, or `tls://host:port`.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -53,6 +54,12 @@ pub struct Options {
     pub sasl_users: BTreeMap<String, String>,
     /// The id in the digest scheme that passes every ACL check.
     pub super_digest: Option<String>,
+    /// The SASL users that pass every ACL check, besides `super`.
+    pub super_users: Vec<String>,
+    /// An id in the scheme `sasl` that stands for every SASL user in ACLs.
+    pub any_sasl_user: Option<String>,
+    /// If there are any, a connection must have an identity in one of these schemes.
+    pub required_schemes: Vec<Scheme>,
     /// Whether clients can show certificates, so that ACLs may use the scheme `x509`.
     pub has_certificates: bool,
 }
@@ -66,7 +73,22 @@ impl Default for Options {
             are_reads_linearizable: false,
             sasl_users: BTreeMap::new(),
             super_digest: None,
+            super_users: Vec::new(),
+            any_sasl_user: None,
+            required_schemes: Vec::new(),
             has_certificates: false,
+        }
+    }
+}
+
+impl Options {
+    /// Whether a client can get an identity in this scheme.
+    pub fn offers(&self, scheme: Scheme) -> bool {
+        match scheme {
+            Scheme::Digest | Scheme::Ip => true,
+            Scheme::Sasl => !self.sasl_users.is_empty(),
+            Scheme::X509 => self.has_certificates,
+            Scheme::World | Scheme::Super => false,
         }
     }
 }

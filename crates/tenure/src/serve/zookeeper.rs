@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use tenure_zookeeper::{Address, Options};
+use tenure_zookeeper::{Address, Options, Scheme};
 
 /// Flags of `serve`.
 #[derive(Clone, Debug, Args)]
@@ -35,6 +35,15 @@ pub(super) struct ZooKeeperArguments {
     /// The digest id that passes every ACL check: USER:BASE64(SHA1(USER:PASSWORD))
     #[arg(long, value_name = "ID", value_parser = tenure_zookeeper::super_digest)]
     zookeeper_super_digest: Option<String>,
+    /// The SASL users that pass every ACL check besides `super`, separated by commas, as zookeeper.superUser
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    zookeeper_super_user: Vec<String>,
+    /// The name that stands for every SASL user in ACLs, as zookeeper.letAnySaslUserDoX
+    #[arg(long, value_name = "NAME")]
+    zookeeper_any_sasl_user: Option<String>,
+    /// Serve only clients that have authenticated with one of these schemes, separated by commas: sasl, x509, digest or ip
+    #[arg(long, value_name = "SCHEMES", value_delimiter = ',', value_parser = scheme)]
+    zookeeper_require_auth: Vec<Scheme>,
 }
 
 #[derive(Clone, Debug)]
@@ -63,6 +72,12 @@ fn request_bytes(text: &str) -> Result<u32, &'static str> {
         .ok_or("expected a number from 131072 to 6291456")
 }
 
+fn scheme(name: &str) -> Result<Scheme, &'static str> {
+    let scheme =
+        Scheme::named(name.trim().as_bytes()).filter(|it| ![Scheme::World, Scheme::Super].contains(it));
+    scheme.ok_or("expected sasl, x509, digest or ip")
+}
+
 fn sasl_users(path: &str) -> Result<SaslUsers, String> {
     tenure_zookeeper::sasl_users(&std::fs::read_to_string(path).map_err(|error| error.to_string())?)
         .map(SaslUsers)
@@ -77,6 +92,9 @@ impl ZooKeeperArguments {
             are_reads_linearizable: self.zookeeper_linearizable_reads,
             sasl_users: self.zookeeper_jaas_file.clone().map(|users| users.0).unwrap_or_default(),
             super_digest: self.zookeeper_super_digest.clone(),
+            super_users: self.zookeeper_super_user.clone(),
+            any_sasl_user: self.zookeeper_any_sasl_user.clone(),
+            required_schemes: self.zookeeper_require_auth.clone(),
             ..Options::default()
         }
     }

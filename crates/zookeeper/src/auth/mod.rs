@@ -27,6 +27,8 @@ pub(crate) struct Auth {
     identities: Arc<[Identity]>,
     /// Of the SASL challenge that was sent.
     nonce: Option<String>,
+    /// An identity that only serves ACL checks: [`Options::any_sasl_user`], unless the client is that very user.
+    implied: Option<Identity>,
 }
 
 impl Auth {
@@ -35,7 +37,7 @@ impl Auth {
         let address = address
             .map(|address| Identity { scheme: Scheme::Ip, id: address.to_canonical().to_string().into() });
         let subject = subject.map(|subject| Identity { scheme: Scheme::X509, id: subject.into() });
-        Auth { options, identities: address.into_iter().chain(subject).collect(), nonce: None }
+        Auth { options, identities: address.into_iter().chain(subject).collect(), nonce: None, implied: None }
     }
 
     /// The same allocation, until there is a new one.
@@ -43,9 +45,19 @@ impl Auth {
         &self.identities
     }
 
+    fn proved(&self) -> impl Iterator<Item = &Identity> + Clone {
+        self.identities.iter().filter(|identity| self.implied.as_ref() != Some(identity))
+    }
+
+    /// Whether the client may send anything but its credentials.
+    pub(crate) fn is_admitted(&self) -> bool {
+        let required = &self.options.required_schemes;
+        required.is_empty() || self.identities.iter().any(|identity| required.contains(&identity.scheme))
+    }
+
     /// Each identity's scheme and user name.
     pub(crate) fn users(&self) -> impl Iterator<Item = (&'static str, &[u8])> {
-        self.identities.iter().map(|Identity { scheme, id }| {
+        self.proved().map(|Identity { scheme, id }| {
             (scheme.name(), if *scheme == Scheme::Digest { user_of(id) } else { &id[..] })
         })
     }
@@ -71,21 +83,33 @@ impl Auth {
         }
     }
 
-    /// Takes the client's next SASL token, and returns the server's.
-    pub(crate) fn step_sasl(&mut self, token: &[u8]) -> Result<Vec<u8>, Code> {
-        if self.options.sasl_users.is_empty() {
-            return Err(Code::AuthFailed);
+    /// Takes the client's next SASL token, and returns the server's. As in ZooKeeper, there is none if SASL is not set up: the client
+    /// decides whether to go on without it.
+    pub(crate) fn step_sasl(&mut self, token: &[u8]) -> Result<Option<Vec<u8>>, Code> {
+        if !self.options.offers(Scheme::Sasl) {
+            return Ok(None);
         }
+        let is_required = self.options.required_schemes.contains(&Scheme::Sasl);
+        let refusal = if is_required { Code::SessionClosedRequireAuth } else { Code::AuthFailed };
+        self.step_digest_md5(token).map(Some).ok_or(refusal)
+    }
+
+    fn step_digest_md5(&mut self, token: &[u8]) -> Option<Vec<u8>> {
         let Some(nonce) = self.nonce.take() else {
             let mut random = [0; 24];
-            getrandom::fill(&mut random).map_err(|_| Code::AuthFailed)?;
-            return Ok(sasl::challenge(self.nonce.insert(BASE64_STANDARD.encode(random))));
+            // A client that begins with a token uses another mechanism.
+            getrandom::fill(&mut random).ok().filter(|()| token.is_empty())?;
+            return Some(sasl::challenge(self.nonce.insert(BASE64_STANDARD.encode(random))));
         };
-        let (user, proof) = sasl::verify(token, &nonce, &self.options.sasl_users).ok_or(Code::AuthFailed)?;
-        if user == SASL_SUPERUSER {
-            self.insert(Scheme::Super, Vec::new())?;
+        let (user, proof) = sasl::verify(token, &nonce, &self.options.sasl_users)?;
+        if user == SASL_SUPERUSER || self.options.super_users.contains(&user) {
+            self.insert(Scheme::Super, Vec::new()).ok()?;
         }
-        self.insert(Scheme::Sasl, user.into_bytes()).map(|()| proof)
+        if let Some(any) = self.options.any_sasl_user.clone() {
+            self.implied = (any != user).then(|| Identity { scheme: Scheme::Sasl, id: any.clone().into() });
+            self.insert(Scheme::Sasl, any.into_bytes()).ok()?;
+        }
+        self.insert(Scheme::Sasl, user.into_bytes()).ok().map(|()| proof)
     }
 
     fn insert(&mut self, scheme: Scheme, id: Vec<u8>) -> Result<(), Code> {
@@ -110,7 +134,7 @@ impl Auth {
                 resolved.push(AclEntry { perms: *perms, scheme, id });
                 continue;
             }
-            let own = self.identities.iter().filter(|it| ![Scheme::Ip, Scheme::Super].contains(&it.scheme));
+            let own = self.proved().filter(|it| ![Scheme::Ip, Scheme::Super].contains(&it.scheme));
             own.clone().next()?;
             resolved.extend(own.map(|it| AclEntry { perms: *perms, scheme: it.scheme, id: &it.id }));
         }
@@ -124,11 +148,17 @@ impl Auth {
             Scheme::Digest => text.trim_end_matches(':').matches(':').count() == 1,
             Scheme::Ip => parse_network(id).is_some(),
             // No client could ever match them otherwise.
-            Scheme::Sasl => !self.options.sasl_users.is_empty(),
-            Scheme::X509 => self.options.has_certificates && text.contains('='),
+            Scheme::Sasl => self.options.offers(scheme) && is_principal(text),
+            Scheme::X509 => self.options.offers(scheme) && text.contains('='),
             Scheme::Super => false,
         }
     }
+}
+
+/// ZooKeeper takes any name without a realm, and otherwise `primary@REALM` or `primary/instance@REALM`.
+fn is_principal(id: &str) -> bool {
+    id.split_once('@')
+        .is_none_or(|(name, realm)| name.matches('/').count() <= 1 && !realm.contains(['/', '@']))
 }
 
 fn user_of(id: &[u8]) -> &[u8] {

@@ -4,7 +4,7 @@ use bytes::{BufMut, Bytes};
 use tenure_kv::zookeeper::{Read, Request, SetWatches, WatchKinds};
 use tenure_store::znodes::{Acl, Code, ImportStep, Kind, MAX_TTL_MS, Op, Write, is_valid_path, parent_path};
 
-use super::jute::{Reader, put_bytes, put_list};
+use super::jute::{Reader, put_bytes, put_list, put_nullable};
 use super::opcode;
 use crate::auth::Auth;
 
@@ -85,6 +85,10 @@ struct Decoder<'a> {
 
 impl Decoder<'_> {
     fn request(&mut self) -> Option<Request> {
+        if !self.auth.is_admitted() && ![opcode::AUTH, opcode::SASL].contains(&self.tag.opcode) {
+            (self.tag.zxid, self.tag.is_last) = (Some(0), true);
+            return Some(Request::Read(Read::Reply(Err(Code::SessionClosedRequireAuth))));
+        }
         Some(Request::Write(match self.tag.opcode {
             opcode::CREATE | opcode::CREATE2 | opcode::CREATE_CONTAINER | opcode::CREATE_TTL => {
                 Write::One(self.create(self.tag.opcode, false)?.1)
@@ -244,7 +248,9 @@ impl Decoder<'_> {
             }
             opcode::SASL => {
                 tag.zxid = Some(0);
-                auth.step_sasl(&reader.bytes()?).map(|token| put_bytes(&token, &mut tag.body))
+                let token = auth.step_sasl(&reader.bytes()?);
+                put_nullable(token.as_ref().ok().and_then(Option::as_deref), &mut tag.body);
+                token.map(drop)
             }
             opcode::WHO_AM_I => {
                 put_list(auth.users(), &mut tag.body, |(scheme, user), out| {

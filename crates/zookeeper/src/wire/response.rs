@@ -50,6 +50,8 @@ pub(crate) fn put_response(tag: &Tag, zxid: i64, result: &Result<Response, Code>
                 put_multi_header(-1, true, -1, out);
             }
             Ok(response) => put_body(tag.opcode, response, out),
+            // Java's client ignores this error code, and learns of the failure from a null token.
+            Err(_) if tag.opcode == opcode::SASL => {}
             Err(_) => return,
         }
         out.extend_from_slice(&tag.body);

@@ -53,6 +53,8 @@ codes! {
     NoWatcher = -121,
     /// Members are changed through etcd's API.
     ReconfigDisabled = -123,
+    /// The connection has not authenticated with a required scheme.
+    SessionClosedRequireAuth = -124,
     /// The state has reached its quota or its memory budget, or the disks are full.
     QuotaExceeded = -125,
 }
