@@ -14,8 +14,8 @@ use tenure_runtime::{FeatureLevel, Options, OptionsError};
 use tenure_service::{AutoCompaction, Jwt, JwtSettings};
 use tenure_zookeeper::Address;
 
-/// How much longer a command may be than the request that it comes from.
-const COMMAND_SLACK_BYTES: usize = 16 << 20;
+/// The largest request of either protocol becomes a shorter command. It is no setting, because the leader must accept what any member does.
+const MAX_COMMAND_BYTES: usize = 48 << 20;
 
 /// The settings of a member.
 #[derive(Clone, Debug)]
@@ -417,7 +417,7 @@ impl Config {
             election_timeout: Duration::from_millis(self.election_timeout_ms),
             suspects_silent_leader: self.suspects_silent_leader,
             campaigns_at_start: self.campaigns_at_start,
-            max_command_bytes: self.max_request_bytes + COMMAND_SLACK_BYTES,
+            max_command_bytes: MAX_COMMAND_BYTES,
             max_learners: self.max_learners,
             quota_bytes: self.quota_bytes,
             snapshot_entries: self.snapshot_count,

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tenure_raft::Time;
 use tenure_store::znodes::{
-    Batch, Change, Connect, Effect, Identity, Outcome, Session, Tree, TreeCommand, Write, grace_us, perms,
+    Access, Batch, Change, Connect, Effect, Identity, Outcome, Session, Tree, TreeCommand, Write, grace_us,
+    perms,
 };
 
 pub use self::renewal::Renewal;
@@ -23,6 +24,8 @@ const MAX_OUTPUT_BYTES: usize = 1 << 20;
 /// Events cannot wait. When those of all connections cost this much, a connection with more than an equal share of it is closed. That
 /// limits their memory to twice as much, and the time of one [`Processor::advance`] to a fraction of a second.
 const MAX_EVENT_BYTES: usize = 32 << 20;
+/// Checking this many bytes of an ACL costs as much as one byte of an event.
+const ACL_DISCOUNT: usize = 8;
 /// How many watches are removed at a time: about a millisecond of work.
 const RELEASED_WATCHES: usize = 1 << 10;
 
@@ -167,7 +170,7 @@ impl<T> Processor<T> {
         TreeCommand::Connect(connect)
     }
 
-    /// Replaces what a connection has proved, for its later requests and events.
+    /// Replaces what a connection has proved, for its later requests and events. Here and in the handshake, identities are sorted.
     pub fn set_identities(&mut self, id: u64, identities: Arc<[Identity]>) {
         if let Some(connection) = self.connections.get_mut(&id) {
             connection.identities = identities;
@@ -193,7 +196,8 @@ impl<T> Processor<T> {
         let mut has_served = false;
         // The oldest reads precede the entry in flight, so they need not wait for it, even if it has a barrier for them.
         while connection.output_bytes < MAX_OUTPUT_BYTES && connection.queue.front().is_some_and(is_local) {
-            connection.serve_read(id, &self.tree, &mut self.watches);
+            let identities = connection.queue[0].identities.clone();
+            connection.serve_read(id, &self.tree, &mut self.watches, &mut Access::new(&identities));
             has_served = true;
         }
         // A busy reader is renewed in the background, so that it never has to wait.
@@ -205,17 +209,11 @@ impl<T> Processor<T> {
         let (writes, requests, bytes) = connection.next_batch(if has_work { MAX_BATCH_BYTES } else { 0 });
         let has_writes = writes.iter().any(|write| !matches!(write, Write::Barrier));
         connection.in_flight = Some(InFlight { requests, since: now, time_ms, has_writes });
-        let identities =
-            connection.queue.front().filter(|_| requests > 0).map(|first| first.identities.to_vec());
+        let first = connection.queue.front().filter(|_| has_writes);
+        let identities = first.map(|first| first.identities.to_vec()).unwrap_or_default();
+        let bytes = bytes + identities.iter().map(|identity| identity.id.len()).sum::<usize>();
         let Session { id: session, generation, .. } = session;
-        let batch = Batch {
-            connection: id,
-            session,
-            generation,
-            time_ms,
-            identities: identities.unwrap_or_default(),
-            writes,
-        };
+        let batch = Batch { connection: id, session, generation, time_ms, identities, writes };
         Some((TreeCommand::Batch(batch), bytes))
     }
 
@@ -289,6 +287,10 @@ impl<T> Processor<T> {
             in_flight.is_some_and(|it| it.time_ms == outcome.time_ms)
         };
         let proposer = outcome.connection.filter(is_awaited);
+        // All requests of a batch have the same identities.
+        let identities =
+            proposer.and_then(|id| Some(self.connections.get(&id)?.queue.front()?.identities.clone()));
+        let mut access = Access::new(identities.as_deref().unwrap_or_default());
         for effect in &outcome.effects {
             match effect {
                 Effect::Changed(change) => self.trigger(change),
@@ -300,7 +302,7 @@ impl<T> Processor<T> {
                 Effect::Refused(_) | Effect::Done { .. } | Effect::Barrier(_) => {}
             }
             if let Some(id) = proposer {
-                self.respond(id, effect);
+                self.respond(id, effect, &mut access);
             }
         }
         let Some((id, connection)) = proposer.and_then(|id| Some((id, self.connections.get_mut(&id)?)))
@@ -313,7 +315,7 @@ impl<T> Processor<T> {
         self.ready.insert(id);
     }
 
-    fn respond(&mut self, id: u64, effect: &Effect) {
+    fn respond(&mut self, id: u64, effect: &Effect, access: &mut Access<'_>) {
         if matches!(effect, Effect::Changed(_) | Effect::Ended(_)) {
             return;
         }
@@ -338,7 +340,7 @@ impl<T> Processor<T> {
                 while connection.in_flight.is_some_and(|it| it.requests > 0)
                     && matches!(connection.queue[0].request, Request::Read(_))
                 {
-                    connection.serve_read(id, tree, &mut self.watches);
+                    connection.serve_read(id, tree, &mut self.watches, access);
                 }
             }
             Effect::Changed(_) | Effect::Ended(_) => {}
@@ -363,7 +365,8 @@ impl<T> Processor<T> {
             let path = path.get_or_insert_with(|| Bytes::copy_from_slice(node.path())).clone();
             let output = Output::Event { zxid: *zxid, event: *event, path };
             // Each watch takes time, and so does the ACL, also if it denies the event.
-            let bytes = output.cost_bytes() + (watches.len() - 1) * QUEUED_BYTES + node.acl_bytes();
+            let bytes =
+                output.cost_bytes() + (watches.len() - 1) * QUEUED_BYTES + node.acl_bytes() / ACL_DISCOUNT;
             // As in ZooKeeper, a one-shot watch is used up even so.
             if node.permits(&connection.identities, perms::READ) {
                 connection.send(output);
@@ -392,25 +395,17 @@ impl<T> Connection<T> {
     }
 
     /// Serves the oldest request.
-    fn serve_read(&mut self, id: u64, tree: &Arc<Tree>, watches: &mut Watches) {
-        let Pending { tag, request: Request::Read(read), identities, bytes } = self.pop() else {
+    fn serve_read(&mut self, id: u64, tree: &Arc<Tree>, watches: &mut Watches, access: &mut Access<'_>) {
+        let Pending { tag, request: Request::Read(read), bytes, .. } = self.pop() else {
             unreachable!("the oldest request is a read")
         };
         // The tag may hold the body of the response.
         self.output_bytes += bytes;
         let session = self.session.map_or(0, |session| session.id);
-        let mut reading = Reading {
-            tree,
-            watches,
-            connection: id,
-            session,
-            identities: &identities,
-            acl_bytes: 0,
-            is_readable: BTreeMap::new(),
-            missed: Vec::new(),
-        };
+        let checked_bytes = access.checked_bytes();
+        let mut reading = Reading { tree, watches, connection: id, session, access, missed: Vec::new() };
         let result = reading.serve(read);
-        self.output_bytes += reading.acl_bytes;
+        self.output_bytes += reading.access.checked_bytes() - checked_bytes;
         for (event, path) in reading.missed {
             self.send(Output::Event { zxid: -1, event, path });
         }

@@ -1,30 +1,25 @@
 //! Serves a read from one tree, and sets its watches.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tenure_store::znodes::{Code, EventType, Identity, MAX_CHECKED_ACL_BYTES, Node, Tree, perms};
+use tenure_store::znodes::{Access, Code, EventType, Node, Tree, perms};
 
 use super::request::{Read, Response, SetWatches};
 use super::watches::{WatchKinds, Watches};
 
 /// A read that is being served.
-pub(super) struct Reading<'a> {
+pub(super) struct Reading<'a, 'b> {
     pub(super) tree: &'a Arc<Tree>,
     pub(super) watches: &'a mut Watches,
     pub(super) connection: u64,
     pub(super) session: i64,
-    pub(super) identities: &'a [Identity],
-    /// The size of the ACLs that were checked.
-    pub(super) acl_bytes: usize,
-    /// The verdicts on the paths of missed events.
-    pub(super) is_readable: BTreeMap<Bytes, bool>,
+    pub(super) access: &'a mut Access<'b>,
     /// The events that the client has missed while it had no connection.
     pub(super) missed: Vec<(EventType, Bytes)>,
 }
 
-impl Reading<'_> {
+impl Reading<'_, '_> {
     pub(super) fn serve(&mut self, read: Read) -> Result<Response, Code> {
         Ok(match read {
             Read::Exists { path, watch } => {
@@ -43,7 +38,7 @@ impl Reading<'_> {
                 Response::Children(self.tree.clone(), node)
             }
             Read::GetAcl { path } => match self.readable(&path, perms::READ | perms::ADMIN)? {
-                node if node.permits(self.identities, perms::ADMIN) => Response::Node(node),
+                node if self.access.permits(&node, perms::ADMIN) => Response::Node(node),
                 node => Response::MaskedAcl(node),
             },
             Read::GetAllChildrenNumber { path } => {
@@ -75,11 +70,7 @@ impl Reading<'_> {
 
     fn readable(&mut self, path: &[u8], wanted: i32) -> Result<Node, Code> {
         let node = self.tree.get(path).ok_or(Code::NoNode)?;
-        self.acl_bytes += node.acl_bytes();
-        if self.acl_bytes > MAX_CHECKED_ACL_BYTES {
-            return Err(Code::MarshallingError);
-        }
-        if node.permits(self.identities, wanted) { Ok(node.clone()) } else { Err(Code::NoAuth) }
+        if self.access.permits(node, wanted) { Ok(node.clone()) } else { Err(Code::NoAuth) }
     }
 
     fn watch_if(&mut self, watch: bool, path: &[u8], kind: WatchKinds) {
@@ -120,10 +111,7 @@ impl Reading<'_> {
         match missed {
             None => self.watches.add(self.connection, &path, kind),
             Some(event) => {
-                // An event must not be lost to the limit on checked ACLs. Instead, none is checked twice.
-                let is_readable =
-                    || self.tree.get(&path).is_none_or(|node| node.permits(self.identities, perms::READ));
-                if *self.is_readable.entry(path.clone()).or_insert_with(is_readable) {
+                if self.tree.get(&path).is_none_or(|node| self.access.permits(node, perms::READ)) {
                     self.missed.push((event, path));
                 }
             }

@@ -176,7 +176,7 @@ impl ZooKeeperClient {
         let data = Some(Bytes::from(self.random.below(1000).to_string()));
         let entry =
             AclEntry { perms: if path == READ_ONLY { perms::READ } else { perms::ALL }, ..AclEntry::OPEN };
-        let acl = Acl::new([entry]).expect("it is short");
+        let acl = Acl::new([entry]);
         match self.random.below(12) {
             0..3 => Op::Create { path, data, acl, kind: Kind::Persistent, is_sequential: false },
             3 => Op::Create { path, data, acl, kind: Kind::Ephemeral(0), is_sequential: false },

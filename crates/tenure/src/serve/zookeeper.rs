@@ -23,7 +23,7 @@ pub(super) struct ZooKeeperArguments {
     /// The longest session timeout, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 40_000, value_parser = clap::value_parser!(i32).range(100..))]
     zookeeper_max_session_timeout: i32,
-    /// Largest request to accept, in bytes, as jute.maxbuffer; from 128 KiB to 6 MiB
+    /// Largest request to accept, in bytes, as jute.maxbuffer; from 128 KiB to 16 MiB
     #[arg(long, value_name = "BYTES", default_value_t = 0xf_ffff, value_parser = request_bytes)]
     zookeeper_max_request_bytes: u32,
     /// Serve every read as if it followed a sync
@@ -68,8 +68,8 @@ fn request_bytes(text: &str) -> Result<u32, &'static str> {
         text.strip_prefix("0x").map_or_else(|| text.parse(), |digits| u32::from_str_radix(digits, 16));
     bytes
         .ok()
-        .filter(|bytes| (128 << 10..=6 << 20).contains(bytes))
-        .ok_or("expected a number from 131072 to 6291456")
+        .filter(|bytes| (128 << 10..=16 << 20).contains(bytes))
+        .ok_or("expected a number from 131072 to 16777216")
 }
 
 fn scheme(name: &str) -> Result<Scheme, &'static str> {

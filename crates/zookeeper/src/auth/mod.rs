@@ -14,9 +14,10 @@ use tenure_store::znodes::{Acl, AclEntry, Code, Identity, Scheme, parse_network}
 use crate::options::Options;
 use crate::wire::jute::RawAclEntry;
 
-/// Identities are part of every entry of a connection, and of every ACL check.
-const MAX_IDENTITIES: usize = 32;
-const MAX_ID_BYTES: usize = 1 << 10;
+/// The memory for the identities of a connection: enough for 3,000 digests. They are part of each of its entries.
+const MAX_IDENTITIES_BYTES: usize = 256 << 10;
+/// The most that an encoded ACL entry takes besides its id.
+const ENTRY_BYTES: usize = 10;
 
 /// The SASL user that passes every check, as in ZooKeeper.
 const SASL_SUPERUSER: &str = "super";
@@ -24,6 +25,7 @@ const SASL_SUPERUSER: &str = "super";
 /// The state of authentication. It belongs to the connection: after a reconnect the client authenticates again.
 pub(crate) struct Auth {
     options: Arc<Options>,
+    /// Sorted.
     identities: Arc<[Identity]>,
     /// Of the SASL challenge that was sent.
     nonce: Option<String>,
@@ -43,6 +45,16 @@ impl Auth {
     /// The same allocation, until there is a new one.
     pub(crate) fn identities(&self) -> &Arc<[Identity]> {
         &self.identities
+    }
+
+    /// The memory of the identities.
+    pub(crate) fn size_bytes(&self) -> usize {
+        self.identities.iter().map(|identity| size_of::<Identity>() + identity.id.len()).sum()
+    }
+
+    /// By how much the scheme `auth` may enlarge the ACLs of one request. ZooKeeper's servers exchange at most twice `jute.maxbuffer`.
+    pub(crate) fn max_expansion_bytes(&self) -> usize {
+        self.options.max_request_bytes + (4 << 20)
     }
 
     fn proved(&self) -> impl Iterator<Item = &Identity> + Clone {
@@ -114,19 +126,17 @@ impl Auth {
 
     fn insert(&mut self, scheme: Scheme, id: Vec<u8>) -> Result<(), Code> {
         let identity = Identity { scheme, id: id.into() };
-        if self.identities.contains(&identity) {
-            return Ok(());
-        }
-        if self.identities.len() >= MAX_IDENTITIES || identity.id.len() > MAX_ID_BYTES {
+        let Err(at) = self.identities.binary_search(&identity) else { return Ok(()) };
+        if self.size_bytes() + identity.id.len() > MAX_IDENTITIES_BYTES {
             return Err(Code::AuthFailed);
         }
-        self.identities = self.identities.iter().cloned().chain([identity]).collect();
+        self.identities = [&self.identities[..at], &[identity], &self.identities[at..]].concat().into();
         Ok(())
     }
 
     /// The ACL to store for one in a request; none if that is invalid. Duplicates are dropped, and then each entry of the scheme
-    /// `auth` is replaced by one for each identity that the client has authenticated.
-    pub(crate) fn resolve(&self, entries: &[RawAclEntry]) -> Option<Acl> {
+    /// `auth` is replaced by one for each identity that the client has authenticated. That uses up `room_bytes`.
+    pub(crate) fn resolve(&self, entries: &[RawAclEntry], room_bytes: &mut usize) -> Option<Acl> {
         let (mut resolved, mut seen) = (Vec::new(), BTreeSet::new());
         for (perms, scheme, id) in entries.iter().filter(|entry| entries.len() == 1 || seen.insert(*entry)) {
             if scheme != "auth" {
@@ -136,9 +146,12 @@ impl Auth {
             }
             let own = self.proved().filter(|it| ![Scheme::Ip, Scheme::Super].contains(&it.scheme));
             own.clone().next()?;
-            resolved.extend(own.map(|it| AclEntry { perms: *perms, scheme: it.scheme, id: &it.id }));
+            for identity in own {
+                *room_bytes = room_bytes.checked_sub(ENTRY_BYTES + identity.id.len())?;
+                resolved.push(AclEntry { perms: *perms, scheme: identity.scheme, id: &identity.id });
+            }
         }
-        Acl::new(resolved).filter(|_| !entries.is_empty())
+        (!entries.is_empty()).then(|| Acl::new(resolved))
     }
 
     fn is_valid(&self, scheme: Scheme, id: &[u8]) -> bool {

@@ -60,7 +60,7 @@ pub(super) fn acl_of(entries: &[RawAclEntry]) -> Result<Acl, String> {
             || format!("an ACL has the scheme \"{}\", which Tenure does not have", scheme.escape_ascii());
         known.push(AclEntry { perms: *perms, scheme: Scheme::named(scheme).ok_or_else(unknown)?, id });
     }
-    Acl::new(known).ok_or_else(|| "an ACL is larger than 16 KiB or 128 entries".to_owned())
+    Ok(Acl::new(known))
 }
 
 impl Database {

@@ -24,7 +24,7 @@ use super::admin;
 use super::shared::{Peer, Server, time_ms};
 use crate::auth::Auth;
 use crate::wire::request::{self, Handshake, Tag};
-use crate::wire::response::{put_event, put_handshake, put_response};
+use crate::wire::response::{Encoder, put_event, put_handshake};
 
 /// The longest handshake.
 const MAX_HANDSHAKE_BYTES: usize = 1 << 10;
@@ -112,7 +112,12 @@ fn next_frame(input: &mut BytesMut, max_bytes: usize) -> io::Result<Option<Bytes
     }
     Ok((input.len() >= 4 + length).then(|| {
         input.advance(4);
-        input.split_to(length).freeze()
+        let frame = input.split_to(length).freeze();
+        // Otherwise the connection would keep the buffer of its largest request.
+        if length > MAX_QUEUED_BYTES {
+            *input = BytesMut::from(&input[..]);
+        }
+        frame
     }))
 }
 
@@ -137,6 +142,8 @@ struct Connection {
     /// Decoding has paused at [`MAX_QUEUED_BYTES`]: a request may take far more memory than its frame.
     is_paused: bool,
     outputs: VecDeque<Output<(Tag, Time)>>,
+    /// The response that precedes them, if its first parts are encoded.
+    unfinished: Option<Encoder>,
     /// When those were taken from the processor.
     taken_at: Instant,
     /// Encoded frames, and how much of them is sent.
@@ -173,6 +180,7 @@ impl Connection {
             max_request_bytes,
             input,
             outputs,
+            unfinished: None,
             taken_at: Instant::now(),
             out,
             sent_bytes: 0,
@@ -330,7 +338,7 @@ impl Connection {
             state.processor.push(id, (decoded.tag, now), decoded.request, decoded.bytes);
         }
         let command = state.processor.poll(id, now, time_ms());
-        if self.outputs.is_empty() && self.out.is_empty() {
+        if self.outputs.is_empty() && self.unfinished.is_none() && self.out.is_empty() {
             (self.outputs, self.taken_at) = (state.processor.take_output(id).into(), Instant::now());
             for output in &self.outputs {
                 if let Output::Response { tag: (_, arrived), .. } = output {
@@ -356,7 +364,11 @@ impl Connection {
     /// Encodes the next chunk of output, if the last one is sent.
     async fn encode(&mut self, has_flag: bool) -> io::Result<()> {
         let is_sent = self.out.is_empty();
+        if is_sent {
+            self.unfinished.take_if(|encoder| encoder.put_next(&mut self.out));
+        }
         while is_sent
+            && self.unfinished.is_none()
             && self.out.len() < CHUNK_BYTES
             && let Some(output) = self.outputs.pop_front()
         {
@@ -376,23 +388,31 @@ impl Connection {
                     }
                 }
                 Output::Event { zxid, event, path } => put_event(zxid, event, &path, &mut self.out),
-                Output::Response { tag: (tag, _), zxid, result }
-                    if is_large && !matches!(result, Ok(Response::Node(_))) =>
-                {
-                    let (pool, mut out) = (self.server.service.pool(), std::mem::take(&mut self.out));
-                    let permit = pool.read_permit().await.map_err(io::Error::other)?;
-                    let encoded = pool.run(move || {
-                        put_response(&tag, zxid, &result, &mut out);
-                        drop(permit);
-                        out
-                    });
-                    self.out = encoded.await.map_err(io::Error::other)?;
-                }
                 Output::Response { tag: (tag, _), zxid, result } => {
-                    put_response(&tag, zxid, &result, &mut self.out);
+                    let is_slow = is_large && !matches!(result, Ok(Response::Node(_)));
+                    let encoder = Encoder::new(tag, zxid, result);
+                    if is_slow || !encoder.put_short(&mut self.out) {
+                        self.encode_large(encoder).await.map_err(io::Error::other)?;
+                    }
                 }
             }
         }
+        Ok(())
+    }
+
+    /// Encodes a response on the blocking pool, or its start if it has several parts.
+    async fn encode_large(&mut self, mut encoder: Encoder) -> Result<(), Error> {
+        let (pool, mut out) = (self.server.service.pool(), std::mem::take(&mut self.out));
+        let permit = pool.read_permit().await?;
+        let encoded = pool.run(move || {
+            let unfinished = (!encoder.put_short(&mut out)).then(|| {
+                encoder.put_start(&mut out);
+                encoder
+            });
+            drop(permit);
+            (out, unfinished)
+        });
+        (self.out, self.unfinished) = encoded.await?;
         Ok(())
     }
 }

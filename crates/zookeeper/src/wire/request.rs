@@ -10,10 +10,6 @@ use crate::auth::Auth;
 
 /// The memory of an element of a list in a request.
 const ELEMENT_BYTES: usize = 128;
-/// A multi is executed without a pause, and each operation may check an ACL and trigger watches.
-const MAX_MULTI_OPS: usize = 10_000;
-/// By how much the scheme `auth` may enlarge the ACLs of one request.
-const MAX_EXPANSION_BYTES: usize = 1 << 20;
 
 /// The first frame of a connection.
 pub(crate) struct Handshake {
@@ -61,16 +57,18 @@ pub(crate) struct Decoded {
 pub(crate) fn decode(frame: &Bytes, auth: &mut Auth) -> Option<Decoded> {
     let mut reader = Reader(frame.clone());
     let tag = Tag { xid: reader.int()?, opcode: reader.int()?, ..Tag::default() };
-    let mut decoder = Decoder {
-        reader,
-        auth,
-        tag,
-        elements: 0,
-        acl_bytes: 0,
-        max_acl_bytes: frame.len() + MAX_EXPANSION_BYTES,
-    };
+    let (max_expansion_bytes, identities) = (auth.max_expansion_bytes(), auth.identities().len());
+    let mut decoder = Decoder { reader, auth, tag, elements: 0, room_bytes: max_expansion_bytes };
     let request = decoder.request().unwrap_or(Request::Read(Read::Reply(Err(Code::MarshallingError))));
-    let bytes = frame.len() + decoder.tag.body.len() + decoder.acl_bytes + decoder.elements * ELEMENT_BYTES;
+    let expansion_bytes = max_expansion_bytes - decoder.room_bytes;
+    // Each queued request keeps the identities that there were when it arrived.
+    let identities_bytes =
+        if decoder.auth.identities().len() == identities { 0 } else { decoder.auth.size_bytes() };
+    let bytes = frame.len()
+        + decoder.tag.body.len()
+        + expansion_bytes
+        + identities_bytes
+        + decoder.elements * ELEMENT_BYTES;
     Some(Decoded { tag: decoder.tag, request, bytes })
 }
 
@@ -79,8 +77,8 @@ struct Decoder<'a> {
     auth: &'a mut Auth,
     tag: Tag,
     elements: usize,
-    acl_bytes: usize,
-    max_acl_bytes: usize,
+    /// By how much the scheme `auth` may still enlarge ACLs.
+    room_bytes: usize,
 }
 
 impl Decoder<'_> {
@@ -119,9 +117,6 @@ impl Decoder<'_> {
             self.tag.opcodes.push(result_opcode);
             self.elements += 1;
             ops.push(op);
-            if ops.len() > MAX_MULTI_OPS {
-                return None;
-            }
         }
         Some(ops)
     }
@@ -171,9 +166,7 @@ impl Decoder<'_> {
 
     fn acl(&mut self) -> Option<Result<Acl, Code>> {
         let entries = self.reader.acl()?;
-        let acl = (self.acl_bytes <= self.max_acl_bytes).then(|| self.auth.resolve(&entries)).flatten();
-        self.acl_bytes += acl.iter().flat_map(Acl::entries).map(|entry| entry.id.len()).sum::<usize>();
-        Some(acl.ok_or(Code::InvalidAcl))
+        Some(self.auth.resolve(&entries, &mut self.room_bytes).ok_or(Code::InvalidAcl))
     }
 
     fn read(&mut self) -> Option<Read> {

@@ -1,6 +1,6 @@
 //! From results and events to frames.
 
-use bytes::BufMut;
+use bytes::{BufMut, Bytes};
 use tenure_kv::zookeeper::Response;
 use tenure_store::znodes::{AclEntry, Code, EventType, Node, Scheme, Session};
 
@@ -8,8 +8,8 @@ use super::jute::{put_acl_entry, put_bytes, put_frame, put_list, put_nullable, p
 use super::opcode;
 use super::request::Tag;
 
-/// A list, or a multi-read, may be larger than the memory for clients. No client accepts a response of this size by default.
-const MAX_RESPONSE_BYTES: usize = 64 << 20;
+/// A list, or a multi-read, may be larger than the memory for clients. So it is encoded in parts of about this size, as the client reads.
+const PART_BYTES: usize = 256 << 10;
 
 /// The response to a handshake. Without a session it says that the client's has expired.
 pub(crate) fn put_handshake(session: Option<Session>, has_flag: bool, out: &mut Vec<u8>) {
@@ -32,33 +32,91 @@ pub(crate) fn put_event(zxid: i64, event: EventType, path: &[u8], out: &mut Vec<
     });
 }
 
-pub(crate) fn put_response(tag: &Tag, zxid: i64, result: &Result<Response, Code>, out: &mut Vec<u8>) {
-    let (start, zxid) = (out.len(), tag.zxid.unwrap_or(zxid));
-    put_frame(out, |out| {
-        put_header(tag.xid, zxid, result.as_ref().err().copied(), out);
-        match result {
-            Ok(Response::Results(results)) => {
-                put_results(&tag.opcodes, results, start + MAX_RESPONSE_BYTES, out);
-            }
+/// Encodes a response, in parts if it is long.
+pub(crate) struct Encoder {
+    tag: Tag,
+    zxid: i64,
+    result: Result<Response, Code>,
+    position: Position,
+}
+
+/// Where the next part begins.
+#[derive(Clone, Default)]
+struct Position {
+    /// The index of a result of a multi.
+    result: usize,
+    /// The next name of a list that has begun.
+    name: Option<Bytes>,
+}
+
+impl Encoder {
+    pub(crate) fn new(tag: Tag, zxid: i64, result: Result<Response, Code>) -> Encoder {
+        Encoder { zxid: tag.zxid.unwrap_or(zxid), tag, result, position: Position::default() }
+    }
+
+    /// Appends the whole frame, and returns true; or nothing, if it has several parts.
+    pub(crate) fn put_short(&self, out: &mut Vec<u8>) -> bool {
+        let (start, mut is_complete) = (out.len(), false);
+        put_frame(out, |out| {
+            put_header(self.tag.xid, self.zxid, self.result.as_ref().err().copied(), out);
+            is_complete = self.put_part(&mut Position::default(), out);
+        });
+        if !is_complete {
+            out.truncate(start);
+        }
+        is_complete
+    }
+
+    /// Appends the length and the header of the frame. To learn the length it encodes all parts, which takes long.
+    pub(crate) fn put_start(&mut self, out: &mut Vec<u8>) {
+        let (mut position, mut part, mut length, mut is_complete) =
+            (Position::default(), Vec::new(), 0_i32, false);
+        let error = self.result.as_ref().err().copied();
+        put_header(self.tag.xid, self.zxid, error, &mut part);
+        while !is_complete {
+            is_complete = self.put_part(&mut position, &mut part);
+            let Some(sum) = length.checked_add_unsigned(part.len() as u32) else {
+                self.result = Err(Code::MarshallingError);
+                return self.put_start(out);
+            };
+            length = sum;
+            part.clear();
+        }
+        out.put_i32(length);
+        put_header(self.tag.xid, self.zxid, error, out);
+    }
+
+    /// Appends the next part after the [start](Encoder::put_start), and returns whether it was the last.
+    pub(crate) fn put_next(&mut self, out: &mut Vec<u8>) -> bool {
+        let mut position = std::mem::take(&mut self.position);
+        let is_complete = self.put_part(&mut position, out);
+        self.position = position;
+        is_complete
+    }
+
+    fn put_part(&self, position: &mut Position, out: &mut Vec<u8>) -> bool {
+        let (Tag { opcode, opcodes, body, .. }, end) = (&self.tag, out.len() + PART_BYTES);
+        let is_complete = match &self.result {
+            Ok(Response::Results(results)) => put_results(opcodes, results, position, end, out),
             Ok(Response::Aborted(failed, code)) => {
                 let later = std::iter::repeat(Code::RuntimeInconsistency as i32);
                 for error in
-                    std::iter::repeat_n(0, *failed).chain([*code as i32]).chain(later).take(tag.opcodes.len())
+                    std::iter::repeat_n(0, *failed).chain([*code as i32]).chain(later).take(opcodes.len())
                 {
                     put_error(error, out);
                 }
                 put_multi_header(-1, true, -1, out);
+                true
             }
-            Ok(response) => put_body(tag.opcode, response, out),
+            Ok(response) => put_body(*opcode, response, &mut position.name, end, out),
             // Java's client ignores this error code, and learns of the failure from a null token.
-            Err(_) if tag.opcode == opcode::SASL => {}
-            Err(_) => return,
+            Err(_) if *opcode == opcode::SASL => true,
+            Err(_) => return true,
+        };
+        if is_complete {
+            out.extend_from_slice(body);
         }
-        out.extend_from_slice(&tag.body);
-    });
-    if out.len() > start + MAX_RESPONSE_BYTES {
-        out.truncate(start);
-        put_response(tag, zxid, &Err(Code::MarshallingError), out);
+        is_complete
     }
 }
 
@@ -79,21 +137,40 @@ fn put_error(error: i32, out: &mut Vec<u8>) {
     out.put_i32(error);
 }
 
-fn put_results(opcodes: &[i32], results: &[Result<Response, Code>], max_len: usize, out: &mut Vec<u8>) {
-    for (&opcode, result) in opcodes.iter().zip(results) {
+/// This and the next two stop soon after `out` has the length `end`, and return whether they are done.
+fn put_results(
+    opcodes: &[i32],
+    results: &[Result<Response, Code>],
+    position: &mut Position,
+    end: usize,
+    out: &mut Vec<u8>,
+) -> bool {
+    for (&opcode, result) in opcodes.iter().zip(results).skip(position.result) {
         match result {
-            _ if out.len() > max_len => return,
+            _ if out.len() > end => return false,
             Ok(response) => {
-                put_multi_header(opcode, false, 0, out);
-                put_body(opcode, response, out);
+                if position.name.is_none() {
+                    put_multi_header(opcode, false, 0, out);
+                }
+                if !put_body(opcode, response, &mut position.name, end, out) {
+                    return false;
+                }
             }
             Err(code) => put_error(*code as i32, out),
         }
+        position.result += 1;
     }
     put_multi_header(-1, true, -1, out);
+    true
 }
 
-fn put_body(opcode: i32, response: &Response, out: &mut Vec<u8>) {
+fn put_body(
+    opcode: i32,
+    response: &Response,
+    next: &mut Option<Bytes>,
+    end: usize,
+    out: &mut Vec<u8>,
+) -> bool {
     match response {
         Response::Node(node) => put_node(opcode, node, out),
         Response::MaskedAcl(node) => {
@@ -108,31 +185,45 @@ fn put_body(opcode: i32, response: &Response, out: &mut Vec<u8>) {
             put_stat(&node.stat(), out);
         }
         Response::Children(tree, node) => {
-            put_names(tree.children(node), out);
+            if next.is_none() {
+                out.put_i32(node.stat().num_children);
+            }
+            if !put_names(tree.children_from(node, &next.take().unwrap_or_default()), next, end, out) {
+                return false;
+            }
             if opcode == opcode::GET_CHILDREN2 {
                 put_stat(&node.stat(), out);
             }
         }
         Response::Descendants(tree, node) => out.put_i32(tree.descendant_count(node) as i32),
         Response::Ephemerals(tree, session, prefix) => {
-            put_names(
-                tree.ephemerals(*session).filter(|path| path.starts_with(prefix)).map(|path| &path[..]),
-                out,
-            );
+            let paths =
+                |first| tree.ephemerals_from(*session, first).take_while(|path| path.starts_with(prefix));
+            if next.is_none() {
+                out.put_i32(paths(prefix.clone()).count() as i32);
+            }
+            let first = next.take().unwrap_or_else(|| prefix.clone());
+            return put_names(paths(first).map(|path| &path[..]), next, end, out);
         }
         Response::Empty | Response::Results(_) | Response::Aborted(..) => {}
     }
+    true
 }
 
-/// Stops soon after the limit, which the caller notices.
-fn put_names<'a>(names: impl Iterator<Item = &'a [u8]>, out: &mut Vec<u8>) {
-    let mut bytes = 0;
-    let fits = |name: &&[u8]| {
-        let fits = bytes <= MAX_RESPONSE_BYTES;
-        bytes += 4 + name.len();
-        fits
-    };
-    put_list(names.take_while(fits), out, put_bytes);
+fn put_names<'a>(
+    names: impl Iterator<Item = &'a [u8]>,
+    next: &mut Option<Bytes>,
+    end: usize,
+    out: &mut Vec<u8>,
+) -> bool {
+    for name in names {
+        if out.len() > end {
+            *next = Some(Bytes::copy_from_slice(name));
+            return false;
+        }
+        put_bytes(name, out);
+    }
+    true
 }
 
 fn put_node(opcode: i32, node: &Node, out: &mut Vec<u8>) {

@@ -7,10 +7,6 @@ use bytes::Bytes;
 
 use crate::wire::{DecodeError, Reader, put_bytes, put_signed};
 
-/// The largest encoded list. Every request on a znode may look at all of it.
-pub const MAX_ACL_BYTES: usize = 16 << 10;
-const MAX_ACL_ENTRIES: usize = 128;
-
 /// The bits of [`AclEntry::perms`].
 pub mod perms {
     /// Read the data and list the children.
@@ -65,7 +61,7 @@ impl Scheme {
 }
 
 /// Something that a connection has proved about its client.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Identity {
     /// How.
     pub scheme: Scheme,
@@ -89,38 +85,27 @@ impl AclEntry<'_> {
     pub const OPEN: AclEntry<'static> = AclEntry { perms: perms::ALL, scheme: Scheme::World, id: b"anyone" };
 }
 
-/// How many bytes of ACLs the operations of one multi may check: some tens of milliseconds of work.
-pub const MAX_CHECKED_ACL_BYTES: usize = 2 << 20;
-
 /// An encoded list of entries. The default is [`AclEntry::OPEN`] alone, which most znodes have, and takes no memory.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Acl(pub(super) Bytes);
 
 impl Acl {
-    /// A list of these entries; none if it exceeds [`MAX_ACL_BYTES`] or 128 entries. An empty list is the open one.
-    pub fn new<'a>(entries: impl IntoIterator<Item = AclEntry<'a>>) -> Option<Acl> {
+    /// A list of these entries. An empty list is the open one.
+    pub fn new<'a>(entries: impl IntoIterator<Item = AclEntry<'a>>) -> Acl {
         let (mut out, mut is_open) = (Vec::new(), true);
-        for (at, entry) in entries.into_iter().enumerate() {
+        for entry in entries {
             is_open = out.is_empty() && entry == AclEntry::OPEN;
             put_signed(entry.perms.into(), &mut out);
             out.push(entry.scheme as u8);
             put_bytes(entry.id, &mut out);
-            if out.len() > MAX_ACL_BYTES || at >= MAX_ACL_ENTRIES {
-                return None;
-            }
         }
-        Some(if is_open { Acl::default() } else { Acl(out.into()) })
+        if is_open { Acl::default() } else { Acl(out.into()) }
     }
 
     /// The entries, in their order.
     pub fn entries(&self) -> impl Iterator<Item = AclEntry<'_>> {
         entries(&self.0)
     }
-}
-
-/// Whether decoded bytes are within the limits of [`Acl::new`].
-pub(super) fn is_bounded(encoded: &[u8]) -> bool {
-    encoded.len() <= MAX_ACL_BYTES && entries(encoded).nth(MAX_ACL_ENTRIES).is_none()
 }
 
 pub(super) fn entries(encoded: &[u8]) -> impl Iterator<Item = AclEntry<'_>> {
@@ -132,19 +117,30 @@ pub(super) fn entries(encoded: &[u8]) -> impl Iterator<Item = AclEntry<'_>> {
     encoded.is_empty().then_some(AclEntry::OPEN).into_iter().chain(std::iter::from_fn(next))
 }
 
-/// Whether the list grants any of the `wanted` permissions to any of the identities.
-pub(super) fn permits(encoded: &[u8], identities: &[Identity], wanted: i32) -> bool {
-    let address =
-        LazyCell::new(|| Some(parse_network(&identities.iter().find(|it| it.scheme == Scheme::Ip)?.id)?.0));
-    let grants = |entry: AclEntry<'_>| {
-        entry.perms & wanted != 0
-            && match entry.scheme {
-                Scheme::World => true,
-                Scheme::Ip => address.is_some_and(|address| is_in_network(address, entry.id)),
-                scheme => identities.iter().any(|it| it.scheme == scheme && it.id == entry.id),
-            }
+/// Those of the `wanted` permissions that the list grants to any of the identities, which are sorted.
+pub(super) fn granted(encoded: &[u8], identities: &[Identity], wanted: i32) -> i32 {
+    if identities.last().is_some_and(|identity| identity.scheme == Scheme::Super) {
+        return wanted;
+    }
+    let address = LazyCell::new(|| {
+        let first = identities.get(identities.partition_point(|it| it.scheme < Scheme::Ip));
+        Some(parse_network(&first.filter(|it| it.scheme == Scheme::Ip)?.id)?.0)
+    });
+    let matches = |entry: AclEntry<'_>| match entry.scheme {
+        Scheme::World => true,
+        Scheme::Ip => address.is_some_and(|address| is_in_network(address, entry.id)),
+        scheme => identities.binary_search_by_key(&(scheme, entry.id), |it| (it.scheme, &it.id)).is_ok(),
     };
-    entries(encoded).any(grants) || identities.iter().any(|identity| identity.scheme == Scheme::Super)
+    let mut missing = wanted;
+    for entry in entries(encoded) {
+        if entry.perms & missing != 0 && matches(entry) {
+            missing &= !entry.perms;
+        }
+        if missing == 0 {
+            break;
+        }
+    }
+    wanted & !missing
 }
 
 /// The address and the prefix length of `address` or `address/bits`.

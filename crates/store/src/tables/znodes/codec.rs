@@ -15,7 +15,7 @@
 
 use bytes::Bytes;
 
-use super::acl::{Acl, Identity, Scheme, is_bounded};
+use super::acl::{Acl, Identity, Scheme};
 use super::command::{Batch, Connect, ImportStep, Op, TreeCommand, Write};
 use super::node::{Kind, Meta, Record};
 use super::outcome::Code;
@@ -246,8 +246,7 @@ fn take_data(reader: &mut Reader<'_>) -> Result<Option<Bytes>, DecodeError> {
 }
 
 fn take_acl(reader: &mut Reader<'_>) -> Result<Acl, DecodeError> {
-    let acl = reader.bytes()?;
-    if is_bounded(&acl) { Ok(Acl(acl)) } else { Err(DecodeError::TrailingBytes(acl.len())) }
+    reader.bytes().map(Acl)
 }
 
 fn put_kind(kind: Kind, out: &mut Vec<u8>) {

@@ -64,10 +64,16 @@ impl Index {
         self.collided.remove(&key[..]).or_else(|| self.by_hash.remove(&hash(path)).map(|(_, node)| node))
     }
 
-    /// The paths at `depth` below `ancestor`, ascending.
-    pub(super) fn paths_below(&self, ancestor: &[u8], depth: u32) -> impl Iterator<Item = &[u8]> + use<'_> {
+    /// The paths at `depth` below `ancestor`, ascending, from the one that is `first` relative to it.
+    pub(super) fn paths_below(
+        &self,
+        ancestor: &[u8],
+        depth: u32,
+        first: &[u8],
+    ) -> impl Iterator<Item = &[u8]> + use<'_> {
         let prefix = path::prefix_below(ancestor, depth);
-        let rest = self.keys.range::<_, [u8]>((Bound::Included(&prefix[..]), Bound::Unbounded));
+        let start = [&prefix, first].concat();
+        let rest = self.keys.range::<_, [u8]>((Bound::Included(&start[..]), Bound::Unbounded));
         rest.take_while(move |key| key.bytes().starts_with(&prefix)).map(Key::path)
     }
 

@@ -4,9 +4,10 @@
 //! a failed one, and one entry of the log may have many. Applying a [`TreeCommand`] yields an [`Outcome`], from which a member makes
 //! responses and watch events (ADR 42).
 //!
-//! Reading order: `node` and `acl` (the data), `command` and `outcome` (the interface), `tree` and `index` (the table), `writes` and `sessions`
+//! Reading order: `node`, `acl` and `access` (the data), `command` and `outcome` (the interface), `tree` and `index` (the table), `writes` and `sessions`
 //! (how commands are applied), `import` (migration and backups), `items` (checkpoints).
 
+mod access;
 mod acl;
 mod codec;
 mod command;
@@ -20,7 +21,8 @@ mod sessions;
 mod tree;
 mod writes;
 
-pub use acl::{Acl, AclEntry, Identity, MAX_ACL_BYTES, MAX_CHECKED_ACL_BYTES, Scheme, parse_network, perms};
+pub use access::Access;
+pub use acl::{Acl, AclEntry, Identity, Scheme, parse_network, perms};
 pub use command::{Batch, Connect, ImportStep, Op, TreeCommand, Write};
 pub use node::{Kind, MAX_TTL_MS, Meta, Node, Record, Stat};
 pub use outcome::{Change, Code, Effect, EventType, Outcome, Refusal, WriteResult};

@@ -199,9 +199,9 @@ impl Node {
         self.encoded_acl().len()
     }
 
-    /// Whether a client with these identities has any of the `wanted` [permissions](super::perms).
+    /// Whether a client with these identities, which must be sorted, has any of the `wanted` [permissions](super::perms).
     pub fn permits(&self, identities: &[Identity], wanted: i32) -> bool {
-        self.encoded_acl().is_empty() || acl::permits(self.encoded_acl(), identities, wanted)
+        self.encoded_acl().is_empty() || acl::granted(self.encoded_acl(), identities, wanted) != 0
     }
 
     /// What ends its life.

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use super::access::Access;
 use super::command::{Batch, Connect, ImportStep, TreeCommand, Write};
 use super::outcome::{Effect, Outcome, Refusal, WriteResult};
 use super::path::CONFIG_PATH;
@@ -20,6 +21,8 @@ const MAX_EXPIRED: usize = 1024;
 const SESSION_ID_PREFIX: i64 = 0x7e << 56;
 /// How many operations take as long as one on a key.
 const OPS_PER_KEY: usize = 4;
+/// How many bytes of an ACL are checked in the time of an operation.
+const ACL_BYTES_PER_OP: usize = 2 << 10;
 
 impl Tree {
     /// Applies a command. It cannot fail as a whole: errors are among its effects.
@@ -29,17 +32,16 @@ impl Tree {
             now_us: applying.time_us,
             time_ms: 0,
             session: 0,
-            identities: &[],
+            access: Access::default(),
             max_bytes: applying.space_bytes.map(|bytes| bytes.saturating_add(self.size_bytes())),
             is_corrupt,
-            acl_bytes: 0,
             effects: Vec::new(),
             tree: self,
         };
         let (connection, result) = match command {
             TreeCommand::Connect(connect) => (Some(connect.connection), execution.connect(connect)),
             TreeCommand::Batch(batch) => {
-                (execution.session, execution.identities) = (batch.session, &batch.identities);
+                (execution.session, execution.access) = (batch.session, Access::new(&batch.identities));
                 execution.time_ms = batch.time_ms;
                 (Some(batch.connection), execution.batch(batch, is_awaited))
             }
@@ -90,7 +92,7 @@ impl Tree {
         let work = |write: &Write| match write {
             Write::Close if self.importer == 0 => self.ephemerals(batch.session).take(most).count() + 1,
             Write::Close | Write::Import(ImportStep::Nodes(_) | ImportStep::End { .. }) => usize::MAX,
-            write => write.ops().len(),
+            write => write.ops().len().saturating_mul(1 + self.max_acl_bytes / ACL_BYTES_PER_OP),
         };
         batch.writes.iter().map(work).fold(0, usize::saturating_add) > most
     }
@@ -131,7 +133,6 @@ impl Execution<'_> {
         self.tree.put_session(session.renewed(self.now_us));
         for write in &batch.writes {
             self.tree.zxid += i64::from(!matches!(write, Write::Barrier));
-            self.acl_bytes = 0;
             let result = match write {
                 Write::Barrier => {
                     self.effects.extend(is_awaited.then(|| Effect::Barrier(Arc::new(self.tree.clone()))));

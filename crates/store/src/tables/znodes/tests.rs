@@ -178,7 +178,7 @@ fn a_part_has_only_the_changed_znodes_unless_the_deletions_are_forgotten() {
 #[test]
 fn an_import_neither_opens_the_root_nor_uses_up_the_zxids() {
     let mut client = Client::new();
-    let acl = Acl::new([AclEntry { perms: perms::ADMIN, ..AclEntry::OPEN }]).expect("it is short");
+    let acl = Acl::new([AclEntry { perms: perms::ADMIN, ..AclEntry::OPEN }]);
     assert_eq!(client.write(Write::One(Op::SetAcl { path: "/".into(), acl, version: -1 })), Ok(()));
     assert_eq!(
         client.write(Write::Import(ImportStep::Begin { last_zxid: (1 << 62) - 1 })),
@@ -226,13 +226,21 @@ fn no_index_keeps_a_deleted_znode_alive() {
 }
 
 #[test]
-fn a_multi_checks_a_limited_amount_of_acls() {
+fn a_long_acl_is_read_once_and_a_new_one_at_the_same_path_again() {
     let mut client = Client::new();
-    let acl = Acl::new([AclEntry::OPEN; 128]).expect("it is within the limit");
-    assert_eq!(client.write(Write::One(Op::SetAcl { path: "/".into(), acl, version: -1 })), Ok(()));
-    let checks = |count| Write::Multi(vec![Op::Check { path: "/".into(), version: -1 }; count]);
-    assert_eq!(
-        [1_000, 1_000, 10_000].map(|count| client.write(checks(count))),
-        [Ok(()), Ok(()), Err(Code::MarshallingError)]
-    );
+    let create = |perms| {
+        let acl = Acl::new([AclEntry { perms, ..AclEntry::OPEN }; 1_000]);
+        Op::Create { path: "/a".into(), data: None, acl, kind: Kind::Persistent, is_sequential: false }
+    };
+    let check = Op::Check { path: "/a".into(), version: -1 };
+    let checks = [vec![create(perms::READ)], vec![check.clone(); 20_000]].concat();
+    assert_eq!(client.write(Write::Multi(checks)), Ok(()));
+
+    let (mut access, node) = (Access::default(), client.store.tree().get(b"/a").expect("it exists").clone());
+    assert!(access.permits(&node, perms::READ) && !access.permits(&node, perms::WRITE));
+    assert_eq!(access.checked_bytes(), node.acl_bytes());
+
+    let replace =
+        vec![check.clone(), Op::Delete { path: "/a".into(), version: -1 }, create(perms::WRITE), check];
+    assert_eq!(client.write(Write::Multi(replace)), Err(Code::NoAuth));
 }

@@ -99,12 +99,14 @@ pub struct Tree {
     pub(super) deletions: Deletions,
     /// The size of all versions of znodes that this member has replaced or removed.
     replaced_bytes: u64,
+    /// The size of the largest ACL that this member has seen since its start.
+    pub(super) max_acl_bytes: usize,
 }
 
 impl Default for Tree {
     fn default() -> Tree {
         let mut tree = Tree::without_root(FIRST_ZXID);
-        let read_only = Acl::new([AclEntry { perms: perms::READ, ..AclEntry::OPEN }]).expect("it is short");
+        let read_only = Acl::new([AclEntry { perms: perms::READ, ..AclEntry::OPEN }]);
         for (path, num_children) in BUILT_IN.into_iter().zip([1, 2, 0, 0]) {
             let (acl, version) = if path == CONFIG_PATH { (&read_only.0[..], -1) } else { (&[][..], 0) };
             let meta = Meta { version, aversion: version, ..Meta::default() };
@@ -139,22 +141,32 @@ impl Tree {
 
     /// The names of a znode's children, ascending.
     pub fn children(&self, parent: &Node) -> impl Iterator<Item = &[u8]> + use<'_> {
+        self.children_from(parent, b"")
+    }
+
+    /// The same, without those that precede the name `first`.
+    pub fn children_from(&self, parent: &Node, first: &[u8]) -> impl Iterator<Item = &[u8]> + use<'_> {
         let name_at = if parent.path() == b"/" { 1 } else { parent.path().len() + 1 };
         self.nodes
-            .paths_below(parent.path(), path::depth(parent.path()) + 1)
+            .paths_below(parent.path(), path::depth(parent.path()) + 1, first)
             .map(move |path| &path[name_at..])
     }
 
     /// How many znodes are below this one. Takes time in proportion to their number.
     pub fn descendant_count(&self, node: &Node) -> usize {
-        let levels =
-            (path::depth(node.path()) + 1..).map(|depth| self.nodes.paths_below(node.path(), depth).count());
+        let levels = (path::depth(node.path()) + 1..)
+            .map(|depth| self.nodes.paths_below(node.path(), depth, b"").count());
         levels.take_while(|&count| count > 0).sum()
     }
 
     /// The paths of a session's ephemeral znodes, ascending.
     pub fn ephemerals(&self, session: i64) -> impl Iterator<Item = &Bytes> {
-        let rest = self.ephemerals.range((session, Bytes::new())..);
+        self.ephemerals_from(session, Bytes::new())
+    }
+
+    /// The same, without those that precede `first`.
+    pub fn ephemerals_from(&self, session: i64, first: Bytes) -> impl Iterator<Item = &Bytes> {
+        let rest = self.ephemerals.range((session, first)..);
         rest.take_while(move |(owner, _)| *owner == session).map(|(_, path)| path)
     }
 
@@ -212,6 +224,7 @@ impl Tree {
             sum: 0,
             node_bytes: 0,
             replaced_bytes: 0,
+            max_acl_bytes: 0,
             deletions,
         }
     }
@@ -223,6 +236,7 @@ impl Tree {
         }
         self.sum = self.sum.wrapping_add(node.hash());
         self.node_bytes += node.size_bytes();
+        self.max_acl_bytes = self.max_acl_bytes.max(node.acl_bytes());
         if let Kind::Ephemeral(session) = node.kind() {
             self.ephemerals.insert((session, Bytes::copy_from_slice(node.path())));
         }

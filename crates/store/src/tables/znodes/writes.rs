@@ -2,15 +2,14 @@
 
 use std::borrow::Cow;
 
-use super::acl::{Identity, MAX_CHECKED_ACL_BYTES, perms};
+use super::access::Access;
+use super::acl::perms;
 use super::command::Op;
 use super::node::{Fields, Kind, MAX_TTL_MS, Meta, Node};
 use super::outcome::{Change, Code, Effect, EventType};
 use super::path::{BUILT_IN, QUOTA_PATH, is_valid_path, parent_path};
 use super::tree::Tree;
 
-/// The longest path of a new znode. The cost of listing children is estimated from their number.
-const MAX_PATH_BYTES: usize = 4 << 10;
 /// How long a container stays after its last child. ZooKeeper looks for empty ones once a minute.
 const EMPTY_CONTAINER_US: u64 = 30_000_000;
 /// How long a container stays that never had a child, as in ZooKeeper 3.10.
@@ -24,13 +23,11 @@ pub(super) struct Execution<'a> {
     /// The time of day at the proposer.
     pub(super) time_ms: i64,
     pub(super) session: i64,
-    pub(super) identities: &'a [Identity],
+    pub(super) access: Access<'a>,
     /// The size beyond which nothing is added to the tree; none if it is beyond it.
     pub(super) max_bytes: Option<u64>,
     /// Whether an alarm forbids all writes.
     pub(super) is_corrupt: bool,
-    /// The size of the ACLs that the current write has checked.
-    pub(super) acl_bytes: usize,
     pub(super) effects: Vec<Effect>,
 }
 
@@ -122,9 +119,7 @@ impl Execution<'_> {
 
     pub(super) fn permitted(&mut self, path: &[u8], wanted: i32) -> Result<Node, Code> {
         let node = self.tree.get(path).ok_or(Code::NoNode)?;
-        self.acl_bytes += node.acl_bytes();
-        require(self.acl_bytes <= MAX_CHECKED_ACL_BYTES, Code::MarshallingError)?;
-        require(node.permits(self.identities, wanted), Code::NoAuth)?;
+        require(self.access.permits(node, wanted), Code::NoAuth)?;
         Ok(node.clone())
     }
 
@@ -142,7 +137,7 @@ impl Execution<'_> {
         if is_sequential {
             path.to_mut().extend_from_slice(format!("{:010}", of_parent.meta.created_children).as_bytes());
         }
-        require(is_valid_path(&path) && path.len() <= MAX_PATH_BYTES, Code::BadArguments)?;
+        require(is_valid_path(&path), Code::BadArguments)?;
         require(self.tree.get(&path).is_none(), Code::NodeExists)?;
         require(!matches!(parent.kind(), Kind::Ephemeral(_)), Code::NoChildrenForEphemerals)?;
         // Better than accepting a quota that is not enforced.
