@@ -16,7 +16,7 @@ mod server;
 mod wire;
 
 pub use client::{Client, ClientError};
-pub use options::{Address, Options, sasl_users, super_digest};
+pub use options::{Address, DEFAULT_WORDS, Options, sasl_users, super_digest};
 pub use server::{advertise, serve};
 pub use tenure_store::znodes::{Code, Scheme, Stat, is_valid_path};
 

@@ -39,7 +39,10 @@ impl fmt::Display for Address {
     }
 }
 
-/// The settings. The defaults are ZooKeeper's.
+/// The four-letter words that health checks and monitoring need. They reveal no paths and no session ids.
+pub const DEFAULT_WORDS: &str = "ruok,isro,srvr,stat,mntr,conf,envi";
+
+/// The settings. The defaults are ZooKeeper's, except that it allows no word but `srvr`.
 #[derive(Clone)]
 pub struct Options {
     /// The shortest session timeout.
@@ -60,6 +63,8 @@ pub struct Options {
     pub any_sasl_user: Option<String>,
     /// If there are any, a connection must have an identity in one of these schemes.
     pub required_schemes: Vec<Scheme>,
+    /// The four-letter words that get a response, besides `srvr`; `*` stands for all.
+    pub allowed_words: Vec<String>,
     /// Whether clients can show certificates, so that ACLs may use the scheme `x509`.
     pub has_certificates: bool,
 }
@@ -76,6 +81,7 @@ impl Default for Options {
             super_users: Vec::new(),
             any_sasl_user: None,
             required_schemes: Vec::new(),
+            allowed_words: DEFAULT_WORDS.split(',').map(str::to_owned).collect(),
             has_certificates: false,
         }
     }

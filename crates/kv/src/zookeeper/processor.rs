@@ -132,6 +132,22 @@ impl<T> Processor<T> {
         self.watches.len()
     }
 
+    /// How many connections have watches, and on how many paths.
+    pub fn watch_spread(&self) -> (usize, usize) {
+        self.watches.spread()
+    }
+
+    /// How many syncs wait for their entry.
+    pub fn pending_syncs(&self) -> usize {
+        let requests = self.connections.values().flat_map(|connection| &connection.queue);
+        requests.filter(|pending| matches!(pending.request, Request::Read(Read::Sync))).count()
+    }
+
+    /// The session of a connection, after its handshake.
+    pub fn session(&self, id: u64) -> Option<Session> {
+        self.connections.get(&id)?.session
+    }
+
     /// What a connection holds.
     pub fn usage(&self, id: u64) -> Usage {
         self.connections.get(&id).map_or(Usage { is_closed: true, ..Usage::default() }, |connection| Usage {

@@ -56,6 +56,11 @@ impl Watches {
         self.count
     }
 
+    /// How many connections have watches, and on how many paths.
+    pub(super) fn spread(&self) -> (usize, usize) {
+        (self.by_connection.values().filter(|own| !own.paths.is_empty()).count(), self.by_path.len())
+    }
+
     /// The memory of a connection's watches.
     pub(super) fn bytes_of(&self, connection: u64) -> usize {
         self.by_connection.get(&connection).map_or(0, |own| own.bytes)

@@ -30,6 +30,11 @@ pub struct TooFewDescriptors {
     limit: u64,
 }
 
+/// How many descriptors this process has open, and may have. None on a system without `/dev/fd`.
+pub fn descriptors() -> Option<(usize, u64)> {
+    Some((std::fs::read_dir("/dev/fd").ok()?.count(), getrlimit(Resource::Nofile).current.unwrap_or(ENOUGH)))
+}
+
 /// The shares of the limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FdBudget {

@@ -29,6 +29,9 @@ pub(super) struct ZooKeeperArguments {
     /// Serve every read as if it followed a sync
     #[arg(long)]
     zookeeper_linearizable_reads: bool,
+    /// The four-letter words to respond to, separated by commas, as 4lw.commands.whitelist; * adds cons, wchs and dump
+    #[arg(long, value_name = "WORDS", value_delimiter = ',', default_value = tenure_zookeeper::DEFAULT_WORDS)]
+    zookeeper_4lw_whitelist: Vec<String>,
     /// A JAAS file whose section Server lists the users of SASL DIGEST-MD5
     #[arg(long, value_name = "FILE", value_parser = sasl_users)]
     zookeeper_jaas_file: Option<SaslUsers>,
@@ -95,6 +98,7 @@ impl ZooKeeperArguments {
             super_users: self.zookeeper_super_user.clone(),
             any_sasl_user: self.zookeeper_any_sasl_user.clone(),
             required_schemes: self.zookeeper_require_auth.clone(),
+            allowed_words: self.zookeeper_4lw_whitelist.iter().map(|word| word.trim().to_owned()).collect(),
             ..Options::default()
         }
     }

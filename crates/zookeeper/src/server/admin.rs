@@ -1,12 +1,14 @@
 //! The four-letter words, which health checks and monitoring send instead of a handshake.
 
 use std::fmt::Write;
-use std::sync::atomic::Ordering::Relaxed;
 
-use tenure_runtime::ClusterMember;
+use tenure_service::Error;
+use tenure_service::admission::fd_budget;
+use tenure_store::znodes::Session;
 
 use super::config_node::{self, server_id};
-use super::shared::{Latency, Server};
+use super::shared::{LastResponse, Latency, Peer, Server};
+use crate::wire::opcode;
 
 /// Clients choose features by the number. go-zookeeper parses the date only in this form.
 const VERSION: &str = concat!("3.10.0-tenure-", env!("CARGO_PKG_VERSION"), ", built on 01/01/1970 00:00 UTC");
@@ -16,23 +18,34 @@ const MAX_SYNCED_LAG: u64 = 1_000;
 
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests\n";
 
+/// All of ZooKeeper's.
+const WORDS: [&str; 18] = [
+    "conf", "cons", "crst", "dirs", "dump", "envi", "gtmk", "hash", "isro", "mntr", "ruok", "srst", "srvr",
+    "stat", "stmk", "wchc", "wchp", "wchs",
+];
+
 /// The response to a word; none if it is no word of ZooKeeper's.
 pub(super) async fn respond(server: &Server, word: [u8; 4]) -> Option<String> {
+    let word = WORDS.into_iter().find(|known| known.as_bytes() == word)?;
+    // ZooKeeper's own scripts need `srvr`.
+    if word != "srvr" && !server.options.allowed_words.iter().any(|allowed| allowed == word || allowed == "*")
+    {
+        return Some(format!("{word} is not executed because it is not in the whitelist.\n"));
+    }
     let is_serving = server.service.leadership().borrow().leader_id.is_some();
-    Some(match &word {
-        b"ruok" => "imok".to_owned(),
-        b"isro" => if is_serving { "rw" } else { "null" }.to_owned(),
-        b"envi" => format!("Environment:\nzookeeper.version={VERSION}\nos.name={}\n", std::env::consts::OS),
-        b"srvr" | b"stat" | b"mntr" | b"conf" if !is_serving => NOT_SERVING.to_owned(),
-        b"srvr" => summary(server, ""),
-        b"stat" => summary(server, &clients(server)),
-        b"mntr" => monitoring(server) + &followers(server).await,
-        b"conf" => configuration(server),
-        b"cons" | b"crst" | b"dirs" | b"dump" | b"gtmk" | b"hash" | b"srst" | b"stmk" | b"wchc" | b"wchp"
-        | b"wchs" => {
-            format!("{} is not executed because Tenure does not support it.\n", word.escape_ascii())
-        }
-        _ => return None,
+    Some(match word {
+        "ruok" => "imok".to_owned(),
+        "isro" => if is_serving { "rw" } else { "null" }.to_owned(),
+        "envi" => format!("Environment:\nzookeeper.version={VERSION}\nos.name={}\n", std::env::consts::OS),
+        _ if !is_serving => NOT_SERVING.to_owned(),
+        "srvr" => summary(server, ""),
+        "stat" => summary(server, &format!("Clients:\n{}", connections(server, false))),
+        "mntr" => monitoring(server) + &followers(server).await,
+        "conf" => configuration(server),
+        "cons" => connections(server, true),
+        "wchs" => watches(server),
+        "dump" => dump(server).await.unwrap_or_else(|error| format!("dump is not executed: {error}\n")),
+        _ => format!("{word} is not executed because Tenure does not support it.\n"),
     })
 }
 
@@ -68,14 +81,63 @@ fn summary(server: &Server, clients: &str) -> String {
     )
 }
 
-fn clients(server: &Server) -> String {
-    let (state, mut text) = (server.lock(), "Clients:\n".to_owned());
+fn connections(server: &Server, has_details: bool) -> String {
+    let (state, mut text) = (server.lock(), String::new());
     for (&id, peer) in &state.peers {
-        let (queued, received, sent) =
-            (state.processor.usage(id).requests, peer.received.load(Relaxed), peer.sent.load(Relaxed));
-        let _ = writeln!(text, " /{}[1](queued={queued},recved={received},sent={sent})", peer.remote);
+        let (queued, Peer { remote, received, sent, .. }) = (state.processor.usage(id).requests, peer);
+        let session = state.processor.session(id).filter(|_| has_details);
+        let details = session.map(|session| details(peer, session)).unwrap_or_default();
+        let _ = writeln!(text, " /{remote}[1](queued={queued},recved={received},sent={sent}{details})");
     }
     text + "\n"
+}
+
+/// Client libraries parse these fields by their order.
+fn details(peer: &Peer, session: Session) -> String {
+    let LastResponse { opcode, xid, zxid, time_ms, latency_us } = peer.last;
+    let Latency { count, sum_us, min_us, max_us } = peer.latency;
+    let [last, min, average, max] = [latency_us, min_us, sum_us / count.max(1), max_us].map(|us| us / 1000);
+    format!(
+        ",sid={:#x},lop={},est={},to={},lcxid={xid:#x},lzxid={zxid:#x},lresp={time_ms},llat={last},minlat={min},avglat={average},\
+         maxlat={max}",
+        session.id,
+        opcode::abbreviation(opcode),
+        peer.established_ms,
+        session.timeout_ms,
+    )
+}
+
+fn watches(server: &Server) -> String {
+    let state = server.lock();
+    let (connections, paths) = state.processor.watch_spread();
+    format!(
+        "{connections} connections watching {paths} paths\nTotal watches:{}\n",
+        state.processor.watch_count()
+    )
+}
+
+/// All sessions with their ephemeral znodes, in the form that ZooKeeper's followers use.
+async fn dump(server: &Server) -> Result<String, Error> {
+    let permit = server.service.pool().read_permit().await?;
+    let tree = server.lock().processor.tree().clone();
+    let text = server.service.pool().run(move || {
+        let mut text = format!("SessionTracker dump:\nGlobal Sessions({}):\n", tree.session_count());
+        for session in tree.sessions() {
+            let _ = writeln!(text, "{:#x}\t{}ms", session.id, session.timeout_ms);
+        }
+        let owners =
+            || tree.sessions().map(|session| session.id).filter(|&id| tree.ephemerals(id).next().is_some());
+        let _ = writeln!(text, "ephemeral nodes dump:\nSessions with Ephemerals ({}):", owners().count());
+        for id in owners() {
+            let _ = writeln!(text, "{id:#x}:");
+            for path in tree.ephemerals(id) {
+                let _ = writeln!(text, "\t{}", String::from_utf8_lossy(path));
+            }
+        }
+        drop(permit);
+        text + "Connections dump:\n"
+    });
+    Ok(text.await? + &connections(server, true))
 }
 
 fn monitoring(server: &Server) -> String {
@@ -98,6 +160,9 @@ fn monitoring(server: &Server) -> String {
     ] {
         let _ = writeln!(text, "zk_{key}\t{value}");
     }
+    if let Some((open, max)) = fd_budget::descriptors() {
+        let _ = writeln!(text, "zk_open_file_descriptor_count\t{open}\nzk_max_file_descriptor_count\t{max}");
+    }
     text
 }
 
@@ -108,19 +173,19 @@ async fn followers(server: &Server) -> String {
         return String::new();
     }
     let (members, peers) = (server.service.member().members(), &server.service.member().metrics().peers);
-    let synced = |is_learner| {
-        let is_synced = |member: &&ClusterMember| {
-            member.id != status.raft.id
-                && peers.has_connection(member.id)
-                && status.lags.iter().any(|lag| lag.follower == member.id && lag.entries < MAX_SYNCED_LAG)
-        };
-        members.iter().filter(|member| member.is_learner == is_learner).filter(is_synced).count()
-    };
-    let (followers, observers) = (synced(false), synced(true));
-    format!(
-        "zk_learners\t{}\nzk_synced_followers\t{followers}\nzk_synced_observers\t{observers}\n",
-        followers + observers
-    )
+    let connected = || members.iter().filter(|it| it.id != status.raft.id && peers.has_connection(it.id));
+    let is_synced = |id| status.lags.iter().any(|lag| lag.follower == id && lag.entries < MAX_SYNCED_LAG);
+    let synced =
+        |is_learner| connected().filter(|it| it.is_learner == is_learner && is_synced(it.id)).count();
+    let values = [
+        // Its name before ZooKeeper 3.6, which many dashboards still use.
+        ("followers", connected().count()),
+        ("learners", connected().count()),
+        ("synced_followers", synced(false)),
+        ("synced_observers", synced(true)),
+        ("pending_syncs", server.lock().processor.pending_syncs()),
+    ];
+    values.map(|(key, value)| format!("zk_{key}\t{value}\n")).concat()
 }
 
 fn configuration(server: &Server) -> String {

@@ -5,7 +5,6 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -14,10 +13,11 @@ use tenure_net::socket::RemoteAddr;
 use tenure_net::tls::Stream;
 use tenure_raft::Time;
 use tenure_service::admission::connections::{Accepted, FIRST_BYTES_TIMEOUT};
-use tenure_service::admission::memory_budget::Reservation;
+use tenure_service::admission::memory_budget::{Client, Reservation};
 use tenure_service::{Error, Service};
 use tenure_store::znodes::{Connect, Identity, Password, Refusal, TreeCommand, Write};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::admin;
@@ -56,7 +56,7 @@ type Proposal = Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>;
 pub(super) async fn serve(server: Arc<Server>, accepted: Accepted) {
     let Accepted { mut stream, remote, slot, client } = accepted;
     let mut input = BytesMut::new();
-    let result = match timeout(FIRST_BYTES_TIMEOUT, greet(&server, &mut stream, &mut input)).await {
+    let result = match timeout(FIRST_BYTES_TIMEOUT, greet(&server, &client, &mut stream, &mut input)).await {
         Ok(Ok(Some(handshake))) => {
             slot.on_request();
             let address = if let RemoteAddr::Address(address) = remote { Some(address.ip()) } else { None };
@@ -86,11 +86,18 @@ pub(super) async fn serve(server: Arc<Server>, accepted: Accepted) {
 }
 
 /// Reads the handshake; or a four-letter word, and responds to it.
-async fn greet(server: &Server, stream: &mut Stream, input: &mut BytesMut) -> io::Result<Option<Handshake>> {
+async fn greet(
+    server: &Server,
+    client: &Arc<Client>,
+    stream: &mut Stream,
+    input: &mut BytesMut,
+) -> io::Result<Option<Handshake>> {
     loop {
         if let Some(word) = input.first_chunk()
             && let Some(text) = admin::respond(server, *word).await
         {
+            let memory = Reservation::new(client.clone());
+            memory.take(text.len()).map_err(io::Error::other)?;
             return stream.write_all(text.as_bytes()).await.map(|()| None);
         }
         if let Some(frame) = next_frame(input, MAX_HANDSHAKE_BYTES)? {
@@ -133,7 +140,8 @@ enum Stage {
 struct Connection {
     server: Arc<Server>,
     id: u64,
-    peer: Arc<Peer>,
+    remote: RemoteAddr,
+    ready: Arc<Notify>,
     auth: Auth,
     memory: Reservation,
     stage: Stage,
@@ -160,19 +168,28 @@ impl Connection {
         memory: Reservation,
         input: BytesMut,
     ) -> Connection {
-        let (ready, received, sent, outputs, out) = Default::default();
-        let peer = Arc::new(Peer { remote, ready, received, sent });
+        let (ready, received, sent, latency, last, outputs, out) = Default::default();
+        let peer = Peer {
+            remote,
+            ready: Arc::clone(&ready),
+            established_ms: time_ms(),
+            received,
+            sent,
+            latency,
+            last,
+        };
         let mut state = server.lock();
         state.last_id += 1;
         let id = state.last_id;
-        state.peers.insert(id, peer.clone());
+        state.peers.insert(id, peer);
         drop(state);
         server.service.metrics().zookeeper.connections.inc();
         let max_request_bytes = server.options.max_request_bytes;
         Connection {
             server,
             id,
-            peer,
+            remote,
+            ready,
             auth,
             memory,
             stage: Stage::Open,
@@ -229,13 +246,13 @@ impl Connection {
                 .set(buffers_bytes + usage.request_bytes + usage.watch_bytes + pinned_bytes)
                 .map_err(io::Error::other)?;
             let deadline = if let Stage::Closed(deadline) = self.stage { Some(deadline) } else { None };
-            let Connection { proposal, out, sent_bytes, input, peer, .. } = self;
+            let Connection { proposal, out, sent_bytes, input, ready, .. } = self;
             tokio::select! {
                 biased;
                 result = poll_fn(|context| proposal.as_mut().expect("there is one").as_mut().poll(context)), if proposal.is_some() => {
                     self.proposal = None;
                     if let Err(error) = result {
-                        tracing::debug!(address = %self.peer.remote, %error, "a ZooKeeper request has failed");
+                        tracing::debug!(address = %self.remote, %error, "a ZooKeeper request has failed");
                         self.server.lock().processor.on_failure(self.id);
                     }
                 }
@@ -245,7 +262,7 @@ impl Connection {
                         self.stage = Stage::Draining;
                     }
                 }
-                () = peer.ready.notified() => {}
+                () = ready.notified() => {}
                 () = async { sleep(STALL).await }, if !is_idle => {}
                 () = async { sleep_until(deadline.expect("there is one")).await }, if deadline.is_some() => {
                     return Err(io::ErrorKind::TimedOut.into());
@@ -297,7 +314,7 @@ impl Connection {
                 Ok(frame) => frame,
                 Err(error) => {
                     if let Some(times) = self.server.lock().refusals.again() {
-                        let address = self.peer.remote;
+                        let address = self.remote;
                         tracing::warn!(%address, %error, times, "closed a ZooKeeper connection (see --zookeeper-max-request-bytes)");
                     }
                     None
@@ -328,7 +345,7 @@ impl Connection {
     fn exchange(&mut self) -> Usage {
         let requests = self.decode();
         let (id, now, metrics) = (self.id, self.server.now(), &self.server.service.metrics().zookeeper);
-        self.peer.received.fetch_add(requests.len() as u64, Relaxed);
+        let (received, time_ms) = (requests.len(), time_ms());
         metrics.requests.inc_by(requests.len() as u64);
         let mut state = self.server.lock();
         for (decoded, identities) in requests {
@@ -337,16 +354,13 @@ impl Connection {
             }
             state.processor.push(id, (decoded.tag, now), decoded.request, decoded.bytes);
         }
-        let command = state.processor.poll(id, now, time_ms());
-        if self.outputs.is_empty() && self.unfinished.is_none() && self.out.is_empty() {
-            (self.outputs, self.taken_at) = (state.processor.take_output(id).into(), Instant::now());
-            for output in &self.outputs {
-                if let Output::Response { tag: (_, arrived), .. } = output {
-                    state.latency.record(now.since_us(*arrived));
-                }
-            }
-            self.peer.sent.fetch_add(self.outputs.len() as u64, Relaxed);
-            metrics.responses.inc_by(self.outputs.len() as u64);
+        let command = state.processor.poll(id, now, time_ms);
+        let is_sent = self.outputs.is_empty() && self.unfinished.is_none() && self.out.is_empty();
+        let taken = if is_sent { state.processor.take_output(id) } else { Vec::new() };
+        state.count(id, received, &taken, now, time_ms);
+        metrics.responses.inc_by(taken.len() as u64);
+        if is_sent {
+            (self.outputs, self.taken_at) = (taken.into(), Instant::now());
         }
         metrics.watches.set(state.processor.watch_count() as i64);
         let usage = state.processor.usage(id);
@@ -384,7 +398,7 @@ impl Connection {
                         } else {
                             "an import is in progress, or there are too many sessions"
                         };
-                        tracing::warn!(address = %self.peer.remote, reason, times, "refused a ZooKeeper client");
+                        tracing::warn!(address = %self.remote, reason, times, "refused a ZooKeeper client");
                     }
                 }
                 Output::Event { zxid, event, path } => put_event(zxid, event, &path, &mut self.out),

@@ -1,12 +1,11 @@
 //! What the connections of a member share.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use tenure_kv::Proposal;
-use tenure_kv::zookeeper::Processor;
+use tenure_kv::zookeeper::{Output, Processor};
 use tenure_net::LogThrottle;
 use tenure_net::socket::RemoteAddr;
 use tenure_raft::Time;
@@ -36,7 +35,7 @@ pub(super) struct Server {
 pub(super) struct State {
     /// A request carries the time of its arrival.
     pub(super) processor: Processor<(Tag, Time)>,
-    pub(super) peers: BTreeMap<u64, Arc<Peer>>,
+    pub(super) peers: BTreeMap<u64, Peer>,
     pub(super) last_id: u64,
     pub(super) latency: Latency,
     pub(super) refusals: LogThrottle,
@@ -45,9 +44,24 @@ pub(super) struct State {
 /// A connection, as other tasks see it.
 pub(super) struct Peer {
     pub(super) remote: RemoteAddr,
-    pub(super) ready: Notify,
-    pub(super) received: AtomicU64,
-    pub(super) sent: AtomicU64,
+    pub(super) ready: Arc<Notify>,
+    /// The time of day at its handshake.
+    pub(super) established_ms: i64,
+    pub(super) received: u64,
+    pub(super) sent: u64,
+    pub(super) latency: Latency,
+    pub(super) last: LastResponse,
+}
+
+/// The last response of a connection, for the word `cons`.
+#[derive(Clone, Copy, Default)]
+pub(super) struct LastResponse {
+    pub(super) opcode: i32,
+    /// Of the last request that the client has numbered; pings, for instance, have a negative one.
+    pub(super) xid: i32,
+    pub(super) zxid: i64,
+    pub(super) time_ms: i64,
+    pub(super) latency_us: u64,
 }
 
 /// From the arrival of requests to their results.
@@ -60,7 +74,7 @@ pub(super) struct Latency {
 }
 
 impl Latency {
-    pub(super) fn record(&mut self, us: u64) {
+    fn record(&mut self, us: u64) {
         let min_us = if self.count == 0 { us } else { self.min_us.min(us) };
         *self = Latency {
             count: self.count + 1,
@@ -72,6 +86,29 @@ impl Latency {
 }
 
 impl State {
+    /// Counts what has arrived on a connection, and what is about to be sent.
+    pub(super) fn count(
+        &mut self,
+        id: u64,
+        received: usize,
+        sent: &[Output<(Tag, Time)>],
+        now: Time,
+        time_ms: i64,
+    ) {
+        let Some(peer) = self.peers.get_mut(&id) else { return };
+        peer.received += received as u64;
+        peer.sent += sent.len() as u64;
+        for output in sent {
+            if let Output::Response { tag: (tag, arrived), zxid, .. } = output {
+                let (xid, latency_us) =
+                    (if tag.xid < 0 { peer.last.xid } else { tag.xid }, now.since_us(*arrived));
+                self.latency.record(latency_us);
+                peer.latency.record(latency_us);
+                peer.last = LastResponse { opcode: tag.opcode, xid, zxid: *zxid, time_ms, latency_us };
+            }
+        }
+    }
+
     /// Wakes the connections for which something has happened.
     fn wake(&mut self) {
         for id in self.processor.take_ready() {

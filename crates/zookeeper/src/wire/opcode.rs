@@ -34,3 +34,29 @@ pub(crate) const ADD_WATCH: i32 = 106;
 pub(crate) const WHO_AM_I: i32 = 107;
 /// Ours, for `tenure zk import`. The body is a buffer with an [`ImportStep`](tenure_store::znodes::ImportStep).
 pub(crate) const IMPORT: i32 = 0x7e01;
+
+/// ZooKeeper's name for an operation in the response to `cons`.
+pub(crate) fn abbreviation(opcode: i32) -> &'static str {
+    match opcode {
+        0 => "SESS",
+        CREATE | CREATE2 | CREATE_CONTAINER | CREATE_TTL => "CREA",
+        DELETE => "DELE",
+        EXISTS => "EXIS",
+        GET_DATA => "GETD",
+        SET_DATA => "SETD",
+        GET_ACL => "GETA",
+        SET_ACL => "SETA",
+        GET_CHILDREN | GET_CHILDREN2 => "GETC",
+        SYNC => "SYNC",
+        PING => "PING",
+        MULTI => "MULT",
+        MULTI_READ => "MLTR",
+        SET_WATCHES | SET_WATCHES2 => "SETW",
+        ADD_WATCH => "ADDW",
+        CHECK_WATCHES => "CHKW",
+        REMOVE_WATCHES => "REMW",
+        GET_EPHEMERALS => "GETE",
+        GET_ALL_CHILDREN_NUMBER => "GETACN",
+        _ => "NA",
+    }
+}

@@ -175,6 +175,11 @@ impl Tree {
         self.sessions.get(&id)
     }
 
+    /// The sessions, by id.
+    pub fn sessions(&self) -> impl Iterator<Item = &Session> {
+        self.sessions.values()
+    }
+
     /// How many znodes there are.
     pub fn node_count(&self) -> usize {
         self.nodes.len()

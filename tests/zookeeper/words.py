@@ -1,0 +1,44 @@
+"""words.py SERVER [ready]: what monitoring parses in the four-letter words. With `ready`, only that a leader has both followers."""
+
+import re
+import socket
+import sys
+
+from wire import *
+
+server = sys.argv[1]
+
+
+def word(text):
+    with socket.create_connection(server.split(":"), timeout=30) as connection:
+        connection.sendall(text.encode())
+        return connection.makefile().read()
+
+
+def expect(name, pattern):
+    assert re.search(pattern, text := word(name), re.M), f"no {pattern} in the response to {name}:\n{text}"
+
+
+values = dict(line.split("\t") for line in word("mntr").splitlines())
+assert 0 < int(values["zk_open_file_descriptor_count"]) < int(values["zk_max_file_descriptor_count"])
+if values["zk_server_state"] == "leader":
+    assert [values[f"zk_{key}"] for key in ("learners", "synced_followers", "pending_syncs")] == ["2", "2", "0"], values
+    # ZooKeeper has had no such key since 3.6.
+    assert values.get("zk_followers") == ("2" if "tenure" in values["zk_version"] else None)
+if sys.argv[2:]:
+    sys.exit()
+
+session = Session(server, 30_000)
+session.call(CREATE, "/held", b"", OPEN, 1)
+session.call(EXISTS, "/zookeeper", True)
+session.call(GET_DATA, "/held", True)
+name, port = hex(session.id), session.socket.getsockname()[1]
+expect("wchs", r"\A1 connections watching 2 paths\nTotal watches:2$")
+expect("dump", rf"^Sessions with Ephemerals \(\d\):\n(.*\n)*{name}:\n\t/held$")
+expect("dump", rf"\ASessionTracker dump:\n(.*\n)*\s*{name}\b(.*\n)*ephemeral nodes dump:$")
+expect(
+    "cons",
+    rf"^ /127.0.0.1:{port}\[1\]\(queued=0,recved=\d,sent=\d,sid={name},lop=GETD,est=\d{{13}},to=30000,lcxid=0x3,lzxid=0x[0-9a-f]+,"
+    r"lresp=\d+,llat=\d+,minlat=\d+,avglat=\d+,maxlat=\d+\)$",
+)
+session.call(CLOSE)
