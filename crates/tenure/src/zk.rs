@@ -9,7 +9,7 @@ use serde_json::json;
 use tenure_console::ReadZnode;
 use tenure_net::tls::{Tls, TlsProtocol, TlsSettings};
 use tenure_zookeeper::import::{self, Database};
-use tenure_zookeeper::{Address, Client, ClientError, Stat};
+use tenure_zookeeper::{Address, Client, ClientError, Permission, Stat};
 
 use crate::stdout;
 
@@ -68,7 +68,7 @@ enum ZkCommand {
         #[arg(value_parser = path)]
         path: String,
     },
-    /// Create a persistent znode that is open to all, and print its path
+    /// Create a persistent znode, and print its path
     Create {
         /// The znode
         path: String,
@@ -78,6 +78,29 @@ enum ZkCommand {
         /// Append the parent's counter to the path
         #[arg(short, long)]
         sequential: bool,
+        /// An entry of its ACL, as for set-acl; may be repeated
+        #[arg(long, value_name = "ENTRY", default_value = "world:anyone:cdrwa")]
+        acl: Vec<Permission>,
+    },
+    /// Print the ACL of a znode, an entry on each line
+    #[command(alias = "getAcl")]
+    GetAcl {
+        /// The znode
+        #[arg(value_parser = path)]
+        path: String,
+    },
+    /// Replace the ACL of a znode
+    #[command(alias = "setAcl")]
+    SetAcl {
+        /// The znode
+        #[arg(value_parser = path)]
+        path: String,
+        /// Each is SCHEME:ID:PERMISSIONS, as in world:anyone:r or sasl:ann:cdrwa; auth::cdrwa stands for the identities of this command
+        #[arg(required = true, value_name = "ENTRY")]
+        entries: Vec<Permission>,
+        /// Only if its ACL has this version
+        #[arg(short = 'v', long, value_name = "VERSION")]
+        if_version: Option<i32>,
     },
     /// Set the data of a znode
     Set {
@@ -180,8 +203,15 @@ async fn execute(client: &mut Client, command: &ZkCommand, database: &Database) 
             (path, client.get(path).await.map(|(data, _)| [&data[..], b"\n"].concat()))
         }
         ZkCommand::Stat { path } => (path, client.stat(path).await.map(|stat| line(describe(&stat)))),
-        ZkCommand::Create { path, data, sequential } => {
-            (path, client.create(path, data.as_bytes(), *sequential).await.map(line))
+        ZkCommand::Create { path, data, sequential, acl } => {
+            (path, client.create(path, data.as_bytes(), acl, *sequential).await.map(line))
+        }
+        ZkCommand::GetAcl { path } => (
+            path,
+            client.acl(path).await.map(|acl| acl.iter().map(Permission::to_string).flat_map(line).collect()),
+        ),
+        ZkCommand::SetAcl { path, entries, if_version } => {
+            (path, client.set_acl(path, entries, if_version.unwrap_or(-1)).await.map(|_| Vec::new()))
         }
         ZkCommand::Set { path, data, if_version } => {
             (path, client.set(path, data.as_bytes(), if_version.unwrap_or(-1)).await.map(|_| Vec::new()))

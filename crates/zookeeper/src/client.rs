@@ -6,12 +6,13 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes};
 use tenure_net::socket;
 use tenure_net::tls::{self, Stream, Tls};
-use tenure_store::znodes::{AclEntry, Code, ImportStep, Stat};
+use tenure_store::znodes::{Code, ImportStep, Stat};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use crate::options::Address;
-use crate::wire::jute::{Reader, put_acl_entry, put_bytes, put_frame, put_list};
+use crate::permission::Permission;
+use crate::wire::jute::{Reader, put_bytes, put_frame, put_list};
 use crate::wire::opcode;
 
 const SESSION_TIMEOUT_MS: i32 = 10_000;
@@ -134,17 +135,43 @@ impl Client {
         self.read(opcode::EXISTS, path, Reader::stat).await
     }
 
-    /// Creates a persistent znode that is open to all, and returns its path.
+    /// Its ACL.
+    pub async fn acl(&mut self, path: &str) -> Result<Vec<Permission>, ClientError> {
+        let take = |reader: &mut Reader| {
+            reader.list(|reader| {
+                Some(Permission { perms: reader.int()?, scheme: text(reader)?, id: text(reader)? })
+            })
+        };
+        self.call(opcode::GET_ACL, &|out| put_bytes(path.as_bytes(), out), take).await
+    }
+
+    /// Replaces its ACL, if that has this version or that is -1.
+    pub async fn set_acl(
+        &mut self,
+        path: &str,
+        acl: &[Permission],
+        version: i32,
+    ) -> Result<Stat, ClientError> {
+        let put = |out: &mut Vec<u8>| {
+            put_bytes(path.as_bytes(), out);
+            put_acl(acl, out);
+            out.put_i32(version);
+        };
+        self.call(opcode::SET_ACL, &put, Reader::stat).await
+    }
+
+    /// Creates a persistent znode, and returns its path.
     pub async fn create(
         &mut self,
         path: &str,
         data: &[u8],
+        acl: &[Permission],
         is_sequential: bool,
     ) -> Result<String, ClientError> {
         let put = |out: &mut Vec<u8>| {
             put_bytes(path.as_bytes(), out);
             put_bytes(data, out);
-            put_list([AclEntry::OPEN].into_iter(), out, put_acl_entry);
+            put_acl(acl, out);
             out.put_i32(if is_sequential { 2 } else { 0 });
         };
         self.call(opcode::CREATE, &put, text).await
@@ -179,6 +206,14 @@ impl Client {
     pub async fn close(mut self) {
         let _ = self.call(opcode::CLOSE_SESSION, &|_| (), |_| Some(())).await;
     }
+}
+
+fn put_acl(acl: &[Permission], out: &mut Vec<u8>) {
+    put_list(acl.iter(), out, |Permission { perms, scheme, id }, out| {
+        out.put_i32(*perms);
+        put_bytes(scheme.as_bytes(), out);
+        put_bytes(id.as_bytes(), out);
+    });
 }
 
 fn text(reader: &mut Reader) -> Option<String> {

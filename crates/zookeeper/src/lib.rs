@@ -12,11 +12,13 @@ mod auth;
 mod client;
 pub mod import;
 mod options;
+mod permission;
 mod server;
 mod wire;
 
 pub use client::{Client, ClientError};
 pub use options::{Address, DEFAULT_WORDS, Options, sasl_users, super_digest};
+pub use permission::Permission;
 pub use server::{advertise, serve};
 pub use tenure_store::znodes::{Code, Scheme, Stat, is_valid_path};
 
