@@ -15,8 +15,9 @@ import urllib.request
 from pathlib import Path
 
 TENURE, WORK = sys.argv[1], Path(sys.argv[2])
-CLIENT_PORT, METRICS_PORT = 25579, 25581
+CLIENT_PORT, METRICS_PORT, ZOOKEEPER_PORT = 25579, 25581, 25582
 SETTINGS = f"ports.client={CLIENT_PORT},ports.peer=25580,ports.metrics={METRICS_PORT},snapshots.enabled=true"
+SETTINGS += f",zookeeper.enabled=true,ports.zookeeper={ZOOKEEPER_PORT}"
 TLS = "tls.serverSecret=s,tls.adminSecret=a,tls.peerSecret=p"
 MONITORING = "monitoring.serviceMonitor=true,monitoring.alerts=true"
 
@@ -94,6 +95,13 @@ class Release:
         (WORK / "ctl.log").write_text("")
         return (WORK / "ctl.log").read_text() if self.launch(template, 0, "ctl.log").wait() == 0 else ""
 
+    def zk(self, *words):
+        [port] = [port["port"] for port in self.objects["Service"]["spec"]["ports"] if port["name"] == "zookeeper"]
+        flags, secret = [f"--server={address(0)}:{port}"], WORK / "secret"
+        if TLS in self.settings:
+            flags = [f"--server=tls://{address(0)}:{port}", f"--ca-file={secret}/ca.crt", f"--cert-file={secret}/tls.crt", f"--key-file={secret}/tls.key"]
+        return subprocess.run([TENURE, "zk", *flags, *words], capture_output=True, text=True).stdout
+
     def members(self):
         return json.loads(self.ctl("member", "list", "-w", "json") or "{}").get("members", [])
 
@@ -134,6 +142,7 @@ class Release:
         eventually("two of three pods are a cluster", lambda: self.is_ready([0, 1]))
         self.settle("the third one starts late")
         assert self.ctl("put", "key", "value")
+        assert self.zk("create", "/znode", "data") == "/znode\n"
         if TLS in self.settings:
             for words in ["user add root --no-password", "role add root", "user grant-role root root", "auth enable"]:
                 assert self.ctl(*words.split()), words
@@ -150,6 +159,7 @@ class Release:
         self.upgrade(1)
         self.upgrade(3)
         assert self.ctl("get", "key") == "key\nvalue\n"
+        eventually("the ZooKeeper port has the znode", lambda: self.zk("get", "/znode") == "data\n")
         assert self.launch(self.objects["CronJob"]["spec"]["jobTemplate"]["spec"]["template"], 0, "pod-snapshot.log").wait() == 0
         [snapshot] = (WORK / "snapshots").iterdir()
         eventually("the scheduled snapshot has the key", lambda: '"totalKey":1,' in self.ctl("snapshot", "status", str(snapshot), "-w", "json"))

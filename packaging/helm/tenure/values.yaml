@@ -15,6 +15,11 @@ ports:
   peer: 2380
   # Probes and metrics, without TLS.
   metrics: 2381
+  zookeeper: 2181
+
+# Serves ZooKeeper's clients too; with tls.serverSecret, only over TLS. etcd's users and roles do not apply to that port.
+zookeeper:
+  enabled: false
 
 # Further flags of `tenure serve`.
 extraArgs:

@@ -55,6 +55,9 @@ spec:
             - --listen-peer-urls={{ include "tenure.peerScheme" . }}://0.0.0.0:{{ .Values.ports.peer }}
             - --initial-advertise-peer-urls={{ include "tenure.peerUrl" . | replace "HOST" $host }}
             - --listen-metrics-urls=http://0.0.0.0:{{ .Values.ports.metrics }}
+            {{- if .Values.zookeeper.enabled }}
+            - --listen-zookeeper-urls={{ if .Values.tls.serverSecret }}tls{{ else }}tcp{{ end }}://0.0.0.0:{{ .Values.ports.zookeeper }}
+            {{- end }}
             {{- if .Values.tls.serverSecret }}
             - --cert-file=/etc/tenure/server/tls.crt
             - --key-file=/etc/tenure/server/tls.key
@@ -80,6 +83,9 @@ spec:
             - { name: client, containerPort: {{ .Values.ports.client }} }
             - { name: peer, containerPort: {{ .Values.ports.peer }} }
             - { name: metrics, containerPort: {{ .Values.ports.metrics }} }
+            {{- if .Values.zookeeper.enabled }}
+            - { name: zookeeper, containerPort: {{ .Values.ports.zookeeper }} }
+            {{- end }}
           # A member may wait for its cluster, or convert a large directory of etcd, before it responds.
           startupProbe:
             httpGet: { path: /livez, port: metrics }

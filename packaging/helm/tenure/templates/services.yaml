@@ -7,6 +7,9 @@ spec:
   selector: {{- include "tenure.memberLabels" . | nindent 4 }}
   ports:
     - { name: client, port: {{ .Values.ports.client }}, targetPort: client }
+    {{- if .Values.zookeeper.enabled }}
+    - { name: zookeeper, port: {{ .Values.ports.zookeeper }}, targetPort: zookeeper }
+    {{- end }}
 ---
 apiVersion: v1
 kind: Service
@@ -22,3 +25,6 @@ spec:
     - { name: client, port: {{ .Values.ports.client }}, targetPort: client }
     - { name: peer, port: {{ .Values.ports.peer }}, targetPort: peer }
     - { name: metrics, port: {{ .Values.ports.metrics }}, targetPort: metrics }
+    {{- if .Values.zookeeper.enabled }}
+    - { name: zookeeper, port: {{ .Values.ports.zookeeper }}, targetPort: zookeeper }
+    {{- end }}
