@@ -73,7 +73,7 @@ fn events_that_an_acl_denies_count_towards_the_limit() {
     let mut member = Member::new();
     member.watch("/a".to_owned());
     let before = member.processor.usage(WATCHER).watch_bytes;
-    member.create("/a", Acl::new([AclEntry { perms: perms::WRITE, ..AclEntry::OPEN }; 1_000]));
+    member.create("/a", Acl::new(vec![AclEntry { perms: perms::WRITE, ..AclEntry::OPEN }; 1_000]));
     assert!(member.processor.usage(WATCHER).watch_bytes > before + 800);
     assert!(member.processor.take_output(WATCHER).is_empty());
     assert_eq!(member.processor.usage(WATCHER).watch_bytes, before);

@@ -418,7 +418,7 @@ impl Connection {
     async fn encode_large(&mut self, mut encoder: Encoder) -> Result<(), Error> {
         let (pool, mut out) = (self.server.service.pool(), std::mem::take(&mut self.out));
         let permit = pool.read_permit().await?;
-        let encoded = pool.run(move || {
+        let job = pool.run(move || {
             let unfinished = (!encoder.put_short(&mut out)).then(|| {
                 encoder.put_start(&mut out);
                 encoder
@@ -426,7 +426,7 @@ impl Connection {
             drop(permit);
             (out, unfinished)
         });
-        (self.out, self.unfinished) = encoded.await?;
+        (self.out, self.unfinished) = job.await?;
         Ok(())
     }
 }

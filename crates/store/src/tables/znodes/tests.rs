@@ -229,7 +229,7 @@ fn no_index_keeps_a_deleted_znode_alive() {
 fn a_long_acl_is_read_once_and_a_new_one_at_the_same_path_again() {
     let mut client = Client::new();
     let create = |perms| {
-        let acl = Acl::new([AclEntry { perms, ..AclEntry::OPEN }; 1_000]);
+        let acl = Acl::new(vec![AclEntry { perms, ..AclEntry::OPEN }; 1_000]);
         Op::Create { path: "/a".into(), data: None, acl, kind: Kind::Persistent, is_sequential: false }
     };
     let check = Op::Check { path: "/a".into(), version: -1 };
