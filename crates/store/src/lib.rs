@@ -54,6 +54,7 @@ pub use tables::cluster::{ApiVersion, ClusterCommand};
 pub use tables::keys::check::{Limits, MAX_TXN_DEPTH, check_delete_range, check_put, check_range, check_txn};
 pub use tables::keys::command::{KeyCommand, KeyResponse};
 pub use tables::keys::hash_kv::HashKv;
+pub use tables::keys::lost::LostValue;
 pub use tables::keys::read::deferred_range::Later;
 pub use tables::keys::read::selection::{Budget, KeyValueRef, Pairs, Selection};
 pub use tables::keys::request::{

@@ -1,5 +1,6 @@
 //! The state at one moment, for reads concurrent with the apply loop.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -16,9 +17,9 @@ use crate::tables::keys::{command, hash_kv};
 use crate::tables::znodes::Tree;
 use crate::watch::Changes;
 use crate::{
-    Access, Alarm, ApiVersion, Budget, Caller, Cursor, Event, EventKind, HashKv, KeyValue, Lease,
-    RangeRequest, RangeResponse, Rejection, Revision, Selection, StateHash, TxnRequest, TxnResponse, Users,
-    Values,
+    Access, Alarm, ApiVersion, Budget, Caller, Command, Cursor, Event, EventKind, HashKv, KeyValue, Lease,
+    LostValue, RangeRequest, RangeResponse, Rejection, Revision, Selection, StateHash, StoredValue,
+    TxnRequest, TxnResponse, Users, Values,
 };
 
 /// The state at one moment. Cheap to take and to clone, and may be sent to another thread; later changes of the store
@@ -114,6 +115,31 @@ impl Snapshot {
     /// to `keys` at most.
     pub fn reads_from_disk(&self, request: &TxnRequest, keys: usize) -> bool {
         command::reads_from_disk(self.keys(), request, keys)
+    }
+
+    /// Whether applying the command to this state may read from a disk: see [`Store::is_heavy`](crate::Store::is_heavy).
+    pub fn is_heavy(&self, command: &Command, keys: usize) -> bool {
+        self.state.tables.is_heavy(command, keys, false)
+    }
+
+    /// The values in files that applying the command may read, in this state or after a few more commands. It does no I/O, but may
+    /// take as long as the comparisons of a transaction.
+    pub fn needed_values(&self, command: &Command) -> Vec<StoredValue> {
+        self.state.tables.needed_values(command)
+    }
+
+    /// The puts at these revisions that this state has, oldest first. Takes time proportional to the state.
+    pub fn lost_values(&self, revisions: &BTreeSet<Revision>) -> Vec<LostValue> {
+        self.keys().lost_values(revisions)
+    }
+
+    /// This state without its [lost values](Self::lost_values), for a backup: the keys that have them are deleted in a new revision,
+    /// and the history is compacted as far as needed.
+    #[must_use]
+    pub fn without_values(&self, lost: &[LostValue]) -> Snapshot {
+        let mut state = State::clone(&self.state);
+        state.tables.keys.drop_values(lost);
+        Snapshot::new(state, self.time_us)
     }
 
     /// Where the values are that records have by reference.

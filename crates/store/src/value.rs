@@ -3,6 +3,7 @@
 //! A record has a large value only by reference. Its address is its revision, which is the same on all members and does not change
 //! when the value moves to another file. The store does no I/O: the caller implements [`ValueFiles`].
 
+use std::collections::BTreeMap;
 use std::fmt::{self, Debug};
 use std::io;
 use std::sync::Arc;
@@ -43,6 +44,8 @@ impl ValueRef {
 pub trait ValueFiles: Debug + Send + Sync {
     /// The file that has, or should have, the value of a revision. It does no I/O.
     fn locate(&self, revision: Revision) -> Option<Arc<dyn ValueFile>>;
+    /// The length of each open file in bytes, by its [id](ValueFile::id).
+    fn sizes(&self) -> BTreeMap<u64, u64>;
 }
 
 /// An immutable file with values. It stays readable as long as it is referenced.

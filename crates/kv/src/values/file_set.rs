@@ -1,5 +1,6 @@
 //! The files of a checkpoint, and which of their values are still needed.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
@@ -133,5 +134,9 @@ impl ValueFiles for FileSet {
         let may_have_it =
             self.lost.iter().filter(|lost| lost.info.cursor >= Cursor::from(revision.main).into());
         Some(Arc::new(*may_have_it.min_by_key(|lost| lost.info.cursor)?))
+    }
+
+    fn sizes(&self) -> BTreeMap<u64, u64> {
+        self.open.iter().map(|it| (it.file.id.0, it.len_bytes)).collect()
     }
 }

@@ -26,6 +26,7 @@ use bytes::Bytes;
 use self::cluster::{Cluster, ClusterCommand};
 use self::keys::check::Limits;
 use self::keys::command::{BYTES_PER_KEY, KeyCommand, KeyResponse};
+use self::keys::needs::{Needs, Use};
 use self::keys::request::{DeleteRangeRequest, PutRequest, TxnRequest};
 use self::keys::state::Keys;
 use self::leases::{LeaseCommand, LeaseResponse, Leases, owner_of};
@@ -38,7 +39,7 @@ use self::znodes::{Tree, TreeCommand};
 use crate::hash::Hasher;
 use crate::table::{Applying, Responses, Table};
 use crate::wire::{DecodeError, Reader, put_signed, put_varint};
-use crate::{AlarmKind, HasValues, Rejection, Value, ValueError};
+use crate::{AlarmKind, HasValues, Rejection, StoredValue, Value, ValueError};
 
 // A table's number is the prefix of its commands and of its items in a checkpoint.
 const CLUSTER: u8 = 1;
@@ -132,10 +133,7 @@ impl Tables {
         command: &Command,
         applying: &mut Applying,
     ) -> Result<Response, Rejection> {
-        let (caller, command) = match command {
-            Command::AsUser(CallerCommand { caller, command }) => (Some(caller), &**command),
-            command => (None, command),
-        };
+        let (caller, command) = command.split_caller();
         self.permit_command(caller, command)?;
         if let Some(Caller::Etcd { .. }) = caller {
             applying.max_compared_keys = usize::MAX;
@@ -259,6 +257,17 @@ impl Tables {
                 Ok(LeaseResponse::Done)
             }
         }
+    }
+
+    /// See [`Snapshot::needed_values`](crate::Snapshot::needed_values).
+    pub(crate) fn needed_values(&self, command: &Command) -> Vec<StoredValue> {
+        let (caller, command) = command.split_caller();
+        let mut needs = Needs::new(&self.keys, sessions::response::MAX_RESPONSE_BYTES);
+        // A caller must not learn anything of keys that it may not use.
+        if self.permit_command(caller, command).is_ok() {
+            command.for_each_use(&mut |used| needs.add(used));
+        }
+        needs.into_values()
     }
 
     /// Whether ending these leases takes more work than deleting `keys` small keys.
@@ -461,9 +470,46 @@ impl Command {
 impl Command {
     /// The command without its caller.
     pub fn without_caller(&self) -> &Command {
+        self.split_caller().1
+    }
+
+    fn split_caller(&self) -> (Option<&Caller>, &Command) {
         match self {
-            Command::AsUser(CallerCommand { command, .. }) => command,
-            command => command,
+            Command::AsUser(CallerCommand { caller, command }) => (Some(caller), command),
+            command => (None, command),
+        }
+    }
+
+    /// Whether applying it to any state may read a value of at least [`LARGE_VALUE_BYTES`](crate::LARGE_VALUE_BYTES).
+    pub fn may_read_large_values(&self) -> bool {
+        let mut may_read = false;
+        self.for_each_use(&mut |used| may_read |= used.may_read_large_value());
+        may_read
+    }
+
+    /// The operands with which it compares values.
+    pub fn compared_values(&self) -> Vec<&Bytes> {
+        let mut operands = Vec::new();
+        self.for_each_use(&mut |used| {
+            if let Use::Compare(_, operand) = used {
+                operands.push(operand);
+            }
+        });
+        operands
+    }
+
+    /// Visits each use of values by apply.
+    fn for_each_use<'a>(&'a self, visit: &mut dyn FnMut(Use<'a>)) {
+        let (command, keeps_response) = match self.without_caller() {
+            Command::Sessions(once) => (&*once.command, true),
+            command => (command, false),
+        };
+        if let Command::Keys(command) = command {
+            command.for_each_use(&mut |used| {
+                if keeps_response || !used.is_of_response() {
+                    visit(used);
+                }
+            });
         }
     }
 }

@@ -40,6 +40,11 @@ impl Changes {
         self.values.has_same_files(&other.values)
     }
 
+    /// Where its events find their values.
+    pub fn values_mut(&mut self) -> &mut Values {
+        &mut self.values
+    }
+
     /// The latest revision.
     pub fn revision(&self) -> i64 {
         self.revision

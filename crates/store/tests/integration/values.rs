@@ -9,9 +9,9 @@ use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use tenure_store::{
-    ClusterCommand, Command, Compare, DeleteRangeRequest, HasValues, LeaseCommand, Operand, PutRequest,
-    RangeRequest, Rejection, Relation, Response, Revision, SortOrder, SortTarget, Store, StoredValue,
-    TxnRequest, ValueFile, ValueFiles, ValueRef,
+    ClusterCommand, Command, Compare, DeleteRangeRequest, HasValues, LARGE_VALUE_BYTES, LeaseCommand,
+    Operand, PutRequest, RangeRequest, Rejection, Relation, RequestOp, Response, Revision, SessionCommand,
+    Snapshot, SortOrder, SortTarget, Store, StoredValue, TxnRequest, ValueFile, ValueFiles, ValueRef,
 };
 
 use crate::common::arbitrary::{range, usual_command};
@@ -27,6 +27,10 @@ struct File {
 impl ValueFiles for File {
     fn locate(&self, _: Revision) -> Option<Arc<dyn ValueFile>> {
         Some(Arc::new(self.clone()))
+    }
+
+    fn sizes(&self) -> BTreeMap<u64, u64> {
+        BTreeMap::new()
     }
 }
 
@@ -87,9 +91,13 @@ proptest! {
             let (before, expected) = (store.state_hash(), plain.apply_lazily(index, command));
             // It panics if a command that is not heavy reads the file.
             let applied = if store.is_heavy(command, 256) {
+                let needed = store.snapshot().needed_values(command);
                 file.is_damaged.store(true, Ordering::Relaxed);
                 let first = store.try_apply(index, command, *is_awaited);
                 file.is_damaged.store(false, Ordering::Relaxed);
+                if let Err(error) = &first {
+                    prop_assert!(needed.iter().any(|it| it.reference == error.value), "{error:?} of {command:?}");
+                }
                 prop_assert!(first.is_ok() || store.state_hash() == before);
                 first.or_else(|_| store.try_apply(index, command, *is_awaited)).expect("the file is intact")
             } else {
@@ -112,6 +120,56 @@ proptest! {
         for range in &ranges {
             prop_assert_eq!(ours.range(range).map(loaded), theirs.range(range));
         }
+    }
+
+    #[test]
+    fn a_state_without_some_values_has_all_other_keys_and_no_wrong_history(
+        commands in vec(usual_command(), 0..60),
+        every in 1..6_usize,
+    ) {
+        let mut store = Store::new();
+        for command in &commands {
+            apply(&mut store, command);
+        }
+        let (before, revisions) = (store.snapshot(), store.puts().map(|put| put.0).step_by(every).collect());
+        let lost = before.lost_values(&revisions);
+        prop_assert_eq!(lost.len(), revisions.len());
+        let after = before.without_values(&lost);
+        prop_assert!(after.records().all(|(revision, _)| !revisions.contains(&revision)));
+        let all = |state: &Snapshot, revision| {
+            let request = RangeRequest { key: "\0".into(), range_end: "\0".into(), revision, ..Default::default() };
+            state.range(&request).expect("it has the revision").kvs
+        };
+        let mut expected = all(&before, 0);
+        expected.retain(|pair| !lost.iter().any(|it| it.is_current && it.key == pair.key));
+        prop_assert_eq!(all(&after, 0), expected);
+        for revision in after.compact_revision().max(1)..=before.revision() {
+            prop_assert_eq!(all(&after, revision), all(&before, revision));
+        }
+    }
+}
+
+#[test]
+fn a_session_needs_the_values_of_the_response_that_it_keeps() {
+    let (mut store, mut file) = (Store::new(), File::default());
+    store.values_mut().set_threshold(LARGE_VALUE_BYTES);
+    for key in ["a", "b", "c"] {
+        assert_eq!(put(&mut store, key, vec![7; 2_000]), None);
+    }
+    file.save(&mut store);
+    let (key, range_end) = (Bytes::from("a"), Bytes::from("z"));
+    let read = RequestOp::Range(RangeRequest { key: "c".into(), ..RangeRequest::default() });
+    for (command, revisions) in [
+        (Command::put(PutRequest { key: key.clone(), prev_kv: true, ..PutRequest::default() }), &[2][..]),
+        // A longer response is not kept.
+        (Command::delete_range(DeleteRangeRequest { key, range_end, prev_kv: true }), &[2, 3]),
+        (Command::txn(TxnRequest { failure: vec![read], ..TxnRequest::default() }), &[4]),
+    ] {
+        assert!(!command.may_read_large_values() && store.snapshot().needed_values(&command).is_empty());
+        let once = Command::Sessions(SessionCommand { session: 1, serial: 1, command: Box::new(command) });
+        let needed = store.snapshot().needed_values(&once);
+        assert!(once.may_read_large_values());
+        assert_eq!(needed.iter().map(|it| it.reference.revision.main).collect::<Vec<_>>(), revisions);
     }
 }
 

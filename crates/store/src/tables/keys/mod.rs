@@ -2,7 +2,7 @@
 //!
 //! Reading order: `request`, `response` and `check` (requests and responses), `record`, `history`, `tree`,
 //! `totals`, `values` and `state` (the data), `read`, `write`, `txn`, `compaction` and `command` (the operations),
-//! `codec`, `checkpoint` and `hash_kv` (encodings), `invariants`, and `table` (the common interface of all tables).
+//! `needs` and `lost` (values that cannot be read), `codec`, `checkpoint` and `hash_kv` (encodings), `invariants`, and `table` (the common interface of all tables).
 
 pub(crate) mod check;
 pub(crate) mod checkpoint;
@@ -13,6 +13,8 @@ pub(crate) mod hash_kv;
 pub(crate) mod history;
 pub(crate) mod interval;
 pub(crate) mod invariants;
+pub(crate) mod lost;
+pub(crate) mod needs;
 mod numbers;
 pub(crate) mod read;
 pub(crate) mod record;

@@ -45,6 +45,11 @@ impl Values {
         self.files = Some(files);
     }
 
+    /// The files that values are read from.
+    pub fn files(&self) -> Option<Arc<dyn ValueFiles>> {
+        self.files.clone()
+    }
+
     pub(crate) fn has_same_files(&self, other: &Values) -> bool {
         self.files.as_ref().map(|files| Arc::as_ptr(files).addr())
             == other.files.as_ref().map(|files| Arc::as_ptr(files).addr())

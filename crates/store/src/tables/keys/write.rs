@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// The limit of all immediate reads together in a transaction whose large reads are deferred.
-const SMALL: Budget = Budget { keys: 1024, bytes: 256 << 10 };
+pub(super) const SMALL: Budget = Budget { keys: 1024, bytes: 256 << 10 };
 
 /// The records of many deleted keys are scattered in memory. This many are looked up at a time, so that the processor
 /// waits for several cache misses at once.

@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// A response that takes more is not kept: the session is told that its write was done, and when.
-const MAX_RESPONSE_BYTES: usize = 4096;
+pub(crate) const MAX_RESPONSE_BYTES: usize = 4096;
 
 /// What a session's write can be refused for. New ones come last.
 const REASONS: [Rejection; 12] = [

@@ -12,7 +12,7 @@ use crate::tables::keys::write::{Writer, check_put, copied_bytes};
 use crate::tables::leases::Leases;
 use crate::{
     Compare, DeleteRangeRequest, LARGE_VALUE_BYTES, Operand, PutRequest, RangeRequest, Rejection, Relation,
-    RequestOp, ResponseOp, TxnRequest, TxnResponse, ValueError, ValueView,
+    RequestOp, ResponseOp, TxnRequest, TxnResponse, ValueError, ValueRef, ValueView,
 };
 
 /// The maximum number of keys that all comparisons of a writing transaction together may look at. All members execute
@@ -143,6 +143,12 @@ fn holds_for(keys: &Keys, record: &Record, compare: &Compare) -> Result<bool, Va
         Operand::CreateRevision(given) => create_revision.cmp(given),
         Operand::ModRevision(given) => record.revision().main.cmp(given),
         Operand::Value(given) => match value {
+            // They differ, and the relation does not ask how.
+            ValueView::Stored { .. }
+                if !needs_bytes(value.reference(record.revision()), compare.relation, given) =>
+            {
+                std::cmp::Ordering::Less
+            }
             ValueView::Loaded(value) => value.cmp(given),
             ValueView::Stored { .. } => keys.values.read(&record.find_value(&keys.values))?.cmp(given),
         },
@@ -150,6 +156,11 @@ fn holds_for(keys: &Keys, record: &Record, compare: &Compare) -> Result<bool, Va
         Operand::Unknown => std::cmp::Ordering::Equal,
     };
     Ok(relates(ordering, compare.relation))
+}
+
+/// Whether a comparison has to read a value. Another length or checksum proves that it differs from the operand.
+pub(crate) fn needs_bytes(value: ValueRef, relation: Relation, operand: &[u8]) -> bool {
+    !matches!(relation, Relation::Equal | Relation::NotEqual) || value.matches(operand)
 }
 
 fn holds_for_missing(compare: &Compare) -> bool {
