@@ -40,6 +40,7 @@ fn take(worker: &mut CheckpointWorker<RealDisk>, store: &mut Store) -> (usize, u
         state: Box::new(State::new(Kv::new(store.fork()), last_included.index)),
         sent: Vec::new(),
         damaged: Vec::new(),
+        withholds_damaged: false,
     };
     let begun = Instant::now();
     let done = worker.run(job).expect("the disk works").done;

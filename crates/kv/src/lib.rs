@@ -15,5 +15,5 @@ pub mod zookeeper;
 pub use command::Proposal;
 pub use machine::{Compacted, Kv, Written};
 pub use renewals::{KeptAlive, Renewals};
-pub use values::{UnreadableValue, ValueCache, ValueOptions, ValueStatus};
+pub use values::{Salvaged, UnreadableValue, ValueCache, ValueOptions, ValueStatus};
 pub use view::{KvReplica, ReadPoint, Replica, Status};

@@ -1,5 +1,6 @@
 //! The store behind the interface of a state machine.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -11,11 +12,12 @@ use tenure_store::checkpoint::{Reader, Verifier, Writer};
 use tenure_store::znodes::TreeCommand;
 use tenure_store::{
     Alarm, AlarmKind, Applied, Caller, CallerCommand, ClusterCommand, Command, Cursor, KeyCommand,
-    LeaseCommand, Limits, OperationCounts, Rejection, Response, Snapshot, Store, ValueError, ValueFile,
+    LeaseCommand, Limits, OperationCounts, Rejection, Response, Revision, Snapshot, Store, ValueError,
+    ValueFile,
 };
 
 use crate::command::{self, Proposal};
-use crate::values::{self, Storage, UnreadableValue, ValueOptions, ValueStatus};
+use crate::values::{self, Salvage, Salvaged, Storage, UnreadableValue, ValueOptions, ValueStatus};
 
 /// A command that touches more keys than this is slow.
 const MAX_INLINE_KEYS: usize = 256;
@@ -28,6 +30,8 @@ pub struct Kv {
     /// What this member has applied since its start. Not part of the state.
     operations: OperationCounts,
     max_inline_keys: usize,
+    /// Set for an offline replay that goes on without lost values.
+    salvage: Option<Salvage>,
 }
 
 /// The result of a command.
@@ -61,7 +65,7 @@ impl Kv {
     /// A state machine with this store.
     pub fn new(store: Store) -> Kv {
         let (storage, operations) = Default::default();
-        Kv { store, storage, operations, max_inline_keys: MAX_INLINE_KEYS }
+        Kv { store, storage, operations, max_inline_keys: MAX_INLINE_KEYS, salvage: None }
             .with_values(ValueOptions::default())
     }
 
@@ -84,6 +88,22 @@ impl Kv {
     #[must_use]
     pub fn with_max_inline_keys(self, keys: usize) -> Kv {
         Kv { max_inline_keys: keys, ..self }
+    }
+
+    /// The same, but it applies commands whose values are lost. Its state may then differ from that of other members, so it is only
+    /// good for [`Self::salvaged`].
+    #[must_use]
+    pub fn salvaging(self) -> Kv {
+        Kv { salvage: Some(Salvage::default()), ..self }
+    }
+
+    /// Reads all values, and returns the state without those that cannot be read.
+    pub fn salvaged(&self) -> Salvaged {
+        self.salvage.clone().unwrap_or_default().finish(&self.store)
+    }
+
+    pub(crate) fn damaged_values(&self) -> BTreeSet<Revision> {
+        self.storage.damaged()
     }
 
     /// The store.
@@ -134,7 +154,10 @@ impl Kv {
         command: &Command,
         is_awaited: bool,
     ) -> Result<Written, ValueError> {
-        let Applied { result, revision, .. } = self.store.try_apply(index, command, is_awaited)?;
+        let Applied { result, revision, .. } = match &mut self.salvage {
+            None => self.store.try_apply(index, command, is_awaited)?,
+            Some(salvage) => salvage.apply(&mut self.store, index, command),
+        };
         Ok(Written { result, revision })
     }
 
@@ -255,7 +278,12 @@ impl StateMachine for Kv {
     }
 
     fn fork(&self) -> Option<Kv> {
-        Some(Kv { store: self.store.fork(), storage: self.storage.clone(), ..*self })
+        Some(Kv {
+            store: self.store.fork(),
+            storage: self.storage.clone(),
+            salvage: self.salvage.clone(),
+            ..*self
+        })
     }
 
     fn is_slow(&self, Proposal(command): &Proposal) -> bool {

@@ -1,8 +1,10 @@
 //! What can be read from a replica of the store.
 
+use std::collections::BTreeSet;
+
 use tenure_raft::ClusterTime;
 use tenure_replica::ReplicaStatus;
-use tenure_store::{Alarm, AlarmKind, ApiVersion, OperationCounts, Snapshot, Store};
+use tenure_store::{Alarm, AlarmKind, ApiVersion, OperationCounts, Revision, Snapshot, Store};
 
 use crate::{Kv, ValueStatus};
 
@@ -47,6 +49,8 @@ pub struct Status {
     pub resident_bytes: u64,
     /// The value files.
     pub values: ValueStatus,
+    /// Whether there are [lost values](KvReplica::lost_values).
+    pub has_lost_values: bool,
     /// The alarms in force.
     pub alarms: Vec<Alarm>,
     /// Whether puts are refused, for lack of space or by an alarm.
@@ -60,6 +64,9 @@ pub trait KvReplica {
 
     /// Its value files.
     fn value_status(&self) -> ValueStatus;
+
+    /// The revisions of the values that it cannot read, and that no member has supplied for some seconds.
+    fn lost_values(&self) -> BTreeSet<Revision>;
 
     /// A snapshot of the store.
     fn read_point(&self) -> ReadPoint;
@@ -79,6 +86,10 @@ impl KvReplica for Replica {
 
     fn value_status(&self) -> ValueStatus {
         machine(self).value_status()
+    }
+
+    fn lost_values(&self) -> BTreeSet<Revision> {
+        if self.is_repair_overdue() { machine(self).damaged_values() } else { BTreeSet::new() }
     }
 
     fn read_point(&self) -> ReadPoint {
@@ -102,6 +113,7 @@ impl KvReplica for Replica {
             index_bytes: store.index_bytes(),
             index_limit_bytes: store.index_limit_bytes(),
             values: self.value_status(),
+            has_lost_values: self.is_repair_overdue(),
             resident_bytes: store.resident_bytes(),
             alarms: store.alarms().collect(),
             refuses_puts: replica.refuses_puts

@@ -81,7 +81,7 @@ pub struct ExtendTimersReply {
 pub enum Repair {
     /// From [`StateMachine::repair_request`](crate::StateMachine::repair_request), for all other members.
     Request(Bytes),
-    /// From [`StateMachine::serve_repair`](crate::StateMachine::serve_repair).
+    /// From [`StateMachine::serve_repair`](crate::StateMachine::serve_repair); empty if the sender has none of the data.
     Response(Bytes),
     /// For the leader: the sender cannot apply the entry at this index, and needs a snapshot that covers it.
     NeedsSnapshot(Index),

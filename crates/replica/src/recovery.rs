@@ -183,8 +183,13 @@ pub(crate) fn take_checkpoint<M: StateMachine, D: Disk>(
     state: State<M>,
 ) -> Result<State<M>, RecoveryError> {
     let state = Box::new(state);
-    let outcome =
-        checkpoints.run(CheckpointJob::Take { snapshot, state, sent: Vec::new(), damaged: Vec::new() })?;
+    let outcome = checkpoints.run(CheckpointJob::Take {
+        snapshot,
+        state,
+        sent: Vec::new(),
+        damaged: Vec::new(),
+        withholds_damaged: false,
+    })?;
     match outcome.done {
         CheckpointDone::NotTaken { why, .. } => Err(RecoveryError::DiskFull { why }),
         _ => Ok(*outcome.state.expect("a state that is no fork comes back")),

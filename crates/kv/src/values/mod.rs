@@ -1,16 +1,19 @@
 //! Large values in files that are part of the checkpoints (ADR 39).
 //!
 //! Reading order: `file` and `compression` (one file), `file_set` (all of them), `storage` (when they are written, merged and
-//! removed), `repair`, `cache`.
+//! removed), `repair`, `salvage`, `cache`.
 
 mod cache;
 mod compression;
 mod file;
 mod file_set;
 mod repair;
+mod salvage;
 mod storage;
 
 pub use self::cache::ValueCache;
 pub(crate) use self::repair::{repair, request, serve};
+pub(crate) use self::salvage::Salvage;
+pub use self::salvage::Salvaged;
 pub(crate) use self::storage::Storage;
 pub use self::storage::{UnreadableValue, ValueOptions, ValueStatus};

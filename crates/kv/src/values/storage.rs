@@ -10,7 +10,9 @@ use std::sync::Arc;
 
 use imbl::OrdSet;
 use tenure_replica::{FileId, SnapshotFiles};
-use tenure_store::{Cursor, LARGE_VALUE_BYTES, Store, StoredValue, Value, ValueError, ValueFile, ValueRef};
+use tenure_store::{
+    Cursor, LARGE_VALUE_BYTES, Revision, Store, StoredValue, Value, ValueError, ValueFile, ValueRef,
+};
 
 use super::file::{self, File};
 use super::file_set::{FileSet, Listed, Lost};
@@ -21,6 +23,8 @@ const SCAN_FRACTION: u64 = 16;
 /// A file with less than this part of a full one is small, and so many small ones are merged.
 const SMALL_FRACTION: u64 = 8;
 const MAX_SMALL_FILES: usize = 8;
+/// The offsets in a file have 32 bits.
+const MAX_FILE_BYTES: u64 = 2 << 30;
 
 /// How a member stores values. Members may differ in all of this.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -29,13 +33,20 @@ pub struct ValueOptions {
     pub threshold_bytes: usize,
     /// The size of the values in a full file, before compression. A checkpoint rewrites about as much at most.
     pub file_bytes: u64,
+    /// How many files there should be at most: each takes a file descriptor. Full files grow beyond `file_bytes` to stay within it.
+    pub max_files: usize,
     /// Whether values are compressed.
     pub compresses: bool,
 }
 
 impl Default for ValueOptions {
     fn default() -> ValueOptions {
-        ValueOptions { threshold_bytes: LARGE_VALUE_BYTES, file_bytes: 64 << 20, compresses: true }
+        ValueOptions {
+            threshold_bytes: LARGE_VALUE_BYTES,
+            file_bytes: 64 << 20,
+            max_files: usize::MAX,
+            compresses: true,
+        }
     }
 }
 
@@ -146,11 +157,23 @@ impl Storage {
         }
     }
 
+    /// The revisions of the values that are to be repaired.
+    pub(crate) fn damaged(&self) -> BTreeSet<Revision> {
+        self.damaged.iter().map(|value| value.revision).collect()
+    }
+
+    /// The size of the values in a full file. There are only a few small files, so this bounds the number of all.
+    fn full_file_bytes(&self) -> u64 {
+        let large_files = self.options.max_files.saturating_sub(MAX_SMALL_FILES).max(1) as u64;
+        let needed_bytes = (self.totals.plain_bytes * SMALL_FRACTION).div_ceil(large_files);
+        needed_bytes.min(MAX_FILE_BYTES).max(self.options.file_bytes)
+    }
+
     /// What the next checkpoint writes to files, if rewritten values shrink as they did before.
     pub(crate) fn next_write_bytes(&self, store: &Store) -> u64 {
         let Totals { file_bytes, plain_bytes, .. } = self.totals;
         let percent = (100 * file_bytes).div_ceil(plain_bytes.max(1));
-        let rewritten_bytes = plain_bytes.min(self.options.file_bytes) * percent / 100;
+        let rewritten_bytes = plain_bytes.min(self.full_file_bytes()) * percent / 100;
         let unsaved_bytes = store.values().unsaved_bytes();
         // With their table.
         rewritten_bytes + unsaved_bytes + unsaved_bytes / 16
@@ -271,7 +294,7 @@ impl Storage {
     /// The positions of the files that the next checkpoint rewrites.
     fn next_rewrites(&self) -> Vec<usize> {
         let candidates = || self.files.open.iter().enumerate().filter(|(_, it)| !it.is_stuck && it.is_live());
-        let is_small = |it: &Listed| it.live_bytes < self.options.file_bytes / SMALL_FRACTION;
+        let is_small = |it: &Listed| it.live_bytes < self.full_file_bytes() / SMALL_FRACTION;
         let merges = candidates().filter(|(_, it)| is_small(it)).count() >= MAX_SMALL_FILES;
         let is_sparse = |it: &Listed| it.live_bytes < it.plain_bytes - it.plain_bytes / 3;
         let mut due: Vec<_> =
@@ -281,7 +304,7 @@ impl Storage {
         let (mut rewritten, mut bytes) = (Vec::new(), 0);
         for (at, it) in due {
             bytes += it.live_bytes;
-            if bytes > self.options.file_bytes && !rewritten.is_empty() {
+            if bytes > self.full_file_bytes() && !rewritten.is_empty() {
                 break;
             }
             rewritten.push(at);
@@ -301,7 +324,7 @@ impl Storage {
             let mut bytes = 0;
             let fits = |value: &&ValueRef| {
                 bytes += u64::from(value.len);
-                bytes <= self.options.file_bytes
+                bytes <= self.full_file_bytes()
             };
             let some;
             (some, values) = values.split_at(values.iter().take_while(fits).count().max(1));
@@ -359,7 +382,8 @@ impl Storage {
             set.open.iter().map(|it| it.len_bytes).chain(set.lost.iter().map(|it| it.info.len_bytes)).sum();
         let plain_bytes = set.open.iter().map(|it| it.plain_bytes).sum();
         (self.files, self.import, self.version) = (Arc::new(set), None, self.version + 1);
-        self.totals = Totals { file_bytes, plain_bytes, has_rewrites: !self.next_rewrites().is_empty() };
+        (self.totals.file_bytes, self.totals.plain_bytes) = (file_bytes, plain_bytes);
+        self.totals.has_rewrites = !self.next_rewrites().is_empty();
         self.attach(store);
     }
 

@@ -6,7 +6,7 @@ use tenure_replica::{FeatureLevel, Halt, Options, Reply, StateMachine};
 use tenure_store::Command;
 use tenure_store::znodes::TreeCommand;
 
-use crate::harness::{Cluster, Disks, Member};
+use crate::harness::{Cluster, Disks, Member, machine};
 
 /// The options of the version before this one.
 fn older() -> Options {
@@ -25,7 +25,7 @@ fn a_member_that_does_not_understand_its_own_log_does_not_start() {
     let request = cluster.write(leader, &newest());
     cluster.await_reply(leader, request);
     let disks = cluster.members[&leader].disks.fork();
-    let refused = Member::open(leader, 3, &older(), disks, cluster.now);
+    let refused = Member::open(leader, 3, &older(), machine(), disks, cluster.now);
     let refused = refused.err().expect("its log is of a newer version").to_string();
     let (needed, has) = (FeatureLevel(Kv::FEATURE_LEVEL), older().feature_level);
     let why = format!(
@@ -38,7 +38,7 @@ fn a_member_that_does_not_understand_its_own_log_does_not_start() {
 fn a_member_that_is_older_than_the_cluster_stops() {
     let mut cluster = Cluster::new(Options::default());
     let follower = 3;
-    let is_older = Member::open(follower, 3, &older(), Disks::default(), cluster.now);
+    let is_older = Member::open(follower, 3, &older(), machine(), Disks::default(), cluster.now);
     cluster.members.insert(follower, is_older.expect("its log is empty"));
     let leader = cluster.await_leader();
     assert_ne!(leader, follower);

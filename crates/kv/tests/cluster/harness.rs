@@ -92,6 +92,7 @@ impl Member {
         number: u64,
         size: u64,
         options: &Options,
+        machine: Kv,
         disks: Disks,
         now: Time,
     ) -> Result<Member, Box<dyn Error>> {
@@ -104,7 +105,7 @@ impl Member {
             pins.pin(&disks.member, id(peer), peer, Incarnation::default())?;
         }
         let started =
-            start(how(size, options, identity), machine(), disks.log.clone(), disks.snap.clone(), now)?;
+            start(how(size, options, identity), machine, disks.log.clone(), disks.snap.clone(), now)?;
         let (replica, log, checkpoints) = (started.replica, started.log, started.checkpoints);
         let (log_jobs, replies) = (VecDeque::new(), BTreeMap::new());
         Ok(Member { replica, log, log_jobs, lacks_space: false, checkpoints, disks, replies, failed: None })
@@ -169,6 +170,8 @@ pub(crate) struct Cluster {
     pub(crate) now: Time,
     size: u64,
     options: Options,
+    /// What each member starts with.
+    machine: Kv,
     messages: VecDeque<(u64, u64, PeerMessage)>,
 }
 
@@ -178,7 +181,12 @@ impl Cluster {
     }
 
     pub(crate) fn of(size: u64, options: Options) -> Cluster {
+        Cluster::with_machine(size, options, machine())
+    }
+
+    pub(crate) fn with_machine(size: u64, options: Options, machine: Kv) -> Cluster {
         let mut cluster = Cluster {
+            machine,
             members: BTreeMap::new(),
             network: Box::new(|_, _, _| 1),
             cut_off: None,
@@ -199,7 +207,7 @@ impl Cluster {
     }
 
     pub(crate) fn boot(&mut self, number: u64, disks: Disks) -> Result<(), Box<dyn Error>> {
-        let member = Member::open(number, self.size, &self.options, disks, self.now)?;
+        let member = Member::open(number, self.size, &self.options, self.machine.clone(), disks, self.now)?;
         self.members.insert(number, member);
         Ok(())
     }
@@ -379,6 +387,6 @@ impl Cluster {
 }
 
 /// Without compression, so that tests can fill a disk with simple values.
-fn machine() -> Kv {
+pub(crate) fn machine() -> Kv {
     Kv::default().with_values(tenure_kv::ValueOptions { compresses: false, ..Default::default() })
 }

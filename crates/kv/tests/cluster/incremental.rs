@@ -56,6 +56,7 @@ impl Machine {
             state,
             sent: Vec::new(),
             damaged: Vec::new(),
+            withholds_damaged: false,
         };
         let CheckpointDone::Taken { base_cursor, segments, written_bytes, .. } =
             self.worker.run(job).unwrap().done

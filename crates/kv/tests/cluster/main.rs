@@ -12,3 +12,4 @@ mod members;
 mod survivors;
 mod three_members;
 mod unknown_peers;
+mod values;

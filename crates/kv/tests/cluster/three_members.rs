@@ -10,7 +10,7 @@ use tenure_raft::{EntryId, Envelope, Index, Message, RoleKind, Term, Time};
 use tenure_replica::{Acknowledged, Failure, Halt, Options, PeerMessage, Reply};
 use tenure_store::{Command, KeyResponse, PutRequest, RangeRequest, RequestOp, Response, TxnRequest};
 
-use crate::harness::{Cluster, Disks, Member, id};
+use crate::harness::{Cluster, Disks, Member, id, machine};
 
 #[test]
 fn m7_a_write_at_any_member_is_read_at_every_member() {
@@ -214,7 +214,7 @@ fn p2_a_crash_between_an_installed_checkpoint_and_the_log_does_no_harm() {
     // A member with the leader's checkpoints, and a log that does not contain their last entry.
     let snap = cluster.members[&leader].disks.snap.clone();
     let disks = Disks { snap, ..Disks::default() };
-    let open = |disks: &Disks| Member::open(leader, 3, &options, disks.clone(), Time(0)).unwrap();
+    let open = |disks: &Disks| Member::open(leader, 3, &options, machine(), disks.clone(), Time(0)).unwrap();
     let member = open(&disks);
     let node = member.replica.node();
     assert!(node.log().last_applied().0 >= 80, "it starts from the checkpoint");

@@ -19,6 +19,8 @@ pub enum CheckpointJob<M> {
         sent: Vec<EntryId>,
         /// Data files that the application could not read.
         damaged: Vec<FileId>,
+        /// Whether damaged data files that the state machine keeps are left out when the checkpoint is sent.
+        withholds_damaged: bool,
     },
     /// Read a chunk of a checkpoint for a follower.
     Load {

@@ -63,7 +63,10 @@ impl Manifest {
     pub(crate) fn files_above(&self, above: Index) -> impl Iterator<Item = &DataFile> + Clone {
         let held = self.segments.len() - self.segments_above(above).len();
         let cursor = held.checked_sub(1).map(|last| self.segments[last].cursor);
-        self.files.iter().filter(move |file| cursor.is_none_or(|cursor| file.cursor > cursor))
+        self.files
+            .iter()
+            .filter(|file| !file.is_withheld)
+            .filter(move |file| cursor.is_none_or(|cursor| file.cursor > cursor))
     }
 
     /// The data files and the segments, ascending by name.
@@ -135,6 +138,7 @@ fn parse_files(body: &mut &[u8]) -> Result<Vec<DataFile>, TryGetError> {
             cursor: body.try_get_u128_le()?,
             len_bytes: body.try_get_u64_le()?,
             crc: body.try_get_u32_le()?,
+            is_withheld: false,
         });
     }
     Ok(files)

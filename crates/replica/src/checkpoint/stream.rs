@@ -78,6 +78,7 @@ pub(crate) fn decode_header(bytes: &[u8]) -> Option<DataFile> {
         cursor: rest.get_u128_le(),
         len_bytes: rest.get_u64_le(),
         crc: rest.get_u32_le(),
+        is_withheld: false,
     };
     (encode_header(&file) == bytes).then_some(file)
 }

@@ -197,11 +197,11 @@ impl<D: Disk> CheckpointWorker<D> {
         job: &mut CheckpointJob<M>,
     ) -> Result<CheckpointDone, CheckpointFault> {
         match job {
-            CheckpointJob::Take { snapshot, state, sent, damaged } => {
+            CheckpointJob::Take { snapshot, state, sent, damaged, withholds_damaged } => {
                 self.sent = std::mem::take(sent);
                 self.damaged.extend(damaged.iter());
                 let last_included = snapshot.last_included;
-                let taken = self.take(snapshot.clone(), state);
+                let taken = self.take(snapshot.clone(), state, *withholds_damaged);
                 self.failed_attempts = if taken.is_ok() { 0 } else { self.failed_attempts.saturating_add(1) };
                 match taken {
                     Err(fault) if fault.lacks_space() => {
@@ -240,9 +240,13 @@ impl<D: Disk> CheckpointWorker<D> {
         &mut self,
         snapshot: Snapshot,
         state: &mut State<M>,
+        withholds_damaged: bool,
     ) -> Result<CheckpointDone, CheckpointFault> {
         let first_id = self.next_file_id;
-        let files = self.save_files(&mut state.machine)?;
+        let mut files = self.save_files(&mut state.machine)?;
+        for file in &mut files {
+            file.is_withheld = withholds_damaged && (file.is_withheld || self.damaged.contains(&file.id));
+        }
         let path = self.disk.path_of(TEMPORARY_SEGMENT);
         remove_if_there(&self.disk, TEMPORARY_SEGMENT).map_err(fault("remove", path.clone()))?;
         let mut file =

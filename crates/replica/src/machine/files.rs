@@ -29,7 +29,8 @@ pub struct FileInfo {
     pub cursor: u128,
     /// Its length.
     pub len_bytes: u64,
-    /// A read has failed, or its checksum was wrong. It cannot be sent to other members, and should be replaced.
+    /// A read has failed, or its checksum was wrong. It cannot be sent to other members, and should be replaced. If it is kept
+    /// while no voter can serve the machine's [repair request](crate::StateMachine::repair_request), snapshots are sent without it.
     pub is_damaged: bool,
 }
 

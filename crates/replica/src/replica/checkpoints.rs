@@ -165,7 +165,9 @@ impl<M: StateMachine> Replica<M> {
         let sent = self.node.snapshots_sent().collect();
         self.upkeep.needs_checkpoint = false;
         let damaged = std::mem::take(&mut self.upkeep.damaged).into_iter().collect();
-        self.jobs.push_back(Job::Checkpoint(CheckpointJob::Take { snapshot, state, sent, damaged }));
+        let withholds_damaged = self.is_repair_hopeless();
+        let job = CheckpointJob::Take { snapshot, state, sent, damaged, withholds_damaged };
+        self.jobs.push_back(Job::Checkpoint(job));
     }
 
     /// Discards the part of the log that was kept for a follower, once that follower no longer needs it.

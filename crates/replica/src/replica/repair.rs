@@ -2,6 +2,9 @@
 //!
 //! What is damaged, and how it is requested, is up to the state machine. If the pause lasts, the peers may have discarded the data
 //! as obsolete. Then a snapshot from the leader takes this member past the entry that it cannot apply.
+//!
+//! If no voter has the data, the member keeps asking. But it then sends snapshots without the damaged files, so that others can still
+//! catch up, and ask for the rest themselves.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,11 +20,17 @@ use crate::message::{PeerMessage, Repair};
 /// For how many election timeouts a member waits between two transfers of its leadership. If no member can apply an entry, it
 /// would otherwise be passed around all the time.
 const TRANSFER_INTERVAL: u64 = 4;
+/// After how many requests in a row have repaired nothing the repair is overdue.
+const OVERDUE_REQUESTS: u64 = 10;
 
 /// The repairs of this member, and those that it helps with.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Repairs {
     attempt: u64,
+    /// How many requests were made since anything was last repaired.
+    failed_requests: u64,
+    /// The members that have responded without any data, with that number at the time.
+    responders: BTreeMap<NodeId, u64>,
     /// While something is damaged, when the request is repeated.
     request_at: Option<Time>,
     /// The latest response of each member, until the state machine can take it.
@@ -59,8 +68,32 @@ impl<M: StateMachine> Replica<M> {
         } else if since < now && self.repairs.transfer_at <= now {
             self.repairs.transfer_at = now.after(TRANSFER_INTERVAL * timeout_us);
             // Without a successor it stays the leader.
-            let _ = self.transfer_leadership(now, None);
+            let _ = self.transfer_leadership(now, self.next_voter());
         }
+    }
+
+    /// The next voter in the order of the ids that is caught up. Two members that cannot apply an entry may each be the other's best
+    /// successor; this way the leadership reaches one that can.
+    fn next_voter(&self) -> Option<NodeId> {
+        let (own, configuration) = (self.node.id(), self.node.configuration());
+        let others = configuration.members().filter(|&id| id != own && configuration.is_voter(id));
+        others.filter(|&id| self.node.is_caught_up(id)).min_by_key(|&id| (id < own, id))
+    }
+
+    /// Whether the state machine has [requested a repair](StateMachine::repair_request) for some seconds without getting anything.
+    pub fn is_repair_overdue(&self) -> bool {
+        self.repairs.failed_requests > OVERDUE_REQUESTS
+    }
+
+    /// Whether all other voters have lately responded that they lack the data too. Until then, a snapshot without it could replace
+    /// the last copy.
+    pub(super) fn is_repair_hopeless(&self) -> bool {
+        let Repairs { responders, failed_requests, .. } = &self.repairs;
+        let configuration = self.node.configuration();
+        let mut others =
+            configuration.members().filter(|&id| id != self.node.id() && configuration.is_voter(id));
+        self.is_repair_overdue()
+            && others.all(|id| responders.get(&id).is_some_and(|at| at + 1 >= *failed_requests))
     }
 
     /// A chunk of a snapshot has arrived. If apply were tried again now, Raft might decline the rest.
@@ -82,15 +115,20 @@ impl<M: StateMachine> Replica<M> {
             self.node.resume_apply(self.now);
         }
         if is_repaired || self.repairs.request_at.is_none_or(|at| at <= self.now) {
-            self.request_repair();
+            self.request_repair(is_repaired);
         }
     }
 
-    fn request_repair(&mut self) {
+    fn request_repair(&mut self, has_progressed: bool) {
         let request = self.slot.machine().and_then(|machine| machine.repair_request(self.repairs.attempt));
         self.repairs.request_at = request.is_some().then(|| self.now.after(self.options.forward_repeat_us));
+        if has_progressed || request.is_none() {
+            self.repairs.failed_requests = 0;
+            self.repairs.responders.clear();
+        }
         let Some(request) = request else { return };
         self.repairs.attempt += 1;
+        self.repairs.failed_requests += 1;
         for to in self.node.configuration().members().filter(|&id| id != self.node.id()) {
             self.jobs
                 .push_back(Job::Send { to, message: PeerMessage::Repair(Repair::Request(request.clone())) });
@@ -121,6 +159,9 @@ impl<M: StateMachine> Replica<M> {
                     }));
                 }
             }
+            Repair::Response(response) if self.repairs.request_at.is_some() && response.is_empty() => {
+                self.repairs.responders.insert(from, self.repairs.failed_requests);
+            }
             Repair::Response(response) if self.repairs.request_at.is_some() => {
                 self.repairs.responses.insert(from, response);
             }
@@ -138,7 +179,7 @@ impl<M: StateMachine> Replica<M> {
 
     pub(super) fn on_repair_served(&mut self, to: NodeId, response: Option<Bytes>) {
         self.repairs.serving.remove(&to);
-        self.jobs
-            .extend(response.map(|it| Job::Send { to, message: PeerMessage::Repair(Repair::Response(it)) }));
+        let message = PeerMessage::Repair(Repair::Response(response.unwrap_or_default()));
+        self.jobs.push_back(Job::Send { to, message });
     }
 }

@@ -225,7 +225,8 @@ impl Member {
         } else {
             (usize::MAX, 0, 0)
         };
-        let values = ValueOptions { threshold_bytes, file_bytes, compresses: false };
+        let values =
+            ValueOptions { threshold_bytes, file_bytes, compresses: false, ..ValueOptions::default() };
         let machine = Kv::default().with_max_inline_keys(plan.max_inline_keys).with_values(values);
         let mut started =
             tenure_replica::start(how, machine, log_disk.clone(), checkpoint_disk.clone(), now)?;

@@ -28,7 +28,7 @@ fn manifest() -> Manifest {
         segment(last_included, 40),
     ];
     let files = [(4, 40), (9, 17)]
-        .map(|(id, cursor)| DataFile { id: FileId(id), cursor, len_bytes: 99, crc: 1 })
+        .map(|(id, cursor)| DataFile { id: FileId(id), cursor, len_bytes: 99, crc: 1, is_withheld: false })
         .to_vec();
     Manifest {
         snapshot: Snapshot { last_included, time: ClusterTime(4_000_001), configuration },

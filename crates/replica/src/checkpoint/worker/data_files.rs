@@ -101,7 +101,13 @@ impl<D: Disk> SnapshotFiles for Directory<'_, D> {
         write(&mut out).and_then(|()| out.flush())?;
         drop(out);
         output.file.sync().map_err(|error| self.fail(fault("sync", self.path(id))(error)))?;
-        self.files.push(DataFile { id, cursor, len_bytes: output.len_bytes, crc: output.crc });
+        self.files.push(DataFile {
+            id,
+            cursor,
+            len_bytes: output.len_bytes,
+            crc: output.crc,
+            is_withheld: false,
+        });
         Ok(id)
     }
 

@@ -24,6 +24,7 @@ fn take(worker: &mut CheckpointWorker<MemoryDisk>, state: &State<Text>) -> Check
         state: Box::new(state.clone()),
         sent: Vec::new(),
         damaged: Vec::new(),
+        withholds_damaged: false,
     };
     worker.run(job).expect("no fault but a full disk").done
 }
@@ -72,7 +73,7 @@ fn small_files_share_a_chunk() {
     let (mut worker, _) = CheckpointWorker::open(MemoryDisk::new(), 0, &mut empty()).expect("an empty disk");
     put(&mut state, 400);
     take(&mut worker, &state);
-    let file = DataFile { id: FileId(9), cursor: 1, len_bytes: 100, crc: 0 };
+    let file = DataFile { id: FileId(9), cursor: 1, len_bytes: 100, crc: 0, is_withheld: false };
     let manifest = Manifest { files: vec![file; 3], ..worker.checkpoints[0].clone() };
     let lengths = |offset, max_bytes| {
         let (pieces, done) = crate::checkpoint::stream::pieces_at(&manifest, Index(0), offset, max_bytes);

@@ -1,0 +1,97 @@
+//! Value files: members that cannot read them, and how many there are.
+
+use tenure_kv::{Kv, KvReplica, ValueOptions};
+use tenure_replica::{Options, PeerMessage, Repair};
+use tenure_store::{Command, PutRequest};
+
+use crate::harness::{Cluster, id};
+
+/// Puts a value, and has every member move it to a file.
+fn put_in_file(cluster: &mut Cluster, key: &str, value: &str) {
+    let leader = cluster.await_leader();
+    let request = cluster.put(leader, key, value);
+    cluster.await_reply(leader, request);
+    cluster.assert_equal_states();
+    cluster.members.values_mut().for_each(|member| member.replica.ask_for_checkpoint());
+    cluster.run_until("the value is saved", |cluster| {
+        cluster.members.values().all(|member| member.replica.value_status().unsaved_bytes == 0)
+    });
+}
+
+/// The restart makes it open them again.
+fn damage_files(cluster: &mut Cluster, number: u64) {
+    let disk = &cluster.members[&number].disks.snap;
+    disk.names().iter().filter(|name| name.contains(".data")).for_each(|name| disk.flip(name, 0, 1));
+    cluster.restart(number);
+}
+
+fn lead(cluster: &mut Cluster, number: u64) {
+    let (leader, now) = (cluster.await_leader(), cluster.now);
+    let replica = &mut cluster.members.get_mut(&leader).unwrap().replica;
+    replica.transfer_leadership(now, Some(id(number))).unwrap();
+    cluster.run_until("the transfer", |cluster| cluster.leader() == Some(number));
+    cluster.await_leader();
+}
+
+#[test]
+fn the_leadership_reaches_the_only_member_that_can_apply_an_entry() {
+    for (leader, other) in [(3, 2), (2, 3), (1, 3), (2, 1)] {
+        let mut cluster = Cluster::new(Options::default());
+        put_in_file(&mut cluster, "k", &"v".repeat(1000));
+        for number in [leader, other] {
+            damage_files(&mut cluster, number);
+        }
+        lead(&mut cluster, leader);
+        // As if the third had compacted the value: only its snapshot helps.
+        cluster.network = Box::new(|_, _, message| {
+            usize::from(!matches!(message, PeerMessage::Repair(Repair::Request(_))))
+        });
+        let touch = PutRequest { key: "k".into(), ignore_value: true, ..PutRequest::default() };
+        cluster.write(leader, &Command::put(touch));
+        cluster.run_until("all are past the entry", |cluster| {
+            cluster.members.values().all(|member| member.replica.store().revision() == 3)
+        });
+        assert_eq!(cluster.leader(), Some(6 - leader - other));
+    }
+}
+
+#[test]
+fn a_snapshot_lacks_a_damaged_value_only_if_no_voter_has_it() {
+    let options = Options { catch_up_entries: 0, catch_up_bytes: 0, ..Options::default() };
+    for is_lost in [false, true] {
+        let mut cluster = Cluster::new(options.clone());
+        lead(&mut cluster, 1);
+        let behind = cluster.members.remove(&3).unwrap().disks;
+        cluster.cut_off_for_long(3);
+        put_in_file(&mut cluster, "k", &"v".repeat(1000));
+        damage_files(&mut cluster, 1);
+        if is_lost {
+            damage_files(&mut cluster, 2);
+        } else {
+            // The second has the value, but is not heard.
+            cluster.network = Box::new(|from, _, message| {
+                usize::from(from != 2 || !matches!(message, PeerMessage::Repair(Repair::Response(_))))
+            });
+        }
+        lead(&mut cluster, 1);
+        cluster.cut_off = None;
+        cluster.boot(3, behind).unwrap();
+        cluster
+            .run_until("the value is lost", |cluster| cluster.members[&1].replica.lost_values().len() == 1);
+        (0..3_000).for_each(|_| cluster.tick());
+        assert_eq!(cluster.members[&3].replica.store().revision(), if is_lost { 2 } else { 1 });
+    }
+}
+
+#[test]
+fn files_grow_so_that_their_number_stays_within_its_limit() {
+    let values = ValueOptions { file_bytes: 4_000, max_files: 16, ..ValueOptions::default() };
+    let mut cluster = Cluster::with_machine(1, Options::default(), Kv::default().with_values(values));
+    let value = |number: usize| format!("{number:04}").repeat(250);
+    for number in 0..200 {
+        put_in_file(&mut cluster, &number.to_string(), &value(number));
+        let files = cluster.members[&1].replica.value_status().files;
+        assert!(files <= values.max_files, "{files} files for {number} values");
+    }
+    assert!((0..200).all(|number| cluster.get(1, &number.to_string()) == Some(value(number))));
+}
