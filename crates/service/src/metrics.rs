@@ -77,6 +77,8 @@ pub struct WatchGauges {
     pub cursors: Gauge,
     /// The size of the queued events.
     pub queued_bytes: Gauge,
+    /// The size of the deleted value files that unsent events keep open.
+    pub deleted_file_bytes: Gauge,
 }
 
 impl WatchGauges {

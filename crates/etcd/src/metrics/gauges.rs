@@ -171,7 +171,12 @@ impl Gauges {
     }
 
     fn load(&mut self, Moment { status, writes, clients, cached_bytes, .. }: &Moment, gauges: &WatchGauges) {
-        let WatchGauges { watches, streams, cursors, queued_bytes } = gauges;
+        let WatchGauges { watches, streams, cursors, queued_bytes, deleted_file_bytes } = gauges;
+        self.one(
+            "tenure_watch_deleted_file_bytes",
+            deleted_file_bytes.get(),
+            "The size of the deleted value files that unsent events keep open",
+        );
         self.one(
             "etcd_server_proposals_pending",
             status.replica.pending_writes,

@@ -2,6 +2,7 @@
 //!
 //! A value that cannot be read is reported to the member, which repairs it from the others. The request waits for that.
 
+use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -20,6 +21,8 @@ const MAX_BLOCKED: usize = 16;
 /// How long a request waits for a repair.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The error of a read from files that a slow watcher has had to release.
+pub(crate) const RELEASED: io::ErrorKind = io::ErrorKind::TimedOut;
 
 /// Reads values from a member's files. Cheap to clone.
 #[derive(Clone)]
@@ -74,14 +77,25 @@ impl ValueReader {
     }
 
     async fn load_from_disk<T: HasValues + Send + 'static>(self, mut response: T) -> Result<T, Error> {
-        let permit = self.0.blocked.clone().acquire_owned().await.map_err(|_| Error::STOPPED)?;
-        let load = move || {
-            let _permit = permit;
+        let load = move |values: &ValueReader| {
             response
-                .load_with(|stored| self.read(stored).map(|value| self.remember(stored, value)))
+                .load_with(|stored| values.read(stored).map(|value| values.remember(stored, value)))
                 .map(|()| response)
         };
-        tokio::task::spawn_blocking(load).await.map_err(|_| Error::STOPPED)?
+        self.block(load).await
+    }
+
+    /// Runs `work` on a thread where it may [read](Self::read).
+    pub(crate) async fn block<T: Send + 'static>(
+        self,
+        work: impl FnOnce(&ValueReader) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let permit = self.0.blocked.clone().acquire_owned().await.map_err(|_| Error::STOPPED)?;
+        let work = move || {
+            let _permit = permit;
+            work(&self)
+        };
+        tokio::task::spawn_blocking(work).await.map_err(|_| Error::STOPPED)?
     }
 
     fn remember(&self, stored: &StoredValue, value: Bytes) -> Bytes {
@@ -91,9 +105,14 @@ impl ValueReader {
 
     /// Reads a value for a scan, which would only displace what is in the cache. It blocks, so it must not be called by a task.
     pub fn read(&self, stored: &StoredValue) -> Result<Bytes, Error> {
-        stored.read().or_else(|_| {
+        stored.read().or_else(|first| {
             // The response may be older than the repair.
-            let mut result = self.locate(stored)?.read().map_err(|error| self.on_unreadable(error));
+            let result = self.locate(stored)?.read();
+            if first.kind == RELEASED && first.errno.is_none() {
+                // It was compacted meanwhile. If it is damaged instead, the resumed watch finds that out.
+                return result.map_err(|_| Error::Stalled);
+            }
+            let mut result = result.map_err(|error| self.on_unreadable(error));
             let deadline = Instant::now() + REPAIR_TIMEOUT;
             while result.is_err() && Instant::now() < deadline {
                 std::thread::sleep(POLL_INTERVAL);

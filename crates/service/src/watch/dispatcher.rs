@@ -21,6 +21,7 @@ use crate::admission::memory_budget::Reservation;
 use crate::error::Error;
 use crate::metrics::WatchGauges;
 use crate::watch::hub::{Hub, Outgoing, StreamStatus, WatchCommand};
+use crate::watch::pins::Pins;
 use crate::watch::slot::{ChangesSlot, PublishedChanges};
 
 /// No more requests are read from a client with this many waiting answers.
@@ -50,6 +51,7 @@ pub(crate) struct Dispatcher {
     streams: BTreeMap<StreamId, Subscriber>,
     commands: mpsc::UnboundedReceiver<WatchCommand>,
     changes: PublishedChanges,
+    pins: Pins,
     stopping: watch::Receiver<bool>,
     notify_interval: Duration,
     notify_at: Instant,
@@ -68,13 +70,15 @@ impl Dispatcher {
         counted: WatchGauges,
     ) -> (Dispatcher, Hub, ChangesSlot) {
         let (hub, commands) = Hub::new();
-        let watches = Watches::new(WatchBounds::default(), first.clone());
+        let mut pins = Pins::default();
+        let watches = Watches::new(WatchBounds::default(), pins.pin(first.clone(), Instant::now()));
         let (slot, changes) = ChangesSlot::new(first);
         let dispatcher = Dispatcher {
             watches,
             streams: BTreeMap::new(),
             commands,
             changes,
+            pins,
             stopping,
             notify_interval,
             notify_at: Instant::now() + notify_interval,
@@ -128,7 +132,8 @@ impl Dispatcher {
 
     /// Waits; false when all senders are gone.
     async fn await_input(&mut self, commands: &mut Vec<WatchCommand>) -> bool {
-        let alarm = self.count_at.into_iter().fold(self.notify_at, Instant::min);
+        let alarm =
+            self.count_at.into_iter().chain(self.pins.next_check()).fold(self.notify_at, Instant::min);
         tokio::select! {
             reserved = self.commands.recv_many(commands, MAX_COMMANDS) => reserved > 0,
             is_open = self.changes.wait() => is_open,
@@ -144,7 +149,7 @@ impl Dispatcher {
     fn match_changes(&mut self) {
         let mut published = self.changes.take();
         while let Some(changes) = published.pop_front() {
-            self.watches.on_applied(changes);
+            self.watches.on_applied(self.pins.pin(changes, Instant::now()));
             if !published.is_empty() {
                 // A watch whose queue is full reads on in the history, of which the next changes have less.
                 self.fill_outboxes();
@@ -214,6 +219,9 @@ impl Dispatcher {
     fn update_gauges(&mut self) {
         self.counted.set(&self.watches);
         let now = Instant::now();
+        if let Some(bytes) = self.pins.release(now) {
+            self.counted.deleted_file_bytes.set(bytes as i64);
+        }
         if *self.count_at.get_or_insert(now + COUNT_INTERVAL) <= now {
             self.count_at = None;
             self.counted.count_cursors(&self.watches);

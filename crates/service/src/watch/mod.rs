@@ -5,6 +5,7 @@
 
 pub(crate) mod dispatcher;
 mod hub;
+mod pins;
 mod slot;
 
 pub use hub::{Hub, Outgoing, Requests, Responses};

@@ -21,23 +21,23 @@ use crate::members::{add, await_voter};
 use crate::watches::{Watcher, prefix};
 
 /// With the smallest budget, a checkpoint is due after 512 KiB of large values.
-const SMALL_BUDGET: &[&str] = &["--memory-budget-bytes=16777216"];
-const KEYS: u64 = 60;
+pub(crate) const SMALL_BUDGET: &[&str] = &["--memory-budget-bytes=16777216"];
+pub(crate) const KEYS: u64 = 60;
 const VALUE_BYTES: usize = 32 << 10;
 
-fn key(number: u64) -> String {
+pub(crate) fn key(number: u64) -> String {
     format!("k/{number:03}")
 }
 
 /// Text that does not shrink below a half.
-fn value(seed: u64) -> String {
+pub(crate) fn value(seed: u64) -> String {
     let next = |state: &u64| Some(state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1));
     let words = std::iter::successors(Some(seed), next).skip(2).map(|word| format!("{:08x}", word >> 32));
     words.take(VALUE_BYTES / 8).collect()
 }
 
 /// Puts all keys, and waits until each member has most of them in files. Returns the last revision.
-async fn fill(cluster: &Cluster, seed: u64) -> i64 {
+pub(crate) async fn fill(cluster: &Cluster, seed: u64) -> i64 {
     let (client, mut revision) = (cluster.members[0].client(), 0);
     for number in 0..KEYS {
         revision = client.put(&key(number), &value(seed + number)).await.expect("a put");
@@ -50,14 +50,14 @@ async fn fill(cluster: &Cluster, seed: u64) -> i64 {
     revision
 }
 
-async fn assert_filled(client: &Client, seed: u64) {
+pub(crate) async fn assert_filled(client: &Client, seed: u64) {
     let pairs = client.range("k/", "k0").await.expect("a list");
     assert_eq!(pairs.len() as u64, KEYS);
     assert!(pairs.iter().zip(seed..).all(|(pair, seed)| pair.value == value(seed)));
 }
 
 /// A member's value files, the oldest first.
-fn files(member: &Member) -> Vec<PathBuf> {
+pub(crate) fn files(member: &Member) -> Vec<PathBuf> {
     let entries = fs::read_dir(member.data_dir.join("member/snap")).expect("a directory");
     let paths = entries.map(|entry| entry.expect("an entry").path());
     let mut files: Vec<_> = paths.filter(|path| path.extension().is_some_and(|it| it == "data")).collect();
@@ -66,7 +66,7 @@ fn files(member: &Member) -> Vec<PathBuf> {
 }
 
 /// Damages the first value of the oldest file, which is that of the first key.
-fn flip_a_bit(member: &Member) -> PathBuf {
+pub(crate) fn flip_a_bit(member: &Member) -> PathBuf {
     let path = files(member).remove(0);
     let (file, mut byte) = (fs::File::options().read(true).write(true).open(&path).expect("a file"), [0]);
     file.read_exact_at(&mut byte, 1000).and_then(|()| file.write_all_at(&[byte[0] ^ 4], 1000)).expect("I/O");
@@ -74,7 +74,7 @@ fn flip_a_bit(member: &Member) -> PathBuf {
 }
 
 /// Replaces the first key if it has this value.
-async fn swap(client: &Client, expected: String) -> bool {
+pub(crate) async fn swap(client: &Client, expected: String) -> bool {
     let compare = Compare {
         key: key(0).into(),
         result: CompareResult::Equal.into(),
@@ -304,4 +304,44 @@ async fn small_entries_that_copy_a_large_value_wait_for_checkpoints() {
         while touches.try_join_next().is_some() {}
     }
     assert!(peak_bytes < 8 << 20, "{peak_bytes} bytes of values were in memory");
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_watcher_that_does_not_read_has_to_release_deleted_files() {
+    let mut cluster = Cluster::with_flags(1, SMALL_BUDGET).await;
+    // More than fits into the buffers of a stream.
+    for round in 0..6 {
+        fill(&cluster, round * KEYS).await;
+    }
+    let descriptors = format!("/proc/{}/fd", cluster.members[0].process().id());
+    let (member, client) = (&cluster.members[0], cluster.members[0].client());
+    let mut watcher = Watcher::open(member.client_port).await.expect("a stream");
+    watcher.create(prefix("k", 1));
+    assert!(watcher.expect().await.created);
+    let mut next = 2 + watcher.expect().await.events.len() as i64;
+    let all = DeleteRangeRequest { key: "k/".into(), range_end: "k0".into(), prev_kv: false };
+    client.kv.clone().delete_range(all).await.expect("a delete");
+    client.compact(client.put("last", "").await.expect("a put")).await.expect("a compaction");
+
+    let held_bytes = async || member.metric("tenure_watch_deleted_file_bytes", "").await;
+    eventually("the files are deleted", async || files(member).is_empty().then_some(())).await;
+    eventually("the metric shows them", async || (held_bytes().await > 0).then_some(())).await;
+    let has_deleted_file = || {
+        let entries = fs::read_dir(&descriptors).expect("a process").flatten();
+        let mut targets = entries.filter_map(|entry| fs::read_link(entry.path()).ok());
+        targets.any(|target| target.to_string_lossy().ends_with(".data (deleted)"))
+    };
+    assert!(has_deleted_file());
+    eventually("they are closed", async || (!has_deleted_file() && held_bytes().await == 0).then_some(()))
+        .await;
+
+    // It gets its events without a gap, until the stream ends.
+    while let Ok(response) = watcher.next().await {
+        for pair in response.events.into_iter().filter_map(|event| event.kv) {
+            assert!(pair.mod_revision == next && pair.value == value(next as u64 - 2));
+            next += 1;
+        }
+    }
+    assert!(!member.log().contains("damaged"), "{}", member.log());
 }

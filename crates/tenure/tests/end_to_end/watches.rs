@@ -38,7 +38,7 @@ impl Watcher {
         self.ask(RequestUnion::CreateRequest(request));
     }
 
-    async fn next(&mut self) -> Result<WatchResponse, Status> {
+    pub(crate) async fn next(&mut self) -> Result<WatchResponse, Status> {
         let response =
             tokio::time::timeout(TIME_LIMIT, self.responses.message()).await.expect("it speaks in time");
         response?.ok_or_else(|| Status::unknown("a watch has no end of its own"))

@@ -1,0 +1,170 @@
+//! Bounds the deleted value files that unsent events keep open.
+//!
+//! An event refers to its value until it is sent, and a watcher may stop reading at any time. So events reach the files through a
+//! *pin*, one for each set of files, which is released some time after a file of that set was deleted. A value is then read from
+//! where it is now. If it was compacted, the stream is reset, and the client that resumes its watch is told of the compaction.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, PoisonError, RwLock, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tenure_store::watch::Changes;
+use tenure_store::{Revision, ValueFile, ValueFiles, ValueRef};
+use tokio::time::Instant;
+
+use crate::admission::stall_timeout::MAX_STALL;
+use crate::member::value_reader::RELEASED;
+
+/// While the deleted files take more than this, a pin lasts for [`CHECK_INTERVAL`] instead of [`MAX_STALL`].
+const MAX_BYTES: u64 = 128 << 20;
+/// How often old pins are checked.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A set of files, until it is released.
+#[derive(Debug)]
+struct Pin(RwLock<Option<Arc<dyn ValueFiles>>>);
+
+impl Pin {
+    fn files(&self) -> Option<Arc<dyn ValueFiles>> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn sizes(&self) -> BTreeMap<u64, u64> {
+        self.files().map(|files| files.sizes()).unwrap_or_default()
+    }
+}
+
+impl ValueFile for Pin {
+    /// A read that fails is repeated on the member's current files, which name the damaged one.
+    fn id(&self) -> u64 {
+        0
+    }
+
+    fn read(&self, value: ValueRef) -> io::Result<Bytes> {
+        self.files().ok_or(RELEASED)?.locate(value.revision).ok_or(io::ErrorKind::NotFound)?.read(value)
+    }
+
+    fn try_read(&self, value: ValueRef) -> Option<Bytes> {
+        self.files()?.locate(value.revision)?.try_read(value)
+    }
+}
+
+/// Finds every value in its pin.
+#[derive(Debug)]
+struct Pinned(Arc<Pin>);
+
+impl ValueFiles for Pinned {
+    fn locate(&self, _: Revision) -> Option<Arc<dyn ValueFile>> {
+        Some(self.0.clone())
+    }
+
+    fn sizes(&self) -> BTreeMap<u64, u64> {
+        self.0.sizes()
+    }
+}
+
+/// The pins of all watches.
+#[derive(Default)]
+pub(super) struct Pins {
+    current: Option<Arc<Pinned>>,
+    /// The earlier ones that events may still have, each with the time at which it was first seen to have a deleted file.
+    old: Vec<(Weak<Pin>, Option<Instant>)>,
+    check_at: Option<Instant>,
+}
+
+impl Pins {
+    /// The same changes, whose events will reach their values through a pin.
+    pub(super) fn pin(&mut self, mut changes: Changes, now: Instant) -> Changes {
+        let Some(files) = changes.values_mut().files() else { return changes };
+        let is_old = |pinned: &mut Arc<Pinned>| !pinned.0.files().is_some_and(|it| Arc::ptr_eq(&it, &files));
+        if let Some(old) = self.current.take_if(is_old) {
+            self.old.push((Arc::downgrade(&old.0), None));
+            self.check_at = Some(now);
+        }
+        let new = || Arc::new(Pinned(Arc::new(Pin(RwLock::new(Some(files))))));
+        changes.values_mut().set_files(self.current.get_or_insert_with(new).clone());
+        changes
+    }
+
+    /// When [`Self::release`] has something to do.
+    pub(super) fn next_check(&self) -> Option<Instant> {
+        self.check_at
+    }
+
+    /// Releases the pins whose time is over. Returns the size of the deleted files that stay open; none if no check was due.
+    pub(super) fn release(&mut self, now: Instant) -> Option<u64> {
+        self.check_at.take_if(|at| *at <= now)?;
+        let timeout = if self.deleted_bytes(now) > MAX_BYTES { CHECK_INTERVAL } else { MAX_STALL };
+        self.old.retain(|(pin, since)| {
+            let Some(pin) = pin.upgrade() else { return false };
+            let is_over = since.is_some_and(|since| now >= since + timeout);
+            if is_over {
+                // Closing a deleted file takes a while, so not under the lock.
+                let files = pin.0.write().unwrap_or_else(PoisonError::into_inner).take();
+                drop(files);
+            }
+            !is_over
+        });
+        self.check_at = (!self.old.is_empty()).then(|| now + CHECK_INTERVAL);
+        Some(self.deleted_bytes(now))
+    }
+
+    /// The size of the files that only old pins have. Notes which pins have any.
+    fn deleted_bytes(&mut self, now: Instant) -> u64 {
+        let current = self.current.as_ref().map(|pinned| pinned.sizes()).unwrap_or_default();
+        let mut deleted = BTreeMap::new();
+        for (pin, since) in &mut self.old {
+            let sizes = pin.upgrade().map(|pin| pin.sizes()).unwrap_or_default();
+            for (id, bytes) in sizes.into_iter().filter(|(id, _)| !current.contains_key(id)) {
+                since.get_or_insert(now);
+                deleted.insert(id, bytes);
+            }
+        }
+        deleted.values().sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The ids and sizes of files without values.
+    #[derive(Debug)]
+    struct Files(Vec<(u64, u64)>);
+
+    impl ValueFiles for Files {
+        fn locate(&self, _: Revision) -> Option<Arc<dyn ValueFile>> {
+            None
+        }
+
+        fn sizes(&self) -> BTreeMap<u64, u64> {
+            self.0.iter().copied().collect()
+        }
+    }
+
+    /// Changes with these files, and a way to tell whether those are still open.
+    fn pin(pins: &mut Pins, sizes: &[(u64, u64)], now: Instant) -> (Changes, Weak<Files>) {
+        let (mut changes, files) = (Changes::default(), Arc::new(Files(sizes.to_vec())));
+        changes.values_mut().set_files(files.clone());
+        (pins.pin(changes, now), Arc::downgrade(&files))
+    }
+
+    #[test]
+    fn deleted_files_are_closed_after_the_stall_timeout_or_sooner_if_they_are_large() {
+        for (bytes, timeout) in [(MAX_BYTES, MAX_STALL), (MAX_BYTES + 1, CHECK_INTERVAL)] {
+            let (mut pins, start) = (Pins::default(), Instant::now());
+            let (_unsent, files) = pin(&mut pins, &[(1, bytes), (2, 5)], start);
+            pin(&mut pins, &[(1, bytes), (2, 5), (3, 5)], start);
+            assert_eq!(pins.release(start), Some(0));
+            let deleted_at = start + 2 * MAX_STALL;
+            pin(&mut pins, &[(2, 5)], deleted_at);
+            assert_eq!(pins.release(deleted_at), Some(bytes), "nothing holds the third file");
+            pins.release(deleted_at + timeout - CHECK_INTERVAL);
+            assert!(files.upgrade().is_some());
+            assert_eq!(pins.release(deleted_at + timeout), Some(0));
+            assert!(files.upgrade().is_none() && pins.next_check().is_none());
+        }
+    }
+}
