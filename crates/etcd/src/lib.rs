@@ -19,7 +19,7 @@ mod version;
 pub use backup::restore::{
     RestoreError, RestoreOptions, alarm_of, permission as permission_of, read_database, read_snapshot,
 };
-pub use backup::save::write_database;
+pub use backup::save::{write_database, write_snapshot};
 pub use convert::request::IntoStore;
 pub use convert::response::permission as permission_message;
 pub use options::{OnLogLevel, Options};

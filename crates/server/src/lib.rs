@@ -9,14 +9,17 @@ mod config;
 mod error;
 mod listeners;
 mod memory;
+mod salvage;
 mod serve;
 
 pub use config::{Config, ConfigError};
 pub use error::ServeError;
 pub use listeners::ListenError;
 pub use memory::available_memory_bytes;
+pub use salvage::salvage;
 pub use serve::{restore, serve};
 pub use tenure_etcd::{API_VERSION, OnLogLevel, RestoreError, RestoreOptions, VERSION};
+pub use tenure_kv::Salvaged;
 pub use tenure_net::tls::{TlsError, TlsProtocol, TlsSettings};
 pub use tenure_net::{Url, UrlError};
 pub use tenure_runtime::StopError;

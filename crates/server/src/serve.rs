@@ -7,7 +7,7 @@ use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use tenure_etcd::{OnLogLevel, RestoreOptions, Scope, VERSION};
-use tenure_kv::Kv;
+use tenure_kv::{Kv, ValueOptions};
 use tenure_migrate::{EtcdLock, Migration, Settings};
 use tenure_net::Url;
 use tenure_net::tls::{Tls, TlsSettings};
@@ -97,7 +97,8 @@ async fn run_once(
     } else {
         tenure_migrate::finish_snapshot(&options)?;
     }
-    let mut recovered = Recovered::open(options.clone(), Kv::default()).await?;
+    let values = ValueOptions { max_files: descriptors.value_files, ..ValueOptions::default() };
+    let mut recovered = Recovered::open(options.clone(), Kv::default().with_values(values)).await?;
     // Before the member votes or acknowledges anything.
     layout.keep_etcd_out()?;
     let migration =

@@ -34,7 +34,7 @@ use crate::predecessor::Predecessor;
 use crate::service::{AuthReadiness, Service, Shared};
 use crate::tasks::auto_compaction::{self, AutoCompaction};
 use crate::tasks::readiness::{self, OnPhase};
-use crate::tasks::{auth_ready, memory_budget, scrub, secret};
+use crate::tasks::{auth_ready, lost_values, memory_budget, scrub, secret};
 use crate::watch::dispatcher::Dispatcher;
 
 /// How many renewals may be in flight, besides the first of each stream.
@@ -139,6 +139,8 @@ impl Running {
         let compaction_hashes = Arc::new(CompactionHashes::new(pool.clone()));
         let (publish_users, users) = watch::channel(store.users().clone());
         let (publish_readiness, auth_readiness) = watch::channel(AuthReadiness::NotYet);
+        let (publish_lost_count, lost_count) = watch::channel(0);
+        let (publish_lost_values, lost_values) = watch::channel(Arc::default());
         let state = PublishedState::default();
         let (tree_feed, tree_updates) = TreeFeed::new(metrics.zookeeper.clone());
         let publisher = Publisher::new(
@@ -146,6 +148,7 @@ impl Running {
             slot,
             tree_feed,
             publish_users,
+            publish_lost_count,
             compaction_hashes.clone(),
             pool.clone(),
         );
@@ -188,6 +191,7 @@ impl Running {
             pool,
             writes: WriteAdmission::new(),
             refused_proposals: 0.into(),
+            lost_values,
             no_space: NoSpaceAlarm::default(),
             memory,
             compaction_hashes,
@@ -201,6 +205,7 @@ impl Running {
         tasks.spawn(auth_ready::run(service.clone(), publish_readiness, has_all_users, alone_after));
         tasks.spawn(scrub::run(service.clone(), report_fault, options.corrupt_check_interval));
         tasks.spawn(memory_budget::run(service.clone(), options.memory_budget_bytes.unwrap_or(0)));
+        tasks.spawn(lost_values::run(service.clone(), lost_count, publish_lost_values));
         tasks.spawn(secret::run(service.clone()));
         tasks.spawn(auto_compaction::run(service.clone(), options.auto_compaction));
         Ok(Running { service, faults, tasks, stopping, tree_updates: Some(tree_updates) })

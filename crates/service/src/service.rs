@@ -8,8 +8,8 @@ use tenure_replica::{Failure, Identity, MemberChange};
 use tenure_runtime::{Leadership, Member};
 use tenure_store::znodes::TreeCommand;
 use tenure_store::{
-    Access, Caller, CallerCommand, Command, HashKv, Limits, Operation, Rejection, SessionCommand, Snapshot,
-    Users,
+    Access, Caller, CallerCommand, Command, HashKv, Limits, LostValue, Operation, Rejection, SessionCommand,
+    Snapshot, Users,
 };
 use tokio::sync::{mpsc, watch};
 
@@ -33,6 +33,9 @@ use crate::metrics::Metrics;
 use crate::predecessor::Predecessor;
 use crate::watch::Hub;
 
+/// A request's own task looks at this many keys to find that a command needs no values from files.
+const MAX_CHECKED_KEYS: usize = 1024;
+
 /// The service, as one caller uses it. Cheap to clone.
 #[derive(Clone)]
 pub struct Service {
@@ -55,6 +58,7 @@ pub(crate) struct Shared {
     pub(crate) metrics: Metrics,
     pub(crate) pool: Arc<BlockingPool>,
     pub(crate) values: ValueReader,
+    pub(crate) lost_values: watch::Receiver<Arc<[LostValue]>>,
     pub(crate) writes: WriteAdmission,
     pub(crate) refused_proposals: AtomicU64,
     pub(crate) no_space: NoSpaceAlarm,
@@ -167,7 +171,12 @@ impl Service {
         let checked = self.check(request.into(), size_bytes, serial);
         async move {
             let permit = self.shared.writes.admit(checked.as_ref().map_err(Error::clone)?.1).await?;
-            let written = self.shared.member.propose_guarded(checked?.0, Some(Box::new(permit))).await;
+            let mut proposal = checked?.0;
+            if proposal.0.may_read_large_values() {
+                // Boxed, to keep the future of every other write small.
+                proposal = Box::pin(self.check_values(proposal)).await?;
+            }
+            let written = self.shared.member.propose_guarded(proposal, Some(Box::new(permit))).await;
             if matches!(written, Err(Failure::NoSpace) | Ok(Written { result: Err(Rejection::NoSpace), .. }))
             {
                 // Boxed, to keep the future of every other write small.
@@ -207,6 +216,25 @@ impl Service {
             command = Command::AsUser(CallerCommand { caller, command: Box::new(command) });
         }
         Ok((Proposal(command), cost))
+    }
+
+    /// Refuses a proposal that needs a value which this member can neither read nor repair. If no member has that value, none could
+    /// apply the entry, or any later one.
+    async fn check_values(&self, proposal: Proposal) -> Result<Proposal, Error> {
+        // A state that is behind will do: the values that it lacks come with the log.
+        let state = match self.state().await {
+            Ok((state, _)) => state,
+            Err(_) => self.shared.member.inspect(|replica| replica.store().snapshot()).await?,
+        };
+        if !state.is_heavy(&proposal.0, MAX_CHECKED_KEYS) {
+            return Ok(proposal);
+        }
+        let verify = move |values: &ValueReader| {
+            // Not from the cache, which apply does not use.
+            state.needed_values(&proposal.0).iter().try_for_each(|value| values.read(value).map(drop))?;
+            Ok(proposal)
+        };
+        self.shared.values.clone().block(verify).await
     }
 
     /// A linearizable read: a state that contains everything that was done before this call.

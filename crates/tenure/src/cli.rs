@@ -42,6 +42,8 @@ pub(crate) enum Command {
     /// Check a data directory of etcd before Tenure takes it over, clean up afterwards, or go back to etcd
     #[command(subcommand)]
     Migrate(crate::migrate::MigrateCommand),
+    /// Save what can be read of a stopped member's data as a snapshot, and name the keys whose values are lost
+    Salvage(crate::salvage::SalvageArguments),
     /// Look at the znodes of ZooKeeper's clients and change them, or import ZooKeeper's data
     Zk(crate::zk::ZkArguments),
     /// Open the console: see a living cluster and its keys in the browser, and change them
@@ -168,7 +170,7 @@ fn rewrite_serve(definition: &mut clap::Command, flags: Vec<OsString>) -> Result
 /// The exit code for an error of clap: for a client command etcdctl's, for any other the usual one, which etcd
 /// has too.
 fn exit_code(error: &clap::Error, words: &[OsString]) -> u8 {
-    const OTHERS: [&str; 8] = ["serve", "zk", "dev", "bench", "sim", "lab", "completions", "man"];
+    const OTHERS: [&str; 9] = ["serve", "salvage", "zk", "dev", "bench", "sim", "lab", "completions", "man"];
     let is_other = words.get(1).is_some_and(|word| OTHERS.iter().any(|other| word == other));
     match error.kind() {
         ErrorKind::DisplayHelp

@@ -13,6 +13,7 @@ mod lab;
 mod manual;
 mod migrate;
 mod restore;
+mod salvage;
 mod serve;
 #[cfg(feature = "lab")]
 mod sim;
@@ -44,6 +45,7 @@ fn main() -> ExitCode {
         #[cfg(feature = "lab")]
         Command::Lab(arguments) => lab::main(&arguments),
         Command::Migrate(command) => migrate::main(&command),
+        Command::Salvage(arguments) => salvage::main(&arguments),
         Command::Zk(arguments) => zk::main(&arguments),
         Command::Console { arguments, zookeeper } => {
             tenure_console::main(*arguments, zk::for_console(zookeeper))

@@ -13,6 +13,7 @@ use ring::digest::{Context, SHA256};
 use tenure_api::pb::authpb::Permission;
 use tenure_api::pb::etcdserverpb::SnapshotResponse;
 use tenure_bolt::{Bucket, File, Pairs};
+use tenure_kv::UnreadableValue;
 use tenure_service::admission::blocking_pool::{BlockingPool, run_alone};
 use tenure_service::admission::memory_budget::Reservation;
 use tenure_service::admission::stall_timeout::{MAX_STALL, StallTimeout};
@@ -105,17 +106,29 @@ pub(crate) fn write(
     send(Bytes::copy_from_slice(digest.finish().as_ref()), 0)
 }
 
+/// Writes the same file from the state of a member that does not run.
+pub fn write_snapshot(state: &Snapshot, raft_term: u64, out: &mut dyn io::Write) -> io::Result<()> {
+    let send = |chunk: SnapshotResponse| {
+        out.write_all(&chunk.blob).map_err(|error| Error::Internal(error.to_string()))
+    };
+    write(state, raft_term, read_offline(), send).map_err(io::Error::other)
+}
+
+fn read_offline() -> ReadValue {
+    Box::new(|stored| stored.read().map_err(|error| Error::Internal(UnreadableValue(error).to_string())))
+}
+
 /// Writes the database of an etcd member. `own` may change the pairs of each bucket but that of the keys.
 pub fn write_database(
     state: &Snapshot,
     mut own: impl FnMut(&str, &mut Vec<(Bytes, Bytes)>),
     out: &mut dyn io::Write,
 ) -> io::Result<()> {
-    let read: ReadValue = Box::new(|stored| {
-        Value::Stored(stored.clone()).read().map_err(|error| Error::Internal(error.to_string()))
+    let values = Arc::new(ValueSource {
+        read: read_offline(),
+        is_laid_out: AtomicBool::new(false),
+        failure: OnceLock::new(),
     });
-    let values =
-        Arc::new(ValueSource { read, is_laid_out: AtomicBool::new(false), failure: OnceLock::new() });
     let mut buckets = buckets(state, 0, values.clone());
     buckets.retain(|bucket| bucket.name != ZNODES_BUCKET);
     for bucket in buckets.iter_mut().filter(|bucket| bucket.name != "key") {

@@ -1,4 +1,4 @@
-//! Alarms, as clients see them: those in the state, and the members that lack space now.
+//! Alarms, as clients see them: those in the state, the members that lack space now, and this member if it has lost values.
 //!
 //! Lack of space refuses puts for as long as it lasts, whatever an operator does. Its alarm still fits etcd's procedure (compact,
 //! defragment, disarm): see [`NoSpaceAlarm`].
@@ -16,8 +16,11 @@ use crate::handle::Handle;
 pub(crate) fn active(status: &tenure_kv::Status, no_space: &NoSpaceAlarm) -> Vec<pb::AlarmMember> {
     let short = no_space.members(status);
     let short = short.iter().map(|id| Alarm { kind: AlarmKind::NoSpace, member: id.as_u64() });
+    // Unlike one in the state, it refuses no writes: they are the way out.
+    let lost = Alarm { kind: AlarmKind::Corrupt, member: status.replica.raft.id.as_u64() };
+    let lost = status.has_lost_values.then_some(lost);
     let mut shown: Vec<pb::AlarmMember> = Vec::new();
-    for alarm in short.chain(status.alarms.iter().copied()).map(show) {
+    for alarm in short.chain(lost).chain(status.alarms.iter().copied()).map(show) {
         if !shown.contains(&alarm) {
             shown.push(alarm);
         }
@@ -54,10 +57,10 @@ pub(crate) async fn alarm(handle: &Handle, request: &pb::AlarmRequest) -> Result
     let access = if action == AlarmAction::Get { Access::AnyUser } else { Access::Root };
     handle.service.permit_here(access).await.map_err(to_status)?;
     let mut status = handle.status().await?;
-    // This member may not know the latest alarms; in etcd, even a list of them goes through the log. But a full disk can keep a
-    // member from catching up, and is then what the operator has to be told.
+    // This member may not know the latest alarms; in etcd, even a list of them goes through the log. But a full disk or a lost
+    // value can keep a member from catching up, and is then what the operator has to be told.
     let has_to_catch_up = match action {
-        AlarmAction::Get => status.replica.short.is_empty(),
+        AlarmAction::Get => status.replica.short.is_empty() && !status.has_lost_values,
         AlarmAction::Activate => false,
         AlarmAction::Deactivate => true,
     };
@@ -88,6 +91,8 @@ pub(crate) async fn alarm(handle: &Handle, request: &pb::AlarmRequest) -> Result
             let is_meant = |alarm: &pb::AlarmMember| alarm.member_id == member && alarm.alarm() == wanted;
             let was_short = wanted == pb::AlarmType::Nospace
                 && status.replica.short.iter().any(|id| id.as_u64() == member);
+            // That of lost values stays as long as they do.
+            status.has_lost_values = false;
             let was_active = was_short || active(&status, no_space).iter().any(is_meant);
             if was_active && wanted == pb::AlarmType::Nospace {
                 no_space.disarm(&status);

@@ -43,6 +43,12 @@ impl Maintenance for MaintenanceService {
         let mut errors =
             if status.replica.raft.leader_id.is_none() { vec![NO_LEADER.to_owned()] } else { Vec::new() };
         errors.extend(alarms::active(&status, self.handle.service.no_space()).iter().map(alarms::text));
+        // Other users must not see the names of all keys.
+        if status.has_lost_values && self.handle.of(&request).service.permit_here(Access::Root).await.is_ok()
+        {
+            errors
+                .extend(self.handle.service.lost_values().iter().map(|it| format!("lost the value of {it}")));
+        }
         Ok(Response::new(pb::StatusResponse {
             header: Some(self.handle.responder(raft_term).header(status.revision)),
             version: API_VERSION.to_owned(),
@@ -149,6 +155,14 @@ impl Maintenance for MaintenanceService {
     ) -> Result<Response<SnapshotStream>, Status> {
         self.handle.admit_at_learner(&request)?;
         let (state, responder) = self.handle.of(&request).state_for_root().await?;
+        let state = self.handle.service.without_lost_history(state).await.map_err(to_status)?;
+        let state = state.map_err(|lost| {
+            Status::failed_precondition(format!(
+                "tenure: lost the value of {} ({} in all): put or delete these keys to take a snapshot without their values",
+                lost[0],
+                lost.len()
+            ))
+        })?;
         let values = self.handle.service.values().clone();
         let read = Box::new(move |value: &_| values.read(value));
         Ok(Response::new(

@@ -44,6 +44,8 @@ pub struct FdBudget {
     pub peers: usize,
     /// Connections at the peer port that have not completed the handshake.
     pub unknown_peers: usize,
+    /// Value files. As many again are left for the log, and for deleted files that are still read.
+    pub value_files: usize,
 }
 
 impl FdBudget {
@@ -75,6 +77,7 @@ impl FdBudget {
             clients: clients as usize,
             peers: peers as usize,
             unknown_peers: unknown_peers as usize,
+            value_files: data_files as usize / 2,
         })
     }
 }
@@ -86,7 +89,7 @@ mod tests {
     #[test]
     fn every_limit_leaves_space_for_all_uses_or_is_refused() {
         for limit in LEAST..5000 {
-            let FdBudget { clients, peers, unknown_peers } = FdBudget::share(limit).expect("enough");
+            let FdBudget { clients, peers, unknown_peers, .. } = FdBudget::share(limit).expect("enough");
             assert!(
                 clients >= 48 && peers >= 24 && unknown_peers >= 12,
                 "{limit}: {clients} {peers} {unknown_peers}"

@@ -20,6 +20,8 @@ pub(crate) struct Publisher {
     changes: ChangesSlot,
     tree: TreeFeed,
     users: watch::Sender<Users>,
+    /// How many values are lost.
+    lost_values: watch::Sender<usize>,
     compaction_hashes: Arc<CompactionHashes>,
     pool: Arc<BlockingPool>,
     /// What was last logged about the quota.
@@ -68,6 +70,8 @@ impl Observer<Kv> for Publisher {
         self.publish_changes(replica.store(), values.version, dropper);
         self.tree.publish(replica.store().tree());
         self.log_storage(replica.store(), values);
+        let lost = if replica.is_repair_overdue() { values.damaged } else { 0 };
+        self.lost_values.send_if_modified(|count| std::mem::replace(count, lost) != lost);
         self.publish_users(replica.store().users());
         if let Some(percent) = replica.quota_percent() {
             self.publish_quota(percent);
@@ -88,6 +92,7 @@ impl Publisher {
         changes: ChangesSlot,
         tree: TreeFeed,
         users: watch::Sender<Users>,
+        lost_values: watch::Sender<usize>,
         compaction_hashes: Arc<CompactionHashes>,
         pool: Arc<BlockingPool>,
     ) -> Publisher {
@@ -96,6 +101,7 @@ impl Publisher {
             changes,
             tree,
             users,
+            lost_values,
             compaction_hashes,
             pool,
             last_quota: QuotaUse::Low,

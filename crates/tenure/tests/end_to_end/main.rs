@@ -37,6 +37,7 @@ mod leases;
 mod load;
 mod locks;
 mod lone_member;
+mod lost_values;
 mod members;
 mod metrics;
 mod migration;
