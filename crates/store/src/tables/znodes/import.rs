@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::acl::perms;
 use super::codec::{put_numbers, put_record, take_numbers, take_record};
 use super::command::ImportStep;
-use super::node::{Fields, Kind, Node, Record};
+use super::node::{Fields, Kind, Meta, Node, Record};
 use super::outcome::Code;
 use super::path::{BUILT_IN, CONFIG_PATH, is_valid_path, parent_path};
 use super::tree::{MAX_ZXID, Session, Tree};
@@ -66,8 +66,20 @@ impl Tree {
             return Err(Code::BadArguments);
         }
         let num_children = match self.get(path) {
-            // It lists the members of this cluster.
-            Some(_) if path == CONFIG_PATH => return Ok(()),
+            // Its data lists the members of this cluster. An ACL that the operator has set here stays.
+            Some(node) if path == CONFIG_PATH => {
+                let own = node.fields();
+                if own.meta.aversion == -1 {
+                    let meta = Meta { aversion: meta.aversion, ..own.meta };
+                    self.put(&Node::new(
+                        path,
+                        node.data(),
+                        &acl.0,
+                        Fields { meta, changed: self.zxid, ..own },
+                    ));
+                }
+                return Ok(());
+            }
             Some(node) if is_built_in => node.fields().num_children,
             Some(_) => return Err(Code::NodeExists),
             None => {

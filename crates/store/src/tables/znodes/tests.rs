@@ -141,6 +141,26 @@ fn a_restored_tree_is_beyond_the_zxids_of_the_original_and_has_no_session_to_res
 }
 
 #[test]
+fn a_restored_tree_has_the_acl_of_the_configuration_but_not_its_members() {
+    let mut client = Client::new();
+    let (data, acl) = (Some(Bytes::from("server.1=old")), Acl::default());
+    let config =
+        Record { path: CONFIG_PATH.into(), data, acl, meta: Meta { aversion: 3, ..Meta::default() } };
+    for step in [
+        ImportStep::Begin { last_zxid: 0 },
+        ImportStep::Nodes(vec![config]),
+        ImportStep::End { timeout_ms: 0 },
+    ] {
+        assert_eq!(client.write(Write::Import(step)), Ok(()));
+    }
+    let imported = client.store.tree();
+    for tree in [imported, &Tree::restored(imported.backup(), 0).expect("its own records")] {
+        let node = tree.get(CONFIG_PATH).expect("it is built in");
+        assert_eq!((node.encoded_acl(), node.stat().aversion, node.data()), (&[][..], 3, Some(&[][..])));
+    }
+}
+
+#[test]
 fn beyond_the_quota_znodes_can_only_be_deleted() {
     let mut client = Client::new();
     let quota = Command::Cluster(ClusterCommand::SetQuota(Some(client.store.size_bytes() + 1_000)));
