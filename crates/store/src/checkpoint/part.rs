@@ -12,7 +12,7 @@ use crate::{Revision, StateHash};
 pub(super) const MAGIC: &[u8; 8] = b"TENURECP";
 
 /// The version of the format.
-pub(super) const FORMAT_VERSION: u8 = 7;
+pub(super) const FORMAT_VERSION: u8 = 8;
 
 /// The maximum of all revisions, versions and indexes in a checkpoint, so that one may be added to any of them.
 pub(crate) const MAX_COUNT: i64 = i64::MAX >> 1;
@@ -34,7 +34,8 @@ impl Header {
         };
         let mut reader = Reader::copying(rest);
         match reader.byte("format version")? {
-            FORMAT_VERSION => {}
+            // Version 8 only adds an item.
+            7 | FORMAT_VERSION => {}
             other => return Err(CheckpointError::UnknownVersion(other)),
         }
         let (since, applied_index) = (reader.signed()?, reader.varint()?);

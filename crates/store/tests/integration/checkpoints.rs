@@ -155,7 +155,7 @@ fn block(kind: u8, number: u64, payload: &[u8]) -> Vec<u8> {
 
 #[test]
 fn another_format_is_refused_by_name() {
-    for version in [6, 8] {
+    for version in [6, 9] {
         let header = block(1, 0, &[b"TENURECP", &[version][..]].concat());
         assert_eq!(restore(&header).err(), Some(CheckpointError::UnknownVersion(version)));
     }

@@ -122,7 +122,7 @@ impl Tree {
     /// Leaves only the built-in znodes, with the ACLs that they have, and no session.
     pub(super) fn undo_import(&mut self) {
         let before = std::mem::replace(self, Tree::without_root(self.zxid));
-        self.term = before.term;
+        (self.term, self.restarted_us) = (before.term, before.restarted_us);
         for new in Tree::default().nodes.top_down() {
             let node = before.get(new.path()).unwrap_or(&new);
             self.put(&node.with(Fields { num_children: new.fields().num_children, ..node.fields() }));

@@ -8,6 +8,7 @@
 //!      | 2 id timeout_ms generation end_us has_password:1 password:16
 //!      | 3 zxid path
 //!      | 4 record num_children due_us changed
+//!      | 5 restarted_us                    after the header, unless it is 0
 //! ```
 
 use std::collections::BTreeMap;
@@ -29,6 +30,7 @@ const TREE_DOMAIN: u64 = 22;
 
 enum Item {
     Header { since: i64, zxid: i64, term: u64, importer: i64 },
+    Restarted(u64),
     Session(Session),
     Deletion(i64, Bytes),
     Node(Node),
@@ -40,6 +42,10 @@ impl Item {
             &Item::Header { since, zxid, term, importer } => {
                 out.push(1);
                 put_numbers([since, zxid, term as i64, importer], out);
+            }
+            &Item::Restarted(time_us) => {
+                out.push(5);
+                put_numbers([time_us as i64], out);
             }
             &Item::Session(Session { id, timeout_ms, password, generation, end_us }) => {
                 out.push(2);
@@ -86,6 +92,7 @@ impl Item {
                     Fields { meta, num_children: num_children as u32, due_us: due_us as u64, changed };
                 Item::Node(Node::new(&path, data.as_deref(), &acl.0, fields))
             }
+            5 => Item::Restarted(reader.signed()? as u64),
             other => return Err(DecodeError::UnknownTag("item of the tree", other)),
         })
     }
@@ -103,11 +110,12 @@ impl Tree {
     /// Finding the changed znodes takes a pass over all of them, on the checkpoint worker. An index would slow down every write.
     fn items_after(&self, Cursor { zxid: since, .. }: Cursor) -> impl Iterator<Item = Item> + use<> {
         let since = if since >= self.deletions.complete_above { since } else { 0 };
-        let Tree { zxid, term, importer, nodes, sessions, deletions, .. } = self.clone();
+        let Tree { zxid, term, restarted_us, importer, nodes, sessions, deletions, .. } = self.clone();
         let deletions = deletions.list.into_iter().filter(move |(zxid, _)| since > 0 && *zxid > since);
         // The built-in znodes of a new tree have the zxid 0.
         let changed = nodes.changed_after(if since == 0 { -1 } else { since });
         std::iter::once(Item::Header { since, zxid, term, importer })
+            .chain((restarted_us > 0).then_some(Item::Restarted(restarted_us)))
             .chain(sessions.into_iter().map(|(_, session)| Item::Session(session)))
             .chain(deletions.map(|(zxid, path)| Item::Deletion(zxid, path)))
             .chain(changed.take_while(move |_| since < zxid).map(Item::Node))
@@ -118,7 +126,7 @@ impl Tree {
 impl Table for Tree {
     fn hash(&self) -> u64 {
         Hasher::new(TREE_DOMAIN)
-            .word(self.sum)
+            .word(self.sum.wrapping_add(self.restarted_us))
             .word(self.zxid as u64)
             .word(self.term)
             .word(self.importer as u64)
@@ -131,7 +139,7 @@ impl Table for Tree {
 
     fn part_bytes(&self, since: Cursor) -> u64 {
         let bytes = |item| match item {
-            Item::Header { .. } | Item::Session(_) => 48,
+            Item::Header { .. } | Item::Restarted(_) | Item::Session(_) => 48,
             Item::Deletion(_, path) => 8 + path.len() as u64,
             Item::Node(node) => {
                 56 + (node.path().len() + node.encoded_acl().len()) as u64 + node.stat().data_length as u64
@@ -169,9 +177,10 @@ impl Table for Tree {
                 if since == 0 {
                     *self = Tree::without_root(zxid);
                 }
-                (self.zxid, self.term, self.importer) = (zxid, term, importer);
+                (self.zxid, self.term, self.restarted_us, self.importer) = (zxid, term, 0, importer);
                 self.sessions.clone().keys().for_each(|&id| self.remove_session(id));
             }
+            Item::Restarted(time_us) => self.restarted_us = time_us,
             Item::Session(session) => self.put_session(session),
             Item::Deletion(zxid, path) => {
                 self.remove(&path);
@@ -189,6 +198,7 @@ impl Table for Tree {
             Item::Header { zxid, term, importer, .. } => {
                 (zxid, term, importer) == (self.zxid, self.term, self.importer)
             }
+            Item::Restarted(time_us) => time_us == self.restarted_us,
             Item::Session(session) => self.session(session.id) == Some(&session),
             Item::Deletion(zxid, _) => zxid <= self.zxid,
             Item::Node(node) => self.nodes.get(node.path()).is_some_and(|own| own.hash() == node.hash()),

@@ -15,7 +15,7 @@ use crate::table::{Applying, Responses};
 
 /// Beyond this number no session begins. Sessions outlive their connections, and are admitted without space.
 const MAX_SESSIONS: usize = 1 << 18;
-/// How many sessions, and how many znodes, one entry expires.
+/// How many sessions, and how many znodes, one entry looks at to expire them.
 const MAX_EXPIRED: usize = 1024;
 /// The top byte of a session id. ZooKeeper has the number of a server there.
 const SESSION_ID_PREFIX: i64 = 0x7e << 56;
@@ -69,12 +69,11 @@ impl Tree {
         }
     }
 
-    /// An entry of `term` is applied. The first one restarts the timeouts of all sessions.
+    /// An entry of `term` is applied. The first one restarts the timeouts of all sessions. That is only noted: renewing each would
+    /// hold up the event loop for long enough to lose the new term again.
     pub(crate) fn on_term(&mut self, term: u64, now_us: u64) {
         if self.is_used() && std::mem::replace(&mut self.term, term) != term {
-            for session in self.sessions.clone().values() {
-                self.put_session(session.renewed(now_us));
-            }
+            self.restarted_us = now_us;
         }
     }
 
@@ -166,10 +165,15 @@ impl Execution<'_> {
     /// Whatever was renewed since the leader proposed this stays.
     fn expire(&mut self) {
         for _ in 0..MAX_EXPIRED {
-            let Some(&(_, id)) = self.tree.by_end.get_min().filter(|(end_us, _)| *end_us <= self.now_us)
+            let Some(&(end_us, id)) = self.tree.by_end.get_min().filter(|(end_us, _)| *end_us <= self.now_us)
             else {
                 break;
             };
+            let restarted = self.tree.sessions[&id].renewed(self.tree.restarted_us);
+            if restarted.end_us > end_us {
+                self.tree.put_session(restarted);
+                continue;
+            }
             self.tree.zxid += 1;
             self.end_session(id);
             self.effects.push(Effect::Ended(id));

@@ -103,6 +103,24 @@ fn containers_and_ttl_nodes_go_when_they_have_been_unused() {
 }
 
 #[test]
+fn a_new_term_restarts_all_timeouts_without_touching_a_session() {
+    let mut client = Client::new();
+    assert_eq!(client.create("/e", Kind::Ephemeral(0)), Ok(()));
+    let before = client.store.tree().clone();
+    client.store.set_time(3_000_000_000);
+    client.store.set_term(2);
+    let after = client.store.tree();
+    assert!(after.sessions.ptr_eq(&before.sessions) && after.by_end.ptr_eq(&before.by_end));
+
+    let mut reader = Reader::new();
+    reader.push(&Writer::new(client.store.snapshot()).flatten().collect::<Vec<u8>>()).expect("its own part");
+    client.store = reader.finish().expect("it is complete");
+    assert_eq!(client.at(3_601), "e");
+    assert_eq!(client.store.tree().next_expiry_us(), Some(6_601_000_000));
+    assert_eq!([client.at(6_600), client.at(6_601)], ["e", ""]);
+}
+
+#[test]
 fn an_import_is_undone_with_its_session_and_keeps_others_out_until_its_end() {
     let owned = Record {
         path: "/e".into(),

@@ -43,7 +43,7 @@ pub struct Session {
     pub password: Option<Password>,
     /// The zxid at which its current connection got it.
     pub generation: i64,
-    /// When it expires if it is not renewed, by the cluster's clock.
+    /// When it expires if it is not renewed, by the cluster's clock; or later, if a term has begun since its last renewal.
     pub end_us: u64,
 }
 
@@ -83,6 +83,8 @@ pub struct Tree {
     pub(super) zxid: i64,
     /// The Raft term in which the sessions' timeouts were last restarted.
     pub(super) term: u64,
+    /// When that was, by the cluster's clock. No session ends earlier than its timeout after this.
+    pub(super) restarted_us: u64,
     /// The session of an import in progress, or 0.
     pub(super) importer: i64,
     pub(super) nodes: Index,
@@ -205,7 +207,7 @@ impl Tree {
         self.replaced_bytes
     }
 
-    /// When [`TreeCommand::Expire`](super::TreeCommand::Expire) will have something to do, by the cluster's clock.
+    /// When [`TreeCommand::Expire`](super::TreeCommand::Expire) may have something to do, by the cluster's clock.
     pub fn next_expiry_us(&self) -> Option<u64> {
         let node_us = self.due.get_min().filter(|_| self.importer == 0).map(|(due_us, _)| *due_us);
         self.by_end.get_min().map(|(end_us, _)| *end_us).into_iter().chain(node_us).min()
@@ -220,6 +222,7 @@ impl Tree {
         Tree {
             zxid,
             term: 0,
+            restarted_us: 0,
             importer: 0,
             nodes,
             sessions,
