@@ -21,6 +21,8 @@ use crate::options::OnLogLevel;
 /// Where etcd had it until 3.4.
 const LOG_LEVEL: &str = "/config/local/log";
 const MAX_BODY_BYTES: usize = 256;
+/// The ends of the names of flags whose values are secrets. A digest is open to guessing, and the user may be `NAME:PASSWORD`.
+const SECRET_FLAGS: [&str; 4] = ["-password", "-digest", "-discovery-user", "-discovery-token"];
 
 /// The endpoints.
 pub(crate) fn router(handle: Handle, on_log_level: OnLogLevel) -> Router {
@@ -32,7 +34,7 @@ pub(crate) fn router(handle: Handle, on_log_level: OnLogLevel) -> Router {
 
 /// etcd's variables, without those of Go's runtime.
 async fn variables(State(handle): State<Handle>) -> Response {
-    let words = without_passwords(std::env::args_os().map(|word| word.to_string_lossy().into_owned()));
+    let words = without_secrets(std::env::args_os().map(|word| word.to_string_lossy().into_owned()));
     let body = json!({
         "cmdline": words,
         "file_descriptor_limit": getrlimit(Resource::Nofile).current,
@@ -42,11 +44,16 @@ async fn variables(State(handle): State<Handle>) -> Response {
 }
 
 /// Anybody may read the variables.
-fn without_passwords(words: impl Iterator<Item = String>) -> Vec<String> {
+fn without_secrets(words: impl Iterator<Item = String>) -> Vec<String> {
+    let is_secret_flag =
+        |name: &str| name.starts_with('-') && SECRET_FLAGS.iter().any(|end| name.ends_with(end));
     let mut is_next_secret = false;
     let hide = |word: String| {
-        let is_secret = std::mem::replace(&mut is_next_secret, word.ends_with("-password"));
-        if is_secret || word.contains("-password=") { "(hidden)".to_owned() } else { word }
+        let is_secret = std::mem::replace(&mut is_next_secret, is_secret_flag(&word))
+            || word.split_once('=').is_some_and(|(name, _)| is_secret_flag(name))
+            // A URL with a user, and perhaps a password.
+            || word.split_once("://").is_some_and(|(_, rest)| rest.contains('@'));
+        if is_secret { "(hidden)".to_owned() } else { word }
     };
     words.map(hide).collect()
 }

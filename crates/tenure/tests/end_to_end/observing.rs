@@ -140,8 +140,17 @@ async fn the_log_has_etcds_fields_and_root_changes_its_level() {
 
 #[tokio::test]
 async fn the_variables_say_how_a_member_was_started_and_what_it_is() {
-    let cluster =
-        Cluster::with_flags(1, &["--discovery-password", "sesame", "--discovery-password=sesame"]).await;
+    let digest = "sesame:Jq7wMyA/w2Vd5WIDAKdu4OIIFEQ=";
+    let flags = [
+        "--discovery-password",
+        "sesame",
+        "--discovery-password=sesame",
+        "--discovery-user=ann:sesame",
+        "-zookeeper-super-digest",
+        digest,
+        &format!("--zookeeper-super-digest={digest}"),
+    ];
+    let cluster = Cluster::with_flags(1, &flags).await;
     let (_, text) = get(cluster.members[0].client_port, "/debug/vars").await;
     let variables: Value = serde_json::from_str(&text).expect("JSON");
     let raft = &variables["raft.status"];
