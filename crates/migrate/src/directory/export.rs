@@ -41,6 +41,8 @@ pub struct Exported {
     revision: i64,
     applied_index: u64,
     term: u64,
+    /// How many znodes were left out.
+    znodes: usize,
 }
 
 /// Exports the member in `data_dir` to `output`, which must be empty or missing. With `member`, the directory is for the member of that name.
@@ -100,6 +102,7 @@ pub fn export(
         revision: store.revision(),
         applied_index: store.applied_index(),
         term,
+        znodes: if store.tree().is_used() { store.tree().node_count() } else { 0 },
     })
 }
 
@@ -177,7 +180,7 @@ fn own_pairs(bucket: &str, pairs: &mut Vec<(Bytes, Bytes)>, store: &Store, membe
 
 impl fmt::Display for Exported {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Exported { output, name, member_id, cluster_id, revision, applied_index, term } = self;
+        let Exported { output, name, member_id, cluster_id, revision, applied_index, term, znodes } = self;
         writeln!(
             f,
             "exported member {name} ({}) of cluster {cluster_id:x} to {}",
@@ -185,6 +188,12 @@ impl fmt::Display for Exported {
             output.display()
         )?;
         writeln!(f, "revision {revision}, applied index {applied_index}, state {term}")?;
+        if *znodes > 0 {
+            writeln!(
+                f,
+                "Warning: {znodes} znodes are not exported, since etcd cannot serve them. Keep a snapshot if you need them."
+            )?;
+        }
         writeln!(
             f,
             "All members must have the same state. If they differ, export all with --member from the one with the highest applied index."

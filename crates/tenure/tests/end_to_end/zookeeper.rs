@@ -107,6 +107,19 @@ async fn writes_in_flight_complete_once_and_in_order_when_the_leader_is_killed()
 }
 
 #[tokio::test]
+async fn the_operator_is_told_that_snapshots_have_the_znodes_and_exports_do_not() {
+    let (mut cluster, port) = (Cluster::of(1, &[]), free_ports(1));
+    start(&mut cluster, port).await;
+    cluster.members[0].await_log("any client of the etcd port can save a snapshot").await;
+    assert_eq!(Session::open(port, 40_000, None).await.call(&create("/a", b"", 0)).await, 0);
+    cluster.members[0].kill();
+    let directory = cluster.members[0].data_dir.to_str().expect("text");
+    let export = ["migrate", "export", directory, "--output", &format!("{directory}/etcd")];
+    let report = crate::backups::run(&export).await.expect("an export");
+    assert!(report.contains("5 znodes are not exported"), "{report}");
+}
+
+#[tokio::test]
 async fn a_session_survives_a_restart_of_all_members_and_then_expires_with_its_znode() {
     let flags = ["--snapshot-count=8", "--zookeeper-min-session-timeout=100", DEFAULT_TIMEOUT];
     let (mut cluster, port) = (Cluster::of(3, &flags), free_ports(3));

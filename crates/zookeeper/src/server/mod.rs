@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use tenure_net::Listener;
 use tenure_service::admission::connections::Acceptor;
-use tenure_service::{Service, TreeUpdate};
+use tenure_service::{AuthReadiness, Service, TreeUpdate};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::JoinSet;
 
@@ -57,6 +57,13 @@ async fn accept(server: Arc<Server>, mut acceptor: Acceptor) {
 }
 
 async fn warn_of_auth(service: Service) {
+    let knows_users = service.auth_readiness().clone().wait_for(|it| *it == AuthReadiness::Yes).await.is_ok();
+    if knows_users && !service.is_auth_enabled() {
+        tracing::warn!(
+            "etcd authentication is disabled: any client of the etcd port can save a snapshot, which has all znodes \
+             whatever their ACLs (enable authentication, or restrict access to that port)"
+        );
+    }
     if service.users().clone().wait_for(tenure_store::Users::is_enabled).await.is_ok() {
         tracing::warn!(
             "etcd authentication does not cover the ZooKeeper port: znodes are protected only by their ACLs and by client \
