@@ -28,6 +28,9 @@ pub struct Database {
     pub(super) nodes: BTreeMap<Bytes, Record>,
     /// By session and path. It may name znodes that are gone.
     pub(super) ephemerals: BTreeSet<(i64, Bytes)>,
+    /// The timeouts of the open sessions.
+    pub(super) timeouts_ms: BTreeMap<i64, u32>,
+    /// The longest of any session, for owners whose own is not in the files.
     pub(super) max_timeout_ms: u32,
     /// The digest after the last transaction that changed anything.
     pub(super) digest: Option<i64>,
@@ -76,8 +79,21 @@ impl Database {
         self.nodes.insert(record.path.clone(), record);
     }
 
-    pub(super) fn note_timeout(&mut self, timeout_ms: i32) {
-        self.max_timeout_ms = self.max_timeout_ms.max(timeout_ms.max(0) as u32);
+    pub(super) fn open_session(&mut self, id: i64, timeout_ms: i32) {
+        let timeout_ms = timeout_ms.max(0) as u32;
+        self.timeouts_ms.insert(id, timeout_ms);
+        self.max_timeout_ms = self.max_timeout_ms.max(timeout_ms);
+    }
+
+    /// The sessions that own znodes, with their timeouts.
+    pub(super) fn owners(&self) -> Vec<(i64, u32)> {
+        let owner =
+            |record: &Record| if let Kind::Ephemeral(id) = record.meta.kind { Some(id) } else { None };
+        let owners: BTreeSet<_> = self.nodes.values().filter_map(owner).collect();
+        owners
+            .into_iter()
+            .map(|id| (id, *self.timeouts_ms.get(&id).unwrap_or(&self.max_timeout_ms)))
+            .collect()
     }
 
     /// Checks that the result is a tree, and the one that ZooKeeper had.

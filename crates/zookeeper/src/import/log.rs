@@ -113,7 +113,7 @@ impl Database {
                     }
                 }
             }
-            opcode::CREATE_SESSION => self.note_timeout(reader.int()?),
+            opcode::CREATE_SESSION => self.open_session(header.session, reader.int()?),
             opcode::CLOSE_SESSION => self.close_session(header, reader)?,
             opcode::CHECK => drop((reader.bytes()?, reader.int()?)),
             opcode::ERROR => drop(reader.int()?),
@@ -161,6 +161,7 @@ impl Database {
     }
 
     fn close_session(&mut self, header: Header, reader: &mut Reader) -> Option<()> {
+        self.timeouts_ms.remove(&header.session);
         // The list of znodes is optional. The digest alone begins with its version and has 12 bytes; a list with two paths is longer.
         let has_list = !reader.0.is_empty()
             && (reader.0.len() != 12 || !reader.0.starts_with(&DIGEST_VERSION.to_be_bytes()));

@@ -11,13 +11,15 @@ use std::fs;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use tenure_store::znodes::{Code, ImportStep, QUOTA_PATH, Record};
+use tenure_store::znodes::{Code, ImportStep, MAX_SESSIONS, QUOTA_PATH, Record};
 
 pub use self::database::Database;
 use crate::client::{Client, ClientError};
 
 /// How many bytes of znodes one request has; a single one may be larger.
 const CHUNK_BYTES: usize = 128 << 10;
+/// How many sessions one request has.
+const CHUNK_SESSIONS: usize = 4096;
 
 /// Why an import has failed. The cluster is unchanged.
 #[derive(Debug, thiserror::Error)]
@@ -149,10 +151,21 @@ pub async fn load(database: &Database, client: &mut Client) -> Result<(), Import
             _ => format!("the import has failed: {error}"),
         })
     };
+    let owners = database.owners();
+    if owners.len() >= MAX_SESSIONS {
+        let why = format!(
+            "{} sessions own ephemeral znodes, and a cluster has at most {MAX_SESSIONS}",
+            owners.len()
+        );
+        return Err(ImportError::Cluster(why));
+    }
     client
         .import(&ImportStep::Begin { last_zxid: database.last_zxid.max(database.seen_zxid) })
         .await
         .map_err(explain)?;
+    for chunk in owners.chunks(CHUNK_SESSIONS) {
+        client.import(&ImportStep::Sessions(chunk.to_vec())).await.map_err(explain)?;
+    }
     let is_quota =
         |record: &&Record| record.path.strip_prefix(QUOTA_PATH).is_some_and(|rest| rest.starts_with(b"/"));
     let (mut chunk, mut bytes) = (Vec::new(), 0);

@@ -30,8 +30,8 @@ impl Database {
         let reader = &mut Reader(bytes.slice(8..));
         let mut database = Database { last_zxid: zxid, ..Database::default() };
         reader.long().ok_or(DAMAGED)?;
-        for (_, timeout_ms) in reader.list(|reader| Some((reader.long()?, reader.int()?))).ok_or(DAMAGED)? {
-            database.note_timeout(timeout_ms);
+        for (id, timeout_ms) in reader.list(|reader| Some((reader.long()?, reader.int()?))).ok_or(DAMAGED)? {
+            database.open_session(id, timeout_ms);
         }
         let acls = reader.list(|reader| Some((reader.long()?, acl_of(&reader.acl()?)))).ok_or(DAMAGED)?;
         let acls: BTreeMap<_, _> = acls.into_iter().chain([(OPEN_ACL, Ok(Acl::default()))]).collect();

@@ -102,7 +102,11 @@ impl Decoder<'_> {
             opcode::CLOSE_SESSION => Write::Close,
             opcode::IMPORT => {
                 let step = ImportStep::decode(&self.reader.bytes()?)?;
-                self.elements += if let ImportStep::Nodes(records) = &step { records.len() } else { 0 };
+                self.elements += match &step {
+                    ImportStep::Nodes(records) => records.len(),
+                    ImportStep::Sessions(timeouts) => timeouts.len(),
+                    ImportStep::Begin { .. } | ImportStep::End { .. } => 0,
+                };
                 Write::Import(step)
             }
             _ => return self.read().map(Request::Read),

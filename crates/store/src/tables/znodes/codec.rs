@@ -7,6 +7,7 @@
 //!         | 4 mzxid data time_ms
 //!         | 5 count session…                                         renew
 //! write   = op | 16 count op… | 17 (barrier) | 18 (close) | 19 last_zxid | 20 count record… | 21 timeout_ms
+//!         | 22 count (session timeout_ms)…
 //! op      = 1 path data acl kind is_sequential:1 | 2 path version | 3 path data version | 4 path acl version
 //!         | 5 path version | 6 code
 //! record  = path data acl kind czxid mzxid pzxid ctime mtime version aversion created_children
@@ -105,8 +106,14 @@ fn take_write(reader: &mut Reader<'_>) -> Result<Write, DecodeError> {
         19 => Write::Import(ImportStep::Begin { last_zxid: reader.signed()? }),
         20 => Write::Import(ImportStep::Nodes(take_list(reader, take_record)?)),
         21 => Write::Import(ImportStep::End { timeout_ms: reader.varint()? as u32 }),
+        22 => Write::Import(ImportStep::Sessions(take_list(reader, take_timeout)?)),
         tag => Write::One(take_op(tag, reader)?),
     })
+}
+
+/// A session and its timeout.
+pub(super) fn take_timeout(reader: &mut Reader<'_>) -> Result<(i64, u32), DecodeError> {
+    take_numbers(reader).map(|[id, timeout_ms]| (id, timeout_ms as u32))
 }
 
 impl ImportStep {
@@ -122,6 +129,10 @@ impl ImportStep {
                 put_list(records, out, |Record { path, data, acl, meta }, out| {
                     put_record(path, data.as_deref(), &acl.0, meta, out);
                 });
+            }
+            ImportStep::Sessions(timeouts) => {
+                out.push(22);
+                put_list(timeouts, out, |&(id, timeout_ms), out| put_numbers([id, timeout_ms.into()], out));
             }
             ImportStep::End { timeout_ms } => {
                 out.push(21);

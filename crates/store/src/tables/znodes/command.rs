@@ -104,9 +104,11 @@ pub enum ImportStep {
     },
     /// Adds znodes, parents first.
     Nodes(Vec<Record>),
+    /// Adds the owners of ephemeral znodes: their ids, and their timeouts in milliseconds, which begin with the last step.
+    Sessions(Vec<(i64, u32)>),
     /// Completes the import.
     End {
-        /// How long the imported ephemeral znodes remain.
+        /// The timeout of the owners that were not added.
         timeout_ms: u32,
     },
 }
@@ -128,7 +130,8 @@ impl Write {
     }
 
     fn needs_space(&self) -> bool {
-        matches!(self, Write::Import(ImportStep::Nodes(_))) || self.ops().iter().any(Op::needs_space)
+        matches!(self, Write::Import(ImportStep::Nodes(_) | ImportStep::Sessions(_)))
+            || self.ops().iter().any(Op::needs_space)
     }
 
     fn without_space(&self) -> Write {

@@ -6,11 +6,12 @@
 use bytes::Bytes;
 
 use super::acl::perms;
-use super::codec::{put_numbers, put_record, take_numbers, take_record};
+use super::codec::{put_numbers, put_record, take_numbers, take_record, take_timeout};
 use super::command::ImportStep;
 use super::node::{Fields, Kind, Meta, Node, Record};
 use super::outcome::Code;
 use super::path::{BUILT_IN, CONFIG_PATH, is_valid_path, parent_path};
+use super::sessions::MAX_SESSIONS;
 use super::tree::{MAX_ZXID, Session, Tree};
 use super::writes::{Execution, due_us};
 use crate::wire::Reader;
@@ -45,9 +46,12 @@ impl Execution<'_> {
             ImportStep::Nodes(records) => {
                 records.iter().try_for_each(|record| self.tree.add_record(record, self.now_us, self.time_ms))
             }
+            ImportStep::Sessions(timeouts) => {
+                timeouts.iter().try_for_each(|&(id, timeout_ms)| self.tree.add_session(id, timeout_ms))
+            }
             ImportStep::End { timeout_ms } => {
+                self.tree.start_sessions(*timeout_ms, self.now_us)?;
                 self.tree.importer = 0;
-                self.tree.add_owners(*timeout_ms, self.now_us);
                 Ok(())
             }
         }
@@ -108,15 +112,27 @@ impl Tree {
         Ok(())
     }
 
-    /// Gives the ephemeral znodes sessions that can only expire.
-    fn add_owners(&mut self, timeout_ms: u32, now_us: u64) {
-        for &(id, _) in &self.ephemerals.clone() {
-            if !self.sessions.contains_key(&id) {
-                self.put_session(
-                    Session { id, timeout_ms, password: None, generation: 0, end_us: 0 }.renewed(now_us),
-                );
-            }
+    /// Adds a session that can only expire, unless it exists. Its timeout does not run yet.
+    fn add_session(&mut self, id: i64, timeout_ms: u32) -> Result<(), Code> {
+        if id == 0 {
+            return Err(Code::BadArguments);
         }
+        if !self.sessions.contains_key(&id) {
+            if self.sessions.len() >= MAX_SESSIONS {
+                return Err(Code::QuotaExceeded);
+            }
+            self.put_session(Session { id, timeout_ms, password: None, generation: 0, end_us: u64::MAX });
+        }
+        Ok(())
+    }
+
+    /// Adds the missing owners of ephemeral znodes, with this timeout, and starts the timeouts of all added sessions.
+    fn start_sessions(&mut self, timeout_ms: u32, now_us: u64) -> Result<(), Code> {
+        self.ephemerals.clone().iter().try_for_each(|&(id, _)| self.add_session(id, timeout_ms))?;
+        for session in self.sessions.clone().values().filter(|session| session.password.is_none()) {
+            self.put_session(session.renewed(now_us));
+        }
+        Ok(())
     }
 
     /// Leaves only the built-in znodes, with the ACLs that they have, and no session.
@@ -129,7 +145,7 @@ impl Tree {
         }
     }
 
-    /// The records of a backup: a header, and each znode. There are none if the tree was never used.
+    /// The records of a backup: a header with the timeouts of the sessions, and each znode. There are none if the tree was never used.
     pub fn backup(&self) -> impl Iterator<Item = Bytes> + Send + use<> {
         let mut tree = self.clone();
         if tree.importer != 0 {
@@ -138,6 +154,9 @@ impl Tree {
         let timeout_ms = tree.sessions.values().map(|session| session.timeout_ms).max().unwrap_or(0);
         let mut header = Vec::new();
         put_numbers([tree.zxid, timeout_ms.into()], &mut header);
+        for session in tree.sessions.values().filter(|session| tree.ephemerals(session.id).next().is_some()) {
+            put_numbers([session.id, session.timeout_ms.into()], &mut header);
+        }
         let records = tree.nodes.top_down().map(|node| {
             let mut out = Vec::new();
             put_record(node.path(), node.data(), node.encoded_acl(), &node.fields().meta, &mut out);
@@ -153,12 +172,16 @@ impl Tree {
     pub fn restored(records: impl IntoIterator<Item = Bytes>, bump: u64) -> Option<Tree> {
         let (mut tree, mut records) = (Tree::default(), records.into_iter());
         let Some(header) = records.next() else { return Some(tree) };
-        let [zxid, timeout_ms] = take_numbers(&mut Reader::sharing(&header)).ok()?;
+        let mut header = Reader::sharing(&header);
+        let [zxid, timeout_ms] = take_numbers(&mut header).ok()?;
+        while let Ok((id, timeout_ms)) = take_timeout(&mut header) {
+            tree.add_session(id, timeout_ms).ok()?;
+        }
         tree.zxid = later_epoch(zxid.saturating_add_unsigned(bump), 2)?;
         for record in records {
             tree.add_record(&take_record(&mut Reader::sharing(&record)).ok()?, 0, 0).ok()?;
         }
-        tree.add_owners(timeout_ms as u32, 0);
+        tree.start_sessions(timeout_ms as u32, 0).ok()?;
         Some(tree)
     }
 }

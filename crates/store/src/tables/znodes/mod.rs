@@ -27,6 +27,7 @@ pub use command::{Batch, Connect, ImportStep, Op, TreeCommand, Write};
 pub use node::{Kind, MAX_TTL_MS, Meta, Node, Record, Stat};
 pub use outcome::{Change, Code, Effect, EventType, Outcome, Refusal, WriteResult};
 pub use path::{CONFIG_PATH, QUOTA_PATH, is_valid_path, parent_path};
+pub use sessions::MAX_SESSIONS;
 pub use tree::{Password, Session, Tree, grace_us};
 
 #[cfg(test)]

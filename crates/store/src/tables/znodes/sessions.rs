@@ -14,7 +14,7 @@ use super::writes::Execution;
 use crate::table::{Applying, Responses};
 
 /// Beyond this number no session begins. Sessions outlive their connections, and are admitted without space.
-const MAX_SESSIONS: usize = 1 << 18;
+pub const MAX_SESSIONS: usize = 1 << 18;
 /// How many sessions, and how many znodes, one entry looks at to expire them.
 const MAX_EXPIRED: usize = 1024;
 /// The top byte of a session id. ZooKeeper has the number of a server there.
@@ -90,7 +90,10 @@ impl Tree {
         };
         let work = |write: &Write| match write {
             Write::Close if self.importer == 0 => self.ephemerals(batch.session).take(most).count() + 1,
-            Write::Close | Write::Import(ImportStep::Nodes(_) | ImportStep::End { .. }) => usize::MAX,
+            Write::Close
+            | Write::Import(ImportStep::Nodes(_) | ImportStep::Sessions(_) | ImportStep::End { .. }) => {
+                usize::MAX
+            }
             write => write.ops().len().saturating_mul(1 + self.max_acl_bytes / ACL_BYTES_PER_OP),
         };
         batch.writes.iter().map(work).fold(0, usize::saturating_add) > most

@@ -146,6 +146,45 @@ fn an_import_is_undone_with_its_session_and_keeps_others_out_until_its_end() {
 }
 
 #[test]
+fn imported_and_restored_sessions_keep_their_own_timeouts() {
+    let mut client = Client::new();
+    let owned = |(path, id): (&'static str, i64)| Record {
+        path: path.into(),
+        meta: Meta { kind: Kind::Ephemeral(id), ..Meta::default() },
+        ..Record::default()
+    };
+    for step in [
+        ImportStep::Begin { last_zxid: 0 },
+        ImportStep::Sessions(vec![(5, 4_000), (6, 40_000)]),
+        ImportStep::Nodes([("/a", 5), ("/b", 6), ("/c", 7)].map(owned).into()),
+    ] {
+        assert_eq!(client.write(Write::Import(step)), Ok(()));
+    }
+    assert_eq!(client.at(100), "abc", "no timeout runs during the import");
+    assert_eq!(client.write(Write::Import(ImportStep::End { timeout_ms: 20_000 })), Ok(()));
+    let restored = Tree::restored(client.store.tree().backup(), 0).expect("its own records");
+    assert_eq!([5, 6, 7].map(|id| restored.sessions[&id].end_us), [5_000_000, 41_000_000, 21_000_000]);
+    assert_eq!([104, 105, 120, 121, 140, 141].map(|at| client.at(at)), ["abc", "bc", "bc", "b", "b", ""]);
+}
+
+#[test]
+fn an_import_observes_the_limit_of_sessions() {
+    let mut client = Client::new();
+    let meta = Meta { kind: Kind::Ephemeral(-1), ..Meta::default() };
+    // With the importer's own, there is no room for the owner of the znode.
+    for step in [
+        ImportStep::Begin { last_zxid: 0 },
+        ImportStep::Nodes(vec![Record { path: "/e".into(), meta, ..Record::default() }]),
+        ImportStep::Sessions((1..MAX_SESSIONS as i64).map(|id| (id, 0)).collect()),
+    ] {
+        assert_eq!(client.write(Write::Import(step)), Ok(()));
+    }
+    assert_eq!(client.write(Write::Import(ImportStep::End { timeout_ms: 0 })), Err(Code::QuotaExceeded));
+    assert_eq!(client.write(Write::Close), Ok(()));
+    assert_eq!(client.store.tree().session_count(), 0);
+}
+
+#[test]
 fn a_restored_tree_is_beyond_the_zxids_of_the_original_and_has_no_session_to_resume() {
     let mut client = Client::new();
     assert_eq!(client.create("/e", Kind::Ephemeral(0)), Ok(()));
