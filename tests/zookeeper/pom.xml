@@ -53,5 +53,11 @@
         <dependency><groupId>org.apache.kafka</groupId><artifactId>kafka-tools</artifactId><version>3.9.2</version></dependency>
       </dependencies>
     </profile>
+    <profile>
+      <id>zookeeper-3.4</id>
+      <dependencies>
+        <dependency><groupId>org.apache.zookeeper</groupId><artifactId>zookeeper</artifactId><version>3.4.14</version></dependency>
+      </dependencies>
+    </profile>
   </profiles>
 </project>

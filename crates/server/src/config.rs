@@ -194,6 +194,9 @@ pub enum ConfigError {
         "--zookeeper-require-auth {0} cannot be met: sasl needs --zookeeper-jaas-file, and x509 a tls:// address with --trusted-ca-file"
     )]
     UnavailableScheme(&'static str),
+    /// No password would match the super user's digest.
+    #[error("--zookeeper-super-digest is not a hash of --zookeeper-digest-algorithm")]
+    SuperDigest,
     /// A limit of zero.
     #[error("--{flag} must be at least 1")]
     Zero {
@@ -271,6 +274,9 @@ impl Config {
         let zookeeper = self.zookeeper_options();
         if let Some(scheme) = zookeeper.required_schemes.iter().find(|&&scheme| !zookeeper.offers(scheme)) {
             return Err(ConfigError::UnavailableScheme(scheme.name()));
+        }
+        if self.zookeeper.super_digest.as_ref().is_some_and(|id| !self.zookeeper.digest_algorithm.fits(id)) {
+            return Err(ConfigError::SuperDigest);
         }
         if self.client_tls.is_empty() && self.listen_metrics_urls.iter().any(Url::is_encrypted) {
             return Err(ConfigError::NoCertificateForMetrics);

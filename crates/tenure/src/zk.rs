@@ -163,11 +163,8 @@ fn run(arguments: &ZkArguments) -> anyhow::Result<Vec<u8>> {
         for warning in &database.warnings {
             eprintln!("Warning: {warning}");
         }
-        let digest = if database.is_verified {
-            "ZooKeeper's digest matches"
-        } else {
-            "the files have no digest to verify"
-        };
+        let digest =
+            if database.is_verified { "ZooKeeper's digest matches" } else { "not verified by a digest" };
         stdout::tell(&format!(
             "read {} znodes up to zxid {:#x}; {digest}",
             database.node_count(),

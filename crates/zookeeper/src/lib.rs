@@ -10,6 +10,7 @@
 
 mod auth;
 mod client;
+mod digest;
 pub mod import;
 mod options;
 mod permission;
@@ -17,6 +18,7 @@ mod server;
 mod wire;
 
 pub use client::{Client, ClientError};
+pub use digest::DigestAlgorithm;
 pub use options::{Address, DEFAULT_WORDS, Options, sasl_users, super_digest};
 pub use permission::Permission;
 pub use server::{advertise, serve};

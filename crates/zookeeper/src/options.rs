@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-use base64::prelude::{BASE64_STANDARD, Engine};
 use tenure_net::Url;
 use tenure_store::znodes::Scheme;
+
+use crate::digest::{DigestAlgorithm, hash_len};
 
 /// Where ZooKeeper's clients connect: `tcp://host:port`, or `tls://host:port`.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -53,6 +54,8 @@ pub struct Options {
     pub max_request_bytes: usize,
     /// Whether each read is served as if it followed a sync.
     pub are_reads_linearizable: bool,
+    /// The hash function of the digest scheme. All members need the same.
+    pub digest_algorithm: DigestAlgorithm,
     /// The passwords of the users of SASL DIGEST-MD5, by name.
     pub sasl_users: BTreeMap<String, String>,
     /// The id in the digest scheme that passes every ACL check.
@@ -76,6 +79,7 @@ impl Default for Options {
             max_session_timeout_ms: 40_000,
             max_request_bytes: 0xf_ffff,
             are_reads_linearizable: false,
+            digest_algorithm: DigestAlgorithm::default(),
             sasl_users: BTreeMap::new(),
             super_digest: None,
             super_users: Vec::new(),
@@ -108,11 +112,10 @@ impl fmt::Debug for Options {
 
 /// Checks a value for [`Options::super_digest`]. A password in its place would match no client.
 pub fn super_digest(id: &str) -> Result<String, &'static str> {
-    let digest = id.split_once(':').and_then(|(_, digest)| BASE64_STANDARD.decode(digest).ok());
-    digest
-        .filter(|digest| digest.len() == 20)
+    hash_len(id.as_bytes())
+        .filter(|&len| !DigestAlgorithm::names_for(len).is_empty())
         .map(|_| id.to_owned())
-        .ok_or("expected USER:BASE64(SHA1(USER:PASSWORD))")
+        .ok_or("expected USER:BASE64(HASH(USER:PASSWORD))")
 }
 
 /// The users in a JAAS file: the options `user_NAME="password"` of its section `Server`.

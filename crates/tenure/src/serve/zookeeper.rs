@@ -32,10 +32,13 @@ pub(super) struct ZooKeeperArguments {
     /// The four-letter words to respond to, separated by commas, as 4lw.commands.whitelist; * adds cons, wchs and dump
     #[arg(long, value_name = "WORDS", value_delimiter = ',', default_value = tenure_zookeeper::DEFAULT_WORDS)]
     zookeeper_4lw_whitelist: Vec<String>,
+    /// The hash function of the digest scheme, the same on all members: SHA-1, SHA-256, SHA-384, SHA-512, SHA3-256, SHA3-384 or SHA3-512
+    #[arg(long, value_name = "NAME", default_value = "SHA-1")]
+    zookeeper_digest_algorithm: tenure_zookeeper::DigestAlgorithm,
     /// A JAAS file whose section Server lists the users of SASL DIGEST-MD5
     #[arg(long, value_name = "FILE", value_parser = sasl_users)]
     zookeeper_jaas_file: Option<SaslUsers>,
-    /// The digest id that passes every ACL check: USER:BASE64(SHA1(USER:PASSWORD))
+    /// The digest id that passes every ACL check: USER:BASE64(HASH(USER:PASSWORD))
     #[arg(long, value_name = "ID", value_parser = tenure_zookeeper::super_digest)]
     zookeeper_super_digest: Option<String>,
     /// The SASL users that pass every ACL check besides `super`, separated by commas, as zookeeper.superUser
@@ -93,6 +96,7 @@ impl ZooKeeperArguments {
             max_session_timeout_ms: self.zookeeper_max_session_timeout as u32,
             max_request_bytes: self.zookeeper_max_request_bytes as usize,
             are_reads_linearizable: self.zookeeper_linearizable_reads,
+            digest_algorithm: self.zookeeper_digest_algorithm,
             sasl_users: self.zookeeper_jaas_file.clone().map(|users| users.0).unwrap_or_default(),
             super_digest: self.zookeeper_super_digest.clone(),
             super_users: self.zookeeper_super_user.clone(),

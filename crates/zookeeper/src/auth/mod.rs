@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use sha1::{Digest, Sha1};
 use tenure_store::znodes::{Acl, AclEntry, Code, Identity, Scheme, parse_network};
 
 use crate::options::Options;
@@ -78,7 +77,7 @@ impl Auth {
     pub(crate) fn add(&mut self, scheme: &[u8], credentials: &[u8]) -> Result<(), Code> {
         match Scheme::named(scheme) {
             Some(Scheme::Digest) => {
-                let hash = BASE64_STANDARD.encode(Sha1::digest(credentials));
+                let hash = self.options.digest_algorithm.hash(credentials);
                 let id = [user_of(credentials), b":", hash.as_bytes()].concat();
                 if self.options.super_digest.as_ref().is_some_and(|digest| digest.as_bytes() == id) {
                     self.insert(Scheme::Super, Vec::new())?;

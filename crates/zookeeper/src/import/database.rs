@@ -1,13 +1,15 @@
 //! ZooKeeper's tree, as its files describe it.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use flate2::Crc;
 use tenure_store::znodes::{
-    Acl, AclEntry, Kind, MAX_TTL_MS, Meta, QUOTA_PATH, Record, Scheme, is_valid_path, parent_path,
+    Acl, AclEntry, Kind, MAX_TTL_MS, Meta, QUOTA_PATH, Record, is_valid_path, parent_path,
 };
 
+use super::acls;
 use crate::wire::jute::RawAclEntry;
 
 /// The owner field of a container, and the top byte of that of a TTL node.
@@ -56,14 +58,10 @@ fn owner_of(kind: Kind) -> i64 {
     }
 }
 
-pub(super) fn acl_of(entries: &[RawAclEntry]) -> Result<Acl, String> {
-    let mut known = Vec::new();
-    for (perms, scheme, id) in entries {
-        let unknown =
-            || format!("an ACL has the scheme \"{}\", which Tenure does not have", scheme.escape_ascii());
-        known.push(AclEntry { perms: *perms, scheme: Scheme::named(scheme).ok_or_else(unknown)?, id });
-    }
-    Ok(Acl::new(known))
+pub(super) fn acl_of(entries: &[RawAclEntry]) -> Acl {
+    let known: Vec<_> =
+        entries.iter().map(|(perms, scheme, id)| (*perms, acls::known_id(scheme, id))).collect();
+    Acl::new(known.iter().map(|(perms, (scheme, id))| AclEntry { perms: *perms, scheme: *scheme, id }))
 }
 
 impl Database {
@@ -96,6 +94,12 @@ impl Database {
             .collect()
     }
 
+    /// There is no log to complete a fuzzy snapshot. ZooKeeper starts with it as it is.
+    pub(super) fn end_with_snapshot(&mut self) {
+        let zxids = self.nodes.values().flat_map(|record| [record.meta.mzxid, record.meta.pzxid]);
+        self.last_zxid = zxids.fold(self.last_zxid.max(self.snapshot_end), i64::max);
+    }
+
     /// Checks that the result is a tree, and the one that ZooKeeper had.
     pub fn verify(&mut self) -> Result<(), String> {
         if self.last_zxid < self.snapshot_end {
@@ -110,26 +114,64 @@ impl Database {
                 return Err(format!("the znode {} has an invalid path, or no parent", path.escape_ascii()));
             }
         }
-        let counted = self.nodes.values().filter(|record| !record.path.starts_with(b"/zookeeper/"));
-        let digest = counted.map(checksum).fold(0, i64::wrapping_add);
-        if let Some(expected) = self.digest.filter(|&expected| expected != digest) {
-            return Err(format!(
-                "the tree has the digest {digest}, but ZooKeeper recorded {expected}: try another server's files"
-            ));
-        }
-        self.is_verified = self.digest.is_some();
+        self.verify_digest()?;
+        self.warnings.extend(acls::warnings(self.nodes.values()));
         if self.nodes.keys().any(|path| parent_path(path) == Some(QUOTA_PATH)) {
             self.warnings.push("the quotas below /zookeeper/quota are not imported".to_owned());
         }
         Ok(())
     }
+
+    /// ZooKeeper's digest covers the paths in the default charset of its JVM, which the files do not name.
+    fn verify_digest(&mut self) -> Result<(), String> {
+        let Some(expected) = self.digest else { return Ok(()) };
+        let counted = || self.nodes.values().filter(|record| !record.path.starts_with(b"/zookeeper/"));
+        let digest = |charset| counted().map(|record| checksum(record, charset)).fold(0, i64::wrapping_add);
+        self.is_verified =
+            [Charset::Utf8, Charset::Ascii, Charset::Latin1].into_iter().any(|it| digest(it) == expected);
+        if self.is_verified {
+            return Ok(());
+        }
+        let mismatch =
+            format!("the tree has the digest {}, but ZooKeeper recorded {expected}", digest(Charset::Utf8));
+        if counted().all(|record| record.path.is_ascii()) {
+            return Err(format!("{mismatch}: try another server's files"));
+        }
+        self.warnings.push(format!(
+            "{mismatch}. Some paths are not ASCII, so that is expected if its JVM had another charset than UTF-8, ASCII or \
+             ISO-8859-1; otherwise try another server's files"
+        ));
+        Ok(())
+    }
+}
+
+/// The usual default charsets. ASCII is that of a JVM before Java 18 under `LC_ALL=C`, as in many containers.
+#[derive(Clone, Copy)]
+enum Charset {
+    Utf8,
+    Ascii,
+    Latin1,
+}
+
+impl Charset {
+    /// Java writes a question mark for a character that the charset lacks.
+    fn encode(self, path: &[u8]) -> Cow<'_, [u8]> {
+        let last = match self {
+            Charset::Utf8 => return path.into(),
+            Charset::Ascii => 0x7f,
+            Charset::Latin1 => 0xff,
+        };
+        let byte =
+            |character: char| u8::try_from(character).ok().filter(|&byte| byte <= last).unwrap_or(b'?');
+        String::from_utf8_lossy(path).chars().map(byte).collect()
+    }
 }
 
 /// What a znode adds to ZooKeeper's digest.
-fn checksum(Record { path, data, meta, .. }: &Record) -> i64 {
+fn checksum(Record { path, data, meta, .. }: &Record, charset: Charset) -> i64 {
     let &Meta { kind, czxid, mzxid, pzxid, ctime, mtime, version, aversion, created_children } = meta;
     let mut crc = Crc::new();
-    crc.update(if path == "/" { b"" } else { path });
+    crc.update(&charset.encode(if path == "/" { b"" } else { path }));
     crc.update(data.as_deref().unwrap_or_default());
     crc.update([czxid, mzxid, pzxid, ctime, mtime].map(i64::to_be_bytes).as_flattened());
     crc.update([version, created_children, aversion].map(i32::to_be_bytes).as_flattened());

@@ -84,7 +84,7 @@ impl Database {
     fn apply(&mut self, header: Header, kind: i32, reader: &mut Reader) -> Option<Result<(), String>> {
         match kind {
             opcode::CREATE | opcode::CREATE2 | opcode::CREATE_CONTAINER | opcode::CREATE_TTL => {
-                return self.create(header, kind, reader);
+                self.create(header, kind, reader)?;
             }
             opcode::DELETE | opcode::DELETE_CONTAINER => self.delete(header, &reader.bytes()?),
             opcode::SET_DATA | opcode::RECONFIG => {
@@ -97,7 +97,7 @@ impl Database {
             opcode::SET_ACL => {
                 let (path, acl, aversion) = (reader.bytes()?, acl_of(&reader.acl()?), reader.int()?);
                 if let Some(record) = self.nodes.get_mut(&path) {
-                    return Some(acl.map(|acl| (record.acl, record.meta.aversion) = (acl, aversion)));
+                    (record.acl, record.meta.aversion) = (acl, aversion);
                 }
             }
             opcode::MULTI => {
@@ -123,7 +123,7 @@ impl Database {
     }
 
     /// If the snapshot has the znode already, all its later changes are in the log too.
-    fn create(&mut self, header: Header, opcode: i32, reader: &mut Reader) -> Option<Result<(), String>> {
+    fn create(&mut self, header: Header, opcode: i32, reader: &mut Reader) -> Option<()> {
         let (path, data, acl) = (reader.bytes()?, reader.nullable()?, acl_of(&reader.acl()?));
         let is_ephemeral = [opcode::CREATE, opcode::CREATE2].contains(&opcode) && reader.boolean()?;
         let created_children = reader.int()?;
@@ -148,7 +148,8 @@ impl Database {
             mtime: time_ms,
             ..Meta::default()
         };
-        Some(acl.map(|acl| self.insert(Record { path, data, acl, meta })))
+        self.insert(Record { path, data, acl, meta });
+        Some(())
     }
 
     fn delete(&mut self, header: Header, path: &Bytes) {

@@ -3,6 +3,7 @@
 //! A snapshot is *fuzzy*: it was written while the tree changed. So the log is replayed from the zxid in the snapshot's name, and
 //! each transaction sets its final values, whether or not the snapshot has them already.
 
+mod acls;
 mod database;
 mod log;
 mod snapshot;
@@ -20,6 +21,7 @@ use crate::client::{Client, ClientError};
 const CHUNK_BYTES: usize = 128 << 10;
 /// How many sessions one request has.
 const CHUNK_SESSIONS: usize = 4096;
+const SNAPPY_MAGIC: &[u8] = b"\x82SNAPPY\0";
 
 /// Why an import has failed. The cluster is unchanged.
 #[derive(Debug, thiserror::Error)]
@@ -58,14 +60,25 @@ fn list(directory: &Path, prefix: &str) -> Result<Vec<(i64, PathBuf)>, ImportErr
     Ok(files)
 }
 
+/// The stream of snappy-java, which is not Snappy's own framing: its magic number, two versions, and blocks with their lengths.
+fn decompress_snappy(stream: &[u8]) -> Option<Vec<u8>> {
+    /// Three bytes stand for 64 at most.
+    const MAX_RATIO: usize = 22;
+    let (mut rest, mut out) = (stream.get(SNAPPY_MAGIC.len() + 8..)?, Vec::new());
+    while let Some((len, blocks)) = rest.split_first_chunk() {
+        let block;
+        (block, rest) = blocks.split_at_checked(u32::from_be_bytes(*len) as usize)?;
+        snap::raw::decompress_len(block).ok().filter(|&len| len <= MAX_RATIO * block.len())?;
+        out.extend(snap::raw::Decoder::new().decompress_vec(block).ok()?);
+    }
+    Some(out)
+}
+
 fn read_snapshot(path: &Path, zxid: i64) -> Result<Database, String> {
     let mut bytes = fs::read(path).map_err(|error| error.to_string())?;
-    if bytes.starts_with(b"\x82SNAPPY") {
-        return Err(
-            "Snappy is not supported: start ZooKeeper once without snapshot.compression.method".to_owned()
-        );
-    }
-    if bytes.starts_with(&[0x1f, 0x8b]) {
+    if bytes.starts_with(SNAPPY_MAGIC) {
+        bytes = decompress_snappy(&bytes).ok_or(snapshot::DAMAGED)?;
+    } else if bytes.starts_with(&[0x1f, 0x8b]) {
         let compressed = std::mem::take(&mut bytes);
         flate2::read::GzDecoder::new(&compressed[..])
             .read_to_end(&mut bytes)
@@ -87,9 +100,15 @@ pub fn read(data_dir: &Path, log_dir: &Path) -> Result<Database, ImportError> {
         }
     }
     let logs = list(log_dir, "log.")?;
-    // ZooKeeper 3.4 takes no snapshot at its first start.
-    if found.is_none() && skipped.is_empty() && logs.first().is_some_and(|(zxid, _)| *zxid == 1) {
+    // ZooKeeper 3.4 takes no snapshot at its first start. The log of an ensemble begins in the epoch of its first write.
+    if let Some(&(first, _)) = logs.first().filter(|(zxid, _)| found.is_none() && *zxid as u32 == 1) {
         let database = found.insert(Database::default());
+        if first >> 32 > 1 {
+            database.warnings.push(format!(
+                "there is no snapshot, and the log begins in epoch {}: if that was not the first with writes, znodes are missing",
+                first >> 32
+            ));
+        }
         for path in ["/", "/zookeeper", "/zookeeper/quota"] {
             database.insert(Record { path: path.into(), data: Some("".into()), ..Record::default() });
         }
@@ -98,10 +117,10 @@ pub fn read(data_dir: &Path, log_dir: &Path) -> Result<Database, ImportError> {
         let none = || error_at(data_dir, &"there is no snapshot.ZXID: is this ZooKeeper's dataDir?");
         return Err(skipped.into_iter().next().map_or_else(none, |(_, error)| error));
     };
-    if logs.is_empty() && database.last_zxid != 0 {
-        let why =
-            "there is no log.ZXID, so recent writes would be lost: pass ZooKeeper's dataLogDir as --log-dir";
-        return Err(error_at(log_dir, &why));
+    if logs.is_empty() {
+        let why = "there is no log.ZXID, so writes after the snapshot are missing: if ZooKeeper has a dataLogDir, pass it as --log-dir";
+        database.warnings.push(error_at(log_dir, &why).to_string());
+        database.end_with_snapshot();
     }
     // The last file that begins before the snapshot may go on after it.
     for (_, path) in &logs[logs.iter().rposition(|(zxid, _)| *zxid <= database.last_zxid).unwrap_or(0)..] {
@@ -184,3 +203,6 @@ pub async fn load(database: &Database, client: &mut Client) -> Result<(), Import
     client.import(&ImportStep::Nodes(chunk)).await.map_err(explain)?;
     client.import(&ImportStep::End { timeout_ms: database.max_timeout_ms }).await.map_err(explain)
 }
+
+#[cfg(test)]
+mod tests;

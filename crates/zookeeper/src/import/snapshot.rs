@@ -19,7 +19,7 @@ pub(super) const DIGEST_VERSION: i32 = 2;
 /// The key of the open ACL.
 const OPEN_ACL: i64 = -1;
 
-const DAMAGED: &str = "the snapshot is truncated or damaged";
+pub(super) const DAMAGED: &str = "the snapshot is truncated or damaged";
 
 impl Database {
     /// The state in a snapshot file whose name has this zxid.
@@ -34,7 +34,7 @@ impl Database {
             database.open_session(id, timeout_ms);
         }
         let acls = reader.list(|reader| Some((reader.long()?, acl_of(&reader.acl()?)))).ok_or(DAMAGED)?;
-        let acls: BTreeMap<_, _> = acls.into_iter().chain([(OPEN_ACL, Ok(Acl::default()))]).collect();
+        let acls: BTreeMap<_, _> = acls.into_iter().chain([(OPEN_ACL, Acl::default())]).collect();
         let mut records = Vec::new();
         while let Some(path) = Some(reader.bytes().ok_or(DAMAGED)?).filter(|path| path != "/") {
             records.push(node(if path.is_empty() { "/".into() } else { path }, reader).ok_or(DAMAGED)?);
@@ -43,7 +43,7 @@ impl Database {
         for (key, mut record) in records {
             // The ACLs are written first. A znode with a newer one gets it from the log; until then it permits nothing.
             let closed = || acl_of(&[(0, "world".into(), "anyone".into())]);
-            record.acl = acls.get(&key).cloned().unwrap_or_else(closed)?;
+            record.acl = acls.get(&key).cloned().unwrap_or_else(closed);
             database.insert(record);
         }
         if !reader.0.is_empty() {
