@@ -4,3 +4,5 @@ pub(crate) mod jute;
 pub(crate) mod opcode;
 pub(crate) mod request;
 pub(crate) mod response;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,58 @@
+//! Frames as ZooKeeper's protocol defines them. `tests/zookeeper` compares whole programs with a real server.
+
+use bytes::Bytes;
+use tenure_kv::zookeeper::{Read, Request};
+use tenure_store::znodes::{Acl, Code, Kind, Op, Write};
+
+use super::request::Handshake;
+use crate::decode_for_fuzzing as decode;
+
+/// A create of `/q/n-` with null data and the open ACL, ephemeral and sequential.
+const CREATE: &[u8] =
+    b"\0\0\0\x07\0\0\0\x01\0\0\0\x05/q/n-\xff\xff\xff\xff\0\0\0\x01\0\0\0\x1f\0\0\0\x05world\0\0\0\x06anyone\0\0\0\x03";
+/// A multi with a check of `/a` at version 2, and a delete of `/a` at any.
+const MULTI: &[u8] = b"\0\0\0\x08\0\0\0\x0e\
+    \0\0\0\x0d\0\xff\xff\xff\xff\0\0\0\x02/a\0\0\0\x02\
+    \0\0\0\x02\0\xff\xff\xff\xff\0\0\0\x02/a\xff\xff\xff\xff\
+    \xff\xff\xff\xff\x01\xff\xff\xff\xff";
+
+fn write(frame: &'static [u8]) -> Option<Write> {
+    if let Request::Write(write) = decode(&frame.into())? { Some(write) } else { None }
+}
+
+#[test]
+fn writes_are_decoded_with_all_their_fields() {
+    let (path, acl, kind) = ("/q/n-".into(), Acl::default(), Kind::Ephemeral(0));
+    assert_eq!(
+        write(CREATE),
+        Some(Write::One(Op::Create { path, data: None, acl, kind, is_sequential: true }))
+    );
+    let ops =
+        vec![Op::Check { path: "/a".into(), version: 2 }, Op::Delete { path: "/a".into(), version: -1 }];
+    assert_eq!(write(MULTI), Some(Write::Multi(ops)));
+}
+
+#[test]
+fn a_request_that_is_cut_short_gets_an_error_if_it_has_a_header() {
+    for frame in [CREATE, MULTI] {
+        for len in 0..frame.len() {
+            match decode(&frame[..len].into()) {
+                None => assert!(len < 8),
+                Some(Request::Read(Read::Reply(Err(Code::MarshallingError)))) => assert!(len >= 8),
+                Some(request) => panic!("{len} bytes are {request:?}"),
+            }
+        }
+    }
+}
+
+#[test]
+fn the_read_only_flag_of_a_handshake_is_optional() {
+    let old = [&[0; 11][..], &[9], &6_000_i32.to_be_bytes(), &5_i64.to_be_bytes(), &[0, 0, 0, 16], &[7; 16]]
+        .concat();
+    for flag in [&[][..], &[0]] {
+        let handshake = Handshake::decode([&old, flag].concat().into()).expect("it is complete");
+        assert_eq!((handshake.last_zxid, handshake.timeout_ms, handshake.session), (9, 6_000, 5));
+        assert_eq!((&handshake.password[..], handshake.has_flag), (&[7; 16][..], !flag.is_empty()));
+    }
+    assert!(Handshake::decode(Bytes::from(old).slice(..30)).is_none());
+}
