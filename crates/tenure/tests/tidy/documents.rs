@@ -1,6 +1,7 @@
 //! The documents lead somewhere, and quote what the program says.
 
 use std::fs;
+use std::path::Path;
 
 use crate::{files_below, root, rust_files_below};
 
@@ -48,4 +49,32 @@ fn the_texts_of_the_troubleshooting_page_are_in_the_source() {
         page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()).collect();
     let missing: Vec<_> = texts.iter().filter(|text| !source.contains(**text)).collect();
     assert!(!texts.is_empty() && missing.is_empty(), "{missing:?}");
+}
+
+#[test]
+fn the_counts_in_the_readme_are_those_that_the_tests_enforce() {
+    let read = |path: &Path| fs::read_to_string(root().join(path)).expect("a file");
+    let readme = read("README.md".as_ref()).replace('\n', " ");
+    let faults = |extension: &str| -> usize {
+        let files = files_below(&root().join("tests/planted/faults")).into_iter();
+        let files = files.filter(|file| file.extension().is_some_and(|it| it == extension));
+        files.map(|file| read(&file).lines().filter(|line| line.starts_with("fault ")).count()).sum()
+    };
+    let script = read("tests/upstream/run".as_ref());
+    let passed = |suite: &str| -> String {
+        let (_, rest) = script.split_once(&format!("\"{suite}\": ")).expect("an entry of MIN_PASSED");
+        rest.chars().take_while(char::is_ascii_digit).collect()
+    };
+    let excluded = read("tests/upstream/excluded/e2e.tsv".as_ref());
+    let names = excluded.lines().filter_map(|line| line.split('\t').next());
+    let excluded = names.filter(|name| name.starts_with("Test") && !name.contains('/')).count();
+    for claim in [
+        format!("find {} deliberately planted", faults("fault")),
+        format!("not find {} others", faults("txt")),
+        format!("passes {} of", passed("common")),
+        format!("and {} end-to-end tests; {excluded} more", passed("e2e")),
+        format!("the {} storage tests", passed("kubernetes")),
+    ] {
+        assert!(readme.contains(&claim), "README.md should say: {claim}");
+    }
 }

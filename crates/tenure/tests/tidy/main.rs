@@ -286,10 +286,14 @@ const BEHAVIOURS: [(&str, std::ops::RangeInclusive<u32>); 11] = [
 fn every_promised_behaviour_has_a_test_named_for_it() {
     let mut named = BTreeSet::new();
     for (_, source) in rust_files_below(&root().join("crates")) {
+        let mut is_test = false;
         for (_, line) in code_lines(&source) {
             let line = line.trim_start();
+            is_test |= line.starts_with("#[test]") || line.starts_with("#[tokio::test");
             let line = line.strip_prefix("async ").unwrap_or(line);
-            if let Some(name) = line.strip_prefix("fn ") {
+            if let Some(name) = line.strip_prefix("fn ")
+                && std::mem::take(&mut is_test)
+            {
                 let is_number =
                     |word: &&str| word.len() <= 3 && word.ends_with(|end: char| end.is_ascii_digit());
                 named.extend(name.split('_').take_while(is_number).map(str::to_owned));
