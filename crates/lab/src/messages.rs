@@ -31,6 +31,7 @@ pub(crate) fn of(message: &PeerMessage, names: &Names) -> Option<(&'static str, 
         PeerMessage::DiskSpace { .. }
         | PeerMessage::Acknowledged(_)
         | PeerMessage::Repair(_)
+        | PeerMessage::StateQuery(_)
         | PeerMessage::StateReport(_)
         | PeerMessage::ExtendTimers(_)
         | PeerMessage::ExtendTimersReply(_)

@@ -13,7 +13,7 @@ use tenure_replica::data_dir::peer_identities::Incarnation;
 use tenure_replica::record::{self, RecordError};
 use tenure_replica::{
     Acknowledged, Digest, ExtendTimers, ExtendTimersReply, Forward, ForwardMissing, ForwardProbe,
-    ForwardRefusal, ForwardRefused, PeerMessage, Repair, RequestId, StateReport,
+    ForwardRefusal, ForwardRefused, PeerMessage, Repair, RequestId, StateQuery, StateReport,
 };
 
 use self::members::{parse_change_members, parse_members, parse_members_changed};
@@ -107,8 +107,14 @@ pub fn decode_frame(frame: Bytes) -> Result<Frame, DecodeError> {
             Frame::Message(PeerMessage::StateHash { index, hash })
         }
         pb::frame::Body::StateReport(pb::StateReport { origin, hash, data_hash, rank }) => {
-            let report = StateReport { origin: node_id(origin)?, digest: Digest { hash, data_hash, rank } };
-            Frame::Message(PeerMessage::StateReport(report))
+            let digest = Digest { hash, data_hash, rank };
+            Frame::Message(PeerMessage::StateReport(
+                NodeId::new(origin).map(|origin| StateReport { origin, digest }),
+            ))
+        }
+        pb::frame::Body::StateQuery(pb::StateQuery { term: own, last_term, last_index, data_hash }) => {
+            let last = EntryId::new(index(last_index)?, term(last_term)?);
+            Frame::Message(PeerMessage::StateQuery(StateQuery { term: term(own)?, last, data_hash }))
         }
         pb::frame::Body::Repair(repair) => Frame::Message(PeerMessage::Repair(parse_repair(repair)?)),
         pb::frame::Body::ExtendTimers(pb::ExtendTimers { boot, number, command }) => {

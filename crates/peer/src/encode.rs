@@ -11,7 +11,7 @@ use tenure_raft::{
 use tenure_replica::data_dir::peer_identities::Incarnation;
 use tenure_replica::{
     Acknowledged, Digest, Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, PeerMessage,
-    Repair, StateReport, record,
+    Repair, StateQuery, StateReport, record,
 };
 
 use self::members::{change_members, members, members_changed};
@@ -38,8 +38,13 @@ pub fn encode_frame(message: &PeerMessage, out: &mut BytesMut) -> Result<(), Fra
         PeerMessage::StateHash { index, hash } => {
             pb::frame::Body::StateHash(pb::StateHash { index: *index, hash: *hash })
         }
-        &PeerMessage::StateReport(StateReport { origin, digest: Digest { hash, data_hash, rank } }) => {
+        PeerMessage::StateReport(None) => pb::frame::Body::StateReport(pb::StateReport::default()),
+        &PeerMessage::StateReport(Some(StateReport { origin, digest: Digest { hash, data_hash, rank } })) => {
             pb::frame::Body::StateReport(pb::StateReport { origin: origin.as_u64(), hash, data_hash, rank })
+        }
+        &PeerMessage::StateQuery(StateQuery { term, last, data_hash }) => {
+            let (last_term, last_index) = (last.term.0, last.index.0);
+            pb::frame::Body::StateQuery(pb::StateQuery { term: term.0, last_term, last_index, data_hash })
         }
         PeerMessage::Repair(message) => pb::frame::Body::Repair(repair(message)),
         PeerMessage::ExtendTimers(message) => pb::frame::Body::ExtendTimers(pb::ExtendTimers {

@@ -13,7 +13,7 @@ use tenure_replica::data_dir::peer_identities::Incarnation;
 use tenure_replica::{
     Acknowledged, ChangeMembers, ChangeRefusal, ChangeResponse, Digest, ExtendTimers, ExtendTimersReply,
     Forward, ForwardRefusal, ForwardRefused, MemberChange, MemberInfo, MembersChanged, Repair, RequestId,
-    StateReport,
+    StateQuery, StateReport,
 };
 
 use super::*;
@@ -185,8 +185,12 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
     let state_hash =
         (any::<u64>(), any::<u64>()).prop_map(|(index, hash)| PeerMessage::StateHash { index, hash });
     let state_report = (any_node(), any::<[u64; 3]>()).prop_map(|(origin, [hash, data_hash, rank])| {
-        PeerMessage::StateReport(StateReport { origin, digest: Digest { hash, data_hash, rank } })
+        PeerMessage::StateReport(Some(StateReport { origin, digest: Digest { hash, data_hash, rank } }))
     });
+    let state_query = (any_term(), any_index(), any::<u64>()).prop_map(|(term, index, data_hash)| {
+        PeerMessage::StateQuery(StateQuery { term, last: EntryId::new(index, Term(1)), data_hash })
+    });
+    let state_report = prop_oneof![state_report, state_query, Just(PeerMessage::StateReport(None))];
     let members = prop_oneof![any_change_members(), any_members_changed()];
     let repair = prop_oneof![
         vec(any::<u8>(), 0..9).prop_map(|data| Repair::Request(data.into())),

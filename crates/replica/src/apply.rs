@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
-use tenure_raft::{Configuration, Entry, EntryId, NodeId, Payload};
+use tenure_raft::{Configuration, Entry, EntryId, NodeId, Payload, Term};
 
 use crate::FeatureLevel;
 use crate::machine::{ClusterEvent, Context, Effects, StateMachine};
@@ -133,11 +133,16 @@ impl<M: StateMachine> State<M> {
                 )))
             })?;
         self.applied_index = index;
+        if let Inheritance::Unsettled { last, .. } = &mut self.cluster.inheritance
+            && id.term < Term::FENCE
+        {
+            *last = id;
+        }
         // More often at the beginning: members may have begun with different states.
         let is_due =
             index.0.is_multiple_of(compare_entries) || index.0 < compare_entries && index.0.is_power_of_two();
         // Inherited states are expected to differ until one is chosen.
-        let is_compared = is_due && !matches!(self.cluster.inheritance, Inheritance::Unsettled { .. });
+        let is_compared = is_due && !self.is_unsettled();
         Ok(Outcome {
             id,
             entry_bytes: entry.size_bytes(),
@@ -179,11 +184,11 @@ impl<M: StateMachine> State<M> {
                 ClusterEvent::Disagreement
             }
             Some(Body::Cluster(ClusterCommand::Settle { data_hash, is_confirmed, .. })) => {
-                if let Inheritance::Unsettled { .. } = self.cluster.inheritance {
+                if let Inheritance::Unsettled { last, .. } = self.cluster.inheritance {
                     self.cluster.inheritance = if is_confirmed {
                         Inheritance::Settled
                     } else {
-                        Inheritance::Unconfirmed { data_hash }
+                        Inheritance::Unconfirmed { data_hash, last }
                     };
                 }
                 ClusterEvent::NoOp

@@ -21,6 +21,9 @@ use crate::state::State;
 /// indexes, so they compare their states at the switch.
 pub const INHERITED_STATE: u64 = 1;
 
+/// How many bytes of entries are written at a time.
+const BATCH_BYTES: usize = 256 << 10;
+
 /// The predecessor's state after an entry.
 pub struct InheritedState<M> {
     /// The state machine.
@@ -55,7 +58,7 @@ pub fn write_state<M: StateMachine, D: Disk>(
         }
     }
     let mut state = State::new(machine, snapshot.last_included.index);
-    state.cluster.inheritance = Inheritance::Unsettled { origin };
+    state.cluster.inheritance = Inheritance::Unsettled { origin, last: snapshot.last_included };
     for id in removed {
         state.cluster.remove(id);
     }
@@ -77,9 +80,16 @@ pub fn write_log<D: Disk>(
         tenure_wal::HardState { current_term: current_term.0, voted_for: voted_for.map(|id| id.0) };
     wal.append(Some(hard_state), &[])?;
     wal.reset(position(start))?;
+    let (mut batch, mut batch_bytes) = (Vec::new(), 0);
     for entry in &log.entries {
-        wal.append(None, &[to_record(entry)])?;
+        if batch_bytes + entry.size_bytes() > BATCH_BYTES {
+            wal.append(None, &std::mem::take(&mut batch))?;
+            batch_bytes = 0;
+        }
+        batch.push(to_record(entry));
+        batch_bytes += entry.size_bytes();
     }
+    wal.append(None, &batch)?;
     wal.sync()?;
     Ok(wal.close()?)
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use tenure_raft::{ClusterTime, Envelope, Index, Message, NodeId, Term};
+use tenure_raft::{ClusterTime, EntryId, Envelope, Index, Message, NodeId, Term};
 
 use crate::membership::changes::{ChangeResponse, MemberChange};
 use crate::request::RequestId;
@@ -40,8 +40,10 @@ pub enum PeerMessage {
         /// The hash of the state.
         hash: u64,
     },
-    /// The state that the sender has inherited, for the leader.
-    StateReport(StateReport),
+    /// The state that the sender has inherited, for the leader; none in response to a query that it cannot answer.
+    StateReport(Option<StateReport>),
+    /// Asks for that report before a snapshot is sent.
+    StateQuery(StateQuery),
     /// Help for a member with damaged or obsolete files.
     Repair(Repair),
     /// A command that extends timers, for whichever voter leads.
@@ -74,6 +76,17 @@ pub struct ExtendTimersReply {
     pub led_term: Term,
     /// The time of the last entry that it has applied.
     pub applied_time: ClusterTime,
+}
+
+/// The leader's question to a member whose inherited state it has not seen.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct StateQuery {
+    /// The leader's term.
+    pub term: Term,
+    /// The last inherited entry.
+    pub last: EntryId,
+    /// The [hash of the data](crate::Digest::data_hash) that the leader had after it.
+    pub data_hash: u64,
 }
 
 /// Help for a member with damaged or obsolete files. Each request is repeated as long as it is needed.
@@ -231,6 +244,7 @@ impl PeerMessage {
             | PeerMessage::MembersChanged(_)
             | PeerMessage::DiskSpace { .. }
             | PeerMessage::Repair(Repair::NeedsSnapshot(_) | Repair::NeedsEntry(_))
+            | PeerMessage::StateQuery(_)
             | PeerMessage::StateReport(_)
             | PeerMessage::ExtendTimersReply(_)
             | PeerMessage::StateHash { .. } => 0,
@@ -258,6 +272,7 @@ impl PeerMessage {
             | PeerMessage::MembersChanged(_)
             | PeerMessage::DiskSpace { .. }
             | PeerMessage::Acknowledged(_)
+            | PeerMessage::StateQuery(_)
             | PeerMessage::StateReport(_)
             | PeerMessage::ExtendTimers(_)
             | PeerMessage::ExtendTimersReply(_)

@@ -10,6 +10,7 @@ mod applying;
 mod checkpoints;
 mod consistency_check;
 mod disk_space;
+mod examining;
 mod extension;
 mod files;
 mod halt;
@@ -27,8 +28,8 @@ use std::collections::{BTreeSet, VecDeque};
 use std::marker::PhantomData;
 
 use tenure_raft::{
-    ChangeError, ClusterTime, Configuration, Effect, EntryId, Envelope, Event, Index, Node, NodeId, Restored,
-    RoleKind, Snapshot, Term, Time, TransferError,
+    ChangeError, ClusterTime, Configuration, Effect, EntryId, Envelope, Event, Index, Message, Node, NodeId,
+    Restored, RoleKind, Snapshot, Term, Time, TransferError,
 };
 
 use self::acknowledged::Acknowledgements;
@@ -255,6 +256,7 @@ impl<M: StateMachine> Replica<M> {
         match message {
             PeerMessage::Raft(envelope) => {
                 if envelope.from == from {
+                    self.settling.has_candidate |= matches!(envelope.message, Message::PreVote { proposed_term, .. } if proposed_term >= Term::FENCE);
                     self.node.step(self.now, envelope);
                 }
             }
@@ -269,6 +271,7 @@ impl<M: StateMachine> Replica<M> {
             }
             PeerMessage::Acknowledged(acknowledged) => self.on_acknowledged(from, acknowledged),
             PeerMessage::StateHash { index, hash } => self.on_state_hash(from, index, hash),
+            PeerMessage::StateQuery(query) => self.on_state_query(from, query),
             PeerMessage::StateReport(report) => self.on_state_report(from, report),
             PeerMessage::Repair(repair) => self.on_repair(from, repair),
             PeerMessage::ExtendTimers(message) => self.on_extend_timers(from, message),
@@ -323,6 +326,7 @@ impl<M: StateMachine> Replica<M> {
             | PeerMessage::DiskSpace { .. }
             | PeerMessage::Acknowledged(_)
             | PeerMessage::Repair(_)
+            | PeerMessage::StateQuery(_)
             | PeerMessage::StateReport(_)
             | PeerMessage::ExtendTimers(_)
             | PeerMessage::ExtendTimersReply(_)
@@ -562,10 +566,10 @@ impl<M: StateMachine> Replica<M> {
             Effect::LoadEntries { to, first, last, max_bytes } => {
                 self.jobs.push_back(Job::Log(LogJob::Read { to, first, last, max_bytes }));
             }
-            Effect::LoadSnapshotChunk { to, last_included, .. } if self.withholds_snapshots() => {
-                self.node.on_snapshot_unavailable(self.now, to, last_included);
-            }
             Effect::LoadSnapshotChunk { to, last_included, above, offset, max_bytes } => {
+                if !self.may_send_snapshot(to) {
+                    return self.node.on_snapshot_unavailable(self.now, to, last_included);
+                }
                 let job = CheckpointJob::Load { to, last_included, above, offset, max_bytes };
                 self.jobs.extend(self.loads.begin(to, job).map(Job::Checkpoint));
             }

@@ -3,7 +3,7 @@
 use tenure_raft::Index;
 
 use crate::machine::StateMachine;
-use crate::membership::cluster_state::ClusterState;
+use crate::membership::cluster_state::{ClusterState, Inheritance};
 
 /// Everything that entries change: the state machine, and the replica's own part.
 #[derive(Clone, Debug)]
@@ -24,6 +24,11 @@ impl<M: StateMachine> State<M> {
     /// The state machine.
     pub fn machine(&self) -> &M {
         &self.machine
+    }
+
+    /// Whether it was inherited from a predecessor, and has not been compared with those of the other members.
+    pub fn is_unsettled(&self) -> bool {
+        matches!(self.cluster.inheritance, Inheritance::Unsettled { .. })
     }
 
     /// Whether a machine with its own storage contains the entry at `index` already.

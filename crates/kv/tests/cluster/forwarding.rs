@@ -30,6 +30,7 @@ fn capture(cluster: &mut Cluster, copies: usize) -> Captured {
         | PeerMessage::MembersChanged(_)
         | PeerMessage::DiskSpace { .. }
         | PeerMessage::Repair(_)
+        | PeerMessage::StateQuery(_)
         | PeerMessage::StateReport(_)
         | PeerMessage::ExtendTimers(_)
         | PeerMessage::ExtendTimersReply(_)
@@ -86,6 +87,7 @@ fn a_second_copy_is_not_refused_when_the_first_is_in_a_log() {
         | PeerMessage::MembersChanged(_)
         | PeerMessage::DiskSpace { .. }
         | PeerMessage::Repair(_)
+        | PeerMessage::StateQuery(_)
         | PeerMessage::StateReport(_)
         | PeerMessage::ExtendTimers(_)
         | PeerMessage::ExtendTimersReply(_)

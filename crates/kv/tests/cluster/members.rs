@@ -251,6 +251,7 @@ fn a_request_that_is_lost_on_the_way_is_made_again() {
         | PeerMessage::ForwardRefused(_)
         | PeerMessage::DiskSpace { .. }
         | PeerMessage::Repair(_)
+        | PeerMessage::StateQuery(_)
         | PeerMessage::StateReport(_)
         | PeerMessage::ExtendTimers(_)
         | PeerMessage::ExtendTimersReply(_)

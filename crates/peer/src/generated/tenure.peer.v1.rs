@@ -3,7 +3,7 @@
 pub struct Frame {
     #[prost(
         oneof = "frame::Body",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19"
     )]
     pub body: ::core::option::Option<frame::Body>,
 }
@@ -52,6 +52,8 @@ pub mod frame {
         ExtendTimers(super::ExtendTimers),
         #[prost(message, tag = "18")]
         ExtendTimersReply(super::ExtendTimersReply),
+        #[prost(message, tag = "19")]
+        StateQuery(super::StateQuery),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -561,7 +563,7 @@ pub struct StateHash {
 /// The state that the sender has inherited from etcd, for the leader, which chooses one.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StateReport {
-    /// The member whose database it descends from.
+    /// The member whose database it descends from; 0 if the sender has no state to compare.
     #[prost(fixed64, tag = "1")]
     pub origin: u64,
     #[prost(fixed64, tag = "2")]
@@ -594,6 +596,19 @@ pub struct ExtendTimersReply {
     pub led_term: u64,
     #[prost(uint64, tag = "5")]
     pub applied_time_us: u64,
+}
+/// Asks for that report before a snapshot is sent.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StateQuery {
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    /// The last entry of etcd.
+    #[prost(uint64, tag = "2")]
+    pub last_term: u64,
+    #[prost(uint64, tag = "3")]
+    pub last_index: u64,
+    #[prost(fixed64, tag = "4")]
+    pub data_hash: u64,
 }
 /// Help for a member with damaged or obsolete files.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -1,7 +1,7 @@
 //! The replicated state that belongs to the cluster, whatever its state machine, and the commands that change it.
 //!
 //! ```text
-//! state    = level:1 flags:1 [number:8] history:8 removed diverged     ids = count:2 id:8…     numbers are little endian
+//! state    = level:1 flags:1 [number:8 term:8 index:8] history:8 removed diverged     ids = count:2 id:8…     little endian
 //! flags    = 1 no quorum agrees; 2 unsettled, with the origin as the number; 4 unconfirmed, with the hash of the data
 //! command  = 1 level:1 history:8 | 2 id:8 | 3       raise the level; a member has diverged; no quorum agrees
 //!          | 4 confirmed:1 hash:8 data:8 | 5 | 6    settle; confirm; an unknown entry of the predecessor
@@ -10,7 +10,7 @@
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut};
-use tenure_raft::NodeId;
+use tenure_raft::{EntryId, Index, NodeId, Term};
 
 /// How many removed members are remembered. Ids are random, so they are hardly ever repeated; they are remembered so that a
 /// server that missed its own removal can be told of it.
@@ -32,13 +32,14 @@ pub(crate) struct ClusterState {
     diverged: Vec<NodeId>,
 }
 
-/// What is known of a state that was inherited from a predecessor: see [`settlement`](crate::settlement).
+/// What is known of a state that was inherited from a predecessor: see [`settlement`](crate::settlement). `last` is the
+/// predecessor's last entry that was applied.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) enum Inheritance {
     /// No state has been chosen. This one descends from the database of the member `origin`, so it differs between members.
-    Unsettled { origin: NodeId },
+    Unsettled { origin: NodeId, last: EntryId },
     /// The chosen state had data with this hash, and too few witnesses. A member that differs may be the one that is right.
-    Unconfirmed { data_hash: u64 },
+    Unconfirmed { data_hash: u64, last: EntryId },
     /// A quorum has confirmed the state, or nothing was inherited.
     #[default]
     Settled,
@@ -93,13 +94,17 @@ impl ClusterState {
     }
 
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        let (flags, number) = match self.inheritance {
-            Inheritance::Unsettled { origin } => (UNSETTLED, Some(origin.as_u64())),
-            Inheritance::Unconfirmed { data_hash } => (UNCONFIRMED, Some(data_hash)),
+        let (flags, numbers) = match self.inheritance {
+            Inheritance::Unsettled { origin, last } => {
+                (UNSETTLED, Some([origin.as_u64(), last.term.0, last.index.0]))
+            }
+            Inheritance::Unconfirmed { data_hash, last } => {
+                (UNCONFIRMED, Some([data_hash, last.term.0, last.index.0]))
+            }
             Inheritance::Settled => (0, None),
         };
         out.extend([self.level, flags | u8::from(self.disagrees)]);
-        out.extend(number.into_iter().flat_map(u64::to_le_bytes));
+        out.extend(numbers.into_iter().flatten().flat_map(u64::to_le_bytes));
         out.put_u64_le(self.history_id);
         for ids in [&self.removed[..], &self.diverged] {
             out.put_u16_le(ids.len() as u16);
@@ -111,10 +116,15 @@ impl ClusterState {
 
     pub(crate) fn decode(input: &mut &[u8]) -> Option<ClusterState> {
         let (level, flags) = (input.try_get_u8().ok()?, input.try_get_u8().ok()?);
+        let mut numbers = || {
+            let (number, term) = (input.try_get_u64_le().ok()?, Term(input.try_get_u64_le().ok()?));
+            Some((number, EntryId::new(Index(input.try_get_u64_le().ok()?), term)))
+        };
         let inheritance = match flags & !DISAGREES {
             0 => Inheritance::Settled,
-            UNSETTLED => Inheritance::Unsettled { origin: NodeId::new(input.try_get_u64_le().ok()?)? },
-            UNCONFIRMED => Inheritance::Unconfirmed { data_hash: input.try_get_u64_le().ok()? },
+            UNSETTLED => numbers()
+                .and_then(|(id, last)| Some(Inheritance::Unsettled { origin: NodeId::new(id)?, last }))?,
+            UNCONFIRMED => numbers().map(|(data_hash, last)| Inheritance::Unconfirmed { data_hash, last })?,
             _ => return None,
         };
         let disagrees = flags & DISAGREES != 0;
@@ -213,10 +223,11 @@ mod tests {
         state.remove(id(6));
         state.mark_diverged(id(2));
         let mut bytes = Vec::new();
+        let last = EntryId::new(Index(9), Term(2));
         for inheritance in [
             Inheritance::Settled,
-            Inheritance::Unsettled { origin: id(4) },
-            Inheritance::Unconfirmed { data_hash: 0 },
+            Inheritance::Unsettled { origin: id(4), last },
+            Inheritance::Unconfirmed { data_hash: 0, last },
         ] {
             state.inheritance = inheritance;
             bytes.clear();

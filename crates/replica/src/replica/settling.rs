@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use tenure_raft::{Index, NodeId, RoleKind, Term, Time};
+use tenure_raft::{EntryId, Index, NodeId, RoleKind, Term, Time};
 
 use super::Replica;
 use crate::job::Job;
@@ -54,7 +54,11 @@ pub enum Rejection {
 /// What a member knows of the settlement, besides the replicated [`Inheritance`].
 #[derive(Clone, Default, Debug)]
 pub(super) struct Settling {
-    status: Settlement,
+    pub(super) status: Settlement,
+    /// See [`Replica::has_seen_candidate`].
+    pub(super) has_candidate: bool,
+    /// For the members that have reported after an unconfirmed choice, the term in which they did, and whether their data agrees.
+    pub(super) examined: BTreeMap<NodeId, (Term, bool)>,
     /// The term and the leader that the other fields are for.
     round: (Term, Option<NodeId>),
     /// When the leader stops waiting for reports that it can do without.
@@ -101,9 +105,14 @@ impl<M: StateMachine> Replica<M> {
         self.node.follows_predecessor() || is_empty || !is_settled
     }
 
+    /// Whether another member has asked for a pre-vote to switch.
+    pub fn has_seen_candidate(&self) -> bool {
+        self.settling.has_candidate
+    }
+
     /// While the inherited state is not settled, the member whose database it descends from.
     pub fn origin(&self) -> Option<NodeId> {
-        if let Inheritance::Unsettled { origin } = self.slot.cluster().inheritance {
+        if let Inheritance::Unsettled { origin, .. } = self.slot.cluster().inheritance {
             Some(origin)
         } else {
             None
@@ -136,7 +145,8 @@ impl<M: StateMachine> Replica<M> {
     /// The first entry of the log is about to be applied. A member that executes all of the predecessor's log is its own origin.
     pub(super) fn inherit_empty_state(&mut self) {
         if let Some(state) = self.slot.state_mut().filter(|_| self.options.raft.inherits_log) {
-            state.cluster.inheritance = Inheritance::Unsettled { origin: self.node.id() };
+            state.cluster.inheritance =
+                Inheritance::Unsettled { origin: self.node.id(), last: EntryId::ZERO };
             self.settling.status = Settlement::Pending;
         }
     }
@@ -205,14 +215,16 @@ impl<M: StateMachine> Replica<M> {
         false
     }
 
-    fn own_report(&self) -> Option<StateReport> {
+    pub(super) fn own_report(&self) -> Option<StateReport> {
         Some(StateReport { origin: self.origin()?, digest: self.slot.machine()?.digest() })
     }
 
-    fn send_report(&mut self, report: StateReport) {
+    pub(super) fn send_report(&mut self, report: StateReport) {
         match self.node.leader_id() {
-            Some(to) if to == self.node.id() => self.on_state_report(to, report),
-            Some(to) => self.jobs.push_back(Job::Send { to, message: PeerMessage::StateReport(report) }),
+            Some(to) if to == self.node.id() => self.on_state_report(to, Some(report)),
+            Some(to) => {
+                self.jobs.push_back(Job::Send { to, message: PeerMessage::StateReport(Some(report)) })
+            }
             None => {}
         }
     }
@@ -239,17 +251,13 @@ impl<M: StateMachine> Replica<M> {
         true
     }
 
-    pub(super) fn on_state_report(&mut self, from: NodeId, report: StateReport) {
-        match self.slot.cluster().inheritance {
-            Inheritance::Unsettled { .. } if self.node.role() == RoleKind::Leader => {
-                if self.settling.reports.insert(from, report) != Some(report) {
-                    self.settling.next_at = None;
-                }
-            }
-            Inheritance::Unconfirmed { data_hash } if report.digest.data_hash != data_hash => {
-                self.propose_for_cluster(ClusterCommand::Disagreement);
-            }
-            Inheritance::Unsettled { .. } | Inheritance::Unconfirmed { .. } | Inheritance::Settled => {}
+    pub(super) fn on_state_report(&mut self, from: NodeId, report: Option<StateReport>) {
+        if self.origin().is_none() {
+            self.on_late_report(from, report);
+        } else if let Some(report) = report.filter(|_| self.node.role() == RoleKind::Leader)
+            && self.settling.reports.insert(from, report) != Some(report)
+        {
+            self.settling.next_at = None;
         }
     }
 }

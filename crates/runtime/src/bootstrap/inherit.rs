@@ -63,7 +63,7 @@ pub struct Stopped<M> {
     pub configuration: Configuration,
     /// The last entry.
     pub last: EntryId,
-    /// Whether that is still an entry of the predecessor.
+    /// Whether that is still an entry of the predecessor, or the inherited state may not be the cluster's.
     pub follows_predecessor: bool,
 }
 
@@ -89,9 +89,10 @@ pub fn read_stopped<M: StateMachine>(options: &Options, machine: M) -> Result<St
     let mut state = State::new(machine, Index(0));
     let mut recovery = recover(&start, &mut state, directories.log_disk()?, directories.checkpoint_disk()?)?;
     let (configuration, last) = (recovery.configuration().clone(), recovery.last());
+    let is_unsettled = state.is_unsettled();
     recovery.apply_log(&mut state)?;
-    let follows_predecessor =
-        super::markers::initial_state(&disk)? == INHERITED_STATE && last.term < tenure_raft::Term::FENCE;
+    let follows_predecessor = super::markers::initial_state(&disk)? == INHERITED_STATE
+        && (is_unsettled || last.term < tenure_raft::Term::FENCE);
     Ok(Stopped { identity, state, configuration, last, follows_predecessor })
 }
 

@@ -181,6 +181,7 @@ fn is_missed(message: &PeerMessage) -> bool {
         | PeerMessage::MembersChanged(_)
         | PeerMessage::DiskSpace { .. }
         | PeerMessage::Repair(_)
+        | PeerMessage::StateQuery(_)
         | PeerMessage::StateReport(_)
         | PeerMessage::ExtendTimers(_)
         | PeerMessage::ExtendTimersReply(_)

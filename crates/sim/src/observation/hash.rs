@@ -178,10 +178,11 @@ pub(crate) fn hash_message<H: Hasher>(message: &PeerMessage, state: &mut H) {
         PeerMessage::MembersChanged(changed) => [changed.boot, changed.number.0, 0],
         PeerMessage::DiskSpace { is_short } => [u64::from(*is_short), 0, 0],
         PeerMessage::StateHash { index, hash } => [*index, *hash, 0],
-        PeerMessage::StateReport(report) => [report.origin.as_u64(), report.digest.hash, 0],
         PeerMessage::ExtendTimers(message) => [message.boot, message.number.0, message.command.len() as u64],
         PeerMessage::ExtendTimersReply(reply) => [reply.number.0, reply.voted_term.0, reply.led_term.0],
-        PeerMessage::Repair(_) => [message.size_bytes() as u64, 0, 0],
+        PeerMessage::StateReport(_) | PeerMessage::StateQuery(_) | PeerMessage::Repair(_) => {
+            [message.size_bytes() as u64, 0, 0]
+        }
         PeerMessage::Acknowledged(said) => {
             [said.term.0, said.members.len() as u64, said.members.iter().map(|(_, index)| index.0).sum()]
         }

@@ -59,9 +59,8 @@ impl fmt::Display for ShownMessage<'_> {
                     Repair::NeedsEntry(index) => write!(f, "NeedsEntry {index}"),
                 }
             }
-            PeerMessage::StateReport(report) => {
-                write!(f, "{} → {} inherited state {:016x}", self.from, self.to, report.digest.hash)
-            }
+            PeerMessage::StateReport(_) => write!(f, "{} → {} StateReport", self.from, self.to),
+            PeerMessage::StateQuery(_) => write!(f, "{} → {} StateQuery", self.from, self.to),
             PeerMessage::ExtendTimers(message) => {
                 write!(f, "{} → {} ExtendTimers #{}", self.from, self.to, message.number.0)
             }

@@ -156,6 +156,7 @@ fn is_question(message: &PeerMessage) -> bool {
         | PeerMessage::MembersChanged(_)
         | PeerMessage::DiskSpace { .. }
         | PeerMessage::Repair(_)
+        | PeerMessage::StateQuery(_)
         | PeerMessage::StateReport(_)
         | PeerMessage::ExtendTimers(_)
         | PeerMessage::ExtendTimersReply(_)
