@@ -100,7 +100,8 @@ impl Bridge {
             self.update_switch(now, replica);
             return true;
         }
-        if self.resync.is_some() {
+        if let Some(resync) = &mut self.resync {
+            resync.on_stale_snapshot(now, Term(message.term));
             return false;
         }
         let slice = LogSlice::parse(last, Vec::new()).expect("no entries are contiguous");
@@ -149,6 +150,9 @@ impl Bridge {
                 }
                 meaning => meaning,
             };
+            if let Meaning::Unknown(_) = meaning {
+                self.unknown_index = id.index;
+            }
             self.token_events.extend(meaning.token_event().map(|event| (id.index, (id.term, event))));
             entries.push(translate(entry, meaning, &mut configuration, self.options.rules)?);
         }

@@ -60,6 +60,10 @@ pub struct Bridge {
     token_events: BTreeMap<Index, (Term, TokenEvent)>,
     /// The users and roles at the last tick.
     users: Users,
+    /// The last entry that only etcd can execute.
+    unknown_index: Index,
+    /// An etcd whose keys are probably wrong.
+    suspect: Option<NodeId>,
     /// While the member asks for a snapshot.
     resync: Option<Resync>,
     /// A snapshot was accepted, and the member is about to restart with it.
@@ -78,6 +82,8 @@ impl Bridge {
             appends_bytes: 0,
             token_events: BTreeMap::new(),
             users: replica.store().users().clone(),
+            unknown_index: Index(0),
+            suspect: None,
             resync: None,
             is_installing: false,
         }
@@ -91,20 +97,33 @@ impl Bridge {
         self.update_switch(now, replica);
     }
 
+    /// There is evidence that this etcd's keys are wrong; or against none any more.
+    pub fn set_suspect(&mut self, suspect: Option<NodeId>) {
+        self.suspect = suspect;
+    }
+
     /// To be called about once per heartbeat interval.
     pub fn on_time(&mut self, now: Time, replica: &mut Replica, transport: Transport<'_>) {
         self.update_switch(now, replica);
         if !replica.node().follows_predecessor() || self.is_installing {
             return;
         }
+        let suspect_leader = self.suspect.filter(|&id| replica.node().leader_id() == Some(id));
         if replica.store().users().changes() != self.users.changes() {
             let before = std::mem::replace(&mut self.users, replica.store().users().clone());
-            if resync::may_be_reordered(&before, &self.users) {
+            if suspect_leader.is_none() && resync::may_be_reordered(&before, &self.users) {
                 replica.reject_state();
             }
         }
-        if resync::is_needed(replica) {
-            self.resync.get_or_insert_with(|| Resync::new(replica)).on_time(now, replica, transport);
+        if !resync::is_needed(replica) {
+            return;
+        }
+        let successor = suspect_leader.and_then(|leader| self.etcd_besides(replica, leader));
+        let resync = self.resync.get_or_insert_with(|| Resync::new(replica));
+        match suspect_leader.zip(successor) {
+            // The snapshot had better be another etcd's.
+            Some((leader, successor)) => drop(transport(transfer(replica, leader, successor))),
+            None => resync.on_time(now, replica, transport),
         }
     }
 
@@ -113,7 +132,21 @@ impl Bridge {
         let may_be_etcd = |id| self.presence.get(&id).is_none_or(|&presence| presence == Presence::Etcd);
         let is_hopeless = replica.node().leaderless_us(now) >= self.options.patience_us;
         let is_allowed = is_hopeless || !other_voters(replica).any(may_be_etcd);
-        replica.allow_switch(now, is_allowed && !self.is_installing);
+        replica.allow_switch(now, is_allowed && !self.is_installing && !self.needs_etcd(replica));
+    }
+
+    /// Whether the member needs a snapshot that perhaps only an etcd can give, which it could not after the switch. A member that
+    /// campaigns needs none.
+    fn needs_etcd(&self, replica: &Replica) -> bool {
+        let log = replica.node().log();
+        let has_unknown_entry =
+            log.last_applied() < self.unknown_index && self.unknown_index <= log.last_index();
+        (has_unknown_entry || resync::is_needed(replica)) && !replica.has_seen_candidate()
+    }
+
+    /// A voter that runs etcd.
+    fn etcd_besides(&self, replica: &Replica, leader: NodeId) -> Option<NodeId> {
+        other_voters(replica).find(|id| *id != leader && self.presence.get(id) == Some(&Presence::Etcd))
     }
 
     /// Proposes the entry that makes a token. It is lost if there is no leader.
@@ -169,25 +202,25 @@ impl Bridge {
 
     /// etcd's leader wants this member to take over, as it does when it is stopped. Returns whether to campaign.
     fn on_timeout_now(&self, replica: &Replica, leader: NodeId, transport: Transport<'_>) -> bool {
-        let with =
-            |presence| other_voters(replica).filter(move |id| self.presence.get(id) == Some(&presence));
-        let successor = with(Presence::Etcd).find(|&id| id != leader);
+        let successor = self.etcd_besides(replica, leader);
+        let tenures =
+            1 + other_voters(replica).filter(|id| self.presence.get(id) == Some(&Presence::Tenure)).count();
         if successor.is_none()
-            && 2 * (1 + with(Presence::Tenure).count()) > replica.node().configuration().voters.len()
+            && 2 * tenures > replica.node().configuration().voters.len()
+            && !self.needs_etcd(replica)
         {
             return true;
         }
         // The leader takes no writes until the transfer has ended. A transfer to the leader itself cancels it.
-        let (from, term) = (successor.unwrap_or(leader).as_u64(), replica.node().current_term().0);
-        transport(raftpb::Message {
-            kind: kind::TRANSFER_LEADER,
-            to: leader.as_u64(),
-            from,
-            term,
-            ..Default::default()
-        });
+        transport(transfer(replica, leader, successor.unwrap_or(leader)));
         false
     }
+}
+
+/// Asks etcd's leader to hand over to a member.
+fn transfer(replica: &Replica, leader: NodeId, successor: NodeId) -> raftpb::Message {
+    let (to, from, term) = (leader.as_u64(), successor.as_u64(), replica.node().current_term().0);
+    raftpb::Message { kind: kind::TRANSFER_LEADER, to, from, term, ..Default::default() }
 }
 
 fn other_voters(replica: &Replica) -> impl Iterator<Item = NodeId> + '_ {

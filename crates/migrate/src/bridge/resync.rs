@@ -83,12 +83,20 @@ impl Resync {
                 self.filling = (Index(log.last_index().0 + count), self.not_before);
                 transport(outbound::proposal(own, leader, term, vec![translate::no_op(own); count as usize]));
             }
-        } else if self.not_before <= now && term.0 + 2 < Term::FENCE.0 {
+        } else if self.not_before <= now
+            && log.term_at(log.commit_index()) == Some(term)
+            && term.0 + 2 < Term::FENCE.0
+        {
             self.not_before = now.after(PAUSE_US);
             // The higher term makes it a follower, which may then take the message.
             let (to, from, term) = (leader.as_u64(), own.as_u64(), term.0 + 1);
             transport(raftpb::Message { kind: kind::TIMEOUT_NOW, to, from, term, ..Default::default() });
         }
+    }
+
+    /// The leader's snapshot lacks committed entries. After a restart it may need this member to commit them again.
+    pub(super) fn on_stale_snapshot(&mut self, now: Time, term: Term) {
+        (self.acknowledged_in, self.not_before) = (self.acknowledged_in.max(term), now.after(PAUSE_US));
     }
 
     /// Rejects an append, if that can lead to a snapshot. Returns whether it has.

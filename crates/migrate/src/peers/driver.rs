@@ -139,6 +139,7 @@ impl Predecessor<Kv> for Driver {
                 Event::Removed => return Err(PredecessorError::Removed),
                 Event::Login { user, prefix } => self.bridge.log_in(replica, user, prefix, transport),
                 Event::Differs => replica.reject_state(),
+                Event::Suspect(suspect) => self.bridge.set_suspect(suspect),
                 Event::Tick => self.bridge.on_time(now, replica, transport),
             }
         }

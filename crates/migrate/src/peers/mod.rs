@@ -57,6 +57,8 @@ enum Event {
     Removed,
     /// This member's keys differ from the leader's.
     Differs,
+    /// See [`Bridge::set_suspect`](crate::bridge::Bridge::set_suspect).
+    Suspect(Option<NodeId>),
     Login {
         user: String,
         prefix: String,

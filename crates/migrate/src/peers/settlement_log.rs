@@ -28,7 +28,8 @@ impl SettlementLog {
             log_change(settlement);
         }
         let node = replica.node();
-        if node.follows_predecessor() || node.leader_id().is_none() {
+        let has_own_leader = !node.follows_predecessor() && node.leader_id().is_some();
+        if !has_own_leader && !matches!(settlement, Settlement::Rejected(_)) {
             self.waits_since = None;
         } else if self.waits_since.get_or_insert_with(Instant::now).elapsed() >= WARN_INTERVAL {
             self.waits_since = None;
@@ -60,8 +61,8 @@ fn log_change(settlement: Settlement) {
             tracing::info!("replaced this member's state by the leader's snapshot; restarting")
         }
         Settlement::Disputed => tracing::error!(
-            "this member's keys differ from the leader's, and no quorum confirms either; raising the CORRUPT alarm. Compare the members \
-             by serializable reads, stop all, and restart the right one with --force-new-cluster"
+            "this member's keys differ from the leader's, and no quorum confirms either; raising the CORRUPT alarm. Find out which keys \
+             are right, stop all members, restart the right one with --force-new-cluster, and run `alarm disarm`"
         ),
     }
 }
@@ -80,7 +81,7 @@ fn log_wait(replica: &Replica) {
             );
         }
         Settlement::Rejected(_) => tracing::warn!(
-            "waiting for a snapshot from a member with the right state. Start the remaining members; if they are lost, \
+            "waiting for a snapshot from a member with the right state. Start those that are down, an etcd as an etcd; if they are lost, \
              --force-new-cluster goes on with this member's state, without the entries that only etcd can execute"
         ),
         Settlement::Replaced | Settlement::Disputed | Settlement::Settled => {}

@@ -73,6 +73,8 @@ pub(super) struct Verifier {
     service: Service,
     /// Up to this revision the keys were imported, or found equal to an etcd's.
     trusted_revision: i64,
+    /// The leader whose keys were last found equal.
+    matched: Option<NodeId>,
     /// A leader that there is evidence against. The evidence may be compacted away, or its witness replaced.
     suspect: Option<NodeId>,
     /// How long this member took for its last hash.
@@ -82,7 +84,14 @@ pub(super) struct Verifier {
 impl Verifier {
     /// `revision` is that of the state with which the member has started.
     pub(super) fn new(shared: Arc<Shared>, service: Service, revision: i64) -> Verifier {
-        Verifier { shared, service, trusted_revision: revision, suspect: None, hash_time: Mutex::default() }
+        Verifier {
+            shared,
+            service,
+            trusted_revision: revision,
+            matched: None,
+            suspect: None,
+            hash_time: Mutex::default(),
+        }
     }
 
     /// Compares again and again. It is dropped at the switch.
@@ -96,7 +105,7 @@ impl Verifier {
             let vouched = view.leader_id.filter(|&id| view.origin != Some(id));
             match verdict {
                 Verdict::Matches(revision) => {
-                    (self.trusted_revision, self.suspect) = (revision, None);
+                    (self.trusted_revision, self.matched, self.suspect) = (revision, view.leader_id, None);
                     *lock(&self.shared.vouched) = vouched;
                     if logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
                         tracing::info!(revision, "HashKV matches that of etcd's leader");
@@ -122,6 +131,7 @@ impl Verifier {
                 }
                 Verdict::Unknown(_) => {}
             }
+            let _ = self.shared.events.send(Event::Suspect(self.suspect)).await;
             if let Verdict::Unknown(_) = verdict
                 && !*self.shared.is_verified.borrow()
             {
@@ -134,8 +144,8 @@ impl Verifier {
         }
     }
 
-    /// The leader's keys win, unless another etcd has this member's, or the difference is older than all that this member has executed
-    /// and nobody has the leader's.
+    /// The leader's keys win if another member has them too, or if this member had the same as that leader before it executed further
+    /// entries. They lose if more etcd members have this member's.
     async fn judge(&mut self, view: &View) -> Verdict {
         let Some((leader, url)) = view.leader_id.zip(view.leader.first()) else {
             return Verdict::Unknown("no etcd leads");
@@ -151,10 +161,12 @@ impl Verifier {
             .iter()
             .filter_map(|it| if let &Comparison::Equal(revision) = it { Some(revision) } else { None })
             .collect();
-        let theirs = others
-            .iter()
-            .filter(|it| [Comparison::Different, Comparison::Vouches(leader)].contains(it))
-            .count();
+        let mut theirs = 0;
+        for (other, comparison) in view.others.iter().zip(&others) {
+            let is_leaders =
+                *comparison == Comparison::Different && self.are_equal(url, other).await == Some(true);
+            theirs += usize::from(is_leaders || *comparison == Comparison::Vouches(leader));
+        }
         if ours.len() > theirs {
             self.suspect = Some(leader);
             return Verdict::LeaderDiffers(ours[0]);
@@ -164,9 +176,11 @@ impl Verifier {
         }
         if self.suspect != Some(leader) {
             match self.compare(url, Some(self.trusted_revision)).await {
-                Comparison::Different => self.suspect = Some(leader),
-                Comparison::Impossible(reason) if reason != COMPACTED => return Verdict::Unknown(reason),
-                _ => return Verdict::Differs,
+                Comparison::Equal(_) => return Verdict::Differs,
+                Comparison::Impossible(COMPACTED) if self.matched == Some(leader) => return Verdict::Differs,
+                Comparison::Different | Comparison::Impossible(COMPACTED) => self.suspect = Some(leader),
+                Comparison::Impossible(reason) => return Verdict::Unknown(reason),
+                Comparison::Vouches(_) => return Verdict::Unknown("no etcd leads"),
             }
         }
         Verdict::Unknown(
@@ -227,6 +241,26 @@ impl Verifier {
             sleep(RETRY).await;
         }
         Some(Comparison::Different)
+    }
+
+    /// Whether two etcd members have the same keys; none if they cannot be compared.
+    async fn are_equal(&self, leader: &Url, other: &Url) -> Option<bool> {
+        let hash = async |url, revision| match self.ask(url, revision).await? {
+            Response::Hash { hash, revision, compact_revision } => Some((hash, revision, compact_revision)),
+            Response::FutureRevision | Response::Compacted | Response::Tenure(_) => None,
+        };
+        for _ in 0..MAX_BEHIND {
+            let (_, latest, compacted) = hash(leader, 0).await?;
+            let asked = if latest > compacted { latest } else { 0 };
+            if let (Some(one), Some(two)) = (hash(leader, asked).await, hash(other, asked).await)
+                && one.2 == two.2
+                && (asked != 0 || one.1 == two.1)
+            {
+                return Some(one.0 == two.0);
+            }
+            sleep(RETRY).await;
+        }
+        None
     }
 
     async fn ask(&self, url: &Url, revision: i64) -> Option<Response> {

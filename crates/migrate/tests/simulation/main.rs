@@ -7,6 +7,7 @@ mod settlement;
 mod tenure;
 mod world;
 
+use std::ops::Range;
 use std::panic::catch_unwind;
 
 use tenure_migrate::format::raftpb::{change, kind};
@@ -84,11 +85,15 @@ fn play(seed: u64) -> World {
     world
 }
 
+fn seeds() -> Range<u64> {
+    let seeds = std::env::var("MIGRATION_SEEDS").unwrap_or_else(|_| "0..64".to_owned());
+    let (first, end) = seeds.split_once("..").expect("FIRST..END");
+    first.parse().expect("a seed")..end.parse().expect("a seed")
+}
+
 #[test]
 fn the_protocols_never_both_commit_and_no_write_is_lost_or_repeated() {
-    let seeds = std::env::var("MIGRATION_SEEDS").unwrap_or_else(|_| "0..64".to_owned());
-    let [first, end] = <[&str; 2]>::from(seeds.split_once("..").expect("FIRST..END"))
-        .map(|it| it.parse::<u64>().expect("a seed"));
+    let Range { start: first, end } = seeds();
     let mut switched = 0;
     for seed in first..end {
         let played = catch_unwind(|| {

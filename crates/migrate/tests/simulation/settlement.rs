@@ -1,12 +1,13 @@
 //! Members whose states differ: which one the cluster goes on with, and how the others get it.
 
 use tenure_kv::KvReplica;
+use tenure_raft::Term;
 use tenure_replica::{Rejection, Settlement};
 use tenure_store::{AlarmKind, RangeRequest};
 
 use crate::tenure::WRONG;
 use crate::world::World;
-use crate::{leads, led_by_three};
+use crate::{leads, led_by_three, seeds};
 
 /// Has the leader put some keys, and waits until those are in every database that it reaches.
 fn fill(world: &mut World, puts: usize) {
@@ -111,12 +112,33 @@ fn a_copy_is_not_a_witness() {
 }
 
 #[test]
+fn a_late_member_is_compared_before_a_snapshot_overwrites_it() {
+    for is_wrong in [true, false] {
+        let mut world = wrong_leader_and_lagging_follower(0);
+        for _ in 0..1_000 {
+            for _ in 0..12 {
+                world.put(3);
+            }
+            world.step();
+        }
+        assert!(world.tenure(3).expect("it runs").replica.node().log().start().term > Term::FENCE);
+        world.etcd_files(2).oddity.has_wrong_value = is_wrong;
+        world.replace(2);
+        world.run(300);
+        let expected = if is_wrong { Settlement::Settled } else { Settlement::Disputed };
+        assert_eq!((settlement(&mut world, 2), has_wrong_value(&mut world, 2)), (expected, is_wrong));
+        assert_eq!(is_corrupt(&mut world, 3), !is_wrong);
+    }
+}
+
+#[test]
 fn followers_get_past_an_unknown_entry_by_etcds_snapshot() {
     for replaced in [&[1][..], &[1, 2]] {
         let mut world = led_by_three();
         replaced.iter().for_each(|&number| world.replace(number));
         fill(&mut world, 10);
-        world.put_opaque(3);
+        let key = world.put_opaque(3);
+        world.acknowledged.insert(key);
         world.run(10);
         for &number in replaced {
             assert!(matches!(
@@ -133,16 +155,86 @@ fn followers_get_past_an_unknown_entry_by_etcds_snapshot() {
     }
 }
 
+/// Its snapshot lacks the entry until it has committed again, for which it needs the followers.
 #[test]
-fn after_the_switch_they_get_past_it_by_the_last_etcds_database() {
+fn a_leader_that_has_forgotten_the_commit_index_gets_acknowledgements_first() {
     let mut world = led_by_three();
+    for _ in 0..1_000 {
+        world.put(3);
+    }
+    world.run(100);
     world.replace(1);
     world.replace(2);
-    fill(&mut world, 10);
-    world.put_opaque(3);
-    fill(&mut world, 10);
+    world.run(30);
+    let key = world.put_opaque(3);
+    world.acknowledged.insert(key);
+    let is_rejected =
+        |world: &mut World, number| matches!(settlement(world, number), Settlement::Rejected(_));
+    world.run_until("the entry is committed", |world| is_rejected(world, 1) && is_rejected(world, 2));
     world.crash(3);
-    world.run_until("the switch", |world| world.switched_at.is_some());
-    assert!(matches!(settlement(&mut world, 1), Settlement::Rejected(_)));
+    world.run(10);
+    world.start(3);
+    world.run_until("the snapshots", |world| !is_rejected(world, 1) && !is_rejected(world, 2));
     world.finish();
+}
+
+#[test]
+fn without_etcd_they_wait_for_it_or_for_its_database() {
+    for returns in [true, false] {
+        let mut world = led_by_three();
+        world.replace(1);
+        world.replace(2);
+        fill(&mut world, 10);
+        let key = world.put_opaque(3);
+        world.acknowledged.insert(key);
+        // The followers do not learn that it is committed.
+        world.run(2);
+        world.partition(&[3]);
+        world.run(600);
+        assert!(world.fenced.is_empty());
+        world.partition(&[]);
+        if returns {
+            world.run_until("an etcd leads", |world| leads(world, 3));
+            world.run(1_500);
+            crate::write(&mut world, 1);
+        }
+        world.finish();
+    }
+}
+
+#[test]
+fn followers_get_their_snapshots_whatever_restarts_meanwhile() {
+    for seed in seeds().step_by(8) {
+        let mut world = World::new(seed, 3, 3);
+        let followers = 1..=world.random.between(1, 2);
+        world.run_until("an etcd leads", |world| (1..=3).any(|number| leads(world, number)));
+        followers.clone().for_each(|number| world.replace(number));
+        world.loss_ppm = world.random.pick(&[0, 50_000]);
+        for _ in 0..1_000 {
+            let number = world.random.between(1, 3);
+            if world.random.chance(20_000) {
+                world.put_opaque(number);
+            }
+            if world.random.chance(8_000) {
+                world.crash(number);
+                world.start(number);
+            }
+            world.step();
+        }
+        world.loss_ppm = 0;
+        world.run(100);
+        // Then an entry may be in no database.
+        if !world.fenced.is_empty() {
+            continue;
+        }
+        world.run_until(&format!("with seed {seed}, all have applied the log"), |world| {
+            let last = world.etcd(3).expect("it runs").last_index();
+            followers.clone().all(|number| {
+                let replica = &world.tenure(number).expect("it runs").replica;
+                replica.node().log().last_applied().0 == last && replica.settlement() == Settlement::Pending
+            })
+        });
+        world.run(50);
+        world.finish();
+    }
 }

@@ -85,6 +85,12 @@ impl World {
         if let Some(Machine::Etcd(etcd, true)) = self.machines.get_mut(&number) { Some(etcd) } else { None }
     }
 
+    /// An etcd that need not run.
+    pub(crate) fn etcd_files(&mut self, number: u64) -> &mut Etcd {
+        let Some(Machine::Etcd(etcd, _)) = self.machines.get_mut(&number) else { panic!("it is an etcd") };
+        etcd
+    }
+
     pub(crate) fn tenure(&mut self, number: u64) -> Option<&mut Tenure> {
         if let Some(Machine::Tenure(_, Some(tenure))) = self.machines.get_mut(&number) {
             Some(tenure)
@@ -127,7 +133,11 @@ impl World {
     /// Kills an etcd, and starts Tenure on its files.
     pub(crate) fn replace(&mut self, number: u64) {
         if let Some(Machine::Etcd(etcd, _)) = self.machines.get(&number) {
-            let applied = self.random.between(etcd.applied.saturating_sub(5).max(1), etcd.applied);
+            // A take-over refuses a database that lacks an entry which only etcd can execute.
+            let opaque =
+                etcd.log.iter().rfind(|entry| entry.data.starts_with(OPAQUE)).map_or(1, |entry| entry.index);
+            let applied =
+                self.random.between(etcd.applied.saturating_sub(5).max(1), etcd.applied).max(opaque);
             let disks = Disks::take_over(etcd, applied, self.kept_entries, &self.founders);
             self.machines.insert(number, Machine::Tenure(disks, None));
         }
@@ -169,13 +179,15 @@ impl World {
         }
     }
 
-    /// Has an etcd put a new key by a request that Tenure cannot decode. It counts as acknowledged.
-    pub(crate) fn put_opaque(&mut self, number: u64) {
+    /// Has an etcd put a new key by a request that Tenure cannot decode. Returns the number of the key.
+    pub(crate) fn put_opaque(&mut self, number: u64) -> u64 {
         self.next_key += 1;
-        self.acknowledged.insert(self.next_key);
         let put = Some(pb::PutRequest { key: self.next_key.to_string().into(), ..Default::default() });
         let data = [OPAQUE, &Request { put, ..Request::default() }.encode_to_vec()].concat().into();
-        assert!(self.etcd(number).expect("it runs").propose(Entry { data, ..Entry::default() }));
+        if let Some(etcd) = self.etcd(number) {
+            etcd.propose(Entry { data, ..Entry::default() });
+        }
+        self.next_key
     }
 
     /// Returns whether the etcd has appended the change.
