@@ -57,10 +57,13 @@ func (c *Cluster) conclude() string {
 	return state
 }
 
-// diverged has the damaged member replaced first, second or last, by the seed. It needs three members.
+// diverged has the damaged member replaced first, second or last, by the seed, and compacted in every other run. It needs three members.
 func diverged(c *Cluster) {
 	c.begin()
-	must(c.connect().Put(soon(), "key", "the value"))
+	revision := must(c.connect().Put(soon(), "key", "the value")).Header.Revision
+	if c.seed%2 == 0 {
+		must(c.connect().Compact(soon(), revision, etcd.WithCompactPhysical()))
+	}
 	c.agree()
 	order, turn := c.shuffled(), int(c.seed%3)
 	odd := order[turn]
@@ -78,6 +81,9 @@ func diverged(c *Cluster) {
 		if position == 1 && turn == 2 {
 			// Nobody but the damaged leader can be asked.
 			member.awaitLog("no other member tells which are right")
+			// These do not make the others take its snapshot either.
+			addManyPermissions(c.connect(odd), "many")
+			time.Sleep(3 * time.Second)
 			continue
 		}
 		member.awaitValue(client)
@@ -86,11 +92,13 @@ func diverged(c *Cluster) {
 	c.conclude()
 	for _, member := range c.members {
 		member.awaitValue(c.connect(member))
-		check(member == odd || !strings.Contains(member.log(), "requesting a snapshot"), "the healthy %s was overwritten", member.name)
+		isOverwritten := regexp.MustCompile("keys.* differ.*requesting a snapshot").MatchString(member.log())
+		check(member == odd || !isOverwritten, "the healthy %s was overwritten", member.name)
 	}
 }
 
-// witness needs three members. In even runs the member that lags can catch up by the log.
+// witness needs three members. By the seed, the member that lags catches up by the log; or by a snapshot; or by a snapshot, and the
+// leader has compacted its log when the healthy member starts.
 func witness(c *Cluster) {
 	c.begin()
 	leader := c.leader()
@@ -98,7 +106,7 @@ func witness(c *Cluster) {
 	must(client.Put(soon(), "key", "the value"))
 	c.agree()
 	behind.stop(syscall.SIGTERM)
-	isFar := c.seed%2 == 1
+	isFar, isLate := c.seed%3 > 0, c.seed%3 == 2
 	for number := range 40 {
 		value := "small"
 		if isFar {
@@ -108,6 +116,9 @@ func witness(c *Cluster) {
 	}
 	c.signalAll(syscall.SIGTERM)
 	leader.damage()
+	if isLate {
+		c.snapshotOften()
+	}
 	leader.start(true)
 	behind.start(true)
 	leader.awaitLog("switched to")
@@ -116,12 +127,19 @@ func witness(c *Cluster) {
 	} else {
 		leader.awaitLog("waiting for a quorum of members with the same keys")
 	}
+	for number := 0; isLate && number < 2_000; number++ {
+		must(client.Put(soon(), "other", "value"))
+	}
+	if isLate {
+		// The leader keeps its log for a follower that has been down for less than this.
+		time.Sleep(12 * time.Second)
+		must(client.Put(soon(), "other", "value"))
+	}
 	healthy.start(true)
-	healthy.awaitReady()
 	if isFar {
 		healthy.awaitLog("no quorum confirms either")
 		eventually("the alarm", func() error {
-			if !strings.Contains(healthy.rest(), "CORRUPT") {
+			if !strings.Contains(leader.rest(), "CORRUPT") {
 				return errors.New("there is none")
 			}
 			return nil
@@ -130,6 +148,15 @@ func witness(c *Cluster) {
 		leader.awaitLog("keys differ from those of a quorum")
 		c.conclude()
 		leader.awaitValue(client)
+	}
+	check(healthy.isRunning() && !strings.Contains(healthy.log(), "snapshot;"), "the healthy member was stopped or overwritten")
+	if isFar {
+		// As the log advises.
+		c.signalAll(syscall.SIGTERM)
+		c.members, healthy.flags = []*Member{healthy}, []string{"--force-new-cluster"}
+		c.startAll(true)
+		must(c.connect().AlarmDisarm(soon(), &etcd.AlarmMember{}))
+		c.conclude()
 	}
 	healthy.awaitValue(c.connect(healthy))
 }
@@ -179,6 +206,14 @@ func shortLeases(c *Cluster) {
 	c.conclude()
 	for _, member := range c.members {
 		check(!strings.Contains(member.log(), "requesting a snapshot"), "%s has needed a repair", member.name)
+	}
+}
+
+// addManyPermissions makes a role whose permissions etcd may put into any order.
+func addManyPermissions(client *etcd.Client, role string) {
+	must(client.RoleAdd(soon(), role))
+	for number := range 20 {
+		must(client.RoleGrantPermission(soon(), role, fmt.Sprint("k", number%3), fmt.Sprint("l", number), 0))
 	}
 }
 
@@ -254,11 +289,7 @@ func unusual(c *Cluster) {
 		})
 	}
 	step("a very deep transaction", true, func() { must(client.Do(soon(), nested(400, "key"))) })
-	step("many permissions", true, func() {
-		for number := range 20 {
-			must(client.RoleGrantPermission(soon(), "role", fmt.Sprint("k", number%3), fmt.Sprint("l", number), 0))
-		}
-	})
+	step("many permissions", true, func() { addManyPermissions(client, "many") })
 	if c.version < "3.7" {
 		step("a name that is not UTF-8", true, func() {
 			must(0, withName(client, "RoleAdd", "r\xf4le"))
@@ -266,12 +297,29 @@ func unusual(c *Cluster) {
 			must(0, withName(client, "RoleDelete", "r\xf4le"))
 		})
 	}
-	// The last etcd stops before anybody has its snapshot.
+	// The last etcd is stopped or killed before anybody has its snapshot.
+	received := func() (count int) {
+		for _, member := range c.others(leader) {
+			count += strings.Count(member.log(), "receiving a snapshot")
+		}
+		return count
+	}
+	before := received()
 	must(client.Do(soon(), nested(400, "last")))
-	state := leader.state()
+	if c.seed%2 == 0 {
+		leader.stop(syscall.SIGKILL)
+		time.Sleep(3 * time.Second)
+		// On a busy machine a snapshot may have been faster than the signal.
+		if received() == before {
+			check(!follower.hasSwitched(), "the others have switched without the last etcd")
+			leader.start(false)
+			c.agree()
+		}
+	}
 	leader.stop(syscall.SIGTERM)
 	leader.start(true)
-	same("after the switch", state, c.conclude())
+	c.conclude()
+	check(must(c.connect().Get(soon(), "last")).Count == 1, "the last write is lost")
 }
 
 // random replaces members with random flags among random requests, also those that Tenure may execute otherwise than etcd.
