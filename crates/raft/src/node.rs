@@ -87,6 +87,7 @@ pub enum ProposeError {
 
 /// One server. See the [crate](crate) for how to drive it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent settings of the caller")]
 pub struct Node {
     pub(crate) id: NodeId,
     pub(crate) options: Options,

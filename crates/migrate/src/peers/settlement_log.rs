@@ -58,7 +58,7 @@ fn log_change(settlement: Settlement) {
             "this member's leases, users, roles or alarms differ from those that the cluster has chosen; requesting a snapshot"
         ),
         Settlement::Replaced => {
-            tracing::info!("replaced this member's state by the leader's snapshot; restarting")
+            tracing::info!("replaced this member's state by the leader's snapshot; restarting");
         }
         Settlement::Disputed => tracing::error!(
             "this member's keys differ from the leader's, and no quorum confirms either; raising the CORRUPT alarm. Find out which keys \

@@ -135,7 +135,9 @@ fn a_late_member_is_compared_before_a_snapshot_overwrites_it() {
 fn followers_get_past_an_unknown_entry_by_etcds_snapshot() {
     for replaced in [&[1][..], &[1, 2]] {
         let mut world = led_by_three();
-        replaced.iter().for_each(|&number| world.replace(number));
+        for &number in replaced {
+            world.replace(number);
+        }
         fill(&mut world, 10);
         let key = world.put_opaque(3);
         world.acknowledged.insert(key);

@@ -223,7 +223,7 @@ impl<M: StateMachine> Replica<M> {
         match self.node.leader_id() {
             Some(to) if to == self.node.id() => self.on_state_report(to, Some(report)),
             Some(to) => {
-                self.jobs.push_back(Job::Send { to, message: PeerMessage::StateReport(Some(report)) })
+                self.jobs.push_back(Job::Send { to, message: PeerMessage::StateReport(Some(report)) });
             }
             None => {}
         }
