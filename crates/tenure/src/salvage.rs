@@ -44,7 +44,11 @@ pub(crate) fn main(SalvageArguments { data_dir, wal_dir, output }: &SalvageArgum
     if !lost.is_empty() {
         let _ = writeln!(text, "compacted the history at revision {}", state.compact_revision());
     }
-    let (keys, revision) = (state.key_count(), state.revision());
-    let _ = writeln!(text, "saved {keys} keys at revision {revision} to {}", output.display());
+    let (keys, revision, index) = (state.key_count(), state.revision(), state.applied_index());
+    let _ = writeln!(
+        text,
+        "saved {keys} keys at revision {revision} and log index {index} to {}",
+        output.display()
+    );
     if stdout::write(text).is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

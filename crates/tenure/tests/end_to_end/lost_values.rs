@@ -119,6 +119,8 @@ async fn salvage_saves_all_other_keys_of_a_member_that_cannot_replay_its_log() {
     let mut cluster = Cluster::with_flags(1, SMALL_BUDGET).await;
     fill(&cluster, 0).await;
     let client = cluster.members[0].client();
+    // The comparison is of a copy of the lost value.
+    touch(&client, 0).await.expect("a put");
     assert!(swap(&client, value(0)).await);
     touch(&client, 1).await.expect("a put");
     let last = client.put("last", "write").await.expect("a put");
