@@ -232,6 +232,7 @@ impl Service {
         let verify = move |values: &ValueReader| {
             // Not from the cache, which apply does not use.
             state.needed_values(&proposal.0).iter().try_for_each(|value| values.read(value).map(drop))?;
+            state.unreadable_value(&proposal.0).map(|value| values.read(&value)).transpose()?;
             Ok(proposal)
         };
         self.shared.values.clone().block(verify).await

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::state::State;
-use crate::table::Responses;
+use crate::table::{Applying, Responses};
 use crate::tables::keys::checkpoint::items::records;
 use crate::tables::keys::read::range::{self, Extent};
 use crate::tables::keys::record::Record;
@@ -18,8 +18,8 @@ use crate::tables::znodes::Tree;
 use crate::watch::Changes;
 use crate::{
     Access, Alarm, ApiVersion, Budget, Caller, Command, Cursor, Event, EventKind, HashKv, KeyValue, Lease,
-    LostValue, RangeRequest, RangeResponse, Rejection, Revision, Selection, StateHash, StoredValue,
-    TxnRequest, TxnResponse, Users, Values,
+    Limits, LostValue, RangeRequest, RangeResponse, Rejection, Revision, Selection, StateHash, StoredValue,
+    TxnRequest, TxnResponse, Users, Value, Values, check,
 };
 
 /// The state at one moment. Cheap to take and to clone, and may be sent to another thread; later changes of the store
@@ -126,6 +126,16 @@ impl Snapshot {
     /// take as long as the comparisons of a transaction.
     pub fn needed_values(&self, command: &Command) -> Vec<StoredValue> {
         self.state.tables.needed_values(command)
+    }
+
+    /// Applies the command to a copy of this state, and returns the value that it cannot read, if any. That finds what
+    /// [`Self::needed_values`] misses: a value that a transaction's own writes bring into a range, or that is beyond its bound.
+    pub fn unreadable_value(&self, command: &Command) -> Option<StoredValue> {
+        let mut state = State::clone(&self.state);
+        let result = check(command, &Limits::NONE)
+            .and_then(|()| state.tables.execute(command, &mut Applying::new(Responses::None, self.time_us)));
+        let Err(Rejection::Unreadable(error)) = result else { return None };
+        if let Value::Stored(stored) = self.values().get(error.value) { Some(stored) } else { None }
     }
 
     /// The puts at these revisions that this state has, oldest first. Takes time proportional to the state.

@@ -174,6 +174,25 @@ fn a_session_needs_the_values_of_the_response_that_it_keeps() {
 }
 
 #[test]
+fn a_trial_finds_the_value_that_a_transaction_reaches_after_its_own_delete() {
+    let (mut store, mut file) = (Store::new(), File::default());
+    store.values_mut().set_threshold(LARGE_VALUE_BYTES);
+    assert_eq!((put(&mut store, "a", vec![7]), put(&mut store, "b", vec![7; 2_000])), (None, None));
+    assert!(store.apply(3, &Command::Leases(LeaseCommand::Grant { id: 1, ttl_s: 60 })).result.is_ok());
+    file.save(&mut store);
+    let delete = DeleteRangeRequest { key: "a".into(), ..DeleteRangeRequest::default() };
+    let first = RangeRequest { key: "a".into(), range_end: "z".into(), limit: 1, ..RangeRequest::default() };
+    let success = vec![RequestOp::DeleteRange(delete), RequestOp::Range(first)];
+    let command = Box::new(Command::txn(TxnRequest { success, ..TxnRequest::default() }));
+    let pop = Command::Sessions(SessionCommand { session: 1, serial: 1, command });
+    assert!(
+        store.snapshot().needed_values(&pop).is_empty() && store.snapshot().unreadable_value(&pop).is_none()
+    );
+    file.is_damaged.store(true, Ordering::Relaxed);
+    assert_eq!(store.snapshot().unreadable_value(&pop).map(|it| it.reference.revision.main), Some(3));
+}
+
+#[test]
 fn more_values_are_sorted_than_are_loaded_at_once() {
     let (mut store, mut file) = (Store::new(), File::default());
     store.values_mut().set_threshold(0);
