@@ -29,5 +29,5 @@ pub use tenure_store::znodes::{Code, Scheme, Stat, is_valid_path};
 pub fn decode_for_fuzzing(frame: &bytes::Bytes) -> Option<tenure_kv::zookeeper::Request> {
     let mut auth = auth::Auth::new(std::sync::Arc::new(Options::default()), None, None);
     auth.add(b"digest", b"user:password").ok()?;
-    wire::request::decode(frame, &mut auth).map(|decoded| decoded.request)
+    wire::request::decode(frame, &mut auth, &|_| true).map(|decoded| decoded.request)
 }

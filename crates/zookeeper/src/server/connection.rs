@@ -321,7 +321,9 @@ impl Connection {
                 }
             };
             let identities = self.auth.identities().len();
-            let Some(decoded) = frame.and_then(|frame| request::decode(&frame, &mut self.auth)) else {
+            let reserve = |bytes| self.memory.take(bytes).is_ok();
+            let Some(decoded) = frame.and_then(|frame| request::decode(&frame, &mut self.auth, &reserve))
+            else {
                 self.stage = Stage::Draining;
                 break;
             };

@@ -10,6 +10,8 @@ use crate::auth::Auth;
 
 /// The memory of an element of a list in a request.
 const ELEMENT_BYTES: usize = 128;
+/// A multi with fewer operations is charged only when it is decoded.
+const UNRESERVED_ELEMENTS: usize = 1 << 10;
 
 /// The first frame of a connection.
 pub(crate) struct Handshake {
@@ -54,11 +56,21 @@ pub(crate) struct Decoded {
 }
 
 /// Decodes a frame; none if it lacks even a header. Authentication takes effect at once.
-pub(crate) fn decode(frame: &Bytes, auth: &mut Auth) -> Option<Decoded> {
+///
+/// A long list takes many times the memory of its frame, so `reserve` is asked for bytes as it grows. If it refuses, the result is none.
+pub(crate) fn decode(frame: &Bytes, auth: &mut Auth, reserve: &dyn Fn(usize) -> bool) -> Option<Decoded> {
     let mut reader = Reader(frame.clone());
     let tag = Tag { xid: reader.int()?, opcode: reader.int()?, ..Tag::default() };
     let (max_expansion_bytes, identities) = (auth.max_expansion_bytes(), auth.identities().len());
-    let mut decoder = Decoder { reader, auth, tag, elements: 0, room_bytes: max_expansion_bytes };
+    let mut decoder = Decoder {
+        reader,
+        auth,
+        tag,
+        reserve,
+        is_refused: false,
+        elements: 0,
+        room_bytes: max_expansion_bytes,
+    };
     let request = decoder.request().unwrap_or(Request::Read(Read::Reply(Err(Code::MarshallingError))));
     let expansion_bytes = max_expansion_bytes - decoder.room_bytes;
     // Each queued request keeps the identities that there were when it arrived.
@@ -69,12 +81,14 @@ pub(crate) fn decode(frame: &Bytes, auth: &mut Auth) -> Option<Decoded> {
         + expansion_bytes
         + identities_bytes
         + decoder.elements * ELEMENT_BYTES;
-    Some(Decoded { tag: decoder.tag, request, bytes })
+    (!decoder.is_refused).then_some(Decoded { tag: decoder.tag, request, bytes })
 }
 
 struct Decoder<'a> {
     reader: Reader,
     auth: &'a mut Auth,
+    reserve: &'a dyn Fn(usize) -> bool,
+    is_refused: bool,
     tag: Tag,
     elements: usize,
     /// By how much the scheme `auth` may still enlarge ACLs.
@@ -120,9 +134,18 @@ impl Decoder<'_> {
             let (result_opcode, op) = one(self, opcode)?;
             self.tag.opcodes.push(result_opcode);
             self.elements += 1;
+            if ops.len() == ops.capacity() && ops.len() >= UNRESERVED_ELEMENTS {
+                // The vector is about to double.
+                self.reserve(ops.len() * ELEMENT_BYTES)?;
+            }
             ops.push(op);
         }
         Some(ops)
+    }
+
+    fn reserve(&mut self, bytes: usize) -> Option<()> {
+        self.is_refused = !(self.reserve)(bytes);
+        (!self.is_refused).then_some(())
     }
 
     /// A create, and the opcode of its result in a multi.

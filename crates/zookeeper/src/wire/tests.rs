@@ -56,3 +56,20 @@ fn the_read_only_flag_of_a_handshake_is_optional() {
     }
     assert!(Handshake::decode(Bytes::from(old).slice(..30)).is_none());
 }
+
+#[test]
+fn a_long_multi_is_charged_while_it_is_decoded() {
+    let (header, check, end) = (&MULTI[..8], &MULTI[8..27], &MULTI[MULTI.len() - 9..]);
+    let frame = Bytes::from([header, &check.repeat(10_000), end].concat());
+    let is_decoded_within = |budget_bytes: usize| {
+        let left = std::cell::Cell::new(Some(budget_bytes));
+        let reserve = |bytes| {
+            left.set(left.get().and_then(|left| left.checked_sub(bytes)));
+            left.get().is_some()
+        };
+        let mut auth = crate::auth::Auth::new(std::sync::Arc::default(), None, None);
+        super::request::decode(&frame, &mut auth, &reserve)
+            .is_some_and(|it| matches!(it.request, Request::Write(_)))
+    };
+    assert_eq!([1 << 20, 4 << 20].map(is_decoded_within), [false, true]);
+}
