@@ -8,8 +8,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tenure_raft::Time;
 use tenure_store::znodes::{
-    Access, Batch, Change, Connect, Effect, Identity, Outcome, Session, Tree, TreeCommand, Write, grace_us,
-    perms,
+    Access, Batch, Change, Connect, Effect, Identity, Outcome, Readers, Session, Tree, TreeCommand, Write,
+    grace_us,
 };
 
 pub use self::renewal::Renewal;
@@ -364,7 +364,7 @@ impl<T> Processor<T> {
     }
 
     fn trigger(&mut self, Change { zxid, event, node }: &Change) {
-        let mut path = None;
+        let (mut path, mut readers) = (None, None);
         let share_bytes = MAX_EVENT_BYTES / self.connections.len().max(1);
         for watches in self.watches.trigger(node.path(), *event).chunk_by(u64::eq) {
             let id = watches[0];
@@ -384,7 +384,7 @@ impl<T> Processor<T> {
             let bytes =
                 output.cost_bytes() + (watches.len() - 1) * QUEUED_BYTES + node.acl_bytes() / ACL_DISCOUNT;
             // As in ZooKeeper, a one-shot watch is used up even so.
-            if node.permits(&connection.identities, perms::READ) {
+            if readers.get_or_insert_with(|| Readers::of(node)).include(&connection.identities) {
                 connection.send(output);
             }
             connection.event_bytes += bytes;

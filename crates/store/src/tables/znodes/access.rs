@@ -1,9 +1,10 @@
-//! Checks ACLs for a series of operations of one client.
+//! Checks ACLs for a series of operations of one client, and for many clients of one znode.
 
+use core::net::IpAddr;
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::acl::{self, Identity, perms};
+use super::acl::{self, Identity, Scheme, parse_network, perms};
 use super::node::Node;
 
 /// A shorter ACL is checked faster than its result is looked up.
@@ -46,5 +47,65 @@ impl<'a> Access<'a> {
     /// How many bytes of ACLs it has read: a measure of its work.
     pub fn checked_bytes(&self) -> usize {
         self.checked_bytes
+    }
+}
+
+/// The readers of one znode, for checking many clients: a long ACL is read once, and each client then takes a few lookups.
+#[derive(Debug)]
+pub struct Readers<'a> {
+    node: &'a Node,
+    /// None for a short ACL.
+    index: Option<ReaderIndex<'a>>,
+}
+
+#[derive(Debug, Default)]
+struct ReaderIndex<'a> {
+    is_public: bool,
+    ids: BTreeSet<(Scheme, &'a [u8])>,
+    /// By prefix length, what [`prefix`] gives for each network.
+    networks: BTreeMap<u32, BTreeSet<(bool, u128)>>,
+}
+
+/// The family of an address, and its first bits.
+fn prefix(address: IpAddr, bits: u32) -> (bool, u128) {
+    let aligned = match address {
+        IpAddr::V4(address) => u128::from(address.to_bits()) << 96,
+        IpAddr::V6(address) => address.to_bits(),
+    };
+    (address.is_ipv4(), aligned.checked_shr(128 - bits).unwrap_or(0))
+}
+
+impl<'a> Readers<'a> {
+    /// Those of a znode.
+    pub fn of(node: &'a Node) -> Readers<'a> {
+        let index = (node.acl_bytes() >= MIN_REMEMBERED_BYTES).then(|| {
+            let mut index = ReaderIndex::default();
+            for entry in acl::entries(node.encoded_acl()).filter(|entry| entry.perms & perms::READ != 0) {
+                match (entry.scheme, entry.id) {
+                    (Scheme::World, _) => index.is_public = true,
+                    (Scheme::Ip, id) => {
+                        if let Some((address, bits)) = parse_network(id) {
+                            index.networks.entry(bits).or_default().insert(prefix(address, bits));
+                        }
+                    }
+                    id => drop(index.ids.insert(id)),
+                }
+            }
+            index
+        });
+        Readers { node, index }
+    }
+
+    /// The same as [`Node::permits`] for reading.
+    pub fn include(&self, identities: &[Identity]) -> bool {
+        let Some(index) = &self.index else { return self.node.permits(identities, perms::READ) };
+        let is_listed = |Identity { scheme, id }: &Identity| match scheme {
+            Scheme::Super => true,
+            Scheme::Ip => parse_network(id).is_some_and(|(address, _)| {
+                index.networks.iter().any(|(&bits, networks)| networks.contains(&prefix(address, bits)))
+            }),
+            _ => index.ids.contains(&(*scheme, &id[..])),
+        };
+        index.is_public || identities.iter().any(is_listed)
     }
 }

@@ -321,3 +321,34 @@ fn a_long_acl_is_read_once_and_a_new_one_at_the_same_path_again() {
         vec![check.clone(), Op::Delete { path: "/a".into(), version: -1 }, create(perms::WRITE), check];
     assert_eq!(client.write(Write::Multi(replace)), Err(Code::NoAuth));
 }
+
+#[test]
+fn the_index_of_a_long_acl_agrees_with_reading_it() {
+    let entry = |perms, scheme, id: &'static str| AclEntry { perms, scheme, id: id.as_bytes() };
+    let padding = vec![entry(perms::WRITE, Scheme::World, "anyone"); 100];
+    let identities = [
+        (Scheme::Ip, "10.1.2.3"),
+        (Scheme::Ip, "10.2.0.0"),
+        (Scheme::Ip, "a01:203::"),
+        (Scheme::Digest, "ann:x"),
+        (Scheme::Sasl, "ann:x"),
+        (Scheme::Super, ""),
+    ];
+    let networks = ["10.1.0.0/15", "10.1.2.3", "10.1.2.3/16", "0.0.0.0/0", "::/0", "a01::/16", "a01:203::"];
+    let others = [entry(perms::READ, Scheme::Digest, "ann:x"), entry(perms::ALL, Scheme::World, "anyone")];
+    for granted in networks.map(|id| entry(perms::READ, Scheme::Ip, id)).into_iter().chain(others) {
+        let (mut client, acl) = (Client::new(), Acl::new(padding.iter().copied().chain([granted])));
+        let create =
+            Op::Create { path: "/a".into(), data: None, acl, kind: Kind::Persistent, is_sequential: false };
+        assert_eq!(client.write(Write::One(create)), Ok(()));
+        let node = client.store.tree().get(b"/a").expect("it exists");
+        for (scheme, id) in identities {
+            let identity = [Identity { scheme, id: id.into() }];
+            assert_eq!(
+                Readers::of(node).include(&identity),
+                node.permits(&identity, perms::READ),
+                "{granted:?}, {id}"
+            );
+        }
+    }
+}
