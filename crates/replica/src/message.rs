@@ -40,7 +40,7 @@ pub enum PeerMessage {
         /// The hash of the state.
         hash: u64,
     },
-    /// The state that the sender has inherited, for the leader; none in response to a query that it cannot answer.
+    /// The state that the sender has inherited, for the leader; none if it is asked, and has no such state to compare.
     StateReport(Option<StateReport>),
     /// Asks for that report before a snapshot is sent.
     StateQuery(StateQuery),
