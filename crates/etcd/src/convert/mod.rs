@@ -11,6 +11,8 @@ pub(crate) mod request;
 pub(crate) mod response;
 
 pub(crate) use chunked_encoder::{Chunks, EncodeError, ReadValue};
-pub(crate) use errors::{NO_PASSWORD_USER, as_etcd, lock_status, rejected, to_status, user_error};
+pub(crate) use errors::{
+    NO_PASSWORD_USER, as_etcd, executed_status, lock_status, rejected, to_status, user_error,
+};
 pub(crate) use request::{IntoStore, check_range_stream};
 pub(crate) use response::{Responder, key_value, permission};

@@ -11,7 +11,8 @@ use tenure_store::{Access, HasValues, RangeRequest, Rejection, Selection, Snapsh
 use tonic::{Request, Response, Status};
 
 use crate::convert::{
-    Chunks, EncodeError, IntoStore, ReadValue, Responder, check_range_stream, rejected, to_status,
+    Chunks, EncodeError, IntoStore, ReadValue, Responder, check_range_stream, executed_status, rejected,
+    to_status,
 };
 use crate::grpc::chunked_body::LargeResponse;
 use crate::grpc::session;
@@ -36,6 +37,11 @@ impl KvService {
     /// Loads the values of a small response.
     async fn load<T: HasValues + Send + 'static>(&self, response: T) -> Result<T, Status> {
         self.handle.service.values().load(response).await.map_err(to_status)
+    }
+
+    /// The same, for the response to a write.
+    async fn load_executed<T: HasValues + Send + 'static>(&self, response: T) -> Result<T, Status> {
+        self.handle.service.values().load(response).await.map_err(executed_status)
     }
 
     /// The error of a read that may have compared values from files.
@@ -136,7 +142,7 @@ impl Kv for KvService {
         let size_bytes = request.encoded_len();
         let Executed { response, responder, .. } =
             service.handle.execute_once(request.into_store(), size_bytes, serial).await?;
-        Ok(Response::new(responder.put(self.load(response).await?)))
+        Ok(Response::new(responder.put(self.load_executed(response).await?)))
     }
 
     async fn delete_range(
@@ -150,7 +156,7 @@ impl Kv for KvService {
         let Executed { response, responder, .. } =
             service.handle.execute_once(request.into_store(), size_bytes, serial).await?;
         if response.size_bytes() <= AT_ONCE.bytes {
-            return Ok(Response::new(responder.delete_range(self.load(response).await?)));
+            return Ok(Response::new(responder.delete_range(self.load_executed(response).await?)));
         }
         Box::pin(self.respond_in_chunks(move |_| Chunks::delete_range(responder, response))).await
     }
@@ -167,7 +173,7 @@ impl Kv for KvService {
         let Executed { response, responder, .. } =
             service.handle.execute_once(request, size_bytes, serial).await?;
         if response.size_bytes() <= AT_ONCE.bytes {
-            return Ok(Response::new(responder.txn(self.load(response).await?)));
+            return Ok(Response::new(responder.txn(self.load_executed(response).await?)));
         }
         Box::pin(self.respond_in_chunks(move |is_over| Chunks::txn(responder, response, is_over))).await
     }
@@ -280,7 +286,12 @@ impl KvService {
             let (_read, chunks) = (read, chunks(is_over));
             chunks
         });
-        let chunks = chunks.await.map_err(|_| ApiError::Stopped)?.map_err(|why| self.not_encoded(why))?;
+        let chunks = chunks.await.map_err(|_| ApiError::Stopped)?.map_err(|why| match why {
+            EncodeError::Unreadable(error) => {
+                executed_status(self.handle.service.values().on_unreadable(error))
+            }
+            error => encode_error(error),
+        })?;
         Ok(LargeResponse::new(&self.handle.service, chunks, response).respond())
     }
 }
