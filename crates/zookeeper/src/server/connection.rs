@@ -23,6 +23,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::admin;
 use super::shared::{Peer, Server, time_ms};
 use crate::auth::Auth;
+use crate::wire::opcode;
 use crate::wire::request::{self, Handshake, Tag};
 use crate::wire::response::{Encoder, put_event, put_handshake};
 
@@ -145,7 +146,7 @@ struct Connection {
     auth: Auth,
     memory: Reservation,
     stage: Stage,
-    max_request_bytes: usize,
+    is_importing: bool,
     input: BytesMut,
     /// Decoding has paused at [`MAX_QUEUED_BYTES`]: a request may take far more memory than its frame.
     is_paused: bool,
@@ -184,7 +185,6 @@ impl Connection {
         state.peers.insert(id, peer);
         drop(state);
         server.service.metrics().zookeeper.connections.inc();
-        let max_request_bytes = server.options.max_request_bytes;
         Connection {
             server,
             id,
@@ -194,7 +194,7 @@ impl Connection {
             memory,
             stage: Stage::Open,
             is_paused: false,
-            max_request_bytes,
+            is_importing: false,
             input,
             outputs,
             unfinished: None,
@@ -299,6 +299,12 @@ impl Connection {
         Ok(())
     }
 
+    /// The limit for the next frame. An imported znode may be as large as a request, and comes with its metadata.
+    fn max_frame_bytes(&self) -> usize {
+        let may_import = self.input.get(8..12).is_none_or(|it| *it == opcode::IMPORT.to_be_bytes());
+        self.server.options.max_request_bytes * if self.is_importing && may_import { 2 } else { 1 }
+    }
+
     /// Decodes the complete frames of the input.
     fn decode(&mut self) -> Vec<(request::Decoded, Option<Arc<[Identity]>>)> {
         let mut requests = Vec::new();
@@ -309,7 +315,8 @@ impl Connection {
             if self.is_paused {
                 break;
             }
-            let frame = match next_frame(&mut self.input, self.max_request_bytes) {
+            let max_bytes = self.max_frame_bytes();
+            let frame = match next_frame(&mut self.input, max_bytes) {
                 Ok(None) => break,
                 Ok(frame) => frame,
                 Err(error) => {
@@ -329,10 +336,7 @@ impl Connection {
             };
             queued_bytes += decoded.bytes;
             match decoded.request {
-                // A znode may be as large as a request, and comes with its metadata.
-                Request::Write(Write::Import(_)) => {
-                    self.max_request_bytes = 2 * self.server.options.max_request_bytes;
-                }
+                Request::Write(Write::Import(_)) => self.is_importing = true,
                 Request::Write(Write::Close) => self.stage = Stage::Draining,
                 _ if decoded.tag.is_last => self.stage = Stage::Draining,
                 _ => {}

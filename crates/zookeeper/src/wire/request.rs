@@ -10,7 +10,7 @@ use crate::auth::Auth;
 
 /// The memory of an element of a list in a request.
 const ELEMENT_BYTES: usize = 128;
-/// A multi with fewer operations is charged only when it is decoded.
+/// A list with fewer elements is charged only when it is decoded.
 const UNRESERVED_ELEMENTS: usize = 1 << 10;
 
 /// The first frame of a connection.
@@ -143,6 +143,13 @@ impl Decoder<'_> {
         Some(ops)
     }
 
+    /// Reserves the memory of the list that comes next, if it is long. No element is shorter than four bytes.
+    fn reserve_list(&mut self) -> Option<()> {
+        let count = i32::from_be_bytes(*self.reader.0.first_chunk()?).max(0) as usize;
+        let count = count.min(self.reader.0.len() / 4);
+        if count < UNRESERVED_ELEMENTS { Some(()) } else { self.reserve(count * ELEMENT_BYTES) }
+    }
+
     fn reserve(&mut self, bytes: usize) -> Option<()> {
         self.is_refused = !(self.reserve)(bytes);
         (!self.is_refused).then_some(())
@@ -192,6 +199,7 @@ impl Decoder<'_> {
     }
 
     fn acl(&mut self) -> Option<Result<Acl, Code>> {
+        self.reserve_list()?;
         let entries = self.reader.acl()?;
         Some(self.auth.resolve(&entries, &mut self.room_bytes).ok_or(Code::InvalidAcl))
     }
@@ -245,7 +253,8 @@ impl Decoder<'_> {
                 let lists =
                     [&mut it.data, &mut it.exist, &mut it.child, &mut it.persistent, &mut it.recursive];
                 for list in lists.into_iter().take(if tag.opcode == opcode::SET_WATCHES { 3 } else { 5 }) {
-                    *list = reader.list(Reader::bytes)?;
+                    self.reserve_list()?;
+                    *list = self.reader.list(Reader::bytes)?;
                     self.elements += list.len();
                 }
                 Read::SetWatches(Box::new(it))

@@ -58,18 +58,24 @@ fn the_read_only_flag_of_a_handshake_is_optional() {
 }
 
 #[test]
-fn a_long_multi_is_charged_while_it_is_decoded() {
-    let (header, check, end) = (&MULTI[..8], &MULTI[8..27], &MULTI[MULTI.len() - 9..]);
-    let frame = Bytes::from([header, &check.repeat(10_000), end].concat());
-    let is_decoded_within = |budget_bytes: usize| {
+fn a_long_list_is_charged_while_it_is_decoded() {
+    const COUNT: usize = 10_000;
+    let count = (COUNT as i32).to_be_bytes();
+    let multi = [&MULTI[..8], &MULTI[8..27].repeat(COUNT), &MULTI[MULTI.len() - 9..]].concat();
+    let create = [&CREATE[..21], &count, &CREATE[25..48].repeat(COUNT), &CREATE[48..]].concat();
+    let set_watches =
+        [&[0, 0, 0, 9, 0, 0, 0, 101][..], &[0; 8], &count, &vec![0; 4 * COUNT], &[0; 8]].concat();
+    let is_decoded_within = |frame: &Bytes, budget_bytes: usize| {
         let left = std::cell::Cell::new(Some(budget_bytes));
         let reserve = |bytes| {
             left.set(left.get().and_then(|left| left.checked_sub(bytes)));
             left.get().is_some()
         };
         let mut auth = crate::auth::Auth::new(std::sync::Arc::default(), None, None);
-        super::request::decode(&frame, &mut auth, &reserve)
-            .is_some_and(|it| matches!(it.request, Request::Write(_)))
+        super::request::decode(frame, &mut auth, &reserve)
+            .is_some_and(|it| !matches!(it.request, Request::Read(Read::Reply(_))))
     };
-    assert_eq!([1 << 20, 4 << 20].map(is_decoded_within), [false, true]);
+    for frame in [multi, create, set_watches].map(Bytes::from) {
+        assert_eq!([1 << 20, 4 << 20].map(|bytes| is_decoded_within(&frame, bytes)), [false, true]);
+    }
 }
