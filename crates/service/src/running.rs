@@ -202,7 +202,13 @@ impl Running {
             stopping: stopping.subscribe(),
         });
         let alone_after = 2 * options.election_timeout;
-        tasks.spawn(auth_ready::run(service.clone(), publish_readiness, has_all_users, alone_after));
+        tasks.spawn(auth_ready::run(
+            service.clone(),
+            publish_readiness,
+            has_all_users,
+            alone_after,
+            lost_count.clone(),
+        ));
         tasks.spawn(scrub::run(service.clone(), report_fault, options.corrupt_check_interval));
         tasks.spawn(memory_budget::run(service.clone(), options.memory_budget_bytes.unwrap_or(0)));
         tasks.spawn(lost_values::run(service.clone(), lost_count, publish_lost_values));

@@ -89,6 +89,8 @@ pub enum AuthReadiness {
     NotWhileAlone,
     /// It has no leader, and knows all users that its own log has. The cluster may have enabled authentication since.
     OfOwnLog,
+    /// It knows all users that its own log has, and may never catch up, because it has lost values.
+    Blocked,
     /// It has caught up.
     Yes,
 }
@@ -147,6 +149,11 @@ impl Service {
     /// The same, by this member's current state.
     pub async fn permit_here(&self, access: Access<'_>) -> Result<(), Error> {
         if self.is_auth_enabled() { self.permit(&self.state().await?.0, access) } else { Ok(()) }
+    }
+
+    /// Whether this member has caught up since its start, so that it can authorize any caller.
+    pub fn knows_users(&self) -> bool {
+        *self.shared.auth_readiness.borrow() == AuthReadiness::Yes
     }
 
     // ---- Requests -----------------------------------------------------------------------------------

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use tenure_api::pb::etcdserverpb::watch_server::SERVICE_NAME as WATCH;
 use tenure_kv::ReadPoint;
-use tenure_service::{AuthReadiness, Error, Service};
+use tenure_service::{Error, Service};
 use tenure_store::{Caller, Proof, Rejection, Users};
 use tonic::{Request, Status};
 
@@ -65,9 +65,7 @@ fn token(headers: &HeaderMap) -> Option<&HeaderValue> {
 
 /// Whether there is nobody to identify: users are known to be disabled, and no token says that they may be enabled by now.
 pub(crate) fn is_anybody(service: &Service, headers: &HeaderMap) -> bool {
-    *service.auth_readiness().borrow() == AuthReadiness::Yes
-        && !service.is_auth_enabled()
-        && token(headers).is_none()
+    service.knows_users() && !service.is_auth_enabled() && token(headers).is_none()
 }
 
 /// The caller of a gRPC call, if it has shown a token. Refuses a call that its caller may not make, whatever the request says.

@@ -1,5 +1,5 @@
 //! Holds calls back until this member can authorize them. Without a quorum it can still report its status and its members, if its
-//! log contains no change of users.
+//! log contains no change of users. If lost values keep it from catching up, it also lists its alarms.
 
 use std::time::Duration;
 
@@ -17,18 +17,20 @@ const STATUS_READS: [&str; 2] = ["Status", "MemberList"];
 
 /// Waits until this member can authorize the caller of a method.
 pub(super) async fn wait(service: &Service, method: &str) -> Result<(), ApiError> {
-    if *service.auth_readiness().borrow() == AuthReadiness::Yes {
+    if service.knows_users() {
         return Ok(());
     }
     let mut known = service.auth_readiness().clone();
     let is_decided = |known: &AuthReadiness| match known {
         AuthReadiness::NotYet => false,
         AuthReadiness::OfOwnLog => STATUS_READS.contains(&method) || LOCAL_READS.contains(&method),
-        AuthReadiness::NotWhileAlone | AuthReadiness::Yes => true,
+        AuthReadiness::NotWhileAlone | AuthReadiness::Blocked | AuthReadiness::Yes => true,
     };
     match timeout(MAX_WAIT, known.wait_for(is_decided)).await.map(|known| known.map(|known| *known)) {
         Ok(Ok(AuthReadiness::Yes)) => Ok(()),
-        Ok(Ok(AuthReadiness::OfOwnLog)) if STATUS_READS.contains(&method) => Ok(()),
+        Ok(Ok(AuthReadiness::OfOwnLog | AuthReadiness::Blocked)) if STATUS_READS.contains(&method) => Ok(()),
+        // Its handler refuses the actions that change something.
+        Ok(Ok(AuthReadiness::Blocked)) if method == "Alarm" => Ok(()),
         Ok(Err(_)) => Err(ApiError::Stopped),
         // Clients retry a write only after etcd's own error.
         Ok(Ok(_)) | Err(_) if !LOCAL_READS.contains(&method) => Err(ApiError::NoLeader),

@@ -3,6 +3,7 @@
 //! Lack of space refuses puts for as long as it lasts, whatever an operator does. Its alarm still fits etcd's procedure (compact,
 //! defragment, disarm): see [`NoSpaceAlarm`].
 
+use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_api::pb::etcdserverpb::alarm_request::AlarmAction;
 use tenure_service::NoSpaceAlarm;
@@ -54,6 +55,9 @@ pub(crate) async fn alarm(handle: &Handle, request: &pb::AlarmRequest) -> Result
         pb::AlarmType::Nospace => &[AlarmKind::NoSpace],
         pb::AlarmType::Corrupt => &[AlarmKind::Corrupt, AlarmKind::Diverged],
     };
+    if action != AlarmAction::Get && !handle.service.knows_users() {
+        return Err(ApiError::NotCaughtUp.into());
+    }
     let access = if action == AlarmAction::Get { Access::AnyUser } else { Access::Root };
     handle.service.permit_here(access).await.map_err(to_status)?;
     let mut status = handle.status().await?;

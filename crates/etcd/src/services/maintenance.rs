@@ -44,7 +44,9 @@ impl Maintenance for MaintenanceService {
             if status.replica.raft.leader_id.is_none() { vec![NO_LEADER.to_owned()] } else { Vec::new() };
         errors.extend(alarms::active(&status, self.handle.service.no_space()).iter().map(alarms::text));
         // Other users must not see the names of all keys.
-        if status.has_lost_values && self.handle.of(&request).service.permit_here(Access::Root).await.is_ok()
+        if status.has_lost_values
+            && self.handle.service.knows_users()
+            && self.handle.of(&request).service.permit_here(Access::Root).await.is_ok()
         {
             errors
                 .extend(self.handle.service.lost_values().iter().map(|it| format!("lost the value of {it}")));

@@ -14,12 +14,13 @@ use crate::service::{AuthReadiness, Service};
 const RETRY: Duration = Duration::from_millis(100);
 
 /// Sets `known` as soon as this member can authorize its callers. `has_all` says whether the state at the start had all changes of users
-/// in the log, `alone_after` how long a member must be without a leader to count as alone.
+/// in the log, `alone_after` how long a member must be without a leader to count as alone. `lost_count` is the number of lost values.
 pub(crate) async fn run(
     service: Service,
     known: watch::Sender<AuthReadiness>,
     has_all: bool,
     alone_after: Duration,
+    mut lost_count: watch::Receiver<usize>,
 ) {
     let catches_up = async {
         while service.read().await.is_err() {
@@ -29,11 +30,23 @@ pub(crate) async fn run(
     let mut leadership = service.shared.leadership.clone();
     let is_alone = async {
         loop {
+            if *lost_count.borrow_and_update() > 0 {
+                known.send_replace(if has_all {
+                    AuthReadiness::Blocked
+                } else {
+                    AuthReadiness::NotWhileAlone
+                });
+                lost_count.changed().await?;
+                continue;
+            }
             let has_leader = timeout(alone_after, leadership.wait_for(|now| now.leader_id.is_some())).await;
             if let Ok(seen) = has_leader.map(|seen| seen.map(drop)) {
                 seen?;
                 known.send_replace(AuthReadiness::NotYet);
-                leadership.wait_for(|now| now.leader_id.is_none()).await?;
+                tokio::select! {
+                    alone = leadership.wait_for(|now| now.leader_id.is_none()) => drop(alone?),
+                    changed = lost_count.changed() => changed?,
+                }
             } else if has_all {
                 known.send_replace(AuthReadiness::OfOwnLog);
             } else {

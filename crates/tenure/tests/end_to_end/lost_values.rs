@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use tenure_api::pb::etcdserverpb::alarm_request::AlarmAction;
 use tenure_api::pb::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use tenure_api::pb::etcdserverpb::request_op::Request;
 use tenure_api::pb::etcdserverpb::{
@@ -99,6 +100,8 @@ async fn an_alarm_names_a_lost_key_and_backups_and_new_members_do_without_its_ol
     let save = ["snapshot", "save", file.to_str().expect("text"), "--endpoints", &endpoints];
     let error = run(&save).await.expect_err("it would lack a key");
     assert!(error.contains("k/000"), "{error}");
+    let replace = PutRequest { key: key(0).into(), prev_kv: true, ..PutRequest::default() };
+    assert_eq!(client.kv.clone().put(replace).await.expect_err("no previous value").code(), Code::DataLoss);
     let revision = client.put(&key(0), &value(0)).await.expect("the alarm refuses no writes");
     run(&save).await.expect("only history is lost");
     assert_filled(&restored(save[2]).await.members[0].client(), 0).await;
@@ -130,6 +133,16 @@ async fn salvage_saves_all_other_keys_of_a_member_that_cannot_replay_its_log() {
     run(&salvage).await.expect_err("the member runs");
     cluster.members[0].kill();
     fs::remove_file(files(&cluster.members[0]).remove(0)).expect("it is removed");
+
+    // The replay of the log is paused, so the member never catches up.
+    cluster.launch(0);
+    let alarms = async || cluster.members[0].client().alarm(AlarmRequest::default()).await.ok();
+    assert_eq!(eventually("an alarm", alarms).await[0].alarm(), AlarmType::Corrupt);
+    let client = cluster.members[0].client();
+    assert!(client.status().await.expect("a status").errors[0].contains("CORRUPT"));
+    let disarm = AlarmRequest { action: AlarmAction::Deactivate.into(), ..AlarmRequest::default() };
+    client.alarm(disarm).await.expect_err("the member cannot authorize that");
+    cluster.members[0].kill();
 
     let report = run(&salvage).await.expect("a snapshot");
     run(&salvage).await.expect_err("the file exists");
