@@ -10,7 +10,7 @@ use std::path::Path;
 use tenure_disk::RealDisk;
 use tenure_raft::{Entry, Payload};
 use tenure_replica::command_bytes;
-use tenure_replica::data_dir::names::{LOG_DIR, MEMBER_DIR};
+use tenure_replica::data_dir::{LOG_DIR, MEMBER_DIR};
 use tenure_replica::record::from_record;
 use tenure_store::{Command, Compare, KeyCommand, LeaseCommand, Operand, PutRequest, RequestOp};
 use tenure_wal::{Options, Wal};

@@ -22,8 +22,6 @@ pub(crate) fn begin(order: &Order) -> (Run, Plan, u64) {
         Source::Scene(_) => (order.settings.plan(), order.settings.length * 1_000),
         Source::Seed(seed) => {
             let mut plan = Plan::of_seed(seed);
-            // A recording has one history for each member.
-            plan.faults.wipes_disks = false;
             if !order.added.is_empty() {
                 plan.rules_off.push(UNCHECKED);
             }

@@ -223,7 +223,6 @@ impl Recorder {
             | Fault::DiskFilled { .. }
             | Fault::DiskRotted { .. }
             | Fault::Link { .. }
-            | Fault::Wiped { .. }
             | Fault::Gone => ("fault", fault.to_string()),
         };
         self.tell(at_us, Some(member), kind, format!("{member} {what}"));

@@ -1,6 +1,7 @@
 //! Decodes frames into messages. Everything is checked: a decoded message may be untrue, but its form cannot
 //! break an invariant of the core.
 
+mod handshake;
 mod members;
 
 use bytes::Bytes;
@@ -9,15 +10,15 @@ use tenure_raft::{
     AppendReply, ClusterTime, Entry, EntryId, Envelope, Index, LogSlice, Message, NodeId, ReadId, Round,
     SliceError, Snapshot, SnapshotChunk, SnapshotReply, Term,
 };
-use tenure_replica::data_dir::peer_identities::Incarnation;
 use tenure_replica::record::{self, RecordError};
 use tenure_replica::{
     Acknowledged, Digest, ExtendTimers, ExtendTimersReply, Forward, ForwardMissing, ForwardProbe,
     ForwardRefusal, ForwardRefused, PeerMessage, Repair, RequestId, StateQuery, StateReport,
 };
 
+use self::handshake::{parse_handshake, parse_handshake_reply};
 use self::members::{parse_change_members, parse_members, parse_members_changed};
-use crate::{Frame, Handshake, HandshakeRefusal, HandshakeReply, Lane, MAX_ITEMS, pb};
+use crate::{Frame, MAX_ITEMS, pb};
 
 /// The maximum position in a log and in a snapshot: beyond it, arithmetic could overflow.
 const POSITION_LIMIT: u64 = 1 << 62;
@@ -145,62 +146,6 @@ fn parse_repair(repair: pb::Repair) -> Result<Repair, DecodeError> {
     })
 }
 
-fn parse_handshake(handshake: pb::Handshake) -> Result<Handshake, DecodeError> {
-    Ok(Handshake {
-        protocol_version: handshake.protocol_version,
-        cluster_id: handshake.cluster_id,
-        from: node_id(handshake.from)?,
-        to: node_id(handshake.to)?,
-        directory_id: handshake.directory_id,
-        lane: match handshake.lane() {
-            pb::Lane::Urgent => Lane::Urgent,
-            pb::Lane::Bulk => Lane::Bulk,
-            pb::Lane::Unspecified => return Err(DecodeError::Missing("the lane")),
-        },
-        peer_urls: handshake.peer_urls,
-        incarnation: parse_incarnation(handshake.incarnation)?,
-        known_directory_id: handshake.known_directory_id,
-        initial_state: handshake.initial_state,
-        state_machine: handshake.state_machine,
-        history_id: handshake.history_id,
-    })
-}
-
-fn parse_incarnation(incarnation: Option<pb::Incarnation>) -> Result<Incarnation, DecodeError> {
-    let pb::Incarnation { boot, start_id, term: of, index: last } = incarnation.unwrap_or_default();
-    Ok(Incarnation { boot, start_id, began: EntryId { term: term(of)?, index: index(last)? } })
-}
-
-fn parse_handshake_reply(reply: pb::HandshakeReply) -> Result<HandshakeReply, DecodeError> {
-    use pb::handshake_reply::Outcome;
-    match reply.outcome.ok_or(DecodeError::Missing("the outcome of a handshake"))? {
-        Outcome::Accepted(accepted) => {
-            let incarnation = parse_incarnation(accepted.incarnation)?;
-            Ok(HandshakeReply::Accepted { directory_id: accepted.directory_id, incarnation })
-        }
-        Outcome::Refused(refused) => {
-            let reason = parse_handshake_refusal(refused.reason())?;
-            Ok(HandshakeReply::Refused { reason, detail: refused.detail })
-        }
-    }
-}
-
-fn parse_handshake_refusal(reason: pb::handshake_refused::Reason) -> Result<HandshakeRefusal, DecodeError> {
-    use pb::handshake_refused::Reason;
-    match reason {
-        Reason::Unspecified => Err(DecodeError::Missing("the reason of a refusal")),
-        Reason::ProtocolVersion => Ok(HandshakeRefusal::ProtocolVersion),
-        Reason::Cluster => Ok(HandshakeRefusal::Cluster),
-        Reason::Member => Ok(HandshakeRefusal::Member),
-        Reason::Directory => Ok(HandshakeRefusal::Directory),
-        Reason::RolledBack => Ok(HandshakeRefusal::RolledBack),
-        Reason::DirectoryDisputed => Ok(HandshakeRefusal::DirectoryDisputed),
-        Reason::InitialState => Ok(HandshakeRefusal::InitialState),
-        Reason::StateMachine => Ok(HandshakeRefusal::StateMachine),
-        Reason::Removed => Ok(HandshakeRefusal::Removed),
-    }
-}
-
 fn parse_raft(raft: pb::Raft) -> Result<Envelope, DecodeError> {
     Ok(Envelope {
         from: node_id(raft.from)?,
@@ -300,10 +245,8 @@ fn parse_install_snapshot_reply(message: pb::InstallSnapshotReply) -> Result<Mes
 
 fn parse_acknowledged(acknowledged: pb::Acknowledged) -> Result<Acknowledged, DecodeError> {
     let pb::Acknowledged { term: number, members } = acknowledged;
-    let started = members.iter().filter(|member| member.boot > 0);
-    let boots = started.filter_map(|member| Some((NodeId::new(member.id)?, member.boot))).collect();
     let members = members.into_iter().map(|member| Ok((node_id(member.id)?, index(member.index)?)));
-    Ok(Acknowledged { term: term(number)?, boots, members: members.collect::<Result<_, DecodeError>>()? })
+    Ok(Acknowledged { term: term(number)?, members: members.collect::<Result<_, DecodeError>>()? })
 }
 
 fn parse_forward(forward: pb::Forward) -> Result<Forward, DecodeError> {

@@ -1,5 +1,6 @@
 //! Encodes messages into frames. Entries, commands and chunks are copied once, into the frame.
 
+mod handshake;
 mod members;
 
 use bytes::{BufMut, BytesMut};
@@ -8,18 +9,15 @@ use tenure_raft::{
     AppendReply, Entry, EntryId, Envelope, Index, LogSlice, Message, NodeId, Snapshot, SnapshotChunk,
     SnapshotReply,
 };
-use tenure_replica::data_dir::peer_identities::Incarnation;
 use tenure_replica::{
     Acknowledged, Digest, Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, PeerMessage,
     Repair, StateQuery, StateReport, record,
 };
 
+pub use self::handshake::{encode_handshake, encode_handshake_reply};
 use self::members::{change_members, members, members_changed};
 use crate::frame::LENGTH_BYTES;
-use crate::{
-    FrameTooLarge, Handshake, HandshakeRefusal, HandshakeReply, Lane, MAX_FRAME_BYTES, MAX_HANDSHAKE_BYTES,
-    MAX_ITEMS, Members, pb,
-};
+use crate::{FrameTooLarge, MAX_FRAME_BYTES, MAX_HANDSHAKE_BYTES, MAX_ITEMS, Members, pb};
 
 /// Appends a message, as a frame, to the output.
 pub fn encode_frame(message: &PeerMessage, out: &mut BytesMut) -> Result<(), FrameTooLarge> {
@@ -73,48 +71,6 @@ fn repair(message: &Repair) -> pb::Repair {
     pb::Repair { body: Some(body) }
 }
 
-/// Appends the first frame of a connection. Addresses that exceed a limit are omitted.
-pub fn encode_handshake(handshake: &Handshake, out: &mut BytesMut) {
-    let lane = match handshake.lane {
-        Lane::Urgent => pb::Lane::Urgent,
-        Lane::Bulk => pb::Lane::Bulk,
-    };
-    let handshake = pb::Handshake {
-        protocol_version: handshake.protocol_version,
-        cluster_id: handshake.cluster_id,
-        from: handshake.from.as_u64(),
-        to: handshake.to.as_u64(),
-        directory_id: handshake.directory_id,
-        lane: lane.into(),
-        peer_urls: short_addresses(&handshake.peer_urls),
-        incarnation: Some(incarnation(handshake.incarnation)),
-        known_directory_id: handshake.known_directory_id,
-        initial_state: handshake.initial_state,
-        state_machine: handshake.state_machine.clone(),
-        history_id: handshake.history_id,
-    };
-    let result = put_frame(pb::frame::Body::Handshake(handshake), MAX_HANDSHAKE_BYTES, out);
-    assert!(result.is_ok(), "the addresses were cut to fit");
-}
-
-fn incarnation(incarnation: Incarnation) -> pb::Incarnation {
-    let Incarnation { boot, start_id, began } = incarnation;
-    pb::Incarnation { boot, start_id, term: began.term.0, index: began.index.0 }
-}
-
-/// As many of the addresses as certainly fit into a handshake.
-fn short_addresses(urls: &[String]) -> Vec<String> {
-    const MAX_ADDRESSES_BYTES: usize = MAX_HANDSHAKE_BYTES / 2;
-    let mut left = MAX_ADDRESSES_BYTES;
-    let fits = |url: &&String| {
-        // Including the header of its field.
-        let rest = left.checked_sub(url.len() + 4);
-        left = rest.unwrap_or(0);
-        rest.is_some()
-    };
-    urls.iter().take_while(fits).cloned().collect()
-}
-
 /// Appends a request for the list of members.
 pub fn encode_members_request(protocol_version: u32, out: &mut BytesMut) {
     let request = pb::MembersRequest { protocol_version };
@@ -127,25 +83,6 @@ pub fn encode_members(response: &Members, out: &mut BytesMut) -> Result<(), Fram
     put_frame(pb::frame::Body::Members(members(response)), MAX_FRAME_BYTES, out)
 }
 
-/// Appends the response to a handshake. A detail that is too long is truncated.
-pub fn encode_handshake_reply(reply: &HandshakeReply, out: &mut BytesMut) {
-    const MAX_DETAIL_BYTES: usize = MAX_HANDSHAKE_BYTES / 2;
-    let outcome = match reply {
-        HandshakeReply::Accepted { directory_id, incarnation: start } => {
-            let (directory_id, incarnation) = (*directory_id, Some(incarnation(*start)));
-            pb::handshake_reply::Outcome::Accepted(pb::HandshakeAccepted { directory_id, incarnation })
-        }
-        HandshakeReply::Refused { reason, detail } => {
-            let detail = detail[..detail.floor_char_boundary(MAX_DETAIL_BYTES)].to_owned();
-            let reason = handshake_refusal(*reason).into();
-            pb::handshake_reply::Outcome::Refused(pb::HandshakeRefused { reason, detail })
-        }
-    };
-    let reply = pb::HandshakeReply { outcome: Some(outcome) };
-    let result = put_frame(pb::frame::Body::HandshakeReply(reply), MAX_HANDSHAKE_BYTES, out);
-    assert!(result.is_ok(), "the detail was cut to fit");
-}
-
 fn put_frame(body: pb::frame::Body, limit_bytes: usize, out: &mut BytesMut) -> Result<(), FrameTooLarge> {
     let frame = pb::Frame { body: Some(body) };
     let found_bytes = frame.encoded_len();
@@ -156,20 +93,6 @@ fn put_frame(body: pb::frame::Body, limit_bytes: usize, out: &mut BytesMut) -> R
     out.put_u32(found_bytes as u32);
     frame.encode(out).expect("the space was reserved");
     Ok(())
-}
-
-fn handshake_refusal(reason: HandshakeRefusal) -> pb::handshake_refused::Reason {
-    match reason {
-        HandshakeRefusal::ProtocolVersion => pb::handshake_refused::Reason::ProtocolVersion,
-        HandshakeRefusal::Cluster => pb::handshake_refused::Reason::Cluster,
-        HandshakeRefusal::Member => pb::handshake_refused::Reason::Member,
-        HandshakeRefusal::Directory => pb::handshake_refused::Reason::Directory,
-        HandshakeRefusal::RolledBack => pb::handshake_refused::Reason::RolledBack,
-        HandshakeRefusal::DirectoryDisputed => pb::handshake_refused::Reason::DirectoryDisputed,
-        HandshakeRefusal::InitialState => pb::handshake_refused::Reason::InitialState,
-        HandshakeRefusal::StateMachine => pb::handshake_refused::Reason::StateMachine,
-        HandshakeRefusal::Removed => pb::handshake_refused::Reason::Removed,
-    }
 }
 
 fn raft(envelope: &Envelope) -> pb::Raft {
@@ -293,11 +216,8 @@ fn forward(forward: &Forward) -> pb::Forward {
 }
 
 fn acknowledged(message: &Acknowledged) -> pb::Acknowledged {
-    let member = |&(id, index): &(NodeId, Index)| pb::acknowledged::Member {
-        id: id.as_u64(),
-        index: index.0,
-        boot: message.boots.get(&id).copied().unwrap_or(0),
-    };
+    let member =
+        |&(id, index): &(NodeId, Index)| pb::acknowledged::Member { id: id.as_u64(), index: index.0 };
     pb::Acknowledged { term: message.term.0, members: message.members.iter().map(member).collect() }
 }
 

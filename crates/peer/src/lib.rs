@@ -14,13 +14,13 @@ pub use encode::{
     encode_frame, encode_handshake, encode_handshake_reply, encode_members, encode_members_request,
 };
 pub use frame::{FrameDecoder, FrameTooLarge};
-pub use tenure_replica::data_dir::peer_identities::Incarnation;
 
 use tenure_raft::NodeId;
 use tenure_replica::PeerMessage;
+use tenure_replica::identity::{Hello, HistoryId, InitialState};
 
 /// The version of this protocol. Members with different versions refuse each other.
-pub const PROTOCOL_VERSION: u32 = 1;
+pub const PROTOCOL_VERSION: u32 = 2;
 
 /// The largest message. The configured maximum size of a command must leave space for its frame.
 pub const MAX_FRAME_BYTES: usize = 64 << 20;
@@ -59,8 +59,10 @@ pub struct Members {
     pub cluster_id: u64,
     /// Its members.
     pub members: Vec<MemberAddress>,
-    /// As in the [`Handshake`]; the server that joins takes it over.
-    pub initial_state: u64,
+    /// What it began with.
+    pub initial_state: InitialState,
+    /// Its history. Without one, no members are listed.
+    pub history_id: Option<HistoryId>,
 }
 
 /// The addresses of a member.
@@ -79,28 +81,12 @@ pub struct MemberAddress {
 pub struct Handshake {
     /// [`PROTOCOL_VERSION`] of the sender.
     pub protocol_version: u32,
-    /// The cluster that the sender belongs to.
-    pub cluster_id: u64,
-    /// The sender.
-    pub from: NodeId,
-    /// The member that the sender wants to reach.
-    pub to: NodeId,
-    /// The random id of the sender's data directory.
-    pub directory_id: u64,
+    /// The sender, and what it knows of the member that it wants to reach.
+    pub hello: Hello,
     /// The purpose of the connection.
     pub lane: Lane,
     /// The addresses of the sender, in case the receiver does not know them.
     pub peer_urls: Vec<String>,
-    /// The sender's current start.
-    pub incarnation: Incarnation,
-    /// The data directory that the sender knows the receiver with, if any.
-    pub known_directory_id: Option<u64>,
-    /// See [`Introduction::initial_state`](tenure_replica::bootstrap::Introduction::initial_state).
-    pub initial_state: Option<u64>,
-    /// [`StateMachine::name`](tenure_replica::StateMachine::name).
-    pub state_machine: String,
-    /// See [`Replica::history_id`](tenure_replica::Replica::history_id).
-    pub history_id: Option<u64>,
 }
 
 /// The purpose of a connection, so that large messages cannot delay the others.
@@ -121,44 +107,11 @@ impl Lane {
 
 /// The response to a handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum HandshakeReply {
-    /// The connection may be used.
-    Accepted {
-        /// The random id of the answering member's data directory.
-        directory_id: u64,
-        /// Its current start.
-        incarnation: Incarnation,
-    },
-    /// The connection is closed after this.
-    Refused {
-        /// The reason, for the program.
-        reason: HandshakeRefusal,
-        /// The reason, for the log of the side that was refused.
-        detail: String,
-    },
-}
-
-/// Why a member refuses a connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum HandshakeRefusal {
-    /// The versions of the protocol differ.
-    ProtocolVersion,
-    /// The sender belongs to another cluster.
-    Cluster,
-    /// The sender wanted to reach another member.
-    Member,
-    /// The sender's data directory is not the one that is pinned for this member id.
-    Directory,
-    /// The sender was removed from the cluster.
-    Removed,
-    /// The sender's data directory was restored from an older copy.
-    RolledBack,
-    /// As [`Self::Directory`], but the receiver may be the one that is out of date.
-    DirectoryDisputed,
-    /// The two were founded with different states.
-    InitialState,
-    /// The two run different state machines.
-    StateMachine,
+pub struct HandshakeReply {
+    /// The responding member, and what it knows of the other. None if the two do not have the same protocol version and cluster.
+    pub hello: Option<Hello>,
+    /// Why the connection is closed after this, for the log. None if it may be used.
+    pub refusal: Option<String>,
 }
 
 #[cfg(test)]

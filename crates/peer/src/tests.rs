@@ -9,7 +9,7 @@ use tenure_raft::{
     AppendReply, ClusterTime, Configuration, Entry, EntryId, Envelope, Index, Learner, LogSlice, Message,
     Payload, ReadId, Round, Snapshot, SnapshotChunk, SnapshotReply, Term, Voters,
 };
-use tenure_replica::data_dir::peer_identities::Incarnation;
+use tenure_replica::identity::{Incarnation, Pin};
 use tenure_replica::{
     Acknowledged, ChangeMembers, ChangeRefusal, ChangeResponse, Digest, ExtendTimers, ExtendTimersReply,
     Forward, ForwardRefusal, ForwardRefused, MemberChange, MemberInfo, MembersChanged, Repair, RequestId,
@@ -178,10 +178,8 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
             PeerMessage::ForwardRefused(ForwardRefused { term, boot, attempts, why })
         });
     let space = any::<bool>().prop_map(|is_short| PeerMessage::DiskSpace { is_short });
-    let acknowledged = (any_term(), vec((any_node(), any_index()), 0..5)).prop_map(|(term, members)| {
-        let boots = members.iter().skip(1).map(|&(id, _)| id).zip(1..).collect();
-        PeerMessage::Acknowledged(Acknowledged { term, members, boots })
-    });
+    let acknowledged = (any_term(), vec((any_node(), any_index()), 0..5))
+        .prop_map(|(term, members)| PeerMessage::Acknowledged(Acknowledged { term, members }));
     let state_hash =
         (any::<u64>(), any::<u64>()).prop_map(|(index, hash)| PeerMessage::StateHash { index, hash });
     let state_report = (any_node(), any::<[u64; 3]>()).prop_map(|(origin, [hash, data_hash, rank])| {
@@ -292,53 +290,45 @@ fn any_members() -> impl Strategy<Value = Members> {
     (any::<u64>(), vec(member, 0..5)).prop_map(|(cluster_id, members)| Members {
         cluster_id,
         members,
-        initial_state: !cluster_id,
+        initial_state: InitialState::Restored(!cluster_id),
+        history_id: HistoryId::new(cluster_id % 3),
     })
 }
 
-fn any_standing() -> impl Strategy<Value = Incarnation> {
-    (any::<u64>(), any::<u64>(), any_term(), any_index()).prop_map(|(boot, start_id, term, index)| {
-        Incarnation { boot, start_id, began: EntryId { term, index } }
-    })
+fn any_hello() -> impl Strategy<Value = Hello> {
+    let incarnation = || any::<(u64, u64)>().prop_map(|(boot, id)| Incarnation { boot, id });
+    let pin = (any::<u64>(), proptest::option::of(incarnation()), any_term(), any_index()).prop_map(
+        |(directory_id, incarnation, term, index)| Pin {
+            directory_id,
+            incarnation,
+            acknowledged: EntryId { term, index },
+        },
+    );
+    (any::<(u64, u64, bool)>(), any_node(), any_node(), incarnation(), 0..3_u8, proptest::option::of(pin))
+        .prop_map(|((cluster_id, directory_id, is_removed), from, to, incarnation, kind, pin)| Hello {
+            cluster_id,
+            from,
+            directory_id,
+            incarnation,
+            state_machine: "tenure-kv".into(),
+            initial_state: InitialState::from_parts(kind, !cluster_id).expect("a kind"),
+            history_id: HistoryId::new(directory_id % 3),
+            to,
+            pin,
+            is_removed,
+        })
 }
 
 fn any_handshake() -> impl Strategy<Value = Handshake> {
     let lane = prop_oneof![Just(Lane::Urgent), Just(Lane::Bulk)];
-    (any::<(u32, u64, u64)>(), any_node(), any_node(), lane, any_urls(), any_standing()).prop_map(
-        |((protocol_version, cluster_id, directory_id), from, to, lane, peer_urls, incarnation)| Handshake {
-            known_directory_id: directory_id.checked_mul(2),
-            initial_state: cluster_id.checked_mul(2),
-            history_id: cluster_id.checked_mul(3),
-            state_machine: "tenure-kv".into(),
-            protocol_version,
-            cluster_id,
-            from,
-            to,
-            directory_id,
-            lane,
-            peer_urls,
-            incarnation,
-        },
-    )
+    (any::<u32>(), any_hello(), lane, any_urls()).prop_map(|(protocol_version, hello, lane, peer_urls)| {
+        Handshake { protocol_version, hello, lane, peer_urls }
+    })
 }
 
 fn any_handshake_reply() -> impl Strategy<Value = HandshakeReply> {
-    let reason = prop_oneof![
-        Just(HandshakeRefusal::ProtocolVersion),
-        Just(HandshakeRefusal::Cluster),
-        Just(HandshakeRefusal::Member),
-        Just(HandshakeRefusal::Directory),
-        Just(HandshakeRefusal::RolledBack),
-        Just(HandshakeRefusal::DirectoryDisputed),
-        Just(HandshakeRefusal::InitialState),
-        Just(HandshakeRefusal::StateMachine),
-        Just(HandshakeRefusal::Removed),
-    ];
-    prop_oneof![
-        (any::<u64>(), any_standing())
-            .prop_map(|(directory_id, incarnation)| HandshakeReply::Accepted { directory_id, incarnation }),
-        (reason, ".{0,100}").prop_map(|(reason, detail)| HandshakeReply::Refused { reason, detail }),
-    ]
+    (proptest::option::of(any_hello()), proptest::option::of(".{0,100}"))
+        .prop_map(|(hello, refusal)| HandshakeReply { hello, refusal })
 }
 
 proptest! {
@@ -480,34 +470,19 @@ fn a_message_that_is_too_long_is_not_sent() {
     assert!(out.is_empty());
 }
 
-#[test]
-fn addresses_that_are_too_long_are_left_out() {
-    let (from, to) = (node(1), node(2));
-    let short = "http://h:1".to_owned();
-    let peer_urls = vec![short.clone(), "h".repeat(MAX_HANDSHAKE_BYTES), short.clone()];
-    let (protocol_version, cluster_id, directory_id, lane) = (1, 7, 9, Lane::Bulk);
-    let incarnation = Incarnation::default();
-    let handshake = Handshake {
-        protocol_version,
-        cluster_id,
-        from,
-        to,
-        directory_id,
-        lane,
-        peer_urls,
-        incarnation,
-        known_directory_id: None,
-        initial_state: None,
-        history_id: None,
-        state_machine: "tenure-kv".into(),
-    };
-    let mut out = BytesMut::new();
-    encode_handshake(&handshake, &mut out);
-    let mut decoder = FrameDecoder::new();
-    decoder.push(&out);
-    let frame = decoder.next_frame().expect("short").expect("whole");
-    let cut = Handshake { peer_urls: vec![short], ..handshake };
-    assert_eq!(decode_frame(frame), Ok(Frame::Handshake(cut)));
+proptest! {
+    #[test]
+    fn texts_that_are_too_long_for_a_handshake_are_cut(handshake in any_handshake()) {
+        let (short, long) = ("http://h:1".to_owned(), "é".repeat(MAX_HANDSHAKE_BYTES));
+        let mut out = BytesMut::new();
+        encode_handshake(&Handshake { peer_urls: vec![short.clone(), long.clone(), short.clone()], ..handshake.clone() }, &mut out);
+        encode_handshake_reply(&HandshakeReply { hello: Some(handshake.hello.clone()), refusal: Some(long) }, &mut out);
+        let mut decoder = FrameDecoder::new();
+        decoder.push(&out);
+        let mut next = || decode_frame(decoder.next_frame().expect("short").expect("whole"));
+        prop_assert_eq!(next(), Ok(Frame::Handshake(Handshake { peer_urls: vec![short], ..handshake })));
+        prop_assert!(next().is_ok());
+    }
 }
 
 #[test]
@@ -517,17 +492,6 @@ fn a_promotion_to_no_vote_is_refused() {
     let asked = pb::ChangeMembers { term: 1, boot: 1, number: 1, force: false, change, caller: Bytes::new() };
     let refused = decoded(pb::frame::Body::ChangeMembers(asked));
     assert_eq!(refused, Err(DecodeError::OutOfRange("a number of votes")));
-}
-
-#[test]
-fn a_detail_that_is_too_long_is_cut() {
-    let detail = "é".repeat(MAX_HANDSHAKE_BYTES);
-    let mut out = BytesMut::new();
-    encode_handshake_reply(&HandshakeReply::Refused { reason: HandshakeRefusal::Cluster, detail }, &mut out);
-    let mut decoder = FrameDecoder::new();
-    decoder.push(&out);
-    let frame = decoder.next_frame().expect("short").expect("whole");
-    assert!(matches!(decode_frame(frame), Ok(Frame::HandshakeReply(HandshakeReply::Refused { .. }))));
 }
 
 #[test]

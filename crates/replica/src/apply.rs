@@ -11,6 +11,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use tenure_raft::{Configuration, Entry, EntryId, NodeId, Payload, Term};
 
 use crate::FeatureLevel;
+use crate::identity::HistoryId;
 use crate::machine::{ClusterEvent, Context, Effects, StateMachine};
 use crate::membership::cluster_state::{ClusterCommand, Inheritance};
 use crate::proposal::command::{self, Body, CommandError, ProposalId};
@@ -169,9 +170,7 @@ impl<M: StateMachine> State<M> {
                 return is_new.then(|| apply(&mut self.machine, context, &command)).transpose();
             }
             Some(Body::Cluster(ClusterCommand::RaiseLevel { level, history_id })) => {
-                if self.cluster.history_id == 0 {
-                    self.cluster.history_id = history_id;
-                }
+                self.cluster.history_id = self.cluster.history_id.or(HistoryId::new(history_id));
                 self.cluster.level = self.cluster.level.max(level);
                 ClusterEvent::NoOp
             }

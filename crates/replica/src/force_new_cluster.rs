@@ -11,7 +11,7 @@
 use tenure_disk::Disk;
 use tenure_raft::{Configuration, Entry, EntryId, NodeId, Payload, Snapshot, Term};
 
-use crate::data_dir::history;
+use crate::identity::{HistoryId, InitialState};
 use crate::machine::StateMachine;
 use crate::recovery::{Recovery, take_checkpoint};
 use crate::state::State;
@@ -62,7 +62,7 @@ impl<D: Disk> Recovery<D> {
         start: &Start,
         mut state: State<M>,
     ) -> Result<State<M>, RecoveryError> {
-        let id = start.identity.member_id;
+        let id = start.record.identity.member_id;
         if !self.configuration().is_member(id) {
             return Err(RecoveryError::NotAMember);
         }
@@ -70,7 +70,7 @@ impl<D: Disk> Recovery<D> {
         context.retain(|&member, _| member == id);
         let configuration = Configuration { context, ..Configuration::of_voters([id]) };
         let mut term = Term(self.restored.hard_state.current_term.0 + TERM_JUMP);
-        if start.options.raft.inherits_log {
+        if start.record.initial_state == InitialState::Inherited {
             term = term.max(Term(Term::FENCE.0 + TERM_JUMP));
         }
         let last_included = EntryId::new(self.last().index.next(), term);
@@ -80,7 +80,9 @@ impl<D: Disk> Recovery<D> {
         self.restored.entries.push(alone);
         self.apply_log(&mut state)?;
         state.cluster.disagrees = false;
-        state.cluster.history_id = history::forced(state.cluster.history_id, start.identity.directory_id);
+        let random = start.record.incarnation().id;
+        state.cluster.history_id =
+            Some(state.cluster.history_id.unwrap_or(HistoryId::first(random)).forced(random >> 40));
         take_checkpoint(&mut self.checkpoints, Snapshot { last_included, time, configuration }, state)
     }
 }

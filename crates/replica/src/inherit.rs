@@ -9,17 +9,13 @@ use tenure_wal::Wal;
 
 use crate::checkpoint::fault::CheckpointFault;
 use crate::checkpoint::worker::CheckpointWorker;
-use crate::data_dir::names::{DATA_SUFFIX, MANIFEST_SUFFIX, SEGMENT_SUFFIX};
+use crate::data_dir::{DATA_SUFFIX, MANIFEST_SUFFIX, SEGMENT_SUFFIX};
 use crate::log::record::{position, to_record};
 use crate::machine::StateMachine;
 use crate::membership::cluster_state::{ClusterCommand, Inheritance};
 use crate::proposal::command::{self, ProposalId};
 use crate::recovery::{RecoveryError, take_checkpoint};
 use crate::state::State;
-
-/// The [initial state](crate::bootstrap::Introduction::initial_state) of all members of such a cluster. They begin at different
-/// indexes, so they compare their states at the switch.
-pub const INHERITED_STATE: u64 = 1;
 
 /// How many bytes of entries are written at a time.
 const BATCH_BYTES: usize = 256 << 10;

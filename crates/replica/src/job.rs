@@ -8,6 +8,7 @@ use tenure_raft::{Event, Index, NodeId};
 
 use crate::apply::ApplyJob;
 use crate::checkpoint::job::CheckpointJob;
+use crate::identity::MemberRecord;
 use crate::log::job::LogJob;
 use crate::machine::{Garbage, Notice, StateMachine};
 use crate::message::PeerMessage;
@@ -29,6 +30,8 @@ pub enum Job<M: StateMachine> {
     Checkpoint(CheckpointJob<M>),
     /// For the worker that executes long commands. There is one such job at a time.
     Apply(ApplyJob<M>),
+    /// [Save](MemberRecord::save) the record, and then call [`on_record_saved`](crate::Replica::on_record_saved).
+    SaveRecord(Box<MemberRecord>),
     /// To be freed in the background: it takes a while.
     Discard(Garbage),
     /// A request is answered.

@@ -5,13 +5,13 @@
 #![warn(missing_docs)]
 
 mod apply;
-pub mod bootstrap;
 mod checkpoint;
 pub mod data_dir;
 mod disk_space;
 mod failure_detector;
 mod feature_level;
 mod force_new_cluster;
+pub mod identity;
 pub mod inherit;
 mod job;
 mod lane;
@@ -34,9 +34,8 @@ pub use apply::{ApplyDone, ApplyError, ApplyJob, NotUnderstood};
 pub use checkpoint::fault::CheckpointFault;
 pub use checkpoint::job::{CheckpointDone, CheckpointJob, CheckpointOutcome};
 pub use checkpoint::worker::CheckpointWorker;
-pub use data_dir::bootstrap_record::BootstrapRecord;
-pub use data_dir::identity::{Identity, IdentityError};
 pub use feature_level::FeatureLevel;
+pub use identity::{Identity, IdentityError, MemberRecord};
 pub use job::Job;
 pub use lane::{Lane, LaneBounds};
 pub use log::job::{LogDone, LogJob};
@@ -57,7 +56,7 @@ pub use message::{
 pub use options::Options;
 pub use proposal::command::{CommandError, ProposalId, command_bytes};
 pub use recovery::{Recovery, RecoveryError, Start, Started, begin_with, prepare_log, recover, start};
-pub use replica::{Halt, Lag, Loss, Rejection, Replica, ReplicaStatus, Settlement};
+pub use replica::{Halt, Lag, Rejection, Replica, ReplicaStatus, Settlement};
 pub use request::{ChangeFailure, Changed, Failure, Reply, RequestId};
 pub use settlement::StateReport;
 pub use state::State;

@@ -1,7 +1,5 @@
 //! The messages between members: Raft's messages, and what a follower forwards to the leader.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use tenure_raft::{ClusterTime, EntryId, Envelope, Index, Message, NodeId, Term};
 
@@ -110,8 +108,6 @@ pub struct Acknowledged {
     pub term: Term,
     /// Up to where each member has the log durably, as far as the leader knows.
     pub members: Vec<(NodeId, Index)>,
-    /// Their latest starts that the leader has met. Handshakes tell these, so the replica leaves them to its caller.
-    pub boots: BTreeMap<NodeId, u64>,
 }
 
 /// Writes that a follower received from clients, on their way to the leader.

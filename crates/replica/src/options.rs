@@ -10,7 +10,7 @@ pub struct Options {
     /// A limit on the feature level of the state machine. Members of a new version with the old level can still be downgraded.
     pub feature_level: FeatureLevel,
     /// How long a new founder waits for the other founders before it takes part in Raft. It learns of them by
-    /// [`Replica::on_handshake`](crate::Replica::on_handshake). With 0 it does not wait. Otherwise an empty member
+    /// [`Replica::on_hello`](crate::Replica::on_hello). With 0 it does not wait. Otherwise an empty member
     /// also votes for a candidate with entries only if all founders have accepted it, so added members must begin as learners.
     pub bootstrap_timeout_us: u64,
     /// How long it waits in any case, so that members that were added later have time to connect to it.

@@ -7,8 +7,6 @@
 //! 4. Raft receives the log after the checkpoint; entries are applied again when Raft says that they are committed.
 //!    Older entries, which are kept for followers, stay on the disk.
 
-use std::collections::BTreeSet;
-
 use tenure_disk::Disk;
 use tenure_raft::{Configuration, Entry, EntryId, HardState, Index, NodeId, Restored, Snapshot, Term, Time};
 use tenure_wal::{Position, Recovered, Wal, WalError};
@@ -17,6 +15,7 @@ use crate::apply::{self, ApplyError, NotUnderstood};
 use crate::checkpoint::fault::CheckpointFault;
 use crate::checkpoint::job::{CheckpointDone, CheckpointJob};
 use crate::checkpoint::worker::CheckpointWorker;
+use crate::identity::InitialState;
 use crate::log::record::{entry_id, from_record, position};
 use crate::log::size::LogSize;
 use crate::log::worker::LogWorker;
@@ -24,7 +23,7 @@ use crate::machine::StateMachine;
 use crate::proposal::command::Body;
 use crate::replica::RecoveredState;
 use crate::state::State;
-use crate::{FeatureLevel, Identity, Options, Replica};
+use crate::{FeatureLevel, MemberRecord, Options, Replica};
 
 /// Why a member cannot start from its data.
 #[derive(Debug, thiserror::Error)]
@@ -88,13 +87,8 @@ impl RecoveryError {
 /// What is needed to start.
 #[derive(Clone, Debug)]
 pub struct Start {
-    /// The member that the data belongs to.
-    pub identity: Identity,
-    /// The first configuration of the cluster, the same on every member. Used until another one is known.
-    pub first_configuration: Configuration,
-    /// The members that a joining server was told of. Until its log contains members it listens only to these, or to
-    /// any server if it was told of none.
-    pub contacts: BTreeSet<NodeId>,
+    /// The member that the data belongs to, with this start [counted](MemberRecord::count_start) and saved.
+    pub record: MemberRecord,
     /// The settings of the member.
     pub options: Options,
     /// The settings of the log.
@@ -127,19 +121,15 @@ impl<M: StateMachine, D: Disk> Started<M, D> {
     }
 }
 
-/// To be called before [`identity::claim`](crate::data_dir::identity::claim). It creates the log of a new directory before its
-/// identity, so that an identity without a log means that the log was lost. A member without its log has forgotten
-/// which entries it acknowledged and how it voted, and must not start.
+/// To be called before a new record is saved. It creates the log of a new directory before its record, so that a record without a
+/// log means that the log was lost. A member without its log has forgotten which entries it acknowledged and how it voted, and must
+/// not start.
 pub fn prepare_log<D: Disk>(
-    identity_disk: &D,
+    has_record: bool,
     log_disk: D,
     log_options: tenure_wal::Options,
 ) -> Result<(), RecoveryError> {
-    let names = identity_disk.list().map_err(|source| {
-        let path = identity_disk.path_of(".");
-        WalError::Io { op: "list", path, source }
-    })?;
-    match (crate::data_dir::identity::exists(&names), Wal::exists(&log_disk)?) {
+    match (has_record, Wal::exists(&log_disk)?) {
         (true, false) => Err(RecoveryError::LogMissing { path: log_disk.path_of(".") }),
         (true, true) => Ok(()),
         (false, _) => {
@@ -223,17 +213,11 @@ impl<D: Disk> Recovery<D> {
     pub fn start<M: StateMachine>(self, start: Start, state: State<M>, now: Time) -> Started<M, D> {
         let Recovery { restored, log_size, wal, checkpoints, torn_tail } = self;
         let level = start.feature_level::<M>();
-        let Start { identity, contacts, mut options, seed, .. } = start;
+        let Start { record, mut options, seed, .. } = start;
+        options.raft.inherits_log = record.initial_state == InitialState::Inherited;
         options.feature_level = level;
         let unapplied = restored.entries.clone();
-        let replica = Replica::new(
-            identity,
-            options,
-            seed,
-            RecoveredState { restored, log_size, state },
-            contacts,
-            now,
-        );
+        let replica = Replica::new(record, options, seed, RecoveredState { restored, log_size, state }, now);
         Started { replica, log: LogWorker::new(wal), checkpoints, torn_tail, unapplied }
     }
 }
@@ -253,11 +237,11 @@ pub fn recover<M: StateMachine, D: Disk>(
     log_disk: D,
     checkpoint_disk: D,
 ) -> Result<Recovery<D>, RecoveryError> {
-    let Start { first_configuration, options, log_options, .. } = start;
+    let Start { record, options, log_options, .. } = start;
     let (checkpoints, newest) =
         CheckpointWorker::open(checkpoint_disk, options.max_dead_checkpoint_bytes, state)?;
-    let snapshot = newest
-        .unwrap_or_else(|| Snapshot { configuration: first_configuration.clone(), ..Snapshot::default() });
+    let snapshot =
+        newest.unwrap_or_else(|| Snapshot { configuration: record.founders.clone(), ..Snapshot::default() });
     let last_included = snapshot.last_included;
     // Entries in the checkpoint are kept for followers: they may be far more than what is to be applied again.
     let (mut wal, recovered) = Wal::open_behind(log_disk, *log_options, last_included.index.0)?;

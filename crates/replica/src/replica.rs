@@ -16,6 +16,7 @@ mod files;
 mod halt;
 mod levels;
 mod members;
+mod peers;
 mod proposals;
 mod reads;
 mod repair;
@@ -24,7 +25,7 @@ mod start;
 mod status;
 mod timers;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::marker::PhantomData;
 
 use tenure_raft::{
@@ -38,8 +39,9 @@ use self::checkpoints::Loads;
 use self::consistency_check::ConsistencyCheck;
 use self::extension::Extensions;
 use self::files::Upkeep;
-pub use self::halt::{Halt, Loss};
+pub use self::halt::Halt;
 use self::members::Publication;
+use self::peers::Peers;
 use self::repair::Repairs;
 use self::settling::Settling;
 pub use self::settling::{Rejection, Settlement};
@@ -47,7 +49,6 @@ use self::start::StartState;
 pub use self::status::{Lag, ReplicaStatus};
 use self::timers::Timers;
 
-use crate::bootstrap::Bootstrap;
 use crate::checkpoint::job::CheckpointJob;
 use crate::checkpoint::schedule::CheckpointSchedule;
 use crate::disk_space::DiskSpace;
@@ -66,7 +67,7 @@ use crate::proposal::forward_dedup::ForwardDedup;
 use crate::proposal::pending::PendingProposals;
 use crate::request::{Failure, Reply, RequestId};
 use crate::state::{Slot, State};
-use crate::{Identity, Options};
+use crate::{Identity, MemberRecord, Options};
 
 /// One member of a cluster.
 #[derive(Clone, Debug)]
@@ -104,8 +105,7 @@ pub struct Replica<M: StateMachine> {
     /// See [`StateMachine::forget_changes`]. A fork that comes back from the worker must forget them too.
     forgotten_through: u128,
     publication: Publication,
-    /// The members that a joining server was told of.
-    contacts: BTreeSet<NodeId>,
+    peers: Peers,
     start: StartState,
     membership_version: u64,
     next_request: u64,
@@ -142,11 +142,10 @@ enum Install<M> {
 impl<M: StateMachine> Replica<M> {
     /// A member with recovered state. See [`start`](crate::start).
     pub(crate) fn new(
-        identity: Identity,
+        record: MemberRecord,
         options: Options,
         seed: u64,
         recovered: RecoveredState<M>,
-        contacts: BTreeSet<NodeId>,
         now: Time,
     ) -> Self {
         let RecoveredState { restored, log_size, state } = recovered;
@@ -155,8 +154,8 @@ impl<M: StateMachine> Replica<M> {
             "the state is the one that the snapshot stands for"
         );
         let checkpoint = CheckpointSchedule::covered(state.applied_index, state.machine.size_bytes());
-        let start =
-            StartState::new(&restored, Bootstrap::begin(identity.member_id, &restored, seed, &options, now));
+        let identity = record.identity;
+        let start = StartState::new(identity.member_id, &restored, seed, &options, now);
         let node = Node::new(identity.member_id, options.raft.clone(), seed, restored, now);
         let mut replica = Replica {
             extensions: Extensions::new(node.current_term()),
@@ -188,7 +187,7 @@ impl<M: StateMachine> Replica<M> {
             applying: ApplyQueue::default(),
             forgotten_through: 0,
             publication: Publication::default(),
-            contacts,
+            peers: Peers::new(record),
             start,
             membership_version: 0,
             next_request: 1,
@@ -198,6 +197,8 @@ impl<M: StateMachine> Replica<M> {
             outputs: PhantomData,
         };
         replica.check_cluster_state();
+        // A forced start has changed the history, which the first hello must name.
+        replica.maintain_record();
         replica
     }
 
@@ -284,7 +285,7 @@ impl<M: StateMachine> Replica<M> {
     /// leader learns of new members from it. So an unknown server is accepted only after a long time without a leader,
     /// and only its Raft messages.
     pub fn listens_to(&self, now: Time, from: NodeId, message: &PeerMessage) -> bool {
-        if self.start.bootstrap.is_some() || self.is_unsafe_vote_request(message) {
+        if self.start.bootstrap.is_some() || self.is_unsafe_election(message) {
             return false;
         }
         if self.node.knows(from) {
@@ -299,12 +300,14 @@ impl<M: StateMachine> Replica<M> {
     /// A joining server knows only the members that it was told of. If it was told of none, any server may be a member.
     fn is_invited(&self, from: NodeId) -> bool {
         let is_waiting = self.node.configuration().is_empty() && self.node.leader_id().is_none();
-        is_waiting && (self.contacts.is_empty() || self.contacts.contains(&from))
+        let contacts = &self.peers.record.contacts;
+        is_waiting && (contacts.is_empty() || contacts.contains_key(&from))
     }
 
     /// The connection to a peer broke.
     pub fn on_unreachable(&mut self, now: Time, peer: NodeId) {
         self.observe(now);
+        self.update_pins();
         self.node.on_unreachable(self.now, peer);
         if self.node.leader_id() == Some(peer) {
             self.writes.on_unreachable();
@@ -545,6 +548,7 @@ impl<M: StateMachine> Replica<M> {
         self.respond_to_done_changes();
         self.maintain_disk_space();
         self.send_acknowledged();
+        self.maintain_record();
         self.release_held_log();
         self.give_log_work();
         self.follow_leader();

@@ -6,6 +6,7 @@ use std::io;
 use std::path::PathBuf;
 
 use tenure_disk::DiskError;
+use tenure_replica::identity::IdentityFault;
 use tenure_replica::{Failure, IdentityError, RecoveryError};
 use tenure_tls::TlsError;
 use tenure_wal::WalError;
@@ -166,15 +167,27 @@ pub enum StartError {
         /// Their names and addresses.
         members: String,
     },
-    /// An earlier start has found that a peer knows this member with another data directory.
+    /// An earlier start has found that the data directory must not act as its member.
+    #[error("{fault}. (An earlier start on {data_dir} has found this.)")]
+    Refused {
+        /// What it has found.
+        fault: IdentityFault,
+        /// The data directory.
+        data_dir: PathBuf,
+    },
+    /// The name and the peer URLs are those of another member than the directory's.
     #[error(
-        "{why}. (An earlier start has found this. If that peer was the one out of date, stop it and delete {path})"
+        "{data_dir} holds the data of member {owner}, but --name and --initial-advertise-peer-urls are those of member {named}. Start \
+         each member on its own directory. If the data of {named} is lost, remove that member from the cluster, and add it again with \
+         an empty directory"
     )]
-    Disowned {
-        /// The message of that start.
-        why: String,
-        /// The file that records it.
-        path: PathBuf,
+    OtherMember {
+        /// The data directory.
+        data_dir: PathBuf,
+        /// The name and the id of its member.
+        owner: String,
+        /// Those of the member that the options describe.
+        named: String,
     },
 }
 
@@ -190,6 +203,9 @@ pub enum StopError {
         /// The data directory.
         data_dir: PathBuf,
     },
+    /// A peer has shown that the data directory must not act as this member. It cannot be started again.
+    #[error(transparent)]
+    Refused(IdentityFault),
     /// The disk, the state machine or another essential part has failed. The text says what to do.
     #[error("{0}")]
     Failed(String),

@@ -1,16 +1,11 @@
 //! A cluster of one member without files, sockets or threads, for the tests of a service.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-
 use tenure_disk::MemoryDisk;
 use tenure_net::tls::Tls;
 use tenure_raft::Time;
-use tenure_replica::bootstrap::EMPTY_STATE;
-use tenure_replica::data_dir::identity;
-use tenure_replica::data_dir::peer_identities::Incarnation;
 use tenure_replica::{
-    ApplyJob, CheckpointWorker, LogJob, LogWorker, Start, Started, StateMachine, prepare_log, start,
+    ApplyJob, CheckpointWorker, LogJob, LogWorker, MemberRecord, Start, Started, StateMachine, prepare_log,
+    start,
 };
 use tenure_wal::WalError;
 use tokio::sync::mpsc;
@@ -23,9 +18,6 @@ use crate::member::Member;
 use crate::observer::{Dropper, Observer};
 use crate::options::Options;
 use crate::start::{Hooks, OwnRuntime, Parts};
-use crate::transport::identities::Identities;
-use crate::transport::member_list::MemberList;
-use crate::transport::verifier::PeerVerifier;
 
 impl<M: StateMachine> Member<M> {
     /// Starts the only member of a cluster on a disk in memory, to test a service. Everything runs as tasks of the caller's runtime,
@@ -37,42 +29,18 @@ impl<M: StateMachine> Member<M> {
     pub fn in_memory(machine: M, observer: impl Observer<M>) -> Result<Member<M>, StartError> {
         let options = Options::new("memory", "", "memory=http://localhost:2380");
         let (founders, log_options) = (options.founders()?, tenure_wal::Options::default());
-        let [member_disk, log_disk, checkpoint_disk] = std::array::from_fn(|_| MemoryDisk::new());
-        prepare_log(&member_disk, log_disk.clone(), log_options)?;
-        let identity = identity::claim(&member_disk, founders.cluster_id(), founders.own_id(), 1)?;
-        let how = Start {
-            identity,
-            first_configuration: founders.configuration(),
-            contacts: BTreeSet::new(),
-            options: options.for_replica(identity.member_id),
-            log_options,
-            seed: 0,
-        };
+        let [log_disk, checkpoint_disk] = std::array::from_fn(|_| MemoryDisk::new());
+        prepare_log(false, log_disk.clone(), log_options)?;
+        let mut record =
+            MemberRecord::new(founders.cluster_id(), founders.own_id(), 1, founders.configuration());
+        record.count_start(1);
+        let how = Start { record, options: options.for_replica(founders.own_id()), log_options, seed: 0 };
         let Started { replica, log, checkpoints, .. } =
             start(how, machine, log_disk, checkpoint_disk, Time(0))?;
-        let contacts = BTreeMap::new();
-        let verifier = Arc::new(PeerVerifier::new(
-            identity,
-            Incarnation { boot: identity.boot, start_id: 0, began: replica.durable() },
-            EMPTY_STATE,
-            M::name(),
-            Vec::new(),
-            MemberList::of(&replica, &contacts),
-            Identities::none(),
-        ));
         let (observer, runtime) = (Box::new(observer), OwnRuntime::default());
         let tls = Tls::for_urls(&options.tls, &options.tls_protocol, &[])?;
-        let parts = Parts {
-            options,
-            replica,
-            verifier,
-            contacts,
-            listeners: Vec::new(),
-            tls,
-            hooks: Hooks::NONE,
-            observer,
-            runtime,
-        };
+        let parts =
+            Parts { options, replica, listeners: Vec::new(), tls, hooks: Hooks::NONE, observer, runtime };
         let member =
             parts.launch(|inputs, ends, _| Ok(start_workers(log, checkpoints, inputs.clone(), &ends)));
         Ok(member.expect("no thread is started"))
@@ -99,6 +67,7 @@ fn start_workers<M: StateMachine>(
             Ok(())
         }),
         apply: Worker::new(move |job: ApplyJob<M>| drop(applied.send(Returned::Apply(job.run())))),
+        record: Worker::new(drop),
         // Without a receiver, values are dropped at once.
         garbage: Dropper(std::sync::mpsc::channel().0),
     }

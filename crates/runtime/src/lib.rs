@@ -32,6 +32,7 @@ pub use start::Recovered;
 pub use tenure_net::Url;
 pub use tenure_net::tls::{TlsProtocol, TlsSettings};
 pub use tenure_raft::{ClusterTime, Index, NodeId, TransferError};
+pub use tenure_replica::identity::IdentityFault;
 pub use tenure_replica::{
     ChangeFailure, ChangeRefusal, ClusterEvent, Codec, Context, ExactlyOnce, Failure, FeatureLevel, FileId,
     FileInfo, MemberChange, Notice, Replica, ReplicaStatus, SessionCommand, SessionId, SessionOutput,

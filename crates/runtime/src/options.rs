@@ -8,7 +8,7 @@ use tenure_net::tls::{TlsProtocol, TlsSettings};
 use tenure_peer::MAX_FRAME_BYTES;
 use tenure_raft::NodeId;
 use tenure_replica::FeatureLevel;
-use tenure_replica::data_dir::names::{IDENTITY_FILE, MEMBER_DIR};
+use tenure_replica::data_dir::{IDENTITY_FILE, MEMBER_DIR};
 use tenure_wal::MAX_BATCH_BYTES;
 
 use crate::error::OptionsError;

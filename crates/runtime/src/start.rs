@@ -15,7 +15,6 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 
 use crate::bootstrap::force_new_cluster::Endpoint;
-use crate::bootstrap::markers;
 use crate::bootstrap::open::{Opened, open};
 use crate::error::{StartError, StopError};
 use crate::event_loop::requests::Callers;
@@ -28,8 +27,8 @@ use crate::observer::Observer;
 use crate::options::Options;
 use crate::predecessor::{HttpHandler, Predecessor};
 use crate::transport::acceptor::accept;
+use crate::transport::member_list::{MemberList, Transport};
 use crate::transport::peers::Peers;
-use crate::transport::verifier::PeerVerifier;
 use crate::view::{ClusterMember, Leadership};
 
 /// How long shutdown waits for a disk. Acknowledged data is already safe on it.
@@ -107,7 +106,7 @@ impl<M: StateMachine> Recovered<M> {
 
     /// The members that it was told of when it joined.
     pub fn contacts(&self) -> &BTreeMap<NodeId, MemberInfo> {
-        &self.opened.contacts
+        &self.replica().record().contacts
     }
 
     /// Serves HTTP at the peer port too.
@@ -127,18 +126,13 @@ impl<M: StateMachine> Recovered<M> {
     }
 
     fn spawn(self, observer: Box<dyn Observer<M>>) -> io::Result<Member<M>> {
-        let Recovered {
-            options,
-            opened: Opened { started, verifier, pins, contacts },
-            listeners,
-            tls,
-            hooks,
-        } = self;
+        let Recovered { options, opened: Opened { started, member_disk }, listeners, tls, hooks } = self;
         let Started { replica, log, checkpoints, .. } = started;
         // A thread of its own, whatever the number of cores: the application must never delay a heartbeat.
         let runtime = one_thread(EVENT_LOOP_THREAD)?;
-        let parts = Parts { options, replica, verifier, contacts, listeners, tls, hooks, observer, runtime };
-        parts.launch(|inputs, ends, metrics| Workers::start(log, checkpoints, pins, inputs, ends, metrics))
+        let record = (member_disk, *replica.identity());
+        let parts = Parts { options, replica, listeners, tls, hooks, observer, runtime };
+        parts.launch(|inputs, ends, metrics| Workers::start(log, checkpoints, record, inputs, ends, metrics))
     }
 }
 
@@ -146,8 +140,6 @@ impl<M: StateMachine> Recovered<M> {
 pub(crate) struct Parts<M: StateMachine> {
     pub(crate) options: Options,
     pub(crate) replica: Replica<M>,
-    pub(crate) verifier: Arc<PeerVerifier>,
-    pub(crate) contacts: BTreeMap<NodeId, MemberInfo>,
     pub(crate) listeners: Vec<Listener>,
     pub(crate) tls: Arc<Tls>,
     pub(crate) hooks: Hooks<M>,
@@ -166,8 +158,7 @@ impl<M: StateMachine> Parts<M> {
             Metrics,
         ) -> io::Result<Workers<M>>,
     ) -> io::Result<Member<M>> {
-        let Parts { options, mut replica, verifier, contacts, listeners, tls, hooks, observer, runtime } =
-            self;
+        let Parts { options, mut replica, listeners, tls, hooks, observer, runtime } = self;
         let identity = *replica.identity();
         let Options { name, client_urls, election_timeout, .. } = options;
         replica.publish(MemberInfo {
@@ -182,6 +173,10 @@ impl<M: StateMachine> Parts<M> {
         let executor = runtime.0.as_ref().map_or_else(Handle::current, |own| own.handle().clone());
         let bulk = runtime.0.as_ref().map(|_| one_thread(BULK_THREAD)).transpose()?.unwrap_or_default();
         let bulk_executor = bulk.0.as_ref().map_or(&executor, Runtime::handle).clone();
+        let (publish_leadership, leadership) = watch::channel(Leadership::default());
+        let (publish_member_list, member_list) = watch::channel(MemberList::of(&replica));
+        let transport =
+            Arc::new(Transport { inputs: inputs.clone(), member_list, leadership: leadership.clone(), tls });
         let mut tasks = JoinSet::new();
         for listener in listeners {
             let limits = (options.max_handshakes, options.max_unknown_peers);
@@ -189,8 +184,7 @@ impl<M: StateMachine> Parts<M> {
             let own =
                 listener.tls.as_ref().map(|_| one_thread(HANDSHAKE_THREAD)).transpose()?.unwrap_or_default();
             let handshakes = own.0.as_ref().map_or(&executor, Runtime::handle).clone();
-            let accepting =
-                accept(listener, limits, handshakes, hooks.http.clone(), verifier.clone(), inputs.clone());
+            let accepting = accept(listener, limits, handshakes, hooks.http.clone(), transport.clone());
             let task = async move {
                 let _own = own;
                 accepting.await;
@@ -198,16 +192,14 @@ impl<M: StateMachine> Parts<M> {
             tasks.spawn_on(task, &executor);
         }
         let (requests, callers) = Callers::start(&mut tasks);
-        let (publish_leadership, leadership) = watch::channel(Leadership::default());
         let (publish_members, members) = watch::channel(ClusterMember::all(replica.applied_configuration()));
         let context = Context {
             workers: start_workers(&inputs, ends, metrics.clone())?,
-            peers: Peers::new(verifier.clone(), inputs.clone(), tls, bulk_executor, metrics.peers.clone()),
+            peers: Peers::new(transport, bulk_executor, metrics.peers.clone()),
             inputs: queue,
             own_inputs: inputs.clone(),
             callers,
-            verifier,
-            contacts,
+            member_list: publish_member_list,
             leadership: publish_leadership,
             members: publish_members,
             metrics: metrics.clone(),
@@ -275,10 +267,7 @@ impl Supervisor {
         let end = end.and(self.join_threads(ended).await.map_err(Stop::Failed));
         report.send_replace(Some(end.map_err(|stop| match stop {
             Stop::Removed => StopError::Removed { data_dir },
-            Stop::Disowned(why) => {
-                markers::mark_disowned(&data_dir, &why);
-                StopError::Failed(why)
-            }
+            Stop::Refused(fault) => StopError::Refused(fault),
             Stop::Failed(why) => StopError::Failed(why),
         })));
     }

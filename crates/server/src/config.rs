@@ -9,7 +9,8 @@ use tenure_etcd::OnLogLevel;
 use tenure_migrate::Layout;
 use tenure_net::Url;
 use tenure_net::tls::{TlsProtocol, TlsSettings};
-use tenure_replica::data_dir::names::{DISOWNED_FILE, MEMBER_DIR};
+use tenure_replica::MemberRecord;
+use tenure_replica::data_dir::{IDENTITY_FILE, MEMBER_DIR};
 use tenure_runtime::{FeatureLevel, Options, OptionsError};
 use tenure_service::{AutoCompaction, Jwt, JwtSettings};
 use tenure_zookeeper::Address;
@@ -292,14 +293,15 @@ impl Config {
     }
 
     /// Whether the member has bootstrapped by mistake: a peer knows it with a former data directory, so it never starts again.
-    pub fn is_disowned(&self) -> bool {
-        self.data_dir.join(MEMBER_DIR).join(DISOWNED_FILE).exists()
+    pub fn has_lost_data(&self) -> bool {
+        let file = std::fs::read(self.data_dir.join(MEMBER_DIR).join(IDENTITY_FILE)).unwrap_or_default();
+        MemberRecord::parse(&file).is_some_and(|record| record.has_lost_data())
     }
 
     /// Renames the member's directories, so that it can begin again.
     pub fn set_data_aside(&self) -> std::io::Result<()> {
         let suffix = format!("disowned-{}", std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());
-        // The directory of the log may be a mount point. It comes first: the other one has the marker.
+        // The directory of the log may be a mount point. It comes first: the other one has the record.
         if let Some(wal_dir) = self.wal_dir.as_ref().filter(|it| it.exists()) {
             let entries = wal_dir.read_dir()?.collect::<Result<Vec<_>, _>>()?;
             std::fs::create_dir_all(wal_dir.join(&suffix))?;

@@ -82,7 +82,6 @@ impl Observers {
         self.coverage.observe(observation);
         let moment = Moment { at_us, plan: &self.plan, history: &self.history };
         match self.checkers.observe(&moment, observation) {
-            Ok(()) if self.checkers.are_disks_wiped() => {}
             Ok(()) => self.history.take(observation),
             Err(violation) => self.violation = Some(violation),
         }

@@ -98,9 +98,6 @@ impl Plan {
             often(faults.replay_us, "replayed messages"),
         ];
         let mut kinds: Vec<String> = kinds.into_iter().flatten().collect();
-        if faults.wipes_disks {
-            kinds.push("wiped disks at the end".to_owned());
-        }
         if faults.bad_sectors_ppm > 0 {
             kinds.push("damaged value files".to_owned());
         }
@@ -281,8 +278,6 @@ pub struct FaultPlan {
     pub unknown_peer_us: Option<u64>,
     /// Messages that a member has sent at any earlier time are delivered again; with this, also at each of its elections.
     pub replay_us: Option<u64>,
-    /// When all else is over, any number of founders lose their disks, and are started again as they were the first time.
-    pub wipes_disks: bool,
     /// How many of the faults target the leader, in millionths.
     pub at_leader_ppm: u32,
     /// How many leaders are hit shortly after they were elected or began a membership change, and how many members

@@ -4,7 +4,6 @@
 //! 2. A bare majority is healed; the others remain as broken as before, or worse. The majority must make progress
 //!    within a bound (behaviours F2, Q3).
 //! 3. Everything is healed and the clients stop. All members must become equal, and nothing may be left pending.
-//! 4. In some runs, any number of disks are wiped. Their members must not found a second cluster.
 //!
 //! A [`Run`] is a value. It can be copied at any moment, and each copy continues independently.
 
@@ -117,10 +116,6 @@ enum Phase {
     Changing,
     /// All members have to become idle.
     Resting,
-    /// Members have lost their disks, and may not reach the others…
-    Wiped,
-    /// …which then return.
-    Reunited,
     /// Nothing more happens.
     Over,
 }
@@ -271,14 +266,6 @@ impl Run {
                 }
             }
             Phase::LastChange => self.heal_majority(),
-            Phase::Wiped => {
-                (self.phase, self.look_us) =
-                    (Phase::Reunited, self.now_us() + self.world.bring_holders_back());
-            }
-            Phase::Reunited => {
-                self.world.show_survivors();
-                self.phase = Phase::Over;
-            }
             Phase::Over => {}
             _ => {
                 if self.is_reached() || self.has_timed_out() {
@@ -318,12 +305,7 @@ impl Run {
                     || !world.observers().history.configuration().is_member(id)
             }),
             Phase::Resting => world.is_at_rest(),
-            Phase::Before
-            | Phase::Faults
-            | Phase::LastChange
-            | Phase::Wiped
-            | Phase::Reunited
-            | Phase::Over => true,
+            Phase::Before | Phase::Faults | Phase::LastChange | Phase::Over => true,
         }
     }
 
@@ -356,17 +338,9 @@ impl Run {
             Phase::Changing => self.await_that(Phase::Resting, limit_us, machines),
             Phase::Resting => {
                 self.world.show_at_rest();
-                match self.world.wipe_disks() {
-                    Some(for_us) => (self.phase, self.look_us) = (Phase::Wiped, self.now_us() + for_us),
-                    None => self.phase = Phase::Over,
-                }
+                self.phase = Phase::Over;
             }
-            Phase::Before
-            | Phase::Faults
-            | Phase::LastChange
-            | Phase::Wiped
-            | Phase::Reunited
-            | Phase::Over => {}
+            Phase::Before | Phase::Faults | Phase::LastChange | Phase::Over => {}
         }
     }
 

@@ -263,7 +263,6 @@ fn quiet_network() -> NetworkPlan {
 fn draw_apart(plan: &mut Plan) {
     fill_disks(plan);
     values_on_disk(plan);
-    plan.faults.wipes_disks = Random::new(plan.seed.rotate_left(40)).split().chance(CERTAIN_PPM / 4);
     let (mut random, timeout_us) =
         (Random::new(plan.seed.rotate_left(52)).split(), plan.replica.raft.election_timeout_us);
     plan.faults.replay_us = rate(&mut random, 600_000, timeout_us / 4, 8 * timeout_us);
@@ -425,7 +424,6 @@ fn fault_plan(random: &mut Random, election_timeout_us: u64) -> FaultPlan {
         unknown_peer_us: None,
         // See `draw_apart`.
         replay_us: None,
-        wipes_disks: false,
         at_leader_ppm: random.pick(&[0, 500_000, 900_000]),
         targeted_ppm: random.pick(&[0, 0, 0, 200_000, 600_000]),
     }
@@ -481,7 +479,7 @@ fn replica_options(
     let options = tenure_replica::Options {
         raft,
         feature_level: FeatureLevel::MAX,
-        // Only members whose disks were wiped wait: see `world/faults/wipes.rs`.
+        // No disk is wiped here. The simulation of whole servers runs the wait of new members.
         bootstrap_timeout_us: 0,
         bootstrap_listen_us: 0,
         // See `draw_apart`.

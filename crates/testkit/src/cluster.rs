@@ -5,6 +5,7 @@ use std::fmt::{Debug, Display};
 
 use tenure_disk::Crash;
 use tenure_raft::{Configuration, Event as RaftEvent, Index, Learner, NodeId, Time};
+use tenure_replica::identity::{Hello, Verdict};
 use tenure_replica::{
     ApplyJob, Codec, Failure, Job, LogJob, MemberChange, Options, PeerMessage, Reply, RequestId, StateMachine,
 };
@@ -305,14 +306,40 @@ impl<'a, M: StateMachine<Output: PartialEq + Debug>, V: PartialEq + Debug> Clust
             Job::Apply(job) => self.schedule(2_000, Event::Worker(id, crashes, Work::Apply(job))),
             Job::Reply { request, reply, index } => return self.on_reply(id, request, reply, index),
             Job::Event(RaftEvent::SnapshotInstalled { .. }) => self.report.snapshots_installed += 1,
+            Job::SaveRecord(record) => {
+                self.hosts.get_mut(&id).expect("hosts stay").save(&record).map_err(stopped(id))?
+            }
             Job::Event(_) | Job::Discard(_) | Job::Notice(_) => {}
         }
         Ok(())
     }
 
+    /// Runs the handshake if `from` is not connected to the current process of `to`. None if it fails, or `to` is down.
+    fn connect(&mut self, from: NodeId, to: NodeId) -> Option<()> {
+        let crashes = self.hosts.get(&to)?.crashes;
+        if self.process(from)?.connections.get(&to) == Some(&crashes) {
+            return Some(());
+        }
+        // A removed member runs on here, as a server does until it is told.
+        let hello =
+            |process: &mut Process<M>, to| Hello { is_removed: false, ..process.started.replica.hello(to) };
+        let (own, peers) = (hello(self.process(from)?, to), hello(self.process(to)?, from));
+        let verdicts = [
+            self.process(to)?.started.replica.on_hello(&own),
+            self.process(from)?.started.replica.on_hello(&peers),
+        ];
+        let process = self.process(from).filter(|_| verdicts == [Verdict::Accept, Verdict::Accept])?;
+        process.started.replica.on_connected(&peers);
+        process.connections.insert(to, crashes);
+        Some(())
+    }
+
     fn send(&mut self, from: NodeId, to: NodeId, message: &PeerMessage) {
         let loss_ppm = if self.is_faulty() { self.loss_ppm } else { 0 };
-        if self.isolated.contains(&from) == self.isolated.contains(&to) && !self.random.chance(loss_ppm) {
+        if self.isolated.contains(&from) == self.isolated.contains(&to)
+            && !self.random.chance(loss_ppm)
+            && self.connect(from, to).is_some()
+        {
             for _ in 0..=u8::from(self.random.chance(loss_ppm)) {
                 self.schedule(1_000, Event::Message { from, to, message: message.clone() });
             }

@@ -1,13 +1,13 @@
 //! One simulated machine: its disks, and the process that runs on them.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
 
 use tenure_disk::{Crash, MemoryDisk};
 use tenure_raft::{Configuration, Index, NodeId, Time};
-use tenure_replica::data_dir::identity;
 use tenure_replica::{
-    Begun, CheckpointJob, LogJob, Options, RequestId, Start, Started, StateMachine, prepare_log, start,
+    Begun, CheckpointJob, IdentityError, LogJob, MemberRecord, Options, RequestId, Start, Started,
+    StateMachine, prepare_log, start,
 };
 
 use crate::random::Random;
@@ -31,6 +31,8 @@ pub(crate) struct Process<M: StateMachine> {
     pub(crate) log_running: Option<Begun>,
     pub(crate) checkpoint_jobs: VecDeque<CheckpointJob<M>>,
     pub(crate) requests: BTreeMap<RequestId, Pending>,
+    /// For each peer that it has connected to, how often that one had crashed by then.
+    pub(crate) connections: BTreeMap<NodeId, u64>,
     /// The index at which its state was last compared.
     pub(crate) compared: Option<Index>,
 }
@@ -59,24 +61,28 @@ impl<M: StateMachine> Host<M> {
     ) -> Result<(), Box<dyn Error>> {
         let [identity_disk, log_disk, checkpoint_disk] = self.disks.clone();
         let log_options = tenure_wal::Options { segment_bytes: 16 << 10, ..tenure_wal::Options::default() };
-        prepare_log(&identity_disk, log_disk.clone(), log_options)?;
-        let identity = identity::claim(&identity_disk, 1, id, id.as_u64())?;
-        let how = Start {
-            identity,
-            first_configuration: self.first.clone(),
-            contacts: BTreeSet::new(),
-            options,
-            log_options,
-            seed,
-        };
+        let found = MemberRecord::load(&identity_disk)?;
+        prepare_log(found.is_some(), log_disk.clone(), log_options)?;
+        let mut record = found.unwrap_or_else(|| MemberRecord::new(1, id, id.as_u64(), self.first.clone()));
+        record.count_start(seed);
+        record.save(&identity_disk)?;
+        let how = Start { record, options, log_options, seed };
         self.process = Some(Process {
             started: start(how, machine, log_disk, checkpoint_disk, now)?,
             log_jobs: VecDeque::new(),
             log_running: None,
             checkpoint_jobs: VecDeque::new(),
             requests: BTreeMap::new(),
+            connections: BTreeMap::new(),
             compared: None,
         });
+        Ok(())
+    }
+
+    /// Saves the record of the running member.
+    pub(crate) fn save(&mut self, record: &MemberRecord) -> Result<(), IdentityError> {
+        record.save(&self.disks[0])?;
+        self.process.as_mut().expect("a running member has jobs").started.replica.on_record_saved();
         Ok(())
     }
 

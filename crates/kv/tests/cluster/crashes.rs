@@ -117,7 +117,7 @@ fn cut_everywhere(which: fn(&Disks) -> &MemoryDisk, writes: u64, at_least: u64) 
 }
 
 #[test]
-fn the_power_may_fail_at_every_change_of_the_identity_and_the_pins() {
+fn the_power_may_fail_at_every_change_of_the_record() {
     cut_everywhere(|disks| &disks.member, 2, 3);
 }
 

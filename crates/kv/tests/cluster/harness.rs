@@ -1,17 +1,15 @@
 //! Members in one process, on simulated disks, with a network that delivers immediately whatever a test lets pass: the
 //! smallest complete system.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
 
-use tenure_disk::{Disk, MemoryDisk, keep_space};
+use tenure_disk::{Disk, MemoryDisk, keep_space, lacks_space};
 use tenure_kv::{Kv, KvReplica, Proposal, Replica, Written};
 use tenure_raft::{Configuration, Index, NodeId, RoleKind, Time};
-use tenure_replica::data_dir::identity;
-use tenure_replica::data_dir::peer_identities::{Incarnation, PeerIdentities};
 use tenure_replica::{
-    CheckpointWorker, Identity, Job, LogDone, LogJob, LogWorker, MemberChange, MemberInfo, Options,
-    PeerMessage, RequestId, Start, State, prepare_log, recover, start,
+    CheckpointWorker, IdentityError, Job, LogDone, LogJob, LogWorker, MemberChange, MemberInfo, MemberRecord,
+    Options, PeerMessage, RequestId, Start, State, prepare_log, recover, start,
 };
 use tenure_store::{Command, DeleteRangeRequest, PutRequest, RangeRequest};
 use tenure_wal::WalError;
@@ -70,20 +68,9 @@ fn log_options() -> tenure_wal::Options {
     tenure_wal::Options { segment_bytes: 16 << 10, ..tenure_wal::Options::default() }
 }
 
-/// How a member of a cluster of initially `size` members is started.
-fn how(size: u64, options: &Options, identity: Identity) -> Start {
-    let number = identity.member_id.as_u64();
-    // A joining member learns from the log which members exist.
-    let first_configuration =
-        if number <= size { first_configuration(size) } else { Configuration::default() };
-    Start {
-        identity,
-        first_configuration,
-        contacts: BTreeSet::new(),
-        options: options.clone(),
-        log_options: log_options(),
-        seed: number * 1000 + identity.boot,
-    }
+fn how(record: MemberRecord, options: &Options) -> Start {
+    let seed = record.identity.member_id.as_u64() * 1000 + record.identity.boot;
+    Start { record, options: options.clone(), log_options: log_options(), seed }
 }
 
 impl Member {
@@ -96,16 +83,15 @@ impl Member {
         disks: Disks,
         now: Time,
     ) -> Result<Member, Box<dyn Error>> {
-        prepare_log(&disks.member, disks.log.clone(), log_options())?;
-        let identity = identity::claim(&disks.member, 1, id(number), number)?;
+        let found = MemberRecord::load(&disks.member)?;
+        prepare_log(found.is_some(), disks.log.clone(), log_options())?;
+        // A joining member learns from the log which members exist.
+        let founders = if number <= size { first_configuration(size) } else { Configuration::default() };
+        let mut record = found.unwrap_or_else(|| MemberRecord::new(1, id(number), number, founders));
+        record.count_start(number << 32 | record.identity.boot);
+        record.save(&disks.member)?;
         keep_space(&disks.member)?;
-        let mut pins = PeerIdentities::load(&disks.member)?;
-        for peer in (1..=size).filter(|&peer| peer != number) {
-            pins.check(id(peer), peer, Incarnation::default())?;
-            pins.pin(&disks.member, id(peer), peer, Incarnation::default())?;
-        }
-        let started =
-            start(how(size, options, identity), machine, disks.log.clone(), disks.snap.clone(), now)?;
+        let started = start(how(record, options), machine, disks.log.clone(), disks.snap.clone(), now)?;
         let (replica, log, checkpoints) = (started.replica, started.log, started.checkpoints);
         let (log_jobs, replies) = (VecDeque::new(), BTreeMap::new());
         Ok(Member { replica, log, log_jobs, lacks_space: false, checkpoints, disks, replies, failed: None })
@@ -124,6 +110,12 @@ impl Member {
                 assert!(self.replies.insert(request, reply).is_none(), "one reply a request");
             }
             Job::Apply(job) => self.replica.on_apply_done(now, job.run()),
+            Job::SaveRecord(record) => match record.save(&self.disks.member) {
+                Err(IdentityError::Io { source, .. }) if !lacks_space(&source) => {
+                    self.failed = Some(source.to_string())
+                }
+                _ => self.replica.on_record_saved(),
+            },
             Job::Event(_) | Job::Discard(_) | Job::Notice(_) => {}
         }
         None
@@ -214,7 +206,7 @@ impl Cluster {
 
     /// Makes the member of these disks, which does not run, the only one of its cluster, as a server does.
     pub(crate) fn go_on_alone(&self, disks: &Disks) -> Result<(), Box<dyn Error>> {
-        let how = how(self.size, &self.options, identity::read(&disks.member)?);
+        let how = how(MemberRecord::load(&disks.member)?.ok_or("it has never run")?, &self.options);
         let mut state = State::new(machine(), Index(0));
         recover(&how, &mut state, disks.log.clone(), disks.snap.clone())?.force_new_cluster(&how, state)?;
         Ok(())

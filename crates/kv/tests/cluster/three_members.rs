@@ -7,6 +7,7 @@ use std::rc::Rc;
 
 use tenure_kv::{KvReplica, Written};
 use tenure_raft::{EntryId, Envelope, Index, Message, RoleKind, Term, Time};
+use tenure_replica::identity::IdentityFault;
 use tenure_replica::{Acknowledged, Failure, Halt, Options, PeerMessage, Reply};
 use tenure_store::{Command, KeyResponse, PutRequest, RangeRequest, RequestOp, Response, TxnRequest};
 
@@ -143,16 +144,13 @@ fn p1_only_who_has_acknowledged_is_said_to_have() {
     cluster.await_reply(next, request);
     let replica = &cluster.members[&next].replica;
     let term = replica.node().current_term();
-    let said: Vec<_> = replica.acknowledged().iter().map(|(member, id)| (member.as_u64(), id.term)).collect();
-    assert_eq!(said, [(old, term)], "the other has not heard of this term");
+    let said = [old, silent].map(|member| replica.acknowledged_by(id(member)).term == term);
+    assert_eq!(said, [true, false], "the other has not heard of this term");
     // The others learn it from the leader, including the leader's own index.
-    let heard = |cluster: &Cluster| {
-        let known = cluster.members[&old].replica.acknowledged();
-        known.into_iter().find(|&(member, id)| member == self::id(next) && id.term == term)
-    };
-    cluster.run_until("the leader has said what it has", |cluster| heard(cluster).is_some());
+    let has_heard = |cluster: &Cluster| cluster.members[&old].replica.acknowledged_by(id(next)).term == term;
+    cluster.run_until("the leader has said what it has", has_heard);
     // A restarted member begins with what it had acknowledged, in the same term or a later one.
-    let had = cluster.members[&next].replica.acknowledged()[0].1;
+    let had = cluster.members[&next].replica.acknowledged_by(id(old));
     cluster.restart(old);
     let began = cluster.members[&old].replica.durable();
     assert!((began.term, began.index) >= (had.term, had.index), "{began} after {had}");
@@ -174,7 +172,7 @@ fn who_is_told_that_it_acknowledged_more_than_it_has_knows_its_loss() {
     let EntryId { term, index } = cluster.members[&leader].replica.durable();
     let said = |term: Term, more: u64| {
         let members = vec![(id(follower), Index(index.0 + more))];
-        PeerMessage::Acknowledged(Acknowledged { term, members, boots: [].into() })
+        PeerMessage::Acknowledged(Acknowledged { term, members })
     };
     // Only the current leader is believed; and a correct message does no harm.
     cluster.deliver(other, follower, said(term, 1));
@@ -182,9 +180,10 @@ fn who_is_told_that_it_acknowledged_more_than_it_has_knows_its_loss() {
     cluster.deliver(leader, follower, said(term, 0));
     assert_eq!(cluster.members[&follower].replica.halt(), None);
     cluster.deliver(leader, follower, said(term, 1));
-    let Some(Halt::Loss(loss)) = cluster.members[&follower].replica.halt() else { panic!("it has less") };
-    assert_eq!((loss.had.index.0, loss.has), (index.0 + 1, index));
-    assert!(loss.to_string().contains("put back to an older copy"), "{loss}");
+    let replica = &cluster.members[&follower].replica;
+    let fault = IdentityFault::RolledBack(id(leader));
+    assert_eq!(replica.halt(), Some(Halt::Identity(fault.clone())));
+    assert_eq!(replica.record().fault, Some(fault));
 }
 
 #[test]

@@ -70,9 +70,7 @@ fn a_minute_under_load_is_small_enough_to_send() {
 #[test]
 fn a_seed_is_the_run_of_the_simulator() {
     let run = play(&order(&[("seed", "1")]));
-    let mut plan = tenure_sim::Plan::of_seed(1);
-    // The laboratory leaves out the last phase of a run, in which members start again from nothing.
-    plan.faults.wipes_disks = false;
+    let plan = tenure_sim::Plan::of_seed(1);
     let report = tenure_sim::run(plan).expect("the seed passes");
     assert_eq!(run.hash, format!("{:016x}", report.trace_hash));
 }

@@ -5,8 +5,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use tenure_replica::data_dir::identity;
-use tenure_replica::data_dir::names::{CHECKPOINT_DIR, IDENTITY_FILE, LOG_DIR, MEMBER_DIR};
+use tenure_replica::MemberRecord;
+use tenure_replica::data_dir::{CHECKPOINT_DIR, IDENTITY_FILE, LOG_DIR, MEMBER_DIR};
 use tenure_runtime::Options;
 
 use crate::error::{MigrateError, failed};
@@ -201,9 +201,11 @@ impl Layout {
     /// Fails if the backup of the WAL is another member's.
     fn check_owner_of_backup(&self) -> Result<(), MigrateError> {
         let path = self.data_dir.join(MEMBER_DIR).join(IDENTITY_FILE);
-        let own = identity::parse(&fs::read(&path).map_err(failed("read", &path))?).ok_or_else(|| {
-            MigrateError::Refused(format!("{} is damaged: nothing is removed", path.display()))
-        })?;
+        let own = MemberRecord::parse(&fs::read(&path).map_err(failed("read", &path))?)
+            .map(|it| it.identity)
+            .ok_or_else(|| {
+                MigrateError::Refused(format!("{} is damaged: nothing is removed", path.display()))
+            })?;
         let segments = files(&self.log_dir.join(BACKUP_DIR))
             .into_iter()
             .filter(|(name, _)| wal::sequence_of(name).is_some());

@@ -1,6 +1,6 @@
 //! A Tenure member: the real replica and bridge, on simulated disks.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use prost::Message as _;
 use tenure_api::pb::etcdserverpb::PutRequest;
@@ -11,10 +11,11 @@ use tenure_migrate::format::raftpb;
 use tenure_migrate::format::request::Request;
 use tenure_migrate::translate::{Rules, meaning, translate};
 use tenure_raft::{Configuration, Entry, HardState, Index, NodeId, Snapshot, Term, Time};
+use tenure_replica::identity::InitialState;
 use tenure_replica::inherit::{InheritedLog, InheritedState, write_log, write_state};
 use tenure_replica::{
-    Begun, CheckpointWorker, Identity, Job, LogJob, LogWorker, PeerMessage, Reply, RequestId, Start, Started,
-    State,
+    Begun, CheckpointWorker, Job, LogJob, LogWorker, MemberRecord, PeerMessage, Reply, RequestId, Start,
+    Started, State,
 };
 use tenure_testkit::Random;
 
@@ -37,7 +38,7 @@ pub(crate) enum Packet {
 /// What survives a crash.
 #[derive(Clone)]
 pub(crate) struct Disks {
-    identity: Identity,
+    record: MemberRecord,
     log: MemoryDisk,
     checkpoints: MemoryDisk,
 }
@@ -110,8 +111,9 @@ impl Disks {
         let (state, mut entries) = import(etcd, applied, founders);
         let tail = entries.split_off(applied.saturating_sub(kept).max(1) as usize);
         let hard_state = HardState { current_term: Term(etcd.term), voted_for: NodeId::new(etcd.vote) };
-        let identity = Identity { cluster_id: 1, member_id: id(etcd.id), directory_id: etcd.id, boot: 0 };
-        let disks = Disks { identity, log: MemoryDisk::new(), checkpoints: MemoryDisk::new() };
+        let mut record = MemberRecord::new(1, id(etcd.id), etcd.id, Configuration::default());
+        record.initial_state = InitialState::Inherited;
+        let disks = Disks { record, log: MemoryDisk::new(), checkpoints: MemoryDisk::new() };
         let (start, log) = (entries[entries.len() - 1].id, InheritedLog { hard_state, entries: tail });
         write_log(disks.log.clone(), LOG_OPTIONS, start, &log).expect("a log");
         write_state(disks.checkpoints.clone(), state).expect("a checkpoint");
@@ -129,22 +131,13 @@ impl Disks {
     }
 
     pub(crate) fn start(&mut self, now: Time, seed: u64) -> Tenure {
-        self.identity.boot += 1;
+        self.record.count_start(seed);
         let mut options =
             tenure_replica::Options { checkpoint_entries: 50, reserve_bytes: 0, ..Default::default() };
         let raft = &mut options.raft;
         (raft.election_timeout_us, raft.election_spread_us, raft.heartbeat_interval_us) =
             (300_000, 100_000, 50_000);
-        raft.inherits_log = true;
-        let (first_configuration, contacts) = (Configuration::default(), BTreeSet::new());
-        let start = Start {
-            identity: self.identity,
-            first_configuration,
-            contacts,
-            options,
-            log_options: LOG_OPTIONS,
-            seed,
-        };
+        let start = Start { record: self.record.clone(), options, log_options: LOG_OPTIONS, seed };
         let Started { replica, log, checkpoints, .. } =
             tenure_replica::start(start, Kv::default(), self.log.clone(), self.checkpoints.clone(), now)
                 .expect("it recovers");
@@ -204,7 +197,8 @@ impl Tenure {
                 Job::Reply { request, reply: Reply::Write(Ok(_)), .. } => {
                     self.acknowledged.extend(self.puts.remove(&request));
                 }
-                Job::Reply { .. } | Job::Discard(_) | Job::Event(_) | Job::Notice(_) => {}
+                Job::Reply { .. } | Job::SaveRecord(_) | Job::Discard(_) | Job::Event(_) | Job::Notice(_) => {
+                }
             }
         }
         if self.begun.is_none()

@@ -1,20 +1,27 @@
 //! Decodes members, and changes of them.
 
 use tenure_raft::Learner;
+use tenure_replica::identity::HistoryId;
 use tenure_replica::{
     ChangeMembers, ChangeRefusal, ChangeResponse, MemberChange, MemberInfo, MembersChanged, RequestId,
 };
 
+use crate::decode::handshake::parse_initial_state;
 use crate::decode::{index, node_id, term};
 use crate::{DecodeError, MemberAddress, Members, pb};
 
 pub(crate) fn parse_members(members: pb::Members) -> Result<Members, DecodeError> {
-    let pb::Members { cluster_id, members, initial_state } = members;
+    let pb::Members { cluster_id, members, initial_state, history_id } = members;
     let address = |member: pb::MemberAddress| {
         Ok(MemberAddress { id: node_id(member.id)?, name: member.name, peer_urls: member.peer_urls })
     };
     let members = members.into_iter().map(address).collect::<Result<_, DecodeError>>()?;
-    Ok(Members { cluster_id, members, initial_state })
+    Ok(Members {
+        cluster_id,
+        members,
+        initial_state: parse_initial_state(initial_state)?,
+        history_id: HistoryId::new(history_id),
+    })
 }
 
 pub(crate) fn parse_change_members(asked: pb::ChangeMembers) -> Result<ChangeMembers, DecodeError> {

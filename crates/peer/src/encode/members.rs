@@ -13,7 +13,8 @@ pub(crate) fn members(members: &Members) -> pb::Members {
     };
     pb::Members {
         cluster_id: members.cluster_id,
-        initial_state: members.initial_state,
+        initial_state: Some(super::handshake::initial_state(members.initial_state)),
+        history_id: tenure_replica::identity::HistoryId::bits(members.history_id),
         members: members.members.iter().map(address).collect(),
     }
 }

@@ -60,46 +60,69 @@ pub mod frame {
 pub struct Handshake {
     #[prost(uint32, tag = "1")]
     pub protocol_version: u32,
-    #[prost(fixed64, tag = "2")]
-    pub cluster_id: u64,
-    #[prost(fixed64, tag = "3")]
-    pub from: u64,
-    /// Whom the sender believes to have reached.
-    #[prost(fixed64, tag = "4")]
-    pub to: u64,
-    /// Of the sender's data directory: another one under a known member id is a disk that was lost.
-    #[prost(fixed64, tag = "5")]
-    pub directory_id: u64,
     #[prost(enumeration = "Lane", tag = "6")]
     pub lane: i32,
     /// Where the sender is reached, should the receiver not know it yet, or not any more.
     #[prost(string, repeated, tag = "7")]
     pub peer_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    #[prost(message, optional, tag = "8")]
-    pub incarnation: ::core::option::Option<Incarnation>,
-    /// The data directory that the sender knows the receiver with.
-    #[prost(fixed64, optional, tag = "9")]
-    pub known_directory_id: ::core::option::Option<u64>,
-    /// The hash of the state that its cluster was restored with, or 0.
-    #[prost(fixed64, optional, tag = "10")]
-    pub initial_state: ::core::option::Option<u64>,
-    /// The id of the history that its log belongs to, if it knows it.
-    #[prost(fixed64, optional, tag = "11")]
-    pub history_id: ::core::option::Option<u64>,
-    /// The name of its state machine.
-    #[prost(string, tag = "12")]
-    pub state_machine: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "13")]
+    pub hello: ::core::option::Option<Hello>,
 }
-/// What a member says of the start that it is in.
+/// What each end of a connection says about itself, and about the other end.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Hello {
+    #[prost(fixed64, tag = "1")]
+    pub cluster_id: u64,
+    #[prost(fixed64, tag = "2")]
+    pub from: u64,
+    /// Of the sender's data directory: another one under a known member id is a disk that was lost.
+    #[prost(fixed64, tag = "3")]
+    pub directory_id: u64,
+    #[prost(message, optional, tag = "4")]
+    pub incarnation: ::core::option::Option<Incarnation>,
+    /// The name of its state machine.
+    #[prost(string, tag = "5")]
+    pub state_machine: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "6")]
+    pub initial_state: ::core::option::Option<InitialState>,
+    /// The id of the history that its log belongs to; 0 until it knows it.
+    #[prost(fixed64, tag = "7")]
+    pub history_id: u64,
+    /// The member that the remaining fields are about.
+    #[prost(fixed64, tag = "8")]
+    pub to: u64,
+    #[prost(message, optional, tag = "9")]
+    pub pin: ::core::option::Option<Pin>,
+    #[prost(bool, tag = "10")]
+    pub is_removed: bool,
+}
+/// One start of a member.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Incarnation {
-    /// The number of the start. Zero: it is not said.
     #[prost(uint64, tag = "1")]
     pub boot: u64,
-    /// Drawn at random for this start.
+    /// Drawn at random.
     #[prost(fixed64, tag = "2")]
-    pub start_id: u64,
-    /// The term, and the last index of the log, that it began with.
+    pub id: u64,
+}
+/// The state that a cluster began with.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct InitialState {
+    /// 0: empty. 1: restored. 2: inherited from another Raft implementation.
+    #[prost(uint32, tag = "1")]
+    pub kind: u32,
+    /// Of a restored state.
+    #[prost(fixed64, tag = "2")]
+    pub hash: u64,
+}
+/// What a member has seen of a peer.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Pin {
+    #[prost(fixed64, tag = "1")]
+    pub directory_id: u64,
+    #[prost(message, optional, tag = "2")]
+    pub incarnation: ::core::option::Option<Incarnation>,
+    /// The latest term in which it has acknowledged entries, and the last of them.
     #[prost(uint64, tag = "3")]
     pub term: u64,
     #[prost(uint64, tag = "4")]
@@ -107,97 +130,12 @@ pub struct Incarnation {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HandshakeReply {
-    #[prost(oneof = "handshake_reply::Outcome", tags = "1, 2")]
-    pub outcome: ::core::option::Option<handshake_reply::Outcome>,
-}
-/// Nested message and enum types in `HandshakeReply`.
-pub mod handshake_reply {
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
-    pub enum Outcome {
-        #[prost(message, tag = "1")]
-        Accepted(super::HandshakeAccepted),
-        #[prost(message, tag = "2")]
-        Refused(super::HandshakeRefused),
-    }
-}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct HandshakeAccepted {
-    /// Of the responding member's data directory.
-    #[prost(fixed64, tag = "1")]
-    pub directory_id: u64,
-    #[prost(message, optional, tag = "2")]
-    pub incarnation: ::core::option::Option<Incarnation>,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct HandshakeRefused {
-    #[prost(enumeration = "handshake_refused::Reason", tag = "1")]
-    pub reason: i32,
-    /// For the log of the side that was refused.
-    #[prost(string, tag = "2")]
-    pub detail: ::prost::alloc::string::String,
-}
-/// Nested message and enum types in `HandshakeRefused`.
-pub mod handshake_refused {
-    #[derive(
-        Clone,
-        Copy,
-        Debug,
-        PartialEq,
-        Eq,
-        Hash,
-        PartialOrd,
-        Ord,
-        ::prost::Enumeration
-    )]
-    #[repr(i32)]
-    pub enum Reason {
-        Unspecified = 0,
-        ProtocolVersion = 1,
-        Cluster = 2,
-        Member = 3,
-        Directory = 5,
-        Removed = 6,
-        RolledBack = 7,
-        DirectoryDisputed = 8,
-        InitialState = 9,
-        StateMachine = 10,
-    }
-    impl Reason {
-        /// String value of the enum field names used in the ProtoBuf definition.
-        ///
-        /// The values are not transformed in any way and thus are considered stable
-        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-        pub fn as_str_name(&self) -> &'static str {
-            match self {
-                Self::Unspecified => "UNSPECIFIED",
-                Self::ProtocolVersion => "PROTOCOL_VERSION",
-                Self::Cluster => "CLUSTER",
-                Self::Member => "MEMBER",
-                Self::Directory => "DIRECTORY",
-                Self::Removed => "REMOVED",
-                Self::RolledBack => "ROLLED_BACK",
-                Self::DirectoryDisputed => "DIRECTORY_DISPUTED",
-                Self::InitialState => "INITIAL_STATE",
-                Self::StateMachine => "STATE_MACHINE",
-            }
-        }
-        /// Creates an enum from field names used in the ProtoBuf definition.
-        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-            match value {
-                "UNSPECIFIED" => Some(Self::Unspecified),
-                "PROTOCOL_VERSION" => Some(Self::ProtocolVersion),
-                "CLUSTER" => Some(Self::Cluster),
-                "MEMBER" => Some(Self::Member),
-                "DIRECTORY" => Some(Self::Directory),
-                "REMOVED" => Some(Self::Removed),
-                "ROLLED_BACK" => Some(Self::RolledBack),
-                "DIRECTORY_DISPUTED" => Some(Self::DirectoryDisputed),
-                "INITIAL_STATE" => Some(Self::InitialState),
-                "STATE_MACHINE" => Some(Self::StateMachine),
-                _ => None,
-            }
-        }
-    }
+    /// Missing if the two do not have the same protocol version and cluster.
+    #[prost(message, optional, tag = "3")]
+    pub hello: ::core::option::Option<Hello>,
+    /// Why the connection is closed, for the log.
+    #[prost(string, optional, tag = "4")]
+    pub refusal: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MembersRequest {
@@ -210,9 +148,11 @@ pub struct Members {
     pub cluster_id: u64,
     #[prost(message, repeated, tag = "2")]
     pub members: ::prost::alloc::vec::Vec<MemberAddress>,
-    /// As in the handshake.
-    #[prost(fixed64, tag = "3")]
-    pub initial_state: u64,
+    /// As in a hello.
+    #[prost(message, optional, tag = "4")]
+    pub initial_state: ::core::option::Option<InitialState>,
+    #[prost(fixed64, tag = "5")]
+    pub history_id: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MemberAddress {
@@ -656,9 +596,6 @@ pub mod acknowledged {
         /// Up to where it has the log durably.
         #[prost(uint64, tag = "2")]
         pub index: u64,
-        /// Its latest start that the leader has met; 0 if it does not say.
-        #[prost(uint64, tag = "3")]
-        pub boot: u64,
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

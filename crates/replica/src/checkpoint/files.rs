@@ -5,7 +5,7 @@ use std::io;
 use tenure_disk::{DiskFile, read_exact_at};
 use tenure_raft::{EntryId, Index, Term};
 
-use crate::data_dir::names::{DATA_SUFFIX, MANIFEST_SUFFIX, SEGMENT_SUFFIX};
+use crate::data_dir::{DATA_SUFFIX, MANIFEST_SUFFIX, SEGMENT_SUFFIX};
 use crate::machine::FileId;
 
 /// A file that a manifest lists.

@@ -30,9 +30,7 @@ use crate::checkpoint::manifest::Manifest;
 use crate::checkpoint::part::{self, PartError, SegmentReader};
 use crate::checkpoint::read_check::ReadCheck;
 use crate::checkpoint::segments::{Segment, kept_segments};
-use crate::data_dir::names::{
-    INCOMING_FILE, MANIFEST_SUFFIX, RESERVE_FILE, SEGMENT_SUFFIX, TEMPORARY_SEGMENT,
-};
+use crate::data_dir::{INCOMING_FILE, MANIFEST_SUFFIX, RESERVE_FILE, SEGMENT_SUFFIX, TEMPORARY_SEGMENT};
 use crate::machine::{FileId, StateMachine};
 use crate::state::State;
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use tenure_disk::SharedFile;
 
-use crate::data_dir::names::DATA_SUFFIX;
+use crate::data_dir::DATA_SUFFIX;
 
 /// Identifies a file on this member; later files have higher ids. A copy on another member has another id, so a snapshot must
 /// refer to a file by its content. Displayed as the file's name.

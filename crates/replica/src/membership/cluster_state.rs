@@ -12,6 +12,8 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut};
 use tenure_raft::{EntryId, Index, NodeId, Term};
 
+use crate::identity::HistoryId;
+
 /// How many removed members are remembered. Ids are random, so they are hardly ever repeated; they are remembered so that a
 /// server that missed its own removal can be told of it.
 const MAX_IDS: usize = 1024;
@@ -21,8 +23,8 @@ const MAX_IDS: usize = 1024;
 pub(crate) struct ClusterState {
     /// The feature level that the log may use; 0 until the first leader has set it. It never decreases.
     pub(crate) level: u8,
-    /// Tells apart clusters that began with the same founders; 0 until the first leader has set it.
-    pub(crate) history_id: u64,
+    /// Tells apart clusters that began with the same founders, once the first leader has set it.
+    pub(crate) history_id: Option<HistoryId>,
     /// The members' states differ, and none is known to be right.
     pub(crate) disagrees: bool,
     pub(crate) inheritance: Inheritance,
@@ -105,7 +107,7 @@ impl ClusterState {
         };
         out.extend([self.level, flags | u8::from(self.disagrees)]);
         out.extend(numbers.into_iter().flatten().flat_map(u64::to_le_bytes));
-        out.put_u64_le(self.history_id);
+        out.put_u64_le(HistoryId::bits(self.history_id));
         for ids in [&self.removed[..], &self.diverged] {
             out.put_u16_le(ids.len() as u16);
             for id in ids {
@@ -128,7 +130,7 @@ impl ClusterState {
             _ => return None,
         };
         let disagrees = flags & DISAGREES != 0;
-        let history_id = input.try_get_u64_le().ok()?;
+        let history_id = HistoryId::new(input.try_get_u64_le().ok()?);
         let mut ids = || -> Option<Vec<NodeId>> {
             let count = input.try_get_u16_le().ok().filter(|&count| usize::from(count) <= MAX_IDS)?;
             (0..count).map(|_| NodeId::new(input.try_get_u64_le().ok()?)).collect()
@@ -218,7 +220,12 @@ mod tests {
 
     #[test]
     fn the_state_and_the_commands_are_decoded_whole_or_not_at_all() {
-        let mut state = ClusterState { level: 3, history_id: 5, disagrees: true, ..ClusterState::default() };
+        let mut state = ClusterState {
+            level: 3,
+            history_id: HistoryId::new(5),
+            disagrees: true,
+            ..ClusterState::default()
+        };
         state.remove(id(7));
         state.remove(id(6));
         state.mark_diverged(id(2));

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 
 use tenure_raft::{EntryId, Index, NodeId, RoleKind, Time};
 
-use super::{Halt, Loss, Replica};
+use super::Replica;
+use crate::identity::IdentityFault;
 use crate::job::Job;
 use crate::machine::StateMachine;
 use crate::message::{Acknowledged, PeerMessage};
@@ -22,23 +23,12 @@ pub(super) struct Acknowledgements {
     looked_at: Option<Time>,
 }
 
-impl Acknowledgements {
-    fn hear(&mut self, member: NodeId, had: EntryId) {
-        let known = self.heard.entry(member).or_insert(EntryId::ZERO);
-        if (known.term, known.index) < (had.term, had.index) {
-            *known = had;
-        }
-    }
-}
-
 impl<M: StateMachine> Replica<M> {
-    /// The last known index and term of each other member.
-    pub fn acknowledged(&self) -> Vec<(NodeId, EntryId)> {
-        let mut known = Acknowledgements { heard: self.acknowledgements.heard.clone(), ..Default::default() };
-        let term = self.node.current_term();
-        self.followers_indexes().for_each(|(id, index)| known.hear(id, EntryId { term, index }));
-        let own_id = self.node.id();
-        known.heard.into_iter().filter(|&(id, _)| id != own_id).collect()
+    /// The latest term in which another member is known to have acknowledged entries, and the last of them.
+    pub fn acknowledged_by(&self, member: NodeId) -> EntryId {
+        let heard = self.acknowledgements.heard.get(&member).copied().unwrap_or(EntryId::ZERO);
+        let seen = self.followers_indexes().find(|&(id, _)| id == member);
+        seen.map_or(heard, |(_, index)| heard.max(EntryId { term: self.node.current_term(), index }))
     }
 
     /// A follower that has not acknowledged anything may not know of the term yet.
@@ -55,7 +45,7 @@ impl<M: StateMachine> Replica<M> {
         let own_id = self.node.id();
         let own = (own_id, self.durable().index);
         let members = self.followers_indexes().chain([own]).collect();
-        let message = Acknowledged { term: self.node.current_term(), members, boots: BTreeMap::new() };
+        let message = Acknowledged { term: self.node.current_term(), members };
         if self.acknowledgements.said.as_ref() == Some(&message) {
             return;
         }
@@ -78,22 +68,21 @@ impl<M: StateMachine> Replica<M> {
 
     /// The leader says up to where each member has the log.
     pub(super) fn on_acknowledged(&mut self, from: NodeId, acknowledged: Acknowledged) {
-        let Acknowledged { term, members, .. } = acknowledged;
+        let Acknowledged { term, members } = acknowledged;
         let is_leader = self.node.leader_id() == Some(from) && self.node.current_term() == term;
         if !is_leader {
             return;
         }
         let own_id = self.node.id();
         for (id, index) in members {
-            let had = EntryId { term, index };
             if id == own_id {
                 // Entries that were acknowledged to a leader stay in the log while it leads.
-                let has = self.durable().index;
-                if has < index {
-                    self.halt = Some(Halt::Loss(Loss { had, has }));
+                if self.durable().index < index {
+                    self.stop_for_good(IdentityFault::RolledBack(from));
                 }
             } else if self.node.configuration().is_member(id) {
-                self.acknowledgements.hear(id, had);
+                let known = self.acknowledgements.heard.entry(id).or_insert(EntryId::ZERO);
+                *known = EntryId { term, index }.max(*known);
             }
         }
         let configuration = self.node.configuration();

@@ -67,6 +67,7 @@ impl<M: StateMachine> Replica<M> {
                 self.upkeep.saved = state;
                 self.upkeep.needs_checkpoint |= holds_obsolete_files;
                 self.checkpoint.finish();
+                self.update_pins();
                 self.space.on_reserve_used();
                 self.forget_changes(base_cursor);
                 let covered = snapshot.last_included.index.0;

@@ -1,19 +1,17 @@
 //! Why a member must stop although no operation failed.
 
-use tenure_raft::NodeId;
-use tenure_raft::{EntryId, Index};
-
 use super::Replica;
 use crate::FeatureLevel;
 use crate::apply::NotUnderstood;
+use crate::identity::IdentityFault;
 use crate::machine::StateMachine;
 
 /// Why a member must stop although no operation failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Halt {
-    /// It has less than it acknowledged.
+    /// Its data directory must not act as this member.
     #[error(transparent)]
-    Loss(Loss),
+    Identity(IdentityFault),
     /// It cannot execute an entry of a newer version.
     #[error(transparent)]
     NotUnderstood(NotUnderstood),
@@ -39,35 +37,6 @@ pub enum Halt {
          it, restart one member with --force-new-cluster, and add the others again"
     )]
     Disagreement,
-    /// A peer knows it with another data directory.
-    #[error(
-        "this member has already been bootstrapped: member {:x} knows it with another data directory, so its disk was \
-         emptied or replaced. Remove it from the cluster and add it again. If a majority has lost its data, first restart \
-         a member that has it with --force-new-cluster", by.as_u64()
-    )]
-    Disowned {
-        /// The peer.
-        by: NodeId,
-    },
-    /// A second cluster with the same cluster id has replaced it.
-    #[error(
-        "member {:x} belongs to a second cluster with this cluster id, which expects another member at this address. One of the \
-         two was bootstrapped by wiped members. Keep all data directories, stop all members, and restart one that has the \
-         right data with --force-new-cluster", by.as_u64()
-    )]
-    OtherHistory {
-        /// The peer.
-        by: NodeId,
-    },
-    /// It was founded with another state than the others.
-    #[error(
-        "the state of this member differs from the one that the others began with: all members of a restored cluster \
-         must be restored from the same snapshot, with the same options"
-    )]
-    OtherInitialState,
-    /// Most of the others run another state machine.
-    #[error("the other members run another state machine")]
-    OtherStateMachine,
 }
 
 impl<M: StateMachine> Replica<M> {
@@ -81,17 +50,4 @@ impl<M: StateMachine> Replica<M> {
         self.check_level();
         self.check_consistency();
     }
-}
-
-/// A member has less than it acknowledged: it must stop.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error(
-    "this member acknowledged index {} in term {} and has the log up to index {}: its data directory was put back to an \
-     older copy while it ran. Remove it from the cluster and add it again", had.index.0, had.term.0, has.0
-)]
-pub struct Loss {
-    /// The last index that it acknowledged, and the term of that leader.
-    pub had: EntryId,
-    /// The last index that it has.
-    pub has: Index,
 }

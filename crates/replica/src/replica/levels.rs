@@ -3,6 +3,7 @@
 use tenure_raft::{NodeId, RoleKind};
 
 use super::{Halt, Replica};
+use crate::identity::HistoryId;
 use crate::machine::StateMachine;
 use crate::membership::cluster_state::ClusterCommand;
 use crate::{FeatureLevel, MemberInfo};
@@ -37,8 +38,7 @@ impl<M: StateMachine> Replica<M> {
         if level.0 <= self.slot.cluster().level {
             return false;
         }
-        // A data directory has one log, so its random id names one history.
-        let history_id = crate::data_dir::history::first(self.identity.directory_id);
+        let history_id = HistoryId::first(self.record().incarnation().id).0.get();
         let Some(entry) = self.propose_for_cluster(ClusterCommand::RaiseLevel { level: level.0, history_id })
         else {
             return false;

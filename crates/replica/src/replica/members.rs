@@ -72,12 +72,6 @@ impl<M: StateMachine> Replica<M> {
         self.slot.cluster().is_removed(id) && !self.applied_configuration().is_member(id)
     }
 
-    /// The id of the cluster's history, once this member has applied the entry that sets it. Clusters that began with the same
-    /// founders have the same cluster id, and their entries have the same indexes and terms; only this tells them apart.
-    pub fn history_id(&self) -> Option<u64> {
-        Some(self.slot.cluster().history_id).filter(|&id| id != 0)
-    }
-
     /// The most recently removed members.
     pub fn removed_members(&self) -> &[NodeId] {
         self.slot.cluster().removed()

@@ -1,11 +1,14 @@
 //! The first moments of a start: whether this member may take part in Raft, and whether it may show its state.
+//!
+//! To itself, a member that has lost its data looks like one of a new cluster. Only its [peers](super::peers) know better. So a new
+//! founder takes no part in Raft until it has heard from every other founder, or they have been silent for some seconds.
 
 use std::collections::BTreeSet;
 
 use tenure_raft::{EntryId, Index, Message, Node, NodeId, Restored, Time};
 
-use super::{Halt, Replica};
-use crate::bootstrap::{Bootstrap, Recognition, new_member_index};
+use super::Replica;
+use crate::Options;
 use crate::machine::StateMachine;
 use crate::message::PeerMessage;
 
@@ -14,28 +17,72 @@ use crate::message::PeerMessage;
 pub(super) struct StartState {
     /// While there is one, Raft gets no input.
     pub(super) bootstrap: Option<Bootstrap>,
-    /// For a member that was new at this start, the index of its initial state.
-    new_at: Option<Index>,
     /// The last entry in the log at the start. Nothing beyond it was applied before.
     recovered_last: EntryId,
     has_caught_up: bool,
-    /// The peers that have rejected this member without proving that it is the one at fault.
-    rejected_by: BTreeSet<NodeId>,
-    /// The members that have accepted this one in a handshake.
-    accepted_by: BTreeSet<NodeId>,
+    /// The members that this one has accepted in a handshake, so they know of nothing that it has lost.
+    accepted: BTreeSet<NodeId>,
+}
+
+/// A new founder's wait for the other founders.
+#[derive(Clone, Debug)]
+pub(super) struct Bootstrap {
+    silent: BTreeSet<NodeId>,
+    earliest: Time,
+    latest: Time,
+    /// What Raft is started with afterwards, and its seed.
+    restored: Restored,
+    seed: u64,
+}
+
+impl Bootstrap {
+    /// When the wait is over, unless more peers respond.
+    fn deadline(&self) -> Time {
+        if self.silent.is_empty() { self.earliest } else { self.latest }
+    }
+}
+
+/// Whether a log that ends with `last` has only the initial state: nothing, or a backup as entry 1.
+fn is_initial(last_included: EntryId, last: Index) -> bool {
+    last_included.index <= Index(1) && last == last_included.index
 }
 
 impl StartState {
-    pub(super) fn new(restored: &Restored, bootstrap: Option<Bootstrap>) -> StartState {
-        let new_at = new_member_index(restored);
+    pub(super) fn new(
+        id: NodeId,
+        restored: &Restored,
+        seed: u64,
+        options: &Options,
+        now: Time,
+    ) -> StartState {
+        let Restored { hard_state, snapshot, entries, .. } = restored;
+        let recovered_last = entries.last().map_or(snapshot.last_included, |entry| entry.id);
+        let is_new = is_initial(snapshot.last_included, recovered_last.index)
+            && hard_state.current_term == recovered_last.term;
+        let waits = is_new && options.bootstrap_timeout_us > 0 && snapshot.configuration.is_voter(id);
+        let bootstrap = waits.then(|| Bootstrap {
+            silent: snapshot.configuration.members().filter(|&other| other != id).collect(),
+            earliest: now.after(options.bootstrap_listen_us),
+            latest: now.after(options.bootstrap_timeout_us),
+            restored: restored.clone(),
+            seed,
+        });
+        // A new directory may have replaced one that had more.
         StartState {
             bootstrap,
-            new_at,
-            recovered_last: restored.entries.last().map_or(restored.snapshot.last_included, |entry| entry.id),
-            // A new directory may have replaced one that had more.
-            has_caught_up: restored.entries.is_empty() && new_at.is_none(),
-            rejected_by: BTreeSet::new(),
-            accepted_by: BTreeSet::new(),
+            recovered_last,
+            has_caught_up: entries.is_empty() && !is_new,
+            accepted: BTreeSet::new(),
+        }
+    }
+
+    /// A handshake has given a peer the chance to object to this member.
+    pub(super) fn hear(&mut self, peer: NodeId, is_accepted_member: bool) {
+        if let Some(bootstrap) = &mut self.bootstrap {
+            bootstrap.silent.remove(&peer);
+        }
+        if is_accepted_member {
+            self.accepted.insert(peer);
         }
     }
 
@@ -63,59 +110,43 @@ impl<M: StateMachine> Replica<M> {
         self.start.has_caught_up && !self.settling.is_unusable()
     }
 
-    /// A handshake with a peer, in either direction, has shown how the peer sees this member.
-    pub fn on_handshake(&mut self, now: Time, peer: NodeId, recognition: Recognition) {
-        self.observe(now);
-        let is_new = self.start.new_at == Some(self.node.log().last_index());
-        let (is_conclusive, halt) = match recognition {
-            Recognition::Accepted => {
-                self.start.rejected_by.remove(&peer);
-                if self.node.configuration().is_member(peer) {
-                    self.start.accepted_by.insert(peer);
-                }
-                return self.hear_founder(peer);
-            }
-            Recognition::Disowned => (true, Halt::Disowned { by: peer }),
-            Recognition::OtherHistory => (true, Halt::OtherHistory { by: peer }),
-            Recognition::Disputed => (is_new, Halt::Disowned { by: peer }),
-            // A member that joins knows no others yet, and has nothing to lose.
-            Recognition::OtherStateMachine => (self.node.configuration().is_empty(), Halt::OtherStateMachine),
-            // An empty member must not outvote one that has a backup.
-            Recognition::OtherInitialState => {
-                (is_new && self.node.log().last_applied() == Index(0), Halt::OtherInitialState)
-            }
-        };
-        self.hear_founder(peer);
-        self.start.rejected_by.insert(peer);
-        let others = || self.node.configuration().members().filter(|&id| id != self.node.id());
-        let rejecting = others().filter(|id| self.start.rejected_by.contains(id)).count();
-        if is_conclusive || rejecting * 2 > others().count() {
-            self.halt = Some(halt);
-        }
+    /// Whether it has no entries.
+    fn is_empty(&self) -> bool {
+        is_initial(self.node.log().snapshot().last_included, self.node.log().last_index())
     }
 
-    /// Whether an empty member is asked to vote for a candidate with entries, and may have been wiped. Its vote could then elect a
-    /// member that lacks entries which it had acknowledged (paper §5.4.1 needs every voter's log). A founder is known not to be wiped
-    /// once all others have accepted it. A server that joins begins as a learner, and is not asked before it has entries.
-    pub(super) fn is_unsafe_vote_request(&self, message: &PeerMessage) -> bool {
-        let PeerMessage::Raft(envelope) = message else { return false };
-        let (Message::PreVote { last, .. } | Message::RequestVote { last, .. }) = envelope.message else {
-            return false;
-        };
-        let (log, founders) = (self.node.log(), self.node.configuration());
-        let initial = log.snapshot().last_included.index;
-        // One that has voted took part in the first election, whose winner may have failed after its first entry.
-        let is_empty = initial <= Index(1) && log.last_index() == initial && self.node.voted_for().is_none();
-        let is_accepted = |id| id == self.node.id() || self.start.accepted_by.contains(&id);
-        let is_new = !founders.is_empty() && founders.members().all(is_accepted);
+    /// Whether it has neither voted nor followed a leader.
+    pub(super) fn is_new(&self) -> bool {
+        self.is_empty() && self.node.current_term() == self.node.log().snapshot().last_included.term
+    }
+
+    /// Whether a message belongs to an election in which this member must take no part, because it is empty and may have been wiped.
+    /// Its vote could elect a member that lacks entries which it had acknowledged (paper §5.4.1 needs every voter's log).
+    pub(super) fn is_unsafe_election(&self, message: &PeerMessage) -> bool {
         // A predecessor adds voters that have no entries, and may need their vote to send them any.
         let is_guarded = self.options.bootstrap_timeout_us > 0 && !self.node.follows_predecessor();
-        is_guarded && is_empty && last.index > initial && !is_new
-    }
-
-    fn hear_founder(&mut self, peer: NodeId) {
-        if let Some(bootstrap) = &mut self.start.bootstrap {
-            bootstrap.hear(peer);
+        let PeerMessage::Raft(envelope) = message else { return false };
+        if !is_guarded || !self.is_empty() {
+            return false;
+        }
+        let (founders, has_history) = (self.node.configuration(), self.history_id().is_some());
+        match envelope.message {
+            Message::PreVote { last, .. } | Message::RequestVote { last, .. }
+                if last.index > self.node.log().last_index() =>
+            {
+                // A founder is known not to be wiped once it has met all others. A server that joins begins as a learner, and is
+                // not asked before it has entries.
+                let is_met = |id| id == self.node.id() || self.start.accepted.contains(&id);
+                let is_known_new = !founders.is_empty() && founders.members().all(is_met);
+                // One that has voted took part in the first election, whose winner may have failed after its first entry.
+                !is_known_new && self.node.voted_for().is_none()
+            }
+            // A cluster with a history has entries, so an empty candidate could only begin a second one.
+            Message::PreVote { .. }
+            | Message::RequestVote { .. }
+            | Message::PreVoteReply { .. }
+            | Message::RequestVoteReply { .. } => has_history,
+            _ => false,
         }
     }
 

@@ -1,18 +1,18 @@
-//! The directories of the log and of the checkpoints, while a member starts.
+//! The three directories of a member, while it starts.
 
 use std::path::PathBuf;
 
 use tenure_disk::{DiskError, RealDisk, is_full};
-use tenure_replica::data_dir::identity::IdentityError;
-use tenure_replica::data_dir::names::{CHECKPOINT_DIR, LOG_DIR, MEMBER_DIR};
-use tenure_replica::{CheckpointWorker, RecoveryError};
+use tenure_replica::data_dir::{CHECKPOINT_DIR, IDENTITY_FILE, LOG_DIR, MEMBER_DIR};
+use tenure_replica::{CheckpointWorker, IdentityError, RecoveryError};
 use tenure_wal::{Wal, WalError};
 
 use crate::error::StartError;
 use crate::options::Options;
 
-/// The directories of the log and of the checkpoints.
+/// The directories of the record, the log and the checkpoints.
 pub(crate) struct Directories {
+    pub(crate) member: PathBuf,
     pub(crate) log: PathBuf,
     pub(crate) checkpoints: PathBuf,
 }
@@ -21,7 +21,15 @@ impl Directories {
     pub(crate) fn of(options: &Options) -> Directories {
         let member = options.data_dir.join(MEMBER_DIR);
         let log = options.log_dir.clone().unwrap_or_else(|| member.join(LOG_DIR));
-        Directories { log, checkpoints: member.join(CHECKPOINT_DIR) }
+        Directories { log, checkpoints: member.join(CHECKPOINT_DIR), member }
+    }
+
+    pub(crate) fn identity_file(&self) -> PathBuf {
+        self.member.join(IDENTITY_FILE)
+    }
+
+    pub(crate) fn member_disk(&self) -> Result<RealDisk, DiskError> {
+        RealDisk::open(&self.member)
     }
 
     pub(crate) fn log_disk(&self) -> Result<RealDisk, DiskError> {

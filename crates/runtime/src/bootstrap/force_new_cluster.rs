@@ -1,19 +1,17 @@
 //! `--force-new-cluster`: a member that has survived the loss of a majority goes on as the only one of its cluster.
 //!
-//! The flag acts at the first start that has it. A file in the data directory remembers that, so that the flag does nothing
-//! when it is left in place: members that were added since are not thrown out. A start without the flag removes the file.
+//! The flag acts at the first start that has it. The member's record remembers that until a start without it, so that the flag does
+//! nothing when it is left in place: members that were added since are not thrown out.
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_disk::{Disk, RealDisk, exists, remove_if_there, replace_file};
 use tenure_net::socket::Socket;
 use tenure_net::tls::{self, Stream, Tls};
 use tenure_net::{Listener, Url, socket};
-use tenure_peer::{Frame, FrameDecoder, decode_frame};
-use tenure_replica::data_dir::names::FORCED_FILE;
-use tenure_replica::{Start, State, StateMachine, recover};
+use tenure_peer::{Frame, FrameDecoder, Handshake, decode_frame};
+use tenure_replica::{Identity, Start, State, StateMachine, recover};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -38,65 +36,34 @@ pub(crate) struct Endpoint {
     pub(crate) tls: Arc<Tls>,
 }
 
-/// Does what the flag asks for, before the member is started. A new member has no others to leave behind.
-pub(crate) async fn obey_flag<M: StateMachine>(
-    options: &Options,
-    is_new: bool,
-    member_disk: &RealDisk,
-    directories: &Directories,
-    start: &Start,
-    mut state: State<M>,
-    endpoint: &Endpoint,
-) -> Result<State<M>, StartError> {
-    let file = |op| move |source| StartError::File { op, path: member_disk.path_of(FORCED_FILE), source };
-    if !options.forces_new_cluster {
-        if remove_if_there(member_disk, FORCED_FILE).map_err(file("remove"))? {
-            member_disk.sync_directory().map_err(file("remove"))?;
-        }
-        return Ok(state);
-    }
-    if exists(member_disk, FORCED_FILE).map_err(file("look for"))? {
-        tracing::warn!(
-            "--force-new-cluster is ignored: an earlier start had it too, and members that were added since stay. It \
-             should be removed. If a majority is lost again, start this member without it, and then with it"
-        );
-        return Ok(state);
-    }
-    if !is_new {
-        state = leave_the_others(options, directories, start, state, endpoint).await?;
-    }
-    // If the process crashes before this, the next start does it again, which is harmless.
-    replace_file(member_disk, FORCED_FILE, &[]).map_err(file("write"))?;
-    Ok(state)
-}
-
 /// Removes all other members, if none of them runs.
-async fn leave_the_others<M: StateMachine>(
+pub(super) async fn leave_the_others<M: StateMachine>(
     options: &Options,
     directories: &Directories,
     start: &Start,
     mut state: State<M>,
     endpoint: &Endpoint,
 ) -> Result<State<M>, StartError> {
+    let Identity { cluster_id, member_id, .. } = start.record.identity;
     let survivor = directories.with_space(|| {
         Ok(recover(start, &mut state, directories.log_disk()?, directories.checkpoint_disk()?)?)
     })?;
-    let own = survivor.members().find(|(id, _)| *id == start.identity.member_id);
+    let own = survivor.members().find(|(id, _)| *id == member_id);
     let own_url_count = own
         .map_or(0, |(_, own)| own.peer_urls.len())
         .max(options.initial_advertise_peer_urls.as_ref().map_or(0, Vec::len));
     let (mut left, mut running) = (Vec::new(), Vec::new());
-    for (id, member) in survivor.members().filter(|(id, _)| *id != start.identity.member_id) {
+    for (id, member) in survivor.members().filter(|(id, _)| *id != member_id) {
         left.push(format!("{:x}", id.as_u64()));
         for url in member.peer_urls.iter().filter_map(|url| url.parse::<Url>().ok()) {
-            let why = sign_of_life(&url, start.identity.cluster_id, endpoint).await;
+            let why = sign_of_life(&url, cluster_id, endpoint).await;
             running.extend(why.map(|why| format!("{} at {url} ({why})", member.name)));
         }
     }
     // Its log may be out of date, or a copy from before the others were added. So it goes on also if it knows of none.
     let url_count = own_url_count.max(endpoint.listeners.len()).max(1) as u32;
     let listen_time = LISTEN_TIME + (HANDSHAKE_TIMEOUT + LISTEN_TIME) * (url_count - 1);
-    running.extend(dialing_members(endpoint, start.identity.cluster_id, listen_time).await);
+    running.extend(dialing_members(endpoint, cluster_id, listen_time).await);
     if !running.is_empty() {
         running.sort();
         running.dedup();
@@ -180,8 +147,8 @@ async fn identify(stream: Socket, tls: Option<Arc<Tls>>, cluster_id: u64) -> Opt
         },
     };
     match decode_frame(read_frame(&mut stream, &mut FrameDecoder::new()).await.ok()?).ok()? {
-        Frame::Handshake(handshake) => {
-            (handshake.cluster_id == cluster_id).then(|| format!("member {:x}", handshake.from.as_u64()))
+        Frame::Handshake(Handshake { hello, .. }) => {
+            (hello.cluster_id == cluster_id).then(|| format!("member {:x}", hello.from.as_u64()))
         }
         Frame::MembersRequest { .. } => Some("a server that has this flag too, or wants to join".to_owned()),
         Frame::HandshakeReply(_) | Frame::Message(_) | Frame::Members(_) => None,

@@ -2,31 +2,31 @@
 //!
 //! Until [`claim`] has returned, the directory belongs to no member, and every step may be repeated.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use tenure_disk::RealDisk;
 use tenure_raft::{Configuration, EntryId, Index, NodeId};
-use tenure_replica::data_dir::names::{FIRST_CONFIGURATION_FILE, MEMBER_DIR};
-use tenure_replica::data_dir::{first_configuration, identity};
-use tenure_replica::inherit::{self, INHERITED_STATE, InheritedLog, InheritedState};
-use tenure_replica::{Identity, MemberInfo, Start, State, StateMachine, prepare_log, recover};
+use tenure_replica::identity::InitialState;
+use tenure_replica::inherit::{self, InheritedLog, InheritedState};
+use tenure_replica::{
+    Identity, IdentityError, MemberInfo, MemberRecord, Start, State, StateMachine, prepare_log, recover,
+};
 
 use super::directories::Directories;
-use super::join::Assignment;
-use super::open::{self, Origin, log_options};
+use super::log_owner;
+use super::open::{log_options, new_record};
 use crate::error::StartError;
 use crate::options::Options;
 
 /// Makes a state the member's only checkpoint. If the member has run, the state must contain all entries that it has applied.
 pub fn write_state<M: StateMachine>(options: &Options, state: InheritedState<M>) -> Result<(), StartError> {
-    let _lock = member_disk(options)?;
+    let _lock = Directories::of(options).member_disk()?;
     Ok(inherit::write_state(Directories::of(options).checkpoint_disk()?, state)?)
 }
 
 /// Writes the log that follows the entry `start`, which is the last one of the state or an earlier one.
 pub fn write_log(options: &Options, start: EntryId, log: &InheritedLog) -> Result<(), StartError> {
     assert!(!options.is_bootstrapped(), "the log of a member is never replaced");
-    let _lock = member_disk(options)?;
+    let _lock = Directories::of(options).member_disk()?;
     Ok(inherit::write_log(Directories::of(options).log_disk()?, log_options()?, start, log)?)
 }
 
@@ -45,12 +45,15 @@ pub struct Place {
 /// Gives the directory its identity. The member is then started as usual, with a [`Predecessor`](crate::Predecessor).
 pub fn claim<M: StateMachine>(options: &Options, place: Place) -> Result<(), StartError> {
     let Place { cluster_id, member_id, configuration, contacts } = place;
-    let disk = member_disk(options)?;
+    let directories = Directories::of(options);
+    let disk = directories.member_disk()?;
     if configuration.is_empty() {
-        prepare_log(&disk, Directories::of(options).log_disk()?, log_options()?)?;
+        prepare_log(false, directories.log_disk()?, log_options()?)?;
     }
-    let place = Assignment { cluster_id, member_id, initial_state: INHERITED_STATE, members: contacts };
-    open::claim(options, &Origin::Inherits(place, configuration), M::name(), &disk).map(drop)
+    let mut record = new_record::<M>(options, cluster_id, member_id, configuration)?;
+    (record.initial_state, record.contacts) = (InitialState::Inherited, contacts);
+    log_owner::record(&directories.log_disk()?, record.identity)?;
+    Ok(record.save(&disk)?)
 }
 
 /// What a stopped member has.
@@ -69,33 +72,19 @@ pub struct Stopped<M> {
 
 /// Reads the data directory of a member that does not run. `machine` is in its initial state.
 pub fn read_stopped<M: StateMachine>(options: &Options, machine: M) -> Result<Stopped<M>, StartError> {
-    let (disk, directories) = (member_disk(options)?, Directories::of(options));
-    let (identity, log_options) = (identity::read(&disk)?, log_options()?);
-    prepare_log(&disk, directories.log_disk()?, log_options)?;
-    super::log_owner::check(&directories.log_disk()?, identity)?;
-    let first_configuration = first_configuration::load(&disk).map_err(|source| StartError::File {
-        op: "read",
-        path: options.data_dir.join(MEMBER_DIR).join(FIRST_CONFIGURATION_FILE),
-        source,
-    })?;
-    let start = Start {
-        identity,
-        first_configuration: first_configuration.unwrap_or_default(),
-        contacts: BTreeSet::new(),
-        options: options.for_replica(identity.member_id),
-        log_options,
-        seed: 0,
-    };
+    let directories = Directories::of(options);
+    let (disk, log_options) = (directories.member_disk()?, log_options()?);
+    let record =
+        MemberRecord::load(&disk)?.ok_or(IdentityError::Missing { path: directories.identity_file() })?;
+    let (identity, is_inherited) = (record.identity, record.initial_state == InitialState::Inherited);
+    prepare_log(true, directories.log_disk()?, log_options)?;
+    log_owner::check(&directories.log_disk()?, identity)?;
+    let start = Start { record, options: options.for_replica(identity.member_id), log_options, seed: 0 };
     let mut state = State::new(machine, Index(0));
     let mut recovery = recover(&start, &mut state, directories.log_disk()?, directories.checkpoint_disk()?)?;
     let (configuration, last) = (recovery.configuration().clone(), recovery.last());
     let is_unsettled = state.is_unsettled();
     recovery.apply_log(&mut state)?;
-    let follows_predecessor = super::markers::initial_state(&disk)? == INHERITED_STATE
-        && (is_unsettled || last.term < tenure_raft::Term::FENCE);
+    let follows_predecessor = is_inherited && (is_unsettled || last.term < tenure_raft::Term::FENCE);
     Ok(Stopped { identity, state, configuration, last, follows_predecessor })
-}
-
-fn member_disk(options: &Options) -> Result<RealDisk, StartError> {
-    Ok(RealDisk::open(options.data_dir.join(MEMBER_DIR))?)
 }

@@ -3,18 +3,14 @@
 //! Only the cluster knows the id of a member that was added with `member add`. The server finds it by its own peer
 //! URLs in the member list, which also has the cluster's id.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
 use bytes::BytesMut;
 use tenure_net::tls::{self, Tls};
 use tenure_net::{Url, socket};
-use tenure_peer::{
-    Frame, FrameDecoder, MemberAddress, Members, PROTOCOL_VERSION, decode_frame, encode_members_request,
-};
+use tenure_peer::{Frame, FrameDecoder, Members, PROTOCOL_VERSION, decode_frame, encode_members_request};
 use tenure_raft::NodeId;
-use tenure_replica::MemberInfo;
 use tokio::io::AsyncWriteExt;
 use tokio::time::Instant;
 
@@ -28,20 +24,12 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait before they are asked again.
 const RETRY: Duration = Duration::from_millis(200);
 
-/// The member id and the cluster id of a server, and the other members.
-pub(crate) struct Assignment {
-    pub(crate) cluster_id: u64,
-    pub(crate) member_id: NodeId,
-    pub(crate) initial_state: u64,
-    pub(crate) members: BTreeMap<NodeId, MemberInfo>,
-}
-
-/// Asks the members in the flags until one knows this server; an error says what to do.
+/// Asks the members in the flags until one knows this server. Returns its id, and the response; an error says what to do.
 pub(crate) async fn find_assignment(
     founders: &InitialCluster,
     advertised: &[Url],
     tls: &Tls,
-) -> Result<Assignment, String> {
+) -> Result<(NodeId, Members), String> {
     let urls: Vec<&Url> = founders.others_urls().collect();
     if urls.is_empty() {
         return Err(
@@ -92,7 +80,7 @@ pub(crate) async fn ask_on(mut stream: tls::Stream) -> io::Result<Members> {
 
 /// The member whose peer URLs are those that `--initial-cluster` lists for this server, as in etcd, or those that
 /// it advertises.
-fn assignment_in(response: Members, own: &[Url], advertised: &[Url]) -> Result<Assignment, String> {
+fn assignment_in(response: Members, own: &[Url], advertised: &[Url]) -> Result<(NodeId, Members), String> {
     if response.members.is_empty() {
         return Err("that member has not bootstrapped or joined a cluster yet".to_owned());
     }
@@ -108,18 +96,7 @@ fn assignment_in(response: Members, own: &[Url], advertised: &[Url]) -> Result<A
             own.join(",")
         ));
     };
-    let member_id = found.id;
-    let member = |member: MemberAddress| {
-        let MemberAddress { id, name, peer_urls } = member;
-        (id, MemberInfo { name, peer_urls, ..MemberInfo::default() })
-    };
-    let members = response.members.into_iter().map(member).collect();
-    Ok(Assignment {
-        cluster_id: response.cluster_id,
-        initial_state: response.initial_state,
-        member_id,
-        members,
-    })
+    Ok((found.id, response))
 }
 
 fn sorted(urls: impl Iterator<Item = String>) -> Vec<String> {

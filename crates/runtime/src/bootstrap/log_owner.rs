@@ -6,7 +6,7 @@
 use std::io;
 
 use tenure_disk::Disk;
-use tenure_replica::data_dir::names::LOG_OWNER_PREFIX;
+use tenure_replica::data_dir::LOG_OWNER_PREFIX;
 use tenure_replica::{Identity, RecoveryError};
 
 use crate::error::StartError;
@@ -27,10 +27,12 @@ pub(super) fn check(log: &impl Disk, identity: Identity) -> Result<(), StartErro
     Err(RecoveryError::Mismatch(why).into())
 }
 
-/// Records a start, before the identity does. Durable when it returns.
-pub(super) fn record(log: &impl Disk, directory_id: u64, boot: u64) -> Result<(), StartError> {
+/// Records a start, before the member's record does. Durable when it returns.
+pub(super) fn record(log: &impl Disk, identity: Identity) -> Result<(), StartError> {
+    let Identity { directory_id, boot, .. } = identity;
     let name = format!("{LOG_OWNER_PREFIX}{directory_id:016x}-{boot}");
     let recorded = find(log).and_then(|former| match former {
+        Some(former) if former == name => Ok(()),
         Some(former) => log.rename(&former, &name),
         None => log.create(&name).map(drop),
     });

@@ -5,5 +5,4 @@ pub(crate) mod force_new_cluster;
 pub mod inherit;
 mod join;
 mod log_owner;
-pub(crate) mod markers;
 pub(crate) mod open;

@@ -10,34 +10,33 @@
 
 mod clock;
 mod events;
+mod handshakes;
 pub(crate) mod requests;
 pub(crate) mod workers;
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
 use tenure_net::LogThrottle;
-use tenure_raft::{Event, NodeId, Time};
-use tenure_replica::bootstrap::Recognition;
+use tenure_raft::{Event, Time};
+use tenure_replica::identity::IdentityFault;
 use tenure_replica::{
-    ChangeFailure, Changed, CheckpointDone, Halt, Job, MemberInfo, Replica, Reply, RequestId, Settlement,
-    StateMachine,
+    ChangeFailure, Changed, Halt, Job, Replica, Reply, RequestId, Settlement, StateMachine,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 
 use self::clock::{Alarm, Clock};
+use self::handshakes::Handshakes;
 use self::requests::{Callers, ChangeRequest, Proposer, Query, Request, Response};
-use self::workers::{Returned, Workers};
+use self::workers::{RecordJob, Returned, Workers};
 use crate::input::{Input, Stop};
 use crate::metrics::{Elections, Metrics};
 use crate::observer::Observer;
 use crate::predecessor::{Predecessor, PredecessorError};
-use crate::transport::member_list::MemberList;
+use crate::transport::member_list::{MemberList, REMOVAL_GRACE_PERIOD};
 use crate::transport::peers::Peers;
-use crate::transport::verifier::{PeerVerifier, REMOVAL_GRACE_PERIOD};
 use crate::view::{ClusterMember, Leadership};
 
 /// How many inputs one turn takes.
@@ -54,10 +53,8 @@ pub(crate) struct Context<M: StateMachine> {
     pub(crate) own_inputs: mpsc::Sender<Input>,
     pub(crate) callers: Callers<M>,
     pub(crate) workers: Workers<M>,
-    pub(crate) verifier: Arc<PeerVerifier>,
     pub(crate) peers: Peers,
-    /// The members that a joining server was given.
-    pub(crate) contacts: BTreeMap<NodeId, MemberInfo>,
+    pub(crate) member_list: watch::Sender<MemberList>,
     pub(crate) leadership: watch::Sender<Leadership>,
     pub(crate) members: watch::Sender<Vec<ClusterMember>>,
     pub(crate) metrics: Metrics,
@@ -83,8 +80,7 @@ struct EventLoop<M: StateMachine> {
     /// What was last logged about the disk.
     is_low_on_space: bool,
     apply_errors: LogThrottle,
-    /// The last refusal by a peer with another state machine.
-    other_state_machine: String,
+    handshakes: Handshakes,
 }
 
 /// The inputs of one batch.
@@ -110,7 +106,7 @@ pub(crate) async fn run<M: StateMachine>(replica: Replica<M>, context: Context<M
         is_leaving: false,
         is_low_on_space: false,
         apply_errors: LogThrottle::default(),
-        other_state_machine: String::new(),
+        handshakes: Handshakes::default(),
     };
     let mut batch = Batch { inputs: Vec::new(), returned: Vec::new(), requests: Vec::new() };
     loop {
@@ -123,7 +119,7 @@ pub(crate) async fn run<M: StateMachine>(replica: Replica<M>, context: Context<M
         for input in batch.inputs.drain(..) {
             match input {
                 Input::Stop => {
-                    this.note_acknowledged();
+                    this.save_record();
                     return Ok(());
                 }
                 Input::Fatal(why) => return Err(why),
@@ -193,12 +189,7 @@ impl<M: StateMachine> EventLoop<M> {
 
     fn on_returned(&mut self, now: Time, returned: Returned<M>) {
         match returned {
-            Returned::Checkpoint(outcome) => {
-                if let CheckpointDone::Taken { .. } = outcome.done {
-                    self.note_acknowledged();
-                }
-                self.replica.on_checkpoint_done(now, outcome);
-            }
+            Returned::Checkpoint(outcome) => self.replica.on_checkpoint_done(now, outcome),
             Returned::Apply(done) => {
                 if let Some(error) = &done.error
                     && let Some(times) = self.apply_errors.again()
@@ -230,14 +221,13 @@ impl<M: StateMachine> EventLoop<M> {
         }
         self.publish_status();
         self.sync_members();
+        self.handshakes.release(&self.replica);
         self.run_inspections();
         self.context.callers.flush();
         match self.replica.halt() {
             None => Ok(()),
-            Some(halt @ Halt::Disowned { .. }) => Err(Stop::Disowned(halt.to_string())),
-            Some(halt @ Halt::OtherStateMachine) => {
-                Err(Stop::Failed(format!("{halt}: {}", self.other_state_machine)))
-            }
+            Some(Halt::Identity(IdentityFault::Removed(_))) => Err(Stop::Removed),
+            Some(Halt::Identity(fault)) => Err(Stop::Refused(fault)),
             Some(halt) => Err(Stop::Failed(halt.to_string())),
         }
     }
@@ -252,7 +242,7 @@ impl<M: StateMachine> EventLoop<M> {
     }
 
     fn on_job(&mut self, job: Job<M>) {
-        let Context { workers, verifier, peers, observer, metrics, predecessor, .. } = &mut self.context;
+        let Context { workers, peers, observer, metrics, predecessor, .. } = &mut self.context;
         match job {
             Job::Send { to, mut message } => {
                 let now = self.clock.now();
@@ -260,7 +250,6 @@ impl<M: StateMachine> EventLoop<M> {
                     let Some(own) = predecessor.send(now, &mut self.replica, to, message) else { return };
                     message = own;
                 }
-                verifier.add_boots(&mut message);
                 if let Some(message) = peers.send(now, to, message) {
                     self.replica.on_not_sent(now, message);
                 }
@@ -268,6 +257,7 @@ impl<M: StateMachine> EventLoop<M> {
             Job::Log(job) => workers.log.give(job),
             Job::Checkpoint(job) => workers.checkpoints.give(job),
             Job::Apply(job) => workers.apply.give(job),
+            Job::SaveRecord(record) => workers.record.give(RecordJob::Save(record)),
             Job::Discard(garbage) => workers.garbage.drop_in_background(garbage),
             Job::Notice(notice) => observer.on_notice(notice, &workers.garbage),
             Job::Reply { request, reply, .. } => {
@@ -275,9 +265,8 @@ impl<M: StateMachine> EventLoop<M> {
                 self.context.callers.batch.push(response);
             }
             Job::Event(event) => {
-                verifier.set_leader(self.replica.node().leader_id());
                 if let Event::BecameLeader { .. } = event {
-                    verifier.look();
+                    workers.record.give(RecordJob::Check);
                 } else if let Event::SnapshotInstalled { .. } = event {
                     metrics.snapshots_installed.inc();
                 }
@@ -340,9 +329,6 @@ impl<M: StateMachine> EventLoop<M> {
         let Input::Peer { from, messages, bytes, .. } = input else { return };
         let from = *from;
         self.context.peers.count_received(now, from, messages, *bytes);
-        for message in messages.iter_mut() {
-            self.context.verifier.drop_unmet(message);
-        }
         if self.context.peers.is_known(from) {
             for message in messages.extract_if(.., |message| message.is_response()) {
                 self.replica.on_peer(now, from, message);
@@ -352,11 +338,8 @@ impl<M: StateMachine> EventLoop<M> {
 
     fn on_input(&mut self, now: Time, input: Input) {
         match input {
-            Input::Handshake { peer, recognition } => self.replica.on_handshake(now, peer, recognition),
-            Input::OtherStateMachine { peer, detail } => {
-                self.other_state_machine = detail;
-                self.replica.on_handshake(now, peer, Recognition::OtherStateMachine);
-            }
+            Input::Handshake(step) => self.handshakes.on_step(&mut self.replica, *step),
+            Input::RecordSaved => self.replica.on_record_saved(),
             Input::Advertised { peer, urls } => self.context.peers.on_advertised(peer, &urls),
             Input::Peer { from, urls, messages, .. } => {
                 for message in messages {
@@ -369,7 +352,6 @@ impl<M: StateMachine> EventLoop<M> {
                 }
             }
             Input::Unreachable { peer } => {
-                self.note_acknowledged();
                 if self.replica.node().leader_id() == Some(peer) {
                     self.elections.on_leader_unreachable(now);
                 }
@@ -382,23 +364,27 @@ impl<M: StateMachine> EventLoop<M> {
         }
     }
 
-    /// Has the peer verifier store how much of the log the others have acknowledged: a member that comes back with less was
-    /// restored from an older copy.
-    fn note_acknowledged(&mut self) {
-        self.context.verifier.note(self.replica.acknowledged());
+    /// Has the record keep how much of the log the others have. The other jobs are of no use any more.
+    fn save_record(&mut self) {
+        self.replica.save_record();
+        while let Some(job) = self.replica.poll_job() {
+            if let Job::SaveRecord(_) = job {
+                self.on_job(job);
+            }
+        }
     }
 
-    /// Tells the peer verifier and the senders of members that were added, removed, or moved.
+    /// Tells the transport of members that were added, removed, or moved.
     fn sync_members(&mut self) {
         let version = self.replica.membership_version();
         if self.membership_version == Some(version) {
             return;
         }
         self.membership_version = Some(version);
-        let Context { verifier, peers, contacts, own_inputs, members, .. } = &mut self.context;
-        let member_list = MemberList::of(&self.replica, contacts);
-        peers.update(self.replica.node().id(), &member_list);
-        verifier.update(member_list);
+        let Context { member_list, peers, own_inputs, members, .. } = &mut self.context;
+        let list = MemberList::of(&self.replica);
+        peers.update(self.replica.node().id(), &list);
+        publish(member_list, list);
         publish(members, ClusterMember::all(self.replica.applied_configuration()));
         if self.replica.is_removed() && !self.is_leaving {
             self.is_leaving = true;

@@ -1,4 +1,4 @@
-//! The threads that wait for disks: one for the log, one for the checkpoints, one for the pins. Each does its jobs in
+//! The threads that wait for disks: one for the log, one for the checkpoints, one for the record. Each does its jobs in
 //! order.
 //!
 //! A failed disk, or a bug, ends its thread. The end is reported separately from the inputs of the event loop, so that queued
@@ -11,10 +11,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError, channel};
 use std::time::{Duration, Instant};
 
-use tenure_disk::RealDisk;
+use tenure_disk::{Disk, RealDisk, lacks_space};
 use tenure_replica::{
     ApplyDone, ApplyJob, CheckpointDone, CheckpointJob, CheckpointOutcome, CheckpointWorker, Garbage,
-    LogDone, LogJob, LogWorker, StateMachine,
+    Identity, IdentityError, LogDone, LogJob, LogWorker, MemberRecord, StateMachine,
 };
 use tenure_wal::WalError;
 use tokio::sync::mpsc;
@@ -22,7 +22,6 @@ use tokio::sync::mpsc;
 use crate::input::Input;
 use crate::metrics::Metrics;
 use crate::observer::Dropper;
-use crate::transport::identities::IdentityWriter;
 
 /// The thread on which all durability depends.
 pub(crate) const LOG_THREAD: &str = "log";
@@ -67,29 +66,29 @@ pub(crate) struct Workers<M: StateMachine> {
     pub(crate) log: Worker<LogJob>,
     pub(crate) checkpoints: Worker<CheckpointJob<M>>,
     pub(crate) apply: Worker<ApplyJob<M>>,
+    pub(crate) record: Worker<RecordJob>,
     pub(crate) garbage: Dropper,
 }
 
 impl<M: StateMachine> Workers<M> {
-    /// Starts them, and the one that keeps the pins. Their results go to `inputs`, their ends to `ends`.
+    /// Starts them. Their results go to `inputs`, their ends to `ends`.
     pub(crate) fn start(
         log: LogWorker<RealDisk>,
         checkpoints: CheckpointWorker<RealDisk>,
-        pins: IdentityWriter,
+        (member_disk, identity): (RealDisk, Identity),
         inputs: &mpsc::Sender<Input>,
         ends: mpsc::UnboundedSender<Ended>,
         metrics: Metrics,
     ) -> io::Result<Self> {
         let (returns, returned) = mpsc::unbounded_channel();
-        let workers = Workers {
+        Ok(Workers {
             returned,
             log: start_log(log, inputs.clone(), metrics.clone(), ends.clone())?,
             checkpoints: start_checkpoints(checkpoints, returns.clone(), metrics, ends.clone())?,
             apply: start_apply(returns, ends.clone())?,
-            garbage: start_garbage(ends.clone())?,
-        };
-        spawn("pins", ends, move || pins.run())?;
-        Ok(workers)
+            record: start_record(member_disk, identity, inputs.clone(), ends.clone())?,
+            garbage: start_garbage(ends)?,
+        })
     }
 }
 
@@ -242,6 +241,64 @@ fn log_failure(done: &CheckpointDone) {
     }
 }
 
+/// Work on the member's record.
+pub(crate) enum RecordJob {
+    Save(Box<MemberRecord>),
+    /// Make sure now that no other process uses the directory. That is also done every second.
+    Check,
+}
+
+/// Starts the record's thread.
+fn start_record(
+    disk: RealDisk,
+    identity: Identity,
+    inputs: mpsc::Sender<Input>,
+    ends: mpsc::UnboundedSender<Ended>,
+) -> io::Result<Worker<RecordJob>> {
+    let (jobs, queue) = channel();
+    let run = move || {
+        let mut unsaved: Option<Box<MemberRecord>> = None;
+        loop {
+            let job = match queue.recv_timeout(SPACE_RETRY) {
+                Err(RecvTimeoutError::Disconnected) => return Ok(()),
+                job => job.unwrap_or(RecordJob::Check),
+            };
+            check_sole_user(&disk, identity)?;
+            let is_awaited = matches!(job, RecordJob::Save(_));
+            if let RecordJob::Save(record) = job {
+                unsaved = Some(record);
+            }
+            match unsaved.as_ref().map_or(Ok(()), |record| record.save(&disk)) {
+                Ok(()) => unsaved = None,
+                // Connections do not wait for space: the cluster may need them to free some.
+                Err(IdentityError::Io { source, .. }) if lacks_space(&source) => {}
+                Err(error) => return Err(error.to_string()),
+            }
+            if is_awaited {
+                let _ = inputs.blocking_send(Input::RecordSaved);
+            }
+        }
+    };
+    spawn("record", ends, run)?;
+    Ok(Worker::new(move |job| drop(jobs.send(job))))
+}
+
+/// Locks keep out a second process, except one that uses another file system with locks of its own, such as a FUSE mount of the same
+/// directory. But each start counts itself in the record before it does anything else.
+fn check_sole_user(disk: &impl Disk, identity: Identity) -> Result<(), String> {
+    match MemberRecord::load(disk) {
+        Ok(Some(found)) if found.identity != identity => Err(format!(
+            "another process has been started on {} (start number {}, this is number {}): two must never write to one log, so this \
+             one stops",
+            disk.path_of("").display(),
+            found.identity.boot,
+            identity.boot
+        )),
+        // A failed read does not prove another process.
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
+
 /// Starts the thread that executes long-running entries.
 fn start_apply<M: StateMachine>(
     returns: mpsc::UnboundedSender<Returned<M>>,
@@ -295,6 +352,22 @@ pub(crate) fn panicked(thread: &str, panic: &(dyn Any + Send)) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_process_that_finds_a_later_start_in_its_directory_stops() {
+        let (disk, id) = (tenure_disk::MemoryDisk::new(), tenure_raft::NodeId::new(1).expect("not zero"));
+        let mut record = MemberRecord::new(7, id, 10, tenure_raft::Configuration::default());
+        let starts = [11, 12].map(|start| {
+            record.count_start(start);
+            record.save(&disk).expect("a disk");
+            record.identity
+        });
+        assert_eq!(check_sole_user(&disk, starts[1]), Ok(()));
+        assert!(
+            check_sole_user(&disk, starts[0])
+                .is_err_and(|why| why.contains("start number 2, this is number 1"))
+        );
+    }
 
     #[tokio::test]
     async fn a_thread_reports_how_it_ended_and_a_panic_is_an_end() {

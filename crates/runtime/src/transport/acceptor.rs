@@ -10,17 +10,15 @@ use tenure_net::socket::{RemoteAddr, Socket};
 use tenure_net::tls::{Stream, Tls};
 use tenure_net::{ConnectionLimiter, ConnectionSlot, Listener, LogThrottle};
 use tenure_peer::{Frame, FrameDecoder, decode_frame};
-use tenure_raft::NodeId;
 use tokio::io::AsyncReadExt;
 use tokio::runtime::Handle;
-use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
 
 use super::connection::{invalid, prepare};
-use super::handshake::{HANDSHAKE_TIMEOUT, RemotePeer, shake_hands};
+use super::handshake::{HANDSHAKE_TIMEOUT, RemotePeer, respond};
+use super::member_list::Transport;
 use crate::input::Input;
 use crate::predecessor::HttpHandler;
-use crate::transport::verifier::{PeerVerifier, REMOVAL_GRACE_PERIOD};
 
 /// How many bytes are read from the socket at a time, at least.
 const READ_BYTES: usize = 64 << 10;
@@ -39,8 +37,7 @@ pub(crate) async fn accept(
     (max_handshakes, max_unknown_peers): (usize, usize),
     handshake_runtime: Handle,
     http: Option<HttpHandler>,
-    verifier: Arc<PeerVerifier>,
-    inputs: mpsc::Sender<Input>,
+    transport: Arc<Transport>,
 ) {
     let (mut handshakes, mut connections) = (JoinSet::new(), JoinSet::new());
     let [in_handshake, unknown_peers, http_clients] =
@@ -55,7 +52,7 @@ pub(crate) async fn accept(
                     if has_evicted && let Some(times) = evictions.again() {
                         tracing::warn!(times, "too many handshakes on the peer port; closed the oldest");
                     }
-                    let shaking = handshake(stream, remote, tls.clone(), http.clone(), verifier.clone(), inputs.clone());
+                    let shaking = handshake(stream, remote, tls.clone(), http.clone(), transport.clone());
                     let task = async move {
                         let _slot = slot;
                         tokio::select! {
@@ -84,9 +81,9 @@ pub(crate) async fn accept(
                     }
                 };
                 let (RemotePeer { from, lane, .. }, host) = (&connection.peer, connection.remote.host());
-                let (from, lane, verifier) = (*from, *lane, verifier.clone());
-                let receive = connection.receive(verifier.clone(), inputs.clone());
-                if verifier.is_member(from) {
+                let (from, lane) = (*from, *lane);
+                let receive = connection.receive(transport.clone());
+                if transport.is_member(from) {
                     members.retain(|_, open| open.iter().any(|connection| !connection.is_finished()));
                     let open = members.entry((from, lane)).or_default();
                     open.retain(|connection| !connection.is_finished());
@@ -126,8 +123,7 @@ async fn handshake(
     remote: RemoteAddr,
     tls: Option<Arc<Tls>>,
     http: Option<HttpHandler>,
-    verifier: Arc<PeerVerifier>,
-    inputs: mpsc::Sender<Input>,
+    transport: Arc<Transport>,
 ) -> Option<Accepted> {
     let mut decoder = FrameDecoder::new();
     let handshake = async {
@@ -136,7 +132,7 @@ async fn handshake(
             None => Stream::Plain(stream),
             Some(tls) => {
                 let stream = tls.accept(stream).await?;
-                tls.check_address(&stream, remote, verifier.member_hosts()).await?;
+                tls.check_address(&stream, remote, transport.member_hosts()).await?;
                 stream
             }
         };
@@ -145,7 +141,7 @@ async fn handshake(
         if let Some(http) = http.filter(|_| decoder.buffer().first().is_some_and(u8::is_ascii_uppercase)) {
             return Ok(Some(Accepted::Http(remote, http(decoder.buffer().split().freeze(), stream))));
         }
-        let peer = shake_hands(&mut stream, &mut decoder, &verifier, &inputs).await?;
+        let peer = respond(&mut stream, &mut decoder, &transport).await?;
         Ok(peer.map(|peer| {
             Accepted::Peer(Connection { stream, decoder: std::mem::take(&mut decoder), remote, peer })
         }))
@@ -180,39 +176,31 @@ struct Connection {
 
 impl Connection {
     /// Reads the peer's messages until the connection ends.
-    async fn receive(mut self, verifier: Arc<PeerVerifier>, inputs: mpsc::Sender<Input>) {
-        let RemotePeer { from, .. } = self.peer;
-        let messages = read_messages(&mut self.stream, &mut self.decoder, &self.peer, &verifier, &inputs);
+    async fn receive(mut self, transport: Arc<Transport>) {
+        let RemotePeer { from, directory_id, .. } = self.peer;
+        let messages = read_messages(&mut self.stream, &mut self.decoder, &self.peer, &transport);
         tokio::select! {
             result = messages => if let Err(error) = result {
                 tracing::warn!(address = %self.remote, %error, "closed a peer connection");
             },
-            // It is told when it connects again.
-            () = removed(&verifier, from) => {}
+            () = transport.outdated(from, directory_id) => {}
         }
         // A member that stops has nobody to report to.
-        let _ = inputs.send(Input::Unreachable { peer: from }).await;
+        let _ = transport.inputs.send(Input::Unreachable { peer: from }).await;
     }
-}
-
-/// Resolves some time after a member was removed.
-async fn removed(verifier: &PeerVerifier, member: NodeId) {
-    verifier.removed(member).await;
-    tokio::time::sleep(REMOVAL_GRACE_PERIOD).await;
 }
 
 async fn read_messages(
     stream: &mut Stream,
     decoder: &mut FrameDecoder,
     peer: &RemotePeer,
-    verifier: &PeerVerifier,
-    inputs: &mpsc::Sender<Input>,
+    transport: &Transport,
 ) -> io::Result<()> {
     let mut is_trusted = false;
     decoder.accept_up_to(MAX_UNKNOWN_PEER_FRAME_BYTES);
     loop {
         // This member may have been behind, and learns of the other one only now, or from the entries that it is about to send.
-        if !is_trusted && (verifier.is_member(peer.from) || verifier.is_leader(peer.from)) {
+        if !is_trusted && (transport.is_member(peer.from) || transport.is_leader(peer.from)) {
             is_trusted = true;
             decoder.accept_messages();
         }
@@ -228,7 +216,7 @@ async fn read_messages(
         }
         if !messages.is_empty() {
             let (from, urls, bytes) = (peer.from, peer.urls.clone(), read_bytes - decoder.buffer().len());
-            if inputs.send(Input::Peer { from, urls, messages, bytes }).await.is_err() {
+            if transport.inputs.send(Input::Peer { from, urls, messages, bytes }).await.is_err() {
                 return Ok(());
             }
         }

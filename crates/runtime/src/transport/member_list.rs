@@ -1,57 +1,106 @@
-//! The member list for the code that connects to peers: their addresses, their directories, and the removed
-//! members.
+//! What the tasks of the transport know of the cluster, and how they reach the event loop.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
 
+use tenure_net::Url;
+use tenure_net::tls::Tls;
 use tenure_peer::{MemberAddress, Members};
 use tenure_raft::NodeId;
 use tenure_replica::{MemberInfo, Replica, StateMachine};
+use tokio::sync::{mpsc, watch};
+
+use crate::input::Input;
+use crate::view::Leadership;
+
+/// How long a removed member may continue to receive and send: so that it learns of its removal, and can send its last
+/// messages.
+pub(crate) const REMOVAL_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// The members of the newest configuration in the log and of the last one applied: entries must reach the
 /// members of both.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct MemberList {
     pub(crate) members: BTreeMap<NodeId, MemberInfo>,
-    /// The members of the last configuration that was applied: they are certain to be members.
-    pub(crate) certain: BTreeSet<NodeId>,
     /// The members that were removed by a configuration that is applied here.
     pub(crate) removed: BTreeSet<NodeId>,
-    /// See [`Replica::history_id`].
-    pub(crate) history_id: Option<u64>,
+    /// The addresses of this member: the cluster's list is newer than any flag.
+    pub(crate) own_urls: Vec<String>,
+    /// The response to a server that is about to join.
+    pub(crate) for_joiners: Members,
 }
 
 impl MemberList {
-    /// The members in the log. A server that joins uses its `contacts` until its log contains a configuration.
-    pub(crate) fn of<M: StateMachine>(
-        replica: &Replica<M>,
-        contacts: &BTreeMap<NodeId, MemberInfo>,
-    ) -> MemberList {
+    /// The members in the log. A server that joins uses its contacts until its log contains a configuration.
+    pub(crate) fn of<M: StateMachine>(replica: &Replica<M>) -> MemberList {
+        let (record, applied) = (replica.record(), replica.applied_configuration());
         let mut members = BTreeMap::new();
-        for configuration in [replica.applied_configuration(), replica.node().configuration()] {
+        for configuration in [applied, replica.node().configuration()] {
             members.extend(configuration.members().map(|id| (id, MemberInfo::of(configuration, id))));
         }
         if members.is_empty() {
-            members.clone_from(contacts);
+            members.clone_from(&record.contacts);
         }
-        let certain = replica.applied_configuration().members().collect();
-        let removed = replica.removed_members().iter().copied().collect();
-        MemberList { members, certain, removed, history_id: replica.history_id() }
-    }
-
-    /// The response to a server that is about to join. The server writes down which member it is, so a member whose addition
-    /// may still be lost with its leader is left out. Before its first committed entry a member lists nobody: a wiped member could
-    /// otherwise join a founder that has never run, and the two would be a second cluster.
-    pub(crate) fn respond(&self, cluster_id: u64, initial_state: u64) -> Members {
+        let own_id = record.identity.member_id;
+        let own = members.get(&own_id).or(record.contacts.get(&own_id));
+        // A server writes down which member it is, so one whose addition may still be lost with its leader is left out. Without a
+        // history nobody is listed: a wiped member could join a founder that has never run, and the two would be a second cluster.
+        let listed = members.iter().filter(|(id, _)| record.history_id.is_some() && applied.is_member(**id));
         let address = |(&id, member): (&NodeId, &MemberInfo)| MemberAddress {
             id,
             name: member.name.clone(),
             peer_urls: member.peer_urls.clone(),
         };
-        let is_listed = |id| self.history_id.is_some() && self.certain.contains(id);
-        Members {
-            cluster_id,
-            initial_state,
-            members: self.members.iter().filter(|(id, _)| is_listed(*id)).map(address).collect(),
+        MemberList {
+            removed: replica.removed_members().iter().copied().collect(),
+            own_urls: own.map(|own| own.peer_urls.clone()).unwrap_or_default(),
+            for_joiners: Members {
+                cluster_id: record.identity.cluster_id,
+                initial_state: record.initial_state,
+                history_id: record.history_id,
+                members: listed.map(address).collect(),
+            },
+            members,
         }
+    }
+}
+
+/// What all tasks of a member's transport share.
+pub(crate) struct Transport {
+    pub(crate) inputs: mpsc::Sender<Input>,
+    pub(crate) member_list: watch::Receiver<MemberList>,
+    pub(crate) leadership: watch::Receiver<Leadership>,
+    /// How this member connects to encrypted ports.
+    pub(crate) tls: Arc<Tls>,
+}
+
+impl Transport {
+    /// Whether an id is a member, as far as this member knows.
+    pub(crate) fn is_member(&self, id: NodeId) -> bool {
+        self.member_list.borrow().members.contains_key(&id)
+    }
+
+    /// Whether this member follows a peer, which it may not know as a member yet.
+    pub(crate) fn is_leader(&self, id: NodeId) -> bool {
+        self.leadership.borrow().leader_id == Some(id)
+    }
+
+    /// The host names in the members' peer URLs.
+    pub(crate) fn member_hosts(&self) -> BTreeSet<String> {
+        let list = self.member_list.borrow();
+        let urls = list.members.values().flat_map(|member| &member.peer_urls);
+        urls.filter_map(|url| Some(url.parse::<Url>().ok()?.host().to_owned())).collect()
+    }
+
+    /// Resolves when the log shows that a peer which was accepted with this directory must not be. It is told when it connects again.
+    pub(crate) async fn outdated(&self, peer: NodeId, directory_id: u64) {
+        let is_outdated = |list: &MemberList| {
+            let published = list.members.get(&peer).and_then(|member| member.directory_id);
+            list.removed.contains(&peer) || published.is_some_and(|published| published != directory_id)
+        };
+        // An error means that the event loop has ended.
+        let _ = self.member_list.clone().wait_for(is_outdated).await;
+        tokio::time::sleep(REMOVAL_GRACE_PERIOD).await;
     }
 }

@@ -5,14 +5,12 @@
 //! the event loop. The event loop never waits for either: a full queue returns messages. A broken connection is
 //! reported, since that is the first sign of a dead leader.
 //!
-//! The handshake identifies the sender before anything else is read; see [`verifier`].
+//! The handshake identifies the sender before anything else is read; see [`handshake`].
 
 pub(crate) mod acceptor;
 pub(crate) mod connection;
 pub(crate) mod handshake;
-pub(crate) mod identities;
 pub(crate) mod member_list;
 pub(crate) mod peers;
 mod queue;
 mod sender;
-pub(crate) mod verifier;

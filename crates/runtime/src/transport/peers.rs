@@ -4,20 +4,17 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use tenure_net::Url;
-use tenure_net::tls::Tls;
 use tenure_peer::Lane;
 use tenure_raft::{NodeId, Time};
 use tenure_replica::{LaneBounds, PeerMessage};
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::queue::{QueueSender, queue};
 use super::sender::Sender;
-use crate::input::Input;
 use crate::metrics::{Link, PeerMetrics, RoundTrips};
-use crate::transport::member_list::MemberList;
-use crate::transport::verifier::PeerVerifier;
+use crate::transport::member_list::{MemberList, Transport};
 
 /// How many peers that are not members here get replies at the addresses that they report.
 const MAX_UNKNOWN_PEERS: usize = 4;
@@ -26,10 +23,7 @@ const MAX_REPORTED_URLS: usize = 8;
 
 /// The senders to all peers, and their queues.
 pub(crate) struct Peers {
-    verifier: Arc<PeerVerifier>,
-    inputs: mpsc::Sender<Input>,
-    /// How this member connects to encrypted ports.
-    tls: Arc<Tls>,
+    transport: Arc<Transport>,
     known: BTreeMap<NodeId, Peer>,
     /// The other members that are not removed, and their addresses in the cluster's member list.
     members: BTreeMap<NodeId, Vec<Url>>,
@@ -55,17 +49,9 @@ struct Peer {
 }
 
 impl Peers {
-    pub(crate) fn new(
-        verifier: Arc<PeerVerifier>,
-        inputs: mpsc::Sender<Input>,
-        tls: Arc<Tls>,
-        bulk_executor: Handle,
-        metrics: PeerMetrics,
-    ) -> Peers {
+    pub(crate) fn new(transport: Arc<Transport>, bulk_executor: Handle, metrics: PeerMetrics) -> Peers {
         Peers {
-            verifier,
-            inputs,
-            tls,
+            transport,
             known: BTreeMap::new(),
             members: BTreeMap::new(),
             reported: BTreeMap::new(),
@@ -182,9 +168,8 @@ impl Peers {
                 Lane::Urgent => LaneBounds::URGENT,
                 Lane::Bulk => LaneBounds::BULK,
             });
-            let (verifier, inputs, urls) = (self.verifier.clone(), self.inputs.clone(), known_urls.clone());
-            let (tls, link) = (self.tls.clone(), link.clone());
-            let sending = Sender { peer, lane, urls, verifier, inputs, tls, messages, link }.run();
+            let (transport, urls, link) = (self.transport.clone(), known_urls.clone(), link.clone());
+            let sending = Sender { peer, lane, urls, transport, messages, link }.run();
             match lane {
                 Lane::Urgent => self.tasks.spawn(sending),
                 Lane::Bulk => self.tasks.spawn_on(sending, &self.bulk_executor),

@@ -6,19 +6,19 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use tenure_net::Url;
-use tenure_net::tls::{Stream, Tls};
+use tenure_net::tls::Stream;
 use tenure_peer::{Lane, encode_frame};
 use tenure_raft::{Message, NodeId};
 use tenure_replica::PeerMessage;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 
 use super::connection::invalid;
-use super::handshake::introduce;
+use super::handshake;
+use super::member_list::Transport;
 use super::queue::QueueReceiver;
 use crate::input::Input;
 use crate::metrics::Link;
-use crate::transport::verifier::PeerVerifier;
 
 /// How long messages wait for a connection.
 const CONNECT_WAIT: Duration = Duration::from_millis(100);
@@ -37,9 +37,7 @@ pub(crate) struct Sender {
     pub(crate) peer: NodeId,
     pub(crate) lane: Lane,
     pub(crate) urls: watch::Receiver<Vec<Url>>,
-    pub(crate) verifier: Arc<PeerVerifier>,
-    pub(crate) inputs: mpsc::Sender<Input>,
-    pub(crate) tls: Arc<Tls>,
+    pub(crate) transport: Arc<Transport>,
     pub(crate) messages: QueueReceiver,
     pub(crate) link: Link,
 }
@@ -71,7 +69,7 @@ impl Sender {
                     self.show_connected(false);
                     let Some(error) = error else { return };
                     tracing::debug!(peer = %format_args!("{:x}", self.peer.as_u64()), lane = ?self.lane, %error, "the connection broke");
-                    if self.inputs.send(Input::Unreachable { peer: self.peer }).await.is_err() {
+                    if self.transport.inputs.send(Input::Unreachable { peer: self.peer }).await.is_err() {
                         return;
                     }
                 }
@@ -101,8 +99,8 @@ impl Sender {
     /// Connects. Messages wait a moment for the connection; then they are outdated, and are returned. `None` if there will
     /// be no more messages.
     async fn connect(&mut self, url: &Url) -> Option<io::Result<Stream>> {
-        let (verifier, inputs, tls) = (self.verifier.clone(), self.inputs.clone(), self.tls.clone());
-        let connecting = introduce(self.peer, self.lane, url, &verifier, &inputs, &tls);
+        let transport = self.transport.clone();
+        let connecting = handshake::connect(self.peer, self.lane, url, &transport);
         tokio::pin!(connecting);
         if let Ok(connected) = tokio::time::timeout(CONNECT_WAIT, &mut connecting).await {
             return Some(connected);
@@ -161,7 +159,7 @@ impl Sender {
     async fn give_back(&self, messages: &mut Vec<PeerMessage>) -> bool {
         self.link.not_sent.inc_by(messages.len() as u64);
         for message in messages.drain(..) {
-            if is_missed(&message) && self.inputs.send(Input::NotSent { message }).await.is_err() {
+            if is_missed(&message) && self.transport.inputs.send(Input::NotSent { message }).await.is_err() {
                 return false;
             }
         }

@@ -22,21 +22,14 @@ macro_rules! checkers {
         #[derive(Clone, Default, Debug)]
         pub(crate) struct Checkers {
             $($name: $checker,)*
-            wipes: cluster::wipes::Wipes,
         }
 
         /// The short names of all rules, by checker.
-        const RULES: &[&[&str]] = &[$(<$checker>::RULES,)* cluster::wipes::Wipes::RULES];
+        const RULES: &[&[&str]] = &[$(<$checker>::RULES,)*];
 
         impl Checkers {
             /// Shows an observation to all checkers, one after the other, until one reports a violation.
             pub(crate) fn observe(&mut self, moment: &Moment<'_>, observation: &Observation<'_>) -> Verdict {
-                if let Err(violation) = self.wipes.observe(moment, observation) {
-                    heed(moment, violation)?;
-                }
-                if self.are_disks_wiped() {
-                    return Ok(());
-                }
                 $(if let Err(violation) = self.$name.observe(moment, observation) {
                     heed(moment, violation)?;
                 })*
@@ -79,13 +72,6 @@ checkers! {
     recovery: cluster::recovery::Recovery,
     calm: cluster::calm::Calm,
     convergence: cluster::convergence::Convergence,
-}
-
-impl Checkers {
-    /// Whether the last phase of a run has begun, in which the history of the cluster ends.
-    pub(crate) fn are_disks_wiped(&self) -> bool {
-        self.wipes.have_begun()
-    }
 }
 
 /// The short names of all rules.

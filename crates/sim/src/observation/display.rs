@@ -182,8 +182,6 @@ impl fmt::Display for Fault<'_> {
                 write!(f, "has a link to {to} that {does}")
             }
             Fault::Gone => write!(f, "is lost"),
-            Fault::Wiped { reaches_holder: true } => write!(f, "is wiped"),
-            Fault::Wiped { reaches_holder: false } => write!(f, "is wiped, and reaches no member with data"),
             Fault::ClockChanged { rate_ppm, jump_us } => {
                 write!(f, "clock runs at {rate_ppm} ppm, after a jump of {jump_us} us")
             }

@@ -151,7 +151,6 @@ fn number_in(fault: Fault<'_>) -> u64 {
         Fault::DiskFails { fault, .. } => fault.after,
         Fault::ClockChanged { rate_ppm, jump_us } => rate_ppm ^ jump_us,
         Fault::Link { to, how } => to.as_u64() << 3 | how.map_or(0, |how| how as u64 + 1),
-        Fault::Wiped { reaches_holder } => reaches_holder.into(),
         Fault::Resumed | Fault::DiskHasSpace | Fault::DiskRotted { .. } | Fault::Gone => 0,
     }
 }

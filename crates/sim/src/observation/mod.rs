@@ -501,11 +501,6 @@ pub enum Fault<'a> {
     },
     /// It is lost for good, with its disk.
     Gone,
-    /// Its disks are emptied, and it is started again with the same id.
-    Wiped {
-        /// Whether it can connect to a member that still has its data.
-        reaches_holder: bool,
-    },
     /// Its clock jumps ahead, and runs at another rate.
     ClockChanged {
         /// The new rate; 1,000,000 is exact.

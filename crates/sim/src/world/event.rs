@@ -36,8 +36,6 @@ pub(super) enum Event {
     Packet { connection: u64, packet: Box<Packet> },
     /// An operator changes the users or their permissions.
     AuthAdmin,
-    /// Members try to connect to each other, after disks were wiped.
-    Dial,
     /// It is time for a fault of some kind.
     Fault(FaultKind),
     /// A fault hits a member that has just begun something.

@@ -1,7 +1,9 @@
 //! Runs a member: passes events to its process, and does the resulting jobs.
 
+use tenure_disk::lacks_space;
 use tenure_kv::{Compacted, Kv};
 use tenure_raft::{ClusterTime, EntryId, Event as RaftEvent, Index, Payload, RoleKind};
+use tenure_replica::IdentityError;
 use tenure_replica::{Job, command_bytes};
 use tenure_store::{ClusterCommand, Command, Rejection, Store};
 
@@ -112,6 +114,13 @@ impl World {
                     port.notices.push(notice);
                 }
             }
+            // As in the server, a lack of space holds up no connection.
+            Job::SaveRecord(record) => match record.save(&self.members[member].disks.identity) {
+                Err(error) if !matches!(&error, IdentityError::Io { source, .. } if lacks_space(source)) => {
+                    self.on_disk_failed(member, &error.into());
+                }
+                _ => self.process(member).replica.on_record_saved(),
+            },
             Job::Discard(_) => {}
             Job::Reply { request, reply, .. } => self.on_reply(member, request, reply),
             Job::Event(event) => {
@@ -145,10 +154,6 @@ impl World {
 
     /// Emits the entries that a member is the first to report as committed, one by one.
     fn show_committed(&mut self, member: usize, commit: EntryId) {
-        // The history ends where disks are wiped.
-        if self.connections.is_some() {
-            return;
-        }
         let first = self.observers.history.committed.last_index().next();
         for index in (first.0..=commit.index.0).map(Index) {
             if self.observers.violation().is_some() {

@@ -168,7 +168,7 @@ impl World {
         it.start += 1;
         let error = match it.boot(&self.plan, self.now_us, &mut self.random) {
             Ok(_) if it.has_forgotten_its_starts() => {
-                // Its other data is missing too, or it would have detected the loss. The other members do (ADR 7).
+                // Its other data is missing too, or it would have detected the loss. The other members do (ADR 46).
                 it.process = None;
                 None
             }

@@ -1,12 +1,9 @@
 //! One machine: three disks, a clock, and perhaps a running process.
 
-use std::collections::BTreeSet;
-
 use tenure_disk::{Crash, clear_leftovers, keep_space};
 use tenure_kv::{Kv, ValueCache, ValueOptions};
 use tenure_raft::{Configuration, NodeId, Quorums};
-use tenure_replica::data_dir::identity;
-use tenure_replica::{MemberInfo, Start};
+use tenure_replica::{MemberInfo, MemberRecord, Start};
 use tenure_testkit::Random;
 
 use crate::observation::{MemberError, MemberView};
@@ -16,14 +13,9 @@ use crate::world::disks::Disks;
 use crate::world::event::Event;
 use crate::world::process::Process;
 
-/// The server's settings for a new member.
-pub(crate) const BOOTSTRAP_TIMEOUT_US: u64 = 5_000_000;
-const BOOTSTRAP_LISTEN_US: u64 = 250_000;
-
 const CLUSTER_ID: u64 = 0x51_4d;
 
 /// A machine, and the current member on it.
-#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(super) struct Member {
     /// A machine becomes another member when its disk is emptied.
     pub(super) id: NodeId,
@@ -32,8 +24,6 @@ pub(super) struct Member {
     first: Configuration,
     /// Its disk is lost, and it will never come back.
     pub(super) is_lost: bool,
-    /// Its disks were emptied, and it has kept its id.
-    pub(super) is_wiped: bool,
     /// The number of its last start, as the member counts them.
     pub(super) last_boot: u64,
     /// The configuration that it used when it last ran.
@@ -87,7 +77,6 @@ impl Clone for Member {
             id: self.id,
             first: self.first.clone(),
             is_lost: self.is_lost,
-            is_wiped: self.is_wiped,
             last_boot: self.last_boot,
             last_in_force: self.last_in_force.clone(),
             has_led: self.has_led,
@@ -118,7 +107,6 @@ impl Member {
             has_led: false,
             first,
             is_lost: false,
-            is_wiped: false,
             last_boot: 0,
             disks: Disks::default(),
             clock,
@@ -145,17 +133,6 @@ impl Member {
         self.troubles.armed_crash = None;
         self.end_stalls();
         self.start += 1;
-    }
-
-    /// Whether it is one of the cluster's first members.
-    pub(super) fn is_founder(&self) -> bool {
-        !self.first.is_empty()
-    }
-
-    /// The machine gets empty disks, and stays the same member.
-    pub(super) fn wipe(&mut self) {
-        assert!(self.process.is_none(), "only a machine that is down is emptied");
-        (self.disks, self.is_wiped) = (Disks::default(), true);
     }
 
     /// Whether one of its disks stalls.
@@ -194,26 +171,20 @@ impl Member {
         let Disks { identity: identity_disk, log: log_disk, checkpoints: checkpoint_disk } = &self.disks;
         clear_leftovers(identity_disk)?;
         keep_space(identity_disk)?;
-        tenure_replica::prepare_log(identity_disk, log_disk.clone(), plan.log)?;
-        let directory_id = random.next_u64();
-        let identity = identity::claim(identity_disk, CLUSTER_ID, self.id, directory_id)?;
+        let found = MemberRecord::load(identity_disk)?;
+        tenure_replica::prepare_log(found.is_some(), log_disk.clone(), plan.log)?;
+        let drawn = random.next_u64();
+        let mut record =
+            found.unwrap_or_else(|| MemberRecord::new(CLUSTER_ID, self.id, drawn, self.first.clone()));
+        record.count_start(drawn);
+        record.save(identity_disk)?;
+        let identity = record.identity;
         keep_space(identity_disk)?;
         let mut options = plan.replica.clone();
         if number_of(self.id) % 2 == 1 {
             options.catch_up_entries = plan.other_catch_up_entries;
         }
-        if self.is_wiped {
-            (options.bootstrap_timeout_us, options.bootstrap_listen_us) =
-                (BOOTSTRAP_TIMEOUT_US, BOOTSTRAP_LISTEN_US);
-        }
-        let how = Start {
-            identity,
-            first_configuration: self.first.clone(),
-            contacts: BTreeSet::new(),
-            options,
-            log_options: plan.log,
-            seed: random.next_u64(),
-        };
+        let how = Start { record, options, log_options: plan.log, seed: random.next_u64() };
         let now = self.clock.shows(now_us);
         // The hashes of the states must not depend on any of this.
         let (threshold_bytes, file_bytes, cache_bytes) = if plan.has_value_files {

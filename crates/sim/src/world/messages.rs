@@ -16,9 +16,6 @@ impl World {
     // ---- Arrival ------------------------------------------------------------------------------------
 
     pub(super) fn on_arrival(&mut self, from: NodeId, to: NodeId, message: PeerMessage) {
-        if !self.are_connected(from, to) {
-            return;
-        }
         let member = number_of(to);
         let it = &mut self.members[member];
         let Some(process) = it.process.as_mut().filter(|_| it.id == to) else { return };
@@ -54,6 +51,9 @@ impl World {
         let is_unknown_peer = way.to >= self.members.len();
         let is_there =
             !is_unknown_peer && self.members[way.to].process.is_some() && self.members[way.to].id == to;
+        if is_there {
+            self.connect(member, way.to);
+        }
         self.may_hit_asker(member, &message);
         let sending = if is_unknown_peer || !is_there && self.network.is_noticed() {
             Sending::Fails

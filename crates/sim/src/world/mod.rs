@@ -12,6 +12,7 @@ mod clock;
 mod disks;
 mod event;
 pub(crate) mod faults;
+mod handshakes;
 mod healing;
 mod hosting;
 mod interventions;
@@ -25,7 +26,7 @@ mod process;
 pub(crate) mod quiescence;
 mod workers;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tenure_raft::{Node, NodeId, RoleKind};
 use tenure_store::Store;
@@ -35,7 +36,6 @@ use self::clients::zookeeper::ZooKeeper;
 use self::clock::Clock;
 use self::event::{Event, Packet};
 use self::faults::nemesis::{FaultKind, Nemesis};
-use self::faults::wipes::Connections;
 use self::member::{Member, number_of};
 use self::network::Network;
 use crate::observation::MemberView;
@@ -73,8 +73,8 @@ pub(crate) struct World {
     checkpoint_bytes: u64,
     /// In runs with a quota, the state after all committed entries: the checkers' model knows no sizes.
     sized: Option<Store>,
-    /// None until disks are wiped: before that, all members accept each other.
-    connections: Option<Connections>,
+    /// For two machines, the starts between which the first has last connected to the second.
+    connections: BTreeMap<(usize, usize), (u64, u64)>,
     observers: Observers,
 }
 
@@ -123,7 +123,7 @@ impl World {
             random: random.split(),
             pieces_kept: 0,
             checkpoint_bytes: 0,
-            connections: None,
+            connections: BTreeMap::new(),
             sized: plan.replica.quota_bytes.map(|_| Store::new()),
             observers,
             plan,
@@ -205,7 +205,6 @@ impl World {
             Event::ZooKeeperClient { client } => self.on_zookeeper_client(client),
             Event::Packet { connection, packet } => self.on_packet(connection, *packet),
             Event::AuthAdmin => self.on_auth_admin(),
-            Event::Dial => self.dial(),
             Event::Fault(kind) => self.on_fault(kind),
             Event::TargetedFault { member, .. } => self.hit(member),
             Event::Crash { member, crash, .. } => self.crash(member, crash),
@@ -235,7 +234,6 @@ impl World {
             | Event::LeaseClient { .. }
             | Event::ZooKeeperClient { .. }
             | Event::AuthAdmin
-            | Event::Dial
             | Event::Fault(_)
             | Event::TargetedFault { .. }
             | Event::Crash { .. }
@@ -271,7 +269,6 @@ impl World {
             | Event::LeaseClient { .. }
             | Event::ZooKeeperClient { .. }
             | Event::AuthAdmin
-            | Event::Dial
             | Event::Fault(_)
             | Event::Emptied { .. }
             | Event::Mend(_)

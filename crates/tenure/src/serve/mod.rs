@@ -26,7 +26,7 @@ use std::process::ExitCode;
 use std::thread;
 
 use anyhow::Context;
-use tenure_server::{ServeError, StopError};
+use tenure_server::{IdentityFault, ServeError, StartError, StopError};
 use tokio::runtime::{Builder, Runtime};
 
 pub(crate) use flags::ServeArguments;
@@ -76,7 +76,10 @@ fn main_logged(arguments: &ServeArguments, log: &Log) -> ExitCode {
             tracing::error!("{error:#}");
             match error.downcast_ref() {
                 // As in etcd: tells the supervisor that a restart cannot succeed.
-                Some(ServeError::Stopped(StopError::Removed { .. })) => ExitCode::SUCCESS,
+                Some(
+                    ServeError::Stopped(StopError::Removed { .. })
+                    | ServeError::Start(StartError::Refused { fault: IdentityFault::Removed(_), .. }),
+                ) => ExitCode::SUCCESS,
                 Some(ServeError::Config(_)) => ExitCode::from(BAD_COMMAND_LINE),
                 _ => ExitCode::FAILURE,
             }

@@ -32,10 +32,13 @@ async fn a_directory_of_a_later_version_is_refused() {
     assert!(cluster.members[0].terminate().await.success());
     let path = cluster.members[0].data_dir.join("member/identity");
     let original = fs::read(&path).expect("the identity");
-    let later = SmallFile { magic: b"TENUREID", version: 2 };
-    fs::write(&path, later.encode(b"what version 1 cannot know")).expect("a write");
+    let later = SmallFile { magic: b"TENUREID", version: 3 };
+    fs::write(&path, later.encode(b"what version 2 cannot know")).expect("a write");
     let said = refused(&mut cluster, 0).await;
-    assert!(said.contains("format version 2") && said.contains("use a newer one"), "{said}");
+    assert!(
+        said.contains("format version 3") && said.contains("use the version that has written it"),
+        "{said}"
+    );
     let mut damaged = original.clone();
     damaged[20] ^= 1;
     fs::write(&path, &damaged).expect("a write");

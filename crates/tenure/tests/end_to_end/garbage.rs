@@ -4,17 +4,16 @@ use std::io;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use tenure_peer::{
-    Frame, FrameDecoder, Handshake, HandshakeRefusal, HandshakeReply, Incarnation, Lane, PROTOCOL_VERSION,
-    decode_frame, encode_handshake,
-};
-use tenure_raft::NodeId;
+use tenure_api::pb::etcdserverpb::ResponseHeader;
+use tenure_peer::{Frame, FrameDecoder, Handshake, HandshakeReply, Lane, decode_frame, encode_handshake};
+use tenure_replica::identity::Hello;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::TIME_LIMIT;
 use crate::cluster::Cluster;
 use crate::process::resident_bytes;
+use crate::unknown_peers::{handshake, node};
 
 /// The preface of HTTP/2.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -144,27 +143,14 @@ async fn unknown_peers_at_the_peer_port_are_told_why_they_are_refused() {
     for client in cluster.clients() {
         headers.push(member_id(client.status().await.expect("a status")));
     }
-    let node = |id: u64| NodeId::new(id).expect("not zero");
-    let good = Handshake {
-        protocol_version: PROTOCOL_VERSION,
-        cluster_id: headers[0].cluster_id,
-        from: node(headers[1].member_id),
-        to: node(headers[0].member_id),
-        directory_id: 7,
-        lane: Lane::Urgent,
-        peer_urls: Vec::new(),
-        incarnation: Incarnation::default(),
-        known_directory_id: None,
-        initial_state: None,
-        history_id: None,
-        state_machine: "tenure-kv".into(),
-    };
+    let good = handshake(&headers[0], node(headers[1].member_id), Lane::Urgent);
+    let with = |hello| Handshake { hello, ..good.clone() };
     for (handshake, expected) in [
-        (Handshake { protocol_version: 99, ..good.clone() }, HandshakeRefusal::ProtocolVersion),
-        (Handshake { cluster_id: 1, ..good.clone() }, HandshakeRefusal::Cluster),
-        (Handshake { to: node(1), ..good.clone() }, HandshakeRefusal::Member),
+        (Handshake { protocol_version: 99, ..good.clone() }, "protocol version 99"),
+        (with(Hello { cluster_id: 1, ..good.hello.clone() }), "cluster ID mismatch"),
+        (with(Hello { to: node(1), ..good.hello.clone() }), "this is member"),
         // A process that claims to be a member whose data directory is pinned differently.
-        (good, HandshakeRefusal::Directory),
+        (good.clone(), "another data directory"),
     ] {
         let mut bytes = BytesMut::new();
         encode_handshake(&handshake, &mut bytes);
@@ -172,12 +158,10 @@ async fn unknown_peers_at_the_peer_port_are_told_why_they_are_refused() {
         let mut decoder = FrameDecoder::new();
         decoder.push(&response);
         let frame = decoder.next_frame().expect("a frame").expect("a whole one");
-        let Ok(Frame::HandshakeReply(HandshakeReply::Refused { reason, detail })) = decode_frame(frame)
-        else {
+        let Ok(Frame::HandshakeReply(HandshakeReply { refusal: Some(why), .. })) = decode_frame(frame) else {
             panic!("{handshake:?}: no refusal");
         };
-        assert_eq!(reason, expected, "{detail}");
-        assert!(!detail.is_empty());
+        assert!(why.contains(expected), "{why}");
     }
     assert_unharmed(&cluster, term).await;
 }
@@ -202,20 +186,8 @@ async fn unknown_peers_who_say_nothing_keep_no_member_out() {
     for _ in 0..UNKNOWN_PEERS {
         unknown_peers.push(TcpStream::connect(("127.0.0.1", port)).await.expect("a connection"));
     }
-    let handshake = Handshake {
-        protocol_version: 99,
-        cluster_id: 1,
-        from: NodeId::new(1).expect("not zero"),
-        to: NodeId::new(2).expect("not zero"),
-        directory_id: 3,
-        lane: Lane::Urgent,
-        peer_urls: Vec::new(),
-        incarnation: Incarnation::default(),
-        known_directory_id: None,
-        initial_state: None,
-        history_id: None,
-        state_machine: "tenure-kv".into(),
-    };
+    let handshake =
+        handshake(&ResponseHeader { member_id: 2, ..ResponseHeader::default() }, node(1), Lane::Urgent);
     let mut bytes = BytesMut::new();
     encode_handshake(&handshake, &mut bytes);
     let started = std::time::Instant::now();

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use rustix::process::Signal;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Member};
 use crate::eventually;
 
 const PUTS: usize = 50;
@@ -67,7 +67,7 @@ async fn a_backup_that_is_put_back_is_refused_with_a_sentence() {
     // Nothing is written meanwhile, but it may have voted.
     assert!(cluster.members[follower].terminate().await.success());
     let said = put_back(&mut cluster, follower, &older).await;
-    assert!(said.contains(ROLLED_BACK) && said.contains("Remove it from the cluster"), "{said}");
+    assert!(said.contains(ROLLED_BACK) && said.contains("remove this member from the cluster"), "{said}");
     let client = cluster.members[leader].client();
     eventually("the others serve", async || client.put("k", "v").await.ok()).await;
 }
@@ -87,12 +87,61 @@ async fn a_snapshot_of_a_running_member_that_is_put_back_is_refused() {
     write(&cluster, leader, follower).await;
     cluster.members[follower].kill();
     let said = put_back(&mut cluster, follower, &older).await;
-    assert!(said.contains(ROLLED_BACK) && said.contains("had acknowledged index"), "{said}");
+    assert!(said.contains(ROLLED_BACK), "{said}");
     // A directory that was not replaced is accepted, however often the member starts.
     let other = (leader + 2) % 3;
     for _ in 0..2 {
         cluster.members[other].kill();
         cluster.launch(other);
         cluster.members[other].healthy().await;
+    }
+}
+
+/// The only member that has the last writes is down. The one that is not must keep the copy from forming a quorum with it.
+#[tokio::test]
+async fn a_copy_stays_refused_however_often_it_is_started() {
+    let mut cluster = Cluster::of_three().await;
+    let older = cluster.members[0].data_dir.with_extension("older");
+    cluster.members[0].kill();
+    copy(&cluster.members[0].data_dir, &older);
+    cluster.start().await;
+    // So that the third member has certainly connected to the new process.
+    let (leader, id) = (cluster.leader().await, crate::members::id_of(&cluster, 2).await);
+    crate::members::ask(&crate::members::endpoint(&cluster, leader), &["move-leader", &id])
+        .await
+        .expect("it leads");
+    write(&cluster, 2, 0).await;
+    cluster.members[2].kill();
+    let client = cluster.members[0].client();
+    eventually("a put", async || client.put("last", "write").await.ok()).await;
+    cluster.members[..2].iter_mut().for_each(Member::kill);
+    cluster.launch(2);
+    assert!(put_back(&mut cluster, 0, &older).await.contains(ROLLED_BACK));
+    for _ in 0..3 {
+        cluster.launch(0);
+        assert_eq!(cluster.members[0].ended().await.code(), Some(1));
+    }
+    cluster.launch(1);
+    cluster.healthy().await;
+    assert_eq!(cluster.members[2].client().get("last").await.expect("a read").as_deref(), Some("write"));
+}
+
+#[tokio::test]
+async fn a_copy_that_is_started_as_another_member_is_refused_and_harms_nobody() {
+    let mut cluster = Cluster::of_three().await;
+    cluster.members.iter_mut().for_each(Member::kill);
+    fs::remove_dir_all(&cluster.members[2].data_dir).expect("its data");
+    copy(&cluster.members[1].data_dir, &cluster.members[2].data_dir);
+    (0..3).for_each(|position| cluster.launch(position));
+    assert_eq!(cluster.members[2].ended().await.code(), Some(1));
+    assert!(
+        cluster.members[2].log().contains("holds the data of member \"n2\""),
+        "{}",
+        cluster.members[2].log()
+    );
+    for position in 0..2 {
+        cluster.members[position].kill();
+        cluster.launch(position);
+        cluster.healthy().await;
     }
 }

@@ -3,10 +3,11 @@
 use bytes::{Bytes, BytesMut};
 use tenure_api::pb::etcdserverpb::ResponseHeader;
 use tenure_peer::{
-    Frame, FrameDecoder, Handshake, HandshakeReply, Incarnation, Lane, PROTOCOL_VERSION, decode_frame,
-    encode_frame, encode_handshake,
+    Frame, FrameDecoder, Handshake, HandshakeReply, Lane, PROTOCOL_VERSION, decode_frame, encode_frame,
+    encode_handshake,
 };
 use tenure_raft::{ClusterTime, EntryId, Envelope, Index, LogSlice, Message, NodeId, Round, Term};
+use tenure_replica::identity::{Hello, Incarnation, InitialState};
 use tenure_replica::{Forward, PeerMessage};
 use tenure_store::{Command, PutRequest};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -18,6 +19,29 @@ pub(crate) fn node(id: u64) -> NodeId {
     NodeId::new(id).expect("not zero")
 }
 
+/// The handshake of a new process to the member that has sent `header`.
+pub(crate) fn handshake(header: &ResponseHeader, from: NodeId, lane: Lane) -> Handshake {
+    let hello = Hello {
+        cluster_id: header.cluster_id,
+        from,
+        directory_id: 1,
+        incarnation: Incarnation { boot: 1, id: 1 },
+        state_machine: "tenure-kv".into(),
+        initial_state: InitialState::Empty,
+        history_id: None,
+        to: node(header.member_id),
+        pin: None,
+        is_removed: false,
+    };
+    // No member must connect to this address.
+    Handshake {
+        protocol_version: PROTOCOL_VERSION,
+        hello,
+        lane,
+        peer_urls: vec!["http://127.0.0.1:1".to_owned()],
+    }
+}
+
 /// Sends the handshake of an unknown server.
 pub(crate) async fn introduce(
     port: u16,
@@ -25,30 +49,18 @@ pub(crate) async fn introduce(
     from: NodeId,
     lane: Lane,
 ) -> std::io::Result<TcpStream> {
-    let handshake = Handshake {
-        protocol_version: PROTOCOL_VERSION,
-        cluster_id: header.cluster_id,
-        from,
-        to: node(header.member_id),
-        directory_id: 1,
-        lane,
-        // No member must connect to this address.
-        peer_urls: vec!["http://127.0.0.1:1".to_owned()],
-        incarnation: Incarnation::default(),
-        known_directory_id: None,
-        initial_state: None,
-        history_id: None,
-        state_machine: "tenure-kv".into(),
-    };
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
     let mut bytes = BytesMut::new();
-    encode_handshake(&handshake, &mut bytes);
+    encode_handshake(&handshake(header, from, lane), &mut bytes);
     stream.write_all(&bytes).await?;
     let mut decoder = FrameDecoder::new();
     loop {
         if let Some(frame) = decoder.next_frame().expect("a frame") {
             let reply = decode_frame(frame).expect("a reply");
-            assert!(matches!(reply, Frame::HandshakeReply(HandshakeReply::Accepted { .. })), "{reply:?}");
+            assert!(
+                matches!(reply, Frame::HandshakeReply(HandshakeReply { refusal: None, .. })),
+                "{reply:?}"
+            );
             return Ok(stream);
         }
         if stream.read_buf(decoder.buffer()).await? == 0 {
@@ -113,25 +125,7 @@ async fn an_unknown_peer_moves_no_term_and_writes_nothing() {
     // A second handshake ends a connection; so its end shows that the earlier messages were read.
     for (stream, header) in connections.iter_mut().zip(&headers) {
         let mut bytes = BytesMut::new();
-        let (from, to) = (unknown_peer, node(header.member_id));
-        let (protocol_version, cluster_id) = (PROTOCOL_VERSION, header.cluster_id);
-        let (directory_id, lane, peer_urls, incarnation) =
-            (1, Lane::Bulk, Vec::new(), Incarnation::default());
-        let again = Handshake {
-            protocol_version,
-            cluster_id,
-            from,
-            to,
-            directory_id,
-            lane,
-            peer_urls,
-            incarnation,
-            known_directory_id: None,
-            initial_state: None,
-            history_id: None,
-            state_machine: "tenure-kv".into(),
-        };
-        encode_handshake(&again, &mut bytes);
+        encode_handshake(&handshake(header, unknown_peer, Lane::Bulk), &mut bytes);
         stream.write_all(&bytes).await.expect("nobody minds");
         assert_eq!(stream.read(&mut [0]).await.unwrap_or(0), 0, "it is closed");
     }

@@ -14,7 +14,7 @@ use crate::checkpoint::manifest::Manifest;
 use crate::checkpoint::part::{PartError, SegmentReader};
 use crate::checkpoint::segments::{MAX_SEGMENTS, Segment};
 use crate::checkpoint::stream::{HEADER_BYTES, decode_header};
-use crate::data_dir::names::INCOMING_FILE;
+use crate::data_dir::INCOMING_FILE;
 use crate::machine::StateMachine;
 use crate::state::State;
 

@@ -9,4 +9,3 @@ pub(super) mod membership;
 pub(super) mod recovery;
 pub(super) mod resources;
 pub(super) mod unknown_peers;
-pub(super) mod wipes;

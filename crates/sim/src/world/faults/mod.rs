@@ -4,4 +4,3 @@ pub(crate) mod injection;
 pub(crate) mod nemesis;
 pub(crate) mod replays;
 pub(crate) mod unknown_peers;
-pub(crate) mod wipes;

@@ -1,0 +1,53 @@
+//! Decodes the first frames of a connection.
+
+use tenure_raft::EntryId;
+use tenure_replica::identity::{Hello, HistoryId, Incarnation, InitialState, Pin};
+
+use crate::decode::{index, node_id, term};
+use crate::{DecodeError, Handshake, HandshakeReply, Lane, pb};
+
+pub(super) fn parse_handshake(handshake: pb::Handshake) -> Result<Handshake, DecodeError> {
+    Ok(Handshake {
+        protocol_version: handshake.protocol_version,
+        lane: match handshake.lane() {
+            pb::Lane::Urgent => Lane::Urgent,
+            pb::Lane::Bulk => Lane::Bulk,
+            pb::Lane::Unspecified => return Err(DecodeError::Missing("the lane")),
+        },
+        hello: parse_hello(handshake.hello.ok_or(DecodeError::Missing("the hello"))?)?,
+        peer_urls: handshake.peer_urls,
+    })
+}
+
+pub(super) fn parse_handshake_reply(reply: pb::HandshakeReply) -> Result<HandshakeReply, DecodeError> {
+    Ok(HandshakeReply { hello: reply.hello.map(parse_hello).transpose()?, refusal: reply.refusal })
+}
+
+fn parse_hello(hello: pb::Hello) -> Result<Hello, DecodeError> {
+    let incarnation = |pb::Incarnation { boot, id }| Incarnation { boot, id };
+    let pin = |pin: pb::Pin| -> Result<Pin, DecodeError> {
+        let acknowledged = EntryId::new(index(pin.index)?, term(pin.term)?);
+        Ok(Pin {
+            directory_id: pin.directory_id,
+            incarnation: pin.incarnation.map(incarnation),
+            acknowledged,
+        })
+    };
+    Ok(Hello {
+        cluster_id: hello.cluster_id,
+        from: node_id(hello.from)?,
+        directory_id: hello.directory_id,
+        incarnation: incarnation(hello.incarnation.ok_or(DecodeError::Missing("the incarnation"))?),
+        state_machine: hello.state_machine,
+        initial_state: parse_initial_state(hello.initial_state)?,
+        history_id: HistoryId::new(hello.history_id),
+        to: node_id(hello.to)?,
+        pin: hello.pin.map(pin).transpose()?,
+        is_removed: hello.is_removed,
+    })
+}
+
+pub(super) fn parse_initial_state(state: Option<pb::InitialState>) -> Result<InitialState, DecodeError> {
+    let parse = |state: pb::InitialState| InitialState::from_parts(state.kind.try_into().ok()?, state.hash);
+    state.and_then(parse).ok_or(DecodeError::Missing("the initial state"))
+}

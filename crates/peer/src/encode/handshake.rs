@@ -1,0 +1,73 @@
+//! Encodes the first frames of a connection.
+
+use bytes::BytesMut;
+use tenure_replica::identity::{Hello, HistoryId, Incarnation, InitialState, Pin};
+
+use super::put_frame;
+use crate::{Handshake, HandshakeReply, Lane, MAX_HANDSHAKE_BYTES, pb};
+
+/// How much of a handshake its addresses, or the reason of a refusal, may take.
+const MAX_TEXT_BYTES: usize = MAX_HANDSHAKE_BYTES / 2;
+
+/// Appends the first frame of a connection. Addresses that exceed a limit are omitted.
+pub fn encode_handshake(handshake: &Handshake, out: &mut BytesMut) {
+    let lane = match handshake.lane {
+        Lane::Urgent => pb::Lane::Urgent,
+        Lane::Bulk => pb::Lane::Bulk,
+    };
+    let handshake = pb::Handshake {
+        protocol_version: handshake.protocol_version,
+        lane: lane.into(),
+        peer_urls: short_addresses(&handshake.peer_urls),
+        hello: Some(hello(&handshake.hello)),
+    };
+    let result = put_frame(pb::frame::Body::Handshake(handshake), MAX_HANDSHAKE_BYTES, out);
+    assert!(result.is_ok(), "the addresses were cut to fit");
+}
+
+/// Appends the response to a handshake. A reason that is too long is truncated.
+pub fn encode_handshake_reply(reply: &HandshakeReply, out: &mut BytesMut) {
+    let refusal = reply.refusal.as_ref().map(|why| why[..why.floor_char_boundary(MAX_TEXT_BYTES)].to_owned());
+    let reply = pb::HandshakeReply { hello: reply.hello.as_ref().map(hello), refusal };
+    let result = put_frame(pb::frame::Body::HandshakeReply(reply), MAX_HANDSHAKE_BYTES, out);
+    assert!(result.is_ok(), "the reason was cut to fit");
+}
+
+fn hello(hello: &Hello) -> pb::Hello {
+    let incarnation = |Incarnation { boot, id }| pb::Incarnation { boot, id };
+    let pin = |pin: Pin| pb::Pin {
+        directory_id: pin.directory_id,
+        incarnation: pin.incarnation.map(incarnation),
+        term: pin.acknowledged.term.0,
+        index: pin.acknowledged.index.0,
+    };
+    pb::Hello {
+        cluster_id: hello.cluster_id,
+        from: hello.from.as_u64(),
+        directory_id: hello.directory_id,
+        incarnation: Some(incarnation(hello.incarnation)),
+        state_machine: hello.state_machine.clone(),
+        initial_state: Some(initial_state(hello.initial_state)),
+        history_id: HistoryId::bits(hello.history_id),
+        to: hello.to.as_u64(),
+        pin: hello.pin.map(pin),
+        is_removed: hello.is_removed,
+    }
+}
+
+pub(super) fn initial_state(state: InitialState) -> pb::InitialState {
+    let (kind, hash) = state.to_parts();
+    pb::InitialState { kind: kind.into(), hash }
+}
+
+/// As many of the addresses as certainly fit into a handshake.
+fn short_addresses(urls: &[String]) -> Vec<String> {
+    let mut left = MAX_TEXT_BYTES;
+    let fits = |url: &&String| {
+        // Including the header of its field.
+        let rest = left.checked_sub(url.len() + 4);
+        left = rest.unwrap_or(0);
+        rest.is_some()
+    };
+    urls.iter().take_while(fits).cloned().collect()
+}

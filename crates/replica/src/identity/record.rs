@@ -1,0 +1,322 @@
+//! The file `identity`: who a member is, how it began, and what it has seen of its peers.
+//!
+//! It is a [`SmallFile`], which is replaced as a whole. Numbers are little endian. Texts and lists begin with their length (4 bytes).
+//!
+//! ```text
+//! body = cluster:8 member:8 directory:8 boot:8 start:8… initial_state:1+8 history:8 forced:1 fault
+//!        state_machine token cluster peer_urls founders contact… pin…
+//! fault = 0 | kind:1 peer:8 [text]      contact = id:8 info      pin = id:8 directory:8 boot:8 start:8 term:8 index:8
+//! ```
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+
+use bytes::{Buf, BufMut};
+use tenure_disk::{Disk, FrameError, SPACE_FILE, SmallFile, SmallFileError, TEMPORARY_SUFFIX, replace_file};
+use tenure_raft::{Configuration, EntryId, Index, NodeId, Term};
+
+use super::{HistoryId, Identity, IdentityFault, Incarnation, InitialState, Pin};
+use crate::MemberInfo;
+use crate::data_dir::IDENTITY_FILE;
+use crate::log::record::{decode_configuration, encode_configuration};
+
+const FORMAT: SmallFile = SmallFile { magic: b"TENUREID", version: 2 };
+/// How many starts are remembered. A peer that has seen none of them cannot recognize an older copy by its starts.
+const MAX_STARTS: usize = 1024;
+
+/// Everything in a data directory besides the log and the checkpoints.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct MemberRecord {
+    /// Its ids.
+    pub identity: Identity,
+    /// The random ids of its latest starts. The last one has the number `identity.boot`.
+    pub(crate) starts: Vec<u64>,
+    /// What its cluster began with.
+    pub initial_state: InitialState,
+    /// The history of its log. A member that restarts without a quorum cannot learn that by applying the log.
+    pub history_id: Option<HistoryId>,
+    /// Whether the latest start was told to force a new cluster.
+    pub was_forced: bool,
+    /// Why it must not start.
+    pub fault: Option<IdentityFault>,
+    /// [`StateMachine::name`](crate::StateMachine::name).
+    pub state_machine: String,
+    /// The settings that count only at the first start.
+    pub flags: BootstrapFlags,
+    /// The first configuration of the cluster, which is in no log. Empty for a member that has joined.
+    pub founders: Configuration,
+    /// The members that a joining server was told of. Until its log has members it listens only to these, or to any server if there
+    /// are none.
+    pub contacts: BTreeMap<NodeId, MemberInfo>,
+    /// What it has seen of its peers, also of removed ones.
+    pub(crate) pins: BTreeMap<NodeId, Pin>,
+}
+
+/// The settings of a member's first start, so that later differences can be logged.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct BootstrapFlags {
+    /// `--initial-cluster-token`.
+    pub token: String,
+    /// `--initial-cluster`; empty if there was none.
+    pub cluster: String,
+    /// `--initial-advertise-peer-urls`.
+    pub peer_urls: String,
+}
+
+/// Why a data directory cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum IdentityError {
+    /// It was written by another version of the program.
+    #[error(
+        "{path} has format version {found}; this program knows version {}: use the version that has written it", FORMAT.version
+    )]
+    Version {
+        /// The file.
+        path: PathBuf,
+        /// The version found.
+        found: u32,
+    },
+    /// It is damaged.
+    #[error(
+        "{path} is damaged: this member no longer knows who it is. Remove it from the cluster, empty its data \
+         directory and add it again"
+    )]
+    Damaged {
+        /// The file.
+        path: PathBuf,
+    },
+    /// There is data, but no identity.
+    #[error("{path} is missing, but the data directory is not empty: it is not a data directory of Tenure")]
+    Missing {
+        /// The file.
+        path: PathBuf,
+    },
+    /// The disk failed.
+    #[error("cannot read or write {path}: {source}")]
+    Io {
+        /// The file.
+        path: PathBuf,
+        /// The system's error.
+        r#source: io::Error,
+    },
+}
+
+impl MemberRecord {
+    /// The record of a new member that has not started yet. `directory_id` must be random.
+    pub fn new(
+        cluster_id: u64,
+        member_id: NodeId,
+        directory_id: u64,
+        founders: Configuration,
+    ) -> MemberRecord {
+        MemberRecord {
+            identity: Identity { cluster_id, member_id, directory_id, boot: 0 },
+            starts: Vec::new(),
+            initial_state: InitialState::Empty,
+            history_id: None,
+            was_forced: false,
+            fault: None,
+            state_machine: String::new(),
+            flags: BootstrapFlags::default(),
+            founders,
+            contacts: BTreeMap::new(),
+            pins: BTreeMap::new(),
+        }
+    }
+
+    /// Reads the record. None if the directory is empty.
+    pub fn load<D: Disk>(disk: &D) -> Result<Option<MemberRecord>, IdentityError> {
+        let path = disk.path_of(IDENTITY_FILE);
+        let is_leftover = |name: &String| name == SPACE_FILE || name.ends_with(TEMPORARY_SUFFIX);
+        match FORMAT.load(disk, IDENTITY_FILE) {
+            Ok(Some(body)) => decode(&body).map(Some).ok_or(IdentityError::Damaged { path }),
+            Ok(None) => match disk.list() {
+                Ok(names) if names.iter().all(is_leftover) => Ok(None),
+                Ok(_) => Err(IdentityError::Missing { path }),
+                Err(source) => Err(IdentityError::Io { path, source }),
+            },
+            Err(SmallFileError::Frame(FrameError::Damaged)) => Err(IdentityError::Damaged { path }),
+            Err(SmallFileError::Frame(FrameError::UnknownVersion { found, .. })) => {
+                Err(IdentityError::Version { path, found })
+            }
+            Err(SmallFileError::Io(source)) => Err(IdentityError::Io { path, source }),
+        }
+    }
+
+    /// The record in the content of its file, for a tool that must not lock the directory. None if it is damaged.
+    pub fn parse(bytes: &[u8]) -> Option<MemberRecord> {
+        decode(FORMAT.decode(bytes).ok()?)
+    }
+
+    /// Replaces the file. Durable when it returns; after a crash there is the old record or the new one.
+    pub fn save<D: Disk>(&self, disk: &D) -> Result<(), IdentityError> {
+        let body = self.encode();
+        let saved = if body.len() > SmallFile::MAX_BODY_BYTES {
+            Err(io::Error::new(io::ErrorKind::InvalidInput, "the list of members is too long"))
+        } else {
+            replace_file(disk, IDENTITY_FILE, &FORMAT.encode(&body))
+        };
+        saved.map_err(|source| IdentityError::Io { path: disk.path_of(IDENTITY_FILE), source })
+    }
+
+    /// Counts a start with a random id. The record must be saved before the member runs.
+    pub fn count_start(&mut self, id: u64) {
+        self.identity.boot += 1;
+        self.starts.push(id);
+        self.starts.drain(..self.starts.len().saturating_sub(MAX_STARTS));
+    }
+
+    /// The latest start.
+    pub fn incarnation(&self) -> Incarnation {
+        Incarnation { boot: self.identity.boot, id: self.starts.last().copied().unwrap_or_default() }
+    }
+
+    /// Whether the member was started without the data that it had, and has taken its cluster for a new one. It can be replaced without
+    /// an operator's choice between two sets of data.
+    pub fn has_lost_data(&self) -> bool {
+        match self.fault {
+            Some(IdentityFault::Wiped(_) | IdentityFault::SecondCluster(_)) => true,
+            Some(IdentityFault::Removed(_)) => self.history_id.is_none(),
+            _ => false,
+        }
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let Identity { cluster_id, member_id, directory_id, boot } = self.identity;
+        let mut out = Vec::new();
+        put_numbers(&mut out, [cluster_id, member_id.as_u64(), directory_id, boot]);
+        out.put_u32_le(self.starts.len() as u32);
+        put_numbers(&mut out, self.starts.iter().copied());
+        let (kind, hash) = self.initial_state.to_parts();
+        out.put_u8(kind);
+        put_numbers(&mut out, [hash, HistoryId::bits(self.history_id)]);
+        out.put_u8(self.was_forced.into());
+        put_fault(&mut out, self.fault.as_ref());
+        for text in [&self.state_machine, &self.flags.token, &self.flags.cluster, &self.flags.peer_urls] {
+            put_bytes(&mut out, text.as_bytes());
+        }
+        put_bytes(&mut out, &encode_configuration(&self.founders));
+        out.put_u32_le(self.contacts.len() as u32);
+        for (id, info) in &self.contacts {
+            out.put_u64_le(id.as_u64());
+            put_bytes(&mut out, &info.encode());
+        }
+        out.put_u32_le(self.pins.len() as u32);
+        for (id, &Pin { directory_id, incarnation, acknowledged }) in &self.pins {
+            let (boot, start) = incarnation.map_or((0, 0), |it| (it.boot, it.id));
+            put_numbers(
+                &mut out,
+                [id.as_u64(), directory_id, boot, start, acknowledged.term.0, acknowledged.index.0],
+            );
+        }
+        out
+    }
+}
+
+fn put_numbers(out: &mut Vec<u8>, numbers: impl IntoIterator<Item = u64>) {
+    out.extend(numbers.into_iter().flat_map(u64::to_le_bytes));
+}
+
+fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+    out.put_u32_le(bytes.len() as u32);
+    out.put_slice(bytes);
+}
+
+fn put_fault(out: &mut Vec<u8>, fault: Option<&IdentityFault>) {
+    let (kind, by) = match fault {
+        None => return out.put_u8(0),
+        Some(IdentityFault::Wiped(by)) => (1, by),
+        Some(IdentityFault::RolledBack(by)) => (2, by),
+        Some(IdentityFault::Removed(by)) => (3, by),
+        Some(IdentityFault::SecondCluster(by)) => (4, by),
+        Some(IdentityFault::OtherInitialState(by)) => (5, by),
+        Some(IdentityFault::OtherStateMachine { by, .. }) => (6, by),
+    };
+    out.put_u8(kind);
+    out.put_u64_le(by.as_u64());
+    if let Some(IdentityFault::OtherStateMachine { cluster, own, .. }) = fault {
+        put_bytes(out, cluster.as_bytes());
+        put_bytes(out, own.as_bytes());
+    }
+}
+
+/// Reads from the front of a body. Each method yields none where it is malformed.
+struct Reader<'a>(&'a [u8]);
+
+impl<'a> Reader<'a> {
+    fn byte(&mut self) -> Option<u8> {
+        self.0.try_get_u8().ok()
+    }
+
+    fn number(&mut self) -> Option<u64> {
+        self.0.try_get_u64_le().ok()
+    }
+
+    fn id(&mut self) -> Option<NodeId> {
+        NodeId::new(self.number()?)
+    }
+
+    fn bytes(&mut self) -> Option<&'a [u8]> {
+        let length = self.0.try_get_u32_le().ok()? as usize;
+        self.0.split_off(..length)
+    }
+
+    fn text(&mut self) -> Option<String> {
+        String::from_utf8(self.bytes()?.to_vec()).ok()
+    }
+
+    fn list<T, C: FromIterator<T>>(&mut self, element: fn(&mut Self) -> Option<T>) -> Option<C> {
+        (0..self.0.try_get_u32_le().ok()?).map(|_| element(self)).collect()
+    }
+
+    fn fault(&mut self, kind: u8) -> Option<IdentityFault> {
+        let by = self.id()?;
+        Some(match kind {
+            1 => IdentityFault::Wiped(by),
+            2 => IdentityFault::RolledBack(by),
+            3 => IdentityFault::Removed(by),
+            4 => IdentityFault::SecondCluster(by),
+            5 => IdentityFault::OtherInitialState(by),
+            6 => IdentityFault::OtherStateMachine { by, cluster: self.text()?, own: self.text()? },
+            _ => return None,
+        })
+    }
+
+    fn pin(&mut self) -> Option<(NodeId, Pin)> {
+        let (id, directory_id) = (self.id()?, self.number()?);
+        let incarnation =
+            Some(Incarnation { boot: self.number()?, id: self.number()? }).filter(|it| it.boot > 0);
+        let acknowledged = EntryId { term: Term(self.number()?), index: Index(self.number()?) };
+        Some((id, Pin { directory_id, incarnation, acknowledged }))
+    }
+}
+
+fn decode(body: &[u8]) -> Option<MemberRecord> {
+    let mut it = Reader(body);
+    let record = MemberRecord {
+        identity: Identity {
+            cluster_id: it.number()?,
+            member_id: it.id()?,
+            directory_id: it.number()?,
+            boot: it.number()?,
+        },
+        starts: it.list(Reader::number)?,
+        initial_state: InitialState::from_parts(it.byte()?, it.number()?)?,
+        history_id: HistoryId::new(it.number()?),
+        was_forced: it.byte()? == 1,
+        fault: match it.byte()? {
+            0 => None,
+            kind => Some(it.fault(kind)?),
+        },
+        state_machine: it.text()?,
+        flags: BootstrapFlags { token: it.text()?, cluster: it.text()?, peer_urls: it.text()? },
+        founders: decode_configuration(it.bytes()?).ok()?,
+        contacts: it.list(|it| Some((it.id()?, MemberInfo::decode(it.bytes()?)?)))?,
+        pins: it.list(Reader::pin)?,
+    };
+    it.0.is_empty().then_some(record)
+}
+
+#[cfg(test)]
+mod tests;

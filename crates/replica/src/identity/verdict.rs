@@ -1,0 +1,254 @@
+//! The one decision on whether two processes are members of one cluster, and on which of them is at fault if they are not.
+//!
+//! A member never stops a peer. It says what it has seen, and the peer compares that with what it has *now*: so a statement that was
+//! true at any earlier time cannot harm a member that has lost nothing.
+
+use tenure_raft::{Configuration, EntryId, NodeId};
+
+use super::{Hello, HistoryId, Incarnation, InitialState, Pin};
+use crate::MemberInfo;
+
+/// What a member knows of its own data, besides what its [`Hello`] says.
+#[derive(Clone, Copy, Debug)]
+pub struct OwnData<'a> {
+    /// The ids of its latest starts. The last one is the current one.
+    pub starts: &'a [u64],
+    /// Its term, and the last index that is durable.
+    pub durable: EntryId,
+    /// Whether it has taken no part in Raft yet, so that it has nothing to lose.
+    pub is_new: bool,
+}
+
+/// What a member does with a connection.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Verdict {
+    /// It uses the connection, if the peer accepts it too.
+    Accept,
+    /// It closes the connection, and goes on.
+    Refuse(Mismatch),
+    /// It stops for good.
+    Stop(IdentityFault),
+}
+
+/// Why a member refuses a peer.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Mismatch {
+    /// The cluster ids differ.
+    #[error(
+        "cluster ID mismatch: {peers:x} instead of {own:x}. A member that was added must first be started with an empty data \
+         directory, and as joining an existing cluster"
+    )]
+    Cluster {
+        /// This member's.
+        own: u64,
+        /// The peer's.
+        peers: u64,
+    },
+    /// The peer expects another member at this address, or is this member itself.
+    #[error("this is member {:x}, not {:x}", own.as_u64(), expected.as_u64())]
+    Member {
+        /// This member.
+        own: NodeId,
+        /// The one that the peer expects.
+        expected: NodeId,
+    },
+    /// The names of the state machines differ.
+    #[error("the two members run different state machines: {0:?} and {1:?}")]
+    StateMachine(String, String),
+    /// The histories differ, and neither is known to be the wrong one.
+    #[error(
+        "the two members have different histories: they belong to two clusters with one cluster ID. Stop all members of the one \
+         that is not wanted. If the other one has no quorum, restart one of its members with --force-new-cluster"
+    )]
+    History,
+    /// The initial states differ.
+    #[error("the two members were not restored from the same snapshot")]
+    InitialState,
+    /// The peer was removed.
+    #[error("member {:x} was removed from the cluster", .0.as_u64())]
+    Removed(NodeId),
+    /// One of the two knows the other with another data directory.
+    #[error("member {:x} is known with another data directory", .0.as_u64())]
+    Directory(NodeId),
+}
+
+/// How to replace a member whose data is of no use.
+const REPLACE: &str = "Otherwise remove this member from the cluster, empty its data directory and add it again. If the cluster has \
+    no quorum, stop all members, and restart the one with the latest data with --force-new-cluster";
+
+/// Why a data directory must never act as its member again. Each names the peer that has shown it.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum IdentityFault {
+    /// The member has acted from another directory.
+    #[error(
+        "this member has already been bootstrapped: member {:x} knows it with another data directory, so its disk was emptied or \
+         replaced. If that directory still exists, start the member on it. {REPLACE}. To restore the whole cluster from a snapshot, \
+         stop all of its old members first, and restore into new directories", .0.as_u64()
+    )]
+    Wiped(NodeId),
+    /// The directory lacks a start, or entries, that the member has had.
+    #[error(
+        "the data directory of this member was put back to an older copy: member {:x} has seen it with later data. If that data \
+         still exists, start the member on it. {REPLACE}", .0.as_u64()
+    )]
+    RolledBack(NodeId),
+    /// The cluster goes on without the member.
+    #[error(
+        "the member has been permanently removed from the cluster, as member {:x} reports. A new member can begin only in an empty \
+         data directory. If the cluster was forced from another member, this data may have writes that it lacks", .0.as_u64()
+    )]
+    Removed(NodeId),
+    /// The member was wiped, and has bootstrapped a second cluster with others.
+    #[error(
+        "this member has already been bootstrapped: member {:x} knows it with another data directory, and has another history. One of \
+         the two clusters was bootstrapped by members that had lost their data. Keep all data directories, stop all members, restart \
+         one that has the right data with --force-new-cluster, and add the others to it with empty directories", .0.as_u64()
+    )]
+    SecondCluster(NodeId),
+    /// The member is new, and the cluster began with another state.
+    #[error(
+        "member {:x} belongs to a cluster that began with another state. All members of a restored cluster must be restored from the \
+         same snapshot, with the same options, after all old members were stopped. Delete this data directory, and restore it again",
+        .0.as_u64()
+    )]
+    OtherInitialState(NodeId),
+    /// The member is new, and the cluster runs the state machine of this name.
+    #[error(
+        "member {:x} runs the state machine {cluster:?}, not {own:?}. Delete this data directory, and start the right program",
+        by.as_u64()
+    )]
+    OtherStateMachine {
+        /// The peer.
+        by: NodeId,
+        /// The name of its state machine.
+        cluster: String,
+        /// The name of this member's.
+        own: String,
+    },
+}
+
+impl IdentityFault {
+    /// Whether the directory has data that the cluster has had, so that an operator may force a new cluster from it.
+    pub fn leaves_data(&self) -> bool {
+        matches!(self, Self::RolledBack(_) | Self::Removed(_) | Self::SecondCluster(_))
+    }
+}
+
+/// Decides what a member does with a peer. `own` is the member's hello to that peer, as of now.
+pub fn judge(own: &Hello, data: OwnData<'_>, peer: &Hello) -> Verdict {
+    let by = peer.from;
+    if peer.cluster_id != own.cluster_id {
+        return Verdict::Refuse(Mismatch::Cluster { own: own.cluster_id, peers: peer.cluster_id });
+    }
+    if peer.to != own.from || by == own.from {
+        return Verdict::Refuse(Mismatch::Member { own: own.from, expected: peer.to });
+    }
+    // A history shows that a quorum has agreed with the peer.
+    let is_outvoted = data.is_new && peer.history_id.is_some();
+    if peer.state_machine != own.state_machine {
+        let (own, cluster) = (own.state_machine.clone(), peer.state_machine.clone());
+        return if is_outvoted {
+            Verdict::Stop(IdentityFault::OtherStateMachine { by, cluster, own })
+        } else {
+            Verdict::Refuse(Mismatch::StateMachine(own, cluster))
+        };
+    }
+    if let Some((ours, theirs)) = own.history_id.zip(peer.history_id).filter(|(ours, theirs)| ours != theirs)
+    {
+        return judge_histories(own, ours, peer, theirs);
+    }
+
+    let is_empty = own.initial_state == InitialState::Empty;
+    let is_believed = match own.history_id {
+        // The peer may belong to another history without knowing it yet.
+        Some(_) => peer.history_id.is_some(),
+        None => data.is_new || !knows_other_directory(own, peer),
+    };
+    // A member that is started without its data forgets the initial state too.
+    if is_believed && (is_empty || own.initial_state == peer.initial_state) {
+        if peer.is_removed {
+            return Verdict::Stop(IdentityFault::Removed(by));
+        }
+        if knows_other_directory(peer, own) {
+            return Verdict::Stop(IdentityFault::Wiped(by));
+        }
+    }
+    if own.initial_state != peer.initial_state {
+        // Empty members must not outvote one that has a backup.
+        let yields = own.history_id.is_none() && (is_outvoted || data.is_new && is_empty);
+        return if yields {
+            Verdict::Stop(IdentityFault::OtherInitialState(by))
+        } else {
+            Verdict::Refuse(Mismatch::InitialState)
+        };
+    }
+    if peer.pin.is_some_and(|pin| pin.directory_id == own.directory_id && data.lacks(own.incarnation, pin)) {
+        Verdict::Stop(IdentityFault::RolledBack(by))
+    } else if own.is_removed {
+        Verdict::Refuse(Mismatch::Removed(by))
+    } else if knows_other_directory(own, peer) {
+        Verdict::Refuse(Mismatch::Directory(by))
+    } else if knows_other_directory(peer, own) {
+        Verdict::Refuse(Mismatch::Directory(own.from))
+    } else {
+        Verdict::Accept
+    }
+}
+
+/// The two members belong to two clusters. One of them stops only if an operator has chosen the other, or if it is an accident.
+fn judge_histories(own: &Hello, ours: HistoryId, peer: &Hello, theirs: HistoryId) -> Verdict {
+    // Restoring and forcing are deliberate. And of two members that have both been replaced, either may be the original.
+    let may_be_accident = own.initial_state == InitialState::Empty
+        && ours.generation() == 0
+        && !knows_other_directory(own, peer);
+    let is_related = ours.root() == theirs.root();
+    if theirs.generation() > ours.generation() && (is_related || may_be_accident) {
+        Verdict::Stop(IdentityFault::Removed(peer.from))
+    } else if ours.generation() > theirs.generation() && is_related {
+        Verdict::Refuse(Mismatch::Removed(peer.from))
+    } else if may_be_accident && knows_other_directory(peer, own) {
+        Verdict::Stop(IdentityFault::SecondCluster(peer.from))
+    } else {
+        Verdict::Refuse(Mismatch::History)
+    }
+}
+
+/// Whether `witness` has seen the member of `subject` with another data directory.
+fn knows_other_directory(witness: &Hello, subject: &Hello) -> bool {
+    witness.pin.is_some_and(|pin| pin.directory_id != subject.directory_id)
+}
+
+impl OwnData<'_> {
+    /// Whether a peer has seen this directory with something that it does not have.
+    fn lacks(&self, current: Incarnation, pin: Pin) -> bool {
+        // Starting a copy again and again raises its number, but never gives it the id that the peer has seen.
+        let has_had = |seen: Incarnation| {
+            let age =
+                current.boot.checked_sub(seen.boot).map(|age| usize::try_from(age).unwrap_or(usize::MAX));
+            age.is_some_and(|age| self.starts.iter().rev().nth(age).is_none_or(|&id| id == seen.id))
+        };
+        // Entries that were acknowledged to a leader are truncated only in a later term.
+        !pin.incarnation.is_none_or(has_had) || self.durable < pin.acknowledged
+    }
+}
+
+/// The other member that a process takes itself for, if it is started with this name and these peer URLs on the directory of
+/// `own_id`. Either the name or a URL that is right proves the intent: a member may be renamed, or may move to the address of another.
+pub fn owner_named_by(
+    configuration: &Configuration,
+    own_id: NodeId,
+    name: &str,
+    urls: &[String],
+) -> Option<NodeId> {
+    let is_named = |id: &NodeId| {
+        let member = MemberInfo::of(configuration, *id);
+        member.name == name || member.peer_urls.iter().any(|url| urls.contains(url))
+    };
+    if !configuration.is_member(own_id) || is_named(&own_id) {
+        return None;
+    }
+    configuration.members().find(is_named)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,148 @@
+//! The rows of the verdict, from the view of member 1. Member 2 is the peer.
+
+use tenure_raft::{Index, Term};
+
+use super::Verdict::{Accept, Refuse, Stop};
+use super::*;
+
+const DURABLE: EntryId = EntryId { term: Term(3), index: Index(70) };
+const ESTABLISHED: OwnData<'_> = OwnData { starts: &[11, 12, 13], durable: DURABLE, is_new: false };
+const NEW: OwnData<'_> = OwnData { is_new: true, ..ESTABLISHED };
+
+fn id(number: u64) -> NodeId {
+    NodeId::new(number).unwrap()
+}
+
+fn hello(from: u64, to: u64, history_id: Option<HistoryId>) -> Hello {
+    Hello {
+        cluster_id: 7,
+        from: id(from),
+        directory_id: 100 * from,
+        incarnation: Incarnation { boot: 5, id: 13 },
+        state_machine: "Text".into(),
+        initial_state: InitialState::Empty,
+        history_id,
+        to: id(to),
+        pin: None,
+        is_removed: false,
+    }
+}
+
+fn pair(own: Option<HistoryId>, peers: Option<HistoryId>) -> (Hello, Hello) {
+    (hello(1, 2, own), hello(2, 1, peers))
+}
+
+/// The hello of a member that knows the other one with another directory.
+fn accusing(hello: &Hello) -> Hello {
+    Hello {
+        pin: Some(Pin { directory_id: 9, incarnation: None, acknowledged: EntryId::ZERO }),
+        ..hello.clone()
+    }
+}
+
+fn restored(hello: &Hello, hash: u64) -> Hello {
+    Hello { initial_state: InitialState::Restored(hash), ..hello.clone() }
+}
+
+#[test]
+fn a_peer_of_another_cluster_or_for_another_member_has_no_say() {
+    let (own, peer) = pair(None, HistoryId::new(5));
+    assert_eq!(judge(&own, NEW, &peer), Accept);
+    let peer = Hello { is_removed: true, ..accusing(&peer) };
+    for peer in [
+        Hello { cluster_id: 8, ..peer.clone() },
+        Hello { to: id(3), ..peer.clone() },
+        Hello { from: id(1), ..peer },
+    ] {
+        assert!(matches!(judge(&own, NEW, &peer), Refuse(_)), "{peer:?}");
+    }
+}
+
+#[test]
+fn a_copy_is_recognized_by_a_start_that_it_lacks_however_often_it_was_started() {
+    let (own, peer) = pair(HistoryId::new(5), HistoryId::new(5));
+    let verdict = |boot, id, term, index| {
+        let (incarnation, acknowledged) =
+            (Some(Incarnation { boot, id }), EntryId::new(Index(index), Term(term)));
+        judge(
+            &own,
+            ESTABLISHED,
+            &Hello { pin: Some(Pin { directory_id: 100, incarnation, acknowledged }), ..peer.clone() },
+        )
+    };
+    for sound in [verdict(5, 13, 3, 70), verdict(3, 11, 2, 900), verdict(2, 99, 0, 0)] {
+        assert_eq!(sound, Accept);
+    }
+    for copy in [
+        verdict(6, 14, 0, 0),
+        verdict(5, 99, 0, 0),
+        verdict(3, 99, 0, 0),
+        verdict(5, 13, 3, 71),
+        verdict(5, 13, 4, 1),
+    ] {
+        assert_eq!(copy, Stop(IdentityFault::RolledBack(id(2))));
+    }
+}
+
+#[test]
+fn a_member_with_a_history_stops_only_on_the_word_of_a_peer_with_one() {
+    let history = HistoryId::new(5);
+    for (own, peers, data, expected) in [
+        (None, None, NEW, Stop(IdentityFault::Wiped(id(2)))),
+        (None, history, ESTABLISHED, Stop(IdentityFault::Wiped(id(2)))),
+        (history, history, ESTABLISHED, Stop(IdentityFault::Wiped(id(2)))),
+        (history, None, ESTABLISHED, Refuse(Mismatch::Directory(id(1)))),
+    ] {
+        let (own, peer) = pair(own, peers);
+        assert_eq!(judge(&own, data, &accusing(&peer)), expected);
+        assert_eq!(judge(&accusing(&own), ESTABLISHED, &peer), Refuse(Mismatch::Directory(id(2))));
+    }
+}
+
+#[test]
+fn of_two_clusters_only_an_accident_or_one_that_was_left_behind_stops() {
+    let (first, other) = (HistoryId::first(5), HistoryId::first(6));
+    let (own, peer) = pair(Some(first), Some(other));
+    let (undecided, removed) = (Refuse(Mismatch::History), Stop(IdentityFault::Removed(id(2))));
+    let with = |hello: &Hello, history_id| Hello { history_id: Some(history_id), ..hello.clone() };
+    for (own, peer, expected) in [
+        (own.clone(), Hello { is_removed: true, ..peer.clone() }, undecided.clone()),
+        (own.clone(), accusing(&peer), Stop(IdentityFault::SecondCluster(id(2)))),
+        (accusing(&own), accusing(&peer), undecided.clone()),
+        (restored(&own, 1), restored(&accusing(&peer), 1), undecided.clone()),
+        (with(&own, first.forced(1)), accusing(&peer), undecided.clone()),
+        (restored(&own, 1), with(&restored(&peer, 1), first.forced(1)), removed.clone()),
+        (own.clone(), with(&peer, other.forced(1)), removed),
+        (accusing(&own), with(&peer, other.forced(1)), undecided.clone()),
+        (restored(&own, 1), with(&restored(&peer, 1), other.forced(1)), undecided.clone()),
+        (with(&own, first.forced(1)), with(&peer, first.forced(2)), undecided),
+        (with(&own, first.forced(1)), with(&accusing(&peer), first), Refuse(Mismatch::Removed(id(2)))),
+    ] {
+        assert_eq!(judge(&own, ESTABLISHED, &peer), expected, "{own:?}\n{peer:?}");
+    }
+}
+
+#[test]
+fn only_a_new_member_stops_for_another_initial_state() {
+    let (stops, refuses) = (Stop(IdentityFault::OtherInitialState(id(2))), Refuse(Mismatch::InitialState));
+    let ((own, peer), leader) = (pair(None, None), hello(2, 1, HistoryId::new(5)));
+    assert_eq!(judge(&own, NEW, &restored(&peer, 1)), stops);
+    assert_eq!(judge(&restored(&own, 1), NEW, &restored(&leader, 2)), stops);
+    assert_eq!(judge(&restored(&own, 1), NEW, &peer), refuses);
+    assert_eq!(judge(&restored(&own, 1), NEW, &restored(&peer, 2)), refuses);
+    assert_eq!(judge(&restored(&own, 1), ESTABLISHED, &accusing(&leader)), refuses);
+}
+
+#[test]
+fn flags_name_another_member_only_if_neither_name_nor_url_is_the_directorys() {
+    let info = |number| MemberInfo {
+        name: format!("n{number}"),
+        peer_urls: vec![format!("u{number}")],
+        ..MemberInfo::default()
+    };
+    let context = [1, 2].map(|number| (id(number), info(number).encode())).into();
+    let configuration = Configuration { context, ..Configuration::of_voters([1, 2].map(id)) };
+    let named = |name, url: &str| owner_named_by(&configuration, id(1), name, &[url.to_owned()]);
+    assert_eq!([named("n2", "u2"), named("n2", "u9"), named("n9", "u2")], [Some(id(2)); 3]);
+    assert_eq!([named("n1", "u2"), named("n2", "u1"), named("n9", "u9")], [None; 3]);
+}

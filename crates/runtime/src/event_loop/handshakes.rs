@@ -1,0 +1,72 @@
+//! The event loop's part in handshakes: the replica makes the hellos, and judges those of the peers.
+
+use tenure_peer::HandshakeReply;
+use tenure_raft::NodeId;
+use tenure_replica::identity::{Hello, Mismatch, Verdict};
+use tenure_replica::{Replica, StateMachine};
+use tokio::sync::oneshot;
+
+use crate::input::HandshakeStep;
+
+/// The connections that wait until their peer is pinned.
+#[derive(Default)]
+pub(super) struct Handshakes(Vec<(NodeId, oneshot::Sender<Result<(), String>>)>);
+
+impl Handshakes {
+    /// Does a step. Its task may have timed out, so a response that cannot be sent is dropped.
+    pub(super) fn on_step<M: StateMachine>(&mut self, replica: &mut Replica<M>, step: HandshakeStep) {
+        match step {
+            HandshakeStep::Greet { to, done } => drop(done.send(replica.hello(to))),
+            HandshakeStep::Greeted { hello, done } => {
+                let verdict = replica.on_hello(&hello);
+                let is_foreign = matches!(verdict, Verdict::Refuse(Mismatch::Cluster { .. }));
+                let own = (!is_foreign).then(|| replica.hello(hello.from));
+                let _ = done.send(HandshakeReply { hello: own, refusal: refusal(verdict, own_id(replica)) });
+            }
+            HandshakeStep::Replied { peer, reply, done } => match on_reply(replica, peer, reply) {
+                Ok(hello) => {
+                    replica.on_connected(&hello);
+                    self.0.push((peer, done));
+                }
+                Err(why) => drop(done.send(Err(why))),
+            },
+        }
+    }
+
+    /// Lets the connections go on whose peers are pinned.
+    pub(super) fn release<M: StateMachine>(&mut self, replica: &Replica<M>) {
+        for (_, done) in self.0.extract_if(.., |(peer, done)| done.is_closed() || replica.is_pinned(*peer)) {
+            let _ = done.send(Ok(()));
+        }
+    }
+}
+
+/// The hello of `peer`, if both sides accept the connection.
+fn on_reply<M: StateMachine>(
+    replica: &mut Replica<M>,
+    peer: NodeId,
+    reply: HandshakeReply,
+) -> Result<Hello, String> {
+    // Also of a peer that refuses: it may know that this member has to stop.
+    let own = reply.hello.as_ref().and_then(|hello| refusal(replica.on_hello(hello), own_id(replica)));
+    match (reply.refusal.or(own), reply.hello) {
+        (None, Some(hello)) if hello.from == peer => Ok(hello),
+        (why, _) => Err(why.unwrap_or_else(|| "another member has responded".to_owned())),
+    }
+}
+
+fn own_id<M: StateMachine>(replica: &Replica<M>) -> NodeId {
+    replica.identity().member_id
+}
+
+/// Why the connection is closed, for the logs of both sides.
+fn refusal(verdict: Verdict, own_id: NodeId) -> Option<String> {
+    match verdict {
+        Verdict::Accept => None,
+        Verdict::Refuse(mismatch) => Some(mismatch.to_string()),
+        // Its advice is not for the peer's operator.
+        Verdict::Stop(_) => {
+            Some(format!("member {:x} cannot go on with its data directory: see its log", own_id.as_u64()))
+        }
+    }
+}
