@@ -212,7 +212,8 @@ func (c *Cluster) randomRequest(client *etcd.Client, compacts, reads bool) (err 
 		_, err = client.Revoke(ctx, lease())
 	case 3:
 		if response, _ := client.Get(ctx, "k0"); response != nil && compacts {
-			_, err = client.Compact(ctx, response.Header.Revision-2+random.Int64N(4))
+			// After a compaction at revision 0, etcd's HashKV of the latest revision returns the hash of that compaction.
+			_, err = client.Compact(ctx, max(1, response.Header.Revision-2+random.Int64N(4)))
 		}
 	case 4:
 		_, err = client.UserAdd(ctx, user, name("password", 9))
