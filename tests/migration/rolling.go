@@ -89,6 +89,10 @@ func following(c *Cluster) {
 
 	// All members execute a restricted user's transaction, or none.
 	if c.hasUsers {
+		// The load may have revoked the permissions of her other roles.
+		must(c.connect().RoleAdd(soon(), "own"))
+		must(c.connect().RoleGrantPermission(soon(), "own", "k1", "k3", etcd.PermissionType(etcd.PermReadWrite)))
+		must(c.connect().UserGrantRole(soon(), "ann", "own"))
 		ann := c.connectAs("ann", first)
 		for key, isPermitted := range map[string]bool{"k2": true, "other": false} {
 			response, err := ann.Txn(soon()).Then(etcd.OpPut("k1", key), etcd.OpGet(key)).Commit()
