@@ -4,6 +4,8 @@
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
+#[cfg(all(unix, feature = "simulated"))]
+mod any_disk;
 mod disk;
 mod error;
 #[cfg(any(test, feature = "simulated"))]
@@ -14,6 +16,8 @@ mod replace;
 mod small_file;
 mod space;
 
+#[cfg(all(unix, feature = "simulated"))]
+pub use any_disk::{AnyDisk, AnyFile};
 pub use disk::{
     Disk, DiskFile, ForkedDisk, SharedFile, exists, is_full, lacks_space, read_exact_at, remove_if_there,
 };

@@ -11,11 +11,9 @@
 //! All random choices come from a seed, or from a function of the caller, so that a test can try all outcomes. Stalls
 //! must be simulated by the caller: there is no time here.
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
-use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::disk::{Disk, ForkedDisk, SharedFile, errno};
 
@@ -85,7 +83,16 @@ pub struct Fault {
 /// A simulated directory. Clones are handles on the same one; [`MemoryDisk::fork`] makes a copy.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryDisk {
-    state: Rc<RefCell<State>>,
+    state: SharedState,
+}
+
+#[derive(Clone, Debug, Default)]
+struct SharedState(Arc<Mutex<State>>);
+
+impl SharedState {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -133,8 +140,8 @@ impl MemoryDisk {
     /// [`ForkedDisk::counterpart`].
     #[must_use]
     pub fn fork(&self) -> Self {
-        let state = State { open_files: BTreeMap::new(), ..self.state.borrow().clone() };
-        Self { state: Rc::new(RefCell::new(state)) }
+        let state = State { open_files: BTreeMap::new(), ..self.state.lock().clone() };
+        Self { state: SharedState(Arc::new(Mutex::new(state))) }
     }
 
     /// Crashes; random choices come from `seed`. Open files cannot be used afterwards.
@@ -148,7 +155,7 @@ impl MemoryDisk {
     /// whether it keeps its new length (1), and which of its contents each unsynced sector has, from the oldest to the
     /// newest.
     pub fn crash_choosing(&self, crash: Crash, choose: &mut dyn FnMut(u64) -> u64) {
-        let mut state = self.state.borrow_mut();
+        let mut state = self.state.lock();
         state.generation += 1;
         state.power_failed = false;
         state.changes_until_power_fails = None;
@@ -159,60 +166,60 @@ impl MemoryDisk {
 
     /// Makes one operation fail.
     pub fn inject(&self, fault: Fault) {
-        self.state.borrow_mut().faults.push(fault);
+        self.state.lock().faults.push(fault);
     }
 
     /// Removes all faults that have not happened yet.
     pub fn clear_faults(&self) {
-        self.state.borrow_mut().faults.clear();
+        self.state.lock().faults.clear();
     }
 
     /// Makes the power fail in the middle of a future change (anything but a read), after `changes` more have
     /// succeeded. From then on every operation fails, until [`crash`](Self::crash) restarts the disk.
     pub fn fail_power_after(&self, changes: u64) {
-        self.state.borrow_mut().changes_until_power_fails = Some(changes);
+        self.state.lock().changes_until_power_fails = Some(changes);
     }
 
     /// Whether the power has failed (see [`fail_power_after`](Self::fail_power_after)).
     pub fn has_power_failed(&self) -> bool {
-        self.state.borrow().power_failed
+        self.state.lock().power_failed
     }
 
     /// Makes this share of the sectors bad, in millionths, in files that are [shared](Disk::share) from now on: each read of
     /// such a sector fails, or has a flipped bit.
     pub fn set_bad_sectors_ppm(&self, ppm: u32) {
-        self.state.borrow_mut().bad_sectors_ppm = ppm;
+        self.state.lock().bad_sectors_ppm = ppm;
     }
 
     /// Limits the total size of all files.
     pub fn set_capacity_bytes(&self, capacity_bytes: Option<u64>) {
-        self.state.borrow_mut().capacity_bytes = capacity_bytes;
+        self.state.lock().capacity_bytes = capacity_bytes;
     }
 
     /// The limit, if there is one.
     pub fn capacity_bytes(&self) -> Option<u64> {
-        self.state.borrow().capacity_bytes
+        self.state.lock().capacity_bytes
     }
 
     /// The total size of all files.
     pub fn used_bytes(&self) -> u64 {
-        self.state.borrow().used_bytes() as u64
+        self.state.lock().used_bytes() as u64
     }
 
     /// How often an operation was called, failures included.
     pub fn count(&self, operation: Operation) -> u64 {
-        self.state.borrow().counts.get(&operation).copied().unwrap_or(0)
+        self.state.lock().counts.get(&operation).copied().unwrap_or(0)
     }
 
     /// How many bytes were read.
     pub fn read_bytes(&self) -> u64 {
-        self.state.borrow().read_bytes
+        self.state.lock().read_bytes
     }
 
     /// How many changes (anything but a read) there were, failures included.
     pub fn change_count(&self) -> u64 {
         self.state
-            .borrow()
+            .lock()
             .counts
             .iter()
             .filter(|(operation, _)| **operation != Operation::Read)
@@ -222,13 +229,13 @@ impl MemoryDisk {
 
     /// How many sectors would be uncertain if the power failed now.
     pub fn unsynced_sector_count(&self) -> usize {
-        self.state.borrow().inodes.values().map(Inode::unsynced_sector_count).sum()
+        self.state.lock().inodes.values().map(Inode::unsynced_sector_count).sum()
     }
 
     /// The names that would be missing, or would refer to another file, if the power failed now and all unsynced
     /// changes were lost.
     pub fn unsynced_names(&self) -> Vec<String> {
-        let state = self.state.borrow();
+        let state = self.state.lock();
         let unsynced =
             state.names.iter().filter(|(name, inode)| state.durable_names.get(*name) != Some(inode));
         unsynced.map(|(name, _)| name.clone()).collect()
@@ -236,7 +243,7 @@ impl MemoryDisk {
 
     /// The names of all files.
     pub fn names(&self) -> Vec<String> {
-        self.state.borrow().names.keys().cloned().collect()
+        self.state.lock().names.keys().cloned().collect()
     }
 
     /// Flips a bit of a file on the medium, counted from the beginning of the file: synced data is damaged. For a disk
@@ -246,14 +253,14 @@ impl MemoryDisk {
     ///
     /// If there is no such bit.
     pub fn rot(&self, name: &str, bit: u64) {
-        let mut state = self.state.borrow_mut();
+        let mut state = self.state.lock();
         let inode = state.names[name];
         state.inode(inode).content[(bit / 8) as usize] ^= 1 << (bit % 8);
     }
 
     /// Removes a file from the medium, with its name. For a disk that has just crashed.
     pub fn lose(&self, name: &str) {
-        let mut state = self.state.borrow_mut();
+        let mut state = self.state.lock();
         state.names.remove(name);
         state.durable_names.remove(name);
         state.drop_unreachable();
@@ -261,13 +268,13 @@ impl MemoryDisk {
 
     /// The content of a file as it would be read now.
     pub fn content(&self, name: &str) -> Option<Vec<u8>> {
-        let state = self.state.borrow();
+        let state = self.state.lock();
         state.names.get(name).map(|inode| state.inodes[inode].content.clone())
     }
 
     /// Changes a byte from outside, durably: `xor` gives the bits.
     pub fn flip(&self, name: &str, offset: usize, xor: u8) {
-        let mut state = self.state.borrow_mut();
+        let mut state = self.state.lock();
         let inode = state.names[name];
         let inode = state.inodes.get_mut(&inode).expect("every name has an inode");
         inode.content[offset] ^= xor;
@@ -275,7 +282,7 @@ impl MemoryDisk {
 
     /// Creates a file as if it had always existed, durably.
     pub fn place(&self, name: &str, content: &[u8]) {
-        let mut state = self.state.borrow_mut();
+        let mut state = self.state.lock();
         let inode = state.add_inode();
         let file = state.inodes.get_mut(&inode).expect("just added");
         file.content = content.to_vec();
@@ -409,14 +416,14 @@ impl Disk for MemoryDisk {
     type File = MemoryFile;
 
     fn list(&self) -> io::Result<Vec<String>> {
-        let mut state = self.state.borrow_mut();
+        let mut state = self.state.lock();
         state.enter(Operation::Read)?;
         Ok(state.names.keys().cloned().collect())
     }
 
     fn open(&self, name: &str) -> io::Result<MemoryFile> {
         let inode = {
-            let mut state = self.state.borrow_mut();
+            let mut state = self.state.lock();
             state.enter(Operation::Read)?;
             *state.names.get(name).ok_or(io::ErrorKind::NotFound)?
         };
@@ -424,7 +431,7 @@ impl Disk for MemoryDisk {
     }
 
     fn share(&self, name: &str) -> io::Result<Arc<dyn SharedFile>> {
-        let mut state = self.state.borrow_mut();
+        let mut state = self.state.lock();
         state.enter(Operation::Read)?;
         let inode = *state.names.get(name).ok_or(io::ErrorKind::NotFound)?;
         Ok(Arc::new(Frozen::new(state.inodes[&inode].content.clone(), inode, state.bad_sectors_ppm)))
@@ -432,7 +439,7 @@ impl Disk for MemoryDisk {
 
     fn create(&self, name: &str) -> io::Result<MemoryFile> {
         let inode = {
-            let mut state = self.state.borrow_mut();
+            let mut state = self.state.lock();
             if state.names.contains_key(name) {
                 return Err(io::ErrorKind::AlreadyExists.into());
             }
@@ -444,7 +451,7 @@ impl Disk for MemoryDisk {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        let mut state = self.state.borrow_mut();
+        let mut state = self.state.lock();
         if !state.names.contains_key(from) {
             return Err(io::ErrorKind::NotFound.into());
         }
@@ -453,7 +460,7 @@ impl Disk for MemoryDisk {
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        let mut state = self.state.borrow_mut();
+        let mut state = self.state.lock();
         if !state.names.contains_key(name) {
             return Err(io::ErrorKind::NotFound.into());
         }
@@ -461,7 +468,7 @@ impl Disk for MemoryDisk {
     }
 
     fn sync_directory(&self) -> io::Result<()> {
-        let mut state = self.state.borrow_mut();
+        let mut state = self.state.lock();
         state.enter(Operation::SyncDirectory)?.into_result()?;
         state.unsynced_names.clear();
         state.durable_names = state.names.clone();

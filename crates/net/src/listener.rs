@@ -20,8 +20,12 @@ pub struct Listener {
 impl Listener {
     /// Listens at `url`, with `tls` if its scheme asks for that. `reuses_port` sets `SO_REUSEPORT`.
     pub async fn bind(url: &Url, tls: Option<&Arc<Tls>>, reuses_port: bool) -> io::Result<Listener> {
-        let socket = SocketListener::open(url, reuses_port).await?;
+        Ok(Listener::new(SocketListener::open(url, reuses_port).await?, url, tls))
+    }
+
+    /// The same with a socket that listens at `url` already.
+    pub fn new(socket: SocketListener, url: &Url, tls: Option<&Arc<Tls>>) -> Listener {
         let tls = tls.filter(|_| url.is_encrypted()).cloned();
-        Ok(Listener { socket, tls, accepts_plain_text: !url.is_encrypted() })
+        Listener { socket, tls, accepts_plain_text: !url.is_encrypted() }
     }
 }

@@ -8,8 +8,9 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
 use rustix::net::RecvFlags;
-use tokio::io::Interest;
+use tokio::io::{DuplexStream, Interest};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixStream};
+use tokio::sync::{Mutex, mpsc};
 use tokio_util::either::Either;
 
 use crate::url::Url;
@@ -17,15 +18,20 @@ use crate::url::Url;
 /// How many more connections the system may queue while none can be accepted.
 const BACKLOG: u32 = 4096;
 
-/// A connection of either kind.
-pub type Socket = Either<TcpStream, UnixStream>;
+/// A connection over TCP, over a Unix socket, or in a simulated network.
+pub type Socket = Either<TcpStream, Either<UnixStream, DuplexStream>>;
 
-/// Where connections of either kind are accepted.
+/// A connection in a simulated network that waits to be accepted, and where it is from.
+pub type Incoming = (DuplexStream, SocketAddr);
+
+/// Where connections of any kind are accepted.
 pub enum SocketListener {
     /// A TCP port.
     Tcp(TcpListener),
     /// A Unix socket.
     File(UnixSocket),
+    /// A port in a simulated network.
+    Memory(Mutex<mpsc::UnboundedReceiver<Incoming>>),
 }
 
 /// The other end of a connection, as the log names it.
@@ -60,9 +66,14 @@ impl fmt::Display for RemoteAddr {
 /// Connects to the address of a URL.
 pub async fn connect(url: &Url) -> io::Result<Socket> {
     match url.socket() {
-        Some(path) => UnixStream::connect(path).await.map(Either::Right),
+        Some(path) => UnixStream::connect(path).await.map(|stream| Either::Right(Either::Left(stream))),
         None => TcpStream::connect(url.address()).await.map(Either::Left),
     }
+}
+
+/// One end of a connection in a simulated network.
+pub fn in_memory(stream: DuplexStream) -> Socket {
+    Either::Right(Either::Right(stream))
 }
 
 /// Waits for the first byte, and leaves it to be read. None if the connection ends before.
@@ -74,7 +85,10 @@ pub async fn peek(socket: &Socket) -> io::Result<Option<u8>> {
     };
     match socket {
         Either::Left(stream) => stream.async_io(Interest::READABLE, || peek(stream.as_fd())).await,
-        Either::Right(stream) => stream.async_io(Interest::READABLE, || peek(stream.as_fd())).await,
+        Either::Right(Either::Left(stream)) => {
+            stream.async_io(Interest::READABLE, || peek(stream.as_fd())).await
+        }
+        Either::Right(Either::Right(_)) => Err(io::ErrorKind::Unsupported.into()),
     }
 }
 
@@ -96,8 +110,13 @@ impl SocketListener {
             }
             SocketListener::File(UnixSocket { listener, .. }) => {
                 let (stream, _) = listener.accept().await?;
-                Ok((Either::Right(stream), RemoteAddr::Local))
+                Ok((Either::Right(Either::Left(stream)), RemoteAddr::Local))
             }
+            SocketListener::Memory(backlog) => match backlog.lock().await.recv().await {
+                Some((stream, address)) => Ok((in_memory(stream), RemoteAddr::Address(address))),
+                // Its process has crashed.
+                None => std::future::pending().await,
+            },
         }
     }
 
@@ -115,7 +134,7 @@ impl SocketListener {
                 own.port() == to.port()
                     && (own.ip() == to.ip() || own.ip().is_unspecified() && is_this_machine)
             }
-            (SocketListener::Tcp(_), Either::Right(_)) => false,
+            (SocketListener::Tcp(_), Either::Right(_)) | (SocketListener::Memory(_), _) => false,
         }
     }
 
@@ -123,7 +142,7 @@ impl SocketListener {
     pub fn address(&self) -> Option<SocketAddr> {
         match self {
             SocketListener::Tcp(listener) => listener.local_addr().ok(),
-            SocketListener::File(_) => None,
+            SocketListener::File(_) | SocketListener::Memory(_) => None,
         }
     }
 }

@@ -14,6 +14,7 @@ use tokio::time::{Duration, timeout};
 
 use crate::error::{ProposeError, StopError};
 use crate::event_loop::requests::{ChangeRequest, Closure, Proposer, Query, Request};
+use crate::host::Host;
 use crate::input::{Input, Stop};
 use crate::metrics::Metrics;
 use crate::view::{Changes, ClusterMember, Leadership};
@@ -28,6 +29,7 @@ pub struct Member<M: StateMachine> {
 
 pub(crate) struct Shared<M: StateMachine> {
     pub(crate) identity: Identity,
+    pub(crate) host: Host,
     pub(crate) election_timeout: Duration,
     pub(crate) requests: mpsc::Sender<Request<M>>,
     pub(crate) inputs: mpsc::Sender<Input>,
@@ -200,6 +202,11 @@ impl<M: StateMachine> Member<M> {
         self.inspect(Replica::status).await
     }
 
+    /// Where it runs.
+    pub fn host(&self) -> &Host {
+        &self.shared.host
+    }
+
     /// The metrics.
     pub fn metrics(&self) -> &Metrics {
         &self.shared.metrics
@@ -252,9 +259,7 @@ impl<M: StateMachine> Member<M> {
     async fn add(&self, peer_url: &str, learner: Learner) -> Result<NodeId, ChangeFailure> {
         let refused = |why: String| ChangeFailure::Refused(ChangeRefusal::Unsafe { why });
         let url = peer_url.parse::<Url>().map_err(|error| refused(error.to_string()))?;
-        let random =
-            getrandom::u64().map_err(|error| refused(format!("cannot draw a member id: {error}")))?;
-        let id = NodeId::new(random.max(1)).expect("not zero");
+        let id = NodeId::new(self.host().random().max(1)).expect("not zero");
         self.change_members(MemberChange::Add { id, peer_urls: vec![url.to_string()], learner }, false, None)
             .await?;
         Ok(id)

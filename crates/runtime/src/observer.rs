@@ -1,8 +1,7 @@
 //! Hooks into the event loop, for services that derive something from every change of the state, such as watches.
 
-use std::sync::mpsc::Sender;
-
 use tenure_replica::{Garbage, Notice, Replica, StateMachine};
+use tokio::sync::mpsc::UnboundedSender;
 
 /// Called by the event loop, which sends no heartbeats meanwhile: the methods must not block.
 #[expect(unused_variables, reason = "the defaults ignore their arguments")]
@@ -23,7 +22,7 @@ pub trait Observer<M: StateMachine>: Send + 'static {
 impl<M: StateMachine> Observer<M> for () {}
 
 /// A thread that drops large values.
-pub struct Dropper(pub(crate) Sender<Garbage>);
+pub struct Dropper(pub(crate) UnboundedSender<Garbage>);
 
 impl Dropper {
     /// Drops a value on that thread.

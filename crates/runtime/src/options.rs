@@ -12,6 +12,7 @@ use tenure_replica::data_dir::{IDENTITY_FILE, MEMBER_DIR};
 use tenure_wal::MAX_BATCH_BYTES;
 
 use crate::error::OptionsError;
+use crate::host::Host;
 use crate::initial_cluster::{self, InitialCluster};
 
 const MAX_COMMAND_BYTES: usize = 48 << 20;
@@ -85,6 +86,8 @@ pub struct Options {
     pub max_unknown_peers: usize,
     /// How many connections may be in their handshake.
     pub max_handshakes: usize,
+    /// Where it runs: on the operating system by default, or in a [simulation](crate::simulation).
+    pub host: Host,
 }
 
 impl Options {
@@ -119,6 +122,7 @@ impl Options {
             max_feature_level: FeatureLevel::MAX,
             max_unknown_peers: 32,
             max_handshakes: 64,
+            host: Host::default(),
         }
     }
 
@@ -157,7 +161,7 @@ impl Options {
 
     /// Whether the member was started before. Then its data directory says which cluster it belongs to.
     pub fn is_bootstrapped(&self) -> bool {
-        self.data_dir.join(MEMBER_DIR).join(IDENTITY_FILE).exists()
+        self.host.exists(&self.data_dir.join(MEMBER_DIR).join(IDENTITY_FILE))
     }
 
     /// The id that this member gets as one of the first members of a cluster, whatever the others are.

@@ -18,8 +18,9 @@ use crate::bootstrap::force_new_cluster::Endpoint;
 use crate::bootstrap::open::{Opened, open};
 use crate::error::{StartError, StopError};
 use crate::event_loop::requests::Callers;
-use crate::event_loop::workers::{Ended, LOG_THREAD, Workers, panicked};
+use crate::event_loop::workers::{Ended, LOG_THREAD, Threads, Workers};
 use crate::event_loop::{self, Context};
+use crate::host::{Host, panicked};
 use crate::input::{Input, MAX_WAITING, Stop};
 use crate::member::{Member, Shared};
 use crate::metrics::Metrics;
@@ -53,17 +54,8 @@ pub struct Recovered<M: StateMachine> {
     opened: Opened<M>,
     listeners: Vec<Listener>,
     tls: Arc<Tls>,
-    hooks: Hooks<M>,
-}
-
-/// What a member has besides its own protocol.
-pub(crate) struct Hooks<M> {
     http: Option<HttpHandler>,
     predecessor: Option<Box<dyn Predecessor<M>>>,
-}
-
-impl<M> Hooks<M> {
-    pub(crate) const NONE: Hooks<M> = Hooks { http: None, predecessor: None };
 }
 
 impl<M: StateMachine> Recovered<M> {
@@ -75,13 +67,13 @@ impl<M: StateMachine> Recovered<M> {
         // First, so that members that are all started with `--force-new-cluster` find each other.
         let mut listeners = Vec::new();
         for url in &urls {
-            let bound = Listener::bind(url, Some(&tls), options.reuses_port).await;
+            let bound = options.host.bind(url, Some(&tls), options.reuses_port).await;
             listeners.push(bound.map_err(|source| StartError::Listen { url: url.to_string(), source })?);
         }
         let endpoint = Endpoint { listeners, tls };
         let opened = open(&options, machine, &endpoint).await?;
         let Endpoint { listeners, tls } = endpoint;
-        Ok(Recovered { options, opened, listeners, tls, hooks: Hooks::NONE })
+        Ok(Recovered { options, opened, listeners, tls, http: None, predecessor: None })
     }
 
     /// The replica, with the state of its last snapshot.
@@ -92,6 +84,11 @@ impl<M: StateMachine> Recovered<M> {
     /// The commands in the log after that snapshot.
     pub fn unapplied_commands(&self) -> impl Iterator<Item = M::Command> {
         self.opened.started.unapplied_commands()
+    }
+
+    /// Where it runs.
+    pub fn host(&self) -> &Host {
+        &self.options.host
     }
 
     /// The listeners for peers.
@@ -111,12 +108,12 @@ impl<M: StateMachine> Recovered<M> {
 
     /// Serves HTTP at the peer port too.
     pub fn serve_http(&mut self, handler: HttpHandler) {
-        self.hooks.http = Some(handler);
+        self.http = Some(handler);
     }
 
     /// Sets the transport that a member needs while it [follows a predecessor](tenure_raft::Node::follows_predecessor).
     pub fn follow(&mut self, predecessor: Box<dyn Predecessor<M>>) {
-        self.hooks.predecessor = Some(predecessor);
+        self.predecessor = Some(predecessor);
     }
 
     /// The second step.
@@ -126,41 +123,11 @@ impl<M: StateMachine> Recovered<M> {
     }
 
     fn spawn(self, observer: Box<dyn Observer<M>>) -> io::Result<Member<M>> {
-        let Recovered { options, opened: Opened { started, member_disk }, listeners, tls, hooks } = self;
-        let Started { replica, log, checkpoints, .. } = started;
-        // A thread of its own, whatever the number of cores: the application must never delay a heartbeat.
-        let runtime = one_thread(EVENT_LOOP_THREAD)?;
-        let record = (member_disk, *replica.identity());
-        let parts = Parts { options, replica, listeners, tls, hooks, observer, runtime };
-        parts.launch(|inputs, ends, metrics| Workers::start(log, checkpoints, record, inputs, ends, metrics))
-    }
-}
-
-/// What a member is made of, except for its disks.
-pub(crate) struct Parts<M: StateMachine> {
-    pub(crate) options: Options,
-    pub(crate) replica: Replica<M>,
-    pub(crate) listeners: Vec<Listener>,
-    pub(crate) tls: Arc<Tls>,
-    pub(crate) hooks: Hooks<M>,
-    pub(crate) observer: Box<dyn Observer<M>>,
-    /// Runs the event loop. Without one, the caller's runtime does.
-    pub(crate) runtime: OwnRuntime,
-}
-
-impl<M: StateMachine> Parts<M> {
-    /// Starts the event loop, with the workers that `start_workers` makes.
-    pub(crate) fn launch(
-        self,
-        start_workers: impl FnOnce(
-            &mpsc::Sender<Input>,
-            mpsc::UnboundedSender<Ended>,
-            Metrics,
-        ) -> io::Result<Workers<M>>,
-    ) -> io::Result<Member<M>> {
-        let Parts { options, mut replica, listeners, tls, hooks, observer, runtime } = self;
+        let Recovered { options, opened: Opened { started, member_disk }, listeners, tls, http, predecessor } =
+            self;
+        let Started { mut replica, log, checkpoints, .. } = started;
         let identity = *replica.identity();
-        let Options { name, client_urls, election_timeout, .. } = options;
+        let Options { name, client_urls, election_timeout, host, .. } = options;
         replica.publish(MemberInfo {
             name,
             client_urls,
@@ -170,21 +137,30 @@ impl<M: StateMachine> Parts<M> {
         let metrics = Metrics::new(identity.member_id);
         let (inputs, queue) = mpsc::channel(MAX_WAITING);
         let (ends, ended) = mpsc::unbounded_channel();
-        let executor = runtime.0.as_ref().map_or_else(Handle::current, |own| own.handle().clone());
-        let bulk = runtime.0.as_ref().map(|_| one_thread(BULK_THREAD)).transpose()?.unwrap_or_default();
-        let bulk_executor = bulk.0.as_ref().map_or(&executor, Runtime::handle).clone();
+        // A thread of its own, whatever the number of cores: the application must never delay a heartbeat.
+        let (runtime, bulk) = (one_thread(EVENT_LOOP_THREAD, &host)?, one_thread(BULK_THREAD, &host)?);
+        let executor = runtime.handle();
         let (publish_leadership, leadership) = watch::channel(Leadership::default());
         let (publish_member_list, member_list) = watch::channel(MemberList::of(&replica));
-        let transport =
-            Arc::new(Transport { inputs: inputs.clone(), member_list, leadership: leadership.clone(), tls });
+        let transport = Arc::new(Transport {
+            host: host.clone(),
+            inputs: inputs.clone(),
+            member_list,
+            leadership: leadership.clone(),
+            tls,
+        });
         let mut tasks = JoinSet::new();
         for listener in listeners {
             let limits = (options.max_handshakes, options.max_unknown_peers);
             // A TLS handshake takes milliseconds of CPU time, and anybody can begin one: it must not delay the event loop.
-            let own =
-                listener.tls.as_ref().map(|_| one_thread(HANDSHAKE_THREAD)).transpose()?.unwrap_or_default();
+            let own = listener
+                .tls
+                .as_ref()
+                .map(|_| one_thread(HANDSHAKE_THREAD, &host))
+                .transpose()?
+                .unwrap_or_default();
             let handshakes = own.0.as_ref().map_or(&executor, Runtime::handle).clone();
-            let accepting = accept(listener, limits, handshakes, hooks.http.clone(), transport.clone());
+            let accepting = accept(listener, limits, handshakes, http.clone(), transport.clone());
             let task = async move {
                 let _own = own;
                 accepting.await;
@@ -193,9 +169,10 @@ impl<M: StateMachine> Parts<M> {
         }
         let (requests, callers) = Callers::start(&mut tasks);
         let (publish_members, members) = watch::channel(ClusterMember::all(replica.applied_configuration()));
+        let threads = Threads { host: host.clone(), inputs: inputs.clone(), ends, metrics: metrics.clone() };
         let context = Context {
-            workers: start_workers(&inputs, ends, metrics.clone())?,
-            peers: Peers::new(transport, bulk_executor, metrics.peers.clone()),
+            workers: Workers::start(log, checkpoints, (member_disk, identity), &threads)?,
+            peers: Peers::new(transport, bulk.handle(), metrics.peers.clone()),
             inputs: queue,
             own_inputs: inputs.clone(),
             callers,
@@ -204,24 +181,34 @@ impl<M: StateMachine> Parts<M> {
             members: publish_members,
             metrics: metrics.clone(),
             observer,
-            predecessor: hooks.predecessor,
+            predecessor,
         };
         let event_loop = executor.spawn(event_loop::run(replica, context));
         let (report, end) = watch::channel(None);
         let supervisor =
             Supervisor { event_loop, _runtimes: [runtime, bulk], inputs: inputs.clone(), ended, tasks };
-        tokio::spawn(supervisor.run(report, options.data_dir));
+        tokio::spawn(supervisor.run(report, host.clone(), options.data_dir));
         let shared =
-            Shared { identity, election_timeout, requests, inputs, leadership, members, metrics, end };
+            Shared { identity, host, election_timeout, requests, inputs, leadership, members, metrics, end };
         Ok(Member { shared: Arc::new(shared) })
     }
 }
 
 /// A runtime that may be dropped by a task of another one.
 #[derive(Default)]
-pub(crate) struct OwnRuntime(Option<Runtime>);
+struct OwnRuntime(Option<Runtime>);
 
-fn one_thread(name: &str) -> io::Result<OwnRuntime> {
+impl OwnRuntime {
+    fn handle(&self) -> Handle {
+        self.0.as_ref().map_or_else(Handle::current, |own| own.handle().clone())
+    }
+}
+
+/// A runtime with one thread. A simulation has none besides the caller's.
+fn one_thread(name: &str, host: &Host) -> io::Result<OwnRuntime> {
+    if host.is_simulated() {
+        return Ok(OwnRuntime(None));
+    }
     let runtime = Builder::new_multi_thread().worker_threads(1).thread_name(name).enable_all().build()?;
     Ok(OwnRuntime(Some(runtime)))
 }
@@ -245,7 +232,12 @@ struct Supervisor {
 }
 
 impl Supervisor {
-    async fn run(mut self, report: watch::Sender<Option<Result<(), StopError>>>, data_dir: PathBuf) {
+    async fn run(
+        mut self,
+        report: watch::Sender<Option<Result<(), StopError>>>,
+        host: Host,
+        data_dir: PathBuf,
+    ) {
         let mut ended = BTreeSet::new();
         let end = tokio::select! {
             result = &mut self.event_loop => joined(result),
@@ -257,6 +249,7 @@ impl Supervisor {
                     Err(why) => Err(Stop::Failed(why)),
                 }
             }
+            () = host.crashed() => Err(Stop::Failed("the simulated process has crashed".to_owned())),
             () = report.closed() => {
                 let _ = self.inputs.send(Input::Stop).await;
                 joined((&mut self.event_loop).await)

@@ -11,7 +11,7 @@ use tenure_net::Url;
 use tenure_net::tls::{TlsProtocol, TlsSettings};
 use tenure_replica::MemberRecord;
 use tenure_replica::data_dir::{IDENTITY_FILE, MEMBER_DIR};
-use tenure_runtime::{FeatureLevel, Options, OptionsError};
+use tenure_runtime::{FeatureLevel, Host, Options, OptionsError};
 use tenure_service::{AutoCompaction, Jwt, JwtSettings};
 use tenure_zookeeper::Address;
 
@@ -118,6 +118,8 @@ pub struct Config {
     pub advertise_zookeeper_url: Option<Address>,
     /// The settings of that port.
     pub zookeeper: tenure_zookeeper::Options,
+    /// Where it runs: on the operating system, or in a simulation.
+    pub host: Host,
 }
 
 /// Invalid settings.
@@ -431,6 +433,7 @@ impl Config {
             snapshot_entries: self.snapshot_count,
             catch_up_entries: self.snapshot_catchup_entries,
             max_feature_level: pretended_level().unwrap_or(FeatureLevel::MAX),
+            host: self.host.clone(),
             ..defaults
         }
     }

@@ -71,7 +71,7 @@ async fn open(
     flag: &'static str,
 ) -> Result<Listener, ListenError> {
     let error = |source| ListenError { whom, flag, url: url.to_string(), source };
-    Listener::bind(url, tls, config.reuses_port).await.map_err(error)
+    config.host.bind(url, tls, config.reuses_port).await.map_err(error)
 }
 
 /// Says once that others can read what members and clients say, if they can.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tenure_etcd::{OnLogLevel, RestoreOptions, Scope, VERSION};
 use tenure_kv::{Kv, ValueOptions};
-use tenure_migrate::{EtcdLock, Migration, Settings};
+use tenure_migrate::{EtcdLock, Layout, Migration, Settings};
 use tenure_net::Url;
 use tenure_net::tls::{Tls, TlsSettings};
 use tenure_runtime::{Recovered, StartError};
@@ -25,6 +25,9 @@ use crate::listeners;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the remaining ones may take to be told that the member has stopped.
 const CLIENTS_GRACE_PERIOD: Duration = Duration::from_millis(500);
+
+/// The limit of a simulated process: low enough for a few clients to reach it.
+const SIMULATED_DESCRIPTORS: u64 = 192;
 
 /// Runs a member until `shutdown` resolves, then transfers its leadership and stops.
 pub fn serve(
@@ -63,13 +66,16 @@ async fn run_once(
     on_phase: &OnPhase,
     on_log_level: &OnLogLevel,
 ) -> Result<Then, ServeError> {
-    let (mut options, layout) = (config.member_options(), config.layout());
+    let mut options = config.member_options();
+    // etcd's files and processes are not simulated.
+    let layout = (!config.host.is_simulated()).then(|| config.layout());
     // Before the ports, which a running etcd holds too.
-    let etcds = layout.is_etcds().then(|| EtcdLock::take(&layout)).transpose()?;
+    let etcds = layout.as_ref().filter(|layout| layout.is_etcds()).map(EtcdLock::take).transpose()?;
     if etcds.is_none() {
         options.check().map_err(ConfigError::from)?;
     }
-    let descriptors = FdBudget::raise()?;
+    let descriptors =
+        if config.host.is_simulated() { FdBudget::share(SIMULATED_DESCRIPTORS) } else { FdBudget::raise() }?;
     (options.max_unknown_peers, options.max_handshakes) = (descriptors.peers / 4, descriptors.unknown_peers);
     // Files that nothing uses need not exist, as in etcd.
     let http_urls = config.listen_client_http_urls.iter().chain(&config.listen_metrics_urls);
@@ -90,17 +96,19 @@ async fn run_once(
     // Only now: after a mistake in the flags, etcd can still be started.
     if let Some(lock) = etcds {
         tenure_migrate::take_over(&options, config.memory_budget_bytes, lock).await?;
-    } else if !layout.is_tenures() {
-        tenure_migrate::join(&options).await?;
-    } else if let Some(path) = layout.stray_segment() {
-        return Err(ServeError::EtcdData { path });
-    } else {
-        tenure_migrate::finish_snapshot(&options)?;
+    } else if let Some(layout) = &layout {
+        if !layout.is_tenures() {
+            tenure_migrate::join(&options).await?;
+        } else if let Some(path) = layout.stray_segment() {
+            return Err(ServeError::EtcdData { path });
+        } else {
+            tenure_migrate::finish_snapshot(&options)?;
+        }
     }
     let values = ValueOptions { max_files: descriptors.value_files, ..ValueOptions::default() };
     let mut recovered = Recovered::open(options.clone(), Kv::default().with_values(values)).await?;
     // Before the member votes or acknowledges anything.
-    layout.keep_etcd_out()?;
+    layout.as_ref().map_or(Ok(()), Layout::keep_etcd_out)?;
     let migration =
         Migration::attach(&mut recovered, &options, Settings { auth_token_ttl: config.auth_token_ttl });
     let with_data = client_listeners.iter().filter(|(scope, _)| *scope != Scope::Probes);
@@ -213,6 +221,9 @@ pub fn restore(
     // Boxed for the same reason as `serve`.
     Box::pin(async move {
         let machine = tenure_etcd::read_snapshot(file, options)?;
+        if config.host.is_simulated() {
+            return Ok(tenure_runtime::restore(&config.member_options(), machine).await?);
+        }
         if !config.layout().is_empty() {
             return Err(StartError::NotEmpty { data_dir: config.data_dir.clone() }.into());
         }

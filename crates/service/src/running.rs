@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_kv::{Kv, KvReplica, Proposal};
-use tenure_runtime::{Member, Recovered, StartError};
-use tenure_store::{Command, Limits, Store};
+use tenure_runtime::{Recovered, StartError};
+use tenure_store::{Command, Limits};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
@@ -110,32 +110,13 @@ impl Running {
         let has_all_users = !recovered.replica().applied_configuration().is_empty()
             && !recovered.unapplied_commands().any(changes_users);
         let store = recovered.replica().store().clone();
-        Running::assemble(options, &store, has_all_users, |publisher, dispatcher, faults| {
-            dispatcher.spawn(faults).map_err(thread_error)?;
-            recovered.start(publisher)
-        })
-    }
-
-    /// Starts the only member of a cluster for a test: see [`Member::in_memory`]. Only the blocking pool has threads.
-    pub fn in_memory(options: Options) -> Result<Running, StartError> {
-        Running::assemble(options, &Store::new(), false, |publisher, dispatcher, _| {
-            tokio::spawn(dispatcher.run());
-            Member::in_memory(Kv::default(), publisher)
-        })
-    }
-
-    fn assemble(
-        options: Options,
-        store: &Store,
-        has_all_users: bool,
-        start: impl FnOnce(Publisher, Dispatcher, mpsc::UnboundedSender<String>) -> Result<Member<Kv>, StartError>,
-    ) -> Result<Running, StartError> {
+        let host = recovered.host().clone();
         let (report_fault, faults) = mpsc::unbounded_channel();
         let (stopping, metrics, mut tasks) = (watch::Sender::new(false), Metrics::default(), JoinSet::new());
         let (interval, gauges) = (options.watch_progress_notify_interval, metrics.watches.clone());
         let (dispatcher, watches, slot) =
             Dispatcher::new(store.changes(), interval, stopping.subscribe(), gauges);
-        let pool = BlockingPool::start().map_err(thread_error)?;
+        let pool = BlockingPool::on(&host).map_err(thread_error)?;
         let compaction_hashes = Arc::new(CompactionHashes::new(pool.clone()));
         let (publish_users, users) = watch::channel(store.users().clone());
         let (publish_readiness, auth_readiness) = watch::channel(AuthReadiness::NotYet);
@@ -152,7 +133,8 @@ impl Running {
             compaction_hashes.clone(),
             pool.clone(),
         );
-        let member = start(publisher, dispatcher, report_fault.clone())?;
+        dispatcher.spawn(&host, report_fault.clone()).map_err(thread_error)?;
+        let member = recovered.start(publisher)?;
         let budget_bytes =
             options.memory_budget_bytes.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(usize::MAX);
         let memory = Arc::new(MemoryBudget::within(budget_bytes / 8));
@@ -196,7 +178,7 @@ impl Running {
             memory,
             compaction_hashes,
             watches,
-            lease_ids: LeaseIds::start().map_err(|error| thread_error(error.into()))?,
+            lease_ids: LeaseIds::start(&host),
             // As in etcd: one and a half election timeouts, in whole seconds.
             min_lease_ttl_s: (3 * options.election_timeout.as_millis()).div_ceil(2000) as i64,
             stopping: stopping.subscribe(),

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tenure_kv::{Kv, KvReplica, Proposal, ReadPoint, Replica, Status, Written};
 use tenure_replica::{Failure, Identity, MemberChange};
-use tenure_runtime::{Leadership, Member};
+use tenure_runtime::{Host, Leadership, Member};
 use tenure_store::znodes::TreeCommand;
 use tenure_store::{
     Access, Caller, CallerCommand, Command, HashKv, Limits, LostValue, Operation, Rejection, SessionCommand,
@@ -317,6 +317,11 @@ impl Service {
     /// The Raft member.
     pub fn member(&self) -> &Member<Kv> {
         &self.shared.member
+    }
+
+    /// Where the member runs. Front ends take random numbers and the time of day from it, so that they can be simulated.
+    pub fn host(&self) -> &Host {
+        self.member().host()
     }
 
     /// The limits on transactions.

@@ -4,12 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tenure_kv::lock;
+use tenure_kv::{Kv, lock};
 use tenure_replica::Failure;
+use tenure_runtime::simulation::Simulation;
+use tenure_runtime::{Host, Recovered};
 use tenure_service::{AuthError, AutoCompaction, Error, Held, Limit, Options, Running, Serial, Service};
 use tenure_store::watch::{WatchBody, WatchRequest};
 use tenure_store::{LeaseCommand, PutRequest, ROOT, RangeRequest, Rejection, UserCommand, UserRejection};
-use tokio::task::{JoinHandle, LocalSet};
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -17,8 +19,12 @@ const LOCK: Bytes = Bytes::from_static(b"lock");
 
 fn run(options: Options, test: impl AsyncFnOnce(&Service)) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-    LocalSet::new().block_on(&runtime.unwrap(), async {
-        let running = Running::in_memory(Options { bcrypt_cost: 4, ..options }).unwrap();
+    runtime.unwrap().block_on(async {
+        let host = Host::simulated(&Simulation::new(1).machine([10, 0, 0, 1]));
+        let member = tenure_runtime::Options::new("a", "/data", "a=http://10.0.0.1:2380");
+        let recovered =
+            Recovered::open(tenure_runtime::Options { host, ..member }, Kv::default()).await.unwrap();
+        let running = Running::start(Options { bcrypt_cost: 4, ..options }, recovered).unwrap();
         running.service().read().await.unwrap();
         test(running.service()).await;
     });

@@ -1,35 +1,34 @@
 //! The files of the disk in memory: reads, writes and syncs, each of which may fail.
 
-use std::cell::{RefCell, RefMut};
 use std::io;
-use std::rc::Rc;
+use std::sync::MutexGuard;
 
-use super::{Failure, FaultKind, Operation, State};
+use super::{Failure, FaultKind, Operation, SharedState, State};
 use crate::disk::DiskFile;
 
 /// An open file of a [`MemoryDisk`](super::MemoryDisk).
 #[derive(Debug)]
 pub struct MemoryFile {
-    state: Rc<RefCell<State>>,
+    state: SharedState,
     inode: u64,
     generation: u64,
 }
 
 impl MemoryFile {
-    pub(super) fn new(state: &Rc<RefCell<State>>, inode: u64) -> MemoryFile {
-        *state.borrow_mut().open_files.entry(inode).or_default() += 1;
-        MemoryFile { state: Rc::clone(state), inode, generation: state.borrow().generation }
+    pub(super) fn new(state: &SharedState, inode: u64) -> MemoryFile {
+        *state.lock().open_files.entry(inode).or_default() += 1;
+        MemoryFile { state: state.clone(), inode, generation: state.lock().generation }
     }
 
     /// The same file on a copy of the disk, with the same state.
-    pub(super) fn on(&self, state: &Rc<RefCell<State>>) -> MemoryFile {
+    pub(super) fn on(&self, state: &SharedState) -> MemoryFile {
         let mut file = MemoryFile::new(state, self.inode);
         file.generation = self.generation;
         file
     }
 
-    fn state(&self) -> io::Result<RefMut<'_, State>> {
-        let state = self.state.borrow_mut();
+    fn state(&self) -> io::Result<MutexGuard<'_, State>> {
+        let state = self.state.lock();
         if state.generation == self.generation {
             Ok(state)
         } else {
@@ -63,9 +62,8 @@ impl MemoryFile {
 
 impl Drop for MemoryFile {
     fn drop(&mut self) {
-        if let Ok(mut state) = self.state.try_borrow_mut()
-            && let Some(handles) = state.open_files.get_mut(&self.inode)
-        {
+        let mut state = self.state.lock();
+        if let Some(handles) = state.open_files.get_mut(&self.inode) {
             *handles -= 1;
             if *handles == 0 {
                 state.open_files.remove(&self.inode);

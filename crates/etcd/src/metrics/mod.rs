@@ -32,7 +32,9 @@ impl Metrics {
     pub(crate) fn new(service: &Service, options: &Options) -> Arc<Metrics> {
         let member = service.member().metrics();
         let mut registry = Registry::default();
-        registry.register_collector(Box::new(ProcessMetrics::new()));
+        if !service.host().is_simulated() {
+            registry.register_collector(Box::new(ProcessMetrics::new()));
+        }
         let mut all = Metrics {
             calls: CallMetrics::register(&mut registry, options.are_calls_timed, options.slow_request),
             registry,

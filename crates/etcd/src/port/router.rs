@@ -5,7 +5,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use axum::Router;
 use axum::http::{Request, Response};
@@ -16,6 +16,7 @@ use tenure_net::ConnectionSlot;
 use tenure_net::tls::Stream;
 use tenure_service::admission::memory_budget::{Client, Reservation};
 use tenure_store::Caller;
+use tokio::time::Instant;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::Service as _;

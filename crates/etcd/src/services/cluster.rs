@@ -106,7 +106,7 @@ impl Cluster for ClusterService {
         let pb::MemberAddRequest { peer_urls: texts, is_learner } = request.get_ref().clone();
         let peer_urls = peer_urls(&texts)?;
         // Practically unique: etcd hashes the time for it.
-        let id = node_id(getrandom::u64().map_err(|error| Status::internal(error.to_string()))?)?;
+        let id = node_id(self.handle.service.host().random())?;
         let learner = if is_learner { Learner::Waits } else { Learner::Joins { votes: votes.unwrap_or(1) } };
         let change = MemberChange::Add { id, peer_urls: peer_urls.clone(), learner };
         let (header, members) = make(&self.handle.of(&request), change, force).await?;

@@ -189,8 +189,10 @@ async fn a_client_without_a_certificate_verifies_the_name_and_the_crl() {
             ..TlsSettings::default()
         });
         let (near, far) = tokio::net::UnixStream::pair().expect("sockets");
-        let (connected, _) =
-            tokio::join!(client.connect(host, Socket::Right(near)), server.accept(Socket::Right(far)));
+        let (connected, _) = tokio::join!(
+            client.connect(host, Socket::Right(tokio_util::either::Either::Left(near))),
+            server.accept(Socket::Right(tokio_util::either::Either::Left(far)))
+        );
         assert_eq!(connected.is_ok(), is_accepted, "{host} as {server_name:?}");
     }
 }

@@ -15,6 +15,8 @@ use crate::Options;
 /// Three methods are required: [`apply`](Self::apply), [`save`](Self::save) and [`load`](Self::load). The others have
 /// defaults that suit a small state in memory.
 ///
+/// The methods may block, but not by way of tokio: the threads that call them have a runtime, so `block_on` and `blocking_send` panic there.
+///
 /// # Large states
 ///
 /// The machine does not have to be `Clone`. To be saved, it is moved to a background thread: Raft goes on, but commands and

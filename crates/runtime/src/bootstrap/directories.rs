@@ -2,12 +2,13 @@
 
 use std::path::PathBuf;
 
-use tenure_disk::{DiskError, RealDisk, is_full};
+use tenure_disk::{AnyDisk, DiskError, is_full};
 use tenure_replica::data_dir::{CHECKPOINT_DIR, IDENTITY_FILE, LOG_DIR, MEMBER_DIR};
 use tenure_replica::{CheckpointWorker, IdentityError, RecoveryError};
 use tenure_wal::{Wal, WalError};
 
 use crate::error::StartError;
+use crate::host::Host;
 use crate::options::Options;
 
 /// The directories of the record, the log and the checkpoints.
@@ -15,29 +16,30 @@ pub(crate) struct Directories {
     pub(crate) member: PathBuf,
     pub(crate) log: PathBuf,
     pub(crate) checkpoints: PathBuf,
+    host: Host,
 }
 
 impl Directories {
     pub(crate) fn of(options: &Options) -> Directories {
         let member = options.data_dir.join(MEMBER_DIR);
         let log = options.log_dir.clone().unwrap_or_else(|| member.join(LOG_DIR));
-        Directories { log, checkpoints: member.join(CHECKPOINT_DIR), member }
+        Directories { log, checkpoints: member.join(CHECKPOINT_DIR), member, host: options.host.clone() }
     }
 
     pub(crate) fn identity_file(&self) -> PathBuf {
         self.member.join(IDENTITY_FILE)
     }
 
-    pub(crate) fn member_disk(&self) -> Result<RealDisk, DiskError> {
-        RealDisk::open(&self.member)
+    pub(crate) fn member_disk(&self) -> Result<AnyDisk, DiskError> {
+        self.host.open_disk(&self.member, false)
     }
 
-    pub(crate) fn log_disk(&self) -> Result<RealDisk, DiskError> {
-        RealDisk::open_for_log(&self.log)
+    pub(crate) fn log_disk(&self) -> Result<AnyDisk, DiskError> {
+        self.host.open_disk(&self.log, true)
     }
 
-    pub(crate) fn checkpoint_disk(&self) -> Result<RealDisk, DiskError> {
-        RealDisk::open(&self.checkpoints)
+    pub(crate) fn checkpoint_disk(&self) -> Result<AnyDisk, DiskError> {
+        self.host.open_disk(&self.checkpoints, false)
     }
 
     /// Runs one step of a start. If the disk is full, releases a reserve and tries again: first the space for a

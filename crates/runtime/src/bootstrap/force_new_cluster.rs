@@ -18,6 +18,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::bootstrap::directories::Directories;
 use crate::bootstrap::join::ask_on;
 use crate::error::StartError;
+use crate::host::Host;
 use crate::options::Options;
 use crate::transport::connection::read_frame;
 use crate::transport::handshake::HANDSHAKE_TIMEOUT;
@@ -56,7 +57,7 @@ pub(super) async fn leave_the_others<M: StateMachine>(
     for (id, member) in survivor.members().filter(|(id, _)| *id != member_id) {
         left.push(format!("{:x}", id.as_u64()));
         for url in member.peer_urls.iter().filter_map(|url| url.parse::<Url>().ok()) {
-            let why = sign_of_life(&url, cluster_id, endpoint).await;
+            let why = sign_of_life(&url, cluster_id, &options.host, endpoint).await;
             running.extend(why.map(|why| format!("{} at {url} ({why})", member.name)));
         }
     }
@@ -82,9 +83,9 @@ pub(super) async fn leave_the_others<M: StateMachine>(
 
 /// Why a member of the cluster may be running at this address; none if it certainly is not. In doubt the flag must not act: the
 /// others would later be told that they were removed, and their writes would be lost.
-async fn sign_of_life(url: &Url, cluster_id: u64, endpoint: &Endpoint) -> Option<String> {
+async fn sign_of_life(url: &Url, cluster_id: u64, host: &Host, endpoint: &Endpoint) -> Option<String> {
     use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
-    let stream = timeout(RESPONSE_TIMEOUT, socket::connect(url)).await.ok()?.ok()?;
+    let stream = timeout(RESPONSE_TIMEOUT, host.connect(url)).await.ok()?.ok()?;
     // A survivor may have moved to the address of a lost member.
     if endpoint.listeners.iter().any(|own| own.socket.is_target_of(url, &stream)) {
         return None;

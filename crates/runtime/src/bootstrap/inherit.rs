@@ -27,7 +27,7 @@ pub fn write_state<M: StateMachine>(options: &Options, state: InheritedState<M>)
 pub fn write_log(options: &Options, start: EntryId, log: &InheritedLog) -> Result<(), StartError> {
     assert!(!options.is_bootstrapped(), "the log of a member is never replaced");
     let _lock = Directories::of(options).member_disk()?;
-    Ok(inherit::write_log(Directories::of(options).log_disk()?, log_options()?, start, log)?)
+    Ok(inherit::write_log(Directories::of(options).log_disk()?, log_options(options), start, log)?)
 }
 
 /// The place of a member in the predecessor's cluster.
@@ -48,9 +48,9 @@ pub fn claim<M: StateMachine>(options: &Options, place: Place) -> Result<(), Sta
     let directories = Directories::of(options);
     let disk = directories.member_disk()?;
     if configuration.is_empty() {
-        prepare_log(false, directories.log_disk()?, log_options()?)?;
+        prepare_log(false, directories.log_disk()?, log_options(options))?;
     }
-    let mut record = new_record::<M>(options, cluster_id, member_id, configuration)?;
+    let mut record = new_record::<M>(options, cluster_id, member_id, configuration);
     (record.initial_state, record.contacts) = (InitialState::Inherited, contacts);
     log_owner::record(&directories.log_disk()?, record.identity)?;
     Ok(record.save(&disk)?)
@@ -73,7 +73,7 @@ pub struct Stopped<M> {
 /// Reads the data directory of a member that does not run. `machine` is in its initial state.
 pub fn read_stopped<M: StateMachine>(options: &Options, machine: M) -> Result<Stopped<M>, StartError> {
     let directories = Directories::of(options);
-    let (disk, log_options) = (directories.member_disk()?, log_options()?);
+    let (disk, log_options) = (directories.member_disk()?, log_options(options));
     let record =
         MemberRecord::load(&disk)?.ok_or(IdentityError::Missing { path: directories.identity_file() })?;
     let (identity, is_inherited) = (record.identity, record.initial_state == InitialState::Inherited);

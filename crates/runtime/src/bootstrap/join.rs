@@ -7,13 +7,14 @@ use std::io;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use tenure_net::Url;
 use tenure_net::tls::{self, Tls};
-use tenure_net::{Url, socket};
 use tenure_peer::{Frame, FrameDecoder, Members, PROTOCOL_VERSION, decode_frame, encode_members_request};
 use tenure_raft::NodeId;
 use tokio::io::AsyncWriteExt;
 use tokio::time::Instant;
 
+use crate::host::Host;
 use crate::initial_cluster::InitialCluster;
 use crate::transport::connection::{invalid, read_frame};
 
@@ -28,6 +29,7 @@ const RETRY: Duration = Duration::from_millis(200);
 pub(crate) async fn find_assignment(
     founders: &InitialCluster,
     advertised: &[Url],
+    host: &Host,
     tls: &Tls,
 ) -> Result<(NodeId, Members), String> {
     let urls: Vec<&Url> = founders.others_urls().collect();
@@ -42,7 +44,7 @@ pub(crate) async fn find_assignment(
     let mut why = String::new();
     while Instant::now() < give_up {
         for url in &urls {
-            match tokio::time::timeout(RESPONSE_TIMEOUT, ask(url, tls)).await {
+            match tokio::time::timeout(RESPONSE_TIMEOUT, ask(url, host, tls)).await {
                 Ok(Ok(response)) => match assignment_in(response, founders.own_urls(), advertised) {
                     Ok(place) => return Ok(place),
                     Err(unknown) => why = format!("{url}: {unknown}"),
@@ -57,8 +59,8 @@ pub(crate) async fn find_assignment(
 }
 
 /// Asks a member for the list of members.
-async fn ask(url: &Url, tls: &Tls) -> io::Result<Members> {
-    let stream = socket::connect(url).await?;
+async fn ask(url: &Url, host: &Host, tls: &Tls) -> io::Result<Members> {
+    let stream = host.connect(url).await?;
     ask_on(tls::connect(url, stream, tls).await?).await
 }
 

@@ -1,6 +1,6 @@
 //! Opens a member's data directory: determines which member it belongs to, and recovers its content.
 
-use tenure_disk::{RealDisk, clear_leftovers, keep_space};
+use tenure_disk::{AnyDisk, clear_leftovers, keep_space};
 use tenure_net::Url;
 use tenure_net::tls::Tls;
 use tenure_raft::{Configuration, Index, NodeId, Time};
@@ -18,9 +18,9 @@ use crate::options::Options;
 
 /// A member that is ready to run.
 pub(crate) struct Opened<M: StateMachine> {
-    pub(crate) started: Started<M, RealDisk>,
+    pub(crate) started: Started<M, AnyDisk>,
     /// Where its record is.
-    pub(crate) member_disk: RealDisk,
+    pub(crate) member_disk: AnyDisk,
 }
 
 /// The record of a member that has never been started.
@@ -29,30 +29,30 @@ pub(super) fn new_record<M: StateMachine>(
     cluster_id: u64,
     member_id: NodeId,
     founders: Configuration,
-) -> Result<MemberRecord, StartError> {
-    let mut record =
-        MemberRecord::new(cluster_id, member_id, random("cannot draw a directory id")?, founders);
+) -> MemberRecord {
+    let mut record = MemberRecord::new(cluster_id, member_id, options.host.random(), founders);
     record.state_machine = M::name();
     record.flags = BootstrapFlags {
         token: options.token().to_owned(),
         cluster: options.initial_cluster.clone().unwrap_or_default(),
         peer_urls: texts(&options.advertised_urls().unwrap_or_default()).join(","),
     };
-    Ok(record)
+    record
 }
 
 /// The same for one of the first members of a cluster, as its flags say.
 async fn founder_record<M: StateMachine>(options: &Options) -> Result<MemberRecord, StartError> {
     let founders = options.founders()?;
     founders.check_advertised(&options.advertised_urls()?).await?;
-    new_record::<M>(options, founders.cluster_id(), founders.own_id(), founders.configuration())
+    Ok(new_record::<M>(options, founders.cluster_id(), founders.own_id(), founders.configuration()))
 }
 
 /// The same for one that was added to a cluster, which knows its id. It learns the members from the log.
 async fn joiner_record<M: StateMachine>(options: &Options, tls: &Tls) -> Result<MemberRecord, StartError> {
-    let found = join::find_assignment(&options.founders()?, &options.advertised_urls()?, tls).await;
+    let found =
+        join::find_assignment(&options.founders()?, &options.advertised_urls()?, &options.host, tls).await;
     let (member_id, cluster) = found.map_err(StartError::Join)?;
-    let mut record = new_record::<M>(options, cluster.cluster_id, member_id, Configuration::default())?;
+    let mut record = new_record::<M>(options, cluster.cluster_id, member_id, Configuration::default());
     (record.initial_state, record.history_id) = (cluster.initial_state, cluster.history_id);
     for member in cluster.members {
         let info = MemberInfo { name: member.name, peer_urls: member.peer_urls, ..MemberInfo::default() };
@@ -65,7 +65,7 @@ async fn joiner_record<M: StateMachine>(options: &Options, tls: &Tls) -> Result<
 /// one that was loaded from a backup. All first members must be given the same state. The member is then started as usual.
 pub async fn restore<M: StateMachine>(options: &Options, machine: M) -> Result<(), StartError> {
     let directories = Directories::of(options);
-    if directories.member.exists() {
+    if options.host.exists(&directories.member) {
         return Err(StartError::NotEmpty { data_dir: options.data_dir.clone() });
     }
     if machine.applied_index().is_some_and(|index| index != Index(1)) {
@@ -75,7 +75,7 @@ pub async fn restore<M: StateMachine>(options: &Options, machine: M) -> Result<(
         .into());
     }
     let mut record = founder_record::<M>(options).await?;
-    if let Some(log_dir) = options.log_dir.as_ref().filter(|it| it.exists())
+    if let Some(log_dir) = options.log_dir.as_ref().filter(|it| options.host.exists(it))
         && tenure_wal::Wal::exists(&directories.log_disk()?)?
     {
         return Err(StartError::NotEmpty { data_dir: log_dir.clone() });
@@ -84,17 +84,18 @@ pub async fn restore<M: StateMachine>(options: &Options, machine: M) -> Result<(
     let member_disk = directories.member_disk()?;
     // The record comes first, so that a restore that is interrupted does not look like an empty directory.
     record.save(&member_disk)?;
-    prepare_log(false, directories.log_disk()?, log_options()?)?;
+    prepare_log(false, directories.log_disk()?, log_options(options))?;
     log_owner::record(&directories.log_disk()?, record.identity)?;
     Ok(begin_with(directories.checkpoint_disk()?, machine, record.founders)?)
 }
 
-pub(super) fn log_options() -> Result<tenure_wal::Options, StartError> {
-    Ok(tenure_wal::Options { salt: random("cannot draw a salt")?, ..tenure_wal::Options::default() })
-}
-
-fn random(what: &'static str) -> Result<u64, StartError> {
-    getrandom::u64().map_err(|error| StartError::Io { what, source: error.into() })
+pub(super) fn log_options(options: &Options) -> tenure_wal::Options {
+    let defaults = tenure_wal::Options { salt: options.host.random(), ..tenure_wal::Options::default() };
+    if !options.host.is_simulated() {
+        return defaults;
+    }
+    // A crash copies the disk, and a short run is to fill several segments.
+    tenure_wal::Options { first_segment_bytes: 32 << 10, segment_bytes: 128 << 10, ..defaults }
 }
 
 /// Opens the data directory and recovers its content.
@@ -108,7 +109,7 @@ pub(crate) async fn open<M: StateMachine>(
         (false, true) => Some(joiner_record::<M>(options, &endpoint.tls).await?),
         (false, false) => Some(founder_record::<M>(options).await?),
     };
-    let (directories, log_options, is_new) = (Directories::of(options), log_options()?, new.is_some());
+    let (directories, log_options, is_new) = (Directories::of(options), log_options(options), new.is_some());
     let member_disk = directories.member_disk()?;
     let path = &directories.member;
     let file = |op| move |source| StartError::File { op, path: path.clone(), source };
@@ -135,13 +136,13 @@ pub(crate) async fn open<M: StateMachine>(
         );
     }
     record.was_forced = options.forces_new_cluster && !is_forcing;
-    record.count_start(random("cannot draw a number for this start")?);
+    record.count_start(options.host.random());
     directories.with_space(|| {
         log_owner::record(&directories.log_disk()?, record.identity)?;
         Ok(record.save(&member_disk)?)
     })?;
 
-    let (id, seed) = (record.identity.member_id, random("cannot draw a seed")?);
+    let (id, seed) = (record.identity.member_id, options.host.random());
     let mut start = Start { record, options: options.for_replica(id), log_options, seed };
     let mut state = State::new(machine, Index(0));
     if is_forcing {

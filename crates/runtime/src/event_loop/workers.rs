@@ -4,21 +4,21 @@
 //! A failed disk, or a bug, ends its thread. The end is reported separately from the inputs of the event loop, so that queued
 //! inputs cannot delay it.
 
-use std::any::Any;
 use std::collections::VecDeque;
 use std::io;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError, channel};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use tenure_disk::{Disk, RealDisk, lacks_space};
+use tenure_disk::{AnyDisk, Disk, lacks_space};
 use tenure_replica::{
     ApplyDone, ApplyJob, CheckpointDone, CheckpointJob, CheckpointOutcome, CheckpointWorker, Garbage,
     Identity, IdentityError, LogDone, LogJob, LogWorker, MemberRecord, StateMachine,
 };
 use tenure_wal::WalError;
-use tokio::sync::mpsc;
+use tokio::sync::mpsc::error::TryRecvError;
+use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::time::{Instant, timeout};
 
+use crate::host::{Host, ThreadWork};
 use crate::input::Input;
 use crate::metrics::Metrics;
 use crate::observer::Dropper;
@@ -26,24 +26,19 @@ use crate::observer::Dropper;
 /// The thread on which all durability depends.
 pub(crate) const LOG_THREAD: &str = "log";
 /// How much of the next segment is prepared at a time while there is no other work.
-pub(crate) const PREPARE_BYTES: u64 = 1 << 20;
+const PREPARE_BYTES: u64 = 1 << 20;
 
 /// How often a log without space checks for space: nothing notifies it.
 const SPACE_RETRY: Duration = Duration::from_secs(1);
 
 /// The queue to a worker's thread. When it is dropped, the thread finishes its jobs and ends.
-pub(crate) struct Worker<J>(Box<dyn Fn(J) + Send>);
+pub(crate) struct Worker<J>(UnboundedSender<J>);
 
-impl<J: Send + 'static> Worker<J> {
-    /// `send` puts a job into the queue. It may drop the job if the worker has ended, which has then reported why this member must
-    /// stop.
-    pub(crate) fn new(send: impl Fn(J) + Send + 'static) -> Worker<J> {
-        Worker(Box::new(send))
-    }
-
+impl<J> Worker<J> {
     /// Gives the thread a job. The replica emits a bounded number of jobs, so the queue is bounded.
     pub(crate) fn give(&self, job: J) {
-        self.0(job);
+        // A thread that has ended has reported why this member must stop.
+        let _ = self.0.send(job);
     }
 }
 
@@ -62,7 +57,7 @@ pub(crate) enum Returned<M: StateMachine> {
 /// The threads that the event loop gives its jobs to.
 pub(crate) struct Workers<M: StateMachine> {
     /// There is at most one for each job that was given.
-    pub(crate) returned: mpsc::UnboundedReceiver<Returned<M>>,
+    pub(crate) returned: UnboundedReceiver<Returned<M>>,
     pub(crate) log: Worker<LogJob>,
     pub(crate) checkpoints: Worker<CheckpointJob<M>>,
     pub(crate) apply: Worker<ApplyJob<M>>,
@@ -70,49 +65,73 @@ pub(crate) struct Workers<M: StateMachine> {
     pub(crate) garbage: Dropper,
 }
 
-impl<M: StateMachine> Workers<M> {
-    /// Starts them. Their results go to `inputs`, their ends to `ends`.
-    pub(crate) fn start(
-        log: LogWorker<RealDisk>,
-        checkpoints: CheckpointWorker<RealDisk>,
-        (member_disk, identity): (RealDisk, Identity),
-        inputs: &mpsc::Sender<Input>,
-        ends: mpsc::UnboundedSender<Ended>,
-        metrics: Metrics,
-    ) -> io::Result<Self> {
-        let (returns, returned) = mpsc::unbounded_channel();
-        Ok(Workers {
-            returned,
-            log: start_log(log, inputs.clone(), metrics.clone(), ends.clone())?,
-            checkpoints: start_checkpoints(checkpoints, returns.clone(), metrics, ends.clone())?,
-            apply: start_apply(returns, ends.clone())?,
-            record: start_record(member_disk, identity, inputs.clone(), ends.clone())?,
-            garbage: start_garbage(ends)?,
-        })
+/// Where the threads run, and where they report.
+pub(crate) struct Threads {
+    pub(crate) host: Host,
+    pub(crate) inputs: mpsc::Sender<Input>,
+    pub(crate) ends: UnboundedSender<Ended>,
+    pub(crate) metrics: Metrics,
+}
+
+impl Threads {
+    /// Starts a thread that does the jobs of a new queue. A member cannot continue after it has ended.
+    fn spawn<J>(
+        &self,
+        name: &'static str,
+        work: impl FnOnce(UnboundedReceiver<J>) -> ThreadWork,
+    ) -> io::Result<Worker<J>> {
+        let ((jobs, queue), ends) = (unbounded_channel(), self.ends.clone());
+        // A member that has stopped no longer receives reports.
+        self.host.spawn_thread(
+            name,
+            work(queue),
+            Box::new(move |result| drop(ends.send(Ended { name, result }))),
+        )?;
+        Ok(Worker(jobs))
     }
 }
 
-/// Starts the log's thread.
-fn start_log(
-    worker: LogWorker<RealDisk>,
-    inputs: mpsc::Sender<Input>,
-    metrics: Metrics,
-    ends: mpsc::UnboundedSender<Ended>,
-) -> io::Result<Worker<LogJob>> {
-    let (jobs, queue) = channel();
-    let given = VecDeque::new();
-    let thread =
-        LogThread { worker, queue, given, inputs, metrics, lacks_space: false, tried_at: Instant::now() };
-    spawn(LOG_THREAD, ends, move || thread.run().map_err(|error| format!("the log failed: {error}")))?;
-    Ok(Worker::new(move |job| drop(jobs.send(job))))
+impl<M: StateMachine> Workers<M> {
+    pub(crate) fn start(
+        log: LogWorker<AnyDisk>,
+        checkpoints: CheckpointWorker<AnyDisk>,
+        (member_disk, identity): (AnyDisk, Identity),
+        threads: &Threads,
+    ) -> io::Result<Self> {
+        let Threads { host, inputs, metrics, .. } = threads;
+        let (returns, returned) = unbounded_channel();
+        let log = threads.spawn(LOG_THREAD, |queue| {
+            let thread = LogThread {
+                worker: log,
+                queue,
+                given: VecDeque::new(),
+                host: host.clone(),
+                inputs: inputs.clone(),
+                metrics: metrics.clone(),
+                lacks_space: false,
+                tried_at: Instant::now(),
+            };
+            Box::pin(async { thread.run().await.map_err(|error| format!("the log failed: {error}")) })
+        })?;
+        let checkpoints = threads.spawn("checkpoints", |queue| {
+            Box::pin(run_checkpoints(checkpoints, queue, returns.clone(), host.clone(), metrics.clone()))
+        })?;
+        let record = threads.spawn("record", |queue| {
+            Box::pin(run_record(member_disk, identity, queue, inputs.clone(), host.clone()))
+        })?;
+        let apply = threads.spawn("apply", |queue| Box::pin(run_apply(queue, returns, host.clone())))?;
+        let Worker(garbage) = threads.spawn("garbage", |queue| Box::pin(drop_all(queue)))?;
+        Ok(Workers { returned, log, checkpoints, apply, record, garbage: Dropper(garbage) })
+    }
 }
 
 /// The state of the log's thread.
 struct LogThread {
-    worker: LogWorker<RealDisk>,
-    queue: Receiver<LogJob>,
+    worker: LogWorker<AnyDisk>,
+    queue: UnboundedReceiver<LogJob>,
     /// Jobs that were taken from the queue, and wait behind one that waits for space.
     given: VecDeque<LogJob>,
+    host: Host,
     inputs: mpsc::Sender<Input>,
     metrics: Metrics,
     /// What was reported to the event loop.
@@ -122,7 +141,7 @@ struct LogThread {
 }
 
 impl LogThread {
-    fn run(mut self) -> Result<(), WalError> {
+    async fn run(mut self) -> Result<(), WalError> {
         loop {
             let started = Instant::now();
             let (begun, is_write) = match self.worker.pick(&mut self.given) {
@@ -133,19 +152,20 @@ impl LogThread {
                 None => (self.worker.retry()?, false),
             };
             if let Some(begun) = begun {
+                self.host.disk_latency().await;
                 let done = self.worker.finish(begun)?;
                 if is_write {
                     self.metrics.on_fsync(started.elapsed());
                 }
-                self.report(done);
-            } else if !self.await_jobs()? {
+                self.report(done).await;
+            } else if !self.await_jobs().await? {
                 return self.worker.close();
             }
         }
     }
 
     /// Waits for a job. In the meantime, prepares the next segment. Returns false when there will be no more jobs.
-    fn await_jobs(&mut self) -> Result<bool, WalError> {
+    async fn await_jobs(&mut self) -> Result<bool, WalError> {
         loop {
             match self.queue.try_recv() {
                 Ok(job) => {
@@ -167,52 +187,44 @@ impl LogThread {
             }
             if lacks_space != self.lacks_space {
                 self.lacks_space = lacks_space;
-                self.report(LogDone::Space { is_lacking: lacks_space });
+                self.report(LogDone::Space { is_lacking: lacks_space }).await;
             }
-            if !lacks_space {
-                return Ok(self.queue.recv().map(|job| self.given.push_back(job)).is_ok());
-            }
-            return Ok(match self.queue.recv_timeout(SPACE_RETRY) {
-                Ok(job) => {
-                    self.given.push_back(job);
-                    true
-                }
-                Err(RecvTimeoutError::Timeout) => true,
-                Err(RecvTimeoutError::Disconnected) => false,
-            });
+            let job = if lacks_space {
+                let Ok(job) = timeout(SPACE_RETRY, self.queue.recv()).await else { return Ok(true) };
+                job
+            } else {
+                self.queue.recv().await
+            };
+            return Ok(job.map(|job| self.given.push_back(job)).is_some());
         }
     }
 
-    fn report(&self, done: LogDone) {
+    async fn report(&mut self, done: LogDone) {
         // When the event loop is gone, its remaining jobs are still done, so that the log is closed completely.
-        let _ = self.inputs.blocking_send(Input::LogDone(done));
+        let _ = self.inputs.send(Input::LogDone(done)).await;
     }
 }
 
-/// Starts the checkpoints' thread.
-fn start_checkpoints<M: StateMachine>(
-    mut worker: CheckpointWorker<RealDisk>,
-    returns: mpsc::UnboundedSender<Returned<M>>,
+async fn run_checkpoints<M: StateMachine>(
+    mut worker: CheckpointWorker<AnyDisk>,
+    mut queue: UnboundedReceiver<CheckpointJob<M>>,
+    returns: UnboundedSender<Returned<M>>,
+    host: Host,
     metrics: Metrics,
-    ends: mpsc::UnboundedSender<Ended>,
-) -> io::Result<Worker<CheckpointJob<M>>> {
-    let (jobs, queue) = channel();
-    let run = move || {
-        for job in queue {
-            let started = Instant::now();
-            let outcome = worker.run(job).map_err(|error| error.to_string())?;
-            if let CheckpointDone::Taken { .. } = outcome.done {
-                metrics.snapshot_seconds.observe(started.elapsed().as_secs_f64());
-            }
-            log_failure(&outcome.done);
-            if returns.send(Returned::Checkpoint(outcome)).is_err() {
-                return Ok(());
-            }
+) -> Result<(), String> {
+    while let Some(job) = queue.recv().await {
+        let started = Instant::now();
+        host.disk_latency().await;
+        let outcome = worker.run(job).map_err(|error| error.to_string())?;
+        if let CheckpointDone::Taken { .. } = outcome.done {
+            metrics.snapshot_seconds.observe(started.elapsed().as_secs_f64());
         }
-        Ok(())
-    };
-    spawn("checkpoints", ends, run)?;
-    Ok(Worker::new(move |job| drop(jobs.send(job))))
+        log_failure(&outcome.done);
+        if returns.send(Returned::Checkpoint(outcome)).is_err() {
+            break;
+        }
+    }
+    Ok(())
 }
 
 /// Failures that do not stop the member are reported to the operator.
@@ -248,39 +260,32 @@ pub(crate) enum RecordJob {
     Check,
 }
 
-/// Starts the record's thread.
-fn start_record(
-    disk: RealDisk,
+async fn run_record(
+    disk: AnyDisk,
     identity: Identity,
+    mut queue: UnboundedReceiver<RecordJob>,
     inputs: mpsc::Sender<Input>,
-    ends: mpsc::UnboundedSender<Ended>,
-) -> io::Result<Worker<RecordJob>> {
-    let (jobs, queue) = channel();
-    let run = move || {
-        let mut unsaved: Option<Box<MemberRecord>> = None;
-        loop {
-            let job = match queue.recv_timeout(SPACE_RETRY) {
-                Err(RecvTimeoutError::Disconnected) => return Ok(()),
-                job => job.unwrap_or(RecordJob::Check),
-            };
-            check_sole_user(&disk, identity)?;
-            let is_awaited = matches!(job, RecordJob::Save(_));
-            if let RecordJob::Save(record) = job {
-                unsaved = Some(record);
-            }
-            match unsaved.as_ref().map_or(Ok(()), |record| record.save(&disk)) {
-                Ok(()) => unsaved = None,
-                // Connections do not wait for space: the cluster may need them to free some.
-                Err(IdentityError::Io { source, .. }) if lacks_space(&source) => {}
-                Err(error) => return Err(error.to_string()),
-            }
-            if is_awaited {
-                let _ = inputs.blocking_send(Input::RecordSaved);
-            }
+    host: Host,
+) -> Result<(), String> {
+    let mut unsaved: Option<Box<MemberRecord>> = None;
+    while let Some(job) = timeout(SPACE_RETRY, queue.recv()).await.unwrap_or(Some(RecordJob::Check)) {
+        host.disk_latency().await;
+        check_sole_user(&disk, identity)?;
+        let is_awaited = matches!(job, RecordJob::Save(_));
+        if let RecordJob::Save(record) = job {
+            unsaved = Some(record);
         }
-    };
-    spawn("record", ends, run)?;
-    Ok(Worker::new(move |job| drop(jobs.send(job))))
+        match unsaved.as_ref().map_or(Ok(()), |record| record.save(&disk)) {
+            Ok(()) => unsaved = None,
+            // Connections do not wait for space: the cluster may need them to free some.
+            Err(IdentityError::Io { source, .. }) if lacks_space(&source) => {}
+            Err(error) => return Err(error.to_string()),
+        }
+        if is_awaited {
+            let _ = inputs.send(Input::RecordSaved).await;
+        }
+    }
+    Ok(())
 }
 
 /// Locks keep out a second process, except one that uses another file system with locks of its own, such as a FUSE mount of the same
@@ -299,54 +304,25 @@ fn check_sole_user(disk: &impl Disk, identity: Identity) -> Result<(), String> {
     }
 }
 
-/// Starts the thread that executes long-running entries.
-fn start_apply<M: StateMachine>(
-    returns: mpsc::UnboundedSender<Returned<M>>,
-    ends: mpsc::UnboundedSender<Ended>,
-) -> io::Result<Worker<ApplyJob<M>>> {
-    let (jobs, queue) = channel::<ApplyJob<M>>();
-    let run = move || {
-        for job in queue {
-            if returns.send(Returned::Apply(job.run())).is_err() {
-                return Ok(());
-            }
+/// Executes long-running entries, and those that need values from the disk.
+async fn run_apply<M: StateMachine>(
+    mut queue: UnboundedReceiver<ApplyJob<M>>,
+    returns: UnboundedSender<Returned<M>>,
+    host: Host,
+) -> Result<(), String> {
+    while let Some(job) = queue.recv().await {
+        host.disk_latency().await;
+        if returns.send(Returned::Apply(job.run())).is_err() {
+            break;
         }
-        Ok(())
-    };
-    spawn("apply", ends, run)?;
-    Ok(Worker::new(move |job| drop(jobs.send(job))))
-}
-
-/// Starts the thread that frees large data.
-fn start_garbage(ends: mpsc::UnboundedSender<Ended>) -> io::Result<Dropper> {
-    let (jobs, queue) = channel::<Garbage>();
-    let run = move || {
-        queue.into_iter().for_each(drop);
-        Ok(())
-    };
-    spawn("garbage", ends, run)?;
-    Ok(Dropper(jobs))
-}
-
-/// Runs `work` on its own thread, and reports how it ended. A member cannot continue after a panic.
-fn spawn(
-    name: &'static str,
-    ends: mpsc::UnboundedSender<Ended>,
-    work: impl FnOnce() -> Result<(), String> + Send + 'static,
-) -> io::Result<()> {
-    std::thread::Builder::new().name(name.into()).spawn(move || {
-        let result =
-            catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| Err(panicked(name, &*panic)));
-        // A member that has stopped no longer receives reports.
-        let _ = ends.send(Ended { name, result });
-    })?;
+    }
     Ok(())
 }
 
-/// Why a member stops after a panic.
-pub(crate) fn panicked(thread: &str, panic: &(dyn Any + Send)) -> String {
-    let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
-    format!("a bug in this program: the {thread} thread panicked: {}", text.unwrap_or("?"))
+/// Frees large data.
+async fn drop_all(mut queue: UnboundedReceiver<Garbage>) -> Result<(), String> {
+    while queue.recv().await.is_some() {}
+    Ok(())
 }
 
 #[cfg(test)]
@@ -366,23 +342,6 @@ mod tests {
         assert!(
             check_sole_user(&disk, starts[0])
                 .is_err_and(|why| why.contains("start number 2, this is number 1"))
-        );
-    }
-
-    #[tokio::test]
-    async fn a_thread_reports_how_it_ended_and_a_panic_is_an_end() {
-        let (ends, mut ended) = mpsc::unbounded_channel();
-        spawn("good", ends.clone(), || Ok(())).expect("a thread");
-        let end = ended.recv().await.expect("a report");
-        assert_eq!((end.name, end.result), ("good", Ok(())));
-        spawn("bad", ends.clone(), || Err("the disk is full".into())).expect("a thread");
-        let end = ended.recv().await.expect("a report");
-        assert_eq!((end.name, end.result), ("bad", Err("the disk is full".into())));
-        spawn("broken", ends, || panic!("as the test wants it")).expect("a thread");
-        let end = ended.recv().await.expect("a report");
-        assert_eq!(
-            end.result,
-            Err("a bug in this program: the broken thread panicked: as the test wants it".into())
         );
     }
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use tenure_net::Url;
 use tenure_net::tls::{self, Stream};
-use tenure_net::{Url, socket};
 use tenure_peer::{
     Frame, FrameDecoder, Handshake, HandshakeReply, Lane, PROTOCOL_VERSION, decode_frame, encode_handshake,
     encode_handshake_reply, encode_members,
@@ -67,7 +67,7 @@ async fn exchange(
     url: &Url,
     transport: &Transport,
 ) -> io::Result<(Stream, HandshakeReply)> {
-    let stream = socket::connect(url).await?;
+    let stream = transport.host.connect(url).await?;
     prepare(&stream)?;
     let mut stream = tls::connect(url, stream, &transport.tls).await?;
     let hello = ask(transport, |done| HandshakeStep::Greet { to, done }).await?;

@@ -11,6 +11,7 @@ use tenure_raft::NodeId;
 use tenure_replica::{MemberInfo, Replica, StateMachine};
 use tokio::sync::{mpsc, watch};
 
+use crate::host::Host;
 use crate::input::Input;
 use crate::view::Leadership;
 
@@ -68,6 +69,7 @@ impl MemberList {
 
 /// What all tasks of a member's transport share.
 pub(crate) struct Transport {
+    pub(crate) host: Host,
     pub(crate) inputs: mpsc::Sender<Input>,
     pub(crate) member_list: watch::Receiver<MemberList>,
     pub(crate) leadership: watch::Receiver<Leadership>,

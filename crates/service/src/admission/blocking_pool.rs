@@ -18,6 +18,7 @@ use std::thread;
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
+use tenure_runtime::Host;
 use tokio::sync::oneshot;
 
 use super::fair_queue::{FairQueue, Permit, Policy};
@@ -37,10 +38,13 @@ const NICENESS: i32 = 10;
 
 type Work = Box<dyn FnOnce() + Send>;
 
+/// Runs work, or drops it at shutdown.
+type Executor = Box<dyn Fn(Work) + Send + Sync>;
+
 /// The threads, and the permits to use them.
 pub struct BlockingPool {
-    work: mpsc::Sender<Work>,
-    password_work: mpsc::Sender<Work>,
+    work: Executor,
+    password_work: Executor,
     reads: FairQueue,
     hashes: FairQueue,
     passwords: FairQueue,
@@ -54,11 +58,17 @@ impl BlockingPool {
     /// Starts the threads: one less than there are cores for reads, as many for passwords, and one for hashes. They end when
     /// this is dropped.
     pub fn start() -> io::Result<Arc<BlockingPool>> {
-        let cores = thread::available_parallelism().map_or(1, NonZero::get);
+        BlockingPool::on(&Host::default())
+    }
+
+    /// The same on any host. A simulated one has two cores.
+    pub(crate) fn on(host: &Host) -> io::Result<Arc<BlockingPool>> {
+        let cores =
+            if host.is_simulated() { 2 } else { thread::available_parallelism().map_or(1, NonZero::get) };
         let readers = (cores - 1).max(1);
         Ok(Arc::new(BlockingPool {
-            work: start_pool("blocking", readers + 1, NICENESS)?,
-            password_work: start_pool("password", readers, 0)?,
+            work: start_pool(host, "blocking", readers + 1, NICENESS)?,
+            password_work: start_pool(host, "password", readers, 0)?,
             reads: FairQueue::new(Policy::permits(Limit::Reads, readers, MAX_WAITING)),
             hashes: FairQueue::new(Policy::permits(Limit::Hashes, 1, MAX_WAITING_HASHES)),
             passwords: FairQueue::new(Policy::permits(Limit::Passwords, readers, MAX_WAITING)),
@@ -157,29 +167,39 @@ impl BlockingPool {
     /// Drops something large on one of the threads.
     pub fn discard(&self, garbage: impl Send + 'static) {
         // Without threads, at shutdown, it is dropped here.
-        let _ = self.work.send(Box::new(move || drop(garbage)));
+        (self.work)(Box::new(move || drop(garbage)));
     }
 }
 
 /// Starts threads that share a queue. They end when its sender is dropped.
-fn start_pool(name: &str, threads: usize, niceness: i32) -> io::Result<mpsc::Sender<Work>> {
+fn start_pool(host: &Host, name: &str, threads: usize, niceness: i32) -> io::Result<Executor> {
+    if host.is_simulated() {
+        let host = host.clone();
+        return Ok(Box::new(move |work| {
+            let host = host.clone();
+            tokio::spawn(async move {
+                host.disk_latency().await;
+                work();
+            });
+        }));
+    }
     let (work, queue) = mpsc::channel();
     let queue = Arc::new(Mutex::new(queue));
     for number in 0..threads {
         let queue = queue.clone();
         thread::Builder::new().name(format!("{name}-{number}")).spawn(move || serve(&queue, niceness))?;
     }
-    Ok(work)
+    Ok(Box::new(move |job| drop(work.send(job))))
 }
 
 fn run_on<T: Send + 'static>(
-    pool: &mpsc::Sender<Work>,
+    pool: &Executor,
     max_work: Duration,
     work: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,
 ) -> oneshot::Receiver<T> {
     let (done, result) = oneshot::channel();
     // Without threads, at shutdown, nobody waits for a result any more.
-    let _ = pool.send(Box::new(move || {
+    pool(Box::new(move || {
         if !done.is_closed() {
             let until = processor_time() + max_work;
             let result = work(&|| done.is_closed() || processor_time() > until);

@@ -62,7 +62,8 @@ impl FdBudget {
         Ok(shares)
     }
 
-    fn share(limit: u64) -> Result<FdBudget, TooFewDescriptors> {
+    /// Divides a limit.
+    pub fn share(limit: u64) -> Result<FdBudget, TooFewDescriptors> {
         if limit < LEAST {
             return Err(TooFewDescriptors { limit });
         }

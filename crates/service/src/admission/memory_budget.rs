@@ -9,7 +9,7 @@
 //! for them. Only if there are even more connections, the further ones count whole.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -204,7 +204,7 @@ impl MemoryBudget {
             return;
         }
         connected.last_told = Some(now);
-        let mut hosts = HashMap::<_, usize>::new();
+        let mut hosts = BTreeMap::<_, usize>::new();
         for client in connected.clients.values() {
             *hosts.entry(client.origin.host).or_default() += client.beyond_free(0, client.reserved());
         }

@@ -27,13 +27,13 @@ impl Passwords {
     }
 
     /// The hash that is kept of a password.
-    pub(crate) async fn hash(&self, password: String) -> Result<Bytes, Error> {
+    pub(crate) async fn hash(&self, password: String, salt: [u8; 16]) -> Result<Bytes, Error> {
         if password.len() > MAX_PASSWORD_BYTES {
             return Err(AuthError::PasswordTooLong.into());
         }
         let cost = self.cost;
-        let hash = self.run(move || bcrypt::hash(password, cost)).await?;
-        hash.map(Bytes::from).map_err(|error| Error::Internal(error.to_string()))
+        let hash = self.run(move || bcrypt::hash_with_salt(password, cost, salt)).await?;
+        hash.map(|hash| hash.to_string().into()).map_err(|error| Error::Internal(error.to_string()))
     }
 
     /// Whether this is the password with that hash. Without a hash it is not, after the same time.
@@ -94,7 +94,7 @@ mod tests {
         assert_eq!(bcrypt::verify("", dummy_hash).ok(), Some(false), "bcrypt can read it");
         for password in ["", "root"] {
             assert!(!passwords.matches(password.to_owned(), None).await.expect("a check"));
-            let hash = passwords.hash(password.to_owned()).await.expect("a hash");
+            let hash = passwords.hash(password.to_owned(), [7; 16]).await.expect("a hash");
             assert!(passwords.matches(password.to_owned(), Some(hash)).await.expect("a check"));
         }
     }

@@ -11,7 +11,7 @@
 //! ```
 
 use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -48,9 +48,8 @@ pub(crate) struct Issued {
 
 impl Issued {
     /// The time of a read that has just returned.
-    pub(crate) fn at(read: &ReadPoint) -> Issued {
-        let unix_us = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64;
-        Issued { term: read.raft_term, cluster_us: read.time.0, unix_us }
+    pub(crate) fn at(read: &ReadPoint, unix_time: Duration) -> Issued {
+        Issued { term: read.raft_term, cluster_us: read.time.0, unix_us: unix_time.as_micros() as u64 }
     }
 
     /// The time from then until `now`. The cluster's clock needs no synchronization between machines, but it stops

@@ -4,7 +4,8 @@
 //! the order in which they came, and the one before another is found without looking at all of them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{SystemTime, UNIX_EPOCH};
+
+use tenure_runtime::Host;
 
 /// The bits of an id that are counted: they begin with the time of the start in milliseconds, of which each allows 256 leases.
 const COUNTED_BITS: u32 = 48;
@@ -15,10 +16,9 @@ pub(crate) struct LeaseIds {
 }
 
 impl LeaseIds {
-    pub(crate) fn start() -> Result<LeaseIds, getrandom::Error> {
-        let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let counted = ((since_epoch.as_millis() as u64) << 8) % (1 << COUNTED_BITS);
-        Ok(LeaseIds { next: AtomicU64::new(getrandom::u64()? << COUNTED_BITS | counted) })
+    pub(crate) fn start(host: &Host) -> LeaseIds {
+        let counted = ((host.unix_time().as_millis() as u64) << 8) % (1 << COUNTED_BITS);
+        LeaseIds { next: AtomicU64::new(host.random() << COUNTED_BITS | counted) }
     }
 
     /// Positive.
@@ -34,7 +34,7 @@ mod tests {
 
     #[test]
     fn they_are_positive_and_ascend() {
-        let ids = LeaseIds::start().expect("there are random numbers");
+        let ids = LeaseIds::start(&Host::default());
         let some: Vec<i64> = (0..1000).map(|_| ids.next()).collect();
         assert!(some[0] > 0 && some.is_sorted_by(|id, next| id < next));
     }

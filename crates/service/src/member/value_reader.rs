@@ -91,10 +91,15 @@ impl ValueReader {
         work: impl FnOnce(&ValueReader) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
         let permit = self.0.blocked.clone().acquire_owned().await.map_err(|_| Error::STOPPED)?;
+        let host = self.0.member.host().clone();
         let work = move || {
             let _permit = permit;
             work(&self)
         };
+        if host.is_simulated() {
+            host.disk_latency().await;
+            return work();
+        }
         tokio::task::spawn_blocking(work).await.map_err(|_| Error::STOPPED)?
     }
 
@@ -106,6 +111,10 @@ impl ValueReader {
     /// Reads a value for a scan, which would only displace what is in the cache. It blocks, so it must not be called by a task.
     pub fn read(&self, stored: &StoredValue) -> Result<Bytes, Error> {
         stored.read().or_else(|first| {
+            if self.0.member.host().is_simulated() {
+                // The only thread must not block.
+                return Err(if first.kind == RELEASED { Error::Stalled } else { self.on_unreadable(first) });
+            }
             // The response may be older than the repair.
             let result = self.locate(stored)?.read();
             if first.kind == RELEASED && first.errno.is_none() {

@@ -13,26 +13,24 @@ use crate::service::{Executed, Service};
 /// The length of the secret that signs tokens.
 const SECRET_BYTES: usize = 32;
 
-fn random_secret() -> Result<Bytes, Error> {
-    let mut secret = [0; SECRET_BYTES];
-    getrandom::fill(&mut secret).map_err(|error| Error::Internal(error.to_string()))?;
-    Ok(Bytes::copy_from_slice(&secret))
-}
-
 impl Service {
+    fn random_secret(&self) -> Bytes {
+        Bytes::copy_from_slice(&self.host().random_bytes::<SECRET_BYTES>())
+    }
+
     /// Enables authentication, with a new secret.
     pub async fn enable_auth(&self) -> Result<i64, Error> {
-        Ok(self.execute(UserCommand::Enable { secret: random_secret()? }, 0).await?.revision)
+        Ok(self.execute(UserCommand::Enable { secret: self.random_secret() }, 0).await?.revision)
     }
 
     /// Gives a restored cluster the secret that signs its tokens.
     pub(crate) async fn set_secret(&self) -> Result<(), Error> {
-        self.execute(UserCommand::SetSecret { secret: random_secret()? }, 0).await.map(drop)
+        self.execute(UserCommand::SetSecret { secret: self.random_secret() }, 0).await.map(drop)
     }
 
     /// The hash to be stored for a password. It takes tens of milliseconds of CPU time: authorize the caller first.
     pub async fn hash_password(&self, password: String) -> Result<Bytes, Error> {
-        self.shared.passwords.hash(password).await
+        self.shared.passwords.hash(password, self.host().random_bytes()).await
     }
 
     /// Checks a password, and returns a token.
@@ -71,7 +69,13 @@ impl Service {
             return Err(Failure::LeaderChanged.into());
         } else {
             let secret = secret_of(users, &name);
-            Token { changes: users.changes(), credential, issued: Issued::at(&now), name }.sign(&secret)
+            Token {
+                changes: users.changes(),
+                credential,
+                issued: Issued::at(&now, self.host().unix_time()),
+                name,
+            }
+            .sign(&secret)
         };
         Ok(Executed { response: token, revision: now.state.revision() })
     }
@@ -148,7 +152,8 @@ async fn by_own_token(service: &Service, text: &str) -> Result<Option<Caller>, E
     if !users.is_enabled() {
         return Ok(None);
     }
-    let is_expired = token.issued.age(Issued::at(&now)) > service.shared.tokens.idle_time();
+    let is_expired =
+        token.issued.age(Issued::at(&now, service.host().unix_time())) > service.shared.tokens.idle_time();
     let secret = secret_of(users, &token.name);
     let caller = token.caller();
     if !is_signed(text, &secret) || is_expired || users.permit(Some(&caller), false).is_err() {

@@ -7,11 +7,11 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use tenure_runtime::Host;
 use tenure_store::watch::{Changes, StreamId, WatchBody, WatchBounds, WatchResponse, Watches};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
@@ -89,18 +89,20 @@ impl Dispatcher {
     }
 
     /// Runs it on a thread of its own. A panic is reported to `faults`.
-    pub(crate) fn spawn(self, faults: mpsc::UnboundedSender<String>) -> io::Result<()> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
-        std::thread::Builder::new().name("watches".into()).spawn(move || {
-            if catch_unwind(AssertUnwindSafe(|| runtime.block_on(self.run()))).is_err() {
-                let _ = faults.send("a bug in this program: the watches thread panicked".to_owned());
-            }
-        })?;
-        Ok(())
+    pub(crate) fn spawn(self, host: &Host, faults: mpsc::UnboundedSender<String>) -> io::Result<()> {
+        let work = async {
+            self.run().await;
+            Ok(())
+        };
+        host.spawn_thread(
+            "watches",
+            Box::pin(work),
+            Box::new(move |end| drop(end.map_err(|why| faults.send(why)))),
+        )
     }
 
     /// Runs until the member stops.
-    pub(crate) async fn run(mut self) {
+    async fn run(mut self) {
         let mut commands = Vec::new();
         let mut has_more = false;
         loop {
@@ -310,7 +312,7 @@ mod tests {
         let counted = WatchGauges::default();
         let (dispatcher, hub, slot) =
             Dispatcher::new(store.changes(), long, stopping.subscribe(), counted.clone());
-        dispatcher.spawn(ends).expect("a thread");
+        dispatcher.spawn(&Host::default(), ends).expect("a thread");
         let request = WatchRequest { key: "k".into(), ..WatchRequest::default() };
         let mut responses = hub.watch(vec![request; WATCHES]);
         for _ in 0..WATCHES {

@@ -271,6 +271,7 @@ impl ServeArguments {
         // In etcd zero means the default, as in an empty configuration.
         let or_default = |entries, default| if entries == 0 { default } else { entries };
         Ok(Config {
+            host: tenure_server::Host::default(),
             name: self.name.clone(),
             wal_dir: (!self.wal_dir.is_empty()).then(|| self.wal_dir.clone().into()),
             data_dir: match self.data_dir.as_deref() {

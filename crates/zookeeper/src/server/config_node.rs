@@ -54,8 +54,12 @@ pub fn advertise(
                 sleep(RETRY).await;
                 continue;
             }
-            let line = line.clone();
-            match service.member().read_replica(move |replica| correction(replica, line.as_deref())).await {
+            let (line, now_ms) = (line.clone(), time_ms(&service));
+            match service
+                .member()
+                .read_replica(move |replica| correction(replica, line.as_deref(), now_ms))
+                .await
+            {
                 Ok(Some(command)) if service.execute_on_tree(command.clone(), 0).await.is_ok() => {}
                 Ok(None) => {
                     if let Ok(Err(_)) = timeout(INTERVAL, members.changed()).await {
@@ -68,7 +72,7 @@ pub fn advertise(
     })
 }
 
-fn correction(replica: &Replica, own: Option<&str>) -> Option<TreeCommand> {
+fn correction(replica: &Replica, own: Option<&str>, time_ms: i64) -> Option<TreeCommand> {
     let tree = replica.store().tree();
     let before = text(tree);
     let parse = |line| {
@@ -90,9 +94,5 @@ fn correction(replica: &Replica, own: Option<&str>) -> Option<TreeCommand> {
         writeln!(data, "server.{id}={line}").ok()?;
     }
     write!(data, "version={:x}", tree.zxid()).ok()?;
-    Some(TreeCommand::Configure {
-        mzxid: tree.get(CONFIG_PATH)?.stat().mzxid,
-        data: data.into(),
-        time_ms: time_ms(),
-    })
+    Some(TreeCommand::Configure { mzxid: tree.get(CONFIG_PATH)?.stat().mzxid, data: data.into(), time_ms })
 }

@@ -173,7 +173,7 @@ impl Connection {
         let peer = Peer {
             remote,
             ready: Arc::clone(&ready),
-            established_ms: time_ms(),
+            established_ms: time_ms(&server.service),
             received,
             sent,
             latency,
@@ -285,11 +285,10 @@ impl Connection {
         let timeout_ms =
             (timeout_ms.max(0) as u32).clamp(options.min_session_timeout_ms, options.max_session_timeout_ms);
         // A random one is also certainly wrong.
-        let mut password = Password::default();
-        match Password::try_from(&handshake.password[..]) {
-            Ok(given) if session != 0 => password = given,
-            _ => getrandom::fill(&mut password)?,
-        }
+        let password = match Password::try_from(&handshake.password[..]) {
+            Ok(given) if session != 0 => given,
+            _ => self.server.service.host().random_bytes(),
+        };
         let connect = Connect { connection: self.id, last_zxid, timeout_ms, session, password };
         let command =
             self.server.lock().processor.connect(self.server.now(), connect, self.auth.identities().clone());
@@ -351,7 +350,7 @@ impl Connection {
     fn exchange(&mut self) -> Usage {
         let requests = self.decode();
         let (id, now, metrics) = (self.id, self.server.now(), &self.server.service.metrics().zookeeper);
-        let (received, time_ms) = (requests.len(), time_ms());
+        let (received, time_ms) = (requests.len(), time_ms(&self.server.service));
         metrics.requests.inc_by(requests.len() as u64);
         let mut state = self.server.lock();
         for (decoded, identities) in requests {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tenure_kv::Proposal;
 use tenure_kv::zookeeper::{Output, Processor};
@@ -14,6 +14,7 @@ use tenure_store::Command;
 use tenure_store::znodes::Tree;
 use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::time::Instant;
 
 use crate::options::Options;
 use crate::wire::request::Tag;
@@ -186,6 +187,6 @@ impl Server {
 }
 
 /// The time of day, in milliseconds since 1970.
-pub(super) fn time_ms() -> i64 {
-    std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64
+pub(super) fn time_ms(service: &Service) -> i64 {
+    service.host().unix_time().as_millis() as i64
 }

@@ -1,0 +1,158 @@
+//! What a member needs of the operating system: sockets, directories, threads, random numbers and the time of day.
+
+use std::any::Any;
+use std::future::poll_fn;
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::{Duration, UNIX_EPOCH};
+
+use tenure_disk::{AnyDisk, DiskError, RealDisk};
+use tenure_net::socket::{self, Socket, SocketListener};
+use tenure_net::tls::Tls;
+use tenure_net::{Listener, Url};
+
+use crate::simulation::{Machine, Process};
+
+/// The work of a thread. An error is the reason why the member cannot continue.
+pub type ThreadWork = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
+
+/// Where a member runs: on the operating system, which is the default, or in a [simulation](crate::simulation).
+///
+/// A service that uses its member's host for these things, and tokio's clock for all others, can be simulated with it.
+#[derive(Clone, Default, Debug)]
+pub struct Host(Option<Process>);
+
+impl Host {
+    /// A new process on a simulated machine. It turns the machine on, and kills the process that ran there.
+    pub fn simulated(machine: &Machine) -> Host {
+        Host(Some(machine.spawn()))
+    }
+
+    /// Whether it is simulated.
+    pub fn is_simulated(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Random bytes. Those of the operating system are fit for keys; simulated ones follow from the seed.
+    pub fn random_bytes<const N: usize>(&self) -> [u8; N] {
+        let mut bytes = [0; N];
+        match &self.0 {
+            None => getrandom::fill(&mut bytes).expect("the operating system has random numbers"),
+            Some(process) => process.fill_random(&mut bytes),
+        }
+        bytes
+    }
+
+    /// A random number.
+    pub fn random(&self) -> u64 {
+        u64::from_le_bytes(self.random_bytes())
+    }
+
+    /// The time of day, since 1970. It may jump.
+    pub fn unix_time(&self) -> Duration {
+        self.0.as_ref().map_or_else(|| UNIX_EPOCH.elapsed().unwrap_or_default(), Process::unix_time)
+    }
+
+    /// Listens at `url`: see [`Listener::bind`].
+    pub async fn bind(&self, url: &Url, tls: Option<&Arc<Tls>>, reuses_port: bool) -> io::Result<Listener> {
+        let socket = match &self.0 {
+            None => SocketListener::open(url, reuses_port).await?,
+            Some(process) => process.listen(url)?,
+        };
+        Ok(Listener::new(socket, url, tls))
+    }
+
+    /// Connects to the address of `url`, without a timeout.
+    pub async fn connect(&self, url: &Url) -> io::Result<Socket> {
+        match &self.0 {
+            None => socket::connect(url).await,
+            Some(process) => process.connect(url).await,
+        }
+    }
+
+    /// Runs `work` on a thread of its own, which has tokio's timers and no I/O; in a simulation, as a task. `on_end` gets its result,
+    /// in which a panic is an error.
+    pub fn spawn_thread(
+        &self,
+        name: &'static str,
+        mut work: ThreadWork,
+        on_end: Box<dyn FnOnce(Result<(), String>) + Send>,
+    ) -> io::Result<()> {
+        let caught = poll_fn(move |context| {
+            catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(context)))
+                .unwrap_or_else(|panic| Poll::Ready(Err(panicked(name, &*panic))))
+        });
+        if self.is_simulated() {
+            tokio::spawn(async move { on_end(caught.await) });
+            return Ok(());
+        }
+        std::thread::Builder::new().name(name.into()).spawn(move || {
+            // Not before: if the thread cannot be started, the runtime would be dropped in a task, which panics.
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
+            on_end(runtime.map_err(|error| error.to_string()).and_then(|runtime| runtime.block_on(caught)));
+        })?;
+        Ok(())
+    }
+
+    /// The time that a simulated disk takes for a job. A real one has taken its time in the system call.
+    pub async fn disk_latency(&self) {
+        if let Some(process) = &self.0 {
+            process.disk_latency().await;
+        }
+    }
+
+    /// Whether there is a file or a directory.
+    pub(crate) fn exists(&self, path: &Path) -> bool {
+        self.0.as_ref().map_or_else(|| path.exists(), |process| process.exists(path))
+    }
+
+    /// Opens a directory, and creates it if there is none.
+    pub(crate) fn open_disk(&self, path: &Path, is_for_log: bool) -> Result<AnyDisk, DiskError> {
+        match &self.0 {
+            None if is_for_log => RealDisk::open_for_log(path).map(AnyDisk::Real),
+            None => RealDisk::open(path).map(AnyDisk::Real),
+            Some(process) => Ok(AnyDisk::Memory(process.open_directory(path))),
+        }
+    }
+
+    /// Resolves when a simulated process has crashed. Its tasks still run, but have no effect outside it.
+    pub(crate) async fn crashed(&self) {
+        match &self.0 {
+            None => std::future::pending().await,
+            Some(process) => process.crashed().await,
+        }
+    }
+}
+
+/// Why a member stops after a panic.
+pub(crate) fn panicked(thread: &str, panic: &(dyn Any + Send)) -> String {
+    let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
+    format!("a bug in this program: the {thread} thread panicked: {}", text.unwrap_or("?"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn result_of(work: ThreadWork) -> Result<(), String> {
+        let (end, ended) = tokio::sync::oneshot::channel();
+        Host::default()
+            .spawn_thread("own", work, Box::new(|result| drop(end.send(result))))
+            .expect("a thread");
+        ended.await.expect("a report")
+    }
+
+    #[tokio::test]
+    async fn a_thread_reports_how_it_ended_and_a_panic_is_an_end() {
+        assert_eq!(result_of(Box::pin(async { Ok(()) })).await, Ok(()));
+        assert_eq!(result_of(Box::pin(async { Err("full".into()) })).await, Err("full".into()));
+        assert_eq!(
+            result_of(Box::pin(async { panic!("as the test wants it") })).await,
+            Err("a bug in this program: the own thread panicked: as the test wants it".into())
+        );
+    }
+}

@@ -1,0 +1,197 @@
+//! The system calls of a simulated process, and its TCP connections.
+//!
+//! Each end of a connection is a pipe to a task that stands for the network. It carries the bytes in packets, late but in order.
+
+use std::fmt;
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tenure_disk::MemoryDisk;
+use tenure_net::Url;
+use tenure_net::socket::{self, Socket, SocketListener};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf, duplex, split};
+use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
+
+use super::world::{State, World};
+
+/// The time of day at which a simulation begins.
+const EPOCH: Duration = Duration::from_secs(1_800_000_000);
+const SOCKET_BUFFER_BYTES: usize = 32 << 10;
+const MAX_PACKET_BYTES: usize = 16 << 10;
+/// A connection breaks when no packet has passed for so long.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A process on a machine.
+#[derive(Clone)]
+pub(crate) struct Process {
+    world: Arc<World>,
+    address: IpAddr,
+    number: u64,
+}
+
+impl fmt::Debug for Process {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "simulated at {}", self.address)
+    }
+}
+
+impl Process {
+    pub(super) fn new(world: Arc<World>, address: IpAddr, number: u64) -> Process {
+        Process { world, address, number }
+    }
+
+    fn has_crashed(&self, state: &mut State) -> bool {
+        state.machine(self.address).process != self.number
+    }
+
+    pub(crate) async fn crashed(&self) {
+        self.world.until(|state| self.has_crashed(state)).await;
+    }
+
+    pub(crate) fn fill_random(&self, bytes: &mut [u8]) {
+        self.world.lock().random.fill(bytes);
+    }
+
+    pub(crate) fn unix_time(&self) -> Duration {
+        EPOCH + self.world.started.elapsed() + self.world.lock().machine(self.address).clock_offset
+    }
+
+    pub(crate) fn exists(&self, path: &Path) -> bool {
+        let is_at = |(directory, disk): (&std::path::PathBuf, &MemoryDisk)| {
+            directory.starts_with(path) || disk.names().iter().any(|name| directory.join(name) == path)
+        };
+        self.world.lock().machine(self.address).directories.iter().any(is_at)
+    }
+
+    pub(crate) fn open_directory(&self, path: &Path) -> MemoryDisk {
+        let mut state = self.world.lock();
+        let has_crashed = self.has_crashed(&mut state);
+        let directories = &mut state.machine(self.address).directories;
+        if has_crashed {
+            return directories.get(path).map(MemoryDisk::fork).unwrap_or_default();
+        }
+        directories.entry(path.to_owned()).or_default().clone()
+    }
+
+    pub(crate) async fn disk_latency(&self) {
+        let latency_ms = {
+            let random = &mut self.world.lock().random;
+            if random.u8(..50) == 0 { random.u64(..40) } else { random.u64(1..4) }
+        };
+        sleep(Duration::from_millis(latency_ms)).await;
+        self.world
+            .until(|state| !state.machine(self.address).is_disk_stalled || self.has_crashed(state))
+            .await;
+    }
+
+    /// The machine and the port that a URL names.
+    fn resolve(&self, url: &Url) -> io::Result<SocketAddr> {
+        let address = match url.host().parse::<IpAddr>() {
+            Ok(address) if !address.is_loopback() && !address.is_unspecified() => Some(address),
+            Err(_) if url.host() != "localhost" => None,
+            _ => Some(self.address),
+        };
+        let unknown = || io::Error::new(ErrorKind::NotFound, "a simulated machine has only an IP address");
+        address.zip(url.port()).map(SocketAddr::from).ok_or_else(unknown)
+    }
+
+    pub(crate) fn listen(&self, url: &Url) -> io::Result<SocketListener> {
+        let (address, mut state) = (self.resolve(url)?, self.world.lock());
+        if address.ip() != self.address || self.has_crashed(&mut state) {
+            return Err(ErrorKind::AddrNotAvailable.into());
+        }
+        let ports = &mut state.machine(self.address).ports;
+        if ports.get(&address.port()).is_some_and(|listener| !listener.is_closed()) {
+            return Err(ErrorKind::AddrInUse.into());
+        }
+        let (connections, backlog) = mpsc::unbounded_channel();
+        ports.insert(address.port(), connections);
+        Ok(SocketListener::Memory(backlog.into()))
+    }
+
+    pub(crate) async fn connect(&self, url: &Url) -> io::Result<Socket> {
+        let target = self.resolve(url)?;
+        let ends = [self.address, target.ip()];
+        self.world.until(|state| state.is_linked(ends)).await;
+        let latency = self.world.lock().latency(ends);
+        sleep(latency).await;
+
+        let [(client, near), (server, far)] = std::array::from_fn(|_| duplex(SOCKET_BUFFER_BYTES));
+        let mut state = self.world.lock();
+        let from = SocketAddr::new(self.address, state.random.u16(32_768..));
+        let listener = state.machine(target.ip()).ports.get(&target.port()).cloned();
+        if self.has_crashed(&mut state) || listener.is_none_or(|it| it.send((server, from)).is_err()) {
+            return Err(ErrorKind::ConnectionRefused.into());
+        }
+        let epochs = ends.map(|end| epoch(&mut state, end));
+        tokio::spawn(Connection { world: self.world.clone(), ends, epochs }.run(near, far));
+        Ok(socket::in_memory(client))
+    }
+}
+
+/// Changes whenever the connections of a machine end.
+fn epoch(state: &mut State, address: IpAddr) -> u64 {
+    let machine = state.machine(address);
+    machine.process + machine.resets
+}
+
+/// The network's part of a connection.
+struct Connection {
+    world: Arc<World>,
+    ends: [IpAddr; 2],
+    epochs: [u64; 2],
+}
+
+impl Connection {
+    async fn run(self, near: DuplexStream, far: DuplexStream) {
+        let ((from_near, to_near), (from_far, to_far)) = (split(near), split(far));
+        tokio::select! {
+            biased;
+            () = self.broken() => {}
+            _ = async { tokio::join!(self.carry(from_near, to_far), self.carry(from_far, to_near)) } => {}
+        }
+    }
+
+    /// Resolves when both ends are to see the connection closed.
+    async fn broken(&self) {
+        let is_reset = |state: &mut State| self.ends.map(|end| epoch(state, end)) != self.epochs;
+        loop {
+            self.world.until(|state| !state.is_linked(self.ends) || is_reset(state)).await;
+            // A reset arrives only while packets pass.
+            let is_silent = timeout(SILENCE_TIMEOUT, self.world.until(|state| state.is_linked(self.ends)));
+            if is_silent.await.is_err() || is_reset(&mut self.world.lock()) {
+                return;
+            }
+        }
+    }
+
+    /// Carries one direction, until it is closed.
+    async fn carry(
+        &self,
+        mut from: ReadHalf<DuplexStream>,
+        mut to: WriteHalf<DuplexStream>,
+    ) -> io::Result<()> {
+        let mut packet = Vec::with_capacity(MAX_PACKET_BYTES);
+        loop {
+            // A short packet now and then splits a frame at any byte.
+            let max_bytes = match self.world.lock().random.u64(..1024) {
+                short @ 1..32 => short,
+                _ => MAX_PACKET_BYTES as u64,
+            };
+            packet.clear();
+            (&mut from).take(max_bytes).read_buf(&mut packet).await?;
+            let latency = self.world.lock().latency(self.ends);
+            sleep(latency).await;
+            self.world.until(|state| state.is_linked(self.ends)).await;
+            self.world.record((self.ends, packet.len()));
+            if packet.is_empty() {
+                return to.shutdown().await;
+            }
+            to.write_all(&packet).await?;
+        }
+    }
+}
