@@ -11,16 +11,16 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use crate::address::url;
-use crate::checkers::Violation;
-use crate::client::Client;
+use crate::client;
 use crate::cluster::{Cluster, LOOK};
 use crate::garbage;
-use crate::history::Recorder;
 use crate::network::Link;
 use crate::operator;
 use crate::plan::{Action, Fault, Plan, Round};
-use crate::random::Random;
 use crate::report::Tally;
+use tenure_workload::Random;
+use tenure_workload::Recorder;
+use tenure_workload::Violation;
 
 /// While a majority is connected, a write is answered at least this often. An election takes a second or two; the rest
 /// is a margin for two busy cores.
@@ -305,7 +305,7 @@ fn broken(error: &dyn std::error::Error) -> Violation {
 pub(crate) async fn leader(ports: &[u16]) -> Option<usize> {
     let mut newest = None;
     for (at, &port) in ports.iter().enumerate() {
-        let Some(client) = Client::connect(port, ASK_TIMEOUT).await else { continue };
+        let Some(client) = client::connect(port, ASK_TIMEOUT).await else { continue };
         let Ok(status) = client.status().await else { continue };
         if status.header.is_some_and(|header| header.member_id == status.leader) {
             newest = newest.max(Some((status.raft_term, at)));
@@ -320,7 +320,7 @@ async fn move_leader(ports: Vec<u16>, mut random: Random, moved: Arc<AtomicU64>)
         let mut ids = Vec::new();
         let mut leader = None;
         for &port in &ports {
-            let Some(client) = Client::connect(port, ASK_TIMEOUT).await else { continue };
+            let Some(client) = client::connect(port, ASK_TIMEOUT).await else { continue };
             let Ok(status) = client.status().await else { continue };
             let id = status.header.map_or(0, |header| header.member_id);
             if id == status.leader { leader = Some(client) } else { ids.push(id) }
@@ -337,7 +337,7 @@ async fn move_leader(ports: Vec<u16>, mut random: Random, moved: Arc<AtomicU64>)
 /// Makes the log grow, with writes to any member that accepts them.
 async fn weigh_down(ports: Vec<u16>) {
     for number in 0..WEIGHTS {
-        if let Some(client) = Client::connect(ports[number % ports.len()], 5 * ASK_TIMEOUT).await {
+        if let Some(client) = client::connect(ports[number % ports.len()], 5 * ASK_TIMEOUT).await {
             // The next write makes up for a lost one.
             let _ = client.weigh_down(WEIGHT_BYTES).await;
         }

@@ -19,7 +19,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tonic::transport::{Channel, Endpoint};
 
 use crate::address::url;
-use crate::client::Client;
+use crate::client;
 use crate::cluster::{Cluster, Settings};
 use crate::disk::Disk;
 use crate::network::Link;
@@ -168,7 +168,7 @@ struct Applied {
 }
 
 async fn applied(cluster: &Cluster, at: usize) -> Option<Applied> {
-    let client = Client::connect(cluster.members[at].client_port, Duration::from_secs(1)).await?;
+    let client = client::connect(cluster.members[at].client_port, Duration::from_secs(1)).await?;
     let status = client.status().await.ok()?;
     let leads = status.header.is_some_and(|header| header.member_id == status.leader);
     Some(Applied { index: status.raft_applied_index, leads })

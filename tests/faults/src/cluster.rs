@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::Instant;
 
 use crate::address::{at, url};
-use crate::client::Client;
+use crate::client;
 use crate::disk::Disk;
 use crate::network::Network;
 
@@ -140,7 +140,7 @@ impl Cluster {
 }
 
 async fn reads(port: u16, timeout: Duration) -> bool {
-    match Client::connect(port, timeout).await {
+    match client::connect(port, timeout).await {
         Some(client) => client.reads().await,
         None => false,
     }

@@ -14,11 +14,12 @@ use rustix::process::Signal;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use crate::client::Client;
+use crate::client;
 use crate::cluster::{Cluster, Settings};
 use crate::disk::Disk;
 use crate::network::Link;
 use crate::program;
+use tenure_workload::Client;
 
 const USAGE: &str = "tests/faults/links [--rates MIB_PER_S,…] [--data DIR] [-- FLAGS OF SERVE]
 
@@ -173,7 +174,7 @@ impl Scene {
         let mut clients = Vec::new();
         for at in 0..MEMBERS {
             cluster.serves(at, START_BOUND).await?;
-            let client = Client::connect(cluster.members[at].client_port, GIVE_UP).await;
+            let client = client::connect(cluster.members[at].client_port, GIVE_UP).await;
             clients.push(client.ok_or("a member does not take connections")?);
         }
         for (from, to) in (0..MEMBERS).flat_map(|from| (0..MEMBERS).map(move |to| (from, to))) {

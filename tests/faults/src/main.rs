@@ -11,22 +11,17 @@
 mod address;
 mod attack;
 mod behind;
-mod checkers;
 mod client;
 mod cluster;
 mod disk;
-mod finish;
 mod garbage;
 mod heavy;
 mod hello;
-mod history;
 mod links;
-mod load;
 mod network;
 mod operator;
 mod plan;
 mod program;
-mod random;
 mod report;
 
 use std::fs;
@@ -37,18 +32,18 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use tenure_workload::{
+    GENERATION, Intensity, LONGEST_TIMEOUT, Load, Operation, Random, Recorder, Violation, generation_at,
+    groups_of, verdict_of,
+};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use attack::Attack;
-use checkers::Violation;
 use cluster::{Cluster, Settings};
 use disk::Disk;
-use history::{Operation, Recorder};
-use load::{GENERATION, LONGEST_TIMEOUT, Load, generation_at, groups_of};
 use plan::{Kind, Plan};
-use random::Random;
 use report::Tally;
 
 const USAGE: &str = "tests/faults/run [--minutes N] [--seed N] [--members N] [--only WORDS,…]
@@ -205,7 +200,9 @@ async fn play(
     let until = Instant::now() + Duration::from_secs_f64(arguments.minutes * 60.0);
     let (reports, mut violations) = mpsc::unbounded_channel();
     let ports: Vec<u16> = cluster.members.iter().map(|member| member.client_port).collect();
-    let load = Load::start(recorder, &ports, random, &reports);
+    let members = client::members(&ports);
+    let intensity = Intensity { clients: 12, pace: Duration::from_millis(35), kept_revisions: 500 };
+    let load = Load::start(recorder, &members, intensity, random, &reports);
     let checker = tokio::spawn(assess_as_it_goes(recorder.clone(), reports));
     let places = cluster.members.iter().enumerate().filter(|(_, member)| member.disk.is_small());
     let small_disks = places.map(|(at, _)| at).collect();
@@ -221,15 +218,15 @@ async fn play(
     if let Ok(violation) = violations.try_recv() {
         return Err(violation);
     }
-    finish::read_everything(recorder, &ports).await?;
-    finish::compare(&ports).await?;
+    tenure_workload::read_everything(recorder, &members).await?;
+    tenure_workload::compare(&members).await?;
     for member in &cluster.members {
         if member.log().contains("panicked at") {
             return Err(process(format!("{} has panicked:\n{}", member.name, member.log_tail())));
         }
     }
     let operations = recorder.operations(|_| true);
-    let verdict = tokio::task::spawn_blocking(move || checkers::verdict_of(&operations)).await;
+    let verdict = tokio::task::spawn_blocking(move || verdict_of(&operations)).await;
     verdict.unwrap_or_else(|error| Err(Violation::new("this program", error.to_string())))
 }
 
@@ -241,7 +238,7 @@ async fn assess_as_it_goes(recorder: Arc<Recorder>, reports: mpsc::UnboundedSend
         tokio::time::sleep(Duration::from_micros(wait_us)).await;
         assert!(generation_at(recorder.now_us()) > generation, "its time is over");
         let operations = recorder.operations(|group| groups_of(generation).contains(&group));
-        let verdict = tokio::task::spawn_blocking(move || checkers::verdict_of(&operations)).await;
+        let verdict = tokio::task::spawn_blocking(move || verdict_of(&operations)).await;
         if let Ok(Err(violation)) = verdict {
             // At the end there is no receiver any more.
             let _ = reports.send(violation);

@@ -6,8 +6,9 @@ use tenure_api::ApiError;
 use tokio::time::Instant;
 use tonic::Status;
 
-use crate::client::Client;
+use crate::client;
 use crate::cluster::LOOK;
+use tenure_workload::Client;
 
 /// The timeout of one request. A change waits for a leader and for its quorum.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -16,7 +17,7 @@ const TIME_LIMIT: Duration = Duration::from_secs(20);
 
 /// The current id of a member.
 pub(crate) async fn id_of(port: u16) -> Result<u64, String> {
-    let client = Client::connect(port, TIMEOUT).await.ok_or("it does not listen")?;
+    let client = client::connect(port, TIMEOUT).await.ok_or("it does not listen")?;
     let status = client.status().await.map_err(|status| status.to_string())?;
     status.header.map(|header| header.member_id).ok_or("a status without a header".to_owned())
 }
@@ -42,7 +43,7 @@ async fn ask_until_done(
     let mut why = "nobody listens".to_owned();
     while Instant::now() < give_up {
         for &port in ports {
-            let Some(client) = Client::connect(port, TIMEOUT).await else { continue };
+            let Some(client) = client::connect(port, TIMEOUT).await else { continue };
             match ask(client).await {
                 Ok(()) => return Ok(()),
                 Err(status) if status.message() == done_already.message() => return Ok(()),

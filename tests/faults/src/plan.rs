@@ -8,7 +8,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::network::Link;
-use crate::random::Random;
+use tenure_workload::Random;
 
 /// The rates of narrow links: some below and some above what the clients write.
 const NARROW_BYTES_PER_S: [u64; 3] = [300_000, 1 << 20, 10 << 20];

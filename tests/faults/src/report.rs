@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::history::{Ask, Operation, Outcome};
+use tenure_workload::Operation;
+
 use crate::plan::Kind;
 
 /// Counts of a run.
@@ -29,19 +30,8 @@ impl Tally {
     /// Counts the clients' operations.
     pub(crate) fn count(&mut self, operations: &[Operation]) {
         for operation in operations {
-            let name = match operation.ask {
-                Ask::Get(_) if operation.is_linearizable => "linearizable reads",
-                Ask::Get(_) => "serializable reads",
-                Ask::Put(_) => "puts",
-                Ask::Delete(_) => "deletes",
-                Ask::Swap { .. } => "transactions",
-            };
-            let column = match operation.outcome {
-                Outcome::Answered { .. } => 0,
-                Outcome::Refused => 1,
-                Outcome::Unknown => 2,
-            };
-            self.operations.entry(name).or_default()[column] += 1;
+            let column = operation.was_executed().map_or(2, |was_executed| usize::from(!was_executed));
+            self.operations.entry(operation.kind()).or_default()[column] += 1;
         }
     }
 

@@ -35,7 +35,9 @@ const BANNED: [&str; 14] = [
     "libc",
 ];
 /// The crates that read a clock.
-const WITH_CLOCK: [&str; 13] = [
+const WITH_CLOCK: [&str; 15] = [
+    "server-sim",
+    "workload",
     "zookeeper",
     "bench",
     "client",

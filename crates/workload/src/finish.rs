@@ -7,25 +7,26 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::checkers::Violation;
-use crate::client::Client;
-use crate::cluster::LOOK;
+use crate::client::Members;
 use crate::history::{Ask, Asker, Recorder, Scope};
 use crate::load::{generation_at, groups_of};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the members may take to converge.
 const TIME_LIMIT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const CHECKER: &str = "all members become the same";
 
 /// Reads every group that was ever used, on every member: acknowledged writes must be there, or
 /// what overwrote them.
-pub(crate) async fn read_everything(recorder: &Arc<Recorder>, ports: &[u16]) -> Result<(), Violation> {
+pub async fn read_everything(recorder: &Arc<Recorder>, members: &Members) -> Result<(), Violation> {
     let groups = 0..groups_of(generation_at(recorder.now_us())).end;
     let mut readers = JoinSet::new();
-    for (member, &port) in ports.iter().enumerate() {
+    for member in 0..members.count {
+        let connecting = (members.connect)(member, TIMEOUT);
         let (recorder, groups) = (recorder.clone(), groups.clone());
         readers.spawn(async move {
-            let client = Client::connect(port, TIMEOUT).await.ok_or("it does not listen".to_owned())?;
+            let client = connecting.await.ok_or("it does not listen".to_owned())?;
             // Different from those of the clients.
             let number = u64::MAX - member as u64;
             let asker = Asker { client: number, member, connection: number };
@@ -53,15 +54,15 @@ pub(crate) async fn read_everything(recorder: &Arc<Recorder>, ports: &[u16]) -> 
 type State = (u64, (u32, i64), u32);
 
 /// Waits until all members have applied the same entries, and checks that their states are equal.
-pub(crate) async fn compare(ports: &[u16]) -> Result<(), Violation> {
+pub async fn compare(members: &Members) -> Result<(), Violation> {
     let give_up = Instant::now() + TIME_LIMIT;
     loop {
         let mut states = Vec::new();
-        for &port in ports {
-            states.extend(state(port).await);
+        for member in 0..members.count {
+            states.extend(state(members, member).await);
         }
         let is_same_index = states.windows(2).all(|pair| pair[0].0 == pair[1].0);
-        if states.len() == ports.len() && is_same_index {
+        if states.len() == members.count && is_same_index {
             let is_same = states.windows(2).all(|pair| pair[0] == pair[1]);
             let what = format!("index, hash of the keys, hash of everything: {states:x?}");
             return if is_same { Ok(()) } else { Err(Violation::new(CHECKER, what)) };
@@ -70,13 +71,13 @@ pub(crate) async fn compare(ports: &[u16]) -> Result<(), Violation> {
             let what = format!("after {TIME_LIMIT:?} they have not applied the same: {states:x?}");
             return Err(Violation::new(CHECKER, what));
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// The status of a member that did not change while it was read.
-async fn state(port: u16) -> Option<State> {
-    let client = Client::connect(port, TIMEOUT).await?;
+async fn state(members: &Members, member: usize) -> Option<State> {
+    let client = (members.connect)(member, TIMEOUT).await?;
     let before = client.status().await.ok()?.raft_applied_index;
     let (keys, all) = (client.hash_kv(0).await.ok()?, client.hash().await.ok()?);
     let status = client.status().await.ok()?;

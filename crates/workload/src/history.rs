@@ -7,7 +7,8 @@
 use std::fmt;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::time::Instant;
+
+use tokio::time::Instant;
 
 /// How many keys a group has.
 pub(crate) const KEYS: u8 = 3;
@@ -140,7 +141,7 @@ pub(crate) struct Asker {
 
 /// An operation. Its id is its position in the history.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Operation {
+pub struct Operation {
     pub(crate) id: u64,
     pub(crate) asker: Asker,
     pub(crate) group: u32,
@@ -154,6 +155,22 @@ pub(crate) struct Operation {
 }
 
 impl Operation {
+    /// The kind of request, in the plural.
+    pub fn kind(&self) -> &'static str {
+        match self.ask {
+            Ask::Get(_) if self.is_linearizable => "linearizable reads",
+            Ask::Get(_) => "serializable reads",
+            Ask::Put(_) => "puts",
+            Ask::Delete(_) => "deletes",
+            Ask::Swap { .. } => "transactions",
+        }
+    }
+
+    /// Whether it was executed; none if that is unknown.
+    pub fn was_executed(&self) -> Option<bool> {
+        (self.outcome != Outcome::Unknown).then(|| self.response().is_some())
+    }
+
     pub(crate) fn response(&self) -> Option<&ClientResponse> {
         match &self.outcome {
             Outcome::Unknown | Outcome::Refused => None,
@@ -185,7 +202,7 @@ impl fmt::Display for Operation {
 }
 
 /// Records the requests and answers of all clients.
-pub(crate) struct Recorder {
+pub struct Recorder {
     started: Instant,
     operations: Mutex<Vec<Operation>>,
     /// The highest revision in a response.
@@ -199,7 +216,8 @@ pub(crate) struct Recorder {
 }
 
 impl Recorder {
-    pub(crate) fn start() -> Recorder {
+    /// An empty history, whose time begins now.
+    pub fn start() -> Recorder {
         Recorder {
             started: Instant::now(),
             operations: Mutex::default(),
@@ -210,7 +228,8 @@ impl Recorder {
         }
     }
 
-    pub(crate) fn now_us(&self) -> u64 {
+    /// The time since then.
+    pub fn now_us(&self) -> u64 {
         self.started.elapsed().as_micros() as u64
     }
 
@@ -247,29 +266,29 @@ impl Recorder {
     }
 
     /// The highest revision that any client has received.
-    pub(crate) fn floor(&self) -> i64 {
+    pub fn floor(&self) -> i64 {
         self.floor.load(Ordering::SeqCst)
     }
 
     /// Resets the measurement of gaps between answered writes.
-    pub(crate) fn begin_gaps(&self) {
+    pub fn begin_gaps(&self) {
         self.last_write_us.store(self.now_us(), Ordering::SeqCst);
         self.longest_gap_us.store(0, Ordering::SeqCst);
     }
 
-    /// The longest time without an answered write since [`begin_gaps`](Recorder::begin_gaps), until now.
-    pub(crate) fn longest_gap_us(&self) -> u64 {
+    /// The longest time without an acknowledged write since [`begin_gaps`](Recorder::begin_gaps), until now.
+    pub fn longest_gap_us(&self) -> u64 {
         let current_us = self.now_us().saturating_sub(self.last_write_us.load(Ordering::SeqCst));
         self.longest_gap_us.load(Ordering::SeqCst).max(current_us)
     }
 
     /// Whether a write was answered that began at or after this time.
-    pub(crate) fn has_written_since(&self, at_us: u64) -> bool {
+    pub fn has_written_since(&self, at_us: u64) -> bool {
         self.last_answered_call_us.load(Ordering::SeqCst) >= at_us
     }
 
     /// The current history of the given groups.
-    pub(crate) fn operations(&self, is_wanted: impl Fn(u32) -> bool) -> Vec<Operation> {
+    pub fn operations(&self, is_wanted: impl Fn(u32) -> bool) -> Vec<Operation> {
         let operations = self.operations.lock().expect("no client panics with the books open");
         operations.iter().filter(|operation| is_wanted(operation.group)).cloned().collect()
     }

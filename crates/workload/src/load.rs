@@ -9,30 +9,36 @@ use tokio::task::JoinSet;
 use tokio::time::{Interval, MissedTickBehavior};
 
 use crate::checkers::Violation;
-use crate::client::{Client, Failure};
+use crate::client::{Client, Failure, Members};
 use crate::history::{Ask, Asker, ClientResponse, Guard, KEYS, Recorder, Scope};
 use crate::random::Random;
 
-const CLIENTS: u64 = 12;
-/// The interval between a client's requests, if they are answered by then.
-const PACE: Duration = Duration::from_millis(35);
 /// Some give up early, and so leave more operations with an unknown outcome; some wait for the
 /// server's response.
 const TIMEOUTS: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(9)];
-/// How many groups of keys are in use at a time…
+/// How many groups of keys are in use at a time.
 const GROUPS: u32 = 6;
-/// …and for how long.
-pub(crate) const GENERATION: Duration = Duration::from_secs(8);
-/// The interval between compactions…
+/// How long a generation of groups is in use.
+pub const GENERATION: Duration = Duration::from_secs(8);
+/// The interval between compactions.
 const COMPACTION_PACE: Duration = Duration::from_secs(3);
-/// …and how many revisions they keep.
-const KEPT_REVISIONS: i64 = 500;
 
 /// After this time no client uses a former generation of groups any more.
-pub(crate) const LONGEST_TIMEOUT: Duration = TIMEOUTS[1];
+pub const LONGEST_TIMEOUT: Duration = TIMEOUTS[1];
+
+/// How hard the clients work.
+#[derive(Clone, Copy, Debug)]
+pub struct Intensity {
+    /// How many there are.
+    pub clients: u64,
+    /// The interval between a client's requests, if they are answered by then.
+    pub pace: Duration,
+    /// How many revisions a compaction keeps.
+    pub kept_revisions: i64,
+}
 
 /// The clients.
-pub(crate) struct Load {
+pub struct Load {
     stop: watch::Sender<bool>,
     clients: JoinSet<()>,
 }
@@ -41,36 +47,38 @@ pub(crate) struct Load {
 #[derive(Clone)]
 struct Common {
     recorder: Arc<Recorder>,
-    ports: Vec<u16>,
+    members: Members,
+    intensity: Intensity,
     is_over: watch::Receiver<bool>,
     violations: mpsc::UnboundedSender<Violation>,
 }
 
 /// The groups of a generation.
-pub(crate) fn groups_of(generation: u32) -> std::ops::Range<u32> {
+pub fn groups_of(generation: u32) -> std::ops::Range<u32> {
     generation * GROUPS..(generation + 1) * GROUPS
 }
 
 /// The current generation.
-pub(crate) fn generation_at(now_us: u64) -> u32 {
+pub fn generation_at(now_us: u64) -> u32 {
     (now_us / GENERATION.as_micros() as u64) as u32
 }
 
 impl Load {
-    /// Starts clients of the members at these addresses.
-    pub(crate) fn start(
+    /// Starts them. Responses that make no sense are sent to `violations`.
+    pub fn start(
         recorder: &Arc<Recorder>,
-        ports: &[u16],
+        members: &Members,
+        intensity: Intensity,
         random: &mut Random,
         violations: &mpsc::UnboundedSender<Violation>,
     ) -> Load {
         let (stop, is_over) = watch::channel(false);
         let (recorder, violations) = (recorder.clone(), violations.clone());
-        let common = Common { recorder, ports: ports.to_vec(), is_over, violations };
+        let common = Common { recorder, members: members.clone(), intensity, is_over, violations };
         let mut clients = JoinSet::new();
-        for number in 0..CLIENTS {
-            let timeout = TIMEOUTS[number as usize / ports.len() % TIMEOUTS.len()];
-            let member = number as usize % ports.len();
+        for number in 0..intensity.clients {
+            let timeout = TIMEOUTS[number as usize / members.count % TIMEOUTS.len()];
+            let member = number as usize % members.count;
             let (common, random) = (common.clone(), random.split());
             let worker =
                 Worker { common, random, number, member, timeout, connections: 0, seen: BTreeMap::new() };
@@ -81,7 +89,7 @@ impl Load {
     }
 
     /// Stops them, and waits for the operations in flight. An error is a bug in a client.
-    pub(crate) async fn finish(mut self) -> Result<(), String> {
+    pub async fn finish(mut self) -> Result<(), String> {
         self.stop.send_replace(true);
         while let Some(end) = self.clients.join_next().await {
             end.map_err(|error| format!("a client: {error}"))?;
@@ -104,17 +112,17 @@ struct Worker {
 
 impl Worker {
     async fn run(mut self) {
-        let mut pace = interval(PACE);
+        let mut pace = interval(self.common.intensity.pace);
         while !*self.common.is_over.borrow() {
             pace.tick().await;
-            let Some(client) = Client::connect(self.common.ports[self.member], self.timeout).await else {
-                self.member = self.random.below(self.common.ports.len() as u64) as usize;
+            let Some(client) = (self.common.members.connect)(self.member, self.timeout).await else {
+                self.member = self.random.below(self.common.members.count as u64) as usize;
                 continue;
             };
             self.connections += 1;
             self.use_up(&client, &mut pace).await;
             if self.random.percent(50) {
-                self.member = self.random.below(self.common.ports.len() as u64) as usize;
+                self.member = self.random.below(self.common.members.count as u64) as usize;
             }
         }
     }
@@ -129,7 +137,7 @@ impl Worker {
             let ask = self.draw(group);
             let is_linearizable = ask.is_write() || self.random.percent(70);
             // Different from that of any other client.
-            let connection = self.number + self.connections * (CLIENTS + 1);
+            let connection = self.number + self.connections * (self.common.intensity.clients + 1);
             let asker = Asker { client: self.number, member: self.member, connection };
             let id = recorder.invoke(asker, group, ask, is_linearizable);
             match client.ask(group, ask, id, is_linearizable).await {
@@ -138,6 +146,7 @@ impl Worker {
                     recorder.complete(id, response);
                 }
                 Err(Failure::Refused) => recorder.refuse(id),
+                Err(Failure::Unauthenticated) => return recorder.refuse(id),
                 Err(Failure::Unknown) => return,
                 Err(Failure::Nonsense(what)) => {
                     let what = format!("op {id}, {ask:?} of group {group}, has {what}");
@@ -184,8 +193,9 @@ async fn compact(mut common: Common, mut random: Random) {
             _ = common.is_over.wait_for(|is_over| *is_over) => return,
             _ = pace.tick() => {}
         }
-        let revision = common.recorder.floor() - KEPT_REVISIONS;
-        if let Some(client) = Client::connect(random.pick(&common.ports), TIMEOUTS[0]).await
+        let revision = common.recorder.floor() - common.intensity.kept_revisions;
+        let member = random.below(common.members.count as u64) as usize;
+        if let Some(client) = (common.members.connect)(member, TIMEOUTS[0]).await
             && revision > 0
         {
             // If it fails, the next one will be done.
