@@ -10,6 +10,7 @@ mod convert;
 mod grpc;
 mod handle;
 mod http;
+mod methods;
 mod metrics;
 mod options;
 mod port;

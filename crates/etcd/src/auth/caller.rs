@@ -14,9 +14,9 @@ use tenure_store::{Caller, Proof, Rejection, Users};
 use tonic::{Request, Status};
 
 use crate::auth::ready;
-use crate::auth::rules::{Rule, rule};
 use crate::convert::{as_etcd, rejected, to_status};
 use crate::grpc::compat;
+use crate::methods::{Method, Rule};
 
 /// The common name in the client's certificate, as an extension of its requests.
 #[derive(Clone)]
@@ -74,14 +74,14 @@ pub(crate) async fn identify(
     path: &str,
     credentials: &Credentials,
 ) -> Result<Option<Caller>, Status> {
-    let Some((name, method)) = compat::service_and_method(path) else { return Ok(None) };
-    let rule = rule(name, method);
+    let Some((name, _)) = compat::service_and_method(path) else { return Ok(None) };
+    let &Method { rule, kind, .. } = Method::at(path);
     // etcd's Go client sends its expired token with the Authenticate call that is to replace it.
     if rule == Rule::Nobody {
         return Ok(None);
     }
     let identified = async {
-        ready::wait(service, method).await?;
+        ready::wait(service, kind).await?;
         let caller = credentials.caller(service).await.map_err(to_status)?;
         // An anonymous call is refused before its request is read. (A watch is created first, and then cancelled.)
         let is_left_to_handler = rule == Rule::Request && (caller.is_some() || name == WATCH);

@@ -1,7 +1,6 @@
-//! Which user a gRPC call comes from, and what each method requires of its caller.
+//! Which user a gRPC call comes from, and whether it may be made.
 
 mod caller;
 mod ready;
-mod rules;
 
 pub(crate) use caller::{CommonName, Credentials, identify, is_anybody};

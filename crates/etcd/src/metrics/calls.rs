@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use axum::http::{HeaderMap, Response};
 use bytes::Bytes;
@@ -16,16 +16,16 @@ use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 use prost_reflect::MethodDescriptor;
 use tenure_net::LogThrottle;
+use tokio::time::Instant;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
 use crate::grpc::compat::DESCRIPTORS;
 use crate::grpc::framing::Messages;
+use crate::methods::{self, Kind};
 
 /// The usual buckets of Prometheus, in seconds.
 const BUCKETS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
-/// These wait for other clients, so they may take any time.
-const WAITING: [&str; 2] = ["Lock", "Campaign"];
 
 type Labels = Vec<(&'static str, String)>;
 type Counters = Family<Labels, Counter>;
@@ -68,7 +68,7 @@ impl CallMetrics {
                 ("grpc_service", service),
                 ("grpc_type", kind(&method).to_owned()),
             ];
-            let may_last = method.is_server_streaming() || WAITING.contains(&method.name());
+            let may_last = method.is_server_streaming() || methods::Method::at(&path).kind == Kind::Waiting;
             let metrics = Method {
                 path: path.clone(),
                 started: started.get_or_create_owned(&labels),

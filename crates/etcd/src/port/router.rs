@@ -42,7 +42,7 @@ use crate::http::gateway::{self, Input};
 use crate::http::health;
 use crate::metrics::Metered;
 use crate::options::Options;
-use crate::port::methods::{Handlers, KEEP_ALIVE};
+use crate::port::handlers::{Handlers, KEEP_ALIVE};
 use crate::services::auth::AuthService;
 use crate::services::cluster::ClusterService;
 use crate::services::election::ElectionService;

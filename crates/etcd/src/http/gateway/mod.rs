@@ -6,7 +6,6 @@
 mod conversion;
 mod input;
 mod object;
-mod paths;
 mod response;
 mod splitter;
 pub(crate) mod websocket;
@@ -25,7 +24,8 @@ pub(crate) use self::input::Input;
 use tenure_service::admission::blocking_pool::BlockingPool;
 use tenure_service::admission::memory_budget::Reservation;
 
-use crate::grpc::compat::DESCRIPTORS;
+use crate::grpc::compat::{DESCRIPTORS, service_and_method};
+use crate::methods;
 
 /// Whether a request is for the gateway.
 pub(crate) fn is_for(path: &str) -> bool {
@@ -35,7 +35,7 @@ pub(crate) fn is_for(path: &str) -> bool {
 /// The call at a path of the gateway.
 fn find(path: &str) -> Option<MethodDescriptor> {
     let path = path.strip_prefix("/v3beta/").or_else(|| path.strip_prefix("/v3/"))?;
-    let (service, method) = paths::call(path)?;
+    let (service, method) = service_and_method(methods::Method::at_json(path)?.path)?;
     DESCRIPTORS.get_service_by_name(service)?.methods().find(|it| it.name() == method)
 }
 

@@ -1,4 +1,4 @@
-//! The gRPC methods, and the handler of each.
+//! Calls the handlers of the gRPC methods.
 //!
 //! tonic's generated servers compile its codecs, streams and bodies again for the message types of every method. Here
 //! a message is bytes until its handler needs it, so that all of that is compiled once (ADR 34). The services still
@@ -28,6 +28,7 @@ use tonic_prost::ProstCodec;
 use crate::auth::{Credentials, identify};
 use crate::grpc::compat::ENCODING;
 use crate::handle::Handle;
+use crate::methods::with_table;
 use crate::services::auth::AuthService;
 use crate::services::cluster::ClusterService;
 use crate::services::election::ElectionService;
@@ -88,67 +89,18 @@ type Messages = Pin<Box<dyn Stream<Item = Result<Box<dyn Encode>, Status>> + Sen
 /// A method that takes one message: decodes it, and calls the handler.
 type Method = for<'a> fn(&'a Handlers, Request<Bytes>) -> Reply<'a, Messages>;
 
-/// Defines `find`. A row has the path of a method, the shape of its response, and its handler.
-macro_rules! methods {
-    ($($path:literal => $shape:ident $service:ident.$handler:ident,)+) => {
+/// Defines `find` from the rows that have a handler.
+macro_rules! handlers {
+    ($($path:literal $json:tt $rule:ident $kind:ident $(=> $shape:ident $service:ident.$handler:ident)?;)+) => {
         fn find(path: &str) -> Option<(&'static str, Method)> {
             match path {
-                $($path => Some(($path, |all, request| adapt(request, |it| all.$service.$handler(it), $shape))),)+
+                $($($path => Some(($path, |all, request| adapt(request, |it| all.$service.$handler(it), $shape))),)?)+
                 _ => None,
             }
         }
     };
 }
-
-methods! {
-    "/etcdserverpb.KV/Range" => unary kv.range,
-    "/etcdserverpb.KV/RangeStream" => stream kv.range_stream,
-    "/etcdserverpb.KV/Put" => unary kv.put,
-    "/etcdserverpb.KV/DeleteRange" => unary kv.delete_range,
-    "/etcdserverpb.KV/Txn" => unary kv.txn,
-    "/etcdserverpb.KV/Compact" => unary kv.compact,
-    "/etcdserverpb.Lease/LeaseGrant" => unary lease.lease_grant,
-    "/etcdserverpb.Lease/LeaseRevoke" => unary lease.lease_revoke,
-    "/etcdserverpb.Lease/LeaseTimeToLive" => unary lease.lease_time_to_live,
-    "/etcdserverpb.Lease/LeaseLeases" => unary lease.lease_leases,
-    "/etcdserverpb.Cluster/MemberAdd" => unary cluster.member_add,
-    "/etcdserverpb.Cluster/MemberRemove" => unary cluster.member_remove,
-    "/etcdserverpb.Cluster/MemberUpdate" => unary cluster.member_update,
-    "/etcdserverpb.Cluster/MemberList" => unary cluster.member_list,
-    "/etcdserverpb.Cluster/MemberPromote" => unary cluster.member_promote,
-    "/etcdserverpb.Maintenance/Alarm" => unary maintenance.alarm,
-    "/etcdserverpb.Maintenance/Status" => unary maintenance.status,
-    "/etcdserverpb.Maintenance/Defragment" => unary maintenance.defragment,
-    "/etcdserverpb.Maintenance/Hash" => unary maintenance.hash,
-    "/etcdserverpb.Maintenance/HashKV" => unary maintenance.hash_kv,
-    "/etcdserverpb.Maintenance/Snapshot" => stream maintenance.snapshot,
-    "/etcdserverpb.Maintenance/MoveLeader" => unary maintenance.move_leader,
-    "/etcdserverpb.Maintenance/Downgrade" => unary maintenance.downgrade,
-    "/etcdserverpb.Auth/AuthEnable" => unary auth.auth_enable,
-    "/etcdserverpb.Auth/AuthDisable" => unary auth.auth_disable,
-    "/etcdserverpb.Auth/AuthStatus" => unary auth.auth_status,
-    "/etcdserverpb.Auth/Authenticate" => unary auth.authenticate,
-    "/etcdserverpb.Auth/UserAdd" => unary auth.user_add,
-    "/etcdserverpb.Auth/UserGet" => unary auth.user_get,
-    "/etcdserverpb.Auth/UserList" => unary auth.user_list,
-    "/etcdserverpb.Auth/UserDelete" => unary auth.user_delete,
-    "/etcdserverpb.Auth/UserChangePassword" => unary auth.user_change_password,
-    "/etcdserverpb.Auth/UserGrantRole" => unary auth.user_grant_role,
-    "/etcdserverpb.Auth/UserRevokeRole" => unary auth.user_revoke_role,
-    "/etcdserverpb.Auth/RoleAdd" => unary auth.role_add,
-    "/etcdserverpb.Auth/RoleGet" => unary auth.role_get,
-    "/etcdserverpb.Auth/RoleList" => unary auth.role_list,
-    "/etcdserverpb.Auth/RoleDelete" => unary auth.role_delete,
-    "/etcdserverpb.Auth/RoleGrantPermission" => unary auth.role_grant_permission,
-    "/etcdserverpb.Auth/RoleRevokePermission" => unary auth.role_revoke_permission,
-    "/v3lockpb.Lock/Lock" => unary lock.lock,
-    "/v3lockpb.Lock/Unlock" => unary lock.unlock,
-    "/v3electionpb.Election/Campaign" => unary election.campaign,
-    "/v3electionpb.Election/Proclaim" => unary election.proclaim,
-    "/v3electionpb.Election/Leader" => unary election.leader,
-    "/v3electionpb.Election/Observe" => stream election.observe,
-    "/v3electionpb.Election/Resign" => unary election.resign,
-}
+with_table!(handlers);
 
 fn adapt<'a, In: Message + Default, Out: 'static>(
     request: Request<Bytes>,
