@@ -175,7 +175,32 @@ impl Service {
         serial: Option<Serial>,
     ) -> impl Future<Output = Result<Executed<R::Output>, Error>> {
         // Outside the future, which would otherwise keep space for each form of the request.
-        let checked = self.check(request.into(), size_bytes, serial);
+        self.propose(self.check(request.into(), size_bytes, serial), |Written { result, revision }| {
+            // A session that gives two requests one serial number gets the response to the first of them.
+            Ok(Executed { response: R::output(result?).ok_or(Rejection::InvalidSerial)?, revision })
+        })
+    }
+
+    /// Has the cluster execute a command on znodes, of about `size_bytes`. Its results are in the
+    /// [tree updates](crate::Running::take_tree_updates).
+    pub async fn execute_on_tree(&self, command: TreeCommand, size_bytes: usize) -> Result<(), Error> {
+        let command = Command::Znodes(command);
+        let needs_space = command.needs_space();
+        let cost = write_admission::cost(&command, size_bytes);
+        self.propose(Ok((Proposal(command), cost)), |_| Ok(())).await?;
+        if needs_space {
+            self.shared.no_space.lower();
+        }
+        Ok(())
+    }
+
+    /// The one way from a client of any protocol to the log: admission control, the proposal, and the NOSPACE alarm.
+    #[expect(clippy::manual_async_fn, reason = "the future of an `async fn` has each argument twice")]
+    fn propose<T>(
+        &self,
+        checked: Result<(Proposal, usize), Error>,
+        respond: fn(Written) -> Result<T, Error>,
+    ) -> impl Future<Output = Result<T, Error>> {
         async move {
             let permit = self.shared.writes.admit(checked.as_ref().map_err(Error::clone)?.1).await?;
             let mut proposal = checked?.0;
@@ -189,19 +214,8 @@ impl Service {
                 // Boxed, to keep the future of every other write small.
                 self.shared.no_space.raise(&Box::pin(self.status()).await?);
             }
-            let Written { result, revision } = written.map_err(|failure| self.failed(failure))?;
-            // A session that gives two requests one serial number gets the response to the first of them.
-            Ok(Executed { response: R::output(result?).ok_or(Rejection::InvalidSerial)?, revision })
+            respond(written.map_err(|failure| self.failed(failure))?)
         }
-    }
-
-    /// Has the cluster execute a command on znodes, of about `size_bytes`. Its results are in the
-    /// [tree updates](crate::Running::take_tree_updates).
-    pub async fn execute_on_tree(&self, command: TreeCommand, size_bytes: usize) -> Result<(), Error> {
-        let command = Command::Znodes(command);
-        let permit = self.shared.writes.admit(write_admission::cost(&command, size_bytes)).await?;
-        let written = self.shared.member.propose_guarded(Proposal(command), Some(Box::new(permit))).await;
-        written.map(drop).map_err(|failure| self.failed(failure))
     }
 
     /// The proposal for a command, and its cost.

@@ -28,6 +28,14 @@ impl NoSpaceAlarm {
         *self.lock() = Latch::Raised(status.operations.puts);
     }
 
+    /// A write to znodes was accepted. Those do not count as puts, and ZooKeeper's clients know of no alarm to disarm.
+    pub fn lower(&self) {
+        let mut latch = self.lock();
+        if matches!(*latch, Latch::Raised(_)) {
+            *latch = Latch::Unset;
+        }
+    }
+
     /// An operator has disarmed it.
     pub fn disarm(&self, status: &tenure_kv::Status) {
         *self.lock() = Latch::Disarmed(status.operations.puts);
