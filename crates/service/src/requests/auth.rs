@@ -1,14 +1,14 @@
 //! Authentication: passwords become tokens, and tokens become callers.
 
 use bytes::Bytes;
+use tenure_kv::ReadPoint;
 use tenure_replica::Failure;
-use tenure_store::{Caller, Proof, UserCommand};
+use tenure_store::{Caller, UserCommand, Users};
 
-use crate::auth::jwt::Jwt;
-use crate::auth::tokens::{Issued, Token, is_signed, secret_of};
+use crate::auth::authenticate::{Identified, Presented, authenticate};
+use crate::auth::tokens::{Issued, Token, secret_of};
 use crate::error::{AuthError, Error};
-use crate::predecessor::Predecessor;
-use crate::service::{Executed, Service};
+use crate::service::{Executed, Service, Shared};
 
 /// The length of the secret that signs tokens.
 const SECRET_BYTES: usize = 32;
@@ -82,83 +82,35 @@ impl Service {
 
     /// The caller that a token identifies now; none if authentication is disabled.
     pub async fn caller_of_token(&self, token: &str) -> Result<Option<Caller>, Error> {
-        match &self.shared.jwt {
-            Some(jwt) => by_jwt(self, jwt, token).await,
-            None if !self.shared.uses_tokens && self.is_auth_enabled() => Err(Error::INVALID_TOKEN),
-            None => match self.predecessor() {
-                Some(predecessor) => by_predecessors_token(self, predecessor, token).await,
-                None => by_own_token(self, token).await,
-            },
+        let mut identified = self.identify(token, None);
+        if identified == Identified::NeedsFreshState {
+            identified = self.identify(token, Some(&self.read().await?));
         }
+        if let Identified::Caller(caller) = identified { Ok(caller) } else { Err(Error::INVALID_TOKEN) }
     }
-}
 
-/// The caller of a token that was signed with a key of the members.
-async fn by_jwt(service: &Service, jwt: &Jwt, text: &str) -> Result<Option<Caller>, Error> {
-    let claims = jwt.check(text);
-    let (is_enabled, revision) = {
-        let users = service.shared.users.borrow();
-        (users.is_enabled(), users.revision())
-    };
-    if !is_enabled {
-        // This member may not know yet that users were enabled.
-        let is_behind = claims.as_ref().is_some_and(|claims| claims.revision >= revision);
-        if !is_behind || !service.read().await?.state.users().is_enabled() {
-            return Ok(None);
+    /// Decides it by the users of a linearizable read, or else by this member's.
+    fn identify(&self, text: &str, read: Option<&ReadPoint>) -> Identified {
+        let Shared { jwt, tokens, uses_tokens, users, .. } = &*self.shared;
+        // Before the users are locked: a signature takes time.
+        let foreign = match (jwt, self.predecessor()) {
+            (Some(jwt), _) => Some(Presented::Jwt(jwt.check(text))),
+            (None, _) if !uses_tokens && self.is_auth_enabled() => return Identified::Invalid,
+            (None, predecessor) => {
+                predecessor.map(|predecessor| Presented::Predecessors(predecessor.user_of(text)))
+            }
+        };
+        let is_own = foreign.is_none();
+        let decide = |users: &Users, read_at| {
+            let token = foreign
+                .unwrap_or_else(|| Presented::Own { text, recalled: tokens.recall(text, users.secret()) });
+            authenticate(token, users, read_at, tokens.idle_time())
+        };
+        let Some(read) = read else { return decide(&users.borrow(), None) };
+        let identified = decide(read.state.users(), Some(Issued::at(read, self.host().unix_time())));
+        if is_own && let Identified::Caller(Some(caller)) = &identified {
+            tokens.accept(text, read.state.users().secret(), caller);
         }
+        identified
     }
-    let Some(claims) = claims else {
-        // This member may not know yet that users were disabled.
-        let is_enabled = service.read().await?.state.users().is_enabled();
-        return if is_enabled { Err(Error::INVALID_TOKEN) } else { Ok(None) };
-    };
-    Ok(Some(Caller::User { name: claims.name, proof: Proof::AuthRevision(claims.revision) }))
-}
-
-/// The caller of a token that an entry of etcd's log has made.
-async fn by_predecessors_token(
-    service: &Service,
-    predecessor: &dyn Predecessor,
-    text: &str,
-) -> Result<Option<Caller>, Error> {
-    // This member may not have applied the entry that makes the token, or one that ends it.
-    let state = service.read().await?.state;
-    if !state.users().is_enabled() {
-        return Ok(None);
-    }
-    let name = predecessor.user_of(text).ok_or(Error::INVALID_TOKEN)?;
-    let credential = state.users().user(&name).ok_or(Error::INVALID_TOKEN)?.credential;
-    Ok(Some(Caller::User { name, proof: Proof::Credential(credential) }))
-}
-
-/// The caller of a token that was signed with the secret in the state.
-async fn by_own_token(service: &Service, text: &str) -> Result<Option<Caller>, Error> {
-    let token = Token::parse(text);
-    let (is_enabled, changes, secret) = {
-        let users = service.shared.users.borrow();
-        (users.is_enabled(), users.changes(), users.secret().clone())
-    };
-    // This member may not know yet that users were enabled.
-    let is_behind = token.as_ref().is_some_and(|token| token.changes > changes);
-    if !is_enabled && !is_behind {
-        return Ok(None);
-    }
-    if let Some(caller) = service.shared.tokens.recall(text, &secret) {
-        return Ok(Some(caller));
-    }
-    let token = token.ok_or(Error::INVALID_TOKEN)?;
-    let now = service.read().await?;
-    let users = now.state.users();
-    if !users.is_enabled() {
-        return Ok(None);
-    }
-    let is_expired =
-        token.issued.age(Issued::at(&now, service.host().unix_time())) > service.shared.tokens.idle_time();
-    let secret = secret_of(users, &token.name);
-    let caller = token.caller();
-    if !is_signed(text, &secret) || is_expired || users.permit(Some(&caller), false).is_err() {
-        return Err(Error::INVALID_TOKEN);
-    }
-    service.shared.tokens.accept(text, users.secret(), &caller);
-    Ok(Some(caller))
 }
