@@ -106,6 +106,16 @@ impl Kv {
         self.storage.damaged()
     }
 
+    /// Checks the store, and that no value is missing unnoticed. It reads the whole index, and is for tests.
+    ///
+    /// # Panics
+    ///
+    /// With the invariant that is broken.
+    pub fn check_invariants(&self) {
+        self.store.check_invariants();
+        self.storage.check_invariants(&self.store);
+    }
+
     /// The store.
     pub fn store(&self) -> &Store {
         &self.store

@@ -36,6 +36,15 @@ pub(crate) struct PendingReads {
 }
 
 impl PendingReads {
+    /// Panics unless each read is counted, and has a timer.
+    pub(crate) fn check_invariants(&self) {
+        let in_flight = self.in_flight.iter().flat_map(|batch| &batch.reads);
+        let reads = self.waiting.iter().chain(in_flight).chain(self.confirmed.values().flatten());
+        assert_eq!(reads.clone().count(), self.count, "each read is in one stage");
+        let is_timed = |read: &Read| self.next_deadline.is_some_and(|next| next <= read.deadline);
+        assert!(reads.into_iter().all(is_timed), "no read outlasts its deadline");
+    }
+
     pub(crate) fn insert(&mut self, deadline: Time, request: RequestId) {
         self.waiting.push(Read { request, deadline });
         self.count += 1;

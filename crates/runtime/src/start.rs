@@ -182,6 +182,7 @@ impl<M: StateMachine> Recovered<M> {
             metrics: metrics.clone(),
             observer,
             predecessor,
+            checks_invariants: host.is_simulated(),
         };
         let event_loop = executor.spawn(event_loop::run(replica, context));
         let (report, end) = watch::channel(None);

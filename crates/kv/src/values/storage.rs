@@ -157,6 +157,20 @@ impl Storage {
         }
     }
 
+    /// Panics unless each value of a store is in memory, in a file, or known to be missing.
+    pub(crate) fn check_invariants(&self, store: &Store) {
+        assert!(self.saved_repairs <= self.repaired, "only repairs that were made are saved");
+        // Until the first scan after a state was loaded, what is missing is not known.
+        if self.scanned_at.is_none() || self.import.is_some() {
+            return;
+        }
+        for (revision, value) in store.puts().filter(|(_, value)| value.bytes().is_none()) {
+            let reference = value.reference(revision);
+            let is_kept = store.values().is_unsaved(reference) || self.files.find(revision).is_some();
+            assert!(is_kept || self.damaged.contains(&reference), "the value of {revision:?} is nowhere");
+        }
+    }
+
     /// The revisions of the values that are to be repaired.
     pub(crate) fn damaged(&self) -> BTreeSet<Revision> {
         self.damaged.iter().map(|value| value.revision).collect()

@@ -71,6 +71,31 @@ pub(crate) struct PendingProposals {
 }
 
 impl PendingProposals {
+    /// Panics unless the counters and the index of attempts agree with the writes.
+    pub(crate) fn check_invariants(&self) {
+        let attempt = |(&request, write): (&RequestId, &Write)| match write.stage {
+            Stage::Parked { .. } => None,
+            Stage::Proposed { attempt, .. } => Some((attempt, request)),
+        };
+        assert_eq!(
+            self.attempts,
+            self.writes.iter().filter_map(attempt).collect(),
+            "each proposed write has its attempt"
+        );
+        assert_eq!(self.parked + self.attempts.len(), self.writes.len(), "every other write is parked");
+        assert!(
+            self.attempts.keys().all(|&attempt| attempt < self.next_attempt),
+            "no attempt number is used twice"
+        );
+        let offered_bytes = self.attempts.values().map(|request| self.writes[request].command.len()).sum();
+        let bytes = self.writes.values().map(|write| write.command.len()).sum();
+        assert_eq!(
+            (self.bytes, self.offered_bytes),
+            (bytes, offered_bytes),
+            "the sizes are those of the writes"
+        );
+    }
+
     pub(crate) fn new(member: NodeId, boot: u64) -> PendingProposals {
         PendingProposals {
             member,

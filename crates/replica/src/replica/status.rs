@@ -45,6 +45,24 @@ pub struct Lag {
 }
 
 impl<M: StateMachine> Replica<M> {
+    /// Checks what must hold whenever [`Replica::poll_job`] has returned none. It takes time for each pending request, and is for tests.
+    ///
+    /// # Panics
+    ///
+    /// With the invariant that is broken.
+    pub fn check_invariants(&self) {
+        self.writes.check_invariants();
+        self.reads.check_invariants();
+        let record = self.record();
+        assert_eq!(record.identity, self.identity, "the record is that of this start");
+        assert!(!record.pins.contains_key(&self.identity.member_id), "a member does not pin itself");
+        assert!(record.fault.is_none() || self.halt.is_some(), "a member that was refused has halted");
+        assert!(
+            self.start.bootstrap.is_none() || self.is_new(),
+            "a founder takes no part in Raft while it waits for the others"
+        );
+    }
+
     /// How much the state takes of what is allowed, in percent; none without a limit.
     pub fn quota_percent(&self) -> Option<u64> {
         let quota = self.options.quota_bytes?;

@@ -60,6 +60,8 @@ pub(crate) struct Context<M: StateMachine> {
     pub(crate) metrics: Metrics,
     pub(crate) observer: Box<dyn Observer<M>>,
     pub(crate) predecessor: Option<Box<dyn Predecessor<M>>>,
+    /// After each batch, in a simulation.
+    pub(crate) checks_invariants: bool,
 }
 
 struct EventLoop<M: StateMachine> {
@@ -207,6 +209,9 @@ impl<M: StateMachine> EventLoop<M> {
     fn finish_batch(&mut self) -> Result<(), Stop> {
         while let Some(job) = self.replica.poll_job() {
             self.on_job(job);
+        }
+        if self.context.checks_invariants {
+            self.replica.check_invariants();
         }
         // Before the responses: a client that has its response and then starts a watch must not get its write as a new event.
         // An observer need not expect a state that has gone back.

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use tenure_kv::Kv;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
@@ -14,6 +15,10 @@ use crate::service::Service;
 pub(crate) async fn run(service: Service, faults: mpsc::UnboundedSender<String>, interval: Duration) {
     while !interval.is_zero() {
         sleep(interval).await;
+        if service.host().is_simulated() {
+            // An error means that the member has stopped.
+            let _ = service.member().inspect(|replica| replica.machine().map(Kv::check_invariants)).await;
+        }
         let Ok(permit) = service.shared.pool.hash_permit().await else { continue };
         let Ok((state, _)) = service.state().await else { continue };
         let damaged = service.shared.pool.run(move || {

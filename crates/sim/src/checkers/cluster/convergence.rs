@@ -47,7 +47,8 @@ fn check_equal(members: &[MemberView<'_>]) -> Verdict {
                 member.id()
             )
         })?;
-        member.replica.store().check_invariants();
+        member.replica.check_invariants();
+        member.replica.machine().into_iter().for_each(tenure_kv::Kv::check_invariants);
     }
     Ok(())
 }
