@@ -17,6 +17,8 @@ pub struct OwnData<'a> {
     pub durable: EntryId,
     /// Whether it has taken no part in Raft yet, so that it has nothing to lose.
     pub is_new: bool,
+    /// Whether it has bootstrapped its cluster, rather than joined it.
+    pub is_founder: bool,
 }
 
 /// What a member does with a connection.
@@ -100,7 +102,7 @@ pub enum IdentityFault {
     Removed(NodeId),
     /// The member was wiped, and has bootstrapped a second cluster with others.
     #[error(
-        "this member has already been bootstrapped: member {:x} knows it with another data directory, and has another history. One of \
+        "this member has already been bootstrapped: member {:x} has another history, with other data at this address. One of \
          the two clusters was bootstrapped by members that had lost their data. Keep all data directories, stop all members, restart \
          one that has the right data with --force-new-cluster, and add the others to it with empty directories", .0.as_u64()
     )]
@@ -141,7 +143,17 @@ pub fn judge(own: &Hello, data: OwnData<'_>, peer: &Hello) -> Verdict {
         return Verdict::Refuse(Mismatch::Cluster { own: own.cluster_id, peers: peer.cluster_id });
     }
     if peer.to != own.from || by == own.from {
-        return Verdict::Refuse(Mismatch::Member { own: own.from, expected: peer.to });
+        // A founder's id follows from its address. So if another history has another member there, this founder was replaced in it,
+        // maybe before that peer has joined. Forced histories are judged by the hello that the peer sends next.
+        let is_other =
+            |(ours, theirs): (HistoryId, HistoryId)| ours.root() != theirs.root() && theirs.generation() == 0;
+        let was_replaced =
+            data.is_founder && by != own.from && own.history_id.zip(peer.history_id).is_some_and(is_other);
+        return if was_replaced && may_be_accident(own, peer) {
+            Verdict::Stop(IdentityFault::SecondCluster(by))
+        } else {
+            Verdict::Refuse(Mismatch::Member { own: own.from, expected: peer.to })
+        };
     }
     // A history shows that a quorum has agreed with the peer.
     let is_outvoted = data.is_new && peer.history_id.is_some();
@@ -197,12 +209,11 @@ pub fn judge(own: &Hello, data: OwnData<'_>, peer: &Hello) -> Verdict {
 
 /// The two members belong to two clusters. One of them stops only if an operator has chosen the other, or if it is an accident.
 fn judge_histories(own: &Hello, ours: HistoryId, peer: &Hello, theirs: HistoryId) -> Verdict {
-    // Restoring and forcing are deliberate. And of two members that have both been replaced, either may be the original.
-    let may_be_accident = own.initial_state == InitialState::Empty
-        && ours.generation() == 0
-        && !knows_other_directory(own, peer);
+    let may_be_accident = may_be_accident(own, peer);
     let is_related = ours.root() == theirs.root();
-    if theirs.generation() > ours.generation() && (is_related || may_be_accident) {
+    // Generations count along a branch. If this member has left the peer behind too, the two are on different ones.
+    let was_left_behind = is_related && !own.is_removed;
+    if theirs.generation() > ours.generation() && (was_left_behind || may_be_accident && !is_related) {
         Verdict::Stop(IdentityFault::Removed(peer.from))
     } else if ours.generation() > theirs.generation() && is_related {
         Verdict::Refuse(Mismatch::Removed(peer.from))
@@ -211,6 +222,14 @@ fn judge_histories(own: &Hello, ours: HistoryId, peer: &Hello, theirs: HistoryId
     } else {
         Verdict::Refuse(Mismatch::History)
     }
+}
+
+/// Whether this member's cluster may have been bootstrapped by members that had lost their data. Restoring and forcing are deliberate.
+/// And of two members that have both been replaced, either may be the original.
+fn may_be_accident(own: &Hello, peer: &Hello) -> bool {
+    own.initial_state == InitialState::Empty
+        && own.history_id.is_some_and(|id| id.generation() == 0)
+        && !knows_other_directory(own, peer)
 }
 
 /// Whether `witness` has seen the member of `subject` with another data directory.

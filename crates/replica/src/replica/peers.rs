@@ -68,8 +68,12 @@ impl<M: StateMachine> Replica<M> {
         if let Some(fault) = &self.peers.record.fault {
             return Verdict::Stop(fault.clone());
         }
-        let data =
-            OwnData { starts: &self.peers.record.starts, durable: self.durable(), is_new: self.is_new() };
+        let data = OwnData {
+            starts: &self.peers.record.starts,
+            durable: self.durable(),
+            is_new: self.is_new(),
+            is_founder: !self.peers.record.founders.is_empty(),
+        };
         let verdict = judge(&self.hello(peer.from), data, peer);
         match &verdict {
             Verdict::Accept => {

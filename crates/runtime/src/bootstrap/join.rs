@@ -40,12 +40,21 @@ pub(crate) async fn find_assignment(
                 .to_owned(),
         );
     }
-    let give_up = Instant::now() + ASK_TIMEOUT;
-    let mut why = String::new();
+    let mut give_up = Instant::now() + ASK_TIMEOUT;
+    let (mut why, mut objection) = (String::new(), None);
     while Instant::now() < give_up {
         for url in &urls {
             match tokio::time::timeout(RESPONSE_TIMEOUT, ask(url, host, tls)).await {
                 Ok(Ok(response)) => match assignment_in(response, founders.own_urls(), advertised) {
+                    // The list may be from before that member was removed, and this server added in its place.
+                    Ok((id, members)) if has_started(&members, id) => {
+                        give_up = give_up.min(Instant::now() + RESPONSE_TIMEOUT);
+                        objection = Some(format!(
+                            "member {:x} has already been bootstrapped, as {url} reports, and this data directory is empty. If its \
+                             directory still exists, start it on that one. Otherwise remove it from the cluster, and add it again",
+                            id.as_u64()
+                        ));
+                    }
                     Ok(place) => return Ok(place),
                     Err(unknown) => why = format!("{url}: {unknown}"),
                 },
@@ -55,7 +64,12 @@ pub(crate) async fn find_assignment(
         }
         tokio::time::sleep(RETRY).await;
     }
-    Err(format!("cannot join the cluster: {why}"))
+    Err(format!("cannot join the cluster: {}", objection.unwrap_or(why)))
+}
+
+/// As in etcd, a member has no name until it has run.
+fn has_started(list: &Members, id: NodeId) -> bool {
+    list.members.iter().any(|member| member.id == id && !member.name.is_empty())
 }
 
 /// Asks a member for the list of members.

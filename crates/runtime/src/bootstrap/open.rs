@@ -121,6 +121,16 @@ pub(crate) async fn open<M: StateMachine>(
     let mut record =
         MemberRecord::load(&member_disk)?.or(new.filter(|_| !has_checkpoint)).ok_or_else(missing)?;
     let is_forcing = options.forces_new_cluster && !record.was_forced && !is_new;
+    if options.forces_new_cluster && record.was_forced {
+        tracing::warn!(
+            "--force-new-cluster is ignored: an earlier start had it too, and members that were added since stay. It \
+             should be removed. If a majority is lost again, start this member without it, and then with it"
+        );
+    } else if record.was_forced && record.fault.is_some() {
+        // This start is refused below, and counts as one without the flag all the same.
+        record.was_forced = false;
+        record.save(&member_disk)?;
+    }
     check(options, &record, &M::name(), is_forcing, has_checkpoint)?;
 
     // Before it has a record, so that no later start needs more space than there is.
@@ -128,12 +138,6 @@ pub(crate) async fn open<M: StateMachine>(
     directories.with_space(|| Ok(prepare_log(!is_new, directories.log_disk()?, log_options)?))?;
     if !is_new {
         log_owner::check(&directories.log_disk()?, record.identity)?;
-    }
-    if options.forces_new_cluster && record.was_forced {
-        tracing::warn!(
-            "--force-new-cluster is ignored: an earlier start had it too, and members that were added since stay. It \
-             should be removed. If a majority is lost again, start this member without it, and then with it"
-        );
     }
     record.was_forced = options.forces_new_cluster && !is_forcing;
     record.count_start(options.host.random());

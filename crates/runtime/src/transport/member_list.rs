@@ -50,7 +50,7 @@ impl MemberList {
         let listed = members.iter().filter(|(id, _)| record.history_id.is_some() && applied.is_member(**id));
         let address = |(&id, member): (&NodeId, &MemberInfo)| MemberAddress {
             id,
-            name: member.name.clone(),
+            name: member.directory_id.map(|_| member.name.clone()).unwrap_or_default(),
             peer_urls: member.peer_urls.clone(),
         };
         MemberList {

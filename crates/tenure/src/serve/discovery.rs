@@ -91,7 +91,7 @@ impl DiscoveryArguments {
     /// Sets the initial cluster of a new member, if discovery is used.
     pub(super) async fn discover(&self, config: &mut Config) -> anyhow::Result<()> {
         let is_joining = !self.discovery_join_endpoints.is_empty();
-        let has_lost_data = is_joining && config.has_lost_data();
+        let has_lost_data = is_joining && !config.forces_new_cluster && config.has_lost_data();
         if config.has_begun() && !has_lost_data {
             return Ok(());
         }

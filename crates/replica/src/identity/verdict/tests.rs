@@ -6,7 +6,8 @@ use super::Verdict::{Accept, Refuse, Stop};
 use super::*;
 
 const DURABLE: EntryId = EntryId { term: Term(3), index: Index(70) };
-const ESTABLISHED: OwnData<'_> = OwnData { starts: &[11, 12, 13], durable: DURABLE, is_new: false };
+const ESTABLISHED: OwnData<'_> =
+    OwnData { starts: &[11, 12, 13], durable: DURABLE, is_new: false, is_founder: true };
 const NEW: OwnData<'_> = OwnData { is_new: true, ..ESTABLISHED };
 
 fn id(number: u64) -> NodeId {
@@ -115,11 +116,22 @@ fn of_two_clusters_only_an_accident_or_one_that_was_left_behind_stops() {
         (own.clone(), with(&peer, other.forced(1)), removed),
         (accusing(&own), with(&peer, other.forced(1)), undecided.clone()),
         (restored(&own, 1), with(&restored(&peer, 1), other.forced(1)), undecided.clone()),
-        (with(&own, first.forced(1)), with(&peer, first.forced(2)), undecided),
+        (with(&own, first.forced(1)), with(&peer, first.forced(2)), undecided.clone()),
+        (Hello { is_removed: true, ..own.clone() }, with(&peer, first.forced(1)), undecided),
         (with(&own, first.forced(1)), with(&accusing(&peer), first), Refuse(Mismatch::Removed(id(2)))),
     ] {
         assert_eq!(judge(&own, ESTABLISHED, &peer), expected, "{own:?}\n{peer:?}");
     }
+}
+
+#[test]
+fn a_founder_stops_if_another_history_has_another_member_at_its_address() {
+    let (own, peer) = (hello(1, 2, HistoryId::new(5)), hello(2, 3, HistoryId::new(6)));
+    let refuses = Refuse(Mismatch::Member { own: id(1), expected: id(3) });
+    assert_eq!(judge(&own, ESTABLISHED, &peer), Stop(IdentityFault::SecondCluster(id(2))));
+    assert_eq!(judge(&own, OwnData { is_founder: false, ..ESTABLISHED }, &peer), refuses);
+    assert_eq!(judge(&accusing(&own), ESTABLISHED, &peer), refuses);
+    assert_eq!(judge(&own, ESTABLISHED, &hello(2, 3, own.history_id)), refuses);
 }
 
 #[test]
