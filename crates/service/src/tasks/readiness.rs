@@ -76,7 +76,9 @@ async fn catch_up(service: &Service) -> bool {
         if (!now.is_learner || awaits_manual_promotion(service).await) && service.read().await.is_ok() {
             return true;
         }
-        let _ = tokio::time::timeout(RETRY, leadership.changed()).await;
+        if let Ok(Err(_)) = tokio::time::timeout(RETRY, leadership.changed()).await {
+            return false;
+        }
     }
 }
 
