@@ -55,7 +55,7 @@ fn the_front_ends_do_not_know_each_other() {
 #[test]
 fn only_the_wiring_knows_the_migration() {
     for name in crates().iter().filter(|name| dependencies(name).contains("tenure-migrate")) {
-        assert!(["server", "tenure"].contains(&name.as_str()), "{name}");
+        assert!(["server", "server-sim", "tenure"].contains(&name.as_str()), "{name}");
     }
 }
 

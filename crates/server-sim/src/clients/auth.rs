@@ -1,0 +1,306 @@
+//! An administrator who enables authentication, gives users a permission and takes it away again; and what those users get.
+//!
+//! A change that has timed out may still be executed at any time. So every user is used once, and authentication is left as it is after a
+//! timeout: then the permissions are always known.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use tenure_api::ApiError;
+use tenure_api::pb::authpb::{Permission, permission};
+use tenure_api::pb::etcdserverpb::auth_client::AuthClient;
+use tenure_api::pb::etcdserverpb::{self as pb, RangeRequest, RangeResponse, WatchCreateRequest};
+use tenure_workload::{Client, Random};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic::{Code, Request, Status};
+
+use super::watches;
+use crate::cluster::{Cluster, LIVENESS_BOUND, ROOT, TIMEOUT, error_of, get, log_in, put};
+use crate::server::TOKEN_TTL;
+
+const CHECKER: &str = "permissions";
+/// The one role, and the one key that it may read and write.
+const SECRET: &str = "secret";
+const PASSWORD: &str = "first";
+
+/// A change of the users.
+#[derive(Clone, Copy, Debug)]
+enum Change<'a> {
+    AddRole(&'a str),
+    GrantPermission,
+    AddUser(&'a str, &'a str),
+    GrantRole(&'a str, &'a str),
+    RevokeRole(&'a str),
+    DeleteUser(&'a str),
+    ChangePassword(&'a str),
+    Enable,
+    Disable,
+}
+
+/// A request for a key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Probe {
+    Get,
+    Put,
+    SerializableGet,
+    Watch,
+}
+
+struct Administrator {
+    cluster: Rc<Cluster>,
+    random: Random,
+    /// The tokens that must get nothing, from the oldest on. The first one is none at all.
+    denied: Vec<Option<String>>,
+    /// For each member, for how many of them it has served a state that denies them. It must never go back, also after a restart.
+    shown: Vec<usize>,
+}
+
+pub(super) async fn run(cluster: Rc<Cluster>) {
+    let (random, shown) = (cluster.split_random(), vec![0; cluster.servers.len()]);
+    let mut this = Administrator { cluster: cluster.clone(), random, denied: vec![None], shown };
+    let root = [Change::AddRole(ROOT), Change::AddUser(ROOT, ROOT), Change::GrantRole(ROOT, ROOT)];
+    for change in root.into_iter().chain([Change::AddRole(SECRET), Change::GrantPermission]) {
+        this.make(change).await;
+    }
+    cluster.pause(4000).await;
+    let mut may_disable = this.make(Change::Enable).await;
+    for round in 0.. {
+        let user = format!("user{round}");
+        if cluster.is_over.get() {
+            return this.let_token_expire(&user).await;
+        }
+        this.grant_and_revoke(&user).await;
+        for _ in 0..this.random.below(20) {
+            this.probe_denied().await;
+            cluster.pause(500).await;
+        }
+        if may_disable && this.random.percent(20) {
+            this.shown.fill(0);
+            if !this.make(Change::Disable).await {
+                return;
+            }
+            cluster.pause(2000).await;
+            may_disable = this.make(Change::Enable).await;
+        }
+    }
+}
+
+fn is_denial(status: &Status) -> bool {
+    matches!(
+        error_of(status),
+        Some(
+            ApiError::PermissionDenied
+                | ApiError::InvalidAuthToken
+                | ApiError::UserEmpty
+                | ApiError::AuthFailed
+        )
+    )
+}
+
+async fn send(client: &Client, change: Change<'_>) -> Result<(), Status> {
+    let (mut auth, text) = (AuthClient::new(client.grpc()), str::to_owned);
+    let call = async {
+        match change {
+            Change::AddRole(name) => {
+                auth.role_add(pb::AuthRoleAddRequest { name: text(name) }).await.map(drop)
+            }
+            Change::GrantPermission => {
+                let perm_type = permission::Type::Readwrite.into();
+                let perm = Some(Permission { perm_type, key: SECRET.into(), ..Permission::default() });
+                auth.role_grant_permission(pb::AuthRoleGrantPermissionRequest { name: text(SECRET), perm })
+                    .await
+                    .map(drop)
+            }
+            Change::AddUser(name, password) => {
+                let request = pb::AuthUserAddRequest {
+                    name: text(name),
+                    password: text(password),
+                    ..Default::default()
+                };
+                auth.user_add(request).await.map(drop)
+            }
+            Change::GrantRole(user, role) => auth
+                .user_grant_role(pb::AuthUserGrantRoleRequest { user: text(user), role: text(role) })
+                .await
+                .map(drop),
+            Change::RevokeRole(name) => auth
+                .user_revoke_role(pb::AuthUserRevokeRoleRequest { name: text(name), role: text(SECRET) })
+                .await
+                .map(drop),
+            Change::DeleteUser(name) => {
+                auth.user_delete(pb::AuthUserDeleteRequest { name: text(name) }).await.map(drop)
+            }
+            Change::ChangePassword(name) => {
+                let request = pb::AuthUserChangePasswordRequest {
+                    name: text(name),
+                    password: text("second"),
+                    ..Default::default()
+                };
+                auth.user_change_password(request).await.map(drop)
+            }
+            Change::Enable => auth.auth_enable(pb::AuthEnableRequest {}).await.map(drop),
+            Change::Disable => auth.auth_disable(pb::AuthDisableRequest {}).await.map(drop),
+        }
+    };
+    client.in_time(async { call.await.map(tonic::Response::new) }).await
+}
+
+/// Succeeds if the server grants the request.
+async fn probe(client: &Client, probe: Probe, key: &'static str) -> Result<(), Status> {
+    match probe {
+        Probe::Put => client.in_time(client.kv().put(put(key, ""))).await.map(drop),
+        Probe::Get | Probe::SerializableGet => {
+            let request = RangeRequest { serializable: probe == Probe::SerializableGet, ..get(key) };
+            client.in_time(client.kv().range(request)).await.map(drop)
+        }
+        Probe::Watch => {
+            let request = WatchCreateRequest { key: key.into(), ..WatchCreateRequest::default() };
+            let (_requests, mut responses) = watches::open(client, request).await?;
+            let first = timeout(TIMEOUT, responses.message()).await.unwrap_or(Ok(None))?;
+            first.filter(|first| !first.canceled).map(drop).ok_or_else(|| Status::cancelled("no watch"))
+        }
+    }
+}
+
+impl Administrator {
+    /// Repeats a change until it is made. Returns whether no attempt may still be on its way.
+    async fn make(&self, change: Change<'_>) -> bool {
+        use ApiError::{
+            LeaderChanged, NoLeader, RoleAlreadyExist, RoleNotGranted, UserAlreadyExist, UserNotFound,
+        };
+        let mut is_certain = true;
+        let attempt = async |client: Client| {
+            let Err(status) = send(&client, change).await else { return Some(()) };
+            let error = error_of(&status);
+            is_certain &= matches!(error, Some(NoLeader | LeaderChanged)) || is_denial(&status);
+            matches!(error, Some(RoleAlreadyExist | UserAlreadyExist | RoleNotGranted | UserNotFound))
+                .then_some(())
+        };
+        self.cluster.insist(attempt).await;
+        tracing::info!("administrator: {change:?}");
+        is_certain
+    }
+
+    /// Adds a user with the permission, and logs in. Returns the token, and a time before it was issued.
+    async fn add_user(&self, user: &str) -> Option<(String, Instant)> {
+        let Administrator { cluster, .. } = self;
+        if !self.make(Change::AddUser(user, PASSWORD)).await
+            || !self.make(Change::GrantRole(user, SECRET)).await
+        {
+            return None;
+        }
+        let (client, asked_at) =
+            (cluster.dialer.anonymous(cluster.any_member(), TIMEOUT).await?, Instant::now());
+        let token = log_in(&client, user, PASSWORD).await;
+        let is_refused =
+            |status: &Status| is_denial(status) || error_of(status) == Some(ApiError::AuthNotEnabled);
+        cluster.report.require(!token.as_ref().is_err_and(is_refused), CHECKER, || {
+            format!("{user} cannot log in: {token:?}")
+        });
+        Some((token.ok()?, asked_at))
+    }
+
+    async fn grant_and_revoke(&mut self, user: &str) -> Option<()> {
+        let cluster = self.cluster.clone();
+        let (token, issued_at) = self.add_user(user).await?;
+        let report = &cluster.report;
+        for server in cluster.shuffled() {
+            let Some(client) = cluster.dialer.anonymous(server.index, TIMEOUT / 4).await else { continue };
+            let (client, kind) =
+                (client.with_token(Some(&token)), self.random.pick(&[Probe::Get, Probe::Put]));
+            let result = probe(&client, kind, SECRET).await;
+            let holds = issued_at.elapsed() > TOKEN_TTL / 2 || !result.as_ref().is_err_and(is_denial);
+            report.require(holds, CHECKER, || {
+                format!("{} denies {user} a {kind:?}: {result:?}", server.name())
+            });
+            let is_denied = probe(&client, kind, "other").await.is_err();
+            report.require(is_denied, CHECKER, || {
+                format!("{} lets {user} {kind:?} another key", server.name())
+            });
+        }
+        let client = cluster.dialer.anonymous(cluster.any_member(), TIMEOUT / 4).await;
+        if let Some(client) = &client {
+            // The same contents with another signature.
+            let forged = format!("{}.{}", token.split('.').next()?, "A".repeat(43));
+            let is_denied = probe(&client.with_token(Some(&forged)), Probe::Get, SECRET).await.is_err();
+            report.require(is_denied, CHECKER, || "a token without a signature is accepted".to_owned());
+            report.require(log_in(client, user, "wrong").await.is_err(), CHECKER, || {
+                "a wrong password is accepted".to_owned()
+            });
+        }
+        let change = self.random.pick(&[
+            Change::RevokeRole(user),
+            Change::DeleteUser(user),
+            Change::ChangePassword(user),
+        ]);
+        self.make(change).await;
+        self.denied.push(Some(token));
+        if !matches!(change, Change::RevokeRole(_)) {
+            let is_denied = log_in(&client?, user, PASSWORD).await.is_err();
+            report.require(is_denied, CHECKER, || format!("the old password is accepted after {change:?}"));
+        }
+        Some(())
+    }
+
+    /// Sends a request that must be denied.
+    async fn probe_denied(&mut self) -> Option<()> {
+        let cluster = self.cluster.clone();
+        let (server, count) = (&cluster.servers[cluster.any_member()], self.denied.len());
+        if self.shown[server.index] < count && self.random.percent(50) {
+            cluster.dialer.root(server.index, TIMEOUT / 4).await?.reads().await.then_some(())?;
+            self.shown[server.index] = count;
+        }
+        let any = self.random.below(count as u64) as usize;
+        let at = self.random.pick(&[0, any, count - 1]);
+        // A member may serve a stale state, but none that is older than one that it has served.
+        let kinds = [Probe::Get, Probe::Put, Probe::SerializableGet, Probe::SerializableGet, Probe::Watch];
+        let kind = self.random.pick(&kinds[..if at < self.shown[server.index] { 5 } else { 2 }]);
+        let was_healthy = server.is_healthy.get();
+        let client =
+            cluster.dialer.anonymous(server.index, TIMEOUT * 2).await?.with_token(self.denied[at].as_deref());
+        let is_denied = probe(&client, kind, SECRET).await.is_err();
+        let who = if at == 0 { "no token" } else { "a token without the permission" };
+        let what = || format!("{} grants a {kind:?} with {who}", server.name());
+        cluster.report.require(is_denied || !was_healthy || !server.is_healthy.get(), CHECKER, what);
+        Some(())
+    }
+
+    /// A token that is not used ends on every member, also for a call whose headers were sent while it was valid.
+    async fn let_token_expire(&self, user: &str) {
+        let Administrator { cluster, .. } = self;
+        let Some((token, _)) = self.add_user(user).await else { return };
+        let connect = async |member| {
+            Some(cluster.dialer.anonymous(member, LIVENESS_BOUND).await?.with_token(Some(&token)))
+        };
+        let Some(client) = connect(cluster.any_member()).await else { return };
+        let (message, messages) = mpsc::channel(1);
+        let slow_call = async {
+            let mut grpc = tonic::client::Grpc::new(client.grpc());
+            grpc.ready().await.map_err(|_| Status::new(Code::Unavailable, "not connected"))?;
+            let (path, codec) =
+                (PathAndQuery::from_static("/etcdserverpb.KV/Range"), tonic_prost::ProstCodec::default());
+            grpc.client_streaming::<_, RangeRequest, RangeResponse, _>(
+                Request::new(ReceiverStream::new(messages)),
+                path,
+                codec,
+            )
+            .await
+        };
+        let send_late = async move {
+            sleep(TOKEN_TTL + Duration::from_secs(1)).await;
+            let _ = message.send(get(SECRET)).await;
+        };
+        let (response, ()) = tokio::join!(slow_call, send_late);
+        cluster.report.require(response.is_err(), CHECKER, || "a slow call outlasts its token".to_owned());
+        for server in &cluster.servers {
+            let Some(client) = connect(server.index).await else { continue };
+            let is_denied = probe(&client, Probe::Get, SECRET).await.is_err();
+            cluster
+                .report
+                .require(is_denied, CHECKER, || format!("{} accepts an expired token", server.name()));
+        }
+    }
+}

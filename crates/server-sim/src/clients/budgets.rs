@@ -1,0 +1,110 @@
+//! A client that takes what it can get, and the checks that a server stays within its budgets and gets everything back.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use tenure_workload::Client;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::cluster::{Cluster, Dialer, LIVENESS_BOUND, RETRY, TIMEOUT, list, put};
+use crate::server::{CLIENT_PORT, METRICS_PORT};
+
+const CHECKER: &str = "budgets";
+/// More than a simulated server has descriptors for.
+const IDLE_CONNECTIONS: usize = 70;
+/// Together they are too large for a response that is sent at once.
+const LARGE_VALUES: usize = 10;
+const LARGE_VALUE_BYTES: usize = 30_000;
+
+/// What a server holds for its clients.
+const HELD: [&str; 10] = [
+    "tenure_clients",
+    "tenure_queue_bytes{queue=\"writes\"}",
+    "tenure_queue_bytes{queue=\"clients\"}",
+    "tenure_reads_pending",
+    "tenure_watch_deleted_file_bytes",
+    "tenure_zookeeper_connections",
+    "tenure_zookeeper_watches",
+    "etcd_debugging_mvcc_watcher_total",
+    "etcd_debugging_mvcc_watch_stream_total",
+    "etcd_server_proposals_pending",
+];
+
+/// The samples of a member's metrics.
+async fn scrape(cluster: &Cluster, member: usize) -> Option<BTreeMap<String, f64>> {
+    let mut socket = cluster.dialer.socket(member, METRICS_PORT).await?;
+    socket.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await.ok()?;
+    let mut text = String::new();
+    timeout(TIMEOUT, socket.read_to_string(&mut text)).await.ok()?.ok()?;
+    let samples = text.lines().filter_map(|line| line.rsplit_once(' '));
+    let samples: BTreeMap<_, _> =
+        samples.filter_map(|(name, value)| Some((name.to_owned(), value.parse().ok()?))).collect();
+    // The response may have been cut off.
+    HELD.into_iter().chain(["tenure_max_clients"]).all(|name| samples.contains_key(name)).then_some(samples)
+}
+
+/// Opens connections without using them, and asks for large responses without reading them.
+pub(super) async fn be_greedy(cluster: Rc<Cluster>) {
+    let dialer = Dialer::new(&cluster.simulation.machine([10, 0, 1, 2]), &cluster.plan);
+    for number in 0..LARGE_VALUES {
+        let request = put(&format!("large/{number}"), &"x".repeat(LARGE_VALUE_BYTES));
+        cluster
+            .insist(async |client: Client| client.in_time(client.kv().put(request.clone())).await.ok())
+            .await;
+    }
+    while !cluster.is_over.get() {
+        let (member, mut sockets, mut calls) = (cluster.any_member(), Vec::new(), Vec::new());
+        if cluster.percent(50) {
+            while sockets.len() < IDLE_CONNECTIONS
+                && let Some(socket) = dialer.socket(member, CLIENT_PORT).await
+            {
+                sockets.push(socket);
+            }
+        } else if let Some(client) = dialer.root(member, TIMEOUT).await {
+            for _ in 0..5 {
+                let mut kv = client.kv();
+                let mut call = Box::pin(async move { kv.range(list("large")).await });
+                calls.extend(timeout(Duration::from_millis(1), &mut call).await.is_err().then_some(call));
+            }
+        }
+        cluster.pause(5000).await;
+        if let Some(samples) = scrape(&cluster, member).await {
+            let (clients, limit) = (samples["tenure_clients"], samples["tenure_max_clients"]);
+            cluster
+                .report
+                .require(clients <= limit, CHECKER, || format!("{clients} clients, with a limit of {limit}"));
+        }
+        // It reads one of the responses after all.
+        if let Some(call) = calls.pop()
+            && let Ok(Ok(response)) = timeout(TIMEOUT, call).await
+        {
+            let lengths: Vec<usize> = response.into_inner().kvs.iter().map(|pair| pair.value.len()).collect();
+            let what = || format!("a large response has values of {lengths:?} bytes");
+            cluster.report.require(lengths == [LARGE_VALUE_BYTES; LARGE_VALUES], "large-responses", what);
+        }
+    }
+}
+
+/// When all clients have left, no server holds anything for them.
+pub(crate) async fn check_released(cluster: &Cluster) {
+    let give_up = Instant::now() + LIVENESS_BOUND;
+    for server in &cluster.servers {
+        loop {
+            sleep(RETRY).await;
+            let samples = scrape(cluster, server.index).await;
+            let held = samples.map(|samples| HELD.into_iter().find(|name| samples[*name] > 0.0));
+            if held == Some(None) {
+                break;
+            }
+            if Instant::now() > give_up {
+                let what = held.flatten().unwrap_or("no metrics");
+                return cluster
+                    .report
+                    .fail(CHECKER, format!("{} has no clients, and still has {what}", server.name()));
+            }
+            sleep(TIMEOUT).await;
+        }
+    }
+}

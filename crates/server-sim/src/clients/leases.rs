@@ -1,0 +1,139 @@
+//! Clients with leases: keep-alives, a lock, and writes that are repeated until they get a response.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use tenure_api::pb::etcdserverpb::lease_client::LeaseClient;
+use tenure_api::pb::etcdserverpb::{
+    LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest, PutRequest,
+};
+use tenure_api::pb::v3lockpb::LockRequest;
+use tenure_api::pb::v3lockpb::lock_client::LockClient;
+use tenure_api::{ApiError, session};
+use tenure_workload::Client;
+use tokio::time::{Instant, sleep, timeout};
+use tonic::{Code, Request};
+
+use crate::cluster::{Cluster, RETRY, TIMEOUT, error_of, get, list, put};
+
+const TTL: Duration = Duration::from_secs(3);
+
+/// If a client believes that it holds the lock, the time until which its lease was promised.
+pub(super) type Holder = Cell<Option<Instant>>;
+
+struct Lease {
+    id: i64,
+    /// Its TTL after the last grant or keep-alive that was acknowledged had been sent.
+    promised_until: Instant,
+}
+
+async fn grant(client: &Client, ttl: Duration) -> Option<Lease> {
+    let (request, promised_until) =
+        (LeaseGrantRequest { ttl: ttl.as_secs() as i64, id: 0 }, Instant::now() + ttl);
+    let id = client.in_time(LeaseClient::new(client.grpc()).lease_grant(request)).await.ok()?.id;
+    Some(Lease { id, promised_until })
+}
+
+/// Uses one lease after another. At the end none may be left.
+pub(super) async fn run(cluster: Rc<Cluster>, holder: Rc<Holder>) {
+    while !cluster.is_over.get() {
+        let client = cluster.connect().await;
+        if let Some(mut lease) = grant(&client, TTL).await {
+            if cluster.percent(50) {
+                keep_alive(&cluster, client, &mut lease).await;
+            } else {
+                lock(&cluster, &client, &lease, &holder).await;
+            }
+        }
+        cluster.pause(800).await;
+    }
+    let is_empty = async |client: Client| {
+        client.in_time(client.kv().range(list("leased"))).await.ok()?.kvs.is_empty().then_some(())
+    };
+    cluster.insist(is_empty).await;
+}
+
+/// Attaches a key, renews the lease for a while on any member, and looks at the key until it is gone.
+async fn keep_alive(cluster: &Cluster, mut client: Client, lease: &mut Lease) -> Option<()> {
+    let key = format!("leased/{:x}", lease.id);
+    client.in_time(client.kv().put(PutRequest { lease: lease.id, ..put(&key, "") })).await.ok()?;
+    let renews_until = Instant::now() + cluster.time_up_to(8000);
+    while Instant::now() < lease.promised_until {
+        cluster.pause(1000).await;
+        let sent_at = Instant::now();
+        let is_renewal = sent_at < renews_until && cluster.percent(60);
+        let exists = if is_renewal {
+            renew(&client, lease.id).await
+        } else {
+            client.in_time(client.kv().range(get(&key))).await.ok().map(|response| response.count > 0)
+        };
+        match exists {
+            Some(true) if is_renewal => lease.promised_until = sent_at + TTL,
+            Some(true) => {}
+            Some(false) => {
+                let left = lease.promised_until - Instant::now();
+                cluster
+                    .report
+                    .require(left.is_zero(), "lease-not-early", || format!("{key} is gone {left:?} early"));
+            }
+            None => client = cluster.connect().await,
+        }
+    }
+    Some(())
+}
+
+/// Whether the lease still existed.
+async fn renew(client: &Client, id: i64) -> Option<bool> {
+    let requests = tokio_stream::iter([LeaseKeepAliveRequest { id }]);
+    let mut responses =
+        client.in_time(LeaseClient::new(client.grpc()).lease_keep_alive(requests)).await.ok()?;
+    Some(timeout(TIMEOUT, responses.message()).await.ok()?.ok()??.ttl > 0)
+}
+
+async fn lock(cluster: &Cluster, client: &Client, lease: &Lease, holder: &Holder) {
+    let request = LockRequest { name: "leased/lock".into(), lease: lease.id };
+    let is_locked = client.in_time(LockClient::new(client.grpc()).lock(request)).await.is_ok();
+    if is_locked && Instant::now() < lease.promised_until {
+        let other = holder.replace(Some(lease.promised_until)).filter(|&until| Instant::now() < until);
+        cluster.report.require(other.is_none(), "lock-exclusive", || "two clients hold the lock".to_owned());
+        cluster.pause(600).await;
+        holder.set(holder.get().filter(|&until| until != lease.promised_until));
+    }
+    // Otherwise it expires.
+    let _ = client
+        .in_time(LeaseClient::new(client.grpc()).lease_revoke(LeaseRevokeRequest { id: lease.id }))
+        .await;
+}
+
+/// Repeats each put of a session on any member until it has a response. The key's version counts the executions.
+pub(super) async fn write_once(cluster: Rc<Cluster>) {
+    let session =
+        cluster.insist(async |client: Client| grant(&client, Duration::from_hours(1)).await).await.id;
+    let (mut serial, mut client) = (1, cluster.connect().await);
+    while !cluster.is_over.get() {
+        let mut request = Request::new(PutRequest { prev_kv: true, ..put("once", "") });
+        for (name, value) in
+            [(session::SESSION, format!("{session:x}")), (session::SERIAL, serial.to_string())]
+        {
+            request.metadata_mut().insert(name, value.parse().expect("digits"));
+        }
+        match client.in_time(client.kv().put(request)).await {
+            Ok(response) => {
+                let version = response.prev_kv.map_or(0, |pair| pair.version) + 1;
+                let what = || format!("after {serial} writes the key has version {version}");
+                cluster.report.require(version == serial, "executed-at-most-once", what);
+                serial += 1;
+            }
+            // The session belongs to whoever was its user before authentication was enabled, or has kept this refusal.
+            Err(status)
+                if status.code() == Code::PermissionDenied
+                    || error_of(&status) == Some(ApiError::NoSpace) =>
+            {
+                return;
+            }
+            Err(_) => client = cluster.connect().await,
+        }
+        sleep(RETRY).await;
+    }
+}

@@ -1,0 +1,28 @@
+//! A client that reads one member's own state, across its restarts.
+
+use std::rc::Rc;
+
+use crate::cluster::{Cluster, RETRY, TIMEOUT, get};
+use crate::server::Server;
+
+/// A member never serves an older revision than it has served before, unless the operator has replaced its data.
+pub(super) async fn run(cluster: Rc<Cluster>, server: Rc<Server>) {
+    let mut shown = (0, 0);
+    while !cluster.is_over.get() {
+        tokio::time::sleep(RETRY).await;
+        let directory = server.directory.get();
+        let Some(client) = cluster.dialer.root(server.index, TIMEOUT).await else { continue };
+        let mut request = get("any");
+        request.serializable = true;
+        while !cluster.is_over.get()
+            && let Ok(response) = client.in_time(client.kv().range(request.clone())).await
+            && directory == server.directory.get()
+        {
+            let now = (directory, response.header.map_or(0, |header| header.revision));
+            let what = || format!("{} serves revision {} after {}", server.name(), now.1, shown.1);
+            cluster.report.require(now >= shown, "visible-revision-never-falls", what);
+            shown = now;
+            cluster.pause(1000).await;
+        }
+    }
+}

@@ -1,0 +1,172 @@
+//! Watchers that resume on any member, and sometimes stop reading.
+//!
+//! Every revision changes a key. So a watch of all keys must show each revision exactly once, and is the reference for the others.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tenure_api::pb::etcdserverpb::watch_client::WatchClient;
+use tenure_api::pb::etcdserverpb::watch_request::RequestUnion;
+use tenure_api::pb::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse};
+use tenure_api::pb::mvccpb::KeyValue;
+use tenure_workload::{Client, Operation, written_pairs};
+use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Status, Streaming};
+
+use crate::cluster::{Cluster, RETRY, put};
+use crate::report::Report;
+
+/// What the watchers were told.
+#[derive(Default)]
+pub(crate) struct Events(RefCell<Vec<Claim>>);
+
+/// "In these revisions, the keys with this prefix had exactly these changes."
+struct Claim {
+    prefix: &'static str,
+    revisions: RangeInclusive<i64>,
+    changes: Vec<KeyValue>,
+}
+
+impl Events {
+    /// Checks the claims against each other, and against the responses to writes.
+    pub(crate) fn check(&self, operations: &[Operation], report: &Report) {
+        let claims = self.0.borrow();
+        let mut by_revision = BTreeMap::<i64, &[KeyValue]>::new();
+        for claim in claims.iter().filter(|claim| claim.prefix.is_empty()) {
+            let revisions = claim.changes.chunk_by(|one, next| one.mod_revision == next.mod_revision);
+            by_revision.extend(revisions.map(|changes| (changes[0].mod_revision, changes)));
+        }
+        for Claim { prefix, revisions, changes } in claims.iter() {
+            for (revision, all) in by_revision.range(revisions.clone()) {
+                let expected = all.iter().filter(|pair| pair.key.starts_with(prefix.as_bytes()));
+                let is_equal = expected.eq(changes.iter().filter(|pair| pair.mod_revision == *revision));
+                report.require(is_equal, "watch-reliable", || {
+                    format!("two watchers differ at revision {revision}")
+                });
+            }
+        }
+        for (revision, key, value) in operations.iter().flat_map(written_pairs) {
+            let is_shown =
+                |changes: &&[KeyValue]| changes.iter().any(|pair| pair.key == key && pair.value == value);
+            let what = || format!("revision {revision} lacks the event of its put");
+            report.require(by_revision.get(&revision).is_none_or(is_shown), "watch-reliable", what);
+        }
+    }
+}
+
+/// Opens a stream, and sends the request for a watch. The stream ends when the sender is dropped.
+pub(super) async fn open(
+    client: &Client,
+    request: WatchCreateRequest,
+) -> Result<(mpsc::Sender<WatchRequest>, Streaming<WatchResponse>), Status> {
+    let (requests, queue) = mpsc::channel(4);
+    let _ = requests.try_send(WatchRequest { request_union: Some(RequestUnion::CreateRequest(request)) });
+    let responses = client.in_time(WatchClient::new(client.grpc()).watch(ReceiverStream::new(queue))).await?;
+    Ok((requests, responses))
+}
+
+struct Watcher {
+    cluster: Rc<Cluster>,
+    events: Rc<Events>,
+    prefix: &'static str,
+    /// The first revision that it has not been told of.
+    next: i64,
+    /// The revision that it must reach, when the faults have ended.
+    goal: Option<i64>,
+}
+
+/// Watches the keys with a prefix, which is empty or a digit.
+pub(super) async fn run(cluster: Rc<Cluster>, events: Rc<Events>, prefix: &'static str) {
+    let mut watcher = Watcher { cluster, events, prefix, next: 2, goal: None };
+    while !watcher.is_done() {
+        let client = watcher.cluster.connect().await;
+        watcher.follow(&client).await;
+        sleep(RETRY).await;
+    }
+}
+
+impl Watcher {
+    fn is_done(&self) -> bool {
+        self.goal.is_some_and(|goal| self.next > goal)
+    }
+
+    /// Reads one stream until it fails, or the watcher moves on.
+    async fn follow(&mut self, client: &Client) -> Option<()> {
+        let cluster = self.cluster.clone();
+        let write =
+            async || Some(client.in_time(client.kv().put(put("watched", ""))).await.ok()?.header?.revision);
+        // A watch from now on must not show a write that the client has its response to.
+        let written = if cluster.percent(25) { Some(write().await?) } else { None };
+        let (key, range_end) = if self.prefix.is_empty() { ("\0", "\0") } else { (self.prefix, ":") };
+        let request = WatchCreateRequest {
+            key: Bytes::from_static(key.as_bytes()),
+            range_end: Bytes::from_static(range_end.as_bytes()),
+            start_revision: if written.is_some() { 0 } else { self.next },
+            progress_notify: !self.prefix.is_empty(),
+            prev_kv: cluster.percent(50),
+            ..WatchCreateRequest::default()
+        };
+        let (requests, mut responses) = open(client, request).await.ok()?;
+        while !self.is_done() {
+            if cluster.is_over.get() {
+                // From here on it waits for this stream, so that a watch that hangs is noticed.
+                self.goal = if self.goal.is_some() { self.goal } else { Some(write().await?) };
+            } else if cluster.percent(1) {
+                cluster.pause(6000).await;
+            } else if cluster.percent(1) {
+                return None;
+            } else if cluster.percent(10) {
+                let progress = RequestUnion::ProgressRequest(WatchProgressRequest {});
+                let _ = requests.try_send(WatchRequest { request_union: Some(progress) });
+            }
+            let Ok(response) = timeout(Duration::from_secs(1), responses.message()).await else { continue };
+            let response = response.ok()??;
+            let revision = response.header?.revision;
+            if response.canceled {
+                let (compacted, next) = (response.compact_revision, self.next);
+                let what =
+                    || format!("a watch at revision {next} is cancelled by a compaction at {compacted}");
+                cluster.report.require(compacted == 0 || compacted > next, "watch-reliable", what);
+                self.next = next.max(compacted);
+                return None;
+            } else if !response.created {
+                self.take(revision, response);
+            } else if let Some(written) = written {
+                let what = || {
+                    format!("a watch begins after revision {revision}, and its client has written {written}")
+                };
+                cluster.report.require(revision >= written, "watch-created", what);
+                self.next = revision + 1;
+            }
+        }
+        Some(())
+    }
+
+    /// Checks and records events, or a progress notification for `revision`.
+    fn take(&mut self, revision: i64, response: WatchResponse) {
+        let (report, next) = (&self.cluster.report, self.next);
+        let changes: Vec<KeyValue> = response.events.into_iter().filter_map(|event| event.kv).collect();
+        let mut revisions: Vec<i64> = changes.iter().map(|pair| pair.mod_revision).collect();
+        revisions.dedup();
+        let last = revisions.last().copied().unwrap_or(revision);
+        let what =
+            || format!("a watch at revision {next} gets events of {revisions:?}, and has reached {last}");
+        let is_ordered = revisions.is_sorted() && revisions.first().is_none_or(|&first| first >= next);
+        report.require(is_ordered, "watch-ordered", what);
+        report.require(
+            !self.prefix.is_empty() || revisions.iter().copied().eq(next..=last),
+            "watch-reliable",
+            what,
+        );
+        if last >= next {
+            self.events.0.borrow_mut().push(Claim { prefix: self.prefix, revisions: next..=last, changes });
+            self.next = last + 1;
+        }
+    }
+}

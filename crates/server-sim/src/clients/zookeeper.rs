@@ -1,0 +1,356 @@
+//! A ZooKeeper client that pipelines its requests, moves its session between members, and sometimes falls silent.
+//!
+//! It has its own encoding of the protocol, so that it shares no mistake with the server.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::{Buf, BufMut, Bytes};
+use tenure_net::socket::Socket;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::cluster::{Cluster, RETRY, TIMEOUT};
+use crate::server::ZOOKEEPER_PORT;
+
+const SESSION_TIMEOUT: Duration = Duration::from_secs(4);
+/// Every client writes and watches it.
+const SHARED: &str = "/shared";
+/// Nobody has the permission to read it.
+const PROTECTED: &str = "/protected";
+
+const EVENT_XID: i32 = -1;
+const NO_NODE: i32 = -101;
+const NO_AUTH: i32 = -102;
+
+#[derive(Clone, Debug)]
+enum Request {
+    CreateOwn,
+    Create(&'static str),
+    SetOwn(u64),
+    GetOwn,
+    SetShared,
+    Sync,
+    /// With a watch. It must show this version at least.
+    GetShared(i32),
+    GetProtected,
+    Exists(String),
+}
+
+#[derive(Clone)]
+struct Session {
+    id: i64,
+    password: Bytes,
+    /// Its timeout after the last request that got a response had been sent.
+    promised_until: Instant,
+    has_own_node: bool,
+    /// The number that was last written to its ephemeral znode.
+    written: u64,
+}
+
+struct Client {
+    cluster: Rc<Cluster>,
+    /// The highest version of the shared znode that any client has been told of.
+    shared_version: Rc<Cell<i32>>,
+    session: Option<Session>,
+    last_zxid: i64,
+    /// The ephemeral znodes of its sessions.
+    own_nodes: Vec<String>,
+    counter: u64,
+}
+
+struct Connection {
+    socket: Socket,
+    next_xid: i32,
+    /// The version of the shared znode at which a watch was set that has not fired.
+    watched: Option<i32>,
+    /// Whether the last write to the ephemeral znode was made on this connection.
+    has_written: bool,
+}
+
+fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+    out.put_i32(bytes.len() as i32);
+    out.put_slice(bytes);
+}
+
+fn get_bytes(frame: &mut Bytes) -> Bytes {
+    let length = frame.get_i32().max(0) as usize;
+    frame.split_to(length)
+}
+
+/// The version in a Stat.
+fn get_version(frame: &mut Bytes) -> i32 {
+    frame.advance(4 * 8);
+    frame.get_i32()
+}
+
+impl Request {
+    fn encode(&self, xid: i32, own: &str) -> Vec<u8> {
+        let (opcode, path) = match self {
+            Request::CreateOwn => (1, own),
+            Request::Create(path) => (1, *path),
+            Request::Exists(path) => (3, path.as_str()),
+            Request::GetOwn => (4, own),
+            Request::GetShared(_) => (4, SHARED),
+            Request::GetProtected => (4, PROTECTED),
+            Request::SetOwn(_) => (5, own),
+            Request::SetShared => (5, SHARED),
+            Request::Sync => (9, SHARED),
+        };
+        let mut out = [xid, opcode].map(i32::to_be_bytes).concat();
+        put_bytes(&mut out, path.as_bytes());
+        let data = if let Request::SetOwn(number) = self { *number } else { 0 }.to_be_bytes();
+        match opcode {
+            1 => {
+                put_bytes(&mut out, &data);
+                // One entry, with all permissions.
+                out.extend([1, 31].map(i32::to_be_bytes).concat());
+                let id = if path == PROTECTED { ["ip", "192.0.2.1"] } else { ["world", "anyone"] };
+                id.iter().for_each(|text| put_bytes(&mut out, text.as_bytes()));
+                out.put_i32((path == own).into());
+            }
+            3 | 4 => out.put_u8((path == SHARED).into()),
+            5 => {
+                put_bytes(&mut out, &data);
+                out.put_i32(-1);
+            }
+            _ => {}
+        }
+        out
+    }
+}
+
+impl Connection {
+    async fn send(&mut self, frames: impl Iterator<Item = Vec<u8>>) -> Option<()> {
+        let mut out = Vec::new();
+        frames.for_each(|frame| put_bytes(&mut out, &frame));
+        self.socket.write_all(&out).await.ok()
+    }
+
+    async fn receive(&mut self) -> Option<Bytes> {
+        let read = async {
+            let mut frame = vec![0; self.socket.read_u32().await? as usize];
+            self.socket.read_exact(&mut frame).await.map(|_| frame.into())
+        };
+        timeout(TIMEOUT, read).await.ok()?.ok()
+    }
+}
+
+/// Uses one session after another. At the end all of their ephemeral znodes must go.
+pub(super) async fn run(cluster: Rc<Cluster>, shared_version: Rc<Cell<i32>>) {
+    let mut client = Client {
+        cluster: cluster.clone(),
+        shared_version,
+        session: None,
+        last_zxid: 0,
+        own_nodes: Vec::new(),
+        counter: 0,
+    };
+    while !cluster.is_over.get() {
+        client.work().await;
+        cluster.pause(if cluster.percent(10) { 7000 } else { 300 }).await;
+    }
+    client.session = None;
+    while client.await_expiry().await.is_none() {
+        sleep(RETRY).await;
+    }
+}
+
+impl Client {
+    fn require(&self, holds: bool, checker: &'static str, what: &str) {
+        self.cluster.report.require(holds, checker, || what.to_owned());
+    }
+
+    /// Resumes the session on any member, or begins one.
+    async fn connect(&mut self) -> Option<Connection> {
+        let socket = self.cluster.dialer.socket(self.cluster.any_member(), ZOOKEEPER_PORT).await?;
+        let mut connection = Connection { socket, next_xid: 1, watched: None, has_written: false };
+        let is_impostor = self.session.is_some() && self.cluster.percent(5);
+        let (mut request, promised_until) = (vec![0; 4], Instant::now() + SESSION_TIMEOUT);
+        request.put_i64(self.last_zxid);
+        request.put_i32(SESSION_TIMEOUT.as_millis() as i32);
+        request.put_i64(self.session.as_ref().map_or(0, |session| session.id));
+        let known = self.session.as_ref().filter(|_| !is_impostor);
+        put_bytes(&mut request, known.map_or(&[0; 16][..], |session| &session.password[..]));
+        connection.send([request].into_iter()).await?;
+
+        let mut response = connection.receive().await?;
+        let (_, is_granted, id) = (response.get_i32(), response.get_i32() > 0, response.get_i64());
+        if is_impostor {
+            self.require(!is_granted, "permissions", "a session is resumed with a wrong password");
+            return None;
+        }
+        if !is_granted {
+            let is_early = self.session.take().is_some_and(|session| Instant::now() < session.promised_until);
+            self.require(!is_early, "session-not-early", "a session has expired before its timeout");
+            return None;
+        }
+        let password = get_bytes(&mut response);
+        let session = self.session.get_or_insert(Session {
+            id,
+            password,
+            promised_until,
+            has_own_node: false,
+            written: 0,
+        });
+        session.promised_until = promised_until;
+        Some(connection)
+    }
+
+    fn own_node(&self) -> String {
+        format!("/session-{:x}", self.session.as_ref().map_or(0, |session| session.id))
+    }
+
+    /// Uses one connection until it fails.
+    async fn work(&mut self) -> Option<()> {
+        let mut connection = self.connect().await?;
+        self.own_nodes.push(self.own_node());
+        self.exchange(
+            &mut connection,
+            &[Request::Create(SHARED), Request::Create(PROTECTED), Request::CreateOwn],
+        )
+        .await?;
+        let mut random = self.cluster.split_random();
+        while !self.cluster.is_over.get() && !random.percent(4) {
+            let (mut batch, floor) = (Vec::new(), self.shared_version.get());
+            for _ in 0..random.between(1, 5) {
+                self.counter += 1;
+                match random.below(11) {
+                    0..2 => batch.push(Request::SetOwn(self.counter)),
+                    2..4 => batch.push(Request::GetOwn),
+                    4..6 => batch.push(Request::SetShared),
+                    6..8 => batch.extend([Request::Sync, Request::GetShared(floor)]),
+                    8..10 => {
+                        batch.push(Request::GetShared(if self.cluster.plan.are_znode_reads_linearizable {
+                            floor
+                        } else {
+                            0
+                        }))
+                    }
+                    _ => batch.push(Request::GetProtected),
+                }
+            }
+            self.exchange(&mut connection, &batch).await?;
+            self.cluster.pause(1000).await;
+        }
+        Some(())
+    }
+
+    async fn await_expiry(&mut self) -> Option<()> {
+        let mut connection = self.connect().await?;
+        while let Some(path) = self.own_nodes.last().cloned() {
+            if self.exchange(&mut connection, &[Request::Exists(path)]).await? == NO_NODE {
+                self.own_nodes.pop();
+            } else {
+                sleep(RETRY).await;
+            }
+        }
+        Some(())
+    }
+
+    /// Sends requests at once, and checks their responses. Returns the error code of the last one.
+    async fn exchange(&mut self, connection: &mut Connection, batch: &[Request]) -> Option<i32> {
+        let (own, first_xid, promised_until) =
+            (self.own_node(), connection.next_xid, Instant::now() + SESSION_TIMEOUT);
+        connection.next_xid += batch.len() as i32;
+        connection
+            .send(batch.iter().zip(first_xid..).map(|(request, xid)| request.encode(xid, &own)))
+            .await?;
+        let mut error = 0;
+        for (request, expected_xid) in batch.iter().zip(first_xid..) {
+            let mut frame = connection.receive().await?;
+            while frame.starts_with(&EVENT_XID.to_be_bytes()) {
+                connection.watched = None;
+                frame = connection.receive().await?;
+            }
+            let (xid, zxid) = (frame.get_i32(), frame.get_i64());
+            error = frame.get_i32();
+            self.require(
+                xid == expected_xid,
+                "session-order",
+                "responses are not in the order of their requests",
+            );
+            if error == 0 {
+                self.require(
+                    zxid >= self.last_zxid,
+                    "zxid-never-falls",
+                    "a response has an older zxid than an earlier one",
+                );
+                self.last_zxid = zxid;
+                self.session.as_mut()?.promised_until = promised_until;
+            }
+            self.check(connection, request, error, frame)?;
+        }
+        Some(error)
+    }
+
+    /// Checks one response. None for an error after which the client gives up the connection.
+    fn check(
+        &mut self,
+        connection: &mut Connection,
+        request: &Request,
+        error: i32,
+        mut body: Bytes,
+    ) -> Option<()> {
+        const NODE_EXISTS: i32 = -110;
+        let mut session = self.session.clone()?;
+        match (request, error) {
+            (Request::CreateOwn, 0 | NODE_EXISTS) => {
+                self.require(
+                    error != 0 || !session.has_own_node,
+                    "session-not-early",
+                    "an ephemeral znode has gone before its session",
+                );
+                session.has_own_node = true;
+            }
+            (Request::SetOwn(number), 0) => (session.written, connection.has_written) = (*number, true),
+            (Request::GetOwn, 0) => {
+                let found = get_bytes(&mut body).get_u64();
+                let holds = found == session.written || found > session.written && !connection.has_written;
+                self.require(
+                    holds,
+                    "session-order",
+                    "a read does not show exactly the session's earlier writes",
+                );
+            }
+            (Request::SetShared | Request::GetShared(_), 0) => {
+                let floor = if let Request::GetShared(floor) = request { Some(*floor) } else { None };
+                floor.map(|_| get_bytes(&mut body));
+                let version = get_version(&mut body);
+                self.require(
+                    version >= floor.unwrap_or(0),
+                    "sync-sees-all",
+                    "a read after a sync misses a write",
+                );
+                let is_announced = connection.watched.is_none_or(|watched| watched == version);
+                self.require(
+                    is_announced,
+                    "event-before-response",
+                    "a response shows a change before its event",
+                );
+                connection.watched = connection.watched.or(floor.map(|_| version));
+                self.shared_version.set(self.shared_version.get().max(version));
+            }
+            (Request::GetProtected, 0) => {
+                self.require(false, "permissions", "a znode is read against its ACL")
+            }
+            (Request::Create(_), 0 | NODE_EXISTS)
+            | (Request::Sync, 0)
+            | (Request::GetProtected, NO_AUTH)
+            | (Request::Exists(_), 0 | NO_NODE) => {}
+            // Its own znode goes with its session.
+            (Request::GetOwn | Request::SetOwn(_), NO_NODE) if Instant::now() >= session.promised_until => {
+                return None;
+            }
+            (_, NO_NODE | NO_AUTH) => {
+                self.cluster
+                    .report
+                    .fail("session-order", format!("{request:?} fails with the error {error}"));
+            }
+            _ => return None,
+        }
+        self.session = Some(session);
+        Some(())
+    }
+}

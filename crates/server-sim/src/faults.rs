@@ -1,0 +1,115 @@
+//! Faults of processes, disks and the network. They overlap, and may take the quorum.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use tenure_runtime::simulation::Crash;
+use tenure_workload::Random;
+use tokio::time::{Instant, sleep};
+
+use crate::cluster::{Cluster, RETRY};
+use crate::plan::Fault;
+use crate::server::{Server, Signal};
+
+/// The longest time for which a fault keeps a server down.
+const MAX_DOWNTIME_MS: u64 = 4000;
+
+/// Injects the plan's faults for a time, and then ends all of them.
+pub(crate) async fn inject(cluster: &Cluster, duration: Duration) {
+    let (until, mut random) = (Instant::now() + duration, cluster.split_random());
+    while Instant::now() < until {
+        if random.percent(30) {
+            heal(cluster);
+        } else {
+            let fault = random.pick(&cluster.plan.faults);
+            inject_one(cluster, fault, &mut random).await;
+        }
+        cluster.pause(1500).await;
+    }
+    heal(cluster);
+    // Until the servers that were terminated have exited, and the downtimes are over.
+    sleep(Duration::from_millis(MAX_DOWNTIME_MS)).await;
+    for server in &cluster.servers {
+        server.has_disk_fault.set(false);
+    }
+}
+
+/// The leader, if it says so at once.
+pub(crate) async fn leader(cluster: &Cluster) -> Option<Rc<Server>> {
+    for server in cluster.shuffled() {
+        let Some(client) = cluster.dialer.root(server.index, RETRY).await else { continue };
+        if client.status().await.is_ok_and(|it| it.header.is_some_and(|header| header.member_id == it.leader))
+        {
+            return Some(server);
+        }
+    }
+    None
+}
+
+async fn inject_one(cluster: &Cluster, fault: Fault, random: &mut Random) {
+    let mut others = cluster.shuffled();
+    let leader = if fault == Fault::MoveLeader || random.percent(40) { leader(cluster).await } else { None };
+    let server = leader.unwrap_or_else(|| others[0].clone());
+    others.retain(|other| other.index != server.index);
+    let (simulation, machine) = (&cluster.simulation, &server.machine);
+    let kill = Signal::Kill(random.pick(&[Crash::Process, Crash::Power]));
+    tracing::info!("fault: {fault:?} at {}", server.name());
+    match fault {
+        Fault::Crash => server.interrupt(kill, cluster.time_up_to(MAX_DOWNTIME_MS)),
+        Fault::CrashAll => {
+            cluster
+                .servers
+                .iter()
+                .for_each(|server| server.interrupt(kill, cluster.time_up_to(MAX_DOWNTIME_MS)));
+        }
+        Fault::Restart => server.interrupt(Signal::Terminate, cluster.time_up_to(MAX_DOWNTIME_MS / 4)),
+        Fault::Isolate => others.iter().for_each(|other| simulation.cut(machine, &other.machine)),
+        Fault::CutLink => simulation.cut(machine, &others[0].machine),
+        Fault::CutClients => simulation.cut(machine, &cluster.client_machine),
+        Fault::ResetConnections => machine.reset_connections(),
+        Fault::Delay => machine.set_max_delay(Duration::from_millis(random.pick(&[10, 50, 300]))),
+        Fault::StallDisk => {
+            server.has_disk_fault.set(true);
+            machine.set_disk_stalled(true);
+        }
+        Fault::FillDisk => {
+            server.has_disk_fault.set(true);
+            machine.directories().values().for_each(|disk| disk.set_capacity_bytes(Some(disk.used_bytes())));
+        }
+        Fault::FailDisk => {
+            server.has_disk_fault.set(true);
+            for disk in machine.directories().values().filter(|_| random.percent(50)).collect::<Vec<_>>() {
+                disk.fail_power_after(random.below(12));
+            }
+        }
+        Fault::JumpClock => machine.set_clock_offset(cluster.time_up_to(1000)),
+        Fault::MoveLeader => {
+            let (from, to) = (
+                cluster.dialer.root(server.index, RETRY).await,
+                cluster.dialer.root(others[0].index, RETRY).await,
+            );
+            if let Some((from, to)) = from.zip(to)
+                && let Some(header) = to.status().await.ok().and_then(|status| status.header)
+            {
+                // It may fail, like any request.
+                let _ = from.move_leader(header.member_id).await;
+            }
+        }
+    }
+}
+
+fn heal(cluster: &Cluster) {
+    tracing::info!("fault: all end");
+    cluster.simulation.heal();
+    for server in &cluster.servers {
+        server.machine.set_max_delay(Duration::ZERO);
+        server.machine.set_disk_stalled(false);
+        for disk in server.machine.directories().values() {
+            disk.set_capacity_bytes(None);
+            disk.fail_power_after(u64::MAX);
+            if disk.has_power_failed() {
+                server.interrupt(Signal::Kill(Crash::Power), RETRY);
+            }
+        }
+    }
+}

@@ -1,0 +1,22 @@
+//! Complete servers and their clients in one thread, with faults and an operator, all from one seed.
+//!
+//! The servers are [`tenure_server::serve`] on the [simulated machines](tenure_runtime::simulation) that embedders get too. Clients speak
+//! gRPC and ZooKeeper's protocol to them, and each checks the responses that it gets. See docs/internals/server-simulation.md.
+//!
+//! The modules, from the bottom up: `plan` (what a seed chooses), `server` (a supervised process), `cluster`, `faults`, `clients` and
+//! `operator`, and `run`, which puts them in order.
+#![forbid(unsafe_code)]
+#![warn(missing_docs)]
+
+mod clients;
+mod cluster;
+mod faults;
+mod operator;
+mod plan;
+mod report;
+mod run;
+mod server;
+
+pub use plan::{Bootstrap, Disaster, Mistake, Plan, Scenario};
+pub use run::{Outcome, elapsed, play};
+pub use server::base_config;

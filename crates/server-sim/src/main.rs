@@ -1,0 +1,94 @@
+//! Plays seeds of the whole-server simulation.
+#![forbid(unsafe_code)]
+#![warn(missing_docs)]
+
+use std::process::ExitCode;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Instant;
+
+use clap::Parser;
+use tenure_server_sim::{Outcome, Plan, elapsed, play};
+use tracing_subscriber::fmt::format::Writer;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// Runs complete servers and their clients under faults, from seeds. Exits with 1 if a seed fails, or none is played.
+#[derive(Parser)]
+struct Arguments {
+    /// The first seed
+    #[arg(long, default_value_t = 1)]
+    from: u64,
+    /// How many seeds
+    #[arg(long, default_value_t = 1)]
+    seeds: u64,
+    /// Skip the seeds whose plan, as --log prints it, lacks this text
+    #[arg(long, default_value = "")]
+    having: String,
+    /// Go on after a seed has failed
+    #[arg(long)]
+    keep_going: bool,
+    /// Play each seed twice, and fail if the two runs differ
+    #[arg(long)]
+    twice: bool,
+    /// Print the plan, and the log of the servers, the faults and the operator
+    #[arg(long)]
+    log: bool,
+    /// How many seeds to play at a time; by default one for each core
+    #[arg(long)]
+    jobs: Option<usize>,
+}
+
+fn main() -> ExitCode {
+    let arguments = Arguments::parse();
+    if arguments.log {
+        let timer: fn(&mut Writer<'_>) -> std::fmt::Result =
+            |out| write!(out, "{:8.3}", elapsed().as_secs_f64());
+        tracing_subscriber::fmt().with_timer(timer).with_ansi(false).with_target(false).init();
+    }
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let jobs = if arguments.log { 1 } else { arguments.jobs.unwrap_or(cores) };
+    let (began, [taken, played, failed, simulated_ms]) = (Instant::now(), [0; 4].map(AtomicU64::new));
+    let work = || {
+        while arguments.keep_going || failed.load(Relaxed) == 0 {
+            let number = taken.fetch_add(1, Relaxed);
+            if number >= arguments.seeds {
+                return;
+            }
+            let plan = Plan::of(arguments.from + number);
+            if !format!("{plan:?}").contains(&arguments.having) {
+                continue;
+            }
+            let (outcome, has_passed) = check(&plan, &arguments);
+            played.fetch_add(1, Relaxed);
+            failed.fetch_add(u64::from(!has_passed), Relaxed);
+            simulated_ms.fetch_add(outcome.duration.as_millis() as u64, Relaxed);
+        }
+    };
+    std::thread::scope(|scope| (0..jobs).for_each(|_| drop(scope.spawn(work))));
+    let (played, failed) = (played.into_inner(), failed.into_inner());
+    println!(
+        "{} of {played} seeds pass: {} s simulated in {:.1} s",
+        played - failed,
+        simulated_ms.into_inner() / 1000,
+        began.elapsed().as_secs_f64()
+    );
+    if failed == 0 && played > 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Plays a seed, and prints why it fails. Returns whether it has passed.
+fn check(plan: &Plan, arguments: &Arguments) -> (Outcome, bool) {
+    tracing::info!("{plan:?}");
+    let outcome = play(plan);
+    let failure = match &outcome.violation {
+        Some(violation) => Some(format!("{}: {}", violation.checker, violation.what)),
+        None if arguments.twice && play(plan) != outcome => {
+            Some("determinism: a second run differs".to_owned())
+        }
+        None => None,
+    };
+    if let Some(failure) = &failure {
+        println!("seed {} fails after {:.3} s: {failure}", plan.seed, outcome.duration.as_secs_f64());
+    }
+    (outcome, failure.is_none())
+}

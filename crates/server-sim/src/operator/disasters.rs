@@ -1,0 +1,322 @@
+//! The loss of a cluster, and the recovery with `--force-new-cluster` or from a backup.
+//!
+//! Acknowledged writes may be lost here, so there is no workload. Instead the key `history` names each set of data, and a server must
+//! never serve another one than the operator has given it.
+
+use std::cell::RefCell;
+use std::fs::File;
+use std::io::Seek;
+use std::rc::Rc;
+use std::slice::from_ref;
+use std::time::Duration;
+
+use tenure_kv::Kv;
+use tenure_runtime::inherit::read_stopped;
+use tenure_runtime::{Host, Options};
+use tenure_server::RestoreOptions;
+use tenure_workload::Client;
+use tokio::task::spawn_local;
+use tokio::time::sleep;
+
+use super::{add, announce, await_rejection, let_members_meet, replace, start, stop, wipe};
+use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY, TIMEOUT, get, put};
+use crate::plan::Disaster;
+use crate::server::{DATA_DIR, Server};
+
+const KEY: &str = "history";
+const ORIGINAL: &str = "original";
+/// Long enough for empty members to give up waiting for the others, and to elect a leader.
+const BOOTSTRAP_TIME: Duration = Duration::from_secs(9);
+
+struct Recovery {
+    cluster: Rc<Cluster>,
+    /// For each server, the history that it must have if it serves at all; none for any.
+    expected: RefCell<Vec<Option<&'static str>>>,
+}
+
+/// Plays a disaster, and recovers from it.
+pub(crate) async fn recover_from(cluster: &Rc<Cluster>, disaster: Disaster) {
+    let this =
+        Rc::new(Recovery { cluster: cluster.clone(), expected: vec![None; cluster.servers.len()].into() });
+    for server in &cluster.servers {
+        server.machine.set_max_delay(cluster.time_up_to(20));
+        spawn_local(this.clone().check_history(server.clone()));
+    }
+    let servers = cluster.shuffled();
+    start(cluster, &servers[..if disaster == Disaster::SecondCluster { 2 } else { servers.len() }]).await;
+    this.name_history(ORIGINAL).await;
+    if disaster != Disaster::SecondCluster {
+        // Members that are no founders have other ids than their first flags give them.
+        for server in cluster.shuffled().iter().filter(|_| cluster.percent(25)) {
+            replace(cluster, from_ref(server)).await;
+            cluster.settle().await;
+            server.joins.set(false);
+        }
+    }
+    // A restored cluster can be lost in the same ways.
+    if matches!(disaster, Disaster::MajorityWiped | Disaster::Forced) && cluster.percent(30) {
+        let backup = this.back_up(&servers[0]).await;
+        wipe(&servers).await;
+        this.restore(&servers, &backup, ORIGINAL).await;
+        start(cluster, &servers).await;
+    }
+    let_members_meet(cluster).await;
+    match disaster {
+        Disaster::MajorityWiped => this.wipe_majority(&servers).await,
+        Disaster::SecondCluster => this.bootstrap_second_cluster(&servers).await,
+        Disaster::Forced => this.force_one(&servers).await,
+        Disaster::AllForced => return this.force_all(&servers).await,
+        Disaster::Restored => this.restore_and_forget_one(&servers).await,
+        Disaster::RestoredDifferently => this.restore_differently(&servers).await,
+    }
+    assert!(
+        servers.iter().all(|server| server.is_healthy.get() && server.is_started()),
+        "the recovery is complete"
+    );
+    cluster.settle().await;
+    sleep(TIMEOUT).await;
+    cluster.report.verdict(tenure_workload::compare(&cluster.members()).await);
+}
+
+impl Recovery {
+    async fn check_history(self: Rc<Self>, server: Rc<Server>) {
+        loop {
+            sleep(RETRY).await;
+            let expected = self.expected.borrow()[server.index];
+            let Some(client) = self.cluster.dialer.root(server.index, TIMEOUT).await else { continue };
+            let Ok(response) = client.in_time(client.kv().range(get(KEY))).await else { continue };
+            let found = response.kvs.first().map(|pair| String::from_utf8_lossy(&pair.value).into_owned());
+            let may_have_changed = expected != self.expected.borrow()[server.index];
+            let holds = may_have_changed || expected.is_none() || found.as_deref() == expected;
+            let what = || format!("{} serves the history {found:?}, not {expected:?}", server.name());
+            self.cluster.report.require(holds, "history-kept", what);
+        }
+    }
+
+    fn expect(&self, servers: &[Rc<Server>], history: Option<&'static str>) {
+        servers.iter().for_each(|server| self.expected.borrow_mut()[server.index] = history);
+    }
+
+    /// Writes the key, when only one cluster runs.
+    async fn name_history(&self, name: &'static str) {
+        let Recovery { cluster, .. } = self;
+        let running: Vec<_> = cluster.servers.iter().filter(|server| server.is_started()).cloned().collect();
+        self.expect(&running, None);
+        cluster.settle().await;
+        let write =
+            cluster.insist(async |client: Client| client.in_time(client.kv().put(put(KEY, name))).await.ok());
+        cluster.report.within(LIVENESS_BOUND, "service-resumes", "a write", write).await;
+        cluster.settle().await;
+        self.expect(&running, Some(name));
+    }
+
+    /// A snapshot file with the state of a server.
+    async fn back_up(&self, server: &Server) -> File {
+        self.cluster.settle().await;
+        let spare = &self.cluster.spare;
+        spare.replace_data(Some(&server.copy_data()));
+        let options =
+            Options { host: Host::simulated(&spare.machine), ..Options::new("backup", DATA_DIR, "") };
+        let state = read_stopped(&options, Kv::default()).expect("a copy is intact").state;
+        let mut file = tempfile::tempfile().expect("a temporary file");
+        tenure_etcd::write_snapshot(&state.machine().store().snapshot(), 1, &mut file)
+            .expect("it can be written");
+        file
+    }
+
+    async fn restore(&self, servers: &[Rc<Server>], backup: &File, history: &'static str) {
+        for server in servers {
+            wipe(from_ref(server)).await;
+            tracing::info!("operator: restores {history} to {}", server.name());
+            server.joins.set(false);
+            server.forces.set(false);
+            let mut file = backup.try_clone().expect("a descriptor");
+            file.rewind().expect("a file");
+            tenure_server::restore(&server.config(), file, RestoreOptions::default())
+                .await
+                .expect("an empty directory");
+            server.is_healthy.set(true);
+        }
+        self.expect(servers, Some(history));
+    }
+
+    /// "Stop all members, and restart the one with the latest data with --force-new-cluster."
+    async fn force(&self, survivor: &Rc<Server>) {
+        stop(&self.cluster.servers).await;
+        tracing::info!("operator: forces {}", survivor.name());
+        self.cluster.servers.iter().for_each(|server| server.is_healthy.set(server.index == survivor.index));
+        survivor.forces.set(true);
+        survivor.start();
+        self.cluster.settle().await;
+    }
+
+    /// "Add the others to it with empty directories." The flag stays in the survivor's unit file.
+    async fn grow(&self, servers: &[Rc<Server>]) {
+        let Recovery { cluster, .. } = self;
+        stop(&servers[1..]).await;
+        self.expect(&servers[1..], self.expected.clone().into_inner()[servers[0].index]);
+        for server in &servers[1..] {
+            cluster
+                .report
+                .within(LIVENESS_BOUND, "advice-works", "a member is added", add(cluster, server))
+                .await;
+        }
+        cluster.settle().await;
+        servers[0].stop().await;
+        servers[0].start();
+    }
+
+    async fn wipe_majority(&self, servers: &[Rc<Server>]) {
+        let (cluster, (holder, others)) = (&*self.cluster, servers.split_at(1));
+        let is_holder_down = cluster.percent(60);
+        if is_holder_down {
+            // Nobody can tell the others from the founders of a new cluster.
+            stop(holder).await;
+            self.expect(others, None);
+        }
+        wipe(others).await;
+        start(cluster, others).await;
+        if is_holder_down {
+            sleep(BOOTSTRAP_TIME).await;
+            if cluster.percent(40) {
+                self.force(&holder[0]).await;
+            }
+            start(cluster, servers).await;
+        }
+        await_rejection(cluster, others).await;
+        if !holder[0].forces.get() {
+            // They stay out without the holder too.
+            stop(holder).await;
+            sleep(BOOTSTRAP_TIME).await;
+            self.force(&holder[0]).await;
+        }
+        self.grow(servers).await;
+    }
+
+    async fn bootstrap_second_cluster(&self, servers: &[Rc<Server>]) {
+        let (cluster, (holder, others)) = (&*self.cluster, servers.split_at(1));
+        stop(holder).await;
+        wipe(&others[..1]).await;
+        start(cluster, others).await;
+        self.name_history("second").await;
+        start(cluster, holder).await;
+        await_rejection(cluster, &others[..1]).await;
+        // The holder and the late founder would be a quorum, and their logs have the same indexes and terms.
+        sleep(BOOTSTRAP_TIME).await;
+        self.force(&holder[0]).await;
+        self.grow(servers).await;
+    }
+
+    async fn force_one(&self, servers: &[Rc<Server>]) {
+        let (cluster, (survivor, lost)) = (&*self.cluster, servers.split_at(1));
+        stop(survivor).await;
+        if cluster.percent(50) {
+            // The survivor knows neither this write nor the new member.
+            self.name_history("later").await;
+            if lost.len() > 2 {
+                replace(cluster, &lost[..1]).await;
+                cluster.settle().await;
+            }
+        } else if cluster.percent(50) {
+            // The operator tries another member first, more than once, and then gives it up.
+            for _ in 0..2 {
+                self.force(&lost[0]).await;
+                lost[0].stop().await;
+                lost[0].forces.set(false);
+                lost[0].start();
+                cluster.settle().await;
+            }
+            self.force(&survivor[0]).await;
+            announce(cluster, &lost[0]).await;
+            start(cluster, &lost[..1]).await;
+            sleep(BOOTSTRAP_TIME).await;
+            return self.grow(servers).await;
+        }
+        self.force(&survivor[0]).await;
+        if cluster.percent(30) {
+            wipe(&lost[..1]).await;
+            lost[0].joins.set(false);
+        }
+        start(cluster, lost).await;
+        await_rejection(cluster, lost).await;
+        self.grow(servers).await;
+    }
+
+    async fn force_all(&self, servers: &[Rc<Server>]) {
+        let Recovery { cluster, .. } = self;
+        stop(servers).await;
+        for server in servers {
+            server.is_healthy.set(false);
+            server.forces.set(true);
+        }
+        start(cluster, servers).await;
+        sleep(2 * BOOTSTRAP_TIME).await;
+        let mut serving = Vec::new();
+        for server in servers {
+            serving.extend(cluster.serves(server).await.then(|| server.name()));
+        }
+        cluster.report.require(serving.len() <= 1, "one-cluster", || format!("{serving:?} each go on alone"));
+    }
+
+    async fn restore_and_forget_one(&self, servers: &[Rc<Server>]) {
+        let (cluster, (forgotten, others)) = (&*self.cluster, servers.split_at(1));
+        let backup = self.back_up(&servers[0]).await;
+        if cluster.percent(50) {
+            stop(servers).await;
+            self.restore(servers, &backup, ORIGINAL).await;
+            start(cluster, servers).await;
+        }
+        self.name_history("later").await;
+        let_members_meet(cluster).await;
+        stop(servers).await;
+        forgotten[0].is_healthy.set(false);
+        if cluster.percent(30) {
+            // A restored member cannot know that the old one is not wanted.
+            self.restore(others, &backup, ORIGINAL).await;
+            others.iter().for_each(|server| server.is_healthy.set(false));
+            start(cluster, servers).await;
+            sleep(BOOTSTRAP_TIME).await;
+            stop(servers).await;
+        }
+        self.restore(others, &backup, ORIGINAL).await;
+        start(cluster, others).await;
+        cluster.settle().await;
+        start(cluster, forgotten).await;
+        sleep(BOOTSTRAP_TIME).await;
+        cluster.settle().await;
+        self.restore(forgotten, &backup, ORIGINAL).await;
+        start(cluster, forgotten).await;
+    }
+
+    async fn restore_differently(&self, servers: &[Rc<Server>]) {
+        let Recovery { cluster, .. } = self;
+        let older = self.back_up(&servers[0]).await;
+        self.name_history("later").await;
+        let backup = self.back_up(&servers[0]).await;
+        stop(servers).await;
+        self.restore(servers, &backup, "later").await;
+        let mut wrong = &servers[..(servers.len() - 1) / 2];
+        if cluster.percent(40) {
+            self.restore(wrong, &older, ORIGINAL).await;
+        } else if cluster.percent(50) {
+            // As many as the operator likes: empty members must not outvote one that has the backup.
+            wrong = &servers[..cluster.any_member().max(1)];
+            wipe(wrong).await;
+        } else {
+            // The restore was interrupted before it had written the state.
+            for server in wrong {
+                server.machine.remove_directory(format!("{DATA_DIR}/member/snap"));
+                server.forces.set(cluster.percent(50));
+                server.is_healthy.set(false);
+                server.start();
+            }
+            sleep(BOOTSTRAP_TIME).await;
+        }
+        wrong.iter().for_each(|server| server.is_healthy.set(false));
+        start(cluster, &cluster.shuffled()).await;
+        await_rejection(cluster, wrong).await;
+        // "Delete this data directory, and restore it again."
+        self.restore(wrong, &backup, "later").await;
+        start(cluster, wrong).await;
+    }
+}

@@ -1,0 +1,147 @@
+//! Mistakes that a cluster must survive without losing a write. The clients work meanwhile.
+
+use std::rc::Rc;
+use std::slice::from_ref;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::{await_rejection, let_members_meet, replace, start, stop, wipe};
+use crate::cluster::Cluster;
+use crate::faults;
+use crate::plan::{Bootstrap, Mistake};
+use crate::server::Server;
+
+/// Starts the founders.
+pub(crate) async fn bootstrap(cluster: &Cluster, how: Bootstrap) {
+    let mut servers = cluster.shuffled();
+    match how {
+        Bootstrap::Together => return start(cluster, &servers).await,
+        Bootstrap::WithLateFounder => start(cluster, &servers[..2]).await,
+        Bootstrap::WithUnmetFounder => {
+            // The leader replicates to one founder, and then only to the other.
+            [0, 2].iter().for_each(|&at| cluster.simulation.cut(&servers[at].machine, &servers[1].machine));
+            start(cluster, &servers).await;
+            sleep(Duration::from_secs(8)).await;
+            if faults::leader(cluster).await.is_some_and(|leader| leader.index == servers[2].index) {
+                servers.swap(0, 2);
+            }
+            servers[2].stop().await;
+            cluster.simulation.heal();
+        }
+    }
+    let [holder, wiped, third] = [0, 1, 2].map(|at| from_ref(&servers[at]));
+    let_members_meet(cluster).await;
+    stop(holder).await;
+    wipe(wiped).await;
+    // Two empty founders would be a majority.
+    wiped[0].joins.set(how == Bootstrap::WithLateFounder || cluster.percent(50));
+    start(cluster, wiped).await;
+    cluster.pause(8000).await;
+    start(cluster, third).await;
+    sleep(Duration::from_secs(8)).await;
+    start(cluster, holder).await;
+    reject_and_replace(cluster, wiped).await;
+}
+
+/// Makes a mistake in a cluster whose members all run and know each other.
+pub(crate) async fn make(cluster: &Cluster, mistake: Mistake) {
+    let_members_meet(cluster).await;
+    let servers = cluster.shuffled();
+    let [first, second] = [0, 1].map(|at| &servers[at]);
+    tracing::info!("operator: {mistake:?}, first {}, second {}", first.name(), second.name());
+    match mistake {
+        Mistake::Replace => replace_during_faults(cluster, from_ref(first)).await,
+        Mistake::Wipe => {
+            let minority = &servers[..(servers.len() - 1) / 2];
+            wipe(minority).await;
+            minority.iter().for_each(|server| server.joins.set(cluster.percent(30)));
+            start_during_faults(cluster, minority).await;
+            reject_and_replace(cluster, minority).await;
+        }
+        Mistake::RollBackCold | Mistake::RollBackHot => {
+            roll_back(cluster, first, mistake == Mistake::RollBackHot).await
+        }
+        Mistake::CopyToMember | Mistake::Swap => {
+            stop(&servers[..2]).await;
+            let copies = [first.copy_data(), second.copy_data()];
+            let misplaced = &servers[..if mistake == Mistake::Swap { 2 } else { 1 }];
+            for (server, copy) in misplaced.iter().zip(copies.iter().rev()) {
+                server.replace_data(Some(copy));
+                server.is_healthy.set(false);
+            }
+            start(cluster, &servers[..2]).await;
+            await_rejection(cluster, misplaced).await;
+            // "Start each member on its own directory."
+            stop(misplaced).await;
+            let own = if mistake == Mistake::Swap { [second.copy_data(), first.copy_data()] } else { copies };
+            for (server, copy) in misplaced.iter().zip(&own) {
+                server.replace_data(Some(copy));
+                server.is_healthy.set(true);
+                server.start();
+            }
+        }
+        Mistake::CopyToSpare => {
+            if cluster.percent(50) {
+                first.stop().await;
+            }
+            cluster.spare.replace_data(Some(&first.copy_data()));
+            cluster.spare.is_healthy.set(false);
+            cluster.spare.start();
+            cluster.pause(4000).await;
+            start_during_faults(cluster, from_ref(first)).await;
+            cluster.spare.stop().await;
+        }
+        Mistake::ForceAmongOthers => {
+            first.stop().await;
+            for is_forced in [true, false] {
+                first.forces.set(is_forced);
+                first.is_healthy.set(!is_forced);
+                first.was_rejected.set(false);
+                first.start();
+                if is_forced {
+                    await_rejection(cluster, from_ref(first)).await;
+                    first.stop().await;
+                }
+            }
+        }
+    }
+    cluster.settle().await;
+}
+
+async fn roll_back(cluster: &Cluster, server: &Rc<Server>, is_hot: bool) {
+    if !is_hot {
+        server.stop().await;
+    }
+    let copy = server.copy_data();
+    server.start();
+    let_members_meet(cluster).await;
+    server.stop().await;
+    server.replace_data(Some(&copy));
+    server.is_healthy.set(false);
+    if is_hot {
+        // Only its log gives it away, and the others would forget how long that was if they all crashed now.
+        server.start();
+    } else {
+        start_during_faults(cluster, from_ref(server)).await;
+    }
+    reject_and_replace(cluster, from_ref(server)).await;
+}
+
+async fn start_during_faults(cluster: &Cluster, servers: &[Rc<Server>]) {
+    let starts = async {
+        cluster.pause(2000).await;
+        start(cluster, servers).await;
+    };
+    tokio::join!(faults::inject(cluster, cluster.time_up_to(8000)), starts);
+}
+
+async fn reject_and_replace(cluster: &Cluster, servers: &[Rc<Server>]) {
+    await_rejection(cluster, servers).await;
+    replace_during_faults(cluster, servers).await;
+    cluster.settle().await;
+}
+
+async fn replace_during_faults(cluster: &Cluster, servers: &[Rc<Server>]) {
+    tokio::join!(faults::inject(cluster, cluster.time_up_to(6000)), replace(cluster, servers));
+}

@@ -1,0 +1,119 @@
+//! An operator who makes every mistake with data directories, and then does what the error messages say.
+//!
+//! A server whose directory is not its own, or not all of it, must be rejected. A healthy one must never be (the supervisor checks that).
+//! Where the guarantees say that nobody can detect a mistake, the operator either lets the other members see the server first, or the
+//! run is a recovery, in which acknowledged writes may be lost.
+
+mod disasters;
+mod mistakes;
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use tenure_api::ApiError;
+use tenure_api::pb::etcdserverpb::MemberListRequest;
+use tenure_api::pb::etcdserverpb::cluster_client::ClusterClient;
+use tenure_workload::Client;
+use tokio::time::sleep;
+
+pub(crate) use self::disasters::recover_from;
+pub(crate) use self::mistakes::{bootstrap, make};
+use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY, error_of};
+use crate::server::{PEER_PORT, Server, url};
+
+/// Waits until all members that run are connected, and have been told how much of the log each of them has.
+async fn let_members_meet(cluster: &Cluster) {
+    cluster.settle().await;
+    sleep(Duration::from_secs(3)).await;
+}
+
+async fn stop(servers: &[Rc<Server>]) {
+    for server in servers {
+        server.stop().await;
+    }
+}
+
+/// Starts servers at slightly different times.
+async fn start(cluster: &Cluster, servers: &[Rc<Server>]) {
+    for server in servers {
+        server.start();
+        if cluster.percent(50) {
+            cluster.pause(300).await;
+        }
+    }
+}
+
+/// Empties the directories of members that have run.
+async fn wipe(servers: &[Rc<Server>]) {
+    for server in servers {
+        server.stop().await;
+        server.replace_data(None);
+        server.is_healthy.set(false);
+    }
+}
+
+/// Waits until the servers were rejected, and the supervisor has had time to start them again. There must be no faults.
+async fn await_rejection(cluster: &Cluster, servers: &[Rc<Server>]) {
+    for server in servers {
+        let rejected = async {
+            while !server.was_rejected.get() {
+                sleep(RETRY).await;
+            }
+        };
+        let what = format!("{} is rejected", server.name());
+        cluster.report.within(LIVENESS_BOUND, "unfit-member-stops", &what, rejected).await;
+    }
+    cluster.pause(3000).await;
+}
+
+/// Removes the member at a server's address from the cluster.
+async fn remove(cluster: &Cluster, server: &Server) {
+    tracing::info!("operator: removes {}", server.name());
+    server.is_healthy.set(false);
+    let peer_url = url(server.index, PEER_PORT).to_string();
+    let remove = async |client: Client| {
+        let request = MemberListRequest { linearizable: true };
+        let members =
+            client.in_time(ClusterClient::new(client.grpc()).member_list(request)).await.ok()?.members;
+        match members.iter().find(|member| member.peer_urls.contains(&peer_url)) {
+            Some(member) => client.remove_member(member.id).await.ok(),
+            None => Some(()),
+        }
+    };
+    cluster.insist(remove).await;
+}
+
+/// Adds a member with a server's address to the cluster.
+async fn announce(cluster: &Cluster, server: &Server) {
+    tracing::info!("operator: adds {}", server.name());
+    let peer_url = url(server.index, PEER_PORT).to_string();
+    let add = async |client: Client| match client.add_member(&peer_url).await {
+        Ok(()) => Some(()),
+        Err(status) => (error_of(&status) == Some(ApiError::PeerUrlExist)).then_some(()),
+    };
+    cluster.insist(add).await;
+}
+
+/// Adds a server as a new member, and starts it with an empty directory.
+async fn add(cluster: &Cluster, server: &Rc<Server>) {
+    server.stop().await;
+    server.replace_data(None);
+    announce(cluster, server).await;
+    server.joins.set(true);
+    server.forces.set(false);
+    server.is_healthy.set(true);
+    server.start();
+}
+
+/// "Remove this member from the cluster, empty its data directory and add it again."
+async fn replace(cluster: &Cluster, servers: &[Rc<Server>]) {
+    let steps = async {
+        for server in servers {
+            remove(cluster, server).await;
+        }
+        for server in servers {
+            add(cluster, server).await;
+        }
+    };
+    cluster.report.within(2 * LIVENESS_BOUND, "advice-works", "members are replaced", steps).await;
+}

@@ -1,0 +1,138 @@
+//! One run, from the bootstrap to the last checks.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::{Arc, Once};
+use std::time::Duration;
+
+use tenure_workload::{Load, Recorder, Violation, compare, read_everything, verdict_of};
+use tokio::runtime::Builder;
+use tokio::sync::mpsc;
+use tokio::task::LocalSet;
+use tokio::time::Instant;
+
+use crate::cluster::{Cluster, LIVENESS_BOUND, TOKEN_REUSE};
+use crate::plan::{Bootstrap, Mistake, Plan, Scenario};
+use crate::report::Report;
+use crate::{clients, faults, operator};
+
+thread_local! {
+    /// Where a panic in this thread's run is reported.
+    static REPORT: RefCell<Option<Report>> = const { RefCell::new(None) };
+    static STARTED: Cell<Option<Instant>> = const { Cell::new(None) };
+}
+
+/// The clock advances only when all tasks wait, so a task that never does would keep a run from ending.
+#[cfg(tokio_unstable)]
+fn count_poll() {
+    const MAX_POLLS: u32 = 200_000;
+    thread_local!(static POLLS: Cell<Option<(Instant, u32)>> = const { Cell::new(None) });
+    let now = Instant::now();
+    let polls = POLLS.get().filter(|&(at, _)| at == now).map_or(0, |(_, polls)| polls + 1);
+    POLLS.set(Some((now, polls)));
+    if polls == MAX_POLLS
+        && let Some(report) = REPORT.with_borrow(Clone::clone)
+    {
+        report.fail("no-busy-loop", format!("tasks have run {MAX_POLLS} times without waiting"));
+    }
+}
+
+/// How a run has ended. Two runs of one plan have equal outcomes.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Outcome {
+    /// The first one.
+    pub violation: Option<Violation>,
+    /// In simulated time.
+    pub duration: Duration,
+    /// Of all packets.
+    pub trace_hash: u64,
+}
+
+/// The simulated time of this thread's run, for the log.
+pub fn elapsed() -> Duration {
+    STARTED.get().map_or(Duration::ZERO, |started| started.elapsed())
+}
+
+/// Plays a plan on the calling thread.
+pub fn play(plan: &Plan) -> Outcome {
+    report_panics();
+    let mut builder = Builder::new_current_thread();
+    builder.enable_time().start_paused(true);
+    // .cargo/config.toml sets it. Without it, a failure is as true, but the seed does not repeat it.
+    #[cfg(tokio_unstable)]
+    builder
+        .rng_seed(tokio::runtime::RngSeed::from_bytes(&plan.seed.to_le_bytes()))
+        .on_before_task_poll(|_| count_poll());
+    let runtime = builder.build().expect("a runtime without I/O");
+    let (sender, mut violations) = mpsc::unbounded_channel();
+    REPORT.set(Some(Report(sender.clone())));
+    let outcome = runtime.block_on(async {
+        STARTED.set(Some(Instant::now()));
+        let cluster = Rc::new(Cluster::new(plan, Report(sender)));
+        let tasks = LocalSet::new();
+        let mut scenario = tasks.spawn_local(scenario(cluster.clone()));
+        let end = async {
+            tokio::select! {
+                biased;
+                violation = violations.recv() => violation,
+                _ = &mut scenario => violations.try_recv().ok(),
+            }
+        };
+        let violation = tasks.run_until(end).await;
+        Outcome {
+            violation,
+            duration: cluster.simulation.elapsed(),
+            trace_hash: cluster.simulation.trace_hash(),
+        }
+    });
+    STARTED.set(None);
+    drop(runtime);
+    REPORT.set(None);
+    outcome
+}
+
+/// A panic in any task is a violation, also where the server survives it.
+fn report_panics() {
+    static INSTALL: Once = Once::new();
+    INSTALL.call_once(|| {
+        let others = std::panic::take_hook();
+        std::panic::set_hook(Box::new(move |panic| match REPORT.with_borrow(Clone::clone) {
+            Some(report) => report.fail("assertion", panic.to_string().replace('\n', " ")),
+            None => others(panic),
+        }));
+    });
+}
+
+async fn scenario(cluster: Rc<Cluster>) {
+    match &cluster.plan.scenario {
+        Scenario::Service { bootstrap, mistakes } => serve_clients(&cluster, *bootstrap, mistakes).await,
+        Scenario::Recovery(disaster) => Box::pin(operator::recover_from(&cluster, *disaster)).await,
+    }
+}
+
+async fn serve_clients(cluster: &Rc<Cluster>, bootstrap: Bootstrap, mistakes: &[Mistake]) {
+    let (recorder, members, report) = (Arc::new(Recorder::start()), cluster.members(), &cluster.report);
+    let load =
+        Load::start(&recorder, &members, cluster.plan.intensity, &mut cluster.split_random(), &report.0);
+    let clients = clients::start(cluster);
+    Box::pin(operator::bootstrap(cluster, bootstrap)).await;
+    for &mistake in mistakes {
+        faults::inject(cluster, cluster.time_up_to(4000)).await;
+        Box::pin(operator::make(cluster, mistake)).await;
+    }
+    faults::inject(cluster, cluster.time_up_to(if mistakes.is_empty() { 25_000 } else { 5000 })).await;
+    cluster.settle().await;
+
+    // A panic was reported where it happened.
+    let _ = report.within(LIVENESS_BOUND, "service-resumes", "the workload ends", load.finish()).await;
+    cluster.is_over.set(true);
+    let events = clients.finish(cluster).await;
+    // The administrator may just have ended all tokens.
+    tokio::time::sleep(TOKEN_REUSE).await;
+    report.verdict(read_everything(&recorder, &members).await);
+    let operations = recorder.operations(|_| true);
+    report.verdict(verdict_of(&operations));
+    events.check(&operations, report);
+    clients::check_released(cluster).await;
+    report.verdict(compare(&members).await);
+}

@@ -1,0 +1,306 @@
+//! One machine with a server, and a supervisor that restarts it whenever it exits. It checks why the server has exited.
+
+use std::cell::{Cell, RefCell};
+use std::net::Ipv4Addr;
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tenure_net::Url;
+use tenure_runtime::simulation::{Crash, DirectoryCopy, Machine, MemoryDisk, Simulation};
+use tenure_server::{
+    AutoCompaction, Config, Host, ServeError, StartError, StopError, TlsProtocol, TlsSettings, serve,
+};
+use tenure_workload::Random;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::{JoinHandle, spawn_local};
+use tokio::time::{sleep, timeout};
+
+use crate::plan::Plan;
+use crate::report::Report;
+
+pub(crate) const DATA_DIR: &str = "/nonexistent/simulated";
+pub(crate) const CLIENT_PORT: u16 = 2379;
+pub(crate) const PEER_PORT: u16 = 2380;
+pub(crate) const METRICS_PORT: u16 = 2381;
+pub(crate) const ZOOKEEPER_PORT: u16 = 2181;
+/// How long an unused token lasts.
+pub(crate) const TOKEN_TTL: Duration = Duration::from_secs(8);
+
+fn address(index: usize) -> Ipv4Addr {
+    Ipv4Addr::new(10, 0, 0, index as u8 + 1)
+}
+
+/// The URL of a port of a server.
+pub(crate) fn url(index: usize, port: u16) -> Url {
+    format!("http://{}:{port}", address(index)).parse().expect("a URL")
+}
+
+/// What ends a process from outside.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Signal {
+    Terminate,
+    Kill(Crash),
+}
+
+/// A signal, and the time until the next start, if there is to be one.
+type Interrupt = (Signal, Option<Duration>);
+
+pub(crate) struct Server {
+    pub(crate) index: usize,
+    pub(crate) machine: Machine,
+    /// `--initial-cluster-state=existing`.
+    pub(crate) joins: Cell<bool>,
+    /// `--force-new-cluster`.
+    pub(crate) forces: Cell<bool>,
+    /// Whether it is a member with all of its data and the right flags, so that nothing may reject it.
+    pub(crate) is_healthy: Cell<bool>,
+    /// Whether its disk is stalled, full or about to fail.
+    pub(crate) has_disk_fault: Cell<bool>,
+    /// Whether it has exited because its directory or its flags were rejected.
+    pub(crate) was_rejected: Cell<bool>,
+    /// Counts the times that the operator has replaced its directory.
+    pub(crate) directory: Cell<u32>,
+    /// Whether it has said that this directory will never start again.
+    is_refused_for_good: Cell<bool>,
+    supervisor: RefCell<Option<(JoinHandle<()>, mpsc::UnboundedSender<Interrupt>)>>,
+    plan: Rc<Plan>,
+    random: RefCell<Random>,
+    report: Report,
+}
+
+impl Server {
+    pub(crate) fn new(
+        index: usize,
+        simulation: &Simulation,
+        plan: &Rc<Plan>,
+        random: Random,
+        report: &Report,
+    ) -> Rc<Server> {
+        Rc::new(Server {
+            index,
+            machine: simulation.machine(address(index)),
+            joins: false.into(),
+            forces: false.into(),
+            is_healthy: true.into(),
+            has_disk_fault: false.into(),
+            was_rejected: false.into(),
+            directory: 0.into(),
+            is_refused_for_good: false.into(),
+            supervisor: None.into(),
+            plan: plan.clone(),
+            random: random.into(),
+            report: report.clone(),
+        })
+    }
+
+    pub(crate) fn name(&self) -> String {
+        format!("n{}", self.index + 1)
+    }
+
+    /// Starts the server, and restarts it until it is [stopped](Self::stop).
+    pub(crate) fn start(self: &Rc<Self>) {
+        self.supervisor.borrow_mut().get_or_insert_with(|| {
+            let (interrupt, interrupts) = mpsc::unbounded_channel();
+            (spawn_local(self.clone().supervise(interrupts)), interrupt)
+        });
+    }
+
+    pub(crate) fn is_started(&self) -> bool {
+        self.supervisor.borrow().is_some()
+    }
+
+    /// Ends the process. The supervisor starts another one after `downtime`.
+    pub(crate) fn interrupt(&self, signal: Signal, downtime: Duration) {
+        if let Some((_, interrupt)) = &*self.supervisor.borrow() {
+            let _ = interrupt.send((signal, Some(downtime)));
+        }
+    }
+
+    /// Ends the process, in any way, and its supervisor.
+    pub(crate) async fn stop(&self) {
+        let Some((task, interrupt)) = self.supervisor.take() else { return };
+        let signals = [Signal::Terminate, Signal::Kill(Crash::Process), Signal::Kill(Crash::Power)];
+        let _ = interrupt.send((self.random.borrow_mut().pick(&signals), None));
+        // A panic is reported where it happens.
+        let _ = task.await;
+    }
+
+    pub(crate) fn copy_data(&self) -> DirectoryCopy {
+        self.machine.copy_directory(DATA_DIR)
+    }
+
+    /// Replaces its data directory with a copy, or empties it.
+    pub(crate) fn replace_data(&self, copy: Option<&DirectoryCopy>) {
+        assert!(!self.is_started(), "the operator stops a server first");
+        tracing::info!(
+            "operator: {} gets {} directory",
+            self.name(),
+            if copy.is_some() { "a copied" } else { "an empty" }
+        );
+        self.machine.remove_directory(DATA_DIR);
+        if let Some(copy) = copy {
+            self.machine.replace_directory(DATA_DIR, copy);
+        }
+        self.directory.update(|count| count + 1);
+        self.was_rejected.set(false);
+        self.is_refused_for_good.set(false);
+    }
+
+    async fn supervise(self: Rc<Self>, mut interrupts: mpsc::UnboundedReceiver<Interrupt>) {
+        loop {
+            let Some(mut downtime) = self.run_process(&mut interrupts).await else { return };
+            while let Ok(interrupt) = timeout(downtime, interrupts.recv()).await {
+                let Some((_, Some(next))) = interrupt else { return };
+                downtime = next;
+            }
+        }
+    }
+
+    /// Runs one process. Returns the time until the next one.
+    async fn run_process(&self, interrupts: &mut mpsc::UnboundedReceiver<Interrupt>) -> Option<Duration> {
+        tracing::info!("supervisor: starts {}", self.name());
+        let (terminate, terminated) = oneshot::channel::<()>();
+        let shutdown = Box::pin(async { _ = terminated.await });
+        let mut process = pin!(serve(self.config(), shutdown, Arc::new(|_| ()), Arc::new(|_| ())));
+        let must_fail = self.is_refused_for_good.get() && !self.forces.get();
+        let (result, downtime) = tokio::select! {
+            biased;
+            result = &mut process => {
+                self.report.require(result.is_err(), "member-runs", || format!("{} exits without an error", self.name()));
+                (result, Some(Duration::from_millis(self.random.borrow_mut().between(100, 1500))))
+            }
+            () = sleep(Duration::ZERO), if must_fail => {
+                self.report.fail("refusal-persists", format!("{} was refused, and starts again", self.name()));
+                return None;
+            }
+            interrupt = interrupts.recv() => {
+                let (signal, downtime) = interrupt?;
+                tracing::info!("supervisor: {} gets {signal:?}", self.name());
+                if let Signal::Kill(crash) = signal {
+                    self.machine.crash(crash);
+                    return downtime;
+                }
+                drop(terminate);
+                (self.report.within(Duration::from_mins(1), "member-stops", "SIGTERM ends a server", process).await, downtime)
+            }
+        };
+        let has_power_failed = self.machine.directories().values().any(MemoryDisk::has_power_failed);
+        if let Err(error) = result {
+            self.check_exit(&error, has_power_failed || self.has_disk_fault.get());
+        }
+        self.machine.crash(if has_power_failed { Crash::Power } else { Crash::Process });
+        downtime
+    }
+
+    fn check_exit(&self, error: &ServeError, has_disk_fault: bool) {
+        use ServeError::{Start, Stopped};
+        let what = || format!("{} exits: {error}", self.name());
+        tracing::info!("supervisor: {}", what());
+        match error {
+            Stopped(StopError::Refused(_) | StopError::Removed { .. })
+            | Start(
+                StartError::Refused { .. }
+                | StartError::OtherMember { .. }
+                | StartError::OthersRun { .. }
+                | StartError::RestoreIncomplete { .. },
+            ) => {
+                self.report.require(!self.is_healthy.get(), "healthy-member-runs", what);
+                self.was_rejected.set(true);
+                if matches!(error, Stopped(StopError::Refused(_))) && !has_disk_fault {
+                    self.is_refused_for_good.set(true);
+                }
+            }
+            // It could not reach the cluster, or only members that have another one at its address. They may be behind.
+            Start(StartError::Join(why)) => {
+                self.was_rejected
+                    .update(|was| was || !self.is_healthy.get() && why.contains("already been bootstrapped"));
+            }
+            _ => self.report.require(has_disk_fault && !what().contains("a bug"), "member-runs", what),
+        }
+    }
+
+    /// The settings of a new process.
+    pub(crate) fn config(&self) -> Config {
+        let own = |port| vec![url(self.index, port)];
+        let founders: Vec<String> =
+            (0..self.plan.members).map(|at| format!("n{}={}", at + 1, url(at, PEER_PORT))).collect();
+        let zookeeper = format!("{}:{ZOOKEEPER_PORT}", address(self.index)).parse().expect("an address");
+        Config {
+            listen_client_urls: own(CLIENT_PORT),
+            listen_peer_urls: own(PEER_PORT),
+            listen_metrics_urls: own(METRICS_PORT),
+            advertise_client_urls: own(CLIENT_PORT),
+            initial_advertise_peer_urls: Some(own(PEER_PORT)),
+            initial_cluster: Some(founders.join(",")),
+            is_cluster_existing: self.joins.get(),
+            forces_new_cluster: self.forces.get(),
+            corrupt_check_interval: Duration::from_secs(7),
+            auth_token_ttl: TOKEN_TTL,
+            watch_progress_notify_interval: Duration::from_secs(1),
+            snapshot_count: self.plan.snapshot_count,
+            snapshot_catchup_entries: self.plan.catch_up_entries,
+            listen_zookeeper_urls: if self.plan.has_zookeeper { vec![zookeeper] } else { Vec::new() },
+            zookeeper: tenure_zookeeper::Options {
+                are_reads_linearizable: self.plan.are_znode_reads_linearizable,
+                ..tenure_zookeeper::Options::default()
+            },
+            ..base_config(&self.machine, self.name())
+        }
+    }
+}
+
+/// The settings of a new process on a simulated machine, without any URLs.
+pub fn base_config(machine: &Machine, name: String) -> Config {
+    Config {
+        host: Host::simulated(machine),
+        name,
+        data_dir: DATA_DIR.into(),
+        wal_dir: None,
+        listen_client_urls: Vec::new(),
+        listen_peer_urls: Vec::new(),
+        listen_client_http_urls: Vec::new(),
+        listen_metrics_urls: Vec::new(),
+        reuses_port: false,
+        advertise_client_urls: Vec::new(),
+        initial_advertise_peer_urls: None,
+        initial_cluster: None,
+        initial_cluster_token: None,
+        is_cluster_existing: false,
+        forces_new_cluster: false,
+        max_learners: 1,
+        heartbeat_interval_ms: 100,
+        election_timeout_ms: 1000,
+        suspects_silent_leader: true,
+        campaigns_at_start: true,
+        max_request_bytes: 3 << 19,
+        max_txn_ops: 128,
+        quota_bytes: None,
+        memory_budget_bytes: Some(32 << 20),
+        auto_compaction: AutoCompaction::Off,
+        corrupt_check_interval: Duration::from_mins(10),
+        bcrypt_cost: 4,
+        auth_token_ttl: Duration::from_mins(5),
+        uses_tokens: true,
+        jwt: None,
+        client_tls: TlsSettings::default(),
+        peer_tls: TlsSettings::default(),
+        tls_protocol: TlsProtocol::default(),
+        is_certificate_a_user: false,
+        cors: Vec::new(),
+        host_whitelist: Vec::new(),
+        is_json_served: false,
+        max_concurrent_streams: u32::MAX,
+        grpc_keepalive_interval: Duration::ZERO,
+        grpc_keepalive_timeout: Duration::ZERO,
+        watch_progress_notify_interval: Duration::from_mins(10),
+        are_calls_timed: false,
+        slow_request: Duration::from_mins(1),
+        snapshot_count: 10_000,
+        snapshot_catchup_entries: 5000,
+        listen_zookeeper_urls: Vec::new(),
+        advertise_zookeeper_url: None,
+        zookeeper: tenure_zookeeper::Options::default(),
+    }
+}
