@@ -37,9 +37,9 @@ async fn assert_unharmed(client: &Client) {
     assert_eq!(revision, 2, "something was written");
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_request_without_a_key_is_refused() {
-    let cluster = Cluster::with_flags(1, &[]).await;
+    let cluster = Cluster::in_process(1, |_| ()).await;
     let client = cluster.members[0].client();
     let mut kv = client.kv.clone();
     let text = "etcdserver: key is not provided";
@@ -51,9 +51,9 @@ async fn a_request_without_a_key_is_refused() {
     assert_unharmed(&client).await;
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_request_that_is_too_large_is_refused_by_every_member() {
-    let cluster = Cluster::of_three().await;
+    let cluster = Cluster::in_process(3, |_| ()).await;
     for client in cluster.clients() {
         let mut kv = client.kv.clone();
         let too_large = "etcdserver: request is too large";
@@ -73,9 +73,9 @@ async fn a_request_that_is_too_large_is_refused_by_every_member() {
     cluster.assert_equal().await;
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_transaction_with_too_many_operations_is_refused() {
-    let cluster = Cluster::with_flags(1, &[]).await;
+    let cluster = Cluster::in_process(1, |_| ()).await;
     let client = cluster.members[0].client();
     let text = "etcdserver: too many operations in txn request";
     assert_refused(client.kv.clone().txn(puts(129)).await, Code::InvalidArgument, text);
@@ -113,9 +113,9 @@ async fn the_limits_can_be_set() {
     client.kv.clone().txn(puts(2)).await.expect("as many as may be");
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_read_of_what_is_not_there_is_refused() {
-    let cluster = Cluster::with_flags(1, &[]).await;
+    let cluster = Cluster::in_process(1, |_| ()).await;
     let client = cluster.members[0].client();
     let mut revision = 0;
     for _ in 0..5 {

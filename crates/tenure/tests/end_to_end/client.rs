@@ -1,6 +1,6 @@
 //! A client of one member. Like etcd's own, it retries a request that was certainly not executed.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb::kv_client::KvClient;
@@ -11,9 +11,11 @@ use tenure_api::pb::etcdserverpb::{
     StatusRequest, StatusResponse,
 };
 use tenure_api::pb::mvccpb::KeyValue;
+use tokio::time::Instant;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
+use crate::in_process::{channel, url};
 use crate::{POLL_INTERVAL, TIME_LIMIT};
 
 /// Longer than a member ever keeps a request waiting.
@@ -41,12 +43,12 @@ where
 }
 
 fn endpoint(port: u16) -> Endpoint {
-    Endpoint::from_shared(format!("http://127.0.0.1:{port}")).expect("a URL")
+    Endpoint::from_shared(url(port)).expect("a URL")
 }
 
 /// For calls without a time limit.
 pub(crate) fn stream_channel(port: u16) -> Channel {
-    endpoint(port).connect_lazy()
+    channel(&endpoint(port), port)
 }
 
 /// Connects to one member, and reconnects when it is back.
@@ -59,7 +61,7 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) fn new(port: u16) -> Client {
-        let channel = endpoint(port).timeout(REQUEST_TIMEOUT).connect_lazy();
+        let channel = channel(&endpoint(port).timeout(REQUEST_TIMEOUT), port);
         let kv = KvClient::new(channel.clone()).max_decoding_message_size(usize::MAX);
         let lease = LeaseClient::new(channel.clone());
         Client { kv, lease, maintenance: MaintenanceClient::new(channel) }

@@ -1,4 +1,4 @@
-//! A cluster of processes, each of which can be killed and restarted.
+//! A cluster of processes or of [tasks](crate::in_process), each of which can be killed and restarted.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -9,8 +9,10 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use tempfile::TempDir;
+use tenure_server::Config;
 
 use crate::client::Client;
+use crate::in_process::{Simulated, Task, url};
 use crate::metrics::Scrape;
 use crate::ports::free_ports;
 use crate::process::{Process, tenure};
@@ -33,6 +35,9 @@ pub(crate) struct Member {
     pub(crate) data_dir: PathBuf,
     log_path: PathBuf,
     process: Option<Process>,
+    /// In place of a process and a directory.
+    simulated: Option<Simulated>,
+    task: Option<Task>,
 }
 
 /// All members. Their data is deleted when this is dropped.
@@ -62,6 +67,25 @@ impl Cluster {
         cluster
     }
 
+    /// `count` members in this process that are ready. `configure` takes the place of flags.
+    pub(crate) async fn in_process(count: u16, configure: fn(&mut Config)) -> Cluster {
+        let mut cluster = Cluster::of_tasks(count, configure);
+        cluster.start().await;
+        cluster
+    }
+
+    /// The same, not started.
+    pub(crate) fn of_tasks(count: u16, configure: fn(&mut Config)) -> Cluster {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let member = |number| {
+            let (simulated, port) = Simulated::new(number, configure);
+            Member { simulated: Some(simulated), ..Member::new(directory.path(), number, port) }
+        };
+        let (members, is_in_use) =
+            ((1..=count).map(member).collect(), watch_over(directory.path().to_owned()));
+        Cluster { members, flags: Vec::new(), directory, _is_in_use: is_in_use }
+    }
+
     /// `count` members that have not been started.
     pub(crate) fn of(count: u16, flags: &[&str]) -> Cluster {
         settle();
@@ -70,10 +94,8 @@ impl Cluster {
         let members: Vec<_> = (0..count)
             .map(|position| Member::new(directory.path(), position + 1, ports + 2 * position))
             .collect();
-        let members_of_cluster =
-            members.iter().map(|member| format!("{}={}", member.name, member.peer_url()));
-        let initial_cluster = members_of_cluster.collect::<Vec<_>>().join(",");
-        let mut all_flags = vec!["--initial-cluster".to_owned(), initial_cluster, LONG_TIMEOUT.to_owned()];
+        let mut all_flags =
+            vec!["--initial-cluster".to_owned(), initial_cluster(&members), LONG_TIMEOUT.to_owned()];
         // Of a flag that is repeated, the last one counts.
         all_flags.extend(flags.iter().map(|&flag| flag.to_owned()));
         let is_in_use = watch_over(directory.path().to_owned());
@@ -92,8 +114,21 @@ impl Cluster {
 
     /// Starts one.
     pub(crate) fn launch(&mut self, position: usize) {
-        let command = self.command(position);
-        self.members[position].launch(command);
+        self.launch_as(position, false);
+    }
+
+    fn launch_as(&mut self, position: usize, joins: bool) {
+        let (all, mut command) = (initial_cluster(&self.members), self.command(position));
+        let member = &mut self.members[position];
+        if let Some(simulated) = &member.simulated {
+            member.task =
+                Some(simulated.start(&member.name, [member.client_port, member.peer_port], all, joins));
+            return;
+        }
+        if joins {
+            command.args(["--initial-cluster", &all, "--initial-cluster-state", "existing"]);
+        }
+        member.launch(command);
     }
 
     /// The command that starts one.
@@ -112,11 +147,7 @@ impl Cluster {
 
     /// Starts one that joins the others.
     pub(crate) fn launch_joining(&mut self, position: usize) {
-        let mut command = self.command(position);
-        let members = self.members.iter().map(|member| format!("{}={}", member.name, member.peer_url()));
-        command.args(["--initial-cluster", &members.collect::<Vec<_>>().join(",")]);
-        command.args(["--initial-cluster-state", "existing"]);
-        self.members[position].launch(command);
+        self.launch_as(position, true);
     }
 
     /// Waits until all running members are ready.
@@ -143,8 +174,7 @@ impl Cluster {
         let agreed = eventually("all members follow one leader", async || {
             let mut position = None;
             let mut leaders = Vec::new();
-            for (at, member) in self.members.iter().enumerate().filter(|(_, member)| member.process.is_some())
-            {
+            for (at, member) in self.members.iter().enumerate().filter(|(_, member)| member.is_running()) {
                 let status = member.client().status().await.ok()?;
                 if status.header?.member_id == status.leader {
                     position = Some(at);
@@ -176,6 +206,11 @@ impl Cluster {
         let (applied, state) = unless_exited(&self.members, states).await;
         assert!(state.windows(2).all(|pair| pair[0] == pair[1]), "hashes at {applied} differ: {state:?}");
     }
+}
+
+fn initial_cluster(members: &[Member]) -> String {
+    let entries = members.iter().map(|member| format!("{}={}", member.name, member.peer_url()));
+    entries.collect::<Vec<_>>().join(",")
 }
 
 /// Waits for something that needs these members, and fails as soon as one that was started has exited. The cluster then shows the logs.
@@ -246,16 +281,18 @@ impl Member {
             data_dir: directory.join(&name),
             log_path: directory.join(format!("{name}.log")),
             process: None,
+            simulated: None,
+            task: None,
             name,
         }
     }
 
     fn client_url(&self) -> String {
-        format!("http://127.0.0.1:{}", self.client_port)
+        url(self.client_port)
     }
 
     pub(crate) fn peer_url(&self) -> String {
-        format!("http://127.0.0.1:{}", self.peer_port)
+        url(self.peer_port)
     }
 
     fn command(&self) -> Command {
@@ -276,11 +313,12 @@ impl Member {
     }
 
     pub(crate) fn is_running(&self) -> bool {
-        self.process.is_some()
+        self.process.is_some() || self.task.is_some()
     }
 
     fn has_exited(&self) -> bool {
         self.process.as_ref().is_some_and(Process::has_exited)
+            || self.task.as_ref().is_some_and(Task::has_exited)
     }
 
     pub(crate) fn process(&mut self) -> &mut Process {
@@ -323,11 +361,17 @@ impl Member {
 
     /// `kill -9`.
     pub(crate) fn kill(&mut self) {
-        self.process.take().expect("it was started").kill();
+        if self.task.take().is_none() {
+            self.process.take().expect("it was started").kill();
+        }
     }
 
     /// SIGTERM; returns the exit status.
     pub(crate) async fn terminate(&mut self) -> ExitStatus {
+        if let Some(task) = self.task.take() {
+            assert!(task.terminate().await, "{} has stopped with an error", self.name);
+            return ExitStatus::default();
+        }
         let mut process = self.process.take().expect("it was started");
         process.signal(Signal::TERM);
         process.ended().await

@@ -1,7 +1,7 @@
 //! gRPC below the messages, with the behaviour of servers written in Go: unknown methods,
 //! compression, time limits.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use h2::RecvStream;
@@ -11,13 +11,14 @@ use prost::Message;
 use tenure_api::pb::etcdserverpb::kv_client::KvClient;
 use tenure_api::pb::etcdserverpb::{PutRequest, RangeRequest};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::time::Instant;
 use tonic::codec::CompressionEncoding;
-use tonic::transport::Endpoint;
 use tonic::{Code, Status};
 
 use crate::TIME_LIMIT;
-use crate::cluster::{Cluster, DEFAULT_TIMEOUT};
+use crate::client::stream_channel;
+use crate::cluster::Cluster;
+use crate::in_process::dial;
 
 /// A `RangeRequest` of the key `k`, and the same in gzip.
 const RANGE: [u8; 3] = [0x0a, 0x01, b'k'];
@@ -35,7 +36,7 @@ struct ClientResponse {
 
 /// An HTTP/2 connection that does nothing automatically.
 pub(crate) async fn connect(port: u16) -> SendRequest<Bytes> {
-    let stream = TcpStream::connect(("127.0.0.1", port)).await.expect("the member listens");
+    let stream = dial(port).await.expect("the member listens");
     let (sender, connection) = h2::client::handshake(stream).await.expect("it speaks HTTP/2");
     // It is dropped with the test.
     tokio::spawn(async move { drop(connection.await) });
@@ -88,9 +89,9 @@ async fn finish(response: Response<RecvStream>) -> ClientResponse {
     ClientResponse { headers: head.headers, body, status: status.expect("a status") }
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_method_or_service_that_is_not_there_is_named() {
-    let cluster = Cluster::with_flags(1, &[]).await;
+    let cluster = Cluster::in_process(1, |_| ()).await;
     for (path, text) in [
         ("/etcdserverpb.KV/Nope", "unknown method Nope for service etcdserverpb.KV"),
         ("/grpc.health.v1.Health/Nope", "unknown method Nope for service grpc.health.v1.Health"),
@@ -103,9 +104,9 @@ async fn a_method_or_service_that_is_not_there_is_named() {
 }
 
 /// Any page can have a browser send this, with the certificate of the person before it.
-#[tokio::test]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_request_without_grpcs_content_type_or_without_http2_is_no_call() {
-    let cluster = Cluster::with_flags(1, &[]).await;
+    let cluster = Cluster::in_process(1, |_| ()).await;
     let port = cluster.members[0].client_port;
     let mut sender = connect(port).await.ready().await.expect("a stream");
     let request =
@@ -113,7 +114,7 @@ async fn a_request_without_grpcs_content_type_or_without_http2_is_no_call() {
     let (response, _) = sender.send_request(request.body(()).expect("a request"), true).expect("it is sent");
     assert_eq!(response.await.expect("a response").status(), 404);
 
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).await.expect("the member listens");
+    let mut stream = dial(port).await.expect("the member listens");
     let request = "POST /etcdserverpb.KV/Range HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\
                    Content-Type: application/grpc\r\nContent-Length: 0\r\n\r\n";
     stream.write_all(request.as_bytes()).await.expect("it reads");
@@ -122,14 +123,13 @@ async fn a_request_without_grpcs_content_type_or_without_http2_is_no_call() {
     assert!(reply.starts_with("HTTP/1.1 404 "), "{reply}");
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_request_may_be_compressed_and_then_its_response_is() {
     const RANGE_PATH: &str = "/etcdserverpb.KV/Range";
-    let cluster = Cluster::with_flags(1, &[]).await;
+    let cluster = Cluster::in_process(1, |_| ()).await;
     let port = cluster.members[0].client_port;
-    let endpoint = Endpoint::from_shared(format!("http://127.0.0.1:{port}")).expect("a URL");
     let gzip = CompressionEncoding::Gzip;
-    let mut kv = KvClient::new(endpoint.connect_lazy()).send_compressed(gzip).accept_compressed(gzip);
+    let mut kv = KvClient::new(stream_channel(port)).send_compressed(gzip).accept_compressed(gzip);
     let value = Bytes::from(vec![b'v'; 100_000]);
     let put = PutRequest { key: "k".into(), value: value.clone(), ..PutRequest::default() };
     kv.put(put).await.expect("a put");
@@ -154,14 +154,13 @@ async fn a_request_may_be_compressed_and_then_its_response_is() {
     assert_eq!((status.code(), status.message()), (Code::ResourceExhausted, text));
 }
 
-#[tokio::test]
-#[ignore = "slow"]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_request_waits_no_longer_than_its_client() {
-    let mut cluster = Cluster::of(3, &[DEFAULT_TIMEOUT]);
+    let mut cluster = Cluster::of_tasks(3, |_| ());
     // Alone it cannot serve linearizable requests.
     cluster.launch(0);
     let port = cluster.members[0].client_port;
-    crate::eventually("it listens", async || TcpStream::connect(("127.0.0.1", port)).await.ok()).await;
+    crate::eventually("it listens", async || dial(port).await.ok()).await;
     let started = Instant::now();
     let response = call(port, "/etcdserverpb.KV/Range", &[("grpc-timeout", "100m")], &RANGE).await;
     let text = "context deadline exceeded";
@@ -171,10 +170,10 @@ async fn a_request_waits_no_longer_than_its_client() {
     assert!(started.elapsed().as_millis() >= 100);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_large_response_that_is_read_slowly_ends_when_the_time_of_its_request_is_over() {
     const VALUE_BYTES: usize = 1 << 20;
-    let cluster = Cluster::with_flags(1, &[]).await;
+    let cluster = Cluster::in_process(1, |_| ()).await;
     let port = cluster.members[0].client_port;
     cluster.members[0].client().put("k", &"v".repeat(VALUE_BYTES)).await.expect("a put");
     let whole = call(port, "/etcdserverpb.KV/Range", &[("grpc-timeout", "30S")], &RANGE).await;
@@ -198,9 +197,9 @@ async fn a_large_response_that_is_read_slowly_ends_when_the_time_of_its_request_
 }
 
 /// What etcd 3.7.3 answers after the same commands.
-#[tokio::test]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn the_hash_of_a_compaction_is_remembered_until_the_member_stops() {
-    let mut cluster = Cluster::with_flags(1, &[]).await;
+    let mut cluster = Cluster::in_process(1, |_| ()).await;
     let client = cluster.members[0].client();
     for value in ["v1", "v2", "v3", "v4", "v5", "v6"] {
         client.put("k", value).await.expect("a put");

@@ -1,14 +1,14 @@
 //! The HTTP endpoints for probes and dashboards.
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 use crate::cluster::Cluster;
 use crate::eventually;
+use crate::in_process::dial;
 
 /// Requests a path; returns the status and the body of the response.
 pub(crate) async fn get(port: u16, path: &str) -> (u16, String) {
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).await.expect("the member listens");
+    let mut stream = dial(port).await.expect("the member listens");
     let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await.expect("it reads");
     let mut response = String::new();

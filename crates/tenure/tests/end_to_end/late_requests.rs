@@ -1,5 +1,7 @@
 //! A client decides when its request ends. Its permissions count at that time, not when it sent the headers.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use h2::SendStream;
 use h2::client::{ResponseFuture, SendRequest};
@@ -11,7 +13,7 @@ use tonic::Status;
 
 use crate::cluster::Cluster;
 use crate::grpc::{connect, framed};
-use crate::users::{FLAGS, auth, enable, get, put, sign_in, with};
+use crate::users::{auth, enable, get, put, sign_in, with};
 
 /// Valid requests for the methods that return or change anything, except those of the users themselves.
 fn requests() -> Vec<(&'static str, Bytes)> {
@@ -94,18 +96,18 @@ async fn assert_all_fail(calls: Vec<Unfinished>, expected: ApiError) {
     }
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_call_that_began_before_users_were_enabled_needs_a_user() {
-    let cluster = Cluster::with_flags(1, &FLAGS).await;
+    let cluster = Cluster::in_process(1, |_| ()).await;
     let port = cluster.members[0].client_port;
     let calls = begin_all(port, "").await;
     enable(port).await;
     assert_all_fail(calls, ApiError::UserEmpty).await;
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_call_does_not_outlast_its_user() {
-    let cluster = Cluster::with_flags(1, &FLAGS).await;
+    let cluster = Cluster::in_process(1, |_| ()).await;
     let port = cluster.members[0].client_port;
     enable(port).await;
     let root = sign_in(port, "root", "root's").await.expect("a token");
@@ -117,10 +119,9 @@ async fn a_call_does_not_outlast_its_user() {
     assert_all_fail(calls, ApiError::InvalidAuthToken).await;
 }
 
-#[tokio::test]
-#[ignore = "slow"]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_token_that_expires_between_the_headers_and_the_message_is_refused() {
-    let cluster = Cluster::with_flags(1, &[FLAGS[0], FLAGS[1], "--auth-token-ttl=2"]).await;
+    let cluster = Cluster::in_process(1, |config| config.auth_token_ttl = Duration::from_secs(2)).await;
     let port = cluster.members[0].client_port;
     enable(port).await;
     let token = sign_in(port, "root", "root's").await.expect("a token");
@@ -138,7 +139,7 @@ async fn a_token_that_expires_between_the_headers_and_the_message_is_refused() {
         ));
     }
     // Any request with the token would renew it, so this cannot wait for a condition.
-    tokio::time::sleep(std::time::Duration::from_secs(5)).await;
+    tokio::time::sleep(Duration::from_secs(5)).await;
     for (message, (response, mut request)) in calls {
         request.send_data(message, true).expect("it is open");
         let status = Status::from_header_map(response.await.expect("a response").headers());

@@ -1,6 +1,6 @@
 //! Leases: a key is deleted with its lease, never early, even if the leader changes.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tenure_api::pb::etcdserverpb::lease_client::LeaseClient;
 use tenure_api::pb::etcdserverpb::{
@@ -8,6 +8,7 @@ use tenure_api::pb::etcdserverpb::{
     LeaseTimeToLiveRequest, PutRequest,
 };
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tonic::codegen::tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
@@ -54,11 +55,10 @@ impl KeepAlive {
     }
 }
 
-#[tokio::test]
-#[ignore = "slow"]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_lease_ends_on_time_though_its_leader_and_then_all_members_are_killed() {
     const TTL_S: i64 = 6;
-    let mut cluster = Cluster::with_default_timeout().await;
+    let mut cluster = Cluster::in_process(3, |_| ()).await;
     let follower = (cluster.leader().await + 1) % 3;
     let asked = Instant::now();
     let lease = grant(&cluster.members[follower].client(), 0, TTL_S).await.expect("a lease");
@@ -97,11 +97,10 @@ async fn renew_everywhere(ports: &[u16], lease: i64, ttl_s: i64) {
     }
 }
 
-#[tokio::test]
-#[ignore = "slow"]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_lease_that_is_renewed_at_any_member_outlasts_its_leaders() {
     const TTL_S: i64 = 5;
-    let mut cluster = Cluster::with_default_timeout().await;
+    let mut cluster = Cluster::in_process(3, |_| ()).await;
     let ports: Vec<u16> = cluster.members.iter().map(|member| member.client_port).collect();
     let lease = grant(&cluster.members[0].client(), 77, TTL_S).await.expect("a lease");
     attach(&cluster.members[0].client(), "leased", lease).await;
@@ -130,9 +129,9 @@ async fn a_lease_that_is_renewed_at_any_member_outlasts_its_leaders() {
     assert_eq!(keep_alive.renew(lease).await.expect("a response"), 0);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn what_cannot_be_done_with_a_lease_is_refused_as_by_etcd() {
-    let cluster = Cluster::with_flags(1, &[]).await;
+    let cluster = Cluster::in_process(1, |_| ()).await;
     let client = cluster.members[0].client();
     let refused = |status: Status| (status.code(), status.message().to_owned());
     assert_eq!(grant(&client, 5, 100).await.expect("a lease"), 5);

@@ -7,9 +7,9 @@ use tonic::codegen::tokio_stream;
 use tonic::{Code, Status};
 
 use crate::client::stream_channel;
-use crate::cluster::{Cluster, DEFAULT_TIMEOUT, Member};
+use crate::cluster::{Cluster, Member};
 use crate::eventually;
-use crate::users::{FLAGS, get};
+use crate::users::get;
 
 /// The errors of all calls that a member answers from its own state.
 async fn local_reads(member: &Member) -> Vec<Option<Status>> {
@@ -24,9 +24,9 @@ async fn local_reads(member: &Member) -> Vec<Option<Status>> {
     ]
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn it_refuses_reads_backups_and_watches_until_it_has_caught_up() {
-    let mut cluster = Cluster::with_flags(3, &[&FLAGS[..], &[DEFAULT_TIMEOUT]].concat()).await;
+    let mut cluster = Cluster::in_process(3, |_| ()).await;
     let client = cluster.members[0].client();
     eventually("a put", async || client.put("k", "v").await.ok()).await;
     cluster.members.iter_mut().for_each(Member::kill);
@@ -49,10 +49,9 @@ async fn it_refuses_reads_backups_and_watches_until_it_has_caught_up() {
 }
 
 /// Its checkpoint covers its whole log, so nothing tells it that the others have enabled authentication.
-#[tokio::test]
-#[ignore = "slow"]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn it_serves_no_keys_by_the_users_of_its_own_log() {
-    let mut cluster = Cluster::with_flags(3, &["--snapshot-count", "1", DEFAULT_TIMEOUT]).await;
+    let mut cluster = Cluster::in_process(3, |config| config.snapshot_count = 1).await;
     cluster.members[0].client().put("k", "v").await.expect("a put");
     let member = &cluster.members[0];
     let index = async |stage: &str| member.metric("tenure_log_index", &format!("stage=\"{stage}\"")).await;

@@ -1,6 +1,7 @@
-//! End-to-end tests: real processes, real disks, real sockets.
+//! End-to-end tests: servers, seen only from outside, as a user sees them.
 //!
-//! They test the binary only from outside, as a user sees it. These rules keep them independent of the machine's speed:
+//! A test runs its servers [`in_process`], unless its subject is a real process, socket or disk, a flag, a command of the binary, or a
+//! race between threads. These rules keep them independent of the machine's speed:
 //!
 //! - Wait for a condition with [`eventually`], never for a fixed time.
 //! - Observe a member through its responses, status and metrics. Read its log only if a message is what is tested.
@@ -30,6 +31,7 @@ mod garbage;
 mod gateway;
 mod grpc;
 mod http;
+mod in_process;
 mod initial_flags;
 mod kills;
 mod late_requests;
@@ -51,6 +53,7 @@ mod readiness;
 mod recipes;
 mod restarts;
 mod rollback;
+mod seeds;
 mod serializable;
 mod sockets;
 mod streams;
@@ -67,7 +70,9 @@ mod websockets;
 mod wiped_members;
 mod zookeeper;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 /// How long a test waits before it gives up: far more than anything takes on a loaded machine.
 const TIME_LIMIT: Duration = Duration::from_mins(3);

@@ -5,14 +5,14 @@ use tenure_api::pb::authpb::UserAddOptions;
 use tenure_api::pb::etcdserverpb as pb;
 
 use crate::cluster::Cluster;
-use crate::users::{FLAGS, auth, enable, refused, sign_in, with};
+use crate::users::{auth, enable, refused, sign_in, with};
 
 /// A bcrypt hash of `secret`, in base64.
 const HASHED: &str = "JDJhJDA0JDhoaDVZVDNENVJnczFMZG9DLjhlOXVNeG5oSUxnMkdqaVFNYk1QcWZzTUR1cEJnc3FremIy";
 
-#[tokio::test]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_given_hash_is_used_and_a_missing_password_is_not_an_empty_one() {
-    let cluster = Cluster::with_flags(1, &FLAGS).await;
+    let cluster = Cluster::in_process(1, |_| ()).await;
     let port = cluster.members[0].client_port;
     enable(port).await;
     let root = sign_in(port, "root", "root's").await.expect("a token");
@@ -40,9 +40,9 @@ async fn a_given_hash_is_used_and_a_missing_password_is_not_an_empty_one() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_user_without_a_password_never_gets_one() {
-    let cluster = Cluster::with_flags(1, &FLAGS).await;
+    let cluster = Cluster::in_process(1, |_| ()).await;
     let port = cluster.members[0].client_port;
     let options = Some(UserAddOptions { no_password: true });
     let add = pb::AuthUserAddRequest { name: "bob".into(), options, ..pb::AuthUserAddRequest::default() };

@@ -123,10 +123,11 @@ async fn a_member_that_may_have_missed_an_alarm_does_not_say_that_there_is_none(
 }
 
 /// A put that keeps its value takes ten bytes in the log, and a whole value in the state.
-#[tokio::test]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn small_writes_in_flight_do_not_take_the_state_beyond_its_quota() {
     const QUOTA_BYTES: i64 = 4 << 20;
-    let cluster = Cluster::with_flags(3, &[&format!("--quota-backend-bytes={QUOTA_BYTES}")]).await;
+    let cluster =
+        Cluster::in_process(3, |config| config.quota_bytes = Some(QUOTA_BYTES.unsigned_abs())).await;
     let (client, keys) = (cluster.members[0].client(), ["a", "b", "c", "d"]);
     for key in keys {
         client.put(key, &"v".repeat(200_000)).await.expect("a put");

@@ -1,15 +1,15 @@
 //! Members that are stopped and restarted: at once, after a while, or all together.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
-use crate::cluster::{Cluster, DEFAULT_TIMEOUT};
+use crate::cluster::Cluster;
 use crate::eventually;
 use crate::load::Load;
 
-#[tokio::test]
-#[ignore = "slow"]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_restart_of_all_goes_on_with_the_same_data() {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::in_process(3, |_| ()).await;
     let client = cluster.members[0].client();
     let mut revision = 0;
     for number in 0..50 {
@@ -35,11 +35,12 @@ async fn a_restart_of_all_goes_on_with_the_same_data() {
     cluster.assert_equal().await;
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_follower_far_behind_is_sent_a_checkpoint() {
     const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
-    let flags = ["--snapshot-count", "100", "--snapshot-catchup-entries", "10", DEFAULT_TIMEOUT];
-    let mut cluster = Cluster::with_flags(3, &flags).await;
+    let mut cluster =
+        Cluster::in_process(3, |config| (config.snapshot_count, config.snapshot_catchup_entries) = (100, 10))
+            .await;
     let follower = (cluster.leader().await + 1) % 3;
     let load = Load::start(&cluster.clients());
     load.progress(50).await;

@@ -37,9 +37,9 @@ async fn status(mut body: RecvStream) -> Status {
     Status::from_header_map(&body.trailers().await.expect("no reset").expect("trailers")).expect("a status")
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn thousands_of_watch_streams_leave_space_for_a_put_on_their_connection() {
-    let cluster = Cluster::with_flags(1, &[]).await;
+    let cluster = Cluster::in_process(1, |config| config.memory_budget_bytes = None).await;
     let connection = connect(cluster.members[0].client_port).await;
     let mut streams = Vec::new();
     for _ in 0..3_000 {
@@ -50,10 +50,9 @@ async fn thousands_of_watch_streams_leave_space_for_a_put_on_their_connection() 
     assert_eq!(status(response).await.code(), Code::Ok);
 }
 
-#[tokio::test]
-#[ignore = "slow"]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn every_kind_of_stream_that_requires_a_leader_ends_when_the_quorum_is_lost() {
-    let mut cluster = Cluster::with_default_timeout().await;
+    let mut cluster = Cluster::in_process(3, |_| ()).await;
     let connection = connect(cluster.members[0].client_port).await;
     let observe = framed(&LeaderRequest { name: "e".into() });
     let streams = [

@@ -41,10 +41,9 @@ async fn a_client_signs_in_whatever_token_it_still_sends() {
     }
 }
 
-#[tokio::test]
-#[ignore = "slow"]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_restart_does_not_revive_an_expired_token() {
-    let mut cluster = Cluster::with_flags(1, &[&FLAGS[..], &["--auth-token-ttl", "2"]].concat()).await;
+    let mut cluster = Cluster::in_process(1, |config| config.auth_token_ttl = Duration::from_secs(2)).await;
     let port = cluster.members[0].client_port;
     enable(port).await;
     let ann = sign_in(port, "ann", "ann's").await.expect("a token");
@@ -102,9 +101,9 @@ async fn a_change_of_roles_interrupts_neither_the_renewals_of_root_nor_our_own_c
     own.get("b").await.expect("it logs in again");
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn listing_leases_needs_the_right_to_read_their_keys() {
-    let cluster = Cluster::with_flags(1, &FLAGS).await;
+    let cluster = Cluster::in_process(1, |_| ()).await;
     let (port, mut client) = (cluster.members[0].client_port, cluster.members[0].client());
     enable(port).await;
     let root = sign_in(port, "root", "root's").await.expect("a token");

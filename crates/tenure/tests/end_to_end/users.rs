@@ -78,9 +78,9 @@ pub(crate) fn refused<T: std::fmt::Debug>(result: Result<T, Status>) -> ApiError
     error
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_token_opens_every_member_for_what_its_user_may_do_and_outlasts_all_processes() {
-    let mut cluster = Cluster::with_flags(3, &FLAGS).await;
+    let mut cluster = Cluster::in_process(3, |_| ()).await;
     let ports: Vec<u16> = cluster.members.iter().map(|member| member.client_port).collect();
     assert_eq!(refused(sign_in(ports[0], "root", "root's").await), ApiError::AuthNotEnabled);
     enable(ports[0]).await;
@@ -201,12 +201,12 @@ async fn our_own_client_signs_in_whenever_that_is_needed() {
     assert!(refused.to_string().contains("permission denied"), "{refused}");
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn no_call_is_answered_without_a_token() {
     const OPEN: [&str; 2] = ["/etcdserverpb.Auth/AuthStatus", "/etcdserverpb.Auth/Authenticate"];
     /// These are refused once something is asked for on them.
     const STREAMS: [&str; 2] = ["/etcdserverpb.Watch/Watch", "/etcdserverpb.Lease/LeaseKeepAlive"];
-    let cluster = Cluster::with_flags(1, &FLAGS).await;
+    let cluster = Cluster::in_process(1, |_| ()).await;
     let port = cluster.members[0].client_port;
     enable(port).await;
     let files = ["rpc", "auth", "lock", "election"].map(|name| {
@@ -263,10 +263,9 @@ async fn no_call_is_answered_without_a_token() {
 }
 
 /// As in etcd, a token ends when it is not used.
-#[tokio::test]
-#[ignore = "slow"]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_token_that_is_not_used_ends() {
-    let cluster = Cluster::with_flags(1, &["--bcrypt-cost", "4", "--auth-token-ttl", "3"]).await;
+    let cluster = Cluster::in_process(1, |config| config.auth_token_ttl = Duration::from_secs(3)).await;
     let port = cluster.members[0].client_port;
     enable(port).await;
     let ann = sign_in(port, "ann", "ann's").await.expect("a token");
@@ -281,9 +280,9 @@ async fn a_token_that_is_not_used_ends() {
 }
 
 /// A member that has just been started does not know yet that users were enabled: that is in its log, or still elsewhere.
-#[tokio::test]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_member_that_starts_lets_nobody_in_before_it_knows_its_users() {
-    let mut cluster = Cluster::with_flags(3, &FLAGS).await;
+    let mut cluster = Cluster::in_process(3, |_| ()).await;
     enable(cluster.members[0].client_port).await;
     for _ in 0..3 {
         cluster.members.iter_mut().for_each(Member::kill);

@@ -96,9 +96,9 @@ async fn follow(ports: Vec<u16>, first: usize) -> Vec<Change> {
     unreachable!("it tries without end")
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn watchers_of_every_member_see_each_change_once_while_leaders_are_killed() {
-    let mut cluster = Cluster::with_default_timeout().await;
+    let mut cluster = Cluster::in_process(3, |_| ()).await;
     let ports: Vec<u16> = cluster.members.iter().map(|member| member.client_port).collect();
     let watchers: Vec<_> =
         (0..2 * ports.len()).map(|first| tokio::spawn(follow(ports.clone(), first))).collect();
@@ -126,9 +126,9 @@ async fn watchers_of_every_member_see_each_change_once_while_leaders_are_killed(
     }
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_stream_is_told_what_becomes_of_its_watches() {
-    let cluster = Cluster::with_flags(1, &[]).await;
+    let cluster = Cluster::in_process(1, |_| ()).await;
     let client = cluster.members[0].client();
     let first = client.put("w/a", "1").await.expect("a put");
     client.put("w/a", "2").await.expect("a put");
@@ -185,9 +185,9 @@ async fn no_compaction_ends_a_watch_that_is_up_to_date() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn streams_end_with_a_status_when_their_member_stops() {
-    let mut cluster = Cluster::of_three().await;
+    let mut cluster = Cluster::in_process(3, |_| ()).await;
     let mut watcher = Watcher::open(cluster.members[0].client_port).await.expect("a stream");
     watcher.create(prefix("w", 0));
     assert!(watcher.expect().await.created);
@@ -196,10 +196,9 @@ async fn streams_end_with_a_status_when_their_member_stops() {
     assert_eq!((status.code(), status.message()), (Code::Unavailable, "etcdserver: server stopped"));
 }
 
-#[tokio::test]
-#[ignore = "slow"]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_stream_that_needs_a_leader_ends_without_one_and_others_go_on() {
-    let mut cluster = Cluster::with_default_timeout().await;
+    let mut cluster = Cluster::in_process(3, |_| ()).await;
     let port = cluster.members[0].client_port;
     let mut patient = Watcher::open(port).await.expect("a stream");
     patient.create(prefix("w", 0));

@@ -1,13 +1,13 @@
-//! Members whose data directories were emptied must not found a second cluster, however many they are.
+//! Members whose data directories were emptied must not found a second cluster, however many they are. The operator of `tenure-server-sim`
+//! plays the other cases.
 
 use std::fs;
 use std::time::Duration;
 
-use tenure_api::pb::etcdserverpb::MemberListRequest;
 use tenure_api::pb::etcdserverpb::cluster_client::ClusterClient;
 
 use crate::client::stream_channel;
-use crate::cluster::{Cluster, DEFAULT_TIMEOUT, Member};
+use crate::cluster::{Cluster, Member};
 use crate::eventually;
 
 fn wipe(member: &mut Member) {
@@ -60,22 +60,6 @@ async fn a_wiped_member_that_claims_to_join_stops_too() {
     assert_stops(&mut cluster.members[1]).await;
 }
 
-/// The window: without any holder, this is a first bootstrap for all that the members can know.
-#[tokio::test]
-#[ignore = "slow"]
-async fn a_cluster_that_was_founded_without_the_holder_stops_when_it_returns() {
-    let mut cluster = with_two_wiped().await;
-    cluster.members[0].kill();
-    (1..3).for_each(|position| cluster.launch(position));
-    cluster.healthy().await;
-    cluster.launch(0);
-    for member in &mut cluster.members[1..] {
-        assert_stops(member).await;
-    }
-    cluster.members[0].kill();
-    assert_holder_has_the_key(&mut cluster).await;
-}
-
 /// As with kubeadm, whose first member names only itself in `--initial-cluster`.
 #[tokio::test]
 async fn a_wiped_sole_founder_is_stopped_by_a_member_that_was_added_later() {
@@ -93,54 +77,9 @@ async fn a_wiped_sole_founder_is_stopped_by_a_member_that_was_added_later() {
     assert_stops(&mut cluster.members[0]).await;
 }
 
-/// The third founder has never met the former second one, and its log has the same indexes and terms as the holder's.
-#[tokio::test]
-#[ignore = "slow"]
-async fn a_founder_that_began_with_a_wiped_member_does_not_merge_with_the_holder() {
-    let mut cluster = Cluster::of(3, &[DEFAULT_TIMEOUT]);
-    for (pair, value) in [([0, 1], "v"), ([1, 2], "other")] {
-        for position in pair {
-            cluster.launch(position);
-        }
-        cluster.healthy().await;
-        cluster.members[1].client().put("k", value).await.expect("a put");
-        let holder = &cluster.members[pair[0] + pair[1] - 1];
-        eventually("both have published their directories", async || {
-            let mut members = ClusterClient::new(stream_channel(holder.client_port));
-            let list = members.member_list(MemberListRequest { linearizable: true }).await.ok()?.into_inner();
-            (list.members.iter().filter(|member| !member.client_urls.is_empty()).count() == 2).then_some(())
-        })
-        .await;
-        wipe(&mut cluster.members[1]);
-        if pair[0] == 0 {
-            cluster.members[0].kill();
-        }
-    }
-    cluster.launch(0);
-    cluster.members[0].await_log("the two members have different histories").await;
-    cluster.members[2].kill();
-    cluster.members[0].kill();
-    assert_holder_has_the_key(&mut cluster).await;
-}
-
-#[tokio::test]
-#[ignore = "slow"]
-async fn a_wiped_member_does_not_join_a_founder_that_has_never_run() {
-    let mut cluster = Cluster::of(3, &[DEFAULT_TIMEOUT]);
-    (0..2).for_each(|position| cluster.launch(position));
-    cluster.members[1].healthy().await;
-    cluster.members[1].client().put("k", "v").await.expect("a put");
-    cluster.members[0].kill();
-    wipe(&mut cluster.members[1]);
-    cluster.launch(2);
-    cluster.launch_joining(1);
-    assert_eq!(cluster.members[1].ended().await.code(), Some(1));
-    assert!(cluster.members[1].log().contains("has not bootstrapped"), "{}", cluster.members[1].log());
-}
-
 /// The first and the third founder have formed a cluster. Only the third runs, after a restart.
 async fn with_one_of_two_founders() -> Cluster {
-    let mut cluster = Cluster::of(3, &[DEFAULT_TIMEOUT]);
+    let mut cluster = Cluster::of_tasks(3, |_| ());
     for position in [0, 2] {
         cluster.launch(position);
     }
@@ -154,8 +93,7 @@ async fn with_one_of_two_founders() -> Cluster {
 }
 
 /// The founder that runs has never met the empty member, so it cannot know what that member has acknowledged to the silent one.
-#[tokio::test]
-#[ignore = "slow"]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn an_empty_member_does_not_elect_a_founder_that_may_be_stale() {
     let mut cluster = with_one_of_two_founders().await;
     cluster.launch(1);
@@ -168,8 +106,7 @@ async fn an_empty_member_does_not_elect_a_founder_that_may_be_stale() {
 }
 
 /// The same with `--initial-cluster-state=existing`.
-#[tokio::test]
-#[ignore = "slow"]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_member_that_joins_does_not_vote_before_it_has_an_entry() {
     let mut cluster = with_one_of_two_founders().await;
     cluster.launch_joining(1);

@@ -1,0 +1,132 @@
+//! Servers as tasks of the test, on [simulated machines](tenure_runtime::simulation) and tokio's paused clock.
+//!
+//! Waiting costs nothing there, and no busy machine causes an election. A test asks for that with
+//! [`Cluster::in_process`](crate::cluster::Cluster::in_process) and `#[tokio::test(flavor = "local", start_paused = true)]`. Its clients
+//! name a member by its port, as for a process: those below [`FIRST_REAL_PORT`] are simulated.
+
+use std::cell::OnceCell;
+use std::io;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use hyper_util::rt::TokioIo;
+use tenure_net::socket::Socket;
+use tenure_runtime::simulation::{Crash, Machine, Simulation};
+use tenure_server::{Config, Host, ServeError, Url};
+use tokio::sync::oneshot;
+use tokio::task::{JoinHandle, spawn_local};
+use tonic::transport::{Channel, Endpoint};
+use tracing::subscriber::DefaultGuard;
+
+const FIRST_REAL_PORT: u16 = 1024;
+/// The ports of the machine 10.0.0.n begin at n times this.
+const PORTS_PER_MACHINE: u16 = 10;
+
+/// The network of a test.
+struct World {
+    simulation: Simulation,
+    /// Where its clients run.
+    clients: Host,
+    /// The servers log into the output of the test.
+    _log: DefaultGuard,
+}
+
+/// Each test has a thread of its own.
+fn with_world<T>(work: impl FnOnce(&World) -> T) -> T {
+    thread_local!(static WORLD: OnceCell<World> = const { OnceCell::new() });
+    let new = || {
+        let simulation = Simulation::new(1);
+        let log = tracing::subscriber::set_default(tracing_subscriber::fmt().with_test_writer().finish());
+        World { clients: Host::simulated(&simulation.machine([10, 0, 1, 1])), simulation, _log: log }
+    };
+    WORLD.with(|world| work(world.get_or_init(new)))
+}
+
+/// The URL of a real or a simulated port.
+pub(crate) fn url(port: u16) -> String {
+    format!("http://{}:{port}", address(port))
+}
+
+fn address(port: u16) -> Ipv4Addr {
+    if port < FIRST_REAL_PORT {
+        [10, 0, 0, (port / PORTS_PER_MACHINE) as u8].into()
+    } else {
+        Ipv4Addr::LOCALHOST
+    }
+}
+
+/// Connects to a real or a simulated port.
+pub(crate) async fn dial(port: u16) -> io::Result<Socket> {
+    let host =
+        if port < FIRST_REAL_PORT { with_world(|world| world.clients.clone()) } else { Host::default() };
+    host.connect(&url(port).parse().expect("a URL")).await
+}
+
+/// A channel that connects to such a port whenever it has to.
+pub(crate) fn channel(endpoint: &Endpoint, port: u16) -> Channel {
+    if port >= FIRST_REAL_PORT {
+        return endpoint.connect_lazy();
+    }
+    endpoint.connect_with_connector_lazy(tower::service_fn(move |_| async move {
+        dial(port).await.map(TokioIo::new)
+    }))
+}
+
+/// A machine, and the settings of its server.
+pub(crate) struct Simulated {
+    machine: Machine,
+    configure: fn(&mut Config),
+}
+
+/// A server that was started. Dropping it is `kill -9`.
+pub(crate) struct Task {
+    machine: Machine,
+    terminate: Option<oneshot::Sender<()>>,
+    result: JoinHandle<Result<(), ServeError>>,
+}
+
+impl Simulated {
+    /// The machine of a number, and the first of its ports.
+    pub(crate) fn new(number: u16, configure: fn(&mut Config)) -> (Simulated, u16) {
+        let port = number * PORTS_PER_MACHINE;
+        (Simulated { machine: with_world(|world| world.simulation.machine(address(port))), configure }, port)
+    }
+
+    /// Starts the server. `ports` are those for clients and for peers.
+    pub(crate) fn start(&self, name: &str, ports: [u16; 2], initial_cluster: String, joins: bool) -> Task {
+        let [clients, peers] = ports.map(|port| vec![url(port).parse::<Url>().expect("a URL")]);
+        let mut config = Config {
+            listen_client_urls: clients.clone(),
+            advertise_client_urls: clients,
+            listen_peer_urls: peers.clone(),
+            initial_advertise_peer_urls: Some(peers),
+            initial_cluster: Some(initial_cluster),
+            is_cluster_existing: joins,
+            ..tenure_server_sim::base_config(&self.machine, name.to_owned())
+        };
+        (self.configure)(&mut config);
+        let (terminate, terminated) = oneshot::channel();
+        let shutdown = Box::pin(async { _ = terminated.await });
+        let server = tenure_server::serve(config, shutdown, Arc::new(|_| ()), Arc::new(|_| ()));
+        Task { machine: self.machine.clone(), terminate: Some(terminate), result: spawn_local(server) }
+    }
+}
+
+impl Task {
+    pub(crate) fn has_exited(&self) -> bool {
+        self.result.is_finished()
+    }
+
+    /// As SIGTERM does. Returns whether the server has stopped without an error.
+    pub(crate) async fn terminate(mut self) -> bool {
+        drop(self.terminate.take());
+        (&mut self.result).await.expect("no panic").is_ok()
+    }
+}
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.machine.crash(Crash::Process);
+        self.result.abort();
+    }
+}

@@ -1,0 +1,16 @@
+//! A few seeds of the simulation of whole servers; `.ci/nightly servers` plays thousands.
+
+use tenure_server_sim::{Plan, Scenario, play};
+
+#[test]
+fn a_seed_gives_the_same_run_twice_and_another_seed_another() {
+    let is_short =
+        |plan: &Plan| matches!(&plan.scenario, Scenario::Service { mistakes, .. } if mistakes.is_empty());
+    let mut plans = (1..).map(Plan::of).filter(is_short);
+    let (plan, other) = (plans.next().expect("a plan"), plans.next().expect("a plan"));
+    let outcome = play(&plan);
+    assert_eq!(outcome.violation, None);
+    #[cfg(tokio_unstable)]
+    assert_eq!(play(&plan), outcome);
+    assert_ne!(play(&other).trace_hash, outcome.trace_hash);
+}
