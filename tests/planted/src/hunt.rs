@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::tree::VARIABLE;
+use crate::tree::{Simulator, VARIABLE};
 
 /// How often it checks whether the seeds are done.
 const LOOK: Duration = Duration::from_millis(20);
@@ -14,6 +14,8 @@ const LOOK: Duration = Duration::from_millis(20);
 /// The seeds to play, and the time limit.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
+    /// The program that plays them.
+    pub simulator: Simulator,
     /// The first seed.
     pub from: u64,
     /// How many.
@@ -55,7 +57,7 @@ impl Outcome {
     /// separately.
     pub fn verdict_of(&self) -> String {
         match self {
-            Outcome::Caught { checker, .. } if checker == "assertion" => "an assertion in the core".into(),
+            Outcome::Caught { checker, .. } if checker == "assertion" => "an assertion".into(),
             Outcome::Caught { checker, .. } => checker.clone(),
             Outcome::Passed | Outcome::Broken(_) => "none".into(),
         }
@@ -64,9 +66,10 @@ impl Outcome {
 
 /// Plays seeds with the fault `name` on, or with none.
 pub fn hunt(binary: &Path, name: Option<&str>, bounds: Bounds) -> Outcome {
-    let Bounds { from, max_seeds, time_limit } = bounds;
+    let Bounds { simulator, from, max_seeds, time_limit } = bounds;
     let mut command = Command::new(binary);
-    command.args(["sim", "--from", &from.to_string(), "--seeds", &max_seeds.to_string()]);
+    command.args((simulator == Simulator::Core).then_some("sim"));
+    command.args(["--from", &from.to_string(), "--seeds", &max_seeds.to_string()]);
     command.env_remove(VARIABLE).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
     if let Some(name) = name {
         command.env(VARIABLE, name);

@@ -21,34 +21,31 @@ use std::time::{Duration, Instant};
 use fault::Fault;
 use hunt::{Bounds, Outcome, hunt};
 use table::Row;
-use tree::{Source, VARIABLE};
+use tree::{Simulator, Source, VARIABLE};
 
 const USAGE: &str =
     "tests/planted/run [--only NAME…] [--tenth K] [--max-seeds N] [--from N] [--head] [--write] [--list]
-    [--build] [--unproven] [--exhaustive]
+    [--build] [--unproven] [--exhaustive] [--servers]
 
   --only NAME…   these faults alone
   --tenth K      every tenth of them, the K-th and so on
   --max-seeds N  give a fault up after so many seeds (10000)
   --from N       begin with this seed (1)
   --head         plant them in what was committed last, not in the files as they are
-  --write        put the table into docs/internals/planted-faults.md (only with all faults)
+  --write        put the table into its page in docs/internals (only with all faults)
   --list         say what there is, and do nothing
   --build        plant and build them, and hunt none
   --exhaustive   have the model checker look for those of the Raft core
+  --servers      those of tests/planted/servers, with the simulator of whole servers (1000 seeds)
   --unproven     hunt those that are known not to be found: has that changed?";
-const DEFAULT_MAX_SEEDS: u64 = 10_000;
-/// Without a fault.
-const SOUND_SEEDS: u64 = 500;
-/// Even the slowest simulator plays this many seeds faster.
-const SLOWEST_SEEDS_PER_S: u64 = 10;
 
 /// The arguments.
 #[derive(Debug)]
 struct Arguments {
     only: Vec<String>,
     tenth: Option<u64>,
-    max_seeds: u64,
+    simulator: Simulator,
+    max_seeds: Option<u64>,
     from: u64,
     source: Source,
     write: bool,
@@ -73,7 +70,8 @@ fn parse(words: impl Iterator<Item = String>) -> Result<Arguments, String> {
     let mut arguments = Arguments {
         only: Vec::new(),
         tenth: None,
-        max_seeds: DEFAULT_MAX_SEEDS,
+        simulator: Simulator::Core,
+        max_seeds: None,
         from: 1,
         source: Source::WorkingTree,
         write: false,
@@ -87,7 +85,8 @@ fn parse(words: impl Iterator<Item = String>) -> Result<Arguments, String> {
         let mut number = || words.next().and_then(|word| word.parse::<u64>().ok()).ok_or(USAGE);
         match word.as_str() {
             "--tenth" => arguments.tenth = Some(number()? % 10),
-            "--max-seeds" => arguments.max_seeds = number()?.max(1),
+            "--max-seeds" => arguments.max_seeds = Some(number()?.max(1)),
+            "--servers" => arguments.simulator = Simulator::Servers,
             "--from" => arguments.from = number()?,
             "--head" => arguments.source = Source::Head,
             "--write" => arguments.write = true,
@@ -109,7 +108,7 @@ fn parse(words: impl Iterator<Item = String>) -> Result<Arguments, String> {
 fn run(arguments: &Arguments) -> Result<bool, String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let root = root.canonicalize().map_err(|error| format!("{}: {error}", root.display()))?;
-    let directory = root.join("tests/planted/faults");
+    let directory = root.join(arguments.simulator.faults());
     let faults = if arguments.unproven {
         fault::read(&directory.join("unproven.txt"))?
     } else {
@@ -125,7 +124,7 @@ fn run(arguments: &Arguments) -> Result<bool, String> {
     }
     let began = Instant::now();
     // All faults are planted, even if only some are tested: so every run checks that they still apply.
-    let binary = tree::build(&root, &target_dir(&root), arguments.source, &faults)?;
+    let binary = tree::build(&root, &target_dir(&root), arguments.source, arguments.simulator, &faults)?;
     println!("{} faults planted and built in {} s", faults.len(), began.elapsed().as_secs());
     if arguments.build {
         return Ok(true);
@@ -134,12 +133,14 @@ fn run(arguments: &Arguments) -> Result<bool, String> {
         return exhaustive::search_all(&binary, &chosen);
     }
     // Not needed when a single fault is tested repeatedly.
-    let is_sound = !arguments.only.is_empty() || hunt_nothing(&binary, arguments.from);
+    let is_sound = !arguments.only.is_empty() || hunt_nothing(&binary, arguments);
     let rows: Vec<Row<'_>> = chosen.into_iter().map(|fault| hunt_one(&binary, fault, arguments)).collect();
     let missed = rows.iter().filter(|row| !matches!(row.outcome, Outcome::Caught { .. })).count();
     println!("{} of {} caught, in {} s", rows.len() - missed, rows.len(), began.elapsed().as_secs());
     if arguments.write && rows.len() == faults.len() && !arguments.unproven {
-        table::write(&root.join("docs/internals/planted-faults.md"), &table::markdown(&rows))?;
+        let page =
+            if arguments.simulator == Simulator::Core { "planted-faults.md" } else { "server-simulation.md" };
+        table::write(&root.join("docs/internals").join(page), &table::markdown(&rows))?;
     }
     Ok(is_sound && missed == 0)
 }
@@ -160,18 +161,26 @@ fn target_dir(root: &Path) -> PathBuf {
     root.join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
 }
 
-fn bounds(from: u64, max_seeds: u64) -> Bounds {
-    Bounds { from, max_seeds, time_limit: Duration::from_secs(120 + max_seeds / SLOWEST_SEEDS_PER_S) }
+/// After how many seeds a fault is given up, by default.
+fn max_seeds(simulator: Simulator) -> u64 {
+    if simulator == Simulator::Core { 10_000 } else { 1000 }
+}
+
+fn bounds(simulator: Simulator, from: u64, max_seeds: u64) -> Bounds {
+    // Even on the slowest machine a seed takes less.
+    let seed_ms = if simulator == Simulator::Core { 100 } else { 5000 };
+    Bounds { simulator, from, max_seeds, time_limit: Duration::from_millis(120_000 + max_seeds * seed_ms) }
 }
 
 /// The switches themselves must break nothing.
-fn hunt_nothing(binary: &Path, from: u64) -> bool {
+fn hunt_nothing(binary: &Path, &Arguments { simulator, from, .. }: &Arguments) -> bool {
+    let sound_seeds = max_seeds(simulator) / 20;
     let began = Instant::now();
-    let outcome = hunt(binary, None, bounds(from, SOUND_SEEDS));
+    let outcome = hunt(binary, None, bounds(simulator, from, sound_seeds));
     let seconds = began.elapsed().as_secs_f64();
     match outcome {
         Outcome::Passed => {
-            println!("nothing is seen in {SOUND_SEEDS} seeds with none switched on ({seconds:.1} s)");
+            println!("nothing is seen in {sound_seeds} seeds with none switched on ({seconds:.1} s)");
         }
         Outcome::Caught { checker, cause, seeds } => {
             println!("WITH NONE SWITCHED ON seed {}: {checker}: {cause}", from + seeds - 1);
@@ -186,10 +195,14 @@ fn hunt_nothing(binary: &Path, from: u64) -> bool {
 }
 
 /// If the same seed also fails without a fault, the fault is not the cause.
-fn check_innocence(binary: &Path, from: u64, outcome: Outcome) -> Outcome {
+fn check_innocence(
+    binary: &Path,
+    &Arguments { simulator, from, .. }: &Arguments,
+    outcome: Outcome,
+) -> Outcome {
     let Outcome::Caught { seeds, .. } = &outcome else { return outcome };
     let seed = from + seeds - 1;
-    match hunt(binary, None, bounds(seed, 1)) {
+    match hunt(binary, None, bounds(simulator, seed, 1)) {
         Outcome::Passed => outcome,
         Outcome::Caught { checker, .. } => {
             Outcome::Broken(format!("seed {seed} fails without it, too: {checker}"))
@@ -200,16 +213,25 @@ fn check_innocence(binary: &Path, from: u64, outcome: Outcome) -> Outcome {
 
 fn hunt_one<'a>(binary: &Path, fault: &'a Fault, arguments: &Arguments) -> Row<'a> {
     let began = Instant::now();
-    let outcome = hunt(binary, Some(&fault.name), bounds(arguments.from, arguments.max_seeds));
+    let &Arguments { simulator, from, .. } = arguments;
+    let outcome = hunt(
+        binary,
+        Some(&fault.name),
+        bounds(simulator, from, arguments.max_seeds.unwrap_or(max_seeds(simulator))),
+    );
     let took = began.elapsed();
-    let outcome = check_innocence(binary, arguments.from, outcome);
+    let outcome = check_innocence(binary, arguments, outcome);
     let Fault { name, what, .. } = fault;
     println!("{name:<12} {what}\n{:12} {outcome} ({:.1} s)", "", took.as_secs_f64());
     if let Outcome::Caught { cause, seeds, .. } = &outcome {
         println!("{:12} {}", "", cause.chars().take(160).collect::<String>());
         if !arguments.only.is_empty() {
             let seed = arguments.from + seeds - 1;
-            println!("{:12} again: {VARIABLE}={name} {} sim --seed {seed} --short", "", binary.display());
+            let flags = match simulator {
+                Simulator::Core => format!("sim --seed {seed} --short"),
+                Simulator::Servers => format!("--from {seed} --log"),
+            };
+            println!("{:12} again: {VARIABLE}={name} {} {flags}", "", binary.display());
         }
     }
     Row { fault, outcome, took }

@@ -14,6 +14,9 @@ pub const VARIABLE: &str = "TENURE_PLANTED";
 /// The binary of the copy: its name differs from the released one, since they share a target directory.
 const BINARY: &str = "tenure-planted";
 
+/// The same for the simulator of whole servers.
+const SERVERS_BINARY: &str = "tenure-server-sim-planted";
+
 /// The module that is added to each crate with planted faults.
 const SWITCH: &str = "//! Which of the planted faults is on.
 
@@ -75,15 +78,56 @@ pub enum Source {
     Head,
 }
 
+/// The simulator that is to find the faults.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Simulator {
+    /// `tenure sim`, which runs replicas.
+    Core,
+    /// `tenure-server-sim`, which runs whole servers.
+    Servers,
+}
+
+impl Simulator {
+    /// The directory of its faults, below the root.
+    pub fn faults(self) -> &'static str {
+        match self {
+            Simulator::Core => "tests/planted/faults",
+            Simulator::Servers => "tests/planted/servers",
+        }
+    }
+}
+
 /// Copies the tree below `root` into `target_dir`, plants the faults, builds it, and returns the binary.
-pub fn build(root: &Path, target_dir: &Path, source: Source, faults: &[Fault]) -> Result<PathBuf, String> {
+pub fn build(
+    root: &Path,
+    target_dir: &Path,
+    source: Source,
+    simulator: Simulator,
+    faults: &[Fault],
+) -> Result<PathBuf, String> {
     let mut files = read_tree(root, source)?;
     plant(&mut files, faults)?;
-    let tree = target_dir.join("planted").join("tree");
+    let (directory, package, binary) = match simulator {
+        Simulator::Core => {
+            keep_simulator_only(&mut files)?;
+            ("tree", "tenure", BINARY)
+        }
+        Simulator::Servers => {
+            let manifest = "crates/server-sim/Cargo.toml";
+            let renamed = self::source(&files, manifest).replace(
+                "[[bin]]\nname = \"tenure-server-sim\"",
+                &format!("[[bin]]\nname = \"{SERVERS_BINARY}\""),
+            );
+            files.insert(manifest.to_owned(), renamed.into());
+            ("servers", "tenure-server-sim", SERVERS_BINARY)
+        }
+    };
+    mark_version(&mut files, directory)?;
+    let tree = target_dir.join("planted").join(directory);
     write_tree(&tree, &files)?;
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     // Not `--locked`: dependencies that the copy does not need are removed from its Cargo.lock.
-    cargo.args(["build", "--release", "--offline", "--quiet", "-p", "tenure"]);
+    cargo.args(["build", "--release", "--offline", "--quiet", "-p", package]);
     // The environment of this program must not affect the build of the copy.
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("CARGO_PKG") || name == "CARGO_MANIFEST_DIR" {
@@ -92,7 +136,7 @@ pub fn build(root: &Path, target_dir: &Path, source: Source, faults: &[Fault]) -
     }
     let status = cargo.current_dir(&tree).env("CARGO_TARGET_DIR", target_dir).status();
     match status {
-        Ok(status) if status.success() => Ok(target_dir.join("release").join(BINARY)),
+        Ok(status) if status.success() => Ok(target_dir.join("release").join(binary)),
         Ok(status) => Err(format!("the planted tree in {} does not build: {status}", tree.display())),
         Err(error) => Err(format!("cargo: {error}")),
     }
@@ -117,12 +161,13 @@ fn read_tree(root: &Path, source: Source) -> Result<BTreeMap<String, Vec<u8>>, S
             "--others",
             "--exclude-standard",
             "--deduplicate",
+            ".cargo",
             "Cargo.toml",
             "Cargo.lock",
             "crates",
         ],
         Source::Head => {
-            &["ls-tree", "-r", "-z", "--name-only", "HEAD", "Cargo.toml", "Cargo.lock", "crates/"]
+            &["ls-tree", "-r", "-z", "--name-only", "HEAD", ".cargo/", "Cargo.toml", "Cargo.lock", "crates/"]
         }
     };
     let names = String::from_utf8(git(root, list)?).map_err(|error| error.to_string())?;
@@ -177,16 +222,15 @@ pub fn plant(files: &mut BTreeMap<String, Vec<u8>>, faults: &[Fault]) -> Result<
             files.get_mut(&format!("{name}/src/lib.rs")).ok_or_else(|| format!("{name} is no library"))?;
         top.extend_from_slice(b"\nmod planted;\n");
     }
-    mark_version(files)?;
-    keep_simulator_only(files)
+    Ok(())
 }
 
 /// Gives the crates of the copy a version of their own. Cargo would otherwise take them for those of the workspace, and link
 /// them into its next build.
-fn mark_version(files: &mut BTreeMap<String, Vec<u8>>) -> Result<(), String> {
+fn mark_version(files: &mut BTreeMap<String, Vec<u8>>, mark: &str) -> Result<(), String> {
     let manifest = source(files, "Cargo.toml");
     let (head, rest) = manifest.split_once("\nversion = \"").ok_or("the workspace has no version")?;
-    let marked = format!("{head}\nversion = \"{}", rest.replacen('"', "+planted\"", 1));
+    let marked = format!("{head}\nversion = \"{}", rest.replacen('"', &format!("+planted-{mark}\""), 1));
     files.insert("Cargo.toml".to_owned(), marked.into());
     Ok(())
 }
@@ -306,17 +350,18 @@ mod tests {
     #[test]
     fn every_fault_fits_the_source_as_it_is() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-        let directory = root.join("tests/planted/faults");
-        let mut files = read_tree(&root, Source::WorkingTree).unwrap();
-        let mut faults = fault::read_all(&directory).unwrap();
-        let unproven = fault::read(&directory.join("unproven.txt")).unwrap();
-        let mut alone = files.clone();
-        let misfits: Vec<String> = [plant(&mut files, &faults), plant(&mut alone, &unproven)]
-            .into_iter()
-            .filter_map(Result::err)
-            .collect();
+        let files = read_tree(&root, Source::WorkingTree).unwrap();
+        let (mut faults, mut misfits) = (Vec::new(), Vec::new());
+        for directory in [Simulator::Core, Simulator::Servers].map(|simulator| root.join(simulator.faults()))
+        {
+            for set in [fault::read_all(&directory), fault::read(&directory.join("unproven.txt"))]
+                .map(Result::unwrap)
+            {
+                misfits.extend(plant(&mut files.clone(), &set).err());
+                faults.extend(set);
+            }
+        }
         assert!(misfits.is_empty(), "{}", misfits.join("\n"));
-        faults.extend(unproven);
         let names: BTreeSet<&str> = faults.iter().map(|fault| fault.name.as_str()).collect();
         assert_eq!(names.len(), faults.len(), "a name stands for one fault");
     }
