@@ -18,7 +18,7 @@ const MAX_DOWNTIME_MS: u64 = 4000;
 pub(crate) async fn inject(cluster: &Cluster, duration: Duration) {
     let (until, mut random) = (Instant::now() + duration, cluster.split_random());
     while Instant::now() < until {
-        if random.percent(30) {
+        if random.percent(cluster.plan.heal_percent) {
             heal(cluster);
         } else {
             let fault = random.pick(&cluster.plan.faults);

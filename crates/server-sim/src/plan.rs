@@ -23,6 +23,9 @@ pub struct Plan {
     pub(crate) has_zookeeper: bool,
     pub(crate) has_greedy_clients: bool,
     pub(crate) are_znode_reads_linearizable: bool,
+    pub(crate) has_patient_clients: bool,
+    /// The chance at each step that all faults end.
+    pub(crate) heal_percent: u64,
     pub(crate) snapshot_count: u64,
     pub(crate) catch_up_entries: u64,
 }
@@ -187,6 +190,8 @@ impl Plan {
             has_zookeeper: random.percent(35),
             has_greedy_clients: random.percent(15),
             are_znode_reads_linearizable: random.percent(30),
+            has_patient_clients: random.percent(50),
+            heal_percent: random.pick(&[8, 30, 30]),
             snapshot_count: random.pick(&[30, 150, 10_000]),
             catch_up_entries: random.pick(&[5, 100]),
         }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use tenure_api::ApiError;
 use tenure_api::pb::authpb::{Permission, permission};
 use tenure_api::pb::etcdserverpb::auth_client::AuthClient;
+use tenure_api::pb::etcdserverpb::cluster_client::ClusterClient;
 use tenure_api::pb::etcdserverpb::{self as pb, RangeRequest, RangeResponse, WatchCreateRequest};
 use tenure_workload::{Client, Random};
 use tokio::sync::mpsc;
@@ -40,13 +41,15 @@ enum Change<'a> {
     Disable,
 }
 
-/// A request for a key.
+/// A request that needs a permission.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Probe {
     Get,
     Put,
     SerializableGet,
     Watch,
+    /// Any user may have it, and a member has it before it has caught up.
+    MemberList,
 }
 
 struct Administrator {
@@ -156,6 +159,10 @@ async fn probe(client: &Client, probe: Probe, key: &'static str) -> Result<(), S
             let request = RangeRequest { serializable: probe == Probe::SerializableGet, ..get(key) };
             client.in_time(client.kv().range(request)).await.map(drop)
         }
+        Probe::MemberList => {
+            let mut members = ClusterClient::new(client.grpc());
+            client.in_time(members.member_list(pb::MemberListRequest::default())).await.map(drop)
+        }
         Probe::Watch => {
             let request = WatchCreateRequest { key: key.into(), ..WatchCreateRequest::default() };
             let (_requests, mut responses) = watches::open(client, request).await?;
@@ -256,8 +263,9 @@ impl Administrator {
         let any = self.random.below(count as u64) as usize;
         let at = self.random.pick(&[0, any, count - 1]);
         // A member may serve a stale state, but none that is older than one that it has served.
-        let kinds = [Probe::Get, Probe::Put, Probe::SerializableGet, Probe::SerializableGet, Probe::Watch];
-        let kind = self.random.pick(&kinds[..if at < self.shown[server.index] { 5 } else { 2 }]);
+        let local = if at == 0 { Probe::MemberList } else { Probe::SerializableGet };
+        let kinds = [Probe::Get, Probe::Put, Probe::SerializableGet, Probe::Watch, local, local];
+        let kind = self.random.pick(&kinds[..if at < self.shown[server.index] { 6 } else { 2 }]);
         let was_healthy = server.is_healthy.get();
         let client =
             cluster.dialer.anonymous(server.index, TIMEOUT * 2).await?.with_token(self.denied[at].as_deref());

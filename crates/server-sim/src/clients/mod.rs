@@ -3,6 +3,7 @@
 mod auth;
 mod budgets;
 mod leases;
+mod patient;
 mod revisions;
 mod watches;
 mod zookeeper;
@@ -25,6 +26,13 @@ pub(crate) fn start(cluster: &Rc<Cluster>) -> Clients {
     let (plan, mut tasks, events) = (&cluster.plan, Vec::new(), Rc::<watches::Events>::default());
     for server in &cluster.servers {
         tasks.push(("a reader ends", spawn_local(revisions::run(cluster.clone(), server.clone()))));
+    }
+    let acknowledged = Rc::default();
+    for member in (0..plan.members).filter(|_| plan.has_patient_clients) {
+        tasks.push((
+            "a patient client ends",
+            spawn_local(patient::run(cluster.clone(), member, Rc::clone(&acknowledged))),
+        ));
     }
     if plan.has_auth {
         tasks.push(("the administrator ends", spawn_local(auth::run(cluster.clone()))));

@@ -18,7 +18,7 @@ use tenure_workload::Client;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 
-use super::{add, announce, await_rejection, let_members_meet, replace, start, stop, wipe};
+use super::{add_all, announce, await_rejection, force, let_members_meet, replace, start, stop, wipe};
 use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY, TIMEOUT, get, put};
 use crate::plan::Disaster;
 use crate::server::{DATA_DIR, Server};
@@ -140,28 +140,12 @@ impl Recovery {
         self.expect(servers, Some(history));
     }
 
-    /// "Stop all members, and restart the one with the latest data with --force-new-cluster."
-    async fn force(&self, survivor: &Rc<Server>) {
-        stop(&self.cluster.servers).await;
-        tracing::info!("operator: forces {}", survivor.name());
-        self.cluster.servers.iter().for_each(|server| server.is_healthy.set(server.index == survivor.index));
-        survivor.forces.set(true);
-        survivor.start();
-        self.cluster.settle().await;
-    }
-
     /// "Add the others to it with empty directories." The flag stays in the survivor's unit file.
     async fn grow(&self, servers: &[Rc<Server>]) {
         let Recovery { cluster, .. } = self;
         stop(&servers[1..]).await;
         self.expect(&servers[1..], self.expected.clone().into_inner()[servers[0].index]);
-        for server in &servers[1..] {
-            cluster
-                .report
-                .within(LIVENESS_BOUND, "advice-works", "a member is added", add(cluster, server))
-                .await;
-        }
-        cluster.settle().await;
+        add_all(cluster, &servers[1..]).await;
         servers[0].stop().await;
         servers[0].start();
     }
@@ -179,7 +163,7 @@ impl Recovery {
         if is_holder_down {
             sleep(BOOTSTRAP_TIME).await;
             if cluster.percent(40) {
-                self.force(&holder[0]).await;
+                force(cluster, &holder[0]).await;
             }
             start(cluster, servers).await;
         }
@@ -188,7 +172,7 @@ impl Recovery {
             // They stay out without the holder too.
             stop(holder).await;
             sleep(BOOTSTRAP_TIME).await;
-            self.force(&holder[0]).await;
+            force(cluster, &holder[0]).await;
         }
         self.grow(servers).await;
     }
@@ -203,7 +187,7 @@ impl Recovery {
         await_rejection(cluster, &others[..1]).await;
         // The holder and the late founder would be a quorum, and their logs have the same indexes and terms.
         sleep(BOOTSTRAP_TIME).await;
-        self.force(&holder[0]).await;
+        force(cluster, &holder[0]).await;
         self.grow(servers).await;
     }
 
@@ -220,22 +204,31 @@ impl Recovery {
         } else if cluster.percent(50) {
             // The operator tries another member first, more than once, and then gives it up.
             for _ in 0..2 {
-                self.force(&lost[0]).await;
+                force(cluster, &lost[0]).await;
                 lost[0].stop().await;
                 lost[0].forces.set(false);
                 lost[0].start();
                 cluster.settle().await;
             }
-            self.force(&survivor[0]).await;
+            force(cluster, &survivor[0]).await;
             announce(cluster, &lost[0]).await;
             start(cluster, &lost[..1]).await;
             sleep(BOOTSTRAP_TIME).await;
             return self.grow(servers).await;
         }
-        self.force(&survivor[0]).await;
+        force(cluster, &survivor[0]).await;
         if cluster.percent(30) {
             wipe(&lost[..1]).await;
             lost[0].joins.set(false);
+        } else if cluster.percent(40) {
+            // The lost ones bootstrap an empty cluster while the survivor is down.
+            stop(survivor).await;
+            wipe(lost).await;
+            self.expect(lost, None);
+            lost.iter().for_each(|server| server.joins.set(false));
+            start(cluster, lost).await;
+            sleep(BOOTSTRAP_TIME).await;
+            start(cluster, survivor).await;
         }
         start(cluster, lost).await;
         await_rejection(cluster, lost).await;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::{await_rejection, let_members_meet, replace, start, stop, wipe};
+use super::{add_all, await_rejection, force, let_members_meet, replace, start, stop, wipe};
 use crate::cluster::Cluster;
 use crate::faults;
 use crate::plan::{Bootstrap, Mistake};
@@ -41,7 +41,19 @@ pub(crate) async fn bootstrap(cluster: &Cluster, how: Bootstrap) {
     start(cluster, third).await;
     sleep(Duration::from_secs(8)).await;
     start(cluster, holder).await;
-    reject_and_replace(cluster, wiped).await;
+    await_rejection(cluster, wiped).await;
+    sleep(Duration::from_secs(8)).await;
+    if faults::leader(cluster).await.is_some() {
+        return reject_and_replace(cluster, wiped).await;
+    }
+    // The wiped member was stopped before it met the third, which cannot know then that the holder has all entries.
+    force(cluster, &holder[0]).await;
+    add_all(cluster, &servers[1..]).await;
+    // The flag has no effect again until the member has started without it.
+    stop(holder).await;
+    holder[0].forces.set(false);
+    start(cluster, holder).await;
+    cluster.settle().await;
 }
 
 /// Makes a mistake in a cluster whose members all run and know each other.

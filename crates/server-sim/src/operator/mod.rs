@@ -117,3 +117,24 @@ async fn replace(cluster: &Cluster, servers: &[Rc<Server>]) {
     };
     cluster.report.within(2 * LIVENESS_BOUND, "advice-works", "members are replaced", steps).await;
 }
+
+/// "Stop all members, and restart the one with the latest data with --force-new-cluster."
+async fn force(cluster: &Cluster, survivor: &Rc<Server>) {
+    stop(&cluster.servers).await;
+    tracing::info!("operator: forces {}", survivor.name());
+    cluster.servers.iter().for_each(|server| server.is_healthy.set(server.index == survivor.index));
+    survivor.forces.set(true);
+    survivor.start();
+    cluster.settle().await;
+}
+
+/// Adds servers to a cluster that was forced.
+async fn add_all(cluster: &Cluster, servers: &[Rc<Server>]) {
+    for server in servers {
+        cluster
+            .report
+            .within(LIVENESS_BOUND, "advice-works", "a member is added", add(cluster, server))
+            .await;
+    }
+    cluster.settle().await;
+}

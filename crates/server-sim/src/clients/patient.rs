@@ -1,0 +1,45 @@
+//! A client that waits until the server gives up. The others time out earlier, and never see what the server reports then.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use tenure_api::ApiError;
+use tenure_workload::Client;
+
+use crate::cluster::{Cluster, LIVENESS_BOUND, error_of, get, put};
+
+/// Writes a new key on one member, and reads the one that was last acknowledged on any.
+pub(super) async fn run(cluster: Rc<Cluster>, member: usize, acknowledged: Rc<RefCell<Option<String>>>) {
+    let mut refused = Vec::new();
+    for number in 0.. {
+        if cluster.is_over.get() {
+            break;
+        }
+        cluster.pause(1000).await;
+        let Some(client) = cluster.dialer.root(member, LIVENESS_BOUND / 3).await else { continue };
+        let latest = acknowledged.borrow().clone();
+        if let Some(key) = latest.filter(|_| cluster.percent(50)) {
+            let is_missing = exists(&client, &key).await == Some(false);
+            cluster
+                .report
+                .require(!is_missing, "read-sees-writes", || format!("n{} does not have {key}", member + 1));
+            continue;
+        }
+        let key = format!("patient/{member}/{number}");
+        match client.in_time(client.kv().put(put(&key, ""))).await.map_err(|status| error_of(&status)) {
+            Ok(_) => *acknowledged.borrow_mut() = Some(key),
+            Err(Some(ApiError::NoLeader | ApiError::LeaderChanged)) => refused.push(key),
+            Err(_) => {}
+        }
+    }
+    for key in refused {
+        let is_written = cluster.insist(async |client: Client| exists(&client, &key).await).await;
+        cluster.report.require(!is_written, "refused-means-not-executed", || {
+            format!("{key} was refused, and is there")
+        });
+    }
+}
+
+async fn exists(client: &Client, key: &str) -> Option<bool> {
+    Some(client.in_time(client.kv().range(get(key))).await.ok()?.count > 0)
+}
