@@ -45,9 +45,11 @@ impl MemberList {
         }
         let own_id = record.identity.member_id;
         let own = members.get(&own_id).or(record.contacts.get(&own_id));
-        // A server writes down which member it is, so one whose addition may still be lost with its leader is left out. Without a
-        // history nobody is listed: a wiped member could join a founder that has never run, and the two would be a second cluster.
-        let listed = members.iter().filter(|(id, _)| record.history_id.is_some() && applied.is_member(**id));
+        // A server writes down which member it is. So one whose addition may still be lost with its leader is left out, and so is one
+        // whose removal is in the log: after a restart the applied members are those of a checkpoint. Without a history nobody is listed:
+        // a wiped member could join a founder that has never run, and the two would be a second cluster.
+        let is_certain = |id| applied.is_member(id) && replica.node().configuration().is_member(id);
+        let listed = members.iter().filter(|(id, _)| record.history_id.is_some() && is_certain(**id));
         let address = |(&id, member): (&NodeId, &MemberInfo)| MemberAddress {
             id,
             name: member.directory_id.map(|_| member.name.clone()).unwrap_or_default(),
