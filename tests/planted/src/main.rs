@@ -36,7 +36,7 @@ const USAGE: &str =
   --list         say what there is, and do nothing
   --build        plant and build them, and hunt none
   --exhaustive   have the model checker look for those of the Raft core
-  --servers      those of tests/planted/servers, with the simulator of whole servers (1000 seeds)
+  --servers      those of tests/planted/servers, with the simulator of whole servers (3000 seeds)
   --unproven     hunt those that are known not to be found: has that changed?";
 
 /// The arguments.
@@ -163,7 +163,7 @@ fn target_dir(root: &Path) -> PathBuf {
 
 /// After how many seeds a fault is given up, by default.
 fn max_seeds(simulator: Simulator) -> u64 {
-    if simulator == Simulator::Core { 10_000 } else { 1000 }
+    if simulator == Simulator::Core { 10_000 } else { 3000 }
 }
 
 fn bounds(simulator: Simulator, from: u64, max_seeds: u64) -> Bounds {

@@ -55,8 +55,8 @@ fn the_texts_of_the_troubleshooting_page_are_in_the_source() {
 fn the_counts_in_the_readme_are_those_that_the_tests_enforce() {
     let read = |path: &Path| fs::read_to_string(root().join(path)).expect("a file");
     let readme = read("README.md".as_ref()).replace('\n', " ");
-    let faults = |extension: &str| -> usize {
-        let files = files_below(&root().join("tests/planted/faults")).into_iter();
+    let faults = |directory: &str, extension: &str| -> usize {
+        let files = files_below(&root().join("tests/planted").join(directory)).into_iter();
         let files = files.filter(|file| file.extension().is_some_and(|it| it == extension));
         files.map(|file| read(&file).lines().filter(|line| line.starts_with("fault ")).count()).sum()
     };
@@ -69,8 +69,9 @@ fn the_counts_in_the_readme_are_those_that_the_tests_enforce() {
     let names = excluded.lines().filter_map(|line| line.split('\t').next());
     let excluded = names.filter(|name| name.starts_with("Test") && !name.contains('/')).count();
     for claim in [
-        format!("find {} deliberately planted", faults("fault")),
-        format!("not find {} others", faults("txt")),
+        format!("find {} deliberately planted", faults("faults", "fault")),
+        format!("not find {} others", faults("faults", "txt")),
+        format!("find {} more, and [misses {}]", faults("servers", "fault"), faults("servers", "txt")),
         format!("passes {} of", passed("common")),
         format!("and {} end-to-end tests; {excluded} more", passed("e2e")),
         format!("the {} storage tests", passed("kubernetes")),
