@@ -125,7 +125,7 @@ pub(super) async fn write_once(cluster: Rc<Cluster>) {
                 cluster.report.require(version == serial, "executed-at-most-once", what);
                 serial += 1;
             }
-            // The session belongs to whoever was its user before authentication was enabled, or has kept this refusal.
+            // The session belongs to the user that it had before authentication was enabled, or has kept this refusal.
             Err(status)
                 if status.code() == Code::PermissionDenied
                     || error_of(&status) == Some(ApiError::NoSpace) =>
