@@ -6,6 +6,7 @@
 //! The modules, from the bottom up: `plan` (what a seed chooses), `server` (a supervised process), `cluster`, `faults`, `clients` and
 //! `operator`, and `run`, which puts them in order.
 #![forbid(unsafe_code)]
+#![expect(clippy::same_functions_in_if_condition, reason = "each call of `percent` is a new random draw")]
 #![warn(missing_docs)]
 
 mod clients;

@@ -307,7 +307,7 @@ impl<'a, M: StateMachine<Output: PartialEq + Debug>, V: PartialEq + Debug> Clust
             Job::Reply { request, reply, index } => return self.on_reply(id, request, reply, index),
             Job::Event(RaftEvent::SnapshotInstalled { .. }) => self.report.snapshots_installed += 1,
             Job::SaveRecord(record) => {
-                self.hosts.get_mut(&id).expect("hosts stay").save(&record).map_err(stopped(id))?
+                self.hosts.get_mut(&id).expect("hosts stay").save(&record).map_err(stopped(id))?;
             }
             Job::Event(_) | Job::Discard(_) | Job::Notice(_) => {}
         }

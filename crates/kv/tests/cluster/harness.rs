@@ -112,7 +112,7 @@ impl Member {
             Job::Apply(job) => self.replica.on_apply_done(now, job.run()),
             Job::SaveRecord(record) => match record.save(&self.disks.member) {
                 Err(IdentityError::Io { source, .. }) if !lacks_space(&source) => {
-                    self.failed = Some(source.to_string())
+                    self.failed = Some(source.to_string());
                 }
                 _ => self.replica.on_record_saved(),
             },

@@ -20,6 +20,7 @@ use crate::tenure::{Disks, OPAQUE, Packet, Tenure, WRONG, id};
 
 const TICK_US: u64 = 10_000;
 
+#[expect(clippy::large_enum_variant, reason = "there are at most five")]
 pub(crate) enum Machine {
     /// Whether it runs.
     Etcd(Box<Etcd>, bool),

@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 use super::world::{State, World};
 
 /// The time of day at which a simulation begins.
-const EPOCH: Duration = Duration::from_secs(1_800_000_000);
+const EPOCH: Duration = Duration::from_hours(500_000);
 const SOCKET_BUFFER_BYTES: usize = 32 << 10;
 const MAX_PACKET_BYTES: usize = 16 << 10;
 /// A connection breaks when no packet has passed for so long.

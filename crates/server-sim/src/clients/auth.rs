@@ -36,7 +36,7 @@ enum Change<'a> {
     GrantRole(&'a str, &'a str),
     RevokeRole(&'a str),
     DeleteUser(&'a str),
-    ChangePassword(&'a str),
+    SetPassword(&'a str),
     Enable,
     Disable,
 }
@@ -136,7 +136,7 @@ async fn send(client: &Client, change: Change<'_>) -> Result<(), Status> {
             Change::DeleteUser(name) => {
                 auth.user_delete(pb::AuthUserDeleteRequest { name: text(name) }).await.map(drop)
             }
-            Change::ChangePassword(name) => {
+            Change::SetPassword(name) => {
                 let request = pb::AuthUserChangePasswordRequest {
                     name: text(name),
                     password: text("second"),
@@ -241,7 +241,7 @@ impl Administrator {
         let change = self.random.pick(&[
             Change::RevokeRole(user),
             Change::DeleteUser(user),
-            Change::ChangePassword(user),
+            Change::SetPassword(user),
         ]);
         self.make(change).await;
         self.denied.push(Some(token));

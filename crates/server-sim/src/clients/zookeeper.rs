@@ -107,7 +107,9 @@ impl Request {
                 // One entry, with all permissions.
                 out.extend([1, 31].map(i32::to_be_bytes).concat());
                 let id = if path == PROTECTED { ["ip", "192.0.2.1"] } else { ["world", "anyone"] };
-                id.iter().for_each(|text| put_bytes(&mut out, text.as_bytes()));
+                for text in id {
+                    put_bytes(&mut out, text.as_bytes());
+                }
                 out.put_i32((path == own).into());
             }
             3 | 4 => out.put_u8((path == SHARED).into()),
@@ -226,7 +228,7 @@ impl Client {
                             floor
                         } else {
                             0
-                        }))
+                        }));
                     }
                     _ => batch.push(Request::GetProtected),
                 }
@@ -333,7 +335,7 @@ impl Client {
                 self.shared_version.set(self.shared_version.get().max(version));
             }
             (Request::GetProtected, 0) => {
-                self.require(false, "permissions", "a znode is read against its ACL")
+                self.require(false, "permissions", "a znode is read against its ACL");
             }
             (Request::Create(_), 0 | NODE_EXISTS)
             | (Request::Sync, 0)

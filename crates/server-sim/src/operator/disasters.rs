@@ -94,7 +94,9 @@ impl Recovery {
     }
 
     fn expect(&self, servers: &[Rc<Server>], history: Option<&'static str>) {
-        servers.iter().for_each(|server| self.expected.borrow_mut()[server.index] = history);
+        for server in servers {
+            self.expected.borrow_mut()[server.index] = history;
+        }
     }
 
     /// Writes the key, when only one cluster runs.
@@ -225,7 +227,9 @@ impl Recovery {
             stop(survivor).await;
             wipe(lost).await;
             self.expect(lost, None);
-            lost.iter().for_each(|server| server.joins.set(false));
+            for server in lost {
+                server.joins.set(false);
+            }
             start(cluster, lost).await;
             sleep(BOOTSTRAP_TIME).await;
             start(cluster, survivor).await;
@@ -266,7 +270,9 @@ impl Recovery {
         if cluster.percent(30) {
             // A restored member cannot know that the old one is not wanted.
             self.restore(others, &backup, ORIGINAL).await;
-            others.iter().for_each(|server| server.is_healthy.set(false));
+            for server in others {
+                server.is_healthy.set(false);
+            }
             start(cluster, servers).await;
             sleep(BOOTSTRAP_TIME).await;
             stop(servers).await;
@@ -305,7 +311,9 @@ impl Recovery {
             }
             sleep(BOOTSTRAP_TIME).await;
         }
-        wrong.iter().for_each(|server| server.is_healthy.set(false));
+        for server in wrong {
+            server.is_healthy.set(false);
+        }
         start(cluster, &cluster.shuffled()).await;
         await_rejection(cluster, wrong).await;
         // "Delete this data directory, and restore it again."

@@ -20,7 +20,9 @@ pub(crate) async fn bootstrap(cluster: &Cluster, how: Bootstrap) {
         Bootstrap::WithLateFounder => start(cluster, &servers[..2]).await,
         Bootstrap::WithUnmetFounder => {
             // The leader replicates to one founder, and then only to the other.
-            [0, 2].iter().for_each(|&at| cluster.simulation.cut(&servers[at].machine, &servers[1].machine));
+            for at in [0, 2] {
+                cluster.simulation.cut(&servers[at].machine, &servers[1].machine);
+            }
             start(cluster, &servers).await;
             sleep(Duration::from_secs(8)).await;
             if faults::leader(cluster).await.is_some_and(|leader| leader.index == servers[2].index) {
@@ -67,12 +69,14 @@ pub(crate) async fn make(cluster: &Cluster, mistake: Mistake) {
         Mistake::Wipe => {
             let minority = &servers[..(servers.len() - 1) / 2];
             wipe(minority).await;
-            minority.iter().for_each(|server| server.joins.set(cluster.percent(30)));
+            for server in minority {
+                server.joins.set(cluster.percent(30));
+            }
             start_during_faults(cluster, minority).await;
             reject_and_replace(cluster, minority).await;
         }
         Mistake::RollBackCold | Mistake::RollBackHot => {
-            roll_back(cluster, first, mistake == Mistake::RollBackHot).await
+            roll_back(cluster, first, mistake == Mistake::RollBackHot).await;
         }
         Mistake::CopyToMember | Mistake::Swap => {
             stop(&servers[..2]).await;

@@ -211,7 +211,7 @@ impl Connection {
         if timeout(ELECTION_WAIT, leadership.wait_for(|now| now.leader_id.is_some())).await.is_err() {
             return Err(io::Error::other("there is no leader"));
         }
-        self.connect(handshake)?;
+        self.connect(handshake);
         let (mut reader, mut writer) = tokio::io::split(stream);
         loop {
             let started = Instant::now();
@@ -279,7 +279,7 @@ impl Connection {
         }
     }
 
-    fn connect(&mut self, handshake: &Handshake) -> io::Result<()> {
+    fn connect(&mut self, handshake: &Handshake) {
         let &Handshake { last_zxid, timeout_ms, session, .. } = handshake;
         let options = &self.server.options;
         let timeout_ms =
@@ -295,7 +295,6 @@ impl Connection {
         let limit = Duration::from_millis((timeout_ms / 3).into()).max(MIN_HANDSHAKE_TIMEOUT);
         let proposal = timeout(limit, propose(self.server.service.clone(), command, 0));
         self.proposal = Some(Box::pin(async { proposal.await.unwrap_or(Err(Error::Canceled)) }));
-        Ok(())
     }
 
     /// The limit for the next frame. An imported znode may be as large as a request, and comes with its metadata.
