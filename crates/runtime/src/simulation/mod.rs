@@ -15,7 +15,7 @@
 //!     type Command = u64;
 //!     type Output = u64;
 //!
-//!     fn apply(&mut self, command: u64, _: &mut Context) -> u64 {
+//!     fn apply(&mut self, _: &mut Context<'_>, command: &u64) -> u64 {
 //!         self.0 += command;
 //!         self.0
 //!     }
