@@ -3,20 +3,14 @@
 use std::io;
 
 use crate::disk::{Disk, DiskFile, is_full, remove_if_there};
-use crate::space::SPACE_FILE;
 
 /// The suffix of incomplete files.
 pub const TEMPORARY_SUFFIX: &str = ".new";
 
-/// Replaces the content of a small file, durably: after a crash it has the old content or the new. On a full disk this
-/// uses the space that was [reserved](crate::keep_space) for it.
+/// Replaces the content of a small file, durably: after a crash it has the old content or the new.
 pub fn replace_file<D: Disk>(disk: &D, name: &str, bytes: &[u8]) -> io::Result<()> {
     let temporary = &format!("{name}{TEMPORARY_SUFFIX}");
-    let result = match write(disk, temporary, bytes) {
-        Err(error) if is_full(&error) && remove_if_there(disk, SPACE_FILE)? => write(disk, temporary, bytes),
-        result => result,
-    };
-    if let Err(error) = result {
+    if let Err(error) = write(disk, temporary, bytes) {
         if is_full(&error) {
             // An incomplete file would take space that others need.
             let _ = disk.remove(temporary);
@@ -46,7 +40,7 @@ pub fn clear_leftovers<D: Disk>(disk: &D) -> io::Result<()> {
 mod tests {
     use super::*;
     use crate::memory_disk::MemoryDisk;
-    use crate::space::{SPACE_BYTES, keep_space};
+    use crate::space::{SPACE_BYTES, SPACE_FILE, keep_space};
 
     fn replace(disk: &MemoryDisk, bytes: &[u8]) -> io::Result<()> {
         replace_file(disk, "file", bytes)
@@ -58,9 +52,10 @@ mod tests {
         keep_space(&disk).expect("there is space");
         replace(&disk, b"old").expect("there is space");
         disk.set_capacity_bytes(Some(SPACE_BYTES + 3));
+        replace(&disk, b"new").expect_err("the reserve is not used unasked");
+        disk.remove(SPACE_FILE).expect("it is there");
         replace(&disk, b"new").expect("space was kept for this");
         assert_eq!(disk.content("file").as_deref(), Some(&b"new"[..]));
-        assert_eq!(disk.names(), ["file"], "the space is given up");
         disk.set_capacity_bytes(Some(3));
         keep_space(&disk).expect("it can be without");
         let error = replace(&disk, b"newer").expect_err("there is no more space");

@@ -30,7 +30,7 @@ pub enum Job<M: StateMachine> {
     Checkpoint(CheckpointJob<M>),
     /// For the worker that executes long commands. There is one such job at a time.
     Apply(ApplyJob<M>),
-    /// [Save](MemberRecord::save) the record, and then call [`on_record_saved`](crate::Replica::on_record_saved).
+    /// [Save](MemberRecord::update) the record, and then call [`on_record_saved`](crate::Replica::on_record_saved).
     SaveRecord(Box<MemberRecord>),
     /// To be freed in the background: it takes a while.
     Discard(Garbage),

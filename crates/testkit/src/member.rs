@@ -81,7 +81,7 @@ impl<M: StateMachine> Host<M> {
 
     /// Saves the record of the running member.
     pub(crate) fn save(&mut self, record: &MemberRecord) -> Result<(), IdentityError> {
-        record.save(&self.disks[0])?;
+        record.update(&self.disks[0])?;
         self.process.as_mut().expect("a running member has jobs").started.replica.on_record_saved();
         Ok(())
     }

@@ -110,7 +110,7 @@ impl Member {
                 assert!(self.replies.insert(request, reply).is_none(), "one reply a request");
             }
             Job::Apply(job) => self.replica.on_apply_done(now, job.run()),
-            Job::SaveRecord(record) => match record.save(&self.disks.member) {
+            Job::SaveRecord(record) => match record.update(&self.disks.member) {
                 Err(IdentityError::Io { source, .. }) if !lacks_space(&source) => {
                     self.failed = Some(source.to_string());
                 }

@@ -13,7 +13,9 @@ use std::io;
 use std::path::PathBuf;
 
 use bytes::{Buf, BufMut};
-use tenure_disk::{Disk, FrameError, SPACE_FILE, SmallFile, SmallFileError, TEMPORARY_SUFFIX, replace_file};
+use tenure_disk::{
+    Disk, FrameError, SPACE_FILE, SmallFile, SmallFileError, TEMPORARY_SUFFIX, is_full, replace_file,
+};
 use tenure_raft::{Configuration, EntryId, Index, NodeId, Term};
 
 use super::{HistoryId, Identity, IdentityFault, Incarnation, InitialState, Pin};
@@ -149,8 +151,23 @@ impl MemberRecord {
         decode(FORMAT.decode(bytes).ok()?)
     }
 
-    /// Replaces the file. Durable when it returns; after a crash there is the old record or the new one.
+    /// Replaces the file. Durable when it returns; after a crash there is the old record or the new one. On a full disk it uses the space
+    /// that was [reserved](tenure_disk::keep_space) for it.
     pub fn save<D: Disk>(&self, disk: &D) -> Result<(), IdentityError> {
+        match self.replace(disk) {
+            Err(IdentityError::Io { source, .. }) if is_full(&source) && disk.remove(SPACE_FILE).is_ok() => {
+                self.replace(disk)
+            }
+            result => result,
+        }
+    }
+
+    /// Like [`save`](Self::save), for a member that runs. The reserve is for its next start, so only a fault may use it: a pin can wait.
+    pub fn update<D: Disk>(&self, disk: &D) -> Result<(), IdentityError> {
+        if self.fault.is_some() { self.save(disk) } else { self.replace(disk) }
+    }
+
+    fn replace<D: Disk>(&self, disk: &D) -> Result<(), IdentityError> {
         let body = self.encode();
         let saved = if body.len() > SmallFile::MAX_BODY_BYTES {
             Err(io::Error::new(io::ErrorKind::InvalidInput, "the list of members is too long"))

@@ -275,7 +275,7 @@ async fn run_record(
         if let RecordJob::Save(record) = job {
             unsaved = Some(record);
         }
-        match unsaved.as_ref().map_or(Ok(()), |record| record.save(&disk)) {
+        match unsaved.as_ref().map_or(Ok(()), |record| record.update(&disk)) {
             Ok(()) => unsaved = None,
             // Connections do not wait for space: the cluster may need them to free some.
             Err(IdentityError::Io { source, .. }) if lacks_space(&source) => {}

@@ -115,7 +115,7 @@ impl World {
                 }
             }
             // As in the server, a lack of space holds up no connection.
-            Job::SaveRecord(record) => match record.save(&self.members[member].disks.identity) {
+            Job::SaveRecord(record) => match record.update(&self.members[member].disks.identity) {
                 Err(error) if !matches!(&error, IdentityError::Io { source, .. } if lacks_space(source)) => {
                     self.on_disk_failed(member, &error.into());
                 }
