@@ -30,17 +30,16 @@ impl Codec for Proposal {
     fn decode(bytes: &Bytes) -> io::Result<Proposal> {
         Command::decode(bytes).map(Proposal).map_err(io::Error::other)
     }
-}
 
-/// The level that introduced a command.
-pub(crate) fn feature_level(command: &Command) -> u8 {
-    match command {
-        Command::Keys(_) => 1,
-        Command::Leases(_)
-        | Command::Sessions(_)
-        | Command::Users(_)
-        | Command::AsUser(_)
-        | Command::Cluster(_) => 2,
-        Command::Znodes(_) => 3,
+    fn feature_level(&self) -> u8 {
+        match self.0 {
+            Command::Keys(_) => 1,
+            Command::Leases(_)
+            | Command::Sessions(_)
+            | Command::Users(_)
+            | Command::AsUser(_)
+            | Command::Cluster(_) => 2,
+            Command::Znodes(_) => 3,
+        }
     }
 }

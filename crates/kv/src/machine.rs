@@ -7,7 +7,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tenure_raft::ClusterTime;
-use tenure_replica::{ClusterEvent, Context, Digest, Options, SnapshotFiles, StateMachine};
+use tenure_replica::capability::{ClusterHooks, Files, Incremental, Repair, SlowCommands, Space};
+use tenure_replica::{
+    Capabilities, ClusterEvent, Context, Digest, SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine,
+};
 use tenure_store::checkpoint::{Reader, Verifier, Writer};
 use tenure_store::znodes::TreeCommand;
 use tenure_store::{
@@ -210,16 +213,70 @@ impl Kv {
 impl StateMachine for Kv {
     type Command = Proposal;
     type Output = Written;
+    const CAPABILITIES: Capabilities<Self> = Capabilities::new()
+        .with_slow_commands()
+        .with_incremental()
+        .with_files()
+        .with_repair()
+        .with_space()
+        .with_cluster_hooks();
 
     const FEATURE_LEVEL: u8 = command::FEATURE_LEVEL;
-    /// The alarm CORRUPT refuses writes until an operator disarms it, as in etcd.
-    const STOPS_ON_DISAGREEMENT: bool = false;
 
     fn apply(&mut self, context: &mut Context<'_>, Proposal(command): &Proposal) -> Written {
         let execute =
             |kv: &mut Kv, index, is_awaited| Ok::<_, Infallible>(kv.execute(index, command, is_awaited));
         let Ok(written) = self.apply_with(context, command, execute);
         written
+    }
+
+    fn save(&self, out: &mut SnapshotWriter<'_>) -> io::Result<()> {
+        self.write(Writer::new(self.store.snapshot()), 0, out)
+    }
+
+    fn load(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()> {
+        self.read(Reader::new(), input)
+    }
+
+    fn name() -> String {
+        "tenure-kv".to_owned()
+    }
+
+    fn state_hash(&self) -> Option<u64> {
+        Some(self.store.state_hash().0)
+    }
+
+    fn fork(&self) -> Option<Kv> {
+        Some(Kv {
+            store: self.store.fork(),
+            storage: self.storage.clone(),
+            salvage: self.salvage.clone(),
+            ..*self
+        })
+    }
+
+    fn next_timer(&self) -> Option<ClusterTime> {
+        self.store
+            .next_lease_end_us()
+            .into_iter()
+            .chain(self.store.tree().next_expiry_us())
+            .min()
+            .map(ClusterTime)
+    }
+
+    fn on_timer(&self, now: ClusterTime) -> Option<Proposal> {
+        let tree_us = self.store.tree().next_expiry_us();
+        Some(Proposal(if tree_us.is_some() && tree_us == self.next_timer().map(|time| time.0) {
+            Command::Znodes(TreeCommand::Expire)
+        } else {
+            Command::Leases(LeaseCommand::Expire { ids: self.store.leases_over(now.0) })
+        }))
+    }
+}
+
+impl SlowCommands for Kv {
+    fn is_slow(&self, Proposal(command): &Proposal) -> bool {
+        self.store.is_heavy(command, self.max_inline_keys)
     }
 
     fn try_apply(&mut self, context: &mut Context<'_>, proposal: &Proposal) -> io::Result<Written> {
@@ -235,7 +292,99 @@ impl StateMachine for Kv {
             io::Error::other(UnreadableValue(error))
         })
     }
+}
 
+impl Incremental for Kv {
+    fn cursor(&self) -> u128 {
+        self.store.cursor().into()
+    }
+
+    fn can_save_changes(&self, since: u128) -> bool {
+        self.store.snapshot().can_build_on(Cursor::from_bits(since))
+    }
+
+    fn changes_bytes(&self, since: u128) -> u64 {
+        self.store.snapshot().part_bytes(Cursor::from_bits(since))
+    }
+
+    fn save_changes(&self, since: u128, out: &mut SnapshotWriter<'_>) -> io::Result<()> {
+        let since = Cursor::from_bits(since);
+        self.write(Writer::part(self.store.snapshot(), since), since.revision, out)
+    }
+
+    fn load_changes(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()> {
+        let reader = Reader::onto(std::mem::take(&mut self.store));
+        self.read(reader, input)
+    }
+
+    fn forget_changes(&mut self, through: u128) {
+        self.store.forget_deletions(Cursor::from_bits(through));
+    }
+}
+
+impl Files for Kv {
+    fn save_files(&mut self, files: &mut dyn SnapshotFiles) -> io::Result<()> {
+        self.storage.save(&mut self.store, files)
+    }
+
+    /// A file that cannot be opened does not stop the member: its values are repaired from the others.
+    fn open_files(&mut self, files: &dyn SnapshotFiles) -> io::Result<()> {
+        self.storage.open(&mut self.store, files);
+        Ok(())
+    }
+
+    fn adopt_files(&mut self, saved: &Kv) {
+        self.storage.adopt(&saved.storage);
+        self.store.values_mut().adopt(saved.store.values(), saved.store.revision());
+    }
+
+    fn unsaved_bytes(&self) -> u64 {
+        self.store.values().unsaved_bytes()
+    }
+
+    fn new_files_bytes(&self) -> u64 {
+        self.storage.next_write_bytes(&self.store)
+    }
+
+    fn needs_snapshot(&self) -> bool {
+        self.storage.needs_snapshot(&self.store)
+    }
+}
+
+impl Repair for Kv {
+    fn repair_request(&self, attempt: u64) -> Option<Bytes> {
+        values::request(&self.storage, attempt)
+    }
+
+    fn serve_repair(&self, request: &Bytes) -> Option<Bytes> {
+        values::serve(&self.store, request)
+    }
+
+    fn repair(&mut self, response: &Bytes) -> bool {
+        values::repair(&mut self.storage, &mut self.store, response)
+    }
+}
+
+impl Space for Kv {
+    fn size_bytes(&self) -> u64 {
+        self.store.size_bytes()
+    }
+
+    fn snapshot_bytes(&self) -> u64 {
+        self.store.checkpoint_bytes()
+    }
+
+    fn needs_space(Proposal(command): &Proposal) -> bool {
+        command.needs_space()
+    }
+
+    fn without_space(Proposal(command): &Proposal) -> Option<Proposal> {
+        command.without_space().map(Proposal)
+    }
+}
+
+impl ClusterHooks for Kv {
+    /// After a disagreement the alarm CORRUPT refuses writes until an operator disarms it, as in etcd.
     fn advance(&mut self, context: &mut Context<'_>, event: ClusterEvent<'_>) {
         let index = context.index.0;
         self.store.set_time(context.time.0);
@@ -256,29 +405,9 @@ impl StateMachine for Kv {
         self.execute(index, &Command::AsUser(CallerCommand { caller: Caller::Member, command }), false);
     }
 
-    fn save(&self, out: &mut dyn Write) -> io::Result<()> {
-        self.write(Writer::new(self.store.snapshot()), 0, out)
-    }
-
-    fn load(&mut self, input: &mut dyn Read) -> io::Result<()> {
-        self.read(Reader::new(), input)
-    }
-
-    fn name() -> String {
-        "tenure-kv".to_owned()
-    }
-
-    fn feature_level(Proposal(command): &Proposal) -> u8 {
-        command::feature_level(command)
-    }
-
     /// The sender has checked it by its own limits, which may differ.
     fn is_valid(Proposal(command): &Proposal) -> bool {
         tenure_store::check(command, &Limits::NONE).is_ok()
-    }
-
-    fn state_hash(&self) -> Option<u64> {
-        Some(self.store.state_hash().0)
     }
 
     /// Keys are the data. Of two sets of users, the one with the higher auth revision has seen more changes.
@@ -287,128 +416,16 @@ impl StateMachine for Kv {
         Digest { hash, data_hash, rank: self.store.users().revision() }
     }
 
-    fn fork(&self) -> Option<Kv> {
-        Some(Kv {
-            store: self.store.fork(),
-            storage: self.storage.clone(),
-            salvage: self.salvage.clone(),
-            ..*self
-        })
-    }
-
-    fn is_slow(&self, Proposal(command): &Proposal) -> bool {
-        self.store.is_heavy(command, self.max_inline_keys)
-    }
-
-    fn next_timer(&self) -> Option<ClusterTime> {
-        self.store
-            .next_lease_end_us()
-            .into_iter()
-            .chain(self.store.tree().next_expiry_us())
-            .min()
-            .map(ClusterTime)
-    }
-
-    fn on_timer(&self, now: ClusterTime) -> Option<Proposal> {
-        let tree_us = self.store.tree().next_expiry_us();
-        Some(Proposal(if tree_us.is_some() && tree_us == self.next_timer().map(|time| time.0) {
-            Command::Znodes(TreeCommand::Expire)
-        } else {
-            Command::Leases(LeaseCommand::Expire { ids: self.store.leases_over(now.0) })
-        }))
-    }
-
     /// The leader's quota is the one that all members enforce when they apply an entry. The checks before a write is proposed
     /// cannot know what the writes in flight will add.
-    fn leader_command(&self, options: &Options) -> Option<Proposal> {
-        let differs = self.store.quota_bytes() != options.quota_bytes;
-        differs.then_some(Proposal(Command::Cluster(ClusterCommand::SetQuota(options.quota_bytes))))
+    fn leader_command(&self, quota_bytes: Option<u64>) -> Option<Proposal> {
+        let differs = self.store.quota_bytes() != quota_bytes;
+        differs.then_some(Proposal(Command::Cluster(ClusterCommand::SetQuota(quota_bytes))))
     }
 
     /// While authentication is enabled, only users with the role `root` may.
     fn may_change_members(&self, credentials: Option<&[u8]>) -> bool {
         let caller = credentials.map(|bytes| Caller::from_bytes(&Bytes::copy_from_slice(bytes))).transpose();
         caller.is_ok_and(|caller| self.store.users().permit(caller.as_ref(), true).is_ok())
-    }
-
-    fn size_bytes(&self) -> u64 {
-        self.store.size_bytes()
-    }
-
-    fn snapshot_bytes(&self) -> u64 {
-        self.store.checkpoint_bytes()
-    }
-
-    fn new_files_bytes(&self) -> u64 {
-        self.storage.next_write_bytes(&self.store)
-    }
-
-    fn needs_space(Proposal(command): &Proposal) -> bool {
-        command.needs_space()
-    }
-
-    fn without_space(Proposal(command): &Proposal) -> Option<Proposal> {
-        command.without_space().map(Proposal)
-    }
-
-    fn cursor(&self) -> u128 {
-        self.store.cursor().into()
-    }
-
-    fn can_save_changes(&self, since: u128) -> bool {
-        self.store.snapshot().can_build_on(Cursor::from_bits(since))
-    }
-
-    fn changes_bytes(&self, since: u128) -> u64 {
-        self.store.snapshot().part_bytes(Cursor::from_bits(since))
-    }
-
-    fn save_changes(&self, since: u128, out: &mut dyn Write) -> io::Result<()> {
-        let since = Cursor::from_bits(since);
-        self.write(Writer::part(self.store.snapshot(), since), since.revision, out)
-    }
-
-    fn load_changes(&mut self, input: &mut dyn Read) -> io::Result<()> {
-        let reader = Reader::onto(std::mem::take(&mut self.store));
-        self.read(reader, input)
-    }
-
-    fn forget_changes(&mut self, through: u128) {
-        self.store.forget_deletions(Cursor::from_bits(through));
-    }
-
-    fn save_files(&mut self, files: &mut dyn SnapshotFiles) -> io::Result<()> {
-        self.storage.save(&mut self.store, files)
-    }
-
-    /// A file that cannot be opened does not stop the member: its values are repaired from the others.
-    fn open_files(&mut self, files: &dyn SnapshotFiles) -> io::Result<()> {
-        self.storage.open(&mut self.store, files);
-        Ok(())
-    }
-
-    fn adopt_files(&mut self, saved: &Kv) {
-        self.storage.adopt(&saved.storage);
-        self.store.values_mut().adopt(saved.store.values(), saved.store.revision());
-    }
-
-    fn unsaved_bytes(&self) -> u64 {
-        self.store.values().unsaved_bytes()
-    }
-
-    fn needs_snapshot(&self) -> bool {
-        self.storage.needs_snapshot(&self.store)
-    }
-
-    fn repair_request(&self, attempt: u64) -> Option<Bytes> {
-        values::request(&self.storage, attempt)
-    }
-
-    fn serve_repair(&self, request: &Bytes) -> Option<Bytes> {
-        values::serve(&self.store, request)
-    }
-
-    fn repair(&mut self, response: &Bytes) -> bool {
-        values::repair(&mut self.storage, &mut self.store, response)
     }
 }

@@ -7,14 +7,17 @@
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::Arc;
 
 use tenure_raft::{Configuration, Entry, EntryId, NodeId, Payload, Term};
 
 use crate::FeatureLevel;
 use crate::identity::HistoryId;
+use crate::machine::sessions::Seen;
 use crate::machine::{ClusterEvent, Context, Effects, StateMachine};
 use crate::membership::cluster_state::{ClusterCommand, Inheritance};
-use crate::proposal::command::{self, Body, CommandError, ProposalId};
+use crate::proposal::command::{self, Body, CommandError, Conditions, ProposalId};
+use crate::request::Failure;
 use crate::state::State;
 
 /// A committed entry, with what the state cannot know by itself.
@@ -83,7 +86,7 @@ pub(crate) struct Outcome<O> {
     /// The proposal that the entry came from.
     pub(crate) proposal: Option<ProposalId>,
     /// The output, if a client of this member waits for it.
-    pub(crate) output: Option<O>,
+    pub(crate) output: Option<Result<O, Failure>>,
     /// The members, or what is known of them, may have changed.
     pub(crate) changes_cluster: bool,
 }
@@ -119,20 +122,27 @@ impl<M: StateMachine> State<M> {
         let (proposal, body) = decoded.unzip();
         let changes_cluster =
             matches!(entry.payload, Payload::Configuration(_)) || matches!(body, Some(Body::Cluster(_)));
-        let before_bytes = self.machine.size_bytes();
-        let mut context = Context { index, term: id.term, time: entry.time, is_awaited, is_replay, effects };
-        let output = catch_unwind(AssertUnwindSafe(|| self.change(&mut context, body, removed, apply)))
-            .unwrap_or_else(|panic| {
-                let text = panic
-                    .downcast_ref::<String>()
-                    .map(String::as_str)
-                    .or(panic.downcast_ref::<&str>().copied());
-                resume_unwind(Box::new(format!(
-                    "the state machine panicked at index {}: {}",
-                    index.0,
-                    text.unwrap_or("?")
-                )))
-            })?;
+        let before_bytes = self.size_bytes();
+        let (term, time, feature_level) = (id.term, entry.time, self.feature_level());
+        let mut context = Context { index, term, time, feature_level, is_awaited, is_replay, effects };
+        let output = catch_unwind(AssertUnwindSafe(|| match body {
+            Some(Body::Machine(command)) => {
+                self.execute(&mut context, &command, Conditions::of(entry), apply)
+            }
+            body => {
+                self.change(&mut context, body.and_then(Body::of_cluster), removed);
+                Ok(None)
+            }
+        }))
+        .unwrap_or_else(|panic| {
+            let text =
+                panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
+            resume_unwind(Box::new(format!(
+                "the state machine panicked at index {}: {}",
+                index.0,
+                text.unwrap_or("?")
+            )))
+        })?;
         self.applied_index = index;
         if let Inheritance::Unsettled { last, .. } = &mut self.cluster.inheritance
             && id.term < Term::FENCE
@@ -147,7 +157,7 @@ impl<M: StateMachine> State<M> {
         Ok(Outcome {
             id,
             entry_bytes: entry.size_bytes(),
-            state_bytes: (before_bytes, self.machine.size_bytes()),
+            state_bytes: (before_bytes, self.size_bytes()),
             state_hash: (is_compared && !self.has_stored(index.next()))
                 .then(|| self.machine.state_hash())
                 .flatten(),
@@ -157,32 +167,67 @@ impl<M: StateMachine> State<M> {
         })
     }
 
-    fn change<E>(
+    /// Applies a command of the machine, if its conditions hold. None if the machine's own storage has it already.
+    fn execute<E>(
         &mut self,
         context: &mut Context<'_>,
-        body: Option<Body<M::Command>>,
-        removed: &[NodeId],
+        command: &M::Command,
+        Conditions { term, session }: Conditions,
         apply: impl FnOnce(&mut M, &mut Context<'_>, &M::Command) -> Result<M::Output, E>,
-    ) -> Result<Option<M::Output>, E> {
+    ) -> Result<Option<Result<M::Output, Failure>>, E> {
+        let session = session.zip(M::CAPABILITIES.outputs);
+        let earlier = match &session {
+            _ if term.is_some_and(|term| term != context.term) => Some(Err(Failure::LeaderChanged)),
+            None => None,
+            Some(((id, sequence), codec)) => match self.sessions.seen(*id, *sequence, context.index) {
+                Seen::New => None,
+                Seen::Applied(output) => {
+                    let output =
+                        output.filter(|_| context.is_awaited).and_then(|bytes| (codec.decode)(bytes).ok());
+                    Some(output.ok_or(Failure::OutputLost))
+                }
+                Seen::Expired => Some(Err(Failure::SessionExpired)),
+            },
+        };
+        if earlier.is_some() {
+            self.change(context, None, &[]);
+            return Ok(earlier);
+        }
+        // Every member keeps the output of a session.
+        context.is_awaited |= session.is_some();
         let is_new = !self.has_stored(context.index);
-        let event = match body {
-            Some(Body::Machine(command)) => {
-                return is_new.then(|| apply(&mut self.machine, context, &command)).transpose();
-            }
-            Some(Body::Cluster(ClusterCommand::RaiseLevel { level, history_id })) => {
+        let output = is_new.then(|| apply(&mut self.machine, context, command)).transpose()?;
+        if let Some(((id, sequence), codec)) = session {
+            let mut bytes = Vec::new();
+            let is_encoded = output.as_ref().is_some_and(|output| (codec.encode)(output, &mut bytes).is_ok());
+            Arc::make_mut(&mut self.sessions).record(
+                id,
+                sequence,
+                context.index,
+                is_encoded.then(|| bytes.into()),
+            );
+        }
+        Ok(output.map(Ok))
+    }
+
+    /// Applies an entry that has no command for the machine.
+    fn change(&mut self, context: &mut Context<'_>, command: Option<ClusterCommand>, removed: &[NodeId]) {
+        let is_new = !self.has_stored(context.index);
+        let event = match command {
+            Some(ClusterCommand::RaiseLevel { level, history_id }) => {
                 self.cluster.history_id = self.cluster.history_id.or(HistoryId::new(history_id));
                 self.cluster.level = self.cluster.level.max(level);
                 ClusterEvent::NoOp
             }
-            Some(Body::Cluster(ClusterCommand::Diverged(id))) => {
+            Some(ClusterCommand::Diverged(id)) => {
                 self.cluster.mark_diverged(id);
                 ClusterEvent::Diverged(id)
             }
-            Some(Body::Cluster(ClusterCommand::Disagreement)) => {
-                self.cluster.disagrees = M::STOPS_ON_DISAGREEMENT;
+            Some(ClusterCommand::Disagreement) => {
+                self.cluster.disagrees = M::CAPABILITIES.stops_on_disagreement;
                 ClusterEvent::Disagreement
             }
-            Some(Body::Cluster(ClusterCommand::Settle { data_hash, is_confirmed, .. })) => {
+            Some(ClusterCommand::Settle { data_hash, is_confirmed, .. }) => {
                 if let Inheritance::Unsettled { last, .. } = self.cluster.inheritance {
                     self.cluster.inheritance = if is_confirmed {
                         Inheritance::Settled
@@ -192,12 +237,12 @@ impl<M: StateMachine> State<M> {
                 }
                 ClusterEvent::NoOp
             }
-            Some(Body::Cluster(ClusterCommand::Confirm)) => {
+            Some(ClusterCommand::Confirm) => {
                 self.cluster.inheritance = Inheritance::Settled;
                 ClusterEvent::NoOp
             }
             // A replica does not get here. An operator who forces a new cluster gives up the entry.
-            Some(Body::Cluster(ClusterCommand::Unknown)) => ClusterEvent::NoOp,
+            Some(ClusterCommand::Unknown) => ClusterEvent::NoOp,
             None if removed.is_empty() => ClusterEvent::NoOp,
             None => {
                 for &id in removed {
@@ -207,13 +252,16 @@ impl<M: StateMachine> State<M> {
             }
         };
         if is_new {
-            self.machine.advance(context, event);
+            (M::CAPABILITIES.advance)(&mut self.machine, context, event);
         }
-        Ok(None)
     }
 
     /// Applies the next committed entry without a replica: for tools and checkers. `before` is the configuration in force before it.
-    pub fn replay(&mut self, entry: Entry, before: &Configuration) -> Result<Option<M::Output>, ApplyError> {
+    pub fn replay(
+        &mut self,
+        entry: Entry,
+        before: &Configuration,
+    ) -> Result<Option<Result<M::Output, Failure>>, ApplyError> {
         let removed = match &entry.payload {
             Payload::Configuration(configuration) => removed_between(before, configuration),
             Payload::Empty | Payload::Command(_) => Vec::new(),
@@ -232,7 +280,7 @@ impl<M: StateMachine> State<M> {
         effects: &mut Effects,
     ) -> Result<Outcome<M::Output>, ApplyError> {
         let decoded = decode::<M>(&committed.entry, level)?;
-        self.apply_with(committed, decoded, compare_entries, effects, M::try_apply)
+        self.apply_with(committed, decoded, compare_entries, effects, M::CAPABILITIES.try_apply)
             .map_err(|error| ApplyError::Unreadable { id: committed.entry.id, why: error.to_string() })
     }
 }
@@ -243,7 +291,7 @@ pub enum ApplyError {
     /// The member must stop.
     #[error(transparent)]
     NotUnderstood(#[from] NotUnderstood),
-    /// [`StateMachine::try_apply`] failed; it is tried again.
+    /// [`SlowCommands::try_apply`](crate::capability::SlowCommands::try_apply) failed; it is tried again.
     #[error("the state machine cannot read what it needs for entry {id}: {why}")]
     Unreadable {
         /// The entry.
@@ -260,7 +308,7 @@ pub struct ApplyJob<M> {
     pub(crate) entries: VecDeque<Committed>,
     pub(crate) level: FeatureLevel,
     pub(crate) compare_entries: u64,
-    /// The job ends early at this many [unsaved bytes](StateMachine::unsaved_bytes): a small entry may add many.
+    /// The job ends early at this many [unsaved bytes](crate::capability::Files::unsaved_bytes): a small entry may add many.
     pub(crate) max_unsaved_bytes: u64,
 }
 
@@ -293,7 +341,7 @@ impl<M: StateMachine> ApplyJob<M> {
                 Err(error) => return ApplyDone { error: Some(error), ..done },
             }
             done.remaining.pop_front();
-            if done.state.machine.unsaved_bytes() >= max_unsaved_bytes {
+            if (M::CAPABILITIES.unsaved_bytes)(&done.state.machine) >= max_unsaved_bytes {
                 break;
             }
         }

@@ -13,7 +13,7 @@ use crate::data_dir::{DATA_SUFFIX, MANIFEST_SUFFIX, SEGMENT_SUFFIX};
 use crate::log::record::{position, to_record};
 use crate::machine::StateMachine;
 use crate::membership::cluster_state::{ClusterCommand, Inheritance};
-use crate::proposal::command::{self, ProposalId};
+use crate::proposal::command::{self, Conditions, ProposalId};
 use crate::recovery::{RecoveryError, take_checkpoint};
 use crate::state::State;
 
@@ -92,7 +92,7 @@ pub fn write_log<D: Disk>(
 
 /// The payload of an entry with this command. None if it cannot be decoded again.
 pub fn encode_command<M: StateMachine>(id: ProposalId, command: &M::Command) -> Option<Bytes> {
-    command::encode::<M>(id, command)
+    command::encode::<M>(id, command, Conditions::default())
 }
 
 /// The payload of an entry that only the predecessor can execute. A member [rejects](crate::Rejection::UnknownEntry) its state there.

@@ -42,8 +42,8 @@ pub use log::job::{LogDone, LogJob};
 pub use log::record;
 pub use log::worker::{Begun, LogWorker};
 pub use machine::{
-    ClusterEvent, Codec, Context, Digest, ExactlyOnce, FileId, FileInfo, Garbage, Notice, SessionCommand,
-    SessionId, SessionOutput, SnapshotFiles, StateMachine,
+    Capabilities, ClusterEvent, Codec, Context, Digest, FileId, FileInfo, Garbage, Notice, SessionId,
+    SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine, capability,
 };
 #[cfg(feature = "serde")]
 pub use machine::{load_with_serde, save_with_serde};
@@ -54,7 +54,7 @@ pub use message::{
     ForwardRefusal, ForwardRefused, MembersChanged, PeerMessage, Repair, StateQuery,
 };
 pub use options::Options;
-pub use proposal::command::{CommandError, ProposalId, command_bytes};
+pub use proposal::command::{CommandError, Conditions, ProposalId, command_bytes};
 pub use recovery::{Recovery, RecoveryError, Start, Started, begin_with, prepare_log, recover, start};
 pub use replica::{Halt, Lag, Rejection, Replica, ReplicaStatus, Settlement};
 pub use request::{ChangeFailure, Changed, Failure, Reply, RequestId};

@@ -157,6 +157,11 @@ pub fn begin_with<M: StateMachine, D: Disk>(
     configuration: Configuration,
 ) -> Result<(), RecoveryError> {
     let mut state = State::new(machine, Index(1));
+    if state.has_stored(Index(2)) {
+        return Err(RecoveryError::Mismatch(
+            "the state machine's own storage is beyond the first entry".to_owned(),
+        ));
+    }
     let (mut checkpoints, newest) = CheckpointWorker::open(checkpoint_disk, 0, &mut state)?;
     if newest.is_some() {
         return Err(RecoveryError::Mismatch("the member has a state already".to_owned()));

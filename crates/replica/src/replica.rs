@@ -62,7 +62,7 @@ use crate::membership::cluster_state::ClusterCommand;
 use crate::membership::requests::ChangeRequests;
 use crate::message::PeerMessage;
 use crate::pending_reads::PendingReads;
-use crate::proposal::command::{self, ProposalId};
+use crate::proposal::command::{self, Conditions, ProposalId};
 use crate::proposal::forward_dedup::ForwardDedup;
 use crate::proposal::pending::PendingProposals;
 use crate::request::{Failure, Reply, RequestId};
@@ -86,7 +86,7 @@ pub struct Replica<M: StateMachine> {
     suspicions: u64,
     /// The index of the last entry with which this leader raised the feature level.
     raised_at: Index,
-    /// The last term in which it proposed the [`StateMachine::leader_command`].
+    /// The last term in which it proposed the state machine's `leader_command`.
     leader_command_in: Term,
     log: LogQueue,
     checkpoint: CheckpointSchedule,
@@ -102,7 +102,7 @@ pub struct Replica<M: StateMachine> {
     comparison: ConsistencyCheck,
     settling: Settling,
     applying: ApplyQueue,
-    /// See [`StateMachine::forget_changes`]. A fork that comes back from the worker must forget them too.
+    /// See [`Incremental::forget_changes`](crate::capability::Incremental::forget_changes). A fork that comes back from the worker must forget them too.
     forgotten_through: u128,
     publication: Publication,
     peers: Peers,
@@ -153,7 +153,7 @@ impl<M: StateMachine> Replica<M> {
             state.applied_index, restored.snapshot.last_included.index,
             "the state is the one that the snapshot stands for"
         );
-        let checkpoint = CheckpointSchedule::covered(state.applied_index, state.machine.size_bytes());
+        let checkpoint = CheckpointSchedule::covered(state.applied_index, state.size_bytes());
         let identity = record.identity;
         let start = StartState::new(identity.member_id, &restored, seed, &options, now);
         let node = Node::new(identity.member_id, options.raft.clone(), seed, restored, now);
@@ -206,9 +206,14 @@ impl<M: StateMachine> Replica<M> {
 
     /// Proposes a command, through the leader if that is another member. Always followed by a [`Job::Reply`].
     pub fn propose(&mut self, now: Time, command: &M::Command) -> RequestId {
+        self.propose_if(now, command, Conditions::default())
+    }
+
+    /// The same for a command that is executed only under some conditions.
+    pub fn propose_if(&mut self, now: Time, command: &M::Command, conditions: Conditions) -> RequestId {
         self.observe(now);
         let request = self.next_request();
-        if let Err(failure) = self.take_write(request, command) {
+        if let Err(failure) = self.take_write(request, command, conditions) {
             self.reply(request, Reply::Write(Err(failure)));
         }
         request
@@ -500,7 +505,8 @@ impl<M: StateMachine> Replica<M> {
     /// As the leader, proposes a command of the state machine for which no client waits.
     fn propose_own(&mut self, command: &M::Command) -> Option<EntryId> {
         let is_allowed = command::level_of::<M>(command) <= self.allowed_level() && !self.is_settling();
-        let command = is_allowed.then(|| command::encode::<M>(self.own_proposal(), command))??;
+        let command = is_allowed
+            .then(|| command::encode::<M>(self.own_proposal(), command, Conditions::default()))??;
         self.node.propose(self.now, command).ok()
     }
 

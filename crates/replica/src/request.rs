@@ -45,6 +45,7 @@ impl From<Failure> for ChangeFailure {
 
 /// Why a request failed. "Not executed" and "outcome unknown" are never mixed: only the former may be retried blindly.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum Failure {
     /// Not executed: there is no leader.
     #[error("there is no leader")]
@@ -82,6 +83,12 @@ pub enum Failure {
     /// Outcome unknown: the member stopped while the request was in flight.
     #[error("the member stopped while the request was in flight")]
     Interrupted,
+    /// Not executed now, but perhaps earlier: the session has expired, or has gone on to a later sequence number.
+    #[error("the session has expired, or has gone on to a later command")]
+    SessionExpired,
+    /// Executed earlier: its session has no output for it that this release can decode.
+    #[error("the command was applied, but its stored output cannot be decoded")]
+    OutputLost,
 }
 
 impl Failure {
@@ -97,7 +104,11 @@ impl Failure {
             | Failure::Undecodable
             | Failure::NotCaughtUp
             | Failure::Stopped => true,
-            Failure::TimedOut | Failure::TimedOutLeaderFailed | Failure::Interrupted => false,
+            Failure::TimedOut
+            | Failure::TimedOutLeaderFailed
+            | Failure::Interrupted
+            | Failure::SessionExpired
+            | Failure::OutputLost => false,
         }
     }
 }

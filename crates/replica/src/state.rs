@@ -1,8 +1,12 @@
 //! The replicated state, and how a replica lends it to a worker.
 
+use std::io::{self, Write};
+use std::sync::Arc;
+
 use tenure_raft::Index;
 
-use crate::machine::StateMachine;
+use crate::machine::sessions::Sessions;
+use crate::machine::{SnapshotWriter, StateMachine};
 use crate::membership::cluster_state::{ClusterState, Inheritance};
 
 /// Everything that entries change: the state machine, and the replica's own part.
@@ -10,6 +14,7 @@ use crate::membership::cluster_state::{ClusterState, Inheritance};
 pub struct State<M> {
     pub(crate) machine: M,
     pub(crate) cluster: ClusterState,
+    pub(crate) sessions: Arc<Sessions>,
     pub(crate) applied_index: Index,
     /// The replica still has the original.
     pub(crate) is_fork: bool,
@@ -18,7 +23,13 @@ pub struct State<M> {
 impl<M: StateMachine> State<M> {
     /// A state as if entries up to `applied_index` had made `machine`.
     pub fn new(machine: M, applied_index: Index) -> State<M> {
-        State { machine, cluster: ClusterState::default(), applied_index, is_fork: false }
+        State {
+            machine,
+            cluster: ClusterState::default(),
+            sessions: Arc::default(),
+            applied_index,
+            is_fork: false,
+        }
     }
 
     /// The state machine.
@@ -31,9 +42,27 @@ impl<M: StateMachine> State<M> {
         matches!(self.cluster.inheritance, Inheritance::Unsettled { .. })
     }
 
+    /// The cluster's feature level, as the machine sees it.
+    pub fn feature_level(&self) -> u8 {
+        self.cluster.level.max(1)
+    }
+
+    /// Has the machine write its state, or the changes after a cursor, as it does for a checkpoint.
+    pub fn save_machine(&self, since: Option<u128>, out: &mut dyn Write) -> io::Result<()> {
+        let mut out = SnapshotWriter::new(out, self.feature_level());
+        match since {
+            Some(since) => (M::CAPABILITIES.save_changes)(&self.machine, since, &mut out),
+            None => self.machine.save(&mut out),
+        }
+    }
+
+    pub(crate) fn size_bytes(&self) -> u64 {
+        (M::CAPABILITIES.size_bytes)(&self.machine)
+    }
+
     /// Whether a machine with its own storage contains the entry at `index` already.
     pub(crate) fn has_stored(&self, index: Index) -> bool {
-        self.machine.applied_index().is_some_and(|stored| stored >= index)
+        (M::CAPABILITIES.applied_index)(&self.machine).is_some_and(|stored| stored >= index)
     }
 }
 
@@ -70,20 +99,23 @@ impl<M: StateMachine> Slot<M> {
 
     pub(crate) fn size_bytes(&self) -> u64 {
         match self {
-            Slot::Present(state) => state.machine.size_bytes(),
+            Slot::Present(state) => state.size_bytes(),
             Slot::Lent { size_bytes, .. } => *size_bytes,
         }
     }
 
     pub(crate) fn snapshot_bytes(&self) -> u64 {
         match self {
-            Slot::Present(state) => state.machine.snapshot_bytes() + state.machine.new_files_bytes(),
+            Slot::Present(state) => {
+                (M::CAPABILITIES.snapshot_bytes)(&state.machine)
+                    + (M::CAPABILITIES.new_files_bytes)(&state.machine)
+            }
             Slot::Lent { snapshot_bytes, .. } => *snapshot_bytes,
         }
     }
 
     pub(crate) fn unsaved_bytes(&self) -> u64 {
-        self.machine().map_or(0, M::unsaved_bytes)
+        self.machine().map_or(0, M::CAPABILITIES.unsaved_bytes)
     }
 
     /// The state for a worker: a fork if the machine has one, else the state itself. None if it is lent already.
@@ -91,7 +123,13 @@ impl<M: StateMachine> Slot<M> {
         let state = self.state()?;
         let (cluster, applied_index) = (state.cluster.clone(), state.applied_index);
         if let Some(machine) = state.machine.fork() {
-            return Some(Box::new(State { machine, cluster, applied_index, is_fork: true }));
+            return Some(Box::new(State {
+                machine,
+                cluster,
+                sessions: state.sessions.clone(),
+                applied_index,
+                is_fork: true,
+            }));
         }
         let lent =
             Slot::Lent { cluster, size_bytes: self.size_bytes(), snapshot_bytes: self.snapshot_bytes() };

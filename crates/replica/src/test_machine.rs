@@ -4,7 +4,8 @@ use std::io::{self, Read, Write};
 
 use bytes::Bytes;
 
-use crate::machine::{Codec, Context, StateMachine};
+use crate::machine::capability::{Incremental, Space};
+use crate::machine::{Capabilities, Codec, Context, SnapshotReader, SnapshotWriter, StateMachine};
 
 /// A text that only grows.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -30,24 +31,23 @@ impl Codec for Append {
 impl StateMachine for Text {
     type Command = Append;
     type Output = ();
+    const CAPABILITIES: Capabilities<Self> = Capabilities::new().with_incremental().with_space();
 
     fn apply(&mut self, _: &mut Context<'_>, command: &Append) {
         self.0 += &command.0;
     }
 
-    fn save(&self, out: &mut dyn Write) -> io::Result<()> {
+    fn save(&self, out: &mut SnapshotWriter<'_>) -> io::Result<()> {
         self.save_changes(0, out)
     }
 
-    fn load(&mut self, input: &mut dyn Read) -> io::Result<()> {
+    fn load(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()> {
         self.0.clear();
         self.load_changes(input)
     }
+}
 
-    fn size_bytes(&self) -> u64 {
-        self.0.len() as u64
-    }
-
+impl Incremental for Text {
     fn cursor(&self) -> u128 {
         self.0.len() as u128
     }
@@ -56,15 +56,21 @@ impl StateMachine for Text {
         true
     }
 
-    fn save_changes(&self, since: u128, out: &mut dyn Write) -> io::Result<()> {
+    fn save_changes(&self, since: u128, out: &mut SnapshotWriter<'_>) -> io::Result<()> {
         out.write_all(&since.to_le_bytes())?;
         out.write_all(&self.0.as_bytes()[since as usize..])
     }
 
-    fn load_changes(&mut self, input: &mut dyn Read) -> io::Result<()> {
+    fn load_changes(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()> {
         let mut since = [0; 16];
         input.read_exact(&mut since)?;
         self.0.truncate(u128::from_le_bytes(since) as usize);
         input.read_to_string(&mut self.0).map(drop)
+    }
+}
+
+impl Space for Text {
+    fn size_bytes(&self) -> u64 {
+        self.0.len() as u64
     }
 }

@@ -36,9 +36,9 @@ pub use tenure_net::tls::{TlsProtocol, TlsSettings};
 pub use tenure_raft::{ClusterTime, Index, NodeId, TransferError};
 pub use tenure_replica::identity::IdentityFault;
 pub use tenure_replica::{
-    ChangeFailure, ChangeRefusal, ClusterEvent, Codec, Context, ExactlyOnce, Failure, FeatureLevel, FileId,
-    FileInfo, MemberChange, Notice, Replica, ReplicaStatus, SessionCommand, SessionId, SessionOutput,
-    SharedFile, SnapshotFiles, StateMachine,
+    Capabilities, ChangeFailure, ChangeRefusal, ClusterEvent, Codec, Context, Failure, FeatureLevel, FileId,
+    FileInfo, MemberChange, Notice, Replica, ReplicaStatus, SessionId, SharedFile, SnapshotFiles,
+    SnapshotReader, SnapshotWriter, StateMachine, capability,
 };
 #[cfg(feature = "serde")]
 pub use tenure_replica::{load_with_serde, save_with_serde, serde_snapshots};

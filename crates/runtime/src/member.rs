@@ -6,8 +6,8 @@ use bytes::Bytes;
 use tenure_net::Url;
 use tenure_raft::{Learner, NodeId, TransferError};
 use tenure_replica::{
-    ChangeFailure, ChangeRefusal, Failure, FileId, Identity, MemberChange, Replica, ReplicaStatus,
-    StateMachine,
+    ChangeFailure, ChangeRefusal, Conditions, Failure, FileId, Identity, MemberChange, Replica,
+    ReplicaStatus, StateMachine,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Duration, timeout};
@@ -71,6 +71,14 @@ impl<M: StateMachine> Member<M> {
         guard: Option<Box<dyn Send>>,
     ) -> Result<M::Output, Failure> {
         self.request(|reply| Request::Propose(command, Proposer { reply, guard })).await?
+    }
+
+    pub(crate) async fn propose_if(
+        &self,
+        command: M::Command,
+        conditions: Conditions,
+    ) -> Result<M::Output, Failure> {
+        self.request(|reply| Request::ProposeIf(command, Box::new(conditions), reply)).await?
     }
 
     /// Proposes a command that extends timers, and waits for no disk: see [`Replica::extend_timers`].
@@ -176,7 +184,7 @@ impl<M: StateMachine> Member<M> {
     }
 
     /// Any membership change. With `force` it is made even if the reachable members would not be a quorum afterwards. The leader
-    /// passes `credentials` to [`StateMachine::may_change_members`].
+    /// passes `credentials` to the state machine's `may_change_members`.
     pub async fn change_members(
         &self,
         change: MemberChange,

@@ -69,13 +69,13 @@ pub struct Options {
     pub max_command_bytes: usize,
     /// How many learners may wait for a manual promotion.
     pub max_learners: usize,
-    /// Commands that need space are refused while [`StateMachine::size_bytes`](crate::StateMachine::size_bytes) is above this.
+    /// Commands that need space are refused while [`Space::size_bytes`](crate::capability::Space::size_bytes) is above this.
     pub quota_bytes: Option<u64>,
     /// After how many entries a snapshot is taken, give or take an eighth; 10,000 by default.
     pub snapshot_entries: u64,
     /// How many entries before a snapshot are kept for followers that lag; 5,000 by default.
     pub catch_up_entries: u64,
-    /// A snapshot is also taken at this many [unsaved bytes](crate::StateMachine::unsaved_bytes). Default: 32 MiB.
+    /// A snapshot is also taken at this many [unsaved bytes](crate::capability::Files::unsaved_bytes). Default: 32 MiB.
     pub max_unsaved_bytes: u64,
     /// The time between two passes of the scrub, which verifies the files of the newest snapshot at up to 20 MiB/s; zero for never.
     /// The first pass begins ten seconds after the start. Default: 6 hours.

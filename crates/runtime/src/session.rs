@@ -1,59 +1,91 @@
-//! Exactly-once proposals, for a state machine inside [`ExactlyOnce`].
+//! Exactly-once proposals (thesis §6.3).
 
 use std::time::Duration;
 
-use tenure_replica::{Codec, ExactlyOnce, Failure, SessionCommand, SessionId, SessionOutput, StateMachine};
+use tenure_replica::{Conditions, Failure, SessionId, StateMachine};
 
 use crate::member::Member;
 
-/// The pause before a proposal is repeated.
+/// The pause before a request is repeated.
 const BACKOFF: Duration = Duration::from_millis(20);
 
 /// Why a command of a session has no output.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum SessionError {
     /// The session has expired, or has gone on to a later sequence number. An earlier attempt may have been applied.
     #[error("the session has expired, or has gone on to a later command")]
     Expired,
+    /// The command was applied, once, but its output is not available: another release stored it, and this one cannot decode that.
+    #[error("the command was applied, but its stored output cannot be decoded")]
+    OutputLost,
     /// Repeating it on this member would not help now. It may be repeated with the same numbers, also on another member.
     #[error(transparent)]
-    Failed(#[from] Failure),
+    Failed(Failure),
 }
 
-impl<M: StateMachine<Command: Clone, Output: Codec>> Member<ExactlyOnce<M>> {
-    /// Opens a session, which can be used on every member. It retries like [`Member::propose_once`].
+impl<M: StateMachine<Command: Clone>> Member<M> {
+    /// Opens a session, which can be used on every member. It costs as much as a linearizable read, and retries like
+    /// [`Member::propose_once`]. The 65,536 most recently used sessions are kept.
+    ///
+    /// # Errors
+    ///
+    /// [`Failure::Stopped`] or [`Failure::Interrupted`] if the member stops.
     pub async fn open_session(&self) -> Result<SessionId, Failure> {
-        match self.retry(SessionCommand::Open).await? {
-            SessionOutput::Opened(session) => Ok(session),
-            SessionOutput::Applied(_) | SessionOutput::Expired => unreachable!("opening a session opens it"),
-        }
+        let applied = retry(|| self.read_replica(|replica| replica.node().log().last_applied())).await?;
+        Ok(SessionId::new(applied, self.host().random()))
     }
 
-    /// Applies a command exactly once, however often it is called with the same `session` and `sequence`. Sequence numbers ascend,
-    /// and a session has one command in flight at a time.
+    /// Applies a command exactly once, however often it is called with the same `session` and `sequence`, on any member. Sequence numbers
+    /// ascend, and a session has one command in flight at a time: concurrent requests need a session each.
     ///
-    /// It retries through elections and timeouts for as long as there is no quorum; use `tokio::time::timeout` to bound that.
+    /// It retries through elections and timeouts for as long as there is no quorum; use `tokio::time::timeout` to bound that. It compiles
+    /// only for a machine that [has sessions](crate::Capabilities::with_sessions).
+    ///
+    /// ```
+    /// # use tenure_runtime::{Member, StateMachine};
+    /// # async fn add<M: StateMachine<Command = u64, Output = u64>>(a: Member<M>, b: Member<M>) -> Result<(), Box<dyn std::error::Error>> {
+    /// let session = a.open_session().await?;
+    /// let sum = a.propose_once(session, 1, 5).await?;
+    /// assert_eq!(b.propose_once(session, 1, 5).await?, sum);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// See [`SessionError`].
     pub async fn propose_once(
         &self,
         session: SessionId,
         sequence: u64,
         command: M::Command,
     ) -> Result<M::Output, SessionError> {
-        match self.retry(SessionCommand::Once(session, sequence, command)).await? {
-            SessionOutput::Applied(output) => Ok(output),
-            SessionOutput::Expired | SessionOutput::Opened(_) => Err(SessionError::Expired),
+        const {
+            assert!(M::CAPABILITIES.has_sessions(), "StateMachine::CAPABILITIES needs `with_sessions()`");
         }
+        let conditions = Conditions { session: Some((session, sequence)), term: None };
+        retry(move || self.propose_if(command.clone(), conditions)).await.map_err(|failure| match failure {
+            Failure::SessionExpired => SessionError::Expired,
+            Failure::OutputLost => SessionError::OutputLost,
+            failure => SessionError::Failed(failure),
+        })
     }
+}
 
-    async fn retry(&self, command: SessionCommand<M::Command>) -> Result<SessionOutput<M::Output>, Failure> {
-        use Failure::{LeaderChanged, NoLeader, TimedOut, TimedOutLeaderFailed, TooManyRequests};
-        loop {
-            match self.propose_guarded(command.clone(), None).await {
-                Err(NoLeader | LeaderChanged | TooManyRequests | TimedOut | TimedOutLeaderFailed) => {
-                    tokio::time::sleep(BACKOFF).await;
-                }
-                outcome => return outcome,
-            }
+/// Repeats a request that is safe to repeat, for as long as it fails for want of a leader or a quorum.
+pub(crate) async fn retry<T, F>(mut request: impl FnMut() -> F) -> Result<T, Failure>
+where
+    F: Future<Output = Result<T, Failure>>,
+{
+    use Failure::{LeaderChanged, NoLeader, NotCaughtUp, TimedOut, TimedOutLeaderFailed, TooManyRequests};
+    loop {
+        match request().await {
+            Err(
+                NoLeader | LeaderChanged | NotCaughtUp | TooManyRequests | TimedOut | TimedOutLeaderFailed,
+            ) => {}
+            outcome => return outcome,
         }
+        tokio::time::sleep(BACKOFF).await;
     }
 }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
 use tenure_raft::{Configuration, Entry, EntryId, Index, NodeId, Payload, RaftLog};
-use tenure_replica::{ProposalId, State, StateMachine, command_bytes};
+use tenure_replica::{ProposalId, SnapshotReader, State, StateMachine, command_bytes};
 
 use crate::random::Random;
 
@@ -137,7 +137,7 @@ impl<'a, M: StateMachine<Output: PartialEq + Debug>, V: PartialEq + Debug> Check
             let entry = self.entries[&EntryId::new(index, term)].clone();
             let payload = entry.payload.clone();
             let output = match self.reference.replay(entry, &self.configuration) {
-                Ok(output) => output,
+                Ok(output) => output.and_then(Result::ok),
                 Err(error) => return Err(Violation::Stopped(error.to_string())),
             };
             let mut command = None;
@@ -162,7 +162,9 @@ impl<'a, M: StateMachine<Output: PartialEq + Debug>, V: PartialEq + Debug> Check
     fn check_round_trip(&self, Index(index): Index) -> Result<(), Violation> {
         let (mut bytes, mut copy) = (Vec::new(), (self.subject.new)());
         let saved = &self.steps[index as usize].view;
-        let loaded = self.machine().save(&mut bytes).and_then(|()| copy.load(&mut &bytes[..]));
+        let loaded = self.reference.save_machine(None, &mut bytes).and_then(|()| {
+            copy.load(&mut SnapshotReader::new(&mut &bytes[..], self.reference.feature_level()))
+        });
         let loaded = match loaded.map(|()| (self.subject.view)(&copy)) {
             Ok(loaded) if loaded == *saved => return Ok(()),
             Ok(loaded) => format!("{loaded:?}"),

@@ -1,14 +1,15 @@
 //! Correct state machines pass, and the usual mistakes are found.
 
 use std::collections::{BTreeMap, HashMap};
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 use tenure_raft::{ClusterTime, Index};
+use tenure_replica::capability::{Files, Incremental, OwnStorage, SlowCommands};
 use tenure_replica::{
-    Context, ExactlyOnce, SessionCommand, SessionId, SharedFile, SnapshotFiles, StateMachine,
+    Capabilities, Context, SharedFile, SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine,
     load_with_serde, save_with_serde, serde_snapshots,
 };
 use tenure_testkit::{Random, Report, Simulation, Violation};
@@ -134,15 +135,6 @@ fn run_prints_the_seed() {
     Simulation::new(Broken::default, number).run(7..9);
 }
 
-#[test]
-fn sessions_survive_all_faults() {
-    let generate = |random: &mut Random, _: &ExactlyOnce<Counter>| match random.below(3) {
-        0 => SessionCommand::Open,
-        _ => SessionCommand::Once(SessionId(random.below(30)), random.below(4), 1),
-    };
-    Simulation::new(|| ExactlyOnce::new(Counter::default()), generate).check(0..5).expect("it is correct");
-}
-
 /// Uses the optional methods: values that expire, slow commands, incremental snapshots, a hash; with `FORKS` a fork, and
 /// otherwise the index of a machine with its own storage.
 #[derive(Clone, PartialEq, Default, Debug)]
@@ -156,6 +148,10 @@ impl<const FORKS: bool> StateMachine for Journal<FORKS> {
     /// None is the timer's.
     type Command = Option<u64>;
     type Output = usize;
+    const CAPABILITIES: Capabilities<Self> = {
+        let both = Capabilities::new().with_slow_commands().with_incremental();
+        if FORKS { both } else { both.with_own_storage() }
+    };
 
     fn apply(&mut self, context: &mut Context<'_>, command: &Option<u64>) -> usize {
         self.values.insert(context.index.0, command.unwrap_or(0));
@@ -163,11 +159,11 @@ impl<const FORKS: bool> StateMachine for Journal<FORKS> {
         self.values.len()
     }
 
-    fn save(&self, out: &mut dyn Write) -> io::Result<()> {
+    fn save(&self, out: &mut SnapshotWriter<'_>) -> io::Result<()> {
         self.save_changes(0, out)
     }
 
-    fn load(&mut self, input: &mut dyn Read) -> io::Result<()> {
+    fn load(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()> {
         self.values.clear();
         self.load_changes(input)
     }
@@ -180,14 +176,6 @@ impl<const FORKS: bool> StateMachine for Journal<FORKS> {
         FORKS.then(|| self.clone())
     }
 
-    fn is_slow(&self, command: &Option<u64>) -> bool {
-        command.is_some_and(|value| value % 3 == 0)
-    }
-
-    fn applied_index(&self) -> Option<Index> {
-        (!FORKS).then(|| Index(self.cursor() as u64))
-    }
-
     fn next_timer(&self) -> Option<ClusterTime> {
         self.expires_us.map(ClusterTime)
     }
@@ -195,7 +183,21 @@ impl<const FORKS: bool> StateMachine for Journal<FORKS> {
     fn on_timer(&self, _: ClusterTime) -> Option<Option<u64>> {
         Some(None)
     }
+}
 
+impl<const FORKS: bool> SlowCommands for Journal<FORKS> {
+    fn is_slow(&self, command: &Option<u64>) -> bool {
+        command.is_some_and(|value| value % 3 == 0)
+    }
+}
+
+impl<const FORKS: bool> OwnStorage for Journal<FORKS> {
+    fn applied_index(&self) -> Index {
+        Index(self.cursor() as u64)
+    }
+}
+
+impl<const FORKS: bool> Incremental for Journal<FORKS> {
     fn cursor(&self) -> u128 {
         self.values.last_key_value().map_or(0, |(&index, _)| index.into())
     }
@@ -204,11 +206,11 @@ impl<const FORKS: bool> StateMachine for Journal<FORKS> {
         true
     }
 
-    fn save_changes(&self, since: u128, out: &mut dyn Write) -> io::Result<()> {
+    fn save_changes(&self, since: u128, out: &mut SnapshotWriter<'_>) -> io::Result<()> {
         save_with_serde(&(self.values.range(since as u64 + 1..).collect::<Vec<_>>(), self.expires_us), out)
     }
 
-    fn load_changes(&mut self, input: &mut dyn Read) -> io::Result<()> {
+    fn load_changes(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()> {
         let values: Vec<(u64, u64)>;
         (values, self.expires_us) = load_with_serde(input)?;
         self.values.extend(values);
@@ -250,6 +252,7 @@ impl Ledger {
 impl StateMachine for Ledger {
     type Command = u64;
     type Output = u64;
+    const CAPABILITIES: Capabilities<Self> = Capabilities::new().with_files();
 
     /// Appends a number, and returns an earlier one.
     fn apply(&mut self, _: &mut Context<'_>, &number: &u64) -> u64 {
@@ -258,18 +261,20 @@ impl StateMachine for Ledger {
         self.get(number % self.len).expect("the member has kept or sent every file")
     }
 
-    fn save(&self, out: &mut dyn Write) -> io::Result<()> {
+    fn save(&self, out: &mut SnapshotWriter<'_>) -> io::Result<()> {
         save_with_serde(&self.len, out)
     }
 
-    fn load(&mut self, input: &mut dyn Read) -> io::Result<()> {
+    fn load(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()> {
         load_with_serde(input).map(|len| self.len = len)
     }
 
     fn fork(&self) -> Option<Ledger> {
         Some(self.clone())
     }
+}
 
+impl Files for Ledger {
     fn save_files(&mut self, files: &mut dyn SnapshotFiles) -> io::Result<()> {
         let mut write =
             |out: &mut dyn Write| self.unsaved.values().try_for_each(|it| out.write_all(&it.to_le_bytes()));

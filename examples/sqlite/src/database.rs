@@ -1,6 +1,6 @@
 //! An SQLite file as a state machine.
 
-use std::io::{self, Read, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -10,7 +10,8 @@ use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Error, ErrorCode, MAIN_DB, OpenFlags};
 use tempfile::NamedTempFile;
-use tenure_runtime::{Context, Index, StateMachine};
+use tenure_runtime::{Capabilities, SnapshotReader, SnapshotWriter, Context, Index, StateMachine};
+use tenure_runtime::capability::{OwnStorage, SlowCommands};
 
 /// Functions whose results would differ between members, or between a connection and its successor after a restart.
 const NONDETERMINISTIC: &str = "random randomblob date time datetime julianday unixepoch strftime timediff current_date \
@@ -70,6 +71,7 @@ impl Database {
 impl StateMachine for Database {
     type Command = String;
     type Output = Result<(), String>;
+    const CAPABILITIES: Capabilities<Self> = Capabilities::new().with_slow_commands().with_own_storage();
 
     fn apply(&mut self, context: &mut Context, sql: &String) -> Result<(), String> {
         // The other members have applied the command. This one must not go on without it.
@@ -78,13 +80,13 @@ impl StateMachine for Database {
         output
     }
 
-    fn save(&self, out: &mut dyn Write) -> io::Result<()> {
+    fn save(&self, out: &mut SnapshotWriter<'_>) -> io::Result<()> {
         let copy = NamedTempFile::new_in(&self.directory)?;
         self.connection.backup(MAIN_DB, copy.path(), None).map_err(io::Error::other)?;
         io::copy(&mut copy.reopen()?, out).map(drop)
     }
 
-    fn load(&mut self, input: &mut dyn Read) -> io::Result<()> {
+    fn load(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()> {
         let mut copy = NamedTempFile::new_in(&self.directory)?;
         io::copy(input, &mut copy)?;
         let mut restore = || {
@@ -96,13 +98,17 @@ impl StateMachine for Database {
         self.applied = restore().map_err(io::Error::other)?;
         Ok(())
     }
+}
 
-    fn applied_index(&self) -> Option<Index> {
-        Some(self.applied)
-    }
-
+impl SlowCommands for Database {
     fn is_slow(&self, _: &String) -> bool {
         true
+    }
+}
+
+impl OwnStorage for Database {
+    fn applied_index(&self) -> Index {
+        self.applied
     }
 }
 

@@ -164,8 +164,9 @@ fn failed(failure: Failure) -> ApiError {
         Failure::Unsupported | Failure::Undecodable => ApiError::NotCapable,
         Failure::NotCaughtUp => ApiError::NotCaughtUp,
         Failure::Stopped | Failure::Interrupted => ApiError::Stopped,
-        Failure::TimedOut => ApiError::Timeout,
         Failure::TimedOutLeaderFailed => ApiError::TimeoutDueToLeaderFail,
+        // Its outcome is unknown, which is safe to say of any request.
+        _ => ApiError::Timeout,
     }
 }
 

@@ -4,7 +4,8 @@
 //! ```text
 //! part   = header-block body-block… empty-block                 numbers are little endian
 //! block  = length:4 checksum:4 payload                          CRC32C of the lengths and payloads of the part so far
-//! header = applied_index:8 cursor:16 is_whole:1 since:16 stored_index:8 cluster-state
+//! header = applied_index:8 cursor:16 is_whole:1 since:16 stored_index:8 cluster-state [1]
+//! body   = [sessions] what-the-machine-writes                   with sessions if the header ends with 1
 //! ```
 //!
 //! No byte reaches the state machine before its checksum is verified.
@@ -15,7 +16,8 @@ use bytes::{Buf, BufMut};
 use tenure_disk::{DiskFile, read_exact_at};
 use tenure_raft::Index;
 
-use crate::machine::StateMachine;
+use crate::machine::sessions::Sessions;
+use crate::machine::{SnapshotReader, StateMachine};
 use crate::membership::cluster_state::ClusterState;
 use crate::state::State;
 
@@ -28,9 +30,10 @@ pub(crate) struct Header {
     pub(crate) cursor: u128,
     /// The cursor that its changes begin after; none if it is a whole state.
     pub(crate) since: Option<u128>,
-    /// [`StateMachine::applied_index`] when it was saved.
+    /// [`OwnStorage::applied_index`](crate::capability::OwnStorage::applied_index) when it was saved.
     stored_index: Index,
     cluster: ClusterState,
+    has_sessions: bool,
 }
 
 /// Why a part was not written or read.
@@ -51,16 +54,16 @@ pub(crate) fn save<M: StateMachine>(
 ) -> Result<(), PartError> {
     let mut writer = BlockWriter { sink, block: vec![0; HEAD_BYTES], crc: 0, error: None };
     writer.block.put_u64_le(state.applied_index.0);
-    writer.block.put_u128_le(state.machine.cursor());
+    writer.block.put_u128_le((M::CAPABILITIES.cursor)(&state.machine));
     writer.block.put_u8(since.is_none().into());
     writer.block.put_u128_le(since.unwrap_or(0));
-    writer.block.put_u64_le(state.machine.applied_index().unwrap_or(state.applied_index).0);
+    writer.block.put_u64_le((M::CAPABILITIES.applied_index)(&state.machine).unwrap_or(state.applied_index).0);
     state.cluster.encode(&mut writer.block);
+    let has_sessions = !state.sessions.is_empty();
+    writer.block.extend(has_sessions.then_some(1));
     writer.end_block();
-    let saved = match since {
-        Some(since) => state.machine.save_changes(since, &mut writer),
-        None => state.machine.save(&mut writer),
-    };
+    let saved = if has_sessions { state.sessions.save(&mut writer) } else { Ok(()) };
+    let saved = saved.and_then(|()| state.save_machine(since, &mut writer));
     if writer.block.len() > HEAD_BYTES {
         writer.end_block();
     }
@@ -155,23 +158,27 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
     /// Loads all parts. Those from another member may repeat what the state has already.
     pub(crate) fn load<M: StateMachine>(&mut self, state: &mut State<M>) -> Result<(), PartError> {
         while self.offset < self.len_bytes {
-            let Header { applied_index, since, stored_index, cluster, .. } = self.begin_part()?;
+            let Header { applied_index, since, stored_index, cluster, has_sessions, .. } =
+                self.begin_part()?;
             let is_new = since.is_none() || applied_index > state.applied_index;
             let is_needed = is_new && !state.has_stored(stored_index);
-            let loaded = match since {
-                _ if !is_needed => Ok(()),
-                Some(_) => state.machine.load_changes(self),
-                None => state.machine.load(self),
-            };
+            let sessions = if has_sessions { Sessions::load(self) } else { Ok(Sessions::default()) };
+            let mut input = SnapshotReader::new(self, cluster.level.max(1));
+            let loaded = sessions.and_then(|sessions| match since {
+                _ if !is_needed => Ok(sessions),
+                Some(_) => (M::CAPABILITIES.load_changes)(&mut state.machine, &mut input).map(|()| sessions),
+                None => state.machine.load(&mut input).map(|()| sessions),
+            });
             let unread_bytes = self.end_part()?;
-            loaded.map_err(PartError::Machine)?;
+            let sessions = loaded.map_err(PartError::Machine)?;
             if is_needed && unread_bytes > 0 {
                 return Err(PartError::Machine(io::Error::other(format!(
                     "it has left {unread_bytes} bytes unread"
                 ))));
             }
             if is_new {
-                (state.applied_index, state.cluster) = (applied_index, cluster);
+                (state.applied_index, state.cluster, state.sessions) =
+                    (applied_index, cluster, sessions.into());
             }
         }
         Ok(())
@@ -188,7 +195,8 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
             let (is_whole, since) = (input.try_get_u8().ok()? != 0, input.try_get_u128_le().ok()?);
             let stored_index = Index(input.try_get_u64_le().ok()?);
             let cluster = ClusterState::decode(&mut input)?;
-            input.is_empty().then_some(Header {
+            matches!(input, [] | [1]).then_some(Header {
+                has_sessions: !input.is_empty(),
                 applied_index,
                 cursor,
                 since: (!is_whole).then_some(since),

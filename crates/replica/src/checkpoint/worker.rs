@@ -228,9 +228,10 @@ impl<D: Disk> CheckpointWorker<D> {
             },
             CheckpointJob::Reserve { bytes } => self.reserve(*bytes),
             CheckpointJob::Scrub => Ok(self.scrub()),
-            CheckpointJob::ServeRepair { to, request, state } => {
-                Ok(CheckpointDone::RepairServed { to: *to, response: state.machine.serve_repair(request) })
-            }
+            CheckpointJob::ServeRepair { to, request, state } => Ok(CheckpointDone::RepairServed {
+                to: *to,
+                response: (M::CAPABILITIES.serve_repair)(&state.machine, request),
+            }),
         }
     }
 
@@ -265,7 +266,7 @@ impl<D: Disk> CheckpointWorker<D> {
         file.sync().map_err(fault("sync", path))?;
         segments.push(Segment {
             last_included: snapshot.last_included,
-            cursor: state.machine.cursor(),
+            cursor: (M::CAPABILITIES.cursor)(&state.machine),
             len_bytes,
             crc,
         });

@@ -1,9 +1,11 @@
 //! The interface between a replica and the state machine that it replicates (paper §2).
 
+pub mod capability;
 mod codec;
 mod context;
-mod exactly_once;
 mod files;
+pub(crate) mod sessions;
+mod snapshot;
 mod state_machine;
 
 pub use self::codec::Codec;
@@ -11,6 +13,7 @@ pub use self::codec::Codec;
 pub use self::codec::{load_with_serde, save_with_serde};
 pub(crate) use self::context::Effects;
 pub use self::context::{ClusterEvent, Context, Garbage, Notice};
-pub use self::exactly_once::{ExactlyOnce, SessionCommand, SessionId, SessionOutput};
 pub use self::files::{FileId, FileInfo, SnapshotFiles};
-pub use self::state_machine::{Digest, StateMachine};
+pub use self::sessions::SessionId;
+pub use self::snapshot::{SnapshotReader, SnapshotWriter};
+pub use self::state_machine::{Capabilities, Digest, StateMachine};

@@ -1,6 +1,6 @@
 //! The trait that an application implements.
 
-use std::io::{self, Read, Write};
+use std::io;
 
 use bytes::Bytes;
 use tenure_raft::{ClusterTime, Index};
@@ -8,258 +8,186 @@ use tenure_raft::{ClusterTime, Index};
 use super::codec::Codec;
 use super::context::{ClusterEvent, Context};
 use super::files::SnapshotFiles;
-use crate::Options;
+use super::snapshot::{SnapshotReader, SnapshotWriter};
 
 /// A deterministic state machine. Every member applies the same commands in the same order, so all have the same state.
 ///
-/// Three methods are required: [`apply`](Self::apply), [`save`](Self::save) and [`load`](Self::load). The others have
-/// defaults that suit a small state in memory.
+/// Three methods are required: [`apply`](Self::apply), [`save`](Self::save) and [`load`](Self::load). The macro `serde_snapshots!` writes
+/// the last two. The defaults of the others suit a small state in memory; for more, see [`CAPABILITIES`](Self::CAPABILITIES).
 ///
 /// The methods may block, but not by way of tokio: the threads that call them have a runtime, so `block_on` and `blocking_send` panic there.
-///
-/// # Large states
-///
-/// The machine does not have to be `Clone`. To be saved, it is moved to a background thread: Raft goes on, but commands and
-/// reads wait until it is back. A machine that can be copied cheaply, because it is built from `Arc`s or persistent data
-/// structures, avoids that pause by implementing [`fork`](Self::fork). One that can list its recent changes avoids writing
-/// the rest again with [`save_changes`](Self::save_changes).
-///
-/// # States on disk
-///
-/// A machine with its own storage stores [`Context::index`] atomically with the effects of each command, and reports it
-/// by [`applied_index`](Self::applied_index). It does not have to sync: what it loses in a crash is applied again. It should
-/// return true from [`is_slow`](Self::is_slow), so that the event loop never waits for its disk.
-///
-/// A machine can also keep the bulk of its state in immutable files that are part of its snapshots, as a log-structured store
-/// does: see [`save_files`](Self::save_files).
 #[expect(unused_variables, reason = "the defaults ignore their arguments")]
 pub trait StateMachine: Send + Sized + 'static {
     /// A request to change the state, as stored in the log.
     type Command: Codec + Send;
-    /// The result of a command. It goes to the proposer only, and is never encoded.
+    /// The result of a command. It goes to the proposer only. A [session](Capabilities::with_sessions) also stores its last one.
     type Output: Send;
+
+    /// The newest feature level that this version implements, from 1. Raise it with every release that adds commands.
+    const FEATURE_LEVEL: u8 = 1;
+
+    /// The optional traits that this type implements, and whether it has sessions. A trait that is not listed here is never called.
+    const CAPABILITIES: Capabilities<Self> = Capabilities::new();
 
     /// Applies a committed command.
     ///
-    /// The new state and the output must depend only on the old state, the command, [`Context::index`] and
-    /// [`Context::time`]: not on a clock, random numbers, the iteration order of a hash table or the environment. To reject
-    /// a command, return an error as its output. A panic stops the member; the log is kept, so a corrected program
-    /// continues from it.
+    /// The new state and the output must depend only on the old state, the command, and the index, term, time and feature level in
+    /// `context`: not on a clock, random numbers, the iteration order of a hash table or the environment. To reject a command, return an
+    /// error as its output. A panic stops the member; the log is kept, so a corrected program continues from it.
     fn apply(&mut self, context: &mut Context<'_>, command: &Self::Command) -> Self::Output;
 
-    /// Writes a snapshot of the whole state (paper §7). `out` is buffered and checksummed. An error stops the member.
-    fn save(&self, out: &mut dyn Write) -> io::Result<()>;
+    /// Writes a snapshot of the whole state (paper §7). It runs on a background thread. Raft goes on meanwhile, but commands and reads
+    /// wait, unless the machine has a [`fork`](Self::fork).
+    ///
+    /// # Errors
+    ///
+    /// An error stops the member, unless it comes from `out` and means that the disk is full.
+    fn save(&self, out: &mut SnapshotWriter<'_>) -> io::Result<()>;
 
-    /// Replaces the whole state by one that [`save`](Self::save) wrote, perhaps on another member. It must read `input` to
-    /// its end. An error stops the member.
-    fn load(&mut self, input: &mut dyn Read) -> io::Result<()>;
+    /// Replaces the whole state by one that [`save`](Self::save) wrote, perhaps on another member. It must read `input` to its end.
+    ///
+    /// # Errors
+    ///
+    /// An error stops the member, or keeps it from starting. Its files are kept.
+    fn load(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()>;
 
-    // ---- Identity and versions ----------------------------------------------------------------------
+    /// An independent copy, if one takes only microseconds to make, because the state is built from `Arc`s or persistent data structures.
+    /// Snapshots and slow commands then use the copy, and do not block reads.
+    fn fork(&self) -> Option<Self> {
+        None
+    }
 
-    /// Members with different names refuse each other, and each other's data directories. By default the name of the type,
+    /// When the leader should call [`on_timer`](Self::on_timer), by the clock of [`Context::time`]. While there is a timer, the leader logs
+    /// the time every second, so that a restart of all members does not set the clock back by more.
+    fn next_timer(&self) -> Option<ClusterTime> {
+        None
+    }
+
+    /// The command that the leader proposes when the timer has expired. Applying it must move or remove the timer, or it is proposed again
+    /// and again. Other commands may be applied first, so it must check again, by [`Context::time`], that there is still something to do.
+    fn on_timer(&self, now: ClusterTime) -> Option<Self::Command> {
+        None
+    }
+
+    /// A hash of the state. If there is one, members compare it every thousand entries, and a member that a quorum contradicts stops. It
+    /// runs where commands are applied, so for a large state it should be maintained incrementally.
+    fn state_hash(&self) -> Option<u64> {
+        None
+    }
+
+    /// Members with different names refuse each other, and each other's data directories and backups. By default the name of the type,
     /// without its module and parameters; override it before you rename the type.
     fn name() -> String {
         let path = std::any::type_name::<Self>().split('<').next().unwrap_or_default();
         path.rsplit("::").next().unwrap_or(path).to_owned()
     }
+}
 
-    /// The newest [`FeatureLevel`](crate::FeatureLevel) that this version implements, from 1. Raise it with every release
-    /// that adds commands.
-    const FEATURE_LEVEL: u8 = 1;
+/// What a state machine can do besides the methods of [`StateMachine`]: see [`capability`](crate::capability).
+// The methods of those traits, or what stands in for them. It is a constant, so the calls are direct.
+pub struct Capabilities<M: StateMachine> {
+    pub(crate) outputs: Option<OutputCodec<M::Output>>,
+    pub(crate) is_slow: fn(&M, &M::Command) -> bool,
+    pub(crate) try_apply: TryApply<M, M::Command, M::Output>,
+    pub(crate) applied_index: fn(&M) -> Option<Index>,
+    pub(crate) cursor: fn(&M) -> u128,
+    pub(crate) can_save_changes: fn(&M, u128) -> bool,
+    pub(crate) changes_bytes: fn(&M, u128) -> u64,
+    pub(crate) save_changes: fn(&M, u128, &mut SnapshotWriter<'_>) -> io::Result<()>,
+    pub(crate) load_changes: fn(&mut M, &mut SnapshotReader<'_>) -> io::Result<()>,
+    pub(crate) forget_changes: fn(&mut M, u128),
+    pub(crate) save_files: fn(&mut M, &mut dyn SnapshotFiles) -> io::Result<()>,
+    pub(crate) open_files: fn(&mut M, &dyn SnapshotFiles) -> io::Result<()>,
+    pub(crate) adopt_files: fn(&mut M, &M),
+    pub(crate) unsaved_bytes: fn(&M) -> u64,
+    pub(crate) new_files_bytes: fn(&M) -> u64,
+    pub(crate) needs_snapshot: fn(&M) -> bool,
+    pub(crate) repair_request: fn(&M, u64) -> Option<Bytes>,
+    pub(crate) serve_repair: fn(&M, &Bytes) -> Option<Bytes>,
+    pub(crate) repair: fn(&mut M, &Bytes) -> bool,
+    pub(crate) size_bytes: fn(&M) -> u64,
+    pub(crate) snapshot_bytes: fn(&M) -> u64,
+    pub(crate) needs_space: fn(&M::Command) -> bool,
+    pub(crate) without_space: fn(&M::Command) -> Option<M::Command>,
+    pub(crate) advance: fn(&mut M, &mut Context<'_>, ClusterEvent<'_>),
+    pub(crate) is_valid: fn(&M::Command) -> bool,
+    pub(crate) digest: fn(&M) -> Digest,
+    pub(crate) leader_command: fn(&M, Option<u64>) -> Option<M::Command>,
+    pub(crate) may_change_members: fn(&M, Option<&[u8]>) -> bool,
+    pub(crate) stops_on_disagreement: bool,
+}
 
-    /// The feature level that introduced a command. It is refused until all members implement that level.
-    fn feature_level(command: &Self::Command) -> u8 {
-        Self::FEATURE_LEVEL
+type TryApply<M, C, O> = fn(&mut M, &mut Context<'_>, &C) -> io::Result<O>;
+
+/// How sessions store outputs.
+pub(crate) struct OutputCodec<O> {
+    pub(crate) encode: fn(&O, &mut Vec<u8>) -> io::Result<()>,
+    pub(crate) decode: fn(&Bytes) -> io::Result<O>,
+}
+
+impl<M: StateMachine> Capabilities<M> {
+    /// None.
+    #[expect(clippy::new_without_default, reason = "it is needed in a constant")]
+    pub const fn new() -> Self {
+        Capabilities {
+            outputs: None,
+            is_slow: |_, _| false,
+            try_apply: |machine, context, command| Ok(machine.apply(context, command)),
+            applied_index: |_| None,
+            cursor: |_| 0,
+            can_save_changes: |_, _| false,
+            changes_bytes: |_, _| 0,
+            save_changes: |_, _, _| unreachable!("it cannot save changes"),
+            load_changes: |_, _| {
+                Err(io::Error::other("the snapshot is incremental, and the state machine is not"))
+            },
+            forget_changes: |_, _| (),
+            save_files: |_, _| Ok(()),
+            open_files: |_, _| Ok(()),
+            adopt_files: |_, _| (),
+            unsaved_bytes: |_| 0,
+            new_files_bytes: |_| 0,
+            needs_snapshot: |_| false,
+            repair_request: |_, _| None,
+            serve_repair: |_, _| None,
+            repair: |_, _| false,
+            size_bytes: |_| 0,
+            snapshot_bytes: |_| 0,
+            needs_space: |_| true,
+            without_space: |_| None,
+            advance: |_, _, _| (),
+            is_valid: |_| true,
+            digest: |machine| {
+                let hash = machine.state_hash().unwrap_or(0);
+                Digest { hash, data_hash: hash, rank: 0 }
+            },
+            leader_command: |_, _| None,
+            may_change_members: |_, _| true,
+            stops_on_disagreement: true,
+        }
     }
 
-    /// Whether a leader accepts a command that another member has forwarded.
-    fn is_valid(command: &Self::Command) -> bool {
-        true
+    /// Adds client sessions, in which a command can be repeated without being applied twice (thesis §6.3). Each session stores its last
+    /// output, so outputs must be encodable. Other proposals are not affected.
+    #[must_use]
+    pub const fn with_sessions(self) -> Self
+    where
+        M::Output: Codec,
+    {
+        Capabilities {
+            outputs: Some(OutputCodec { encode: Codec::encode, decode: Codec::decode_output }),
+            ..self
+        }
     }
 
-    // ---- Consistency checks -------------------------------------------------------------------------
-
-    /// A hash of the state. If there is one, members compare it every thousand entries, and a member that a quorum
-    /// contradicts stops. It runs where commands are applied, so for a large state it should be maintained incrementally.
-    fn state_hash(&self) -> Option<u64> {
-        None
-    }
-
-    /// Whether all members stop if their hashes differ and no quorum agrees on one. Otherwise the machine has to act on
-    /// [`ClusterEvent::Disagreement`].
-    const STOPS_ON_DISAGREEMENT: bool = true;
-
-    /// What members compare if they have [inherited](crate::inherit) their states from another system.
-    fn digest(&self) -> Digest {
-        let hash = self.state_hash().unwrap_or(0);
-        Digest { hash, data_hash: hash, rank: 0 }
-    }
-
-    // ---- Background work ----------------------------------------------------------------------------
-
-    /// An independent copy, if one takes only microseconds to make. Snapshots and slow commands then use the copy, and do not
-    /// block reads.
-    fn fork(&self) -> Option<Self> {
-        None
-    }
-
-    /// Whether a command may take more than about a millisecond. It is then applied on a background thread, with the
-    /// commands behind it, so that heartbeats are not delayed.
-    fn is_slow(&self, command: &Self::Command) -> bool {
-        false
-    }
-
-    /// Called instead of [`apply`](Self::apply) on the background thread, where it may wait for a disk. If a read fails, it must
-    /// return the error and leave the state unchanged. Apply then pauses while Raft goes on, until a later attempt succeeds or the
-    /// leader has sent a snapshot beyond the command.
-    fn try_apply(&mut self, context: &mut Context<'_>, command: &Self::Command) -> io::Result<Self::Output> {
-        Ok(self.apply(context, command))
-    }
-
-    /// For a machine with its own storage, the index of the last command that it contains, or 0. Snapshots and commands up to
-    /// this index are skipped. None for a machine in memory.
-    fn applied_index(&self) -> Option<Index> {
-        None
-    }
-
-    // ---- Timers and the cluster ---------------------------------------------------------------------
-
-    /// When the leader should call [`on_timer`](Self::on_timer). While there is a timer, the leader logs the time every
-    /// second, so that a restart of all members does not set the clock back by more.
-    fn next_timer(&self) -> Option<ClusterTime> {
-        None
-    }
-
-    /// The command that the leader proposes when the timer has expired; applying it should move the timer. Other commands may
-    /// be applied first, so it must check again, by [`Context::time`], that there is still something to do.
-    fn on_timer(&self, now: ClusterTime) -> Option<Self::Command> {
-        None
-    }
-
-    /// A command that a leader proposes at most once in its term, to make one of its settings part of the state.
-    fn leader_command(&self, options: &Options) -> Option<Self::Command> {
-        None
-    }
-
-    /// Applies an entry that has no command. It must be deterministic, like [`apply`](Self::apply).
-    fn advance(&mut self, context: &mut Context<'_>, event: ClusterEvent<'_>) {}
-
-    /// Whether the leader carries out a membership change that was requested with these credentials.
-    fn may_change_members(&self, credentials: Option<&[u8]>) -> bool {
-        true
-    }
-
-    // ---- Sizes and disk space -----------------------------------------------------------------------
-
-    /// The approximate size of the state in bytes, for [`Options::quota_bytes`]; 0 if it is not known. Called often.
-    fn size_bytes(&self) -> u64 {
-        0
-    }
-
-    /// An upper estimate of what [`save`](Self::save) writes, in bytes. This much disk space is reserved. Called often.
-    fn snapshot_bytes(&self) -> u64 {
-        self.size_bytes()
-    }
-
-    /// Whether a command is refused while no quorum has disk space. Commands that free space should not be.
-    fn needs_space(command: &Self::Command) -> bool {
-        true
-    }
-
-    /// What is proposed instead of a command that would be refused for lack of space, such as a lookup of the result of an
-    /// earlier attempt.
-    fn without_space(command: &Self::Command) -> Option<Self::Command> {
-        None
-    }
-
-    // ---- Incremental snapshots ----------------------------------------------------------------------
-
-    /// A position in the history of changes, such as a revision or the index of the last command. It never decreases, and is
-    /// the same on all members after the same entry. There is room for two counters.
-    fn cursor(&self) -> u128 {
-        0
-    }
-
-    /// Whether the changes after an earlier [`cursor`](Self::cursor) are known, including deletions.
-    fn can_save_changes(&self, since: u128) -> bool {
-        false
-    }
-
-    /// An estimate of what [`save_changes`](Self::save_changes) writes, in bytes. It decides when increments are merged.
-    fn changes_bytes(&self, since: u128) -> u64 {
-        0
-    }
-
-    /// Writes the changes after `since`. Called only if [`can_save_changes`](Self::can_save_changes) allows it.
-    fn save_changes(&self, since: u128, out: &mut dyn Write) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
-
-    /// Applies what [`save_changes`](Self::save_changes) wrote. The state is at `since` or later, so it may contain some of
-    /// the changes already.
-    fn load_changes(&mut self, input: &mut dyn Read) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
-
-    /// Changes up to this cursor will not be asked for again. This must not affect outputs or the hash.
-    fn forget_changes(&mut self, through: u128) {}
-
-    // ---- Files in snapshots -------------------------------------------------------------------------
-
-    /// Creates and removes files, on the background thread, before a snapshot is saved. `files` are those of the previous snapshot.
-    /// The snapshot may still fail, so the machine must not rely on a new file before [`open_files`](Self::open_files).
-    fn save_files(&mut self, files: &mut dyn SnapshotFiles) -> io::Result<()> {
-        Ok(())
-    }
-
-    /// From now on these are the machine's files. Called on the background thread when a snapshot has become durable, and before
-    /// one is loaded. An error stops the member.
-    fn open_files(&mut self, files: &dyn SnapshotFiles) -> io::Result<()> {
-        Ok(())
-    }
-
-    /// If a [fork](Self::fork) was saved, takes over the files that it has opened. The machine may have applied more commands
-    /// since the fork.
-    fn adopt_files(&mut self, saved: &Self) {}
-
-    /// The memory that the next snapshot frees by moving data to files, in bytes: see [`Options::max_unsaved_bytes`].
-    fn unsaved_bytes(&self) -> u64 {
-        0
-    }
-
-    /// About how much the next [`save_files`](Self::save_files) writes, in bytes. The member reserves this much disk space too.
-    fn new_files_bytes(&self) -> u64 {
-        self.unsaved_bytes()
-    }
-
-    /// Whether a snapshot should be taken even if the cluster is idle, because [`save_files`](Self::save_files) has work to do,
-    /// such as reclaiming space. Called often.
-    fn needs_snapshot(&self) -> bool {
-        false
-    }
-
-    // ---- Repair -------------------------------------------------------------------------------------
-
-    /// A request to the other members for data that is damaged here, in the machine's own format. It is repeated until there is
-    /// none. `attempt` counts the requests, so that data that no member has need not hold up the rest. Called often.
-    fn repair_request(&self, attempt: u64) -> Option<Bytes> {
-        None
-    }
-
-    /// The response to another member's request, if this one has any of the data. Called on the background thread. Keep both
-    /// to about a megabyte.
-    fn serve_repair(&self, request: &Bytes) -> Option<Bytes> {
-        None
-    }
-
-    /// Takes a response, which may be late or repeated, and returns whether it has repaired anything. This must not affect outputs
-    /// or the hash.
-    fn repair(&mut self, response: &Bytes) -> bool {
-        false
+    /// Whether it [has sessions](Self::with_sessions).
+    pub const fn has_sessions(&self) -> bool {
+        self.outputs.is_some()
     }
 }
 
 /// A summary of an inherited state. Entries without a command must not change it.
+#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Digest {
     /// The hash of the whole state.

@@ -19,14 +19,14 @@
 //! The length and the meaning of the first 28 bytes are the same in every version, so that a member can refuse a
 //! proposal by its id even if it cannot read the rest.
 //!
-//! A field holds information about the client that not every command needs. This version knows no fields. An unknown
-//! kind is not skipped, because it may be a condition for executing the command.
+//! The fields are the command's [`Conditions`]: kind 1 is a term (8 bytes), kind 2 a session and a sequence number (16 and 8). An unknown
+//! kind is not skipped, because it may be a condition too.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use tenure_raft::NodeId;
+use tenure_raft::{Entry, NodeId, Payload, Term};
 
 use crate::FeatureLevel;
-use crate::machine::{Codec, StateMachine};
+use crate::machine::{Codec, SessionId, StateMachine};
 use crate::membership::cluster_state::ClusterCommand;
 
 const HEADER_VERSION: u8 = 1;
@@ -49,6 +49,53 @@ impl ProposalId {
     /// The id in the payload of an entry.
     pub fn of(payload: &Bytes) -> Option<ProposalId> {
         decode_id(payload)
+    }
+}
+
+/// What must hold when a command is applied. Otherwise its entry changes nothing.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Conditions {
+    /// Its entry has this term.
+    pub term: Option<Term>,
+    /// This session has not had this sequence number, or a later one.
+    pub session: Option<(SessionId, u64)>,
+}
+
+const TERM_FIELD: [u8; 2] = [1, 8];
+const SESSION_FIELD: [u8; 2] = [2, 24];
+
+impl Conditions {
+    /// Those of an entry that has been decoded.
+    pub(crate) fn of(entry: &Entry) -> Conditions {
+        let Payload::Command(bytes) = &entry.payload else { return Conditions::default() };
+        Conditions::decode(bytes).expect("its header was read before")
+    }
+
+    fn decode(bytes: &Bytes) -> Result<Conditions, CommandError> {
+        let mut fields = bytes.get(FIXED_BYTES..command_offset(bytes)).ok_or(CommandError::Malformed)?;
+        let mut field = |head: [u8; 2]| {
+            let value;
+            (value, fields) = fields.strip_prefix(&head)?.split_at_checked(head[1].into())?;
+            Some(value)
+        };
+        let term = field(TERM_FIELD).map(|mut value| Term(value.get_u64_le()));
+        let session =
+            field(SESSION_FIELD).map(|mut value| (SessionId(value.get_u128_le()), value.get_u64_le()));
+        fields.first().map_or(Ok(Conditions { term, session }), |&kind| Err(CommandError::Field(kind)))
+    }
+
+    /// Appends them to a header without fields.
+    fn encode(self, out: &mut Vec<u8>) {
+        if let Some(term) = self.term {
+            out.extend(TERM_FIELD);
+            out.put_u64_le(term.0);
+        }
+        if let Some((id, sequence)) = self.session {
+            out.extend(SESSION_FIELD);
+            out.put_u128_le(id.0);
+            out.put_u64_le(sequence);
+        }
+        out[2] = (out.len() - FIXED_BYTES) as u8;
     }
 }
 
@@ -84,14 +131,25 @@ pub(crate) enum Body<C> {
     Cluster(ClusterCommand),
 }
 
+impl<C> Body<C> {
+    pub(crate) fn of_cluster(self) -> Option<ClusterCommand> {
+        if let Body::Cluster(command) = self { Some(command) } else { None }
+    }
+}
+
 /// The feature level of a command of the state machine.
 pub(crate) fn level_of<M: StateMachine>(command: &M::Command) -> FeatureLevel {
-    FeatureLevel(M::feature_level(command).max(1))
+    FeatureLevel(command.feature_level().max(1))
 }
 
 /// Writes the command with its id. None if it cannot be decoded again: in the log, it would stop every member.
-pub(crate) fn encode<M: StateMachine>(id: ProposalId, command: &M::Command) -> Option<Bytes> {
+pub(crate) fn encode<M: StateMachine>(
+    id: ProposalId,
+    command: &M::Command,
+    conditions: Conditions,
+) -> Option<Bytes> {
     let mut out = header(id, level_of::<M>(command).0);
+    conditions.encode(&mut out);
     command.encode(&mut out).ok()?;
     let bytes = Bytes::from(out);
     decode::<M>(&bytes, FeatureLevel::MAX).is_ok().then_some(bytes)
@@ -129,7 +187,10 @@ pub(crate) fn decode<M: StateMachine>(
     bytes: &Bytes,
     level: FeatureLevel,
 ) -> Result<(ProposalId, Body<M::Command>), CommandError> {
-    let id = decode_header(bytes, level)?;
+    let (id, conditions) = decode_header(bytes, level)?;
+    if conditions.session.is_some() && !M::CAPABILITIES.has_sessions() {
+        return Err(CommandError::Undecodable("it has no sessions".to_owned()));
+    }
     let body = match command_bytes(bytes) {
         Some(command) => Body::Machine(
             M::Command::decode(&command).map_err(|error| CommandError::Undecodable(error.to_string()))?,
@@ -141,7 +202,10 @@ pub(crate) fn decode<M: StateMachine>(
 
 /// Reads the header before the command. Fails if a member that understands `level` cannot execute the command (a
 /// malformed command is not noticed here).
-pub(crate) fn decode_header(bytes: &Bytes, level: FeatureLevel) -> Result<ProposalId, CommandError> {
+pub(crate) fn decode_header(
+    bytes: &Bytes,
+    level: FeatureLevel,
+) -> Result<(ProposalId, Conditions), CommandError> {
     let id = decode_id(bytes).ok_or(CommandError::Malformed)?;
     let (version, needed) = (bytes[0], bytes[1]);
     if version != HEADER_VERSION {
@@ -150,11 +214,7 @@ pub(crate) fn decode_header(bytes: &Bytes, level: FeatureLevel) -> Result<Propos
     if needed > level.0 {
         return Err(CommandError::Level { needed, has: level });
     }
-    let fields = bytes.get(FIXED_BYTES..command_offset(bytes)).ok_or(CommandError::Malformed)?;
-    match fields.first() {
-        Some(&kind) => Err(CommandError::Field(kind)),
-        None => Ok(id),
-    }
+    Ok((id, Conditions::decode(bytes)?))
 }
 
 /// Reads only the proposal's id.

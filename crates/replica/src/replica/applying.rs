@@ -58,7 +58,7 @@ impl<M: StateMachine> Replica<M> {
             let index = committed.entry.id.index;
             match apply::decode::<M>(&committed.entry, self.options.feature_level) {
                 Err(not_understood) => self.halt = Some(Halt::NotUnderstood(not_understood)),
-                Ok(Some((_, Body::Machine(command)))) if machine.is_slow(&command) => {
+                Ok(Some((_, Body::Machine(command)))) if (M::CAPABILITIES.is_slow)(machine, &command) => {
                     self.applying.slow_at = Some(self.now);
                 }
                 Ok(decoded) => {
@@ -160,7 +160,7 @@ impl<M: StateMachine> Replica<M> {
     pub(super) fn forget_changes(&mut self, through: u128) {
         self.forgotten_through = through;
         if let Some(state) = self.slot.state_mut() {
-            state.machine.forget_changes(through);
+            (M::CAPABILITIES.forget_changes)(&mut state.machine, through);
         }
     }
 
@@ -184,7 +184,7 @@ impl<M: StateMachine> Replica<M> {
         let request = self.writes.on_applied(self.now, id.term, proposal);
         // A client that has timed out gets no response.
         if let (Some(request), Some(output)) = (request, output) {
-            self.jobs.push_back(Job::Reply { request, reply: Reply::Write(Ok(output)), index: id.index });
+            self.jobs.push_back(Job::Reply { request, reply: Reply::Write(output), index: id.index });
         }
     }
 }

@@ -133,7 +133,7 @@ impl<M: StateMachine> Replica<M> {
             is_held: self.node.snapshots_sent().next().is_some() && !self.space.is_short(),
             is_urgent: self.space.is_urgent(self.now),
             is_short: self.space.is_short(),
-            unsaved_bytes: state.machine.unsaved_bytes(),
+            unsaved_bytes: self.slot.unsaved_bytes(),
             now: self.now,
         };
         // After a restart, a machine with its own storage may be ahead of the log that has been replayed.

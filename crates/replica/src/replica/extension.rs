@@ -14,7 +14,7 @@ use super::Replica;
 use crate::job::Job;
 use crate::machine::StateMachine;
 use crate::message::{ExtendTimers, ExtendTimersReply, PeerMessage};
-use crate::proposal::command::{self, Body};
+use crate::proposal::command::{self, Body, Conditions};
 use crate::request::{Failure, Reply, RequestId};
 
 /// This member's part in the extensions of any member.
@@ -66,7 +66,7 @@ impl<M: StateMachine> Replica<M> {
         self.observe(now);
         self.fail_extension();
         let request = self.next_request();
-        let Some(command) = command::encode::<M>(self.own_proposal(), command) else {
+        let Some(command) = command::encode::<M>(self.own_proposal(), command, Conditions::default()) else {
             self.reply(request, Reply::Read(Err(Failure::Undecodable)));
             return request;
         };
@@ -94,8 +94,7 @@ impl<M: StateMachine> Replica<M> {
         let ExtendTimers { boot, number, command } = message;
         if self.node.role() == RoleKind::Leader {
             let decoded = command::decode::<M>(&command, self.allowed_level());
-            let is_valid =
-                matches!(decoded, Ok((id, Body::Machine(it))) if id.attempt == 0 && M::is_valid(&it));
+            let is_valid = matches!(decoded, Ok((id, Body::Machine(it))) if id.attempt == 0 && (M::CAPABILITIES.is_valid)(&it));
             is_valid.then(|| self.node.propose(self.now, command).ok())??;
             // Its event may not have been polled yet.
             self.extensions.on_elected(self.node.current_term());

@@ -55,7 +55,7 @@ impl<M: StateMachine> Replica<M> {
 
     /// Whether a checkpoint is wanted for the sake of files.
     pub fn needs_upkeep(&self) -> bool {
-        self.upkeep.needs_checkpoint || self.slot.machine().is_some_and(M::needs_snapshot)
+        self.upkeep.needs_checkpoint || self.slot.machine().is_some_and(M::CAPABILITIES.needs_snapshot)
     }
 
     /// Whether a checkpoint is being written, or its files are not adopted yet. A fork that is made meanwhile has the old files.
@@ -71,7 +71,7 @@ impl<M: StateMachine> Replica<M> {
         {
             // What the machine lets go of is freed with this fork, in the background.
             let before = state.machine.fork();
-            state.machine.adopt_files(&saved.machine);
+            (M::CAPABILITIES.adopt_files)(&mut state.machine, &saved.machine);
             self.jobs.push_back(Job::Discard(Garbage::new((before, saved))));
         }
     }

@@ -42,7 +42,7 @@ impl<M: StateMachine> Replica<M> {
 
     /// Takes a change of the members. Always answered by a [`Job::Reply`]. With `force` the change is made even if the
     /// reachable members would not be a quorum afterwards. The leader passes `caller` to
-    /// [`StateMachine::may_change_members`].
+    /// the state machine's `may_change_members`.
     pub fn change_members(
         &mut self,
         now: Time,
@@ -257,7 +257,7 @@ impl<M: StateMachine> Replica<M> {
             max_learners: self.options.max_learners,
         };
         let is_permitted = matches!(task.change, MemberChange::Publish { .. })
-            || self.slot.machine()?.may_change_members(task.caller.as_deref());
+            || (M::CAPABILITIES.may_change_members)(self.slot.machine()?, task.caller.as_deref());
         let next = match task.change.next_configuration(&view) {
             Ok(Some(_)) if !is_permitted => Err(ChangeRefusal::PermissionDenied),
             next => next,

@@ -11,7 +11,7 @@ use super::Replica;
 use crate::job::Job;
 use crate::machine::StateMachine;
 use crate::message::{Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, PeerMessage};
-use crate::proposal::command::{self, Body, ProposalId};
+use crate::proposal::command::{self, Body, Conditions, ProposalId};
 use crate::proposal::forward_dedup::Fate;
 use crate::proposal::pending::Attempt;
 use crate::request::{Failure, Reply, RequestId};
@@ -22,13 +22,21 @@ const MAX_WAITING_BYTES: usize = 256 << 20;
 
 impl<M: StateMachine> Replica<M> {
     /// Accepts a write, or returns why not: then it is certainly not executed.
-    pub(super) fn take_write(&mut self, request: RequestId, command: &M::Command) -> Result<(), Failure> {
+    pub(super) fn take_write(
+        &mut self,
+        request: RequestId,
+        command: &M::Command,
+        conditions: Conditions,
+    ) -> Result<(), Failure> {
+        if conditions.term.is_some_and(|term| term != self.node.current_term()) {
+            return Err(Failure::LeaderChanged);
+        }
         if command::level_of::<M>(command) > self.allowed_level() {
             return Err(Failure::Unsupported);
         }
-        let replacement = if M::needs_space(command) && self.refuses_puts() {
+        let replacement = if (M::CAPABILITIES.needs_space)(command) && self.refuses_puts() {
             let is_allowed = |command: &M::Command| command::level_of::<M>(command) <= self.allowed_level();
-            Some(M::without_space(command).filter(is_allowed).ok_or(Failure::NoSpace)?)
+            Some((M::CAPABILITIES.without_space)(command).filter(is_allowed).ok_or(Failure::NoSpace)?)
         } else {
             None
         };
@@ -36,7 +44,8 @@ impl<M: StateMachine> Replica<M> {
         if self.writes.len() >= self.options.max_requests || self.writes.bytes() >= MAX_WAITING_BYTES {
             return Err(Failure::TooManyRequests);
         }
-        let command = command::encode::<M>(self.own_proposal(), command).ok_or(Failure::Undecodable)?;
+        let command =
+            command::encode::<M>(self.own_proposal(), command, conditions).ok_or(Failure::Undecodable)?;
         if command.len() > self.options.raft.max_command_bytes {
             return Err(Failure::TooLarge);
         }
@@ -186,10 +195,11 @@ impl<M: StateMachine> Replica<M> {
     /// limits, which may differ.
     fn why_refused(&self, command: &Bytes) -> Option<ForwardRefusal> {
         match command::decode::<M>(command, self.allowed_level()) {
-            Ok((_, Body::Machine(decoded))) if M::is_valid(&decoded) => {
+            Ok((_, Body::Machine(decoded))) if (M::CAPABILITIES.is_valid)(&decoded) => {
                 // The sender knows of full disks, too, and has taken care of repeated writes (`take_write`).
-                let is_refused =
-                    M::needs_space(&decoded) && self.refuses_puts() && M::without_space(&decoded).is_none();
+                let is_refused = (M::CAPABILITIES.needs_space)(&decoded)
+                    && self.refuses_puts()
+                    && (M::CAPABILITIES.without_space)(&decoded).is_none();
                 is_refused.then_some(ForwardRefusal::NoSpace)
             }
             Ok(_) | Err(_) => Some(ForwardRefusal::Unsupported),

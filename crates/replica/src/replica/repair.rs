@@ -108,7 +108,7 @@ impl<M: StateMachine> Replica<M> {
         let mut is_repaired = false;
         if let Some(state) = self.slot.state_mut().filter(|_| is_settled) {
             while let Some((_, response)) = self.repairs.responses.pop_first() {
-                is_repaired |= state.machine.repair(&response);
+                is_repaired |= (M::CAPABILITIES.repair)(&mut state.machine, &response);
             }
         }
         if self.repairs.resume_at.take_if(|at| is_repaired || *at <= self.now).is_some() {
@@ -120,7 +120,10 @@ impl<M: StateMachine> Replica<M> {
     }
 
     fn request_repair(&mut self, has_progressed: bool) {
-        let request = self.slot.machine().and_then(|machine| machine.repair_request(self.repairs.attempt));
+        let request = self
+            .slot
+            .machine()
+            .and_then(|machine| (M::CAPABILITIES.repair_request)(machine, self.repairs.attempt));
         self.repairs.request_at = request.is_some().then(|| self.now.after(self.options.forward_repeat_us));
         if has_progressed || request.is_none() {
             self.repairs.failed_requests = 0;

@@ -216,7 +216,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     pub(super) fn own_report(&self) -> Option<StateReport> {
-        Some(StateReport { origin: self.origin()?, digest: self.slot.machine()?.digest() })
+        Some(StateReport { origin: self.origin()?, digest: (M::CAPABILITIES.digest)(self.slot.machine()?) })
     }
 
     pub(super) fn send_report(&mut self, report: StateReport) {

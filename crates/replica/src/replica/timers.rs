@@ -76,13 +76,16 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// As the leader, proposes the [`StateMachine::leader_command`]. Returns whether an entry was appended.
+    /// As the leader, proposes the state machine's `leader_command`. Returns whether an entry was appended.
     pub(super) fn propose_leader_command(&mut self) -> bool {
         let (term, log) = (self.node.current_term(), self.node.log());
         if self.node.role() != RoleKind::Leader || self.leader_command_in == term {
             return false;
         }
-        let Some(command) = self.slot.machine().and_then(|machine| machine.leader_command(&self.options))
+        let Some(command) = self
+            .slot
+            .machine()
+            .and_then(|machine| (M::CAPABILITIES.leader_command)(machine, self.options.quota_bytes))
         else {
             return false;
         };

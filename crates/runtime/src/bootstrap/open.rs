@@ -13,7 +13,7 @@ use tenure_replica::{
 use crate::bootstrap::directories::Directories;
 use crate::bootstrap::force_new_cluster::{self, Endpoint};
 use crate::bootstrap::{join, log_owner};
-use crate::error::{OptionsError, StartError};
+use crate::error::StartError;
 use crate::options::Options;
 
 /// A member that is ready to run.
@@ -67,12 +67,6 @@ pub async fn restore<M: StateMachine>(options: &Options, machine: M) -> Result<(
     let directories = Directories::of(options);
     if options.host.exists(&directories.member) {
         return Err(StartError::NotEmpty { data_dir: options.data_dir.clone() });
-    }
-    if machine.applied_index().is_some_and(|index| index != Index(1)) {
-        return Err(OptionsError::Invalid(
-            "a restored state machine with its own storage must report the index 1",
-        )
-        .into());
     }
     let mut record = founder_record::<M>(options).await?;
     if let Some(log_dir) = options.log_dir.as_ref().filter(|it| options.host.exists(it))

@@ -173,6 +173,10 @@ impl<M: StateMachine> EventLoop<M> {
             Request::Propose(command, proposer) => {
                 self.proposals.insert(self.replica.propose(now, &command), proposer);
             }
+            Request::ProposeIf(command, conditions, reply) => {
+                let request = self.replica.propose_if(now, &command, *conditions);
+                self.proposals.insert(request, Proposer { reply, guard: None });
+            }
             Request::Read(query) => drop(self.reads.insert(self.replica.read(now), query)),
             Request::ExtendTimers(command, query) => {
                 self.reads.insert(self.replica.extend_timers(now, &command), query);

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use tenure_raft::{NodeId, TransferError};
-use tenure_replica::{ChangeFailure, Changed, Failure, MemberChange, Replica, StateMachine};
+use tenure_replica::{ChangeFailure, Changed, Conditions, Failure, MemberChange, Replica, StateMachine};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
@@ -20,6 +20,7 @@ const MAX_BATCHES: usize = 8;
 /// A request to the event loop. Inputs from peers and disks are handled first.
 pub(crate) enum Request<M: StateMachine> {
     Propose(M::Command, Proposer<M::Output>),
+    ProposeIf(M::Command, Box<Conditions>, oneshot::Sender<Result<M::Output, Failure>>),
     /// Runs after a ReadIndex round.
     Read(Box<dyn Query<M>>),
     /// The query runs when the extension is certain.

@@ -3,7 +3,9 @@
 use std::io::{self, Read, Write};
 
 use serde::{Deserialize, Serialize};
-use tenure_runtime::{Codec, Context, Failure, Member, ProposeError, StartError, StateMachine};
+use tenure_runtime::{
+    Codec, Context, Failure, Member, ProposeError, SnapshotReader, SnapshotWriter, StartError, StateMachine,
+};
 
 use crate::cluster::{Cluster, Counter, eventually, in_time, propose, propose_until_compacted, read};
 
@@ -17,14 +19,13 @@ enum Bug {
     CannotLoad,
 }
 
-/// A counter in its release `LEVEL`. Amounts from 1,000 on came with the second release.
+/// A counter that may have a bug.
 #[derive(Default)]
-struct Sum<const LEVEL: u8 = 1>(u64, Bug);
+struct Sum(u64, Bug);
 
-impl<const LEVEL: u8> StateMachine for Sum<LEVEL> {
+impl StateMachine for Sum {
     type Command = u64;
     type Output = u64;
-    const FEATURE_LEVEL: u8 = LEVEL;
 
     fn apply(&mut self, _: &mut Context, &amount: &u64) -> u64 {
         assert!(self.1 != Bug::Panics || amount != 13, "unlucky");
@@ -32,23 +33,19 @@ impl<const LEVEL: u8> StateMachine for Sum<LEVEL> {
         self.0
     }
 
-    fn save(&self, out: &mut dyn Write) -> io::Result<()> {
+    fn save(&self, out: &mut SnapshotWriter<'_>) -> io::Result<()> {
         if self.1 == Bug::CannotSave {
             return Err(io::Error::other("save is broken"));
         }
         out.write_all(&self.0.to_le_bytes())
     }
 
-    fn load(&mut self, input: &mut dyn Read) -> io::Result<()> {
+    fn load(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()> {
         if self.1 == Bug::CannotLoad {
             return Err(io::Error::other("load is broken"));
         }
         let mut bytes = [0; 8];
         input.read_exact(&mut bytes).map(|()| self.0 = u64::from_le_bytes(bytes))
-    }
-
-    fn feature_level(&amount: &u64) -> u8 {
-        if amount < 1_000 { 1 } else { 2 }
     }
 
     fn state_hash(&self) -> Option<u64> {
@@ -130,28 +127,6 @@ async fn another_state_machine_is_refused_as_a_peer_and_on_the_disk() {
     members[0].stop(None).await.unwrap();
     let error = Member::start(cluster.options(0), Counter::default()).await.unwrap_err();
     assert!(matches!(error, StartError::OtherStateMachine { .. }), "{error}");
-}
-
-#[tokio::test]
-async fn new_commands_wait_for_the_last_upgrade_and_rule_out_a_downgrade() {
-    let cluster = Cluster::new(2);
-    // A new cluster has the level of its first leader, so all founders begin with the old version.
-    let [first, old] = [cluster.start(0, with(Bug::None)).await, cluster.start(1, with(Bug::None)).await];
-    propose(&first, 1).await;
-    first.shutdown().await.unwrap();
-    let new = cluster.start(0, Sum::<2>::default()).await;
-    assert_eq!(read(&new, |sum| sum.0).await, 1);
-    assert_eq!(new.propose(1_000).await, Err(ProposeError::NotExecuted(Failure::Unsupported)));
-    old.shutdown().await.unwrap();
-
-    let upgraded = cluster.start(1, Sum::<2>::default()).await;
-    assert_eq!(propose(&upgraded, 1_000).await, 1_001);
-    upgraded.shutdown().await.unwrap();
-    let error = match Member::start(cluster.options(1), Sum::<1>::default()).await {
-        Ok(member) => in_time(member.stopped()).await.unwrap_err().to_string(),
-        Err(error) => error.to_string(),
-    };
-    assert!(error.contains("newer version"), "{error}");
 }
 
 /// Serde can write it without its first element, but not read that.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tenure_runtime::{ExactlyOnce, Failure, Member, Options, ProposeError, SessionError};
+use tenure_runtime::{Failure, Member, Options, ProposeError, SessionError};
 use tokio::task::JoinSet;
 
 use crate::cluster::{Cluster, Counter, eventually, in_time, leader, propose, read};
@@ -76,10 +76,7 @@ async fn a_restarted_member_shows_nothing_older_than_before() {
 #[tokio::test]
 async fn a_command_of_a_session_is_applied_once_across_members_and_leaders() {
     let cluster = Cluster::with_snapshots(3);
-    let mut members = Vec::new();
-    for number in 0..3 {
-        members.push(cluster.start(number, ExactlyOnce::new(Counter::default())).await);
-    }
+    let mut members = cluster.start_all::<Counter>().await;
     let session = in_time(members[0].open_session()).await.unwrap();
     let old_leader = members.remove(leader(&members).await);
     assert_eq!(in_time(old_leader.propose_once(session, 1, 5)).await, Ok(5));

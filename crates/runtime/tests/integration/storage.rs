@@ -1,10 +1,14 @@
 //! State machines that are slow, large, or on their own disk.
 
-use std::io::{self, Read, Write};
+use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 
-use tenure_runtime::{Context, Index, StateMachine, load_with_serde, save_with_serde};
+use tenure_runtime::capability::{Incremental, OwnStorage, SlowCommands};
+use tenure_runtime::{
+    Capabilities, Context, Index, SnapshotReader, SnapshotWriter, StateMachine, load_with_serde,
+    save_with_serde,
+};
 
 use crate::cluster::{Cluster, eventually, in_time, propose, propose_until_compacted, read};
 
@@ -28,6 +32,7 @@ impl Stored {
 impl StateMachine for Stored {
     type Command = u64;
     type Output = u64;
+    const CAPABILITIES: Capabilities<Self> = Capabilities::new().with_slow_commands().with_own_storage();
 
     fn apply(&mut self, context: &mut Context, amount: &u64) -> u64 {
         let mut stored = self.0.stored.lock().unwrap();
@@ -35,19 +40,17 @@ impl StateMachine for Stored {
         stored.1
     }
 
-    fn save(&self, out: &mut dyn Write) -> io::Result<()> {
+    fn save(&self, out: &mut SnapshotWriter<'_>) -> io::Result<()> {
         save_with_serde(&*self.0.stored.lock().unwrap(), out)
     }
 
-    fn load(&mut self, input: &mut dyn Read) -> io::Result<()> {
+    fn load(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()> {
         *self.0.stored.lock().unwrap() = load_with_serde(input)?;
         Ok(())
     }
+}
 
-    fn applied_index(&self) -> Option<Index> {
-        Some(Index(self.0.stored.lock().unwrap().0))
-    }
-
+impl SlowCommands for Stored {
     fn is_slow(&self, _: &u64) -> bool {
         true
     }
@@ -58,6 +61,12 @@ impl StateMachine for Stored {
             return Err(io::Error::other("the disk is away"));
         }
         Ok(self.apply(context, amount))
+    }
+}
+
+impl OwnStorage for Stored {
+    fn applied_index(&self) -> Index {
+        Index(self.0.stored.lock().unwrap().0)
     }
 }
 
@@ -105,19 +114,22 @@ struct Journal {
 impl StateMachine for Journal {
     type Command = String;
     type Output = ();
+    const CAPABILITIES: Capabilities<Self> = Capabilities::new().with_incremental();
 
     fn apply(&mut self, _: &mut Context, line: &String) {
         self.lines.push(line.clone());
     }
 
-    fn save(&self, out: &mut dyn Write) -> io::Result<()> {
+    fn save(&self, out: &mut SnapshotWriter<'_>) -> io::Result<()> {
         save_with_serde(&self.lines, out)
     }
 
-    fn load(&mut self, input: &mut dyn Read) -> io::Result<()> {
+    fn load(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()> {
         load_with_serde(input).map(|lines| self.lines = lines)
     }
+}
 
+impl Incremental for Journal {
     fn cursor(&self) -> u128 {
         self.lines.len() as u128
     }
@@ -126,12 +138,12 @@ impl StateMachine for Journal {
         true
     }
 
-    fn save_changes(&self, since: u128, out: &mut dyn Write) -> io::Result<()> {
+    fn save_changes(&self, since: u128, out: &mut SnapshotWriter<'_>) -> io::Result<()> {
         self.increments.fetch_add(1, SeqCst);
         save_with_serde(&(since as u64, &self.lines[since as usize..]), out)
     }
 
-    fn load_changes(&mut self, input: &mut dyn Read) -> io::Result<()> {
+    fn load_changes(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()> {
         let (since, lines): (u64, Vec<String>) = load_with_serde(input)?;
         self.lines.truncate(since as usize);
         self.lines.extend(lines);

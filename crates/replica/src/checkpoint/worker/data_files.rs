@@ -17,25 +17,28 @@ const BUFFER_BYTES: usize = 256 << 10;
 
 impl<D: Disk> CheckpointWorker<D> {
     /// Lets the machine write and drop files. Returns those of the next checkpoint.
-    pub(super) fn save_files(
+    pub(super) fn save_files<M: StateMachine>(
         &mut self,
-        machine: &mut impl StateMachine,
+        machine: &mut M,
     ) -> Result<Vec<DataFile>, CheckpointFault> {
         let files = self.checkpoints.last().map(|newest| newest.files.clone()).unwrap_or_default();
         let mut directory = Directory { worker: self, files, fault: None };
-        let saved = machine.save_files(&mut directory);
+        let saved = (M::CAPABILITIES.save_files)(machine, &mut directory);
         // The machine may have wrapped or ignored an error of the disk.
         directory.fault.map_or(Ok(()), Err)?;
         saved.map_err(|error| CheckpointFault::Save { why: error.to_string() })?;
         Ok(directory.files)
     }
 
-    pub(super) fn open_files(
+    pub(super) fn open_files<M: StateMachine>(
         &mut self,
-        machine: &mut impl StateMachine,
+        machine: &mut M,
         files: &[DataFile],
     ) -> Result<(), CheckpointFault> {
-        let opened = machine.open_files(&Directory { worker: self, files: files.to_vec(), fault: None });
+        let opened = (M::CAPABILITIES.open_files)(
+            machine,
+            &Directory { worker: self, files: files.to_vec(), fault: None },
+        );
         opened.map_err(|error| CheckpointFault::Load { path: self.disk.path_of(""), why: error.to_string() })
     }
 

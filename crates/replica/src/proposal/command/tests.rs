@@ -17,7 +17,7 @@ fn put() -> Append {
 }
 
 fn encode(id: ProposalId, command: &Append) -> Bytes {
-    super::encode::<Text>(id, command).expect("it can be decoded")
+    super::encode::<Text>(id, command, Conditions::default()).expect("it can be decoded")
 }
 
 fn decode(bytes: &Bytes, level: FeatureLevel) -> Result<(ProposalId, Append), CommandError> {
@@ -82,5 +82,8 @@ fn what_a_newer_version_wrote_is_refused_with_the_reason() {
 
 #[test]
 fn a_command_that_cannot_be_decoded_is_not_encoded() {
-    assert_eq!(super::encode::<Text>(proposal(1, 2, 3), &Append("two\nlines".into())), None);
+    assert_eq!(
+        super::encode::<Text>(proposal(1, 2, 3), &Append("two\nlines".into()), Conditions::default()),
+        None
+    );
 }

@@ -1,0 +1,148 @@
+//! Client sessions, which make it safe to repeat a command whose outcome is unknown (thesis §6.3).
+//!
+//! A session begins with its first command, without an entry of its own. Its id holds an index that was committed before that command was
+//! proposed, so the table can tell a new session from one that it has forgotten.
+//!
+//! ```text
+//! table = expired_below:8 count:8 (id:16 used_at:8 sequence:8 length:8 output)…      little endian; length 2^64 - 1: no output
+//! ```
+
+use std::collections::BTreeMap;
+use std::io::{self, Read, Write};
+
+use bytes::Bytes;
+use tenure_raft::Index;
+
+/// When there are more sessions, the least recently used one expires.
+const MAX_SESSIONS: usize = 1 << 16;
+const NO_OUTPUT: u64 = u64::MAX;
+
+/// Identifies a session, on every member. The high 64 bits are the log index at which it was opened, and the rest is random.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct SessionId(pub u128);
+
+impl SessionId {
+    /// The id of a session that is opened when `applied` is committed.
+    #[doc(hidden)]
+    pub fn new(applied: Index, random: u64) -> SessionId {
+        SessionId(u128::from(applied.0) << 64 | u128::from(random))
+    }
+
+    fn opened_at(self) -> u64 {
+        (self.0 >> 64) as u64
+    }
+}
+
+/// The last command of each session.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Sessions {
+    by_id: BTreeMap<SessionId, Session>,
+    /// The ids by [`Session::used_at`].
+    by_use: BTreeMap<u64, SessionId>,
+    /// Every session that has expired was opened below this index.
+    expired_below: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct Session {
+    used_at: u64,
+    sequence: u64,
+    output: Option<Bytes>,
+}
+
+/// What is known of a command of a session.
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) enum Seen<'a> {
+    New,
+    /// It was applied. Its output is missing if it could not be encoded, or a machine with its own storage had the command already.
+    Applied(Option<&'a Bytes>),
+    /// It may have been applied, and must not be now.
+    Expired,
+}
+
+impl Sessions {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_id.is_empty()
+    }
+
+    /// Looks up the command of the entry at `index`.
+    pub(crate) fn seen(&self, id: SessionId, sequence: u64, index: Index) -> Seen<'_> {
+        match self.by_id.get(&id) {
+            Some(last) if last.sequence == sequence => Seen::Applied(last.output.as_ref()),
+            Some(last) if last.sequence < sequence => Seen::New,
+            // An id from the future is made up. When it expired, all new sessions would look expired too.
+            None if (self.expired_below..index.0).contains(&id.opened_at()) => Seen::New,
+            Some(_) | None => Seen::Expired,
+        }
+    }
+
+    /// The entry at `index` has applied a command.
+    pub(crate) fn record(&mut self, id: SessionId, sequence: u64, index: Index, output: Option<Bytes>) {
+        self.by_use.insert(index.0, id);
+        if let Some(before) = self.by_id.insert(id, Session { used_at: index.0, sequence, output }) {
+            self.by_use.remove(&before.used_at);
+        }
+        if self.by_id.len() > MAX_SESSIONS
+            && let Some((_, oldest)) = self.by_use.pop_first()
+        {
+            self.by_id.remove(&oldest);
+            self.expired_below = self.expired_below.max(oldest.opened_at() + 1);
+        }
+    }
+
+    pub(crate) fn save(&self, out: &mut dyn Write) -> io::Result<()> {
+        out.write_all(&self.expired_below.to_le_bytes())?;
+        out.write_all(&(self.by_id.len() as u64).to_le_bytes())?;
+        for (id, Session { used_at, sequence, output }) in &self.by_id {
+            let length = output.as_ref().map_or(NO_OUTPUT, |output| output.len() as u64);
+            for number in [id.0 as u64, id.opened_at(), *used_at, *sequence, length] {
+                out.write_all(&number.to_le_bytes())?;
+            }
+            out.write_all(output.as_deref().unwrap_or_default())?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn load(input: &mut dyn Read) -> io::Result<Sessions> {
+        fn number(input: &mut dyn Read) -> io::Result<u64> {
+            let mut bytes = [0; 8];
+            input.read_exact(&mut bytes).map(|()| u64::from_le_bytes(bytes))
+        }
+        let mut sessions = Sessions { expired_below: number(input)?, ..Sessions::default() };
+        for _ in 0..number(input)? {
+            let (random, opened_at, used_at) = (number(input)?, number(input)?, number(input)?);
+            let (sequence, length, mut output) = (number(input)?, number(input)?, Vec::new());
+            let output = (length != NO_OUTPUT)
+                .then(|| input.take(length).read_to_end(&mut output).map(|_| output.into()))
+                .transpose()?;
+            sessions.record(SessionId::new(Index(opened_at), random), sequence, Index(used_at), output);
+        }
+        Ok(sessions)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_least_recently_used_session_expires_and_is_not_taken_for_a_new_one() {
+        let (mut sessions, limit) = (Sessions::default(), MAX_SESSIONS as u64);
+        let (id, output) = (|opened_at| SessionId::new(Index(opened_at), 7), Bytes::from_static(b"output"));
+        for (opened_at, index) in
+            (1..=limit).map(|at| (at, at + 1)).chain([(1, limit + 2), (limit + 2, limit + 3)])
+        {
+            sessions.record(id(opened_at), 5, Index(index), (opened_at != 3).then(|| output.clone()));
+        }
+        let seen = |opened_at, sequence| sessions.seen(id(opened_at), sequence, Index(limit + 9));
+        assert_eq!(
+            [seen(1, 4), seen(1, 5), seen(1, 6)],
+            [Seen::Expired, Seen::Applied(Some(&output)), Seen::New]
+        );
+        assert_eq!([seen(2, 5), seen(2, 6), seen(3, 5)], [Seen::Expired, Seen::Expired, Seen::Applied(None)]);
+        assert_eq!([seen(limit + 8, 0), seen(limit + 9, 0)], [Seen::New, Seen::Expired]);
+        let mut bytes = Vec::new();
+        sessions.save(&mut bytes).expect("it is saved");
+        assert!(Sessions::load(&mut &bytes[..]).expect("it is loaded") == sessions);
+    }
+}
