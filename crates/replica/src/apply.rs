@@ -13,8 +13,9 @@ use tenure_raft::{Configuration, Entry, EntryId, NodeId, Payload, Term};
 
 use crate::FeatureLevel;
 use crate::identity::HistoryId;
+use crate::machine::schema::Schema;
 use crate::machine::sessions::Seen;
-use crate::machine::{ClusterEvent, Context, Effects, StateMachine};
+use crate::machine::{ClusterEvent, Context, Effects, SnapshotReader, StateMachine};
 use crate::membership::cluster_state::{ClusterCommand, Inheritance};
 use crate::proposal::command::{self, Body, CommandError, Conditions, ProposalId};
 use crate::request::Failure;
@@ -46,12 +47,6 @@ pub struct NotUnderstood {
     pub id: EntryId,
     /// Why it cannot be executed.
     pub why: CommandError,
-}
-
-/// Whether a member that understands `level` will be able to execute the entry, as far as its header tells.
-pub(crate) fn check_understood(entry: &Entry, level: FeatureLevel) -> Result<(), NotUnderstood> {
-    let Payload::Command(bytes) = &entry.payload else { return Ok(()) };
-    command::decode_header(bytes, level).map(drop).map_err(|why| NotUnderstood { id: entry.id, why })
 }
 
 /// Decodes an entry, as a member that understands `level`.
@@ -152,8 +147,8 @@ impl<M: StateMachine> State<M> {
         // More often at the beginning: members may have begun with different states.
         let is_due =
             index.0.is_multiple_of(compare_entries) || index.0 < compare_entries && index.0.is_power_of_two();
-        // Inherited states are expected to differ until one is chosen.
-        let is_compared = is_due && !self.is_unsettled();
+        // Inherited states are expected to differ until one is chosen, and a newer release may hash fields that the others lack.
+        let is_compared = is_due && !self.is_unsettled() && self.cluster.older_state::<M>().is_none();
         Ok(Outcome {
             id,
             entry_bytes: entry.size_bytes(),
@@ -214,9 +209,14 @@ impl<M: StateMachine> State<M> {
     fn change(&mut self, context: &mut Context<'_>, command: Option<ClusterCommand>, removed: &[NodeId]) {
         let is_new = !self.has_stored(context.index);
         let event = match command {
-            Some(ClusterCommand::RaiseLevel { level, history_id }) => {
+            Some(ClusterCommand::RaiseLevel { level, history_id, schema }) => {
                 self.cluster.history_id = self.cluster.history_id.or(HistoryId::new(history_id));
-                self.cluster.level = self.cluster.level.max(level);
+                if level > self.cluster.level {
+                    if is_new && level <= M::FEATURE_LEVEL {
+                        self.upgrade(context, level, &schema);
+                    }
+                    (self.cluster.level, self.cluster.schema) = (level, schema);
+                }
                 ClusterEvent::NoOp
             }
             Some(ClusterCommand::Diverged(id)) => {
@@ -253,6 +253,25 @@ impl<M: StateMachine> State<M> {
         };
         if is_new {
             (M::CAPABILITIES.advance)(&mut self.machine, context, event);
+        }
+    }
+
+    /// Takes the machine from the cluster's level to a higher one.
+    fn upgrade(&mut self, context: &mut Context<'_>, level: u8, schema: &Schema) {
+        // Each member has loaded a snapshot of the older level at another time, so whatever `apply` has done to new fields differs between
+        // them. Loading one now gives all the same. If that fails the state is unchanged, and stopping would not help: no rollback is left.
+        let mut bytes = Vec::new();
+        if self
+            .cluster
+            .older_state::<M>()
+            .is_some_and(|older| schema.state.is_known() && *older != *schema.state)
+            && self.save_machine(None, &mut bytes).is_ok()
+        {
+            let _ = self.machine.load(&mut SnapshotReader::new(&mut &bytes[..], context.feature_level));
+        }
+        while context.feature_level < level {
+            context.feature_level += 1;
+            self.machine.on_upgrade(context);
         }
     }
 

@@ -8,6 +8,9 @@
 
 use std::fmt;
 
+use crate::machine::schema::Schema;
+use crate::machine::{Codec, StateMachine};
+
 /// A feature level. Each one includes those below it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct FeatureLevel(pub u8);
@@ -20,5 +23,58 @@ impl FeatureLevel {
 impl fmt::Display for FeatureLevel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.0)
+    }
+}
+
+/// Why a release cannot be a member of a cluster.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Incompatible {
+    /// It does not understand the cluster's feature level.
+    #[error(
+        "the cluster uses feature level {cluster}, this member understands {own}: start it with a newer version"
+    )]
+    TooOld {
+        /// The cluster's level.
+        cluster: FeatureLevel,
+        /// What this member understands.
+        own: FeatureLevel,
+    },
+    /// Its types do not follow from those of the cluster's feature level.
+    #[error(
+        "this release does not fit the cluster's feature level {cluster}: {why}. The previous release can still be started"
+    )]
+    Types {
+        /// The cluster's level.
+        cluster: FeatureLevel,
+        /// The first difference.
+        why: String,
+    },
+}
+
+/// What this program understands.
+#[derive(Clone, Debug)]
+pub(crate) struct Release {
+    /// The state machine's level, or the lower one that the options set.
+    level: FeatureLevel,
+    machine_level: u8,
+    pub(crate) schema: Schema,
+}
+
+impl Release {
+    pub(crate) fn of<M: StateMachine>(level: FeatureLevel) -> Release {
+        let (command, state) = (M::Command::shape().into(), M::state_shape().into());
+        let schema = Schema { command, state, has_sessions: M::CAPABILITIES.has_sessions() };
+        Release { level, machine_level: M::FEATURE_LEVEL, schema }
+    }
+
+    /// Whether it can be a member of a cluster with this level and schema. Level 0 is that of a cluster before its first leader.
+    pub(crate) fn check(&self, level: u8, schema: &Schema) -> Result<(), Incompatible> {
+        let cluster = FeatureLevel(level);
+        if cluster > self.level {
+            return Err(Incompatible::TooOld { cluster, own: self.level });
+        }
+        self.schema
+            .check_extends(schema, self.machine_level > level)
+            .map_err(|why| Incompatible::Types { cluster, why })
     }
 }

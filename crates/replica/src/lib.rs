@@ -34,7 +34,7 @@ pub use apply::{ApplyDone, ApplyError, ApplyJob, NotUnderstood};
 pub use checkpoint::fault::CheckpointFault;
 pub use checkpoint::job::{CheckpointDone, CheckpointJob, CheckpointOutcome};
 pub use checkpoint::worker::CheckpointWorker;
-pub use feature_level::FeatureLevel;
+pub use feature_level::{FeatureLevel, Incompatible};
 pub use identity::{Identity, IdentityError, MemberRecord};
 pub use job::Job;
 pub use lane::{Lane, LaneBounds};
@@ -42,11 +42,11 @@ pub use log::job::{LogDone, LogJob};
 pub use log::record;
 pub use log::worker::{Begun, LogWorker};
 pub use machine::{
-    Capabilities, ClusterEvent, Codec, Context, Digest, FileId, FileInfo, Garbage, Notice, SessionId,
+    Capabilities, ClusterEvent, Codec, Context, Digest, FileId, FileInfo, Garbage, Notice, SessionId, Shape,
     SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine, capability,
 };
 #[cfg(feature = "serde")]
-pub use machine::{load_with_serde, save_with_serde};
+pub use machine::{load_with_serde, save_state, save_with_serde};
 pub use membership::changes::{ChangeRefusal, ChangeResponse, MemberChange};
 pub use membership::info::MemberInfo;
 pub use message::{

@@ -8,19 +8,23 @@
 //!    Older entries, which are kept for followers, stay on the disk.
 
 use tenure_disk::Disk;
-use tenure_raft::{Configuration, Entry, EntryId, HardState, Index, NodeId, Restored, Snapshot, Term, Time};
+use tenure_raft::{
+    Configuration, Entry, EntryId, HardState, Index, NodeId, Payload, Restored, Snapshot, Term, Time,
+};
 use tenure_wal::{Position, Recovered, Wal, WalError};
 
 use crate::apply::{self, ApplyError, NotUnderstood};
 use crate::checkpoint::fault::CheckpointFault;
 use crate::checkpoint::job::{CheckpointDone, CheckpointJob};
 use crate::checkpoint::worker::CheckpointWorker;
+use crate::feature_level::{Incompatible, Release};
 use crate::identity::InitialState;
 use crate::log::record::{entry_id, from_record, position};
 use crate::log::size::LogSize;
 use crate::log::worker::LogWorker;
 use crate::machine::StateMachine;
-use crate::proposal::command::Body;
+use crate::membership::cluster_state::ClusterCommand;
+use crate::proposal::command::{self, Body};
 use crate::replica::RecoveredState;
 use crate::state::State;
 use crate::{FeatureLevel, MemberRecord, Options, Replica};
@@ -46,6 +50,9 @@ pub enum RecoveryError {
     /// A newer version has written it.
     #[error(transparent)]
     NotUnderstood(#[from] NotUnderstood),
+    /// This release does not fit the cluster.
+    #[error(transparent)]
+    Incompatible(#[from] Incompatible),
     /// The log cannot be applied to its end.
     #[error(transparent)]
     Apply(#[from] ApplyError),
@@ -76,6 +83,7 @@ impl RecoveryError {
             | Self::Checkpoint(_)
             | Self::LogMissing { .. }
             | Self::NotUnderstood(_)
+            | Self::Incompatible(_)
             | Self::Apply(_)
             | Self::Mismatch(_)
             | Self::DiskFull { .. }
@@ -243,8 +251,12 @@ pub fn recover<M: StateMachine, D: Disk>(
     checkpoint_disk: D,
 ) -> Result<Recovery<D>, RecoveryError> {
     let Start { record, options, log_options, .. } = start;
-    let (checkpoints, newest) =
-        CheckpointWorker::open(checkpoint_disk, options.max_dead_checkpoint_bytes, state)?;
+    let level = start.feature_level::<M>();
+    let release = Release::of::<M>(level);
+    let opened = CheckpointWorker::open(checkpoint_disk, options.max_dead_checkpoint_bytes, state);
+    // This explains best why a checkpoint does not load.
+    release.check(state.cluster.level, &state.cluster.schema)?;
+    let (checkpoints, newest) = opened?;
     let snapshot =
         newest.unwrap_or_else(|| Snapshot { configuration: record.founders.clone(), ..Snapshot::default() });
     let last_included = snapshot.last_included;
@@ -265,7 +277,7 @@ pub fn recover<M: StateMachine, D: Disk>(
             let index = record.index;
             let entry = from_record(record)
                 .map_err(|error| RecoveryError::Mismatch(format!("entry {index} of the log: {error}")))?;
-            apply::check_understood(&entry, start.feature_level::<M>())?;
+            check_understood(&entry, &release, level)?;
             entries.push(entry);
         }
     } else if log_start.index > last_included.index {
@@ -294,6 +306,16 @@ pub fn recover<M: StateMachine, D: Disk>(
     }
     let restored = Restored { hard_state, snapshot, log_start, unread, entries };
     Ok(Recovery { restored, log_size, wal, checkpoints, torn_tail: recovered.torn_tail })
+}
+
+/// Whether a member will be able to execute the entry, as far as its header and the schemas tell.
+fn check_understood(entry: &Entry, release: &Release, level: FeatureLevel) -> Result<(), RecoveryError> {
+    let Payload::Command(bytes) = &entry.payload else { return Ok(()) };
+    command::decode_header(bytes, level).map_err(|why| NotUnderstood { id: entry.id, why })?;
+    if let Some(ClusterCommand::RaiseLevel { level, schema, .. }) = command::of_cluster(bytes) {
+        release.check(level, &schema)?;
+    }
+    Ok(())
 }
 
 /// The first entry of each term in the part of the log that the checkpoint includes.

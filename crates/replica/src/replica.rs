@@ -53,6 +53,7 @@ use crate::checkpoint::job::CheckpointJob;
 use crate::checkpoint::schedule::CheckpointSchedule;
 use crate::disk_space::DiskSpace;
 use crate::failure_detector::FailureDetector;
+use crate::feature_level::Release;
 use crate::job::Job;
 use crate::log::job::{LogDone, LogJob};
 use crate::log::queue::LogQueue;
@@ -86,6 +87,11 @@ pub struct Replica<M: StateMachine> {
     suspicions: u64,
     /// The index of the last entry with which this leader raised the feature level.
     raised_at: Index,
+    release: Release,
+    /// The cluster's level when the release was last compared with it.
+    checked_level: u8,
+    /// Writes that wait until the cluster's level is known.
+    early_writes: VecDeque<RequestId>,
     /// The last term in which it proposed the state machine's `leader_command`.
     leader_command_in: Term,
     log: LogQueue,
@@ -165,6 +171,9 @@ impl<M: StateMachine> Replica<M> {
             upkeep: Upkeep::new(now, &options),
             repairs: Repairs::default(),
             settling: Settling::new(state.cluster.inheritance),
+            release: Release::of::<M>(options.feature_level),
+            checked_level: 0,
+            early_writes: VecDeque::new(),
             identity,
             options,
             node,
@@ -504,9 +513,10 @@ impl<M: StateMachine> Replica<M> {
 
     /// As the leader, proposes a command of the state machine for which no client waits.
     fn propose_own(&mut self, command: &M::Command) -> Option<EntryId> {
-        let is_allowed = command::level_of::<M>(command) <= self.allowed_level() && !self.is_settling();
+        let is_allowed = self.knows_level() && !self.is_settling();
         let command = is_allowed
             .then(|| command::encode::<M>(self.own_proposal(), command, Conditions::default()))??;
+        let command = self.fit_to_level(command)?;
         self.node.propose(self.now, command).ok()
     }
 
@@ -545,7 +555,12 @@ impl<M: StateMachine> Replica<M> {
             self.serve_reads();
             self.send_change_requests();
             // Applied entries may allow the next step.
-            let has_raised = self.settle() | self.raise_level() | self.propose_leader_command();
+            let has_early_writes = !self.early_writes.is_empty() && self.knows_level();
+            if has_early_writes {
+                self.offer_writes();
+            }
+            let has_raised =
+                has_early_writes | self.settle() | self.raise_level() | self.propose_leader_command();
             let has_fired = self.run_timers() | self.maintain_files();
             if !self.run_change_tasks() && !has_raised && !has_fired {
                 break;

@@ -50,6 +50,7 @@ impl<M: StateMachine> State<M> {
     /// Has the machine write its state, or the changes after a cursor, as it does for a checkpoint.
     pub fn save_machine(&self, since: Option<u128>, out: &mut dyn Write) -> io::Result<()> {
         let mut out = SnapshotWriter::new(out, self.feature_level());
+        out.older = self.cluster.older_state::<M>();
         match since {
             Some(since) => (M::CAPABILITIES.save_changes)(&self.machine, since, &mut out),
             None => self.machine.save(&mut out),

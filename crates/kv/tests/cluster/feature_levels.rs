@@ -2,7 +2,7 @@
 //! by only some of them.
 
 use tenure_kv::{Kv, KvReplica};
-use tenure_replica::{FeatureLevel, Halt, Options, Reply, StateMachine};
+use tenure_replica::{FeatureLevel, Halt, Incompatible, Options, Reply, StateMachine};
 use tenure_store::Command;
 use tenure_store::znodes::TreeCommand;
 
@@ -29,7 +29,7 @@ fn a_member_that_does_not_understand_its_own_log_does_not_start() {
     let refused = refused.err().expect("its log is of a newer version").to_string();
     let (needed, has) = (FeatureLevel(Kv::FEATURE_LEVEL), older().feature_level);
     let why = format!(
-        "it needs feature level {needed}, this member has {has}. Start this member with that version"
+        "the cluster uses feature level {needed}, this member understands {has}: start it with a newer version"
     );
     assert!(refused.ends_with(&why), "{refused}");
 }
@@ -46,7 +46,10 @@ fn a_member_that_is_older_than_the_cluster_stops() {
     let halt = cluster.members[&follower].replica.halt();
     assert_eq!(
         halt,
-        Some(Halt::TooOld { cluster: FeatureLevel(Kv::FEATURE_LEVEL), own: older().feature_level }),
+        Some(Halt::Incompatible(Incompatible::TooOld {
+            cluster: FeatureLevel(Kv::FEATURE_LEVEL),
+            own: older().feature_level
+        })),
         "it understands everything else"
     );
     let applied = cluster.members[&follower].replica.store().applied_index();

@@ -163,7 +163,11 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
             let is_new = since.is_none() || applied_index > state.applied_index;
             let is_needed = is_new && !state.has_stored(stored_index);
             let sessions = if has_sessions { Sessions::load(self) } else { Ok(Sessions::default()) };
-            let mut input = SnapshotReader::new(self, cluster.level.max(1));
+            if is_new {
+                // Also if the machine fails to load: the level may say why.
+                state.cluster = cluster;
+            }
+            let mut input = SnapshotReader::new(self, state.feature_level());
             let loaded = sessions.and_then(|sessions| match since {
                 _ if !is_needed => Ok(sessions),
                 Some(_) => (M::CAPABILITIES.load_changes)(&mut state.machine, &mut input).map(|()| sessions),
@@ -177,8 +181,7 @@ impl<'a, F: DiskFile> SegmentReader<'a, F> {
                 ))));
             }
             if is_new {
-                (state.applied_index, state.cluster, state.sessions) =
-                    (applied_index, cluster, sessions.into());
+                (state.applied_index, state.sessions) = (applied_index, sessions.into());
             }
         }
         Ok(())

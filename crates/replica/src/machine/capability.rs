@@ -56,7 +56,7 @@ pub trait SlowCommands: StateMachine {
 
 /// For a machine with its own storage, such as a database.
 ///
-/// It stores [`Context::index`] atomically with the effects of each command. It does not have to sync: what it loses in a crash is applied
+/// It stores [`Context::index`] atomically with the effects of each command and upgrade. It does not have to sync: what it loses in a crash is applied
 /// again. It should have [`SlowCommands`] too, so that the event loop never waits for its disk.
 pub trait OwnStorage: StateMachine {
     /// The index of the last command that it contains, or 0. Snapshots and commands up to this index are skipped.

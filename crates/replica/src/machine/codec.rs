@@ -4,11 +4,12 @@ use std::io;
 
 use bytes::Bytes;
 
+use super::schema::Shape;
+
 /// A value that can be stored in the log.
 ///
-/// With the feature `serde`, every type with `Serialize` and `Deserialize` has it, as MessagePack with the names of fields and
-/// variants. Later versions may reorder them, add variants, and add fields with `#[serde(default)]`. A name that is not known is an
-/// error, since ignoring it would make this member's state differ. The elements of tuples have no names, and must keep their order.
+/// With the feature `serde`, every type with `Serialize` and `Deserialize` has it, as MessagePack with the names of fields and variants. For
+/// what a later release may change, see [`StateMachine::FEATURE_LEVEL`](crate::StateMachine::FEATURE_LEVEL).
 pub trait Codec: Sized {
     /// Appends the value to `out`.
     fn encode(&self, out: &mut Vec<u8>) -> io::Result<()>;
@@ -16,7 +17,8 @@ pub trait Codec: Sized {
     /// Reads a value that fills all of `bytes`. They may come from the network: this must not panic.
     fn decode(bytes: &Bytes) -> io::Result<Self>;
 
-    /// For a command, the feature level that introduced it. It is refused until the cluster has that level.
+    /// For a command that is encoded by hand, the feature level that introduced it or its encoding. It is refused until the cluster has that
+    /// level. With serde the level follows from the types.
     fn feature_level(&self) -> u8 {
         1
     }
@@ -27,10 +29,22 @@ pub trait Codec: Sized {
     fn decode_output(bytes: &Bytes) -> io::Result<Self> {
         Self::decode(bytes)
     }
+
+    /// What this type can decode, if that is known.
+    #[doc(hidden)]
+    fn shape() -> Shape {
+        Shape::default()
+    }
+
+    /// The same encoded value for a release with an older shape. None if something would be lost.
+    #[doc(hidden)]
+    fn restrict(bytes: &Bytes, _older: &Shape) -> Option<Bytes> {
+        Some(bytes.clone())
+    }
 }
 
 #[cfg(feature = "serde")]
-pub use self::with_serde::{load_with_serde, save_with_serde};
+pub use self::with_serde::{load_with_serde, save_state, save_with_serde};
 
 #[cfg(feature = "serde")]
 mod with_serde {
@@ -39,6 +53,11 @@ mod with_serde {
     use bytes::Bytes;
     use serde::Serialize;
     use serde::de::DeserializeOwned;
+
+    use crate::machine::schema::Shape;
+    use crate::machine::schema::restrict::restrict;
+    use crate::machine::schema::trace::shape_of;
+    use crate::machine::snapshot::SnapshotWriter;
 
     impl<T: Serialize + DeserializeOwned> super::Codec for T {
         fn encode(&self, out: &mut Vec<u8>) -> io::Result<()> {
@@ -59,6 +78,38 @@ mod with_serde {
         fn decode_output(bytes: &Bytes) -> io::Result<T> {
             rmp_serde::from_slice(bytes).map_err(|error| invalid::<T>(&error))
         }
+
+        fn shape() -> Shape {
+            shape_of::<T>()
+        }
+
+        fn restrict(bytes: &Bytes, older: &Shape) -> Option<Bytes> {
+            fn split<'a>(bytes: &'a [u8], older: &Shape) -> Option<(Bytes, Vec<&'a [u8]>)> {
+                let (mut kept, mut dropped) = (Vec::new(), Vec::new());
+                restrict(bytes, older, &mut kept, &mut |field| dropped.push(field)).ok()?;
+                // A hash map has another order each time.
+                dropped.sort_unstable();
+                Some((kept.into(), dropped))
+            }
+            // Nothing is lost if the dropped fields have the values that they get when they are missing.
+            let ((kept, dropped), mut again) = (split(bytes, older)?, Vec::new());
+            T::decode(&kept).and_then(|value| value.encode(&mut again)).ok()?;
+            (split(&again, older)?.1 == dropped).then_some(kept)
+        }
+    }
+
+    /// Writes a whole state, without the fields that the cluster's feature level lacks.
+    #[doc(hidden)]
+    pub fn save_state<T: Serialize>(state: &T, out: &mut SnapshotWriter<'_>) -> io::Result<()> {
+        let Some(older) = out.older else { return save_with_serde(state, out) };
+        // The number of fields precedes them, so during an upgrade the snapshot passes through memory.
+        let (bytes, level) = (rmp_serde::to_vec_named(state).map_err(io::Error::other)?, out.feature_level());
+        restrict(&bytes, older, out, &mut |_| ()).map_err(|error| {
+            io::Error::other(format!(
+                "the state has something that feature level {level} lacks ({error}). `apply` must behave as that release does until \
+                 `context.feature_level` is higher: roll this member back"
+            ))
+        })
     }
 
     /// Writes a value in the format of [`Codec`](super::Codec), as a stream.
@@ -104,12 +155,18 @@ mod with_serde {
 
 /// Implements [`StateMachine::save`](crate::StateMachine::save) and [`StateMachine::load`](crate::StateMachine::load) for a
 /// machine with `Serialize` and `Deserialize`. Write it inside the `impl` block.
+///
+/// Snapshots are streamed. During an upgrade they leave out the fields that are new, and pass through memory for that.
 #[cfg(feature = "serde")]
 #[macro_export]
 macro_rules! serde_snapshots {
     () => {
         fn save(&self, out: &mut $crate::SnapshotWriter<'_>) -> ::std::io::Result<()> {
-            $crate::save_with_serde(self, out)
+            $crate::save_state(self, out)
+        }
+
+        fn state_shape() -> $crate::Shape {
+            <Self as $crate::Codec>::shape()
         }
 
         fn load(&mut self, input: &mut $crate::SnapshotReader<'_>) -> ::std::io::Result<()> {

@@ -15,7 +15,7 @@ pub struct Context<'a> {
     /// When the leader appended it, in microseconds of the cluster's clock. The same on all members. That clock starts at 0,
     /// never goes back, and stands still while all members are down.
     pub time: ClusterTime,
-    /// The cluster's feature level before this entry, from 1. The same on all members.
+    /// The cluster's [feature level](crate::StateMachine::FEATURE_LEVEL), from 1. The same on all members.
     pub feature_level: u8,
     /// Whether the output is used. It differs between members: it may save the work of making an output, and must not affect
     /// the state.

@@ -2,16 +2,21 @@
 
 use std::io::{self, Read, Write};
 
+use super::schema::Shape;
+
 /// Where [`StateMachine::save`](crate::StateMachine::save) writes to. A member's is buffered and checksummed.
 pub struct SnapshotWriter<'a> {
     out: &'a mut dyn Write,
     feature_level: u8,
+    /// The state of that level, if this release has a higher one.
+    #[cfg_attr(not(feature = "serde"), expect(dead_code, reason = "only serde reveals shapes"))]
+    pub(crate) older: Option<&'a Shape>,
 }
 
 impl<'a> SnapshotWriter<'a> {
     /// A writer for a test of your own, as in a cluster at this feature level.
     pub fn new(out: &'a mut dyn Write, feature_level: u8) -> Self {
-        SnapshotWriter { out, feature_level }
+        SnapshotWriter { out, feature_level, older: None }
     }
 
     /// The cluster's feature level at the last applied entry. Every release that implements it must be able to load the snapshot.

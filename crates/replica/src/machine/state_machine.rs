@@ -8,6 +8,7 @@ use tenure_raft::{ClusterTime, Index};
 use super::codec::Codec;
 use super::context::{ClusterEvent, Context};
 use super::files::SnapshotFiles;
+use super::schema::Shape;
 use super::snapshot::{SnapshotReader, SnapshotWriter};
 
 /// A deterministic state machine. Every member applies the same commands in the same order, so all have the same state.
@@ -23,7 +24,21 @@ pub trait StateMachine: Send + Sized + 'static {
     /// The result of a command. It goes to the proposer only. A [session](Capabilities::with_sessions) also stores its last one.
     type Output: Send;
 
-    /// The newest feature level that this version implements, from 1. Raise it with every release that adds commands.
+    /// The newest feature level that this release implements, from 1. Raise it in every release that changes the commands, the state or
+    /// what `apply` does.
+    ///
+    /// The cluster has a level too, which rises at a log entry once every member runs a release with a higher one. Until then any member
+    /// can be rolled back, so a release has to behave like its predecessor while [`Context::feature_level`] is below its own.
+    ///
+    /// With serde, a release may add variants, and fields that have a default. The rest is done for it:
+    ///
+    /// - Until the level rises, new fields are left out of commands and snapshots. A command that gives one of them another value than its
+    ///   default, or has a new variant, fails with [`Failure::Unsupported`](crate::Failure::Unsupported).
+    /// - When it rises, the new fields of the state are set to their defaults on all members, and [`on_upgrade`](Self::on_upgrade) is called.
+    /// - A release that removes, renames or retypes something, or adds something without raising this constant, does not start.
+    ///
+    /// That needs `serde_snapshots!` for the state, and does not see into untagged, internally tagged or flattened types. What is encoded
+    /// by hand has [`Codec::feature_level`] and [`SnapshotWriter::feature_level`].
     const FEATURE_LEVEL: u8 = 1;
 
     /// The optional traits that this type implements, and whether it has sessions. A trait that is not listed here is never called.
@@ -50,6 +65,10 @@ pub trait StateMachine: Send + Sized + 'static {
     ///
     /// An error stops the member, or keeps it from starting. Its files are kept.
     fn load(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()>;
+
+    /// The cluster's level has risen to [`Context::feature_level`]. It is called once for each level from 2 on, also in a new cluster, at
+    /// the same entry on all members. It may migrate the state, and must be deterministic like [`apply`](Self::apply).
+    fn on_upgrade(&mut self, context: &mut Context<'_>) {}
 
     /// An independent copy, if one takes only microseconds to make, because the state is built from `Arc`s or persistent data structures.
     /// Snapshots and slow commands then use the copy, and do not block reads.
@@ -80,6 +99,12 @@ pub trait StateMachine: Send + Sized + 'static {
     fn name() -> String {
         let path = std::any::type_name::<Self>().split('<').next().unwrap_or_default();
         path.rsplit("::").next().unwrap_or(path).to_owned()
+    }
+
+    /// What `load` can decode, if that is known. `serde_snapshots!` writes it.
+    #[doc(hidden)]
+    fn state_shape() -> Shape {
+        Shape::default()
     }
 }
 

@@ -1,9 +1,9 @@
 //! The replicated state that belongs to the cluster, whatever its state machine, and the commands that change it.
 //!
 //! ```text
-//! state    = level:1 flags:1 [number:8 term:8 index:8] history:8 removed diverged     ids = count:2 id:8…     little endian
-//! flags    = 1 no quorum agrees; 2 unsettled, with the origin as the number; 4 unconfirmed, with the hash of the data
-//! command  = 1 level:1 history:8 | 2 id:8 | 3       raise the level; a member has diverged; no quorum agrees
+//! state    = level:1 flags:1 [number:8 term:8 index:8] history:8 removed diverged [schema]     ids = count:2 id:8…     little endian
+//! flags    = 1 no quorum agrees; 2 unsettled, with the origin as the number; 4 unconfirmed, with the hash of the data; 8 schema
+//! command  = 1 level:1 history:8 [schema] | 2 id:8 | 3       raise the level; a member has diverged; no quorum agrees
 //!          | 4 confirmed:1 hash:8 data:8 | 5 | 6    settle; confirm; an unknown entry of the predecessor
 //! ```
 
@@ -13,6 +13,8 @@ use bytes::{Buf, BufMut};
 use tenure_raft::{EntryId, Index, NodeId, Term};
 
 use crate::identity::HistoryId;
+use crate::machine::StateMachine;
+use crate::machine::schema::{Schema, Shape};
 
 /// How many removed members are remembered. Ids are random, so they are hardly ever repeated; they are remembered so that a
 /// server that missed its own removal can be told of it.
@@ -23,6 +25,8 @@ const MAX_IDS: usize = 1024;
 pub(crate) struct ClusterState {
     /// The feature level that the log may use; 0 until the first leader has set it. It never decreases.
     pub(crate) level: u8,
+    /// What the members of that level can decode.
+    pub(crate) schema: Schema,
     /// Tells apart clusters that began with the same founders, once the first leader has set it.
     pub(crate) history_id: Option<HistoryId>,
     /// The members' states differ, and none is known to be right.
@@ -50,14 +54,16 @@ pub(crate) enum Inheritance {
 const DISAGREES: u8 = 1;
 const UNSETTLED: u8 = 2;
 const UNCONFIRMED: u8 = 4;
+const HAS_SCHEMA: u8 = 8;
 
 /// A command that a leader proposes by itself.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum ClusterCommand {
     /// The first of these also gives the history its id.
     RaiseLevel {
         level: u8,
         history_id: u64,
+        schema: Schema,
     },
     Diverged(NodeId),
     Disagreement,
@@ -74,6 +80,11 @@ pub(crate) enum ClusterCommand {
 }
 
 impl ClusterState {
+    /// The shape of the state at the cluster's level, if it is known, and `M` has a higher level.
+    pub(crate) fn older_state<M: StateMachine>(&self) -> Option<&Shape> {
+        Some(&*self.schema.state).filter(|shape| self.level < M::FEATURE_LEVEL && shape.is_known())
+    }
+
     pub(crate) fn removed(&self) -> &[NodeId] {
         &self.removed
     }
@@ -105,6 +116,7 @@ impl ClusterState {
             }
             Inheritance::Settled => (0, None),
         };
+        let flags = if self.schema.is_empty() { flags } else { flags | HAS_SCHEMA };
         out.extend([self.level, flags | u8::from(self.disagrees)]);
         out.extend(numbers.into_iter().flatten().flat_map(u64::to_le_bytes));
         out.put_u64_le(HistoryId::bits(self.history_id));
@@ -114,6 +126,9 @@ impl ClusterState {
                 out.put_u64_le(id.as_u64());
             }
         }
+        if !self.schema.is_empty() {
+            self.schema.encode(out);
+        }
     }
 
     pub(crate) fn decode(input: &mut &[u8]) -> Option<ClusterState> {
@@ -122,7 +137,7 @@ impl ClusterState {
             let (number, term) = (input.try_get_u64_le().ok()?, Term(input.try_get_u64_le().ok()?));
             Some((number, EntryId::new(Index(input.try_get_u64_le().ok()?), term)))
         };
-        let inheritance = match flags & !DISAGREES {
+        let inheritance = match flags & !(DISAGREES | HAS_SCHEMA) {
             0 => Inheritance::Settled,
             UNSETTLED => numbers()
                 .and_then(|(id, last)| Some(Inheritance::Unsettled { origin: NodeId::new(id)?, last }))?,
@@ -142,6 +157,7 @@ impl ClusterState {
             inheritance,
             removed: Arc::new(ids()?),
             diverged: ids()?,
+            schema: if flags & HAS_SCHEMA == 0 { Schema::default() } else { Schema::decode(input)? },
         })
     }
 }
@@ -159,9 +175,12 @@ fn remember(ids: &mut Vec<NodeId>, id: NodeId) {
 impl ClusterCommand {
     pub(crate) fn encode(self, out: &mut Vec<u8>) {
         match self {
-            ClusterCommand::RaiseLevel { level, history_id } => {
+            ClusterCommand::RaiseLevel { level, history_id, schema } => {
                 out.extend([1, level]);
                 out.put_u64_le(history_id);
+                if !schema.is_empty() {
+                    schema.encode(out);
+                }
             }
             ClusterCommand::Diverged(id) => {
                 out.push(2);
@@ -179,10 +198,12 @@ impl ClusterCommand {
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<ClusterCommand> {
         match bytes {
-            [1, level, id @ ..] => Some(ClusterCommand::RaiseLevel {
-                level: *level,
-                history_id: u64::from_le_bytes(id.try_into().ok()?),
-            }),
+            [1, level, rest @ ..] => {
+                let mut rest = rest;
+                let history_id = rest.try_get_u64_le().ok()?;
+                let schema = if rest.is_empty() { Schema::default() } else { Schema::decode(&mut rest)? };
+                rest.is_empty().then_some(ClusterCommand::RaiseLevel { level: *level, history_id, schema })
+            }
             [2, id @ ..] => {
                 NodeId::new(u64::from_le_bytes(id.try_into().ok()?)).map(ClusterCommand::Diverged)
             }
@@ -224,6 +245,7 @@ mod tests {
             level: 3,
             history_id: HistoryId::new(5),
             disagrees: true,
+            schema: Schema { has_sessions: true, ..Schema::default() },
             ..ClusterState::default()
         };
         state.remove(id(7));
@@ -243,7 +265,11 @@ mod tests {
             assert!((0..bytes.len()).all(|length| ClusterState::decode(&mut &bytes[..length]).is_none()));
         }
         for command in [
-            ClusterCommand::RaiseLevel { level: 9, history_id: 8 },
+            ClusterCommand::RaiseLevel {
+                level: 9,
+                history_id: 8,
+                schema: Schema { has_sessions: true, ..Schema::default() },
+            },
             ClusterCommand::Diverged(id(5)),
             ClusterCommand::Disagreement,
             ClusterCommand::Settle { hash: 1, data_hash: 2, is_confirmed: true },
@@ -251,7 +277,7 @@ mod tests {
             ClusterCommand::Unknown,
         ] {
             bytes.clear();
-            command.encode(&mut bytes);
+            command.clone().encode(&mut bytes);
             assert_eq!(ClusterCommand::decode(&bytes), Some(command));
             assert_eq!(ClusterCommand::decode(&bytes[..bytes.len() - 1]), None);
         }

@@ -26,7 +26,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tenure_raft::{Entry, NodeId, Payload, Term};
 
 use crate::FeatureLevel;
-use crate::machine::{Codec, SessionId, StateMachine};
+use crate::machine::{Codec, SessionId, Shape, StateMachine};
 use crate::membership::cluster_state::ClusterCommand;
 
 const HEADER_VERSION: u8 = 1;
@@ -153,6 +153,15 @@ pub(crate) fn encode<M: StateMachine>(
     command.encode(&mut out).ok()?;
     let bytes = Bytes::from(out);
     decode::<M>(&bytes, FeatureLevel::MAX).is_ok().then_some(bytes)
+}
+
+/// The same command for a release with an older shape. None if something would be lost.
+pub(crate) fn restrict<M: StateMachine>(bytes: Bytes, older: &Shape) -> Option<Bytes> {
+    if !older.is_known() {
+        return Some(bytes);
+    }
+    let offset = command_offset(&bytes);
+    Some([&bytes[..offset], &M::Command::restrict(&bytes.slice(offset..), older)?].concat().into())
 }
 
 /// Writes a command of the cluster with its id.

@@ -120,6 +120,19 @@ impl PendingProposals {
         self.parked += 1;
     }
 
+    /// The command of a write that waits.
+    pub(crate) fn command(&self, request: RequestId) -> Option<&Bytes> {
+        self.writes.get(&request).map(|write| &write.command)
+    }
+
+    /// Gives a write that was never offered another encoding.
+    pub(crate) fn replace_parked(&mut self, request: RequestId, command: Bytes) {
+        let write = self.writes.get_mut(&request).expect("it waits");
+        assert!(matches!(write.stage, Stage::Parked { .. }), "a leader has no other encoding");
+        self.bytes = self.bytes - write.command.len() + command.len();
+        write.command = command;
+    }
+
     /// How many writes wait.
     pub(crate) fn len(&self) -> usize {
         self.writes.len()

@@ -8,6 +8,7 @@ use super::{Halt, Replica};
 use crate::apply::{self, ApplyDone, ApplyError, ApplyJob, Committed, Outcome, removed_between};
 use crate::job::Job;
 use crate::machine::{Effects, Garbage, StateMachine};
+use crate::membership::cluster_state::ClusterCommand;
 use crate::proposal::command::{self, Body};
 use crate::request::Reply;
 use crate::state::State;
@@ -61,9 +62,15 @@ impl<M: StateMachine> Replica<M> {
                 Ok(Some((_, Body::Machine(command)))) if (M::CAPABILITIES.is_slow)(machine, &command) => {
                     self.applying.slow_at = Some(self.now);
                 }
+                // The whole state is saved and loaded.
+                Ok(Some((_, Body::Cluster(ClusterCommand::RaiseLevel { .. }))))
+                    if self.slot.cluster().older_state::<M>().is_some() =>
+                {
+                    self.applying.slow_at = Some(self.now);
+                }
                 Ok(decoded) => {
                     if let Some((_, Body::Cluster(command))) = &decoded
-                        && !self.admits(index, *command)
+                        && !self.admits(index, command)
                     {
                         break;
                     }

@@ -1,7 +1,7 @@
 //! Why a member must stop although no operation failed.
 
 use super::Replica;
-use crate::FeatureLevel;
+use crate::Incompatible;
 use crate::apply::NotUnderstood;
 use crate::identity::IdentityFault;
 use crate::machine::StateMachine;
@@ -15,16 +15,9 @@ pub enum Halt {
     /// It cannot execute an entry of a newer version.
     #[error(transparent)]
     NotUnderstood(NotUnderstood),
-    /// It does not understand the cluster's feature level.
-    #[error(
-        "the cluster uses feature level {cluster}, this member understands {own}: start it with a newer version"
-    )]
-    TooOld {
-        /// The cluster's level.
-        cluster: FeatureLevel,
-        /// What this member understands.
-        own: FeatureLevel,
-    },
+    /// Its release does not fit the cluster.
+    #[error(transparent)]
+    Incompatible(Incompatible),
     /// Its state differs from the others'.
     #[error(
         "the state of this member differs from the one that a quorum agrees on: its memory may be damaged, it was \

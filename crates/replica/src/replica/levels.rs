@@ -1,11 +1,15 @@
-//! The feature level that the log may use (see [`FeatureLevel`]): how it is raised, and which members must stop.
+//! The feature level that the log may use (see [`FeatureLevel`]): how it is raised, what may be proposed until then, and which members must
+//! stop.
 
+use bytes::Bytes;
 use tenure_raft::{NodeId, RoleKind};
 
 use super::{Halt, Replica};
 use crate::identity::HistoryId;
 use crate::machine::StateMachine;
-use crate::membership::cluster_state::ClusterCommand;
+use crate::membership::cluster_state::{ClusterCommand, ClusterState};
+use crate::proposal::command;
+use crate::request::{Failure, Reply};
 use crate::{FeatureLevel, MemberInfo};
 
 impl<M: StateMachine> Replica<M> {
@@ -16,6 +20,48 @@ impl<M: StateMachine> Replica<M> {
             0 => self.options.feature_level,
             level => FeatureLevel(level).min(self.options.feature_level),
         }
+    }
+
+    /// Whether commands can be [fitted](Self::fit_to_level). After a start the level may still be in the part of the log that is not
+    /// applied. A predecessor's log has no levels.
+    pub(super) fn knows_level(&self) -> bool {
+        let level = self.slot.cluster().level;
+        M::FEATURE_LEVEL == 1
+            || level >= self.options.feature_level.0
+            || level > 0 && self.start.has_caught_up
+            || self.is_inheriting()
+    }
+
+    /// An encoded command as every member can execute it. None if some cannot.
+    pub(super) fn fit_to_level(&self, command: Bytes) -> Option<Bytes> {
+        let (_, conditions) = command::decode_header(&command, self.allowed_level()).ok()?;
+        let ClusterState { level, schema, .. } = self.slot.cluster();
+        if *level == 0 || *level >= M::FEATURE_LEVEL {
+            return Some(command);
+        }
+        (schema.has_sessions || conditions.session.is_none())
+            .then(|| command::restrict::<M>(command, &schema.command))?
+    }
+
+    /// Fits the writes that were taken before the level was known.
+    pub(super) fn fit_early_writes(&mut self) {
+        if self.early_writes.is_empty() || !self.knows_level() {
+            return;
+        }
+        for request in std::mem::take(&mut self.early_writes) {
+            let Some(command) = self.writes.command(request) else { continue };
+            if let Some(fitted) = self.fit_to_level(command.clone()) {
+                self.writes.replace_parked(request, fitted);
+            } else {
+                self.writes.remove(request);
+                self.reply(request, Reply::Write(Err(Failure::Unsupported)));
+            }
+        }
+    }
+
+    /// The cluster's feature level, as of the last applied entry; 0 before the first leader has set it.
+    pub fn feature_level(&self) -> u8 {
+        self.slot.cluster().level
     }
 
     /// As the leader, raises the level to the one that all members have published. Returns whether the core may have
@@ -35,12 +81,18 @@ impl<M: StateMachine> Replica<M> {
             0 => self.options.feature_level,
             _ => self.published_level(),
         };
-        if level.0 <= self.slot.cluster().level {
+        // Only a release of that level has its schema.
+        let lacks_schema =
+            self.feature_level() > 0 && level.0 < M::FEATURE_LEVEL && !self.release.schema.is_empty();
+        if level.0 <= self.slot.cluster().level || lacks_schema {
             return false;
         }
         let history_id = HistoryId::first(self.record().incarnation().id).0.get();
-        let Some(entry) = self.propose_for_cluster(ClusterCommand::RaiseLevel { level: level.0, history_id })
-        else {
+        let Some(entry) = self.propose_for_cluster(ClusterCommand::RaiseLevel {
+            level: level.0,
+            history_id,
+            schema: self.release.schema.clone(),
+        }) else {
             return false;
         };
         self.raised_at = entry.index;
@@ -55,11 +107,14 @@ impl<M: StateMachine> Replica<M> {
         lowest.unwrap_or(FeatureLevel(0)).min(self.options.feature_level)
     }
 
-    /// A member that does not understand the cluster's level must stop.
+    /// A member whose release does not fit the cluster's level must stop.
     pub(super) fn check_level(&mut self) {
-        let (cluster, own) = (FeatureLevel(self.slot.cluster().level), self.options.feature_level);
-        if cluster > own {
-            self.halt = Some(Halt::TooOld { cluster, own });
+        let ClusterState { level, schema, .. } = self.slot.cluster();
+        if *level > self.checked_level {
+            self.checked_level = *level;
+            if let Err(incompatible) = self.release.check(*level, schema) {
+                self.halt = Some(Halt::Incompatible(incompatible));
+            }
         }
     }
 }

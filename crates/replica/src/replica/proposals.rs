@@ -31,9 +31,6 @@ impl<M: StateMachine> Replica<M> {
         if conditions.term.is_some_and(|term| term != self.node.current_term()) {
             return Err(Failure::LeaderChanged);
         }
-        if command::level_of::<M>(command) > self.allowed_level() {
-            return Err(Failure::Unsupported);
-        }
         let replacement = if (M::CAPABILITIES.needs_space)(command) && self.refuses_puts() {
             let is_allowed = |command: &M::Command| command::level_of::<M>(command) <= self.allowed_level();
             Some((M::CAPABILITIES.without_space)(command).filter(is_allowed).ok_or(Failure::NoSpace)?)
@@ -49,6 +46,14 @@ impl<M: StateMachine> Replica<M> {
         if command.len() > self.options.raft.max_command_bytes {
             return Err(Failure::TooLarge);
         }
+        let command = if self.knows_level() {
+            self.fit_to_level(command).ok_or(Failure::Unsupported)?
+        } else {
+            // The oldest time out first.
+            self.early_writes.drain(..self.early_writes.len().saturating_sub(self.writes.len()));
+            self.early_writes.push_back(request);
+            command
+        };
         let deadline = self.now.after(self.options.request_timeout_us);
         self.writes.insert(self.now, deadline, request, command);
         Ok(())
@@ -56,11 +61,12 @@ impl<M: StateMachine> Replica<M> {
 
     /// The member that writes are offered to, if they do not have to wait.
     pub(super) fn leader_for_writes(&self) -> Option<NodeId> {
-        self.node.leader_id().filter(|_| !self.is_settling())
+        self.node.leader_id().filter(|_| !self.is_settling() && self.early_writes.is_empty())
     }
 
     /// Offers parked writes to the leader: this member, or another.
     pub(super) fn offer_writes(&mut self) {
+        self.fit_early_writes();
         let Some(leader_id) = self.leader_for_writes() else { return };
         let term = self.node.current_term();
         if leader_id == self.node.id() {

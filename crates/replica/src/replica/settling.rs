@@ -152,11 +152,11 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// A command of the cluster is the next entry, at `index`. Returns whether it may be applied to this member's state.
-    pub(super) fn admits(&mut self, index: Index, command: ClusterCommand) -> bool {
+    pub(super) fn admits(&mut self, index: Index, command: &ClusterCommand) -> bool {
         let own = self.own_report();
         self.settling.status = match (command, own) {
             (ClusterCommand::Unknown, _) => Settlement::Rejected(Rejection::UnknownEntry(index)),
-            (ClusterCommand::Settle { hash, data_hash, is_confirmed }, Some(own)) => {
+            (&ClusterCommand::Settle { hash, data_hash, is_confirmed }, Some(own)) => {
                 // So that a restart without a quorum finds a settled state.
                 self.checkpoint.ask();
                 if own.digest.hash == hash {

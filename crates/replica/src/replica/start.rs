@@ -19,7 +19,7 @@ pub(super) struct StartState {
     pub(super) bootstrap: Option<Bootstrap>,
     /// The last entry in the log at the start. Nothing beyond it was applied before.
     recovered_last: EntryId,
-    has_caught_up: bool,
+    pub(super) has_caught_up: bool,
     /// The members that this one has accepted in a handshake, so they know of nothing that it has lost.
     accepted: BTreeSet<NodeId>,
 }

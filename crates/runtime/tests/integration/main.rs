@@ -6,3 +6,4 @@ mod faulty_machines;
 mod membership;
 mod proposals;
 mod storage;
+mod upgrades;

@@ -1,0 +1,153 @@
+//! The types of a release, as far as serde reveals them: what its members can decode.
+//!
+//! The entry that raises the cluster's feature level carries the schema of that level. A newer release compares its own schema with it at
+//! the start, and leaves out of commands and snapshots whatever it lacks (`restrict`). So a release needs no copy of its predecessor's types.
+//!
+//! ```text
+//! node = flags:1 length:1 name length:1 kind count:2 node…      little endian; flags: 1 required, 2 has an alias
+//! ```
+
+#[cfg(feature = "serde")]
+pub(crate) mod restrict;
+#[cfg(feature = "serde")]
+pub(crate) mod trace;
+
+use std::sync::Arc;
+
+use bytes::{Buf, BufMut};
+
+/// Types are followed only so deep.
+const MAX_DEPTH: usize = 32;
+
+/// A type, or a field or variant with its type.
+#[doc(hidden)]
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Shape {
+    /// The name or the position in its parent.
+    name: String,
+    /// A word of serde's data model; `^2` for the type two levels up; empty if it is not known, and then anything goes.
+    kind: String,
+    /// A field without a default.
+    is_required: bool,
+    /// A field that has another name too.
+    has_alias: bool,
+    /// Ordered by name, or by position.
+    children: Vec<Shape>,
+}
+
+/// What the members of a feature level can decode. Nothing is known of types that are encoded by hand.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Schema {
+    pub(crate) command: Arc<Shape>,
+    pub(crate) state: Arc<Shape>,
+    pub(crate) has_sessions: bool,
+}
+
+impl Schema {
+    pub(crate) fn is_empty(&self) -> bool {
+        !self.command.is_known() && !self.state.is_known() && !self.has_sessions
+    }
+
+    /// Whether a release with this schema can run in a cluster that has `older`. Only one with a higher level may add anything.
+    pub(crate) fn check_extends(&self, older: &Schema, is_higher_level: bool) -> Result<(), String> {
+        match (older.has_sessions, self.has_sessions) {
+            (true, false) => return Err("sessions were removed from CAPABILITIES".to_owned()),
+            (false, true) if !is_higher_level => {
+                return Err("sessions are new: raise FEATURE_LEVEL".to_owned());
+            }
+            _ => {}
+        }
+        self.command.check_extends(&older.command, "Command", is_higher_level)?;
+        self.state.check_extends(&older.state, "Self", is_higher_level)
+    }
+
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        out.push(self.has_sessions.into());
+        self.command.encode(out);
+        self.state.encode(out);
+    }
+
+    pub(crate) fn decode(input: &mut &[u8]) -> Option<Schema> {
+        let has_sessions = input.try_get_u8().ok()? != 0;
+        Some(Schema {
+            command: Shape::decode(input, 0)?.into(),
+            state: Shape::decode(input, 0)?.into(),
+            has_sessions,
+        })
+    }
+}
+
+impl Shape {
+    pub(crate) fn is_known(&self) -> bool {
+        !self.kind.is_empty()
+    }
+
+    fn child(&self, name: &str) -> Option<&Shape> {
+        self.children.iter().find(|child| child.name == name)
+    }
+
+    fn check_extends(&self, older: &Shape, path: &str, is_higher_level: bool) -> Result<(), String> {
+        if !self.is_known() || !older.is_known() {
+            return Ok(());
+        }
+        if self.kind != older.kind || self.kind == "tuple" && self.children.len() != older.children.len() {
+            return Err(format!(
+                "`{path}` has changed its type (from {} to {}): add a field instead",
+                older.kind, self.kind
+            ));
+        }
+        let path_of = |child: &Shape| match &*self.kind {
+            "option" => path.to_owned(),
+            "sequence" | "map" => format!("{path}[{}]", child.name),
+            "enum" => format!("{path}::{}", child.name),
+            _ => format!("{path}.{}", child.name),
+        };
+        for old in &older.children {
+            let path = path_of(old);
+            let own = self
+                .child(&old.name)
+                .ok_or_else(|| format!("`{path}` was removed or renamed: it has to stay"))?;
+            own.check_extends(old, &path, is_higher_level)?;
+        }
+        for new in self.children.iter().filter(|child| older.child(&child.name).is_none()) {
+            let rule = match new {
+                _ if !is_higher_level => "raise FEATURE_LEVEL",
+                Shape { has_alias: true, .. } => {
+                    "it must not be another name of a field; use #[serde(rename)] to keep the old one"
+                }
+                Shape { is_required: true, .. } => "it needs #[serde(default)]",
+                _ => continue,
+            };
+            return Err(format!("`{}` is new: {rule}", path_of(new)));
+        }
+        Ok(())
+    }
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        out.push(u8::from(self.is_required) | u8::from(self.has_alias) << 1);
+        for text in [&self.name, &self.kind] {
+            out.push(text.len() as u8);
+            out.extend(text.as_bytes());
+        }
+        out.put_u16_le(self.children.len() as u16);
+        for child in &self.children {
+            child.encode(out);
+        }
+    }
+
+    fn decode(input: &mut &[u8], depth: usize) -> Option<Shape> {
+        let flags = input.try_get_u8().ok().filter(|_| depth <= MAX_DEPTH)?;
+        let mut text = || {
+            let length = input.try_get_u8().ok()?;
+            String::from_utf8(input.split_off(..length.into())?.to_vec()).ok()
+        };
+        let (name, kind) = (text()?, text()?);
+        let children = (0..input.try_get_u16_le().ok()?)
+            .map(|_| Shape::decode(input, depth + 1))
+            .collect::<Option<_>>()?;
+        Some(Shape { name, kind, is_required: flags & 1 != 0, has_alias: flags & 2 != 0, children })
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,146 @@
+//! Which releases can follow each other, and what a newer one writes for an older one.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::num::NonZeroU32;
+
+use proptest::prelude::*;
+use serde::{Deserialize, Serialize};
+
+use super::*;
+use crate::machine::Codec;
+
+/// Defines the types of a release, in which `Job` has these fields besides `id`, and `Command` these variants besides the first ones.
+macro_rules! release {
+    ($name:ident { $($fields:tt)* } { $($variants:tt)* }) => {
+        mod $name {
+            use super::*;
+
+            #[derive(Clone, Serialize, Deserialize, PartialEq, Default, Debug)]
+            pub(super) struct Job { pub(super) id: u64, $($fields)* }
+
+            #[derive(Clone, Serialize, Deserialize, PartialEq, Debug)]
+            pub(super) enum Command {
+                $($variants)*
+                Put(Job),
+                Route { by_address: BTreeMap<IpAddr, (NonZeroU32, Option<Job>)> },
+                Batch(Vec<Command>),
+                Clear,
+            }
+        }
+    };
+}
+
+release!(v1 {} {});
+release!(v2 { #[serde(default)] pub(super) priority: u8 } { Pause, });
+release!(required { priority: u8 } {});
+release!(optional { note: Option<String> } {});
+release!(aliased { #[serde(default, alias = "priority")] urgency: u8 } { Pause, });
+release!(wider { #[serde(default)] priority: u16 } { Pause, });
+
+fn schema<T: Codec>() -> Schema {
+    Schema { command: T::shape().into(), ..Schema::default() }
+}
+
+#[test]
+fn a_release_may_only_add_what_has_a_default_and_must_raise_its_level_for_it() {
+    let (first, second) = (schema::<v1::Command>(), schema::<v2::Command>());
+    assert_eq!(first.check_extends(&first, false), Ok(()));
+    assert_eq!(second.check_extends(&first, true), Ok(()));
+    assert_eq!(schema::<optional::Command>().check_extends(&first, true), Ok(()));
+    for (new, old, is_higher, text) in [
+        (&second, &first, false, "`Command::Put.priority` is new: raise FEATURE_LEVEL"),
+        (&first, &second, true, "`Command::Pause` was removed or renamed"),
+        (
+            &schema::<required::Command>(),
+            &first,
+            true,
+            "`Command::Put.priority` is new: it needs #[serde(default)]",
+        ),
+        (
+            &schema::<aliased::Command>(),
+            &second,
+            true,
+            "`Command::Put.urgency` is new: it must not be another name",
+        ),
+        (
+            &schema::<wider::Command>(),
+            &second,
+            true,
+            "`Command::Put.priority` has changed its type (from u8 to u16)",
+        ),
+        (&Schema { has_sessions: true, ..first.clone() }, &first, false, "sessions are new"),
+    ] {
+        let error = new.check_extends(old, is_higher).expect_err(text);
+        assert!(error.starts_with(text), "{error}");
+    }
+}
+
+#[test]
+fn a_command_is_written_for_the_older_release_unless_it_uses_something_new() {
+    macro_rules! everywhere {
+        ($release:ident, $job:expr) => {{
+            let entry = (IpAddr::from([10, 0, 0, 1]), (NonZeroU32::MIN, Some($job)));
+            let route = $release::Command::Route { by_address: [entry].into() };
+            let batch = $release::Command::Batch(vec![
+                $release::Command::Clear,
+                $release::Command::Batch(vec![route.clone()]),
+            ]);
+            [$release::Command::Put($job), route, batch]
+        }};
+    }
+    let for_first = |command: &v2::Command| {
+        let mut bytes = Vec::new();
+        command.encode(&mut bytes).expect("it can be encoded");
+        let restricted = v2::Command::restrict(&bytes.into(), &v1::Command::shape())?;
+        Some(v1::Command::decode(&restricted).expect("the first release can decode it"))
+    };
+    let expected = everywhere!(v1, v1::Job { id: 7 }).map(Some);
+    assert_eq!(everywhere!(v2, v2::Job { id: 7, priority: 0 }).each_ref().map(for_first), expected);
+    assert_eq!(everywhere!(v2, v2::Job { id: 7, priority: 1 }).each_ref().map(for_first), [None, None, None]);
+    assert_eq!(for_first(&v2::Command::Batch(vec![v2::Command::Pause])), None);
+}
+
+#[test]
+fn types_that_hide_their_fields_are_copied_as_they_are() {
+    #[derive(Serialize, Deserialize)]
+    struct Open {
+        #[serde(flatten)]
+        job: v2::Job,
+        either: Either,
+    }
+    #[derive(Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Either {
+        Job(v2::Job),
+    }
+    let mut bytes = Vec::new();
+    let job = v2::Job { id: 1, priority: 2 };
+    (Open { job: job.clone(), either: Either::Job(job.clone()) }, Either::Job(job))
+        .encode(&mut bytes)
+        .expect("it can be encoded");
+    let shape = <(Open, Either)>::shape();
+    assert_eq!(<(Open, Either)>::restrict(&bytes.clone().into(), &shape), Some(bytes.into()));
+}
+
+#[test]
+fn a_schema_is_decoded_whole_or_not_at_all() {
+    let (schema, mut bytes) = (schema::<aliased::Command>(), Vec::new());
+    schema.encode(&mut bytes);
+    assert_eq!(Schema::decode(&mut &bytes[..]), Some(schema));
+    assert!((0..bytes.len()).all(|length| Schema::decode(&mut &bytes[..length]).is_none()));
+}
+
+proptest! {
+    #[test]
+    fn a_damaged_schema_causes_no_panic(at in any::<prop::sample::Index>(), byte in any::<u8>()) {
+        let (mut bytes, mut command) = (Vec::new(), Vec::new());
+        schema::<v1::Command>().encode(&mut bytes);
+        *at.get_mut(&mut bytes) = byte;
+        v2::Command::Batch(vec![v2::Command::Put(v2::Job::default())]).encode(&mut command).expect("it can be encoded");
+        if let Some(damaged) = Schema::decode(&mut &bytes[..]) {
+            let _ = schema::<v2::Command>().check_extends(&damaged, true);
+            let _ = v2::Command::restrict(&command.into(), &damaged.command);
+        }
+    }
+}

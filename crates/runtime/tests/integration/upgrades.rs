@@ -1,0 +1,175 @@
+//! Two releases of a state machine in one cluster.
+
+use serde::{Deserialize, Serialize};
+use tenure_runtime::simulation::{Machine, Simulation};
+use tenure_runtime::{
+    Capabilities, Context, Failure, FeatureLevel, Host, Member, Options, ProposeError, SessionError,
+    StateMachine,
+};
+
+use crate::cluster::{eventually, in_time, propose, propose_until_compacted, read};
+
+/// Defines a release of an account, with these further fields in its state, its command and its output.
+macro_rules! release {
+    ($name:ident $level:literal {$($state:tt)*} {$($command:tt)*} {$($output:tt)*} {$($methods:tt)*} $apply:expr) => {
+        mod $name {
+            use super::*;
+
+            #[derive(Default, Serialize, Deserialize)]
+            pub(super) struct Account { pub(super) total: u64, $($state)* }
+
+            #[derive(Clone, Default, Serialize, Deserialize)]
+            pub(super) struct Deposit { pub(super) amount: u64, $($command)* }
+
+            #[derive(PartialEq, Default, Debug, Serialize, Deserialize)]
+            pub(super) struct Receipt { pub(super) total: u64, $($output)* }
+
+            impl StateMachine for Account {
+                type Command = Deposit;
+                type Output = Receipt;
+                const FEATURE_LEVEL: u8 = $level;
+                const CAPABILITIES: Capabilities<Self> = Capabilities::new().with_sessions();
+
+                #[allow(clippy::needless_update)]
+                fn apply(&mut self, _: &mut Context, deposit: &Deposit) -> Receipt {
+                    let more: fn(&mut Account) = $apply;
+                    more(self);
+                    self.total += deposit.amount;
+                    Receipt { total: self.total, ..Receipt::default() }
+                }
+
+                $($methods)*
+                tenure_runtime::serde_snapshots!();
+            }
+        }
+    };
+}
+
+release!(v1 1 {} {} {} { fn state_hash(&self) -> Option<u64> { Some(self.total) } } |_| ());
+// As it is written without a thought for the old members: it counts from whenever it runs, and hashes the count.
+release!(v2 2 { #[serde(default)] pub(super) count: u64, #[serde(default)] pub(super) opening: u64 }
+    { #[serde(default)] pub(super) note: String } { pub(super) fee: u64 }
+    {
+        fn state_hash(&self) -> Option<u64> { Some(self.total + self.count) }
+        fn on_upgrade(&mut self, _: &mut Context) { self.opening += self.total + 1; }
+    }
+    |account| account.count += 1
+);
+release!(same_level 1 { #[serde(default)] count: u64 } {} {} {} |_| ());
+release!(no_default 2 {} { note: String } {} {} |_| ());
+
+struct Cluster([Machine; 3]);
+
+impl Cluster {
+    fn new() -> Cluster {
+        let simulation = Simulation::new(1);
+        Cluster([0, 1, 2].map(|number| simulation.machine([10, 0, 1, number])))
+    }
+
+    /// Kills the member, and gives the options for its next start.
+    fn options(&self, number: usize) -> Options {
+        let members = "0=http://10.0.1.0:1,1=http://10.0.1.1:1,2=http://10.0.1.2:1";
+        let mut options = Options::new(&number.to_string(), "/data", members);
+        (options.host, options.snapshot_entries, options.catch_up_entries) =
+            (Host::simulated(&self.0[number]), 16, 0);
+        options
+    }
+
+    async fn start<M: StateMachine + Default>(&self, number: usize) -> Member<M> {
+        Member::start(self.options(number), M::default()).await.unwrap()
+    }
+
+    async fn start_all<M: StateMachine + Default>(&self) -> [Member<M>; 3] {
+        [self.start(0).await, self.start(1).await, self.start(2).await]
+    }
+}
+
+const ONE: v1::Deposit = v1::Deposit { amount: 1 };
+
+fn one(note: &str) -> v2::Deposit {
+    v2::Deposit { amount: 1, note: note.to_owned() }
+}
+
+#[tokio::test(start_paused = true)]
+async fn old_members_execute_the_commands_and_load_the_snapshots_of_a_new_leader() {
+    let cluster = Cluster::new();
+    let [_, old, lagging] = cluster.start_all::<v1::Account>().await;
+    let mut total = propose(&old, ONE).await.total;
+    let new = cluster.start::<v2::Account>(0).await;
+    // At once: the member has yet to replay the entry that set the level.
+    let (refused, applied) = tokio::join!(new.propose(one("new")), new.propose(one("")));
+    assert_eq!(refused, Err(ProposeError::NotExecuted(Failure::Unsupported)));
+    total += u64::from(applied.is_ok());
+    lagging.shutdown().await.unwrap();
+    eventually(async || {
+        let _ = old.transfer_leadership(Some(new.id())).await;
+        new.leadership().borrow().is_leader.then_some(())
+    })
+    .await;
+    total += propose_until_compacted(&new, one("")).await;
+    assert_eq!(new.propose(one("new")).await, Err(ProposeError::NotExecuted(Failure::Unsupported)));
+
+    let lagging = cluster.start::<v1::Account>(2).await;
+    assert_eq!(read(&lagging, |it| it.total).await, total);
+    assert_eq!(lagging.metrics().snapshots_installed.get(), 1);
+    let rolled_back = cluster.start::<v1::Account>(0).await;
+    assert_eq!([read(&rolled_back, |it| it.total).await, read(&old, |it| it.total).await], [total; 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_fields_are_equal_on_all_members_once_the_level_has_risen() {
+    let cluster = Cluster::new();
+    let old = cluster.start_all::<v1::Account>().await;
+    let (mut total, mut members) = (propose(&old[0], ONE).await.total, Vec::new());
+    for number in 0..3 {
+        let mut options = cluster.options(number);
+        options.max_feature_level = FeatureLevel(if number == 2 { 1 } else { 2 });
+        members.push(Member::start(options, v2::Account::default()).await.unwrap());
+        total += propose_until_compacted(&members[number], one("")).await;
+    }
+    assert_ne!(read(&members[0], |it| it.count).await, read(&members[2], |it| it.count).await);
+    members[2] = cluster.start(2).await;
+    eventually(async || members[0].propose(one("new")).await.ok()).await;
+    for member in &members {
+        assert_eq!(read(member, |it| (it.count, it.opening)).await, (1, total + 1));
+    }
+    let error = Member::start(cluster.options(0), v1::Account::default()).await.unwrap_err();
+    assert!(error.to_string().contains("start it with a newer version"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_cluster_has_its_level_before_its_first_command() {
+    let members = Cluster::new().start_all::<v2::Account>().await;
+    assert_eq!(members[0].propose(one("new")).await.map(|it| it.total), Ok(1));
+    assert_eq!(read(&members[1], |it| (it.count, it.opening)).await, (1, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_with_a_mistake_in_its_types_does_not_start_and_the_old_one_does() {
+    for has_snapshot in [false, true] {
+        let cluster = Cluster::new();
+        let members = cluster.start_all::<v1::Account>().await;
+        let total = if has_snapshot {
+            propose_until_compacted(&members[0], ONE).await
+        } else {
+            propose(&members[0], ONE).await.total
+        };
+        let error = Member::start(cluster.options(0), same_level::Account::default()).await.unwrap_err();
+        assert!(error.to_string().contains("`Self.count` is new: raise FEATURE_LEVEL"), "{error}");
+        let error = Member::start(cluster.options(0), no_default::Account::default()).await.unwrap_err();
+        assert!(error.to_string().contains("`Command.note` is new: it needs #[serde(default)]"), "{error}");
+        assert_eq!(read(&cluster.start::<v1::Account>(0).await, |it| it.total).await, total);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_whose_output_has_changed_is_an_error_at_the_proposer() {
+    let cluster = Cluster::new();
+    let old = cluster.start_all::<v1::Account>().await;
+    let session = in_time(old[0].open_session()).await.unwrap();
+    in_time(old[0].propose_once(session, 1, ONE)).await.unwrap();
+    let total = 1 + propose_until_compacted(&old[0], ONE).await;
+    let new = cluster.start::<v2::Account>(0).await;
+    assert_eq!(in_time(new.propose_once(session, 1, one(""))).await, Err(SessionError::OutputLost));
+    assert_eq!(in_time(new.propose_once(session, 2, one(""))).await.map(|it| it.total), Ok(total + 1));
+}
