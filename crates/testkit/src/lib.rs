@@ -9,10 +9,13 @@ mod cluster;
 mod member;
 mod queue;
 mod random;
+mod reference;
+mod report;
 mod simulation;
 
-pub use checker::Violation;
-pub use cluster::Report;
+#[doc(hidden)]
 pub use queue::Queue;
 pub use random::{CERTAIN_PPM, Random};
+pub use reference::Testable;
+pub use report::{Report, Violation};
 pub use simulation::Simulation;

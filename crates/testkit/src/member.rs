@@ -3,25 +3,45 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
 
+use bytes::Bytes;
 use tenure_disk::{Crash, MemoryDisk};
 use tenure_raft::{Configuration, Index, NodeId, Time};
 use tenure_replica::{
-    Begun, CheckpointJob, IdentityError, LogJob, MemberRecord, Options, RequestId, Start, Started,
-    StateMachine, prepare_log, start,
+    ApplyJob, Begun, CheckpointJob, LogJob, MemberRecord, Options, RequestId, Start, Started, StateMachine,
+    prepare_log, start,
 };
 
 use crate::random::Random;
 
 /// A machine.
-pub(crate) struct Host<M: StateMachine> {
+pub(crate) struct Host<Old: StateMachine, New: StateMachine> {
     /// The configuration that it begins with; empty if it joins.
     first: Configuration,
     /// For the identity, the log and the checkpoints.
-    disks: [MemoryDisk; 3],
-    pub(crate) process: Option<Process<M>>,
+    pub(crate) disks: [MemoryDisk; 3],
+    pub(crate) process: Option<Either<Process<Old>, Process<New>>>,
+    /// Whether its last process had the old release.
+    pub(crate) was_old: Option<bool>,
     /// How often it has crashed. Events for an earlier process are dropped.
     pub(crate) crashes: u64,
 }
+
+/// Something of the old release or of the new one. A run without an upgrade has only the new one.
+pub(crate) enum Either<Old, New> {
+    Old(Old),
+    New(New),
+}
+
+/// Evaluates the same expression for the process of either release.
+macro_rules! either {
+    ($either:expr, $process:ident => $expression:expr) => {
+        match $either {
+            Either::Old($process) => $expression,
+            Either::New($process) => $expression,
+        }
+    };
+}
+pub(crate) use either;
 
 /// A running member.
 pub(crate) struct Process<M: StateMachine> {
@@ -30,6 +50,7 @@ pub(crate) struct Process<M: StateMachine> {
     /// A write that is not synced yet.
     pub(crate) log_running: Option<Begun>,
     pub(crate) checkpoint_jobs: VecDeque<CheckpointJob<M>>,
+    pub(crate) apply_job: Option<ApplyJob<M>>,
     pub(crate) requests: BTreeMap<RequestId, Pending>,
     /// For each peer that it has connected to, how often that one had crashed by then.
     pub(crate) connections: BTreeMap<NodeId, u64>,
@@ -42,23 +63,26 @@ pub(crate) struct Pending {
     /// What had been acknowledged when it began.
     pub(crate) floor: Index,
     /// The encoded command; empty for a read.
-    pub(crate) command: Vec<u8>,
+    pub(crate) command: Bytes,
+    pub(crate) is_of_session: bool,
+    /// The old release has made the command.
+    pub(crate) is_old: bool,
 }
 
-impl<M: StateMachine> Host<M> {
-    pub(crate) fn new(first: Configuration) -> Host<M> {
-        Host { first, disks: Default::default(), process: None, crashes: 0 }
+impl<Old: StateMachine, New: StateMachine> Host<Old, New> {
+    pub(crate) fn new(first: Configuration) -> Self {
+        Host { first, disks: Default::default(), process: None, was_old: None, crashes: 0 }
     }
 
     /// Recovers from the disks.
-    pub(crate) fn boot(
-        &mut self,
+    pub(crate) fn boot<M: StateMachine>(
+        &self,
         id: NodeId,
         machine: M,
         options: Options,
         seed: u64,
         now: Time,
-    ) -> Result<(), Box<dyn Error>> {
+    ) -> Result<Process<M>, Box<dyn Error>> {
         let [identity_disk, log_disk, checkpoint_disk] = self.disks.clone();
         let log_options = tenure_wal::Options { segment_bytes: 16 << 10, ..tenure_wal::Options::default() };
         let found = MemberRecord::load(&identity_disk)?;
@@ -67,7 +91,8 @@ impl<M: StateMachine> Host<M> {
         record.count_start(seed);
         record.save(&identity_disk)?;
         let how = Start { record, options, log_options, seed };
-        self.process = Some(Process {
+        Ok(Process {
+            apply_job: None,
             started: start(how, machine, log_disk, checkpoint_disk, now)?,
             log_jobs: VecDeque::new(),
             log_running: None,
@@ -75,15 +100,7 @@ impl<M: StateMachine> Host<M> {
             requests: BTreeMap::new(),
             connections: BTreeMap::new(),
             compared: None,
-        });
-        Ok(())
-    }
-
-    /// Saves the record of the running member.
-    pub(crate) fn save(&mut self, record: &MemberRecord) -> Result<(), IdentityError> {
-        record.update(&self.disks[0])?;
-        self.process.as_mut().expect("a running member has jobs").started.replica.on_record_saved();
-        Ok(())
+        })
     }
 
     /// Ends the process. If the power fails, any part of what was not synced is lost.

@@ -7,36 +7,56 @@ use std::time::Duration;
 
 use tenure_replica::StateMachine;
 
-use crate::checker::{Subject, Violation};
-use crate::cluster::{Cluster, Report};
+use crate::cluster::Cluster;
 use crate::random::Random;
+use crate::reference::{Subject, Testable, View};
+use crate::report::{Report, Violation, diff};
 
-/// Simulated runs of the state machine `M`, whose states are compared as `V`.
-pub struct Simulation<M: StateMachine, V> {
-    subject: Subject<M, V>,
+/// Simulated runs of the state machine `M`; after [`upgrade_to`](Self::upgrade_to), of an upgrade from `Old` to it.
+pub struct Simulation<M: StateMachine, Old: StateMachine = M> {
+    subject: Subject<M>,
+    old: Option<Subject<Old>>,
 }
 
-#[expect(clippy::mismatching_type_param_order, reason = "the machine is its own view")]
-impl<M: StateMachine<Output: PartialEq + Debug> + Clone + PartialEq + Debug> Simulation<M, M> {
+impl<M: Testable> Simulation<M> {
     /// `new` makes a machine in its initial state. `generate` makes a command, given the latest committed state.
     pub fn new(
         new: impl Fn() -> M + 'static,
         generate: impl Fn(&mut Random, &M) -> M::Command + 'static,
-    ) -> Self {
+    ) -> Self
+    where
+        M: Clone + PartialEq + Debug,
+    {
         Simulation::with_view(new, generate, M::clone)
     }
-}
 
-impl<M: StateMachine<Output: PartialEq + Debug>, V: PartialEq + Debug> Simulation<M, V> {
     /// The same for a machine whose states are equal if their `view`s are.
-    pub fn with_view(
+    pub fn with_view<V: PartialEq + Debug + 'static>(
         new: impl Fn() -> M + 'static,
         generate: impl Fn(&mut Random, &M) -> M::Command + 'static,
         view: impl Fn(&M) -> V + 'static,
     ) -> Self {
-        Simulation {
-            subject: Subject { new: Box::new(new), generate: Box::new(generate), view: Box::new(view) },
-        }
+        let view = Box::new(move |machine: &M| Box::new(view(machine)) as Box<dyn View>);
+        let subject =
+            Subject { new: Box::new(new), generate: Box::new(generate), view, invariants: Vec::new() };
+        Simulation { subject, old: None }
+    }
+
+    /// A rolling upgrade from this release to the `next` one, under the same faults.
+    ///
+    /// The cluster begins with this release. Members are upgraded and rolled back at random while `max_feature_level` holds the level
+    /// down. Then all are upgraded, one after the other, and the level rises.
+    pub fn upgrade_to<New: Testable>(self, next: Simulation<New>) -> Simulation<New, M> {
+        Simulation { subject: next.subject, old: Some(self.subject) }
+    }
+}
+
+impl<M: Testable, Old: Testable> Simulation<M, Old> {
+    /// Adds a condition that must hold after every entry.
+    #[must_use]
+    pub fn invariant(mut self, name: &'static str, holds: impl Fn(&M) -> bool + 'static) -> Self {
+        self.subject.invariants.push((name, Box::new(holds)));
+        self
     }
 
     /// Runs these seeds, or the one in the environment variable `TENURE_SEED`. Panics at the first violation, with its seed.
@@ -63,25 +83,26 @@ impl<M: StateMachine<Output: PartialEq + Debug>, V: PartialEq + Debug> Simulatio
             // A run takes milliseconds, in which a clock that counts seconds may not move.
             std::thread::sleep(Duration::from_secs(1));
             let (_, after) = self.run_seed(seed)?;
-            if after != before {
+            if !before.equals(&*after) {
                 return Err((
                     seed,
-                    Violation::NotRepeatable { first: format!("{before:?}"), second: format!("{after:?}") },
+                    Violation::NotRepeatable { diff: diff(("first", &before), ("second", &after)) },
                 ));
             }
         }
         Ok(sum)
     }
 
-    fn run_seed(&self, seed: u64) -> Result<(Report, V), (u64, Violation)> {
-        let result = catch_unwind(AssertUnwindSafe(|| Cluster::new(&self.subject, seed).run()))
-            .unwrap_or_else(|panic| {
-                let text = panic
-                    .downcast_ref::<String>()
-                    .map(String::as_str)
-                    .or(panic.downcast_ref::<&str>().copied());
-                Err(Violation::Stopped(text.unwrap_or("a panic").to_owned()))
-            });
+    fn run_seed(&self, seed: u64) -> Result<(Report, Box<dyn View>), (u64, Violation)> {
+        let result =
+            catch_unwind(AssertUnwindSafe(|| Cluster::new(self.old.as_ref(), &self.subject, seed).run()))
+                .unwrap_or_else(|panic| {
+                    let text = panic
+                        .downcast_ref::<String>()
+                        .map(String::as_str)
+                        .or(panic.downcast_ref::<&str>().copied());
+                    Err(Violation::Stopped(text.unwrap_or("a panic").to_owned()))
+                });
         result.map_err(|violation| (seed, violation))
     }
 }

@@ -57,8 +57,16 @@ machine!(
 
 #[test]
 fn a_correct_machine_passes_all_kinds_of_faults() {
-    let Report { outputs, reads, crashes, power_losses, partitions, membership_changes, snapshots_installed } =
-        Simulation::new(Counter::default, number).check(0..30).expect("it is correct");
+    let Report {
+        outputs,
+        reads,
+        crashes,
+        power_losses,
+        partitions,
+        membership_changes,
+        snapshots_installed,
+        ..
+    } = Simulation::new(Counter::default, number).check(0..30).expect("it is correct");
     let counts = [outputs, reads, crashes, power_losses, partitions, membership_changes, snapshots_installed];
     assert!(counts.iter().all(|&count| count >= 10), "{counts:?}");
 }
@@ -133,6 +141,42 @@ fn a_panic_is_reported_with_its_entry() {
 fn run_prints_the_seed() {
     machine!(Broken {} | _this, _number | { panic!("at once") });
     Simulation::new(Broken::default, number).run(7..9);
+}
+
+#[test]
+fn a_broken_invariant_is_reported_with_its_command_and_a_diff() {
+    let simulation =
+        Simulation::new(Counter::default, |_, _| 4).invariant("it stays small", |it| it.total < 10);
+    let text = simulation.check(0..1).expect_err("it is found").1.to_string();
+    assert!(text.starts_with("the invariant \"it stays small\" does not hold after entry "), "{text}");
+    assert!(text.contains("(4)") && text.contains("-    total: 8,\n+    total: 12,"), "{text}");
+}
+
+#[test]
+fn a_timer_that_does_not_advance_is_found() {
+    #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
+    struct Alarm(u64);
+
+    impl StateMachine for Alarm {
+        type Command = u64;
+        type Output = u64;
+
+        fn apply(&mut self, _: &mut Context<'_>, _: &u64) -> u64 {
+            self.0 += 1;
+            0
+        }
+
+        fn next_timer(&self) -> Option<ClusterTime> {
+            Some(ClusterTime(1_000))
+        }
+
+        fn on_timer(&self, _: ClusterTime) -> Option<u64> {
+            Some(0)
+        }
+
+        serde_snapshots!();
+    }
+    assert!(matches!(violation::<Alarm>(), Violation::Timer { .. }));
 }
 
 /// Uses the optional methods: values that expire, slow commands, incremental snapshots, a hash; with `FORKS` a fork, and

@@ -1,0 +1,187 @@
+//! The jobs of the members: the network and the workers. After each job the member's state is compared with its reference.
+
+use tenure_raft::{Event as RaftEvent, Index, NodeId, Time};
+use tenure_replica::identity::{Hello, Verdict};
+use tenure_replica::{Job, LogJob, MemberRecord, PeerMessage, Reply};
+
+use super::{Cluster, Event, stopped};
+use crate::checker::Checker;
+use crate::member::{Either, Pending, Process, either};
+use crate::reference::{Reference, Testable};
+use crate::report::Violation;
+
+/// A worker of a member.
+#[derive(Clone, Copy)]
+pub(super) enum Work {
+    Log,
+    Checkpoint,
+    Apply,
+}
+
+/// What is left of a job for the cluster to do. It does not depend on the release.
+enum Task {
+    Nothing,
+    Send(NodeId, PeerMessage),
+    Begin(Work),
+    Reply(Option<Pending>, Reply<()>, Index),
+    Save(Box<MemberRecord>),
+    CountSnapshot,
+}
+
+impl<Old: Testable, New: Testable> Cluster<'_, Old, New> {
+    /// Does the jobs of a member.
+    pub(super) fn drain(&mut self, id: NodeId) -> Result<(), Violation> {
+        while let Some(host) = self.hosts.get_mut(&id)
+            && let Some(process) = &mut host.process
+        {
+            let (checker, crashes) = (&mut self.checker, host.crashes);
+            let task = match &mut *process {
+                Either::Old(it) => {
+                    poll(it, checker, |checker| checker.old.as_ref().expect("there is an old release"))
+                }
+                Either::New(it) => poll(it, checker, |checker| &checker.new),
+            };
+            let Some(task) = task? else { break };
+            match task {
+                Task::Nothing => {}
+                Task::Send(to, message) => self.send(id, to, &message),
+                Task::Begin(work @ Work::Checkpoint) => {
+                    self.schedule(5_000, Event::Worker(id, crashes, work));
+                }
+                Task::Begin(work) => self.schedule(2_000, Event::Worker(id, crashes, work)),
+                Task::Reply(pending, reply, index) => self.on_reply(id, pending, reply, index)?,
+                Task::Save(record) => {
+                    record.update(&host.disks[0]).map_err(stopped(id))?;
+                    either!(process, it => it.started.replica.on_record_saved());
+                }
+                Task::CountSnapshot => self.report.snapshots_installed += 1,
+            }
+        }
+        Ok(())
+    }
+
+    /// A worker is done.
+    pub(super) fn on_work(&mut self, id: NodeId, work: Work) -> Result<(), Violation> {
+        let now = self.now;
+        either!(self.process(id).expect("it has not crashed"), it => finish(it, work, now))
+            .map_err(stopped(id))?;
+        self.drain(id)
+    }
+
+    /// Runs the handshake if `from` is not connected to the current process of `to`. None if it fails, or `to` is down.
+    fn connect(&mut self, from: NodeId, to: NodeId) -> Option<()> {
+        let crashes = self.hosts.get(&to)?.crashes;
+        if either!(self.process(from)?, it => it.connections.get(&to)) == Some(&crashes) {
+            return Some(());
+        }
+        // A removed member runs on here, as a server does until it is told.
+        let mut hello = |from, to| {
+            Some(Hello {
+                is_removed: false,
+                ..either!(self.process(from)?, it => it.started.replica.hello(to))
+            })
+        };
+        let (own, peers) = (hello(from, to)?, hello(to, from)?);
+        let mut judge =
+            |id, hello| Some(either!(self.process(id)?, it => it.started.replica.on_hello(hello)));
+        let verdicts = [judge(to, &own)?, judge(from, &peers)?];
+        either!(self.process(from).filter(|_| verdicts == [Verdict::Accept, Verdict::Accept])?, it => {
+            it.started.replica.on_connected(&peers);
+            it.connections.insert(to, crashes);
+        });
+        Some(())
+    }
+
+    fn send(&mut self, from: NodeId, to: NodeId, message: &PeerMessage) {
+        let loss_ppm = if self.is_faulty() { self.loss_ppm } else { 0 };
+        if self.isolated.contains(&from) == self.isolated.contains(&to)
+            && !self.random.chance(loss_ppm)
+            && self.connect(from, to).is_some()
+        {
+            for _ in 0..=u8::from(self.random.chance(loss_ppm)) {
+                self.schedule(1_000, Event::Message { from, to, message: message.clone() });
+            }
+        }
+    }
+}
+
+/// Takes the next job of a process, and checks its state. None if there is nothing to do.
+fn poll<'a, M: Testable, Old: Testable, New: Testable>(
+    process: &mut Process<M>,
+    checker: &mut Checker<'a, Old, New>,
+    reference: for<'b> fn(&'b Checker<'a, Old, New>) -> &'b Reference<'a, M>,
+) -> Result<Option<Task>, Violation> {
+    let job = process.started.replica.poll_job();
+    if let Some(Job::Log(LogJob::Write { entries, .. })) = &job {
+        checker.on_written(entries);
+    }
+    let replica = &process.started.replica;
+    let (id, applied) = (replica.node().id(), replica.node().log().last_applied());
+    checker.follow(replica.node().log())?;
+    if let Some(machine) = replica.machine().filter(|_| process.compared != Some(applied)) {
+        reference(checker).check_state(id, applied, machine)?;
+        process.compared = Some(applied);
+    }
+    replica.halt().map_or(Ok(()), Err).map_err(stopped(id))?;
+    let Some(job) = job else {
+        // A write reaches the page cache now, and is synced later: a crash may come in between.
+        let Some(job) = process.log_running.is_none().then(|| process.log_jobs.pop_front()).flatten() else {
+            return Ok(None);
+        };
+        process.log_running = process.started.log.begin(job).map_err(stopped(id))?;
+        return Ok(Some(Task::Begin(Work::Log)));
+    };
+    Ok(Some(match job {
+        Job::Send { to, message } => Task::Send(to, message),
+        Job::Log(job) => {
+            process.log_jobs.push_back(job);
+            Task::Nothing
+        }
+        Job::Checkpoint(job) => {
+            process.checkpoint_jobs.push_back(job);
+            Task::Begin(Work::Checkpoint)
+        }
+        Job::Apply(job) => {
+            process.apply_job = Some(job);
+            Task::Begin(Work::Apply)
+        }
+        Job::Reply { request, reply, index } => {
+            let pending = process.requests.remove(&request);
+            // The output of a retry may be that of the other release, with defaults for what that lacks.
+            let is_comparable = checker.old.is_none() || pending.as_ref().is_some_and(|it| !it.is_of_session);
+            let reply = match reply {
+                Reply::Write(Ok(output)) if is_comparable => {
+                    Reply::Write(Ok(reference(checker).check_output(id, index, output)?))
+                }
+                Reply::Write(result) => Reply::Write(result.map(drop)),
+                Reply::Read(result) => Reply::Read(result),
+                Reply::Change(result) => Reply::Change(result),
+            };
+            Task::Reply(pending, reply, index)
+        }
+        Job::SaveRecord(record) => Task::Save(record),
+        Job::Event(RaftEvent::SnapshotInstalled { .. }) => Task::CountSnapshot,
+        Job::Event(_) | Job::Discard(_) | Job::Notice(_) => Task::Nothing,
+    }))
+}
+
+fn finish<M: Testable>(
+    process: &mut Process<M>,
+    work: Work,
+    now: Time,
+) -> Result<(), Box<dyn std::error::Error>> {
+    let Process { started, log_running, checkpoint_jobs, apply_job, .. } = process;
+    match work {
+        Work::Log => {
+            let done = started.log.finish(log_running.take().expect("the disk has space"))?;
+            started.replica.on_log_done(now, done);
+        }
+        Work::Checkpoint => {
+            let outcome =
+                started.checkpoints.run(checkpoint_jobs.pop_front().expect("each has its event"))?;
+            started.replica.on_checkpoint_done(now, outcome);
+        }
+        Work::Apply => started.replica.on_apply_done(now, apply_job.take().expect("it has its event").run()),
+    }
+    Ok(())
+}

@@ -1,0 +1,171 @@
+//! A safe upgrade passes, and the usual mistakes in a second release are found.
+
+use std::io::{self, Read, Write};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use tenure_replica::{
+    Capabilities, Codec, Context, SnapshotReader, SnapshotWriter, StateMachine, serde_snapshots,
+};
+use tenure_testkit::{Random, Simulation, Testable};
+
+/// Defines a release of an account, with these further fields in its state, its command and its output.
+macro_rules! release {
+    ($name:ident $level:literal {$($state:tt)*} {$($command:tt)*} {$($output:tt)*} |$this:ident, $context:ident, $deposit:ident| $apply:block) => {
+        mod $name {
+            use super::*;
+
+            #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
+            pub(super) struct Account { pub(super) total: u64, $($state)* }
+
+            #[derive(Default, Debug, Serialize, Deserialize)]
+            pub(super) struct Deposit { pub(super) amount: u64, $($command)* }
+
+            #[derive(PartialEq, Default, Debug, Serialize, Deserialize)]
+            pub(super) struct Receipt { total: u64, $($output)* }
+
+            impl StateMachine for Account {
+                type Command = Deposit;
+                type Output = Receipt;
+                const FEATURE_LEVEL: u8 = $level;
+                const CAPABILITIES: Capabilities<Self> = Capabilities::new().with_sessions();
+
+                #[allow(clippy::needless_update)]
+                fn apply(&mut self, $context: &mut Context<'_>, $deposit: &Deposit) -> Receipt {
+                    let $this = self;
+                    $this.total += $deposit.amount;
+                    $apply
+                    Receipt { total: $this.total, ..Receipt::default() }
+                }
+
+                fn state_hash(&self) -> Option<u64> {
+                    Some(format!("{self:?}").bytes().map(u64::from).sum())
+                }
+
+                serde_snapshots!();
+            }
+
+            #[allow(dead_code, clippy::needless_update)]
+            pub(super) fn simulation() -> Simulation<Account> {
+                Simulation::new(Account::default, |random, _| Deposit { amount: random.below(100), ..Deposit::default() })
+            }
+        }
+    };
+}
+
+release!(first 1 {} {} {} |this, _context, deposit| {});
+
+fn mistake<Old: Testable, New: Testable>(old: Simulation<Old>, new: Simulation<New>, text: &str) {
+    let (_, violation) = old.upgrade_to(new).check(0..5).expect_err("the mistake is found");
+    assert!(violation.to_string().contains(text), "{violation}");
+}
+
+#[test]
+fn new_fields_with_defaults_survive_upgrades_and_rollbacks() {
+    release!(second 2 { #[serde(default)] pub(super) fees: u64 } { #[serde(default)] pub(super) fee: u64 } { #[serde(default)] fees: u64 }
+        |this, context, deposit| {
+            assert!(deposit.fee == 0 || context.feature_level == 2, "a fee is refused until the level has risen");
+            this.fees += deposit.fee;
+        }
+    );
+    let generate =
+        |random: &mut Random, _: &_| second::Deposit { amount: random.below(100), fee: random.below(2) };
+    let report =
+        first::simulation().upgrade_to(Simulation::new(second::Account::default, generate)).run(0..30);
+    assert!(report.upgrades >= 90 && report.rollbacks >= 5 && report.retries >= 100, "{report:?}");
+}
+
+#[test]
+fn a_release_that_forgets_its_level_or_a_default_does_not_start() {
+    release!(same_level 1 {} { #[serde(default)] fee: u64 } {} |this, _context, deposit| {});
+    mistake(first::simulation(), same_level::simulation(), "`Command.fee` is new: raise FEATURE_LEVEL");
+    release!(required 2 {} { fee: u64 } {} |this, _context, deposit| {});
+    let text = first::simulation()
+        .upgrade_to(required::simulation())
+        .check(0..1)
+        .expect_err("it is found")
+        .1
+        .to_string();
+    assert!(text.contains("fee"), "{text}");
+}
+
+#[test]
+fn a_new_field_that_old_commands_update_too_early_is_found() {
+    release!(eager 2 { #[serde(default)] count: u64 } {} {} |this, _context, deposit| { this.count += 1; });
+    mistake(first::simulation(), eager::simulation(), "-    count: 1,\n+    count: 0,");
+}
+
+#[test]
+fn a_command_whose_effect_changes_too_early_is_found() {
+    release!(generous 2 {} {} {} |this, _context, deposit| { this.total += 1; });
+    mistake(first::simulation(), generous::simulation(), "`apply` must behave as before");
+}
+
+#[test]
+fn an_output_that_a_retry_cannot_decode_is_found() {
+    release!(verbose 2 {} {} { fees: u64 } |this, _context, deposit| {});
+    mistake(first::simulation(), verbose::simulation(), "New fields of `Output` need #[serde(default)]");
+}
+
+/// A sum that is encoded by hand. Its second release widens the command and the state from one byte to two.
+#[derive(Clone, PartialEq, Default, Debug)]
+struct Sum<const LEVEL: u8, const BUG: u8 = 0>(u16);
+
+#[derive(Debug)]
+struct Add<const LEVEL: u8, const BUG: u8>(u16);
+
+const UNGATED_COMMAND: u8 = 1;
+const ALL_COMMANDS_GATED: u8 = 2;
+const UNGATED_SNAPSHOT: u8 = 3;
+
+impl<const LEVEL: u8, const BUG: u8> Codec for Add<LEVEL, BUG> {
+    fn encode(&self, out: &mut Vec<u8>) -> io::Result<()> {
+        out.write_all(&self.0.to_le_bytes()[..if self.0 < 256 { 1 } else { 2 }])
+    }
+
+    fn decode(bytes: &Bytes) -> io::Result<Self> {
+        match bytes[..] {
+            [low] => Ok(Add(low.into())),
+            [low, high] if LEVEL == 2 => Ok(Add(u16::from_le_bytes([low, high]))),
+            _ => Err(io::ErrorKind::InvalidData.into()),
+        }
+    }
+
+    fn feature_level(&self) -> u8 {
+        if BUG == ALL_COMMANDS_GATED || self.0 >= 256 && BUG != UNGATED_COMMAND { 2 } else { 1 }
+    }
+}
+
+impl<const LEVEL: u8, const BUG: u8> StateMachine for Sum<LEVEL, BUG> {
+    type Command = Add<LEVEL, BUG>;
+    type Output = u16;
+    const FEATURE_LEVEL: u8 = LEVEL;
+
+    fn apply(&mut self, context: &mut Context<'_>, command: &Self::Command) -> u16 {
+        self.0 = self.0.wrapping_add(command.0) & if context.feature_level == 1 { 0xff } else { 0xffff };
+        self.0
+    }
+
+    fn save(&self, out: &mut SnapshotWriter<'_>) -> io::Result<()> {
+        let length = if BUG == UNGATED_SNAPSHOT { LEVEL } else { out.feature_level() };
+        out.write_all(&self.0.to_be_bytes()[2 - usize::from(length)..])
+    }
+
+    fn load(&mut self, input: &mut SnapshotReader<'_>) -> io::Result<()> {
+        let (length, mut bytes) =
+            (if BUG == UNGATED_SNAPSHOT { LEVEL } else { input.feature_level() }, [0; 2]);
+        input.read_exact(&mut bytes[2 - usize::from(length)..]).map(|()| self.0 = u16::from_be_bytes(bytes))
+    }
+}
+
+fn sum<const LEVEL: u8, const BUG: u8>() -> Simulation<Sum<LEVEL, BUG>> {
+    Simulation::new(Sum::default, |random, _| Add(random.below(256 * u64::from(LEVEL)) as u16))
+}
+
+#[test]
+fn types_that_are_encoded_by_hand_follow_the_level_themselves() {
+    sum::<1, 0>().upgrade_to(sum::<2, 0>()).run(0..10);
+    mistake(sum::<1, 0>(), sum::<2, UNGATED_COMMAND>(), "the command needs a higher `Codec::feature_level`");
+    mistake(sum::<1, 0>(), sum::<2, ALL_COMMANDS_GATED>(), "which the old one accepts");
+    mistake(sum::<1, 0>(), sum::<2, UNGATED_SNAPSHOT>(), "`load` fails");
+}
