@@ -25,6 +25,7 @@ mod proposal;
 mod recovery;
 mod replica;
 mod request;
+mod restore;
 mod settlement;
 mod state;
 #[cfg(test)]
@@ -58,6 +59,7 @@ pub use proposal::command::{CommandError, Conditions, ProposalId, command_bytes}
 pub use recovery::{Recovery, RecoveryError, Start, Started, begin_with, prepare_log, recover, start};
 pub use replica::{Halt, Lag, Rejection, Replica, ReplicaStatus, Settlement};
 pub use request::{ChangeFailure, Changed, Failure, Reply, RequestId};
+pub use restore::Restore;
 pub use settlement::StateReport;
 pub use state::State;
 pub use tenure_disk::SharedFile;

@@ -100,6 +100,8 @@ pub struct Replica<M: StateMachine> {
     /// More of the log is kept than usual, because a follower needs it.
     is_log_held: bool,
     loads: Loads<M>,
+    /// The checkpoint that a backup reads.
+    held_checkpoint: Option<EntryId>,
     install: Option<Install<M>>,
     upkeep: Upkeep<M>,
     repairs: Repairs,
@@ -189,6 +191,7 @@ impl<M: StateMachine> Replica<M> {
             log_size,
             is_log_held: false,
             loads: Loads::new(),
+            held_checkpoint: None,
             install: None,
             space: DiskSpace::default(),
             acknowledgements: Acknowledgements::default(),

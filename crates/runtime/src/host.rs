@@ -3,7 +3,7 @@
 use std::any::Any;
 use std::future::poll_fn;
 use std::io;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -96,6 +96,25 @@ impl Host {
             on_end(runtime.map_err(|error| error.to_string()).and_then(|runtime| runtime.block_on(caught)));
         })?;
         Ok(())
+    }
+
+    /// Runs a future that blocks, on one of tokio's threads for that. It is cancelled at its next `await` if this one is dropped.
+    pub(crate) async fn off_thread<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> T {
+        if self.is_simulated() {
+            return work.await;
+        }
+        let (_waits, cancelled) = tokio::sync::oneshot::channel::<()>();
+        let work = async {
+            tokio::select! {
+                output = work => Some(output),
+                _ = cancelled => None,
+            }
+        };
+        let joined = tokio::task::spawn_blocking(|| tokio::runtime::Handle::current().block_on(work)).await;
+        joined.unwrap_or_else(|error| resume_unwind(error.into_panic())).expect("it is awaited")
     }
 
     /// The time that a simulated disk takes for a job. A real one has taken its time in the system call.

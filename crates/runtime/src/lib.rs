@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
+mod backup;
 mod bootstrap;
 mod error;
 mod event_loop;
@@ -21,8 +22,9 @@ mod start;
 mod transport;
 mod view;
 
+pub use backup::{BackupError, BackupInfo, restore};
 pub use bootstrap::inherit;
-pub use bootstrap::open::restore;
+pub use bootstrap::open::restore_state;
 pub use error::{OptionsError, ProposeError, StartError, StopError};
 pub use host::{Host, ThreadWork};
 pub use member::Member;

@@ -9,7 +9,7 @@ use tenure_replica::{
     ChangeFailure, ChangeRefusal, Conditions, Failure, FileId, Identity, MemberChange, Replica,
     ReplicaStatus, StateMachine,
 };
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio::time::{Duration, timeout};
 
 use crate::error::{ProposeError, StopError};
@@ -36,6 +36,7 @@ pub(crate) struct Shared<M: StateMachine> {
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) members: watch::Receiver<Vec<ClusterMember>>,
     pub(crate) metrics: Metrics,
+    pub(crate) backup_turn: Mutex<()>,
     /// Set when everything has stopped. The supervisor stops the member when this is dropped.
     pub(crate) end: watch::Receiver<Option<Result<(), StopError>>>,
 }
@@ -282,7 +283,7 @@ impl<M: StateMachine> Member<M> {
     }
 
     /// Queues a request at once if there is space, so that the future of the usual request does not hold it.
-    fn request<T>(
+    pub(crate) fn request<T>(
         &self,
         request: impl FnOnce(oneshot::Sender<T>) -> Request<M>,
     ) -> impl Future<Output = Result<T, Failure>> {

@@ -11,7 +11,7 @@ use tenure_net::tls::Tls;
 use tenure_raft::NodeId;
 use tenure_replica::{MemberInfo, Replica, Started, StateMachine};
 use tokio::runtime::{Builder, Handle, Runtime};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Mutex, mpsc, watch};
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 
 use crate::bootstrap::force_new_cluster::Endpoint;
@@ -42,9 +42,13 @@ impl<M: StateMachine> Member<M> {
     /// Starts a member: bootstraps or joins a cluster the first time, and recovers from its data directory afterwards. `machine` is
     /// in its initial state, which must be the same on all members, or in the one that it has stored itself.
     ///
-    /// It needs a tokio runtime with I/O and time, and blocks it while the disk is read. It does not wait for other members.
+    /// It needs a tokio runtime with I/O and time. The disk is read on a thread for blocking work. It does not wait for a quorum.
+    ///
+    /// # Errors
+    ///
+    /// See [`StartError`]. Its message says what to do.
     pub async fn start(options: Options, machine: M) -> Result<Member<M>, StartError> {
-        Recovered::open(options, machine).await?.start(())
+        options.host.clone().off_thread(Recovered::open(options, machine)).await?.start(())
     }
 }
 
@@ -189,8 +193,18 @@ impl<M: StateMachine> Recovered<M> {
         let supervisor =
             Supervisor { event_loop, _runtimes: [runtime, bulk], inputs: inputs.clone(), ended, tasks };
         tokio::spawn(supervisor.run(report, host.clone(), options.data_dir));
-        let shared =
-            Shared { identity, host, election_timeout, requests, inputs, leadership, members, metrics, end };
+        let shared = Shared {
+            identity,
+            host,
+            election_timeout,
+            requests,
+            inputs,
+            leadership,
+            members,
+            metrics,
+            backup_turn: Mutex::default(),
+            end,
+        };
         Ok(Member { shared: Arc::new(shared) })
     }
 }

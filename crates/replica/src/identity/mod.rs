@@ -45,7 +45,7 @@ pub enum InitialState {
     /// That of a new state machine.
     #[default]
     Empty,
-    /// A backup, with its [hash](crate::StateMachine::state_hash).
+    /// A backup, with its id or the [hash](crate::StateMachine::state_hash) of its state.
     Restored(u64),
     /// That of [another Raft implementation](crate::inherit).
     Inherited,

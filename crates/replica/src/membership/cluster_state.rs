@@ -85,6 +85,11 @@ impl ClusterState {
         Some(&*self.schema.state).filter(|shape| self.level < M::FEATURE_LEVEL && shape.is_known())
     }
 
+    /// What a cluster keeps that is restored from this one.
+    pub(crate) fn for_new_cluster(self) -> ClusterState {
+        ClusterState { level: self.level, schema: self.schema, ..ClusterState::default() }
+    }
+
     pub(crate) fn removed(&self) -> &[NodeId] {
         &self.removed
     }

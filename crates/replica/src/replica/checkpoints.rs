@@ -158,12 +158,28 @@ impl<M: StateMachine> Replica<M> {
         self.checkpoint.ask();
     }
 
+    /// Keeps the newest checkpoint until [`release_checkpoint`](Self::release_checkpoint), if it covers `index`, and returns its last entry.
+    /// Otherwise one is taken soon. It can be read with [`CheckpointJob::Load`].
+    pub fn hold_checkpoint(&mut self, index: Index) -> Option<EntryId> {
+        let newest = self.node.log().snapshot().last_included;
+        self.held_checkpoint = Some(newest).filter(|newest| newest.index >= index);
+        if self.held_checkpoint.is_none() && !self.is_saving() {
+            self.checkpoint.ask();
+        }
+        self.held_checkpoint
+    }
+
+    /// The checkpoint that was held may be removed.
+    pub fn release_checkpoint(&mut self) {
+        self.held_checkpoint = None;
+    }
+
     /// Starts a checkpoint of the applied state.
     fn take_checkpoint(&mut self) {
         let snapshot = self.node.log().applied_snapshot();
         let Some(state) = self.slot.lend() else { return };
         self.checkpoint.begin(state.applied_index);
-        let sent = self.node.snapshots_sent().collect();
+        let sent = self.node.snapshots_sent().chain(self.held_checkpoint).collect();
         self.upkeep.needs_checkpoint = false;
         let damaged = std::mem::take(&mut self.upkeep.damaged).into_iter().collect();
         let withholds_damaged = self.is_repair_hopeless();

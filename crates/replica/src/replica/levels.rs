@@ -67,7 +67,9 @@ impl<M: StateMachine> Replica<M> {
     /// As the leader, raises the level to the one that all members have published. Returns whether the core may have
     /// something to do.
     pub(super) fn raise_level(&mut self) -> bool {
-        if self.slot.cluster().level >= self.options.feature_level.0 {
+        // A restored cluster has a level, and gets the id of its history from such an entry too.
+        let (current, has_history) = (self.feature_level(), self.slot.cluster().history_id.is_some());
+        if current >= self.options.feature_level.0 && has_history {
             return false;
         }
         let (term, log) = (self.node.current_term(), self.node.log());
@@ -77,14 +79,15 @@ impl<M: StateMachine> Replica<M> {
         if self.node.role() != RoleKind::Leader || !is_settled {
             return false;
         }
-        let level = match self.slot.cluster().level {
-            0 => self.options.feature_level,
-            _ => self.published_level(),
+        let level = match (current, self.published_level()) {
+            (0, _) => self.options.feature_level,
+            // Only a release of that level has its schema.
+            (_, published) if published.0 < M::FEATURE_LEVEL && !self.release.schema.is_empty() => {
+                FeatureLevel(current)
+            }
+            (_, published) => published.max(FeatureLevel(current)),
         };
-        // Only a release of that level has its schema.
-        let lacks_schema =
-            self.feature_level() > 0 && level.0 < M::FEATURE_LEVEL && !self.release.schema.is_empty();
-        if level.0 <= self.slot.cluster().level || lacks_schema {
+        if level.0 == current && has_history {
             return false;
         }
         let history_id = HistoryId::first(self.record().incarnation().id).0.get();

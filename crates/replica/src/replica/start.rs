@@ -44,7 +44,7 @@ impl Bootstrap {
 
 /// Whether a log that ends with `last` has only the initial state: nothing, or a backup as entry 1.
 fn is_initial(last_included: EntryId, last: Index) -> bool {
-    last_included.index <= Index(1) && last == last_included.index
+    last == last_included.index && (last <= Index(1) || crate::restore::is_first(last_included))
 }
 
 impl StartState {

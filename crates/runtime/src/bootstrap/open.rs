@@ -61,26 +61,42 @@ async fn joiner_record<M: StateMachine>(options: &Options, tls: &Tls) -> Result<
     Ok(record)
 }
 
-/// Makes the data directory of one of the first members of a new cluster, which begins with the state of `machine`: for example
-/// one that was loaded from a backup. All first members must be given the same state. The member is then started as usual.
-pub async fn restore<M: StateMachine>(options: &Options, machine: M) -> Result<(), StartError> {
-    let directories = Directories::of(options);
-    if options.host.exists(&directories.member) {
+/// Like [`restore`](crate::restore), for a state that was read from another format. It is the result of entry 1, and the members compare its
+/// [hash](StateMachine::state_hash).
+pub async fn restore_state<M: StateMachine>(options: &Options, machine: M) -> Result<(), StartError> {
+    if options.host.exists(&Directories::of(options).member) {
         return Err(StartError::NotEmpty { data_dir: options.data_dir.clone() });
     }
-    let mut record = founder_record::<M>(options).await?;
-    if let Some(log_dir) = options.log_dir.as_ref().filter(|it| options.host.exists(it))
-        && tenure_wal::Wal::exists(&directories.log_disk()?)?
-    {
-        return Err(StartError::NotEmpty { data_dir: log_dir.clone() });
+    let initial_state = InitialState::Restored(machine.state_hash().unwrap_or_default());
+    let (checkpoint_disk, founders) = prepare_restore::<M>(options, initial_state).await?;
+    Ok(begin_with(checkpoint_disk, machine, founders)?)
+}
+
+/// Makes all of a restored data directory but its checkpoint. Returns where that belongs, and the members.
+pub(crate) async fn prepare_restore<M: StateMachine>(
+    options: &Options,
+    initial_state: InitialState,
+) -> Result<(AnyDisk, Configuration), StartError> {
+    let directories = Directories::of(options);
+    // A restore that has failed may be repeated.
+    if options.is_bootstrapped() {
+        let has_run = MemberRecord::load(&directories.member_disk()?)?.is_none_or(|it| it.identity.boot > 0);
+        if has_run
+            || CheckpointWorker::has_checkpoint(&directories.checkpoint_disk()?)
+                .map_err(RecoveryError::from)?
+        {
+            return Err(StartError::NotEmpty { data_dir: options.data_dir.clone() });
+        }
+    } else if options.host.exists(&directories.log) && tenure_wal::Wal::exists(&directories.log_disk()?)? {
+        return Err(StartError::NotEmpty { data_dir: directories.log });
     }
-    record.initial_state = InitialState::Restored(machine.state_hash().unwrap_or_default());
-    let member_disk = directories.member_disk()?;
+    let mut record = founder_record::<M>(options).await?;
+    record.initial_state = initial_state;
     // The record comes first, so that a restore that is interrupted does not look like an empty directory.
-    record.save(&member_disk)?;
+    record.save(&directories.member_disk()?)?;
     prepare_log(false, directories.log_disk()?, log_options(options))?;
     log_owner::record(&directories.log_disk()?, record.identity)?;
-    Ok(begin_with(directories.checkpoint_disk()?, machine, record.founders)?)
+    Ok((directories.checkpoint_disk()?, record.founders))
 }
 
 pub(super) fn log_options(options: &Options) -> tenure_wal::Options {

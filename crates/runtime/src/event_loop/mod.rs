@@ -8,6 +8,7 @@
 //! no follower responds, it has processed every response that has arrived. The event loop shares its thread with the connections
 //! to the peers, except for the senders of entries and snapshots, and with nothing of the application.
 
+pub(crate) mod backups;
 mod clock;
 mod events;
 mod handshakes;
@@ -27,6 +28,7 @@ use tenure_replica::{
 };
 use tokio::sync::{mpsc, oneshot, watch};
 
+use self::backups::Backup;
 use self::clock::{Alarm, Clock};
 use self::handshakes::Handshakes;
 use self::requests::{Callers, ChangeRequest, Proposer, Query, Request, Response};
@@ -83,6 +85,7 @@ struct EventLoop<M: StateMachine> {
     is_low_on_space: bool,
     apply_errors: LogThrottle,
     handshakes: Handshakes,
+    backup: Backup,
 }
 
 /// The inputs of one batch.
@@ -109,6 +112,7 @@ pub(crate) async fn run<M: StateMachine>(replica: Replica<M>, context: Context<M
         is_low_on_space: false,
         apply_errors: LogThrottle::default(),
         handshakes: Handshakes::default(),
+        backup: Backup::default(),
     };
     let mut batch = Batch { inputs: Vec::new(), returned: Vec::new(), requests: Vec::new() };
     loop {
@@ -181,6 +185,7 @@ impl<M: StateMachine> EventLoop<M> {
             Request::ExtendTimers(command, query) => {
                 self.reads.insert(self.replica.extend_timers(now, &command), query);
             }
+            Request::Chunk(request) => self.backup.request = Some(request),
             Request::Inspect(query) => self.inspections.push(query),
             Request::Transfer(target, reply) => {
                 let result = self.replica.transfer_leadership(now, target);
@@ -195,7 +200,10 @@ impl<M: StateMachine> EventLoop<M> {
 
     fn on_returned(&mut self, now: Time, returned: Returned<M>) {
         match returned {
-            Returned::Checkpoint(outcome) => self.replica.on_checkpoint_done(now, outcome),
+            Returned::Checkpoint(outcome) => {
+                self.backup.on_done(self.replica.node().id(), &outcome.done);
+                self.replica.on_checkpoint_done(now, outcome);
+            }
             Returned::Apply(done) => {
                 if let Some(error) = &done.error
                     && let Some(times) = self.apply_errors.again()
@@ -211,6 +219,9 @@ impl<M: StateMachine> EventLoop<M> {
 
     /// Does the jobs that the batch has caused, publishes its effects, and then responds.
     fn finish_batch(&mut self) -> Result<(), Stop> {
+        if let Some(job) = self.backup.poll(&mut self.replica) {
+            self.context.workers.checkpoints.give(job);
+        }
         while let Some(job) = self.replica.poll_job() {
             self.on_job(job);
         }

@@ -10,6 +10,7 @@ use tenure_replica::{ChangeFailure, Changed, Conditions, Failure, MemberChange, 
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
+use super::backups::ChunkRequest;
 use crate::input::MAX_WAITING;
 
 /// How many requests one batch has at most.
@@ -27,6 +28,7 @@ pub(crate) enum Request<M: StateMachine> {
     ExtendTimers(M::Command, Box<dyn Query<M>>),
     /// Runs at the end of the batch.
     Inspect(Box<dyn Query<M>>),
+    Chunk(Box<ChunkRequest>),
     Transfer(Option<NodeId>, oneshot::Sender<Result<(), TransferError>>),
     ChangeMembers(Box<ChangeRequest>),
 }

@@ -48,7 +48,7 @@ impl<F> Incoming<F> {
 impl<D: Disk> CheckpointWorker<D> {
     /// Stores the next chunk; offset 0 begins a new checkpoint. After damaged bytes the rest is ignored, and the installation
     /// reports it.
-    pub(super) fn store(&mut self, offset: u64, mut data: &[u8]) -> Result<(), CheckpointFault> {
+    pub(crate) fn store(&mut self, offset: u64, mut data: &[u8]) -> Result<(), CheckpointFault> {
         if offset == 0 {
             self.forget_incoming()?;
             self.incoming = Some(Incoming { files: Vec::new(), next: Next::Header(Vec::new()) });
@@ -116,6 +116,23 @@ impl<D: Disk> CheckpointWorker<D> {
     ) -> Result<CheckpointDone, CheckpointFault> {
         self.forget_incoming()?;
         Ok(CheckpointDone::NotKept { last_included, why: why.to_string() })
+    }
+
+    /// Loads a complete checkpoint that has arrived, without installing it. Its data files become those of the next one that is taken.
+    pub(crate) fn load_incoming<M: StateMachine>(
+        &mut self,
+        state: &mut State<M>,
+    ) -> Result<(), CheckpointFault> {
+        let path = self.disk.path_of(INCOMING_FILE);
+        let Some(Incoming { files, next: Next::Segments(Output { file, len_bytes, .. }) }) =
+            self.incoming.take()
+        else {
+            return Err(CheckpointFault::Damaged { path, why: "it is incomplete".into() });
+        };
+        self.open_files(&mut state.machine, &files)?;
+        SegmentReader::new(&file, len_bytes).load(state).map_err(|error| not_loaded(error, &path))?;
+        self.checkpoints.push(Manifest { snapshot: Snapshot::default(), segments: Vec::new(), files });
+        self.forget_incoming()
     }
 
     pub(super) fn install<M: StateMachine>(

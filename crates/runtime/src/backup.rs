@@ -1,0 +1,241 @@
+//! Backups: a member's checkpoint as one stream, from which a new cluster can be restored.
+//!
+//! ```text
+//! backup = "TENUREBK" version:4 header-frame data-frame… empty-frame        numbers are little endian
+//! frame  = length:4 checksum:4 payload                                      CRC32C of all lengths and payloads so far
+//! header = id:8 index:8 term:8 time:8 name-of-the-state-machine
+//! ```
+//!
+//! The data is the checkpoint as it is sent to a follower that has nothing.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::{Buf, BufMut, Bytes};
+use tenure_raft::{ClusterTime, EntryId, Index, Term};
+use tenure_replica::identity::InitialState;
+use tenure_replica::{Failure, Restore, StateMachine};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::sync::mpsc;
+
+use crate::bootstrap::open::prepare_restore;
+use crate::error::StartError;
+use crate::event_loop::backups::{CHUNK_BYTES, ChunkRequest};
+use crate::event_loop::requests::Request;
+use crate::member::Member;
+use crate::options::Options;
+
+const PREFIX: &[u8; 12] = b"TENUREBK\x01\0\0\0";
+
+/// What a backup contains.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct BackupInfo {
+    /// Drawn at random for each backup. Members that were restored from backups with different ids refuse each other.
+    pub id: u64,
+    /// The last entry that it includes.
+    pub index: Index,
+    /// The term of that entry.
+    pub term: u64,
+    /// The cluster's clock at that entry.
+    pub time: ClusterTime,
+    /// The [name](StateMachine::name) of the state machine.
+    pub state_machine: String,
+}
+
+/// Why a backup is incomplete. What was written of it cannot be restored.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum BackupError {
+    /// There is no quorum, or the member has stopped.
+    #[error("the backup has failed: {0}")]
+    Failed(#[from] Failure),
+    /// The member's snapshot cannot be read. The member writes a new one, and its log says why.
+    #[error("the member cannot read its snapshot: try again, or on another member")]
+    Unreadable,
+    /// The writer has failed.
+    #[error("cannot write the backup: {0}")]
+    Write(#[from] io::Error),
+}
+
+impl<M: StateMachine> Member<M> {
+    /// Writes a consistent, checksummed backup to `out`, and flushes it. It contains every command whose proposal completed before this
+    /// call, and the sessions. [`restore`] makes a new cluster from it.
+    ///
+    /// The member takes a snapshot as it regularly does, and streams that from its disk, a mebibyte at a time: a slow writer delays nothing
+    /// else. Backups on one member run one after the other. To make a file durable, sync it afterwards.
+    ///
+    /// ```
+    /// # use tenure_runtime::{Member, StateMachine};
+    /// # async fn save(member: Member<impl StateMachine>) -> Result<(), Box<dyn std::error::Error>> {
+    /// let mut file = tokio::fs::File::create("queue.backup").await?;
+    /// let info = member.backup(&mut file).await?;
+    /// file.sync_all().await?;
+    /// println!("saved everything up to index {}", info.index);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// See [`BackupError`].
+    pub async fn backup(&self, mut out: impl AsyncWrite + Unpin) -> Result<BackupInfo, BackupError> {
+        let _turn = self.shared.backup_turn.lock().await;
+        let min_index = self.read_replica(|replica| replica.node().log().last_applied()).await?;
+        let (hold, id, mut frames, mut offset) = (Arc::new(()), self.host().random(), Frames::default(), 0);
+        loop {
+            let request = |reply| {
+                Request::Chunk(Box::new(ChunkRequest {
+                    min_index,
+                    offset,
+                    hold: Arc::downgrade(&hold),
+                    reply,
+                }))
+            };
+            let (snapshot, chunk) = self.request(request).await?.ok_or(BackupError::Unreadable)?;
+            let EntryId { index, term } = snapshot.last_included;
+            let info = BackupInfo { id, index, term: term.0, time: snapshot.time, state_machine: M::name() };
+            if offset == 0 {
+                out.write_all(PREFIX).await?;
+                frames.write(&mut out, &info.encode()).await?;
+            }
+            frames.write(&mut out, &chunk.data).await?;
+            offset += chunk.data.len() as u64;
+            if chunk.done {
+                frames.write(&mut out, &[]).await?;
+                out.flush().await?;
+                return Ok(info);
+            }
+        }
+    }
+}
+
+/// Makes the data directory of one member of a new cluster from a [backup](Member::backup). Restore the same backup on every member in
+/// [`Options::initial_cluster`], and then start them as usual. `machine` is in its initial state.
+///
+/// The cluster's clock continues at the backup's time. Indexes continue at least 2³² above the backup's, and terms at least 2¹⁶, so that
+/// the ids and fencing tokens that the old cluster issued after the backup are not issued again. The cluster has the backup's feature level,
+/// which then rises as in an upgrade.
+///
+/// ```
+/// # use tenure_runtime::{Member, Options, StateMachine};
+/// # async fn recover<M: StateMachine + Default>(options: Options) -> Result<(), Box<dyn std::error::Error>> {
+/// tenure_runtime::restore(&options, M::default(), tokio::fs::File::open("queue.backup").await?).await?;
+/// let member = Member::start(options, M::default()).await?;
+/// # Ok(())
+/// # }
+/// ```
+///
+/// # Errors
+///
+/// [`StartError::Backup`] if the backup is damaged, incomplete or of another state machine; [`StartError::NotEmpty`] if a member has its
+/// data in the directory; and the errors of a start. The member cannot be started then, and the restore can be repeated.
+pub async fn restore<M: StateMachine>(
+    options: &Options,
+    machine: M,
+    mut backup: impl AsyncRead + Unpin,
+) -> Result<BackupInfo, StartError> {
+    options.check()?;
+    let mut frames = Frames::default();
+    let info = frames.read_header(&mut backup).await.map_err(StartError::Backup)?;
+    if info.state_machine != M::name() {
+        let why =
+            format!("it is of the state machine {:?}, and this one is {:?}", info.state_machine, M::name());
+        return Err(StartError::Backup(io::Error::other(why)));
+    }
+    let (chunks, received) = mpsc::channel(1);
+    let read = async move {
+        loop {
+            let chunk = frames.read(&mut backup).await?;
+            let is_last = chunk.is_empty();
+            // If the receiver is gone, it has an error to report.
+            if chunks.send(chunk).await.is_err() || is_last {
+                return Ok(());
+            }
+        }
+    };
+    let (read, written) =
+        tokio::join!(read, options.host.off_thread(write(options.clone(), machine, info.clone(), received)));
+    read.map_err(StartError::Backup).and(written).map(|()| info)
+}
+
+async fn write<M: StateMachine>(
+    options: Options,
+    machine: M,
+    info: BackupInfo,
+    mut chunks: mpsc::Receiver<Bytes>,
+) -> Result<(), StartError> {
+    let (checkpoint_disk, founders) = prepare_restore::<M>(&options, InitialState::Restored(info.id)).await?;
+    let mut restore = Restore::begin(checkpoint_disk, machine)?;
+    while let Some(chunk) = chunks.recv().await {
+        if chunk.is_empty() {
+            return Ok(restore.finish(EntryId::new(info.index, Term(info.term)), info.time, founders)?);
+        }
+        restore.push(&chunk)?;
+    }
+    Err(StartError::RestoreIncomplete { data_dir: options.data_dir })
+}
+
+impl BackupInfo {
+    fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        for number in [self.id, self.index.0, self.term, self.time.0] {
+            out.put_u64_le(number);
+        }
+        out.extend(self.state_machine.as_bytes());
+        out
+    }
+
+    fn decode(mut input: &[u8]) -> Option<BackupInfo> {
+        let id = input.try_get_u64_le().ok()?;
+        // The new cluster counts on from these.
+        let mut number = || input.try_get_u64_le().ok().filter(|&number| number < 1 << 62);
+        let (index, term, time) = (Index(number()?), number()?, ClusterTime(number()?));
+        Some(BackupInfo { id, index, term, time, state_machine: String::from_utf8(input.to_vec()).ok()? })
+    }
+}
+
+/// The checksum of the frames so far.
+#[derive(Default)]
+struct Frames(u32);
+
+impl Frames {
+    fn head(&mut self, payload: &[u8]) -> [u8; 8] {
+        let length = payload.len() as u32;
+        self.0 = crc32c::crc32c_append(crc32c::crc32c_append(self.0, &length.to_le_bytes()), payload);
+        (u64::from(length) | u64::from(self.0) << 32).to_le_bytes()
+    }
+
+    async fn write(&mut self, out: &mut (impl AsyncWrite + Unpin), payload: &[u8]) -> io::Result<()> {
+        out.write_all(&self.head(payload)).await?;
+        out.write_all(payload).await
+    }
+
+    async fn read(&mut self, input: &mut (impl AsyncRead + Unpin)) -> io::Result<Bytes> {
+        let head = input.read_u64_le().await.map_err(explain)?;
+        let mut payload = vec![0; (head as u32 as usize).min(CHUNK_BYTES)];
+        input.read_exact(&mut payload).await.map_err(explain)?;
+        if self.head(&payload) == head.to_le_bytes() {
+            Ok(payload.into())
+        } else {
+            Err(invalid("it is damaged"))
+        }
+    }
+
+    async fn read_header(&mut self, input: &mut (impl AsyncRead + Unpin)) -> io::Result<BackupInfo> {
+        let mut prefix = [0; PREFIX.len()];
+        input.read_exact(&mut prefix).await.map_err(explain)?;
+        if prefix != *PREFIX {
+            return Err(invalid("it is not a backup, or has a newer format"));
+        }
+        BackupInfo::decode(&self.read(input).await?).ok_or_else(|| invalid("it is damaged"))
+    }
+}
+
+fn explain(error: io::Error) -> io::Error {
+    if error.kind() == io::ErrorKind::UnexpectedEof { invalid("it is incomplete") } else { error }
+}
+
+fn invalid(why: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, why)
+}
