@@ -15,7 +15,7 @@ use crate::FeatureLevel;
 use crate::identity::HistoryId;
 use crate::machine::schema::Schema;
 use crate::machine::sessions::Seen;
-use crate::machine::{ClusterEvent, Context, Effects, SnapshotReader, StateMachine};
+use crate::machine::{ClusterEvent, Context, Effects, SnapshotReader, StateMachine, StateReplaced};
 use crate::membership::cluster_state::{ClusterCommand, Inheritance};
 use crate::proposal::command::{self, Body, CommandError, Conditions, ProposalId};
 use crate::request::Failure;
@@ -268,6 +268,7 @@ impl<M: StateMachine> State<M> {
             && self.save_machine(None, &mut bytes).is_ok()
         {
             let _ = self.machine.load(&mut SnapshotReader::new(&mut &bytes[..], context.feature_level));
+            context.notify(StateReplaced);
         }
         while context.feature_level < level {
             context.feature_level += 1;

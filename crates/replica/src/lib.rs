@@ -44,7 +44,7 @@ pub use log::record;
 pub use log::worker::{Begun, LogWorker};
 pub use machine::{
     Capabilities, ClusterEvent, Codec, Context, Digest, FileId, FileInfo, Garbage, Notice, SessionId, Shape,
-    SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine, capability,
+    SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine, StateReplaced, capability,
 };
 #[cfg(feature = "serde")]
 pub use machine::{load_with_serde, save_state, save_with_serde};

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tenure_net::Url;
-use tenure_raft::{Learner, NodeId, TransferError};
+use tenure_raft::{Index, Learner, NodeId, TransferError};
 use tenure_replica::{
-    ChangeFailure, ChangeRefusal, Conditions, Failure, FileId, Identity, MemberChange, Replica,
+    ChangeFailure, ChangeRefusal, Conditions, Failure, FileId, Identity, MemberChange, Notice, Replica,
     ReplicaStatus, StateMachine,
 };
-use tokio::sync::{Mutex, mpsc, oneshot, watch};
+use tokio::sync::{Mutex, broadcast, mpsc, oneshot, watch};
 use tokio::time::{Duration, timeout};
 
 use crate::error::{ProposeError, StopError};
@@ -35,6 +35,10 @@ pub(crate) struct Shared<M: StateMachine> {
     pub(crate) inputs: mpsc::Sender<Input>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) members: watch::Receiver<Vec<ClusterMember>>,
+    /// The term that this member leads, once it has applied an entry of it.
+    pub(crate) led_term: watch::Receiver<Option<u64>>,
+    pub(crate) applied: watch::Receiver<Index>,
+    pub(crate) notices: broadcast::WeakSender<Notice>,
     pub(crate) metrics: Metrics,
     pub(crate) backup_turn: Mutex<()>,
     /// Set when everything has stopped. The supervisor stops the member when this is dropped.
@@ -204,6 +208,12 @@ impl<M: StateMachine> Member<M> {
         target: Option<NodeId>,
     ) -> Result<Result<(), TransferError>, Failure> {
         self.request(|reply| Request::Transfer(target, reply)).await
+    }
+
+    /// The cluster's [feature level](StateMachine::FEATURE_LEVEL), as of the last entry that this member has applied. It is 0 until the
+    /// member has applied the entry that sets it, also after a restart.
+    pub fn feature_level(&self) -> u8 {
+        self.shared.metrics.feature_level.get() as u8
     }
 
     /// Indexes, the progress of followers, and pending requests.

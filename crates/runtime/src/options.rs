@@ -82,6 +82,8 @@ pub struct Options {
     pub scrub_interval: Duration,
     /// A limit on [`StateMachine::FEATURE_LEVEL`](crate::StateMachine::FEATURE_LEVEL), to keep a downgrade possible.
     pub max_feature_level: FeatureLevel,
+    /// How far a [subscriber](crate::Member::subscribe) may fall behind, in events of all types; 4,096 by default. Rounded up to a power of two.
+    pub max_queued_events: usize,
     /// How many connections may be open from servers that are not known to be members.
     pub max_unknown_peers: usize,
     /// How many connections may be in their handshake.
@@ -120,6 +122,7 @@ impl Options {
             max_unsaved_bytes: 32 << 20,
             scrub_interval: Duration::from_hours(6),
             max_feature_level: FeatureLevel::MAX,
+            max_queued_events: 4_096,
             max_unknown_peers: 32,
             max_handshakes: 64,
             host: Host::default(),
@@ -148,6 +151,10 @@ impl Options {
         require(
             self.max_feature_level.0 > 0 && self.max_handshakes > 0,
             "max_feature_level and max_handshakes must not be 0",
+        )?;
+        require(
+            (1..=1 << 20).contains(&self.max_queued_events),
+            "max_queued_events must be from 1 to 1,048,576",
         )?;
         let has_plain_urls = !self.listen_urls()?.iter().any(Url::is_encrypted);
         require(has_plain_urls || !self.tls.is_empty(), "a peer URL with TLS needs a certificate in tls")?;

@@ -11,7 +11,7 @@ use tenure_net::tls::Tls;
 use tenure_raft::NodeId;
 use tenure_replica::{MemberInfo, Replica, Started, StateMachine};
 use tokio::runtime::{Builder, Handle, Runtime};
-use tokio::sync::{Mutex, mpsc, watch};
+use tokio::sync::{Mutex, broadcast, mpsc, watch};
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 
 use crate::bootstrap::force_new_cluster::Endpoint;
@@ -173,6 +173,10 @@ impl<M: StateMachine> Recovered<M> {
         }
         let (requests, callers) = Callers::start(&mut tasks);
         let (publish_members, members) = watch::channel(ClusterMember::all(replica.applied_configuration()));
+        let (publish_led_term, led_term) = watch::channel(None);
+        let (publish_applied, applied) = watch::channel(replica.node().log().last_applied());
+        let publish_notices = broadcast::Sender::new(options.max_queued_events);
+        let notices = publish_notices.downgrade();
         let threads = Threads { host: host.clone(), inputs: inputs.clone(), ends, metrics: metrics.clone() };
         let context = Context {
             workers: Workers::start(log, checkpoints, (member_disk, identity), &threads)?,
@@ -183,6 +187,9 @@ impl<M: StateMachine> Recovered<M> {
             member_list: publish_member_list,
             leadership: publish_leadership,
             members: publish_members,
+            led_term: publish_led_term,
+            applied: publish_applied,
+            notices: publish_notices,
             metrics: metrics.clone(),
             observer,
             predecessor,
@@ -201,6 +208,9 @@ impl<M: StateMachine> Recovered<M> {
             inputs,
             leadership,
             members,
+            led_term,
+            applied,
+            notices,
             metrics,
             backup_turn: Mutex::default(),
             end,

@@ -26,10 +26,10 @@ pub struct Context<'a> {
 }
 
 impl Context<'_> {
-    /// Passes a value to the code that runs this member, as [`Job::Notice`](crate::Job::Notice), before the proposer gets its
-    /// response.
-    pub fn notify(&mut self, notice: impl Any + Send + Sync) {
-        self.effects.notices.push(Notice(Arc::new(notice)));
+    /// Passes an event to this member's subscribers, before the proposer gets its response. Every member does that for every entry that it
+    /// applies, so an event reaches the subscribers of all members.
+    pub fn notify(&mut self, event: impl Any + Send + Sync) {
+        self.effects.notices.push(Notice::new(self.index, event));
     }
 
     /// Drops a value on a background thread, because that takes long.
@@ -60,14 +60,30 @@ pub(crate) struct Effects {
 
 /// A value from [`Context::notify`].
 #[derive(Clone, Debug)]
-pub struct Notice(Arc<dyn Any + Send + Sync>);
+pub struct Notice {
+    index: Index,
+    value: Arc<dyn Any + Send + Sync>,
+}
 
 impl Notice {
+    pub(crate) fn new(index: Index, value: impl Any + Send + Sync) -> Notice {
+        Notice { index, value: Arc::new(value) }
+    }
+
+    /// The entry that has caused it.
+    pub fn index(&self) -> Index {
+        self.index
+    }
+
     /// The value, if it has this type.
     pub fn get<T: Any>(&self) -> Option<&T> {
-        self.0.downcast_ref()
+        self.value.downcast_ref()
     }
 }
+
+/// The [`Notice`] that the state was loaded from a snapshot, so that it has changed without the notices of its entries.
+#[derive(Debug)]
+pub struct StateReplaced;
 
 /// A value that only waits to be dropped. A clone is empty.
 pub struct Garbage {

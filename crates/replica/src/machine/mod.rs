@@ -13,7 +13,7 @@ pub use self::codec::Codec;
 #[cfg(feature = "serde")]
 pub use self::codec::{load_with_serde, save_state, save_with_serde};
 pub(crate) use self::context::Effects;
-pub use self::context::{ClusterEvent, Context, Garbage, Notice};
+pub use self::context::{ClusterEvent, Context, Garbage, Notice, StateReplaced};
 pub use self::files::{FileId, FileInfo, SnapshotFiles};
 pub use self::schema::Shape;
 pub use self::sessions::SessionId;

@@ -13,7 +13,7 @@ use crate::checkpoint::schedule::Due;
 use crate::job::Job;
 use crate::log::job::LogJob;
 use crate::log::size::LogSize;
-use crate::machine::StateMachine;
+use crate::machine::{Notice, StateMachine, StateReplaced};
 use crate::request::{Failure, Reply};
 use crate::state::State;
 
@@ -251,6 +251,7 @@ impl<M: StateMachine> Replica<M> {
         assert!(!self.applying.is_running, "a snapshot is installed while nothing is being executed");
         self.on_state_replaced(state.cluster.inheritance);
         self.replace_state(state);
+        self.jobs.push_back(Job::Notice(Notice::new(last_included.index, StateReplaced)));
         self.start.on_applied(last_included);
         self.checkpoint.install(last_included.index, self.slot.size_bytes());
         self.log_size = LogSize::new(last_included.index.0, self.options.log_mark_bytes());

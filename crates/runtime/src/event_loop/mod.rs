@@ -21,12 +21,12 @@ use std::task::Poll;
 use std::time::Duration;
 
 use tenure_net::LogThrottle;
-use tenure_raft::{Event, Time};
+use tenure_raft::{Event, Index, Time};
 use tenure_replica::identity::IdentityFault;
 use tenure_replica::{
-    ChangeFailure, Changed, Halt, Job, Replica, Reply, RequestId, Settlement, StateMachine,
+    ChangeFailure, Changed, Halt, Job, Notice, Replica, Reply, RequestId, Settlement, StateMachine,
 };
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
 use self::backups::Backup;
 use self::clock::{Alarm, Clock};
@@ -59,6 +59,9 @@ pub(crate) struct Context<M: StateMachine> {
     pub(crate) member_list: watch::Sender<MemberList>,
     pub(crate) leadership: watch::Sender<Leadership>,
     pub(crate) members: watch::Sender<Vec<ClusterMember>>,
+    pub(crate) led_term: watch::Sender<Option<u64>>,
+    pub(crate) applied: watch::Sender<Index>,
+    pub(crate) notices: broadcast::Sender<Notice>,
     pub(crate) metrics: Metrics,
     pub(crate) observer: Box<dyn Observer<M>>,
     pub(crate) predecessor: Option<Box<dyn Predecessor<M>>>,
@@ -262,7 +265,7 @@ impl<M: StateMachine> EventLoop<M> {
     }
 
     fn on_job(&mut self, job: Job<M>) {
-        let Context { workers, peers, observer, metrics, predecessor, .. } = &mut self.context;
+        let Context { workers, peers, observer, metrics, predecessor, notices, .. } = &mut self.context;
         match job {
             Job::Send { to, mut message } => {
                 let now = self.clock.now();
@@ -279,7 +282,11 @@ impl<M: StateMachine> EventLoop<M> {
             Job::Apply(job) => workers.apply.give(job),
             Job::SaveRecord(record) => workers.record.give(RecordJob::Save(record)),
             Job::Discard(garbage) => workers.garbage.drop_in_background(garbage),
-            Job::Notice(notice) => observer.on_notice(notice, &workers.garbage),
+            Job::Notice(notice) => {
+                // It fails if there is no subscriber.
+                let _ = notices.send(notice.clone());
+                observer.on_notice(notice, &workers.garbage);
+            }
             Job::Reply { request, reply, .. } => {
                 let response = self.response(request, reply).expect("every request has a caller");
                 self.context.callers.batch.push(response);
@@ -327,6 +334,16 @@ impl<M: StateMachine> EventLoop<M> {
             &self.context.leadership,
             Leadership { leader_id, raft_term: node.current_term().0, is_leader, is_learner },
         );
+        let (applied, term) = (node.log().last_applied(), node.current_term());
+        publish(&self.context.applied, applied);
+        publish(
+            &self.context.led_term,
+            (is_leader && node.log().term_at(applied) == Some(term)).then_some(term.0),
+        );
+        let level = self.replica.feature_level();
+        if metrics.feature_level.set(level.into()) != i64::from(level) && M::FEATURE_LEVEL > 1 {
+            tracing::info!(cluster = level, own = M::FEATURE_LEVEL, "feature level");
+        }
         let is_low = self.replica.is_low_on_space();
         match (std::mem::replace(&mut self.is_low_on_space, is_low), is_low) {
             (false, true) => tracing::warn!("low on disk space: free some, or delete data"),

@@ -33,6 +33,8 @@ pub struct Metrics {
     pub commit_index: Gauge,
     /// The index of the last entry that is applied.
     pub applied_index: Gauge,
+    /// The cluster's feature level as of that entry; 0 before the first leader has set it.
+    pub feature_level: Gauge,
     /// Proposals and membership changes that were refused or timed out.
     pub proposals_failed: Counter,
     /// Linearizable reads that were refused or timed out.
@@ -57,6 +59,7 @@ impl Metrics {
             is_leader: Gauge::default(),
             commit_index: Gauge::default(),
             applied_index: Gauge::default(),
+            feature_level: Gauge::default(),
             proposals_failed: Counter::default(),
             reads_failed: Counter::default(),
             snapshots_installed: Counter::default(),
@@ -73,6 +76,7 @@ impl Metrics {
         raft.register("is_leader", "Whether this member is the leader", all.is_leader);
         raft.register("commit_index", "The last committed index", all.commit_index);
         raft.register("applied_index", "The last applied index", all.applied_index);
+        raft.register("feature_level", "The cluster's feature level", all.feature_level);
         raft.register("leader_changes", "Leaders that were seen", all.elections.leader_changes);
         raft.register("elections", "Elections that this member has begun", all.elections.campaigns);
         raft.register("step_downs", "How often this member has stopped leading", all.elections.step_downs);
