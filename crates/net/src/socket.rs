@@ -8,7 +8,7 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
 use rustix::net::RecvFlags;
-use tokio::io::{DuplexStream, Interest};
+use tokio::io::{AsyncRead, AsyncWrite, Interest};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixStream};
 use tokio::sync::{Mutex, mpsc};
 use tokio_util::either::Either;
@@ -18,11 +18,16 @@ use crate::url::Url;
 /// How many more connections the system may queue while none can be accepted.
 const BACKLOG: u32 = 4096;
 
-/// A connection over TCP, over a Unix socket, or in a simulated network.
-pub type Socket = Either<TcpStream, Either<UnixStream, DuplexStream>>;
+/// A connection over TCP, over a Unix socket, or of another kind, such as a simulated one.
+pub type Socket = Either<TcpStream, Either<UnixStream, Box<dyn Connection>>>;
 
-/// A connection in a simulated network that waits to be accepted, and where it is from.
-pub type Incoming = (DuplexStream, SocketAddr);
+/// A reliable, ordered stream of bytes in both directions. It is implemented for all types that fit.
+pub trait Connection: AsyncRead + AsyncWrite + Send + Sync + Unpin + 'static {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin + 'static> Connection for T {}
+
+/// A connection that waits to be accepted, and where it is from.
+pub type Incoming = (Socket, RemoteAddr);
 
 /// Where connections of any kind are accepted.
 pub enum SocketListener {
@@ -30,8 +35,8 @@ pub enum SocketListener {
     Tcp(TcpListener),
     /// A Unix socket.
     File(UnixSocket),
-    /// A port in a simulated network.
-    Memory(Mutex<mpsc::UnboundedReceiver<Incoming>>),
+    /// Connections that something else accepts, such as a simulated network.
+    Queue(Mutex<mpsc::UnboundedReceiver<Incoming>>),
 }
 
 /// The other end of a connection, as the log names it.
@@ -39,7 +44,7 @@ pub enum SocketListener {
 pub enum RemoteAddr {
     /// Over TCP.
     Address(SocketAddr),
-    /// Over a Unix socket.
+    /// Over a Unix socket, or a transport without addresses.
     Local,
 }
 
@@ -71,9 +76,9 @@ pub async fn connect(url: &Url) -> io::Result<Socket> {
     }
 }
 
-/// One end of a connection in a simulated network.
-pub fn in_memory(stream: DuplexStream) -> Socket {
-    Either::Right(Either::Right(stream))
+/// A connection of another kind.
+pub fn other(connection: impl Connection) -> Socket {
+    Either::Right(Either::Right(Box::new(connection)))
 }
 
 /// Waits for the first byte, and leaves it to be read. None if the connection ends before.
@@ -112,9 +117,9 @@ impl SocketListener {
                 let (stream, _) = listener.accept().await?;
                 Ok((Either::Right(Either::Left(stream)), RemoteAddr::Local))
             }
-            SocketListener::Memory(backlog) => match backlog.lock().await.recv().await {
-                Some((stream, address)) => Ok((in_memory(stream), RemoteAddr::Address(address))),
-                // Its process has crashed.
+            SocketListener::Queue(backlog) => match backlog.lock().await.recv().await {
+                Some(incoming) => Ok(incoming),
+                // A simulated process has crashed.
                 None => std::future::pending().await,
             },
         }
@@ -134,7 +139,7 @@ impl SocketListener {
                 own.port() == to.port()
                     && (own.ip() == to.ip() || own.ip().is_unspecified() && is_this_machine)
             }
-            (SocketListener::Tcp(_), Either::Right(_)) | (SocketListener::Memory(_), _) => false,
+            (SocketListener::Tcp(_), Either::Right(_)) | (SocketListener::Queue(_), _) => false,
         }
     }
 
@@ -142,7 +147,7 @@ impl SocketListener {
     pub fn address(&self) -> Option<SocketAddr> {
         match self {
             SocketListener::Tcp(listener) => listener.local_addr().ok(),
-            SocketListener::File(_) | SocketListener::Memory(_) => None,
+            SocketListener::File(_) | SocketListener::Queue(_) => None,
         }
     }
 }

@@ -12,7 +12,7 @@ use tenure_replica::data_dir::{IDENTITY_FILE, MEMBER_DIR};
 use tenure_wal::MAX_BATCH_BYTES;
 
 use crate::error::OptionsError;
-use crate::host::Host;
+use crate::host::{Groups, Host};
 use crate::initial_cluster::{self, InitialCluster};
 
 const MAX_COMMAND_BYTES: usize = 48 << 20;
@@ -77,6 +77,11 @@ pub struct Options {
     pub catch_up_entries: u64,
     /// A snapshot is also taken at this many [unsaved bytes](crate::capability::Files::unsaved_bytes). Default: 32 MiB.
     pub max_unsaved_bytes: u64,
+    /// The size that the files of the log grow to, in bytes; 64 MiB by default. Disk space for two of them is reserved from the start.
+    pub log_segment_bytes: u64,
+    /// The disk space that is reserved for the next snapshot, in bytes, besides what [`Space`](crate::capability::Space) asks for; 16 MiB by
+    /// default.
+    pub disk_reserve_bytes: u64,
     /// The time between two passes of the scrub, which verifies the files of the newest snapshot at up to 20 MiB/s; zero for never.
     /// The first pass begins ten seconds after the start. Default: 6 hours.
     pub scrub_interval: Duration,
@@ -120,12 +125,32 @@ impl Options {
             snapshot_entries: 10_000,
             catch_up_entries: 5_000,
             max_unsaved_bytes: 32 << 20,
+            log_segment_bytes: 64 << 20,
+            disk_reserve_bytes: 16 << 20,
             scrub_interval: Duration::from_hours(6),
             max_feature_level: FeatureLevel::MAX,
             max_queued_events: 4_096,
             max_unknown_peers: 32,
             max_handshakes: 64,
             host: Host::default(),
+        }
+    }
+
+    /// Makes this a member of the group `name`, which shares its peer port and its threads with other [`Groups`]. Every member of the group
+    /// needs the same name, of at most 255 bytes, at every start. Each group needs a data directory of its own.
+    ///
+    /// It replaces [`host`](Self::host), and makes the name the [token](Self::initial_cluster_token). It lowers
+    /// [`log_segment_bytes`](Self::log_segment_bytes) and [`disk_reserve_bytes`](Self::disk_reserve_bytes), so that an empty group takes
+    /// about 4 MiB of disk: raise them afterwards for a busy one.
+    #[must_use]
+    pub fn in_group(self, groups: &Groups, name: &str) -> Options {
+        let (host, initial_cluster_token) = (groups.host_of(name), Some(name.to_owned()));
+        Options {
+            host,
+            initial_cluster_token,
+            log_segment_bytes: 1 << 20,
+            disk_reserve_bytes: 512 << 10,
+            ..self
         }
     }
 
@@ -155,6 +180,14 @@ impl Options {
         require(
             (1..=1 << 20).contains(&self.max_queued_events),
             "max_queued_events must be from 1 to 1,048,576",
+        )?;
+        require(
+            (64 << 10..=1 << 30).contains(&self.log_segment_bytes),
+            "log_segment_bytes must be from 64 KiB to 1 GiB",
+        )?;
+        require(
+            self.host.group().is_none_or(|name| name.len() <= 255),
+            "the name of a group must have at most 255 bytes",
         )?;
         let has_plain_urls = !self.listen_urls()?.iter().any(Url::is_encrypted);
         require(has_plain_urls || !self.tls.is_empty(), "a peer URL with TLS needs a certificate in tls")?;
@@ -219,6 +252,7 @@ impl Options {
         options.checkpoint_entries = staggered(self.snapshot_entries, id);
         options.max_unsaved_bytes = self.max_unsaved_bytes;
         options.scrub_interval_us = u64::try_from(self.scrub_interval.as_micros()).unwrap_or(0);
+        options.reserve_bytes = self.disk_reserve_bytes;
         options.quota_bytes = self.quota_bytes;
         options.catch_up_entries = self.catch_up_entries;
         options

@@ -10,7 +10,6 @@ use tenure_net::Listener;
 use tenure_net::tls::Tls;
 use tenure_raft::NodeId;
 use tenure_replica::{MemberInfo, Replica, Started, StateMachine};
-use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{Mutex, broadcast, mpsc, watch};
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 
@@ -20,7 +19,7 @@ use crate::error::{StartError, StopError};
 use crate::event_loop::requests::Callers;
 use crate::event_loop::workers::{Ended, LOG_THREAD, Threads, Workers};
 use crate::event_loop::{self, Context};
-use crate::host::{Host, panicked};
+use crate::host::{Executor, Host, Work, panicked};
 use crate::input::{Input, MAX_WAITING, Stop};
 use crate::member::{Member, Shared};
 use crate::metrics::Metrics;
@@ -142,7 +141,8 @@ impl<M: StateMachine> Recovered<M> {
         let (inputs, queue) = mpsc::channel(MAX_WAITING);
         let (ends, ended) = mpsc::unbounded_channel();
         // A thread of its own, whatever the number of cores: the application must never delay a heartbeat.
-        let (runtime, bulk) = (one_thread(EVENT_LOOP_THREAD, &host)?, one_thread(BULK_THREAD, &host)?);
+        let (runtime, bulk) =
+            (host.executor(Work::EventLoop, EVENT_LOOP_THREAD)?, host.executor(Work::Bulk, BULK_THREAD)?);
         let executor = runtime.handle();
         let (publish_leadership, leadership) = watch::channel(Leadership::default());
         let (publish_member_list, member_list) = watch::channel(MemberList::of(&replica));
@@ -157,13 +157,12 @@ impl<M: StateMachine> Recovered<M> {
         for listener in listeners {
             let limits = (options.max_handshakes, options.max_unknown_peers);
             // A TLS handshake takes milliseconds of CPU time, and anybody can begin one: it must not delay the event loop.
-            let own = listener
-                .tls
-                .as_ref()
-                .map(|_| one_thread(HANDSHAKE_THREAD, &host))
-                .transpose()?
-                .unwrap_or_default();
-            let handshakes = own.0.as_ref().map_or(&executor, Runtime::handle).clone();
+            let own = if listener.tls.is_some() {
+                host.executor(Work::Bulk, HANDSHAKE_THREAD)?
+            } else {
+                runtime.clone()
+            };
+            let handshakes = own.handle();
             let accepting = accept(listener, limits, handshakes, http.clone(), transport.clone());
             let task = async move {
                 let _own = own;
@@ -219,37 +218,10 @@ impl<M: StateMachine> Recovered<M> {
     }
 }
 
-/// A runtime that may be dropped by a task of another one.
-#[derive(Default)]
-struct OwnRuntime(Option<Runtime>);
-
-impl OwnRuntime {
-    fn handle(&self) -> Handle {
-        self.0.as_ref().map_or_else(Handle::current, |own| own.handle().clone())
-    }
-}
-
-/// A runtime with one thread. A simulation has none besides the caller's.
-fn one_thread(name: &str, host: &Host) -> io::Result<OwnRuntime> {
-    if host.is_simulated() {
-        return Ok(OwnRuntime(None));
-    }
-    let runtime = Builder::new_multi_thread().worker_threads(1).thread_name(name).enable_all().build()?;
-    Ok(OwnRuntime(Some(runtime)))
-}
-
-impl Drop for OwnRuntime {
-    fn drop(&mut self) {
-        if let Some(runtime) = self.0.take() {
-            runtime.shutdown_background();
-        }
-    }
-}
-
 /// What has to be awaited when a member stops.
 struct Supervisor {
     event_loop: JoinHandle<Result<(), Stop>>,
-    _runtimes: [OwnRuntime; 2],
+    _runtimes: [Executor; 2],
     inputs: mpsc::Sender<Input>,
     /// How the threads ended.
     ended: mpsc::UnboundedReceiver<Ended>,

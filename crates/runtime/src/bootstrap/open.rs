@@ -31,7 +31,7 @@ pub(super) fn new_record<M: StateMachine>(
     founders: Configuration,
 ) -> MemberRecord {
     let mut record = MemberRecord::new(cluster_id, member_id, options.host.random(), founders);
-    record.state_machine = M::name();
+    record.state_machine = state_machine_name::<M>(options);
     record.flags = BootstrapFlags {
         token: options.token().to_owned(),
         cluster: options.initial_cluster.clone().unwrap_or_default(),
@@ -40,7 +40,12 @@ pub(super) fn new_record<M: StateMachine>(
     record
 }
 
-/// The same for one of the first members of a cluster, as its flags say.
+/// What the record and the handshake name. Groups have the same addresses, so only this keeps their directories apart.
+fn state_machine_name<M: StateMachine>(options: &Options) -> String {
+    options.host.group().map_or_else(M::name, |group| format!("{} in group {group}", M::name()))
+}
+
+/// The record of one of the first members of a cluster, as its flags say.
 async fn founder_record<M: StateMachine>(options: &Options) -> Result<MemberRecord, StartError> {
     let founders = options.founders()?;
     founders.check_advertised(&options.advertised_urls()?).await?;
@@ -100,7 +105,10 @@ pub(crate) async fn prepare_restore<M: StateMachine>(
 }
 
 pub(super) fn log_options(options: &Options) -> tenure_wal::Options {
-    let defaults = tenure_wal::Options { salt: options.host.random(), ..tenure_wal::Options::default() };
+    let (usual, segment_bytes) = (tenure_wal::Options::default(), options.log_segment_bytes);
+    let first_segment_bytes = usual.first_segment_bytes.min(segment_bytes);
+    let defaults =
+        tenure_wal::Options { first_segment_bytes, segment_bytes, salt: options.host.random(), ..usual };
     if !options.host.is_simulated() {
         return defaults;
     }
@@ -141,7 +149,7 @@ pub(crate) async fn open<M: StateMachine>(
         record.was_forced = false;
         record.save(&member_disk)?;
     }
-    check(options, &record, &M::name(), is_forcing, has_checkpoint)?;
+    check(options, &record, &state_machine_name::<M>(options), is_forcing, has_checkpoint)?;
 
     // Before it has a record, so that no later start needs more space than there is.
     keep_space(&member_disk).map_err(file("keep space in"))?;

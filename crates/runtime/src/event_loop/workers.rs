@@ -18,7 +18,7 @@ use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, timeout};
 
-use crate::host::{Host, ThreadWork};
+use crate::host::{Host, ThreadWork, Work};
 use crate::input::Input;
 use crate::metrics::Metrics;
 use crate::observer::Dropper;
@@ -77,12 +77,14 @@ impl Threads {
     /// Starts a thread that does the jobs of a new queue. A member cannot continue after it has ended.
     fn spawn<J>(
         &self,
+        kind: Work,
         name: &'static str,
         work: impl FnOnce(UnboundedReceiver<J>) -> ThreadWork,
     ) -> io::Result<Worker<J>> {
         let ((jobs, queue), ends) = (unbounded_channel(), self.ends.clone());
         // A member that has stopped no longer receives reports.
-        self.host.spawn_thread(
+        self.host.spawn_worker(
+            kind,
             name,
             work(queue),
             Box::new(move |result| drop(ends.send(Ended { name, result }))),
@@ -100,7 +102,7 @@ impl<M: StateMachine> Workers<M> {
     ) -> io::Result<Self> {
         let Threads { host, inputs, metrics, .. } = threads;
         let (returns, returned) = unbounded_channel();
-        let log = threads.spawn(LOG_THREAD, |queue| {
+        let log = threads.spawn(Work::Log, LOG_THREAD, |queue| {
             let thread = LogThread {
                 worker: log,
                 queue,
@@ -113,14 +115,16 @@ impl<M: StateMachine> Workers<M> {
             };
             Box::pin(async { thread.run().await.map_err(|error| format!("the log failed: {error}")) })
         })?;
-        let checkpoints = threads.spawn("checkpoints", |queue| {
+        let checkpoints = threads.spawn(Work::Background, "checkpoints", |queue| {
             Box::pin(run_checkpoints(checkpoints, queue, returns.clone(), host.clone(), metrics.clone()))
         })?;
-        let record = threads.spawn("record", |queue| {
+        let record = threads.spawn(Work::Log, "record", |queue| {
             Box::pin(run_record(member_disk, identity, queue, inputs.clone(), host.clone()))
         })?;
-        let apply = threads.spawn("apply", |queue| Box::pin(run_apply(queue, returns, host.clone())))?;
-        let Worker(garbage) = threads.spawn("garbage", |queue| Box::pin(drop_all(queue)))?;
+        let apply = threads
+            .spawn(Work::Background, "apply", |queue| Box::pin(run_apply(queue, returns, host.clone())))?;
+        let Worker(garbage) =
+            threads.spawn(Work::Background, "garbage", |queue| Box::pin(drop_all(queue)))?;
         Ok(Workers { returned, log, checkpoints, apply, record, garbage: Dropper(garbage) })
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tenure_disk::MemoryDisk;
 use tenure_net::Url;
-use tenure_net::socket::{self, Socket, SocketListener};
+use tenure_net::socket::{self, RemoteAddr, Socket, SocketListener};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf, duplex, split};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
@@ -110,7 +110,7 @@ impl Process {
         }
         let (connections, backlog) = mpsc::unbounded_channel();
         ports.insert(address.port(), connections);
-        Ok(SocketListener::Memory(backlog.into()))
+        Ok(SocketListener::Queue(backlog.into()))
     }
 
     pub(crate) async fn connect(&self, url: &Url) -> io::Result<Socket> {
@@ -124,12 +124,14 @@ impl Process {
         let mut state = self.world.lock();
         let from = SocketAddr::new(self.address, state.random.u16(32_768..));
         let listener = state.machine(target.ip()).ports.get(&target.port()).cloned();
-        if self.has_crashed(&mut state) || listener.is_none_or(|it| it.send((server, from)).is_err()) {
+        if self.has_crashed(&mut state)
+            || listener.is_none_or(|it| it.send((socket::other(server), RemoteAddr::Address(from))).is_err())
+        {
             return Err(ErrorKind::ConnectionRefused.into());
         }
         let epochs = ends.map(|end| epoch(&mut state, end));
         tokio::spawn(Connection { world: self.world.clone(), ends, epochs }.run(near, far));
-        Ok(socket::in_memory(client))
+        Ok(socket::other(client))
     }
 }
 

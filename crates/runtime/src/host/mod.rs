@@ -1,5 +1,9 @@
 //! What a member needs of the operating system: sockets, directories, threads, random numbers and the time of day.
 
+mod ports;
+mod threads;
+mod transport;
+
 use std::any::Any;
 use std::future::poll_fn;
 use std::io;
@@ -15,6 +19,11 @@ use tenure_net::socket::{self, Socket, SocketListener};
 use tenure_net::tls::Tls;
 use tenure_net::{Listener, Url};
 
+use self::ports::Ports;
+use self::threads::Pools;
+pub(crate) use self::threads::{Executor, Work};
+use self::transport::AnyTransport;
+pub use self::transport::Transport;
 use crate::simulation::{Machine, Process};
 
 /// The work of a thread. An error is the reason why the member cannot continue.
@@ -23,24 +32,103 @@ pub type ThreadWork = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
 /// Where a member runs: on the operating system, which is the default, or in a [simulation](crate::simulation).
 ///
 /// A service that uses its member's host for these things, and tokio's clock for all others, can be simulated with it.
-#[derive(Clone, Default, Debug)]
-pub struct Host(Option<Process>);
+#[derive(Clone, Default)]
+pub struct Host {
+    process: Option<Process>,
+    transport: Option<Arc<dyn AnyTransport>>,
+    /// The name of the member's group, and what it shares with the others.
+    group: Option<(Arc<str>, Arc<Shared>)>,
+}
+
+/// Peer ports and eleven threads, which the members of several Raft groups in one process share: see [`Options::in_group`].
+///
+/// Each group has its own log, leader and heartbeats, so this suits dozens of groups and not thousands. Clones refer to the same ports and
+/// threads, which end when the last clone and the last member are gone.
+///
+/// ```
+/// # use tenure_runtime::{Groups, Host, Member, Options, StateMachine};
+/// # async fn start<M: StateMachine + Default>(cluster: &str) -> Result<(), Box<dyn std::error::Error>> {
+/// let groups = Groups::new(Host::default())?;
+/// let mut shards = Vec::new();
+/// for number in 0..50 {
+///     let options = Options::new("a", format!("data/{number}"), cluster).in_group(&groups, &format!("shard-{number}"));
+///     shards.push(Member::start(options, M::default()).await?);
+/// }
+/// # Ok(())
+/// # }
+/// ```
+///
+/// [`Options::in_group`]: crate::Options::in_group
+#[derive(Clone)]
+pub struct Groups {
+    host: Host,
+    shared: Arc<Shared>,
+}
+
+struct Shared {
+    ports: Ports,
+    pools: Pools,
+}
+
+impl Groups {
+    /// Starts the threads. The groups use the network of `host`, or its transport.
+    ///
+    /// # Errors
+    ///
+    /// If the system has no more threads.
+    pub fn new(host: Host) -> io::Result<Groups> {
+        let pools = if host.is_simulated() { Pools::default() } else { Pools::start()? };
+        Ok(Groups { host, shared: Arc::new(Shared { ports: Ports::default(), pools }) })
+    }
+
+    pub(crate) fn host_of(&self, group: &str) -> Host {
+        Host { group: Some((group.into(), self.shared.clone())), ..self.host.clone() }
+    }
+}
+
+impl std::fmt::Debug for Host {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Host")
+            .field("process", &self.process)
+            .field("group", &self.group())
+            .finish_non_exhaustive()
+    }
+}
 
 impl Host {
     /// A new process on a simulated machine. It turns the machine on, and kills the process that ran there.
     pub fn simulated(machine: &Machine) -> Host {
-        Host(Some(machine.spawn()))
+        Host { process: Some(machine.spawn()), ..Host::default() }
+    }
+
+    /// The same host, whose member dials and accepts its connections by `transport`.
+    #[must_use]
+    pub fn with_transport(self, transport: impl Transport) -> Host {
+        Host { transport: Some(Arc::new(transport)), ..self }
+    }
+
+    pub(crate) fn group(&self) -> Option<&str> {
+        self.group.as_ref().map(|(name, _)| &**name)
+    }
+
+    /// Where tasks of this kind run: in the pool of the groups, or on a new thread with this name.
+    pub(crate) fn executor(&self, work: Work, name: &str) -> io::Result<Executor> {
+        match &self.group {
+            Some((_, shared)) => Ok(shared.pools.of(work).clone()),
+            None if self.is_simulated() => Ok(Executor::default()),
+            None => Executor::start(name, 1),
+        }
     }
 
     /// Whether it is simulated.
     pub fn is_simulated(&self) -> bool {
-        self.0.is_some()
+        self.process.is_some()
     }
 
     /// Random bytes. Those of the operating system are fit for keys; simulated ones follow from the seed.
     pub fn random_bytes<const N: usize>(&self) -> [u8; N] {
         let mut bytes = [0; N];
-        match &self.0 {
+        match &self.process {
             None => getrandom::fill(&mut bytes).expect("the operating system has random numbers"),
             Some(process) => process.fill_random(&mut bytes),
         }
@@ -54,30 +142,58 @@ impl Host {
 
     /// The time of day, since 1970. It may jump.
     pub fn unix_time(&self) -> Duration {
-        self.0.as_ref().map_or_else(|| UNIX_EPOCH.elapsed().unwrap_or_default(), Process::unix_time)
+        self.process.as_ref().map_or_else(|| UNIX_EPOCH.elapsed().unwrap_or_default(), Process::unix_time)
     }
 
     /// Listens at `url`: see [`Listener::bind`].
+    #[doc(hidden)]
     pub async fn bind(&self, url: &Url, tls: Option<&Arc<Tls>>, reuses_port: bool) -> io::Result<Listener> {
-        let socket = match &self.0 {
-            None => SocketListener::open(url, reuses_port).await?,
-            Some(process) => process.listen(url)?,
+        let open = async {
+            match (&self.transport, &self.process) {
+                (Some(transport), _) => Ok(transport::listen(transport.clone())),
+                (None, Some(process)) => process.listen(url),
+                (None, None) => SocketListener::open(url, reuses_port).await,
+            }
+        };
+        let socket = match &self.group {
+            Some((group, shared)) => {
+                shared.ports.listen(url, group, open, &shared.pools.of(Work::EventLoop).handle()).await?
+            }
+            None => open.await?,
         };
         Ok(Listener::new(socket, url, tls))
     }
 
     /// Connects to the address of `url`, without a timeout.
+    #[doc(hidden)]
     pub async fn connect(&self, url: &Url) -> io::Result<Socket> {
-        match &self.0 {
-            None => socket::connect(url).await,
-            Some(process) => process.connect(url).await,
+        let mut socket = match (&self.transport, &self.process) {
+            (Some(transport), _) => transport.dial(url).await?,
+            (None, Some(process)) => process.connect(url).await?,
+            (None, None) => socket::connect(url).await?,
+        };
+        if let Some(group) = self.group() {
+            ports::write_preamble(&mut socket, group).await?;
         }
+        Ok(socket)
     }
 
     /// Runs `work` on a thread of its own, which has tokio's timers and no I/O; in a simulation, as a task. `on_end` gets its result,
     /// in which a panic is an error.
+    #[doc(hidden)]
     pub fn spawn_thread(
         &self,
+        name: &'static str,
+        work: ThreadWork,
+        on_end: Box<dyn FnOnce(Result<(), String>) + Send>,
+    ) -> io::Result<()> {
+        self.spawn_worker(Work::Background, name, work, on_end)
+    }
+
+    /// The same, but in a group it runs in the pool for its kind.
+    pub(crate) fn spawn_worker(
+        &self,
+        kind: Work,
         name: &'static str,
         mut work: ThreadWork,
         on_end: Box<dyn FnOnce(Result<(), String>) + Send>,
@@ -86,8 +202,8 @@ impl Host {
             catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(context)))
                 .unwrap_or_else(|panic| Poll::Ready(Err(panicked(name, &*panic))))
         });
-        if self.is_simulated() {
-            tokio::spawn(async move { on_end(caught.await) });
+        if self.is_simulated() || self.group.is_some() {
+            self.executor(kind, name)?.handle().spawn(async move { on_end(caught.await) });
             return Ok(());
         }
         std::thread::Builder::new().name(name.into()).spawn(move || {
@@ -118,20 +234,21 @@ impl Host {
     }
 
     /// The time that a simulated disk takes for a job. A real one has taken its time in the system call.
+    #[doc(hidden)]
     pub async fn disk_latency(&self) {
-        if let Some(process) = &self.0 {
+        if let Some(process) = &self.process {
             process.disk_latency().await;
         }
     }
 
     /// Whether there is a file or a directory.
     pub(crate) fn exists(&self, path: &Path) -> bool {
-        self.0.as_ref().map_or_else(|| path.exists(), |process| process.exists(path))
+        self.process.as_ref().map_or_else(|| path.exists(), |process| process.exists(path))
     }
 
     /// Opens a directory, and creates it if there is none.
     pub(crate) fn open_disk(&self, path: &Path, is_for_log: bool) -> Result<AnyDisk, DiskError> {
-        match &self.0 {
+        match &self.process {
             None if is_for_log => RealDisk::open_for_log(path).map(AnyDisk::Real),
             None => RealDisk::open(path).map(AnyDisk::Real),
             Some(process) => Ok(AnyDisk::Memory(process.open_directory(path))),
@@ -140,7 +257,7 @@ impl Host {
 
     /// Resolves when a simulated process has crashed. Its tasks still run, but have no effect outside it.
     pub(crate) async fn crashed(&self) {
-        match &self.0 {
+        match &self.process {
             None => std::future::pending().await,
             Some(process) => process.crashed().await,
         }

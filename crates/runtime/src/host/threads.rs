@@ -1,0 +1,68 @@
+//! The threads that run a member's tasks: its own, or pools that the groups of a process share.
+
+use std::io;
+use std::sync::Arc;
+
+use tokio::runtime::{Builder, Handle, Runtime};
+
+/// Threads that run tasks until the last clone is dropped, which a task may do. In a simulation there are none besides the caller's.
+#[derive(Clone, Default)]
+pub(crate) struct Executor(Option<Arc<Threads>>);
+
+struct Threads(Option<Runtime>);
+
+impl Executor {
+    pub(super) fn start(name: &str, threads: usize) -> io::Result<Executor> {
+        let runtime =
+            Builder::new_multi_thread().worker_threads(threads).thread_name(name).enable_all().build()?;
+        Ok(Executor(Some(Arc::new(Threads(Some(runtime))))))
+    }
+
+    pub(crate) fn handle(&self) -> Handle {
+        self.0
+            .as_ref()
+            .and_then(|threads| threads.0.as_ref())
+            .map_or_else(Handle::current, |runtime| runtime.handle().clone())
+    }
+}
+
+impl Drop for Threads {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+/// A kind of work that must not wait for the other kinds.
+#[derive(Clone, Copy)]
+pub(crate) enum Work {
+    /// The event loop, with its connections. It never blocks.
+    EventLoop,
+    /// Sending entries and snapshots, and TLS handshakes: milliseconds of CPU time.
+    Bulk,
+    /// Writes that a commit or a connection waits for.
+    Log,
+    /// Snapshots and slow commands, which may take minutes.
+    Background,
+}
+
+/// A pool for each kind of [`Work`].
+#[derive(Default)]
+pub(super) struct Pools([Executor; 4]);
+
+impl Pools {
+    pub(super) fn start() -> io::Result<Pools> {
+        let start = Executor::start;
+        Ok(Pools([
+            start("event-loop", 2)?,
+            start("peer-bulk", 1)?,
+            start("log", 4)?,
+            start("background", 4)?,
+        ]))
+    }
+
+    pub(super) fn of(&self, work: Work) -> &Executor {
+        &self.0[work as usize]
+    }
+}

@@ -1,0 +1,96 @@
+//! Connections that the application provides.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tenure_net::socket::{self, Connection, RemoteAddr, Socket, SocketListener};
+use tenure_net::{LogThrottle, Url};
+use tokio::sync::mpsc;
+
+/// The wait before a transport that failed to accept is asked again.
+pub(super) const ACCEPT_RETRY: Duration = Duration::from_millis(10);
+
+/// Connections between members, in place of TCP: a tunnel, streams of QUIC, or a path of the application's own server.
+///
+/// A member opens a few connections to each peer, and dials again when one fails. A connection must fail within seconds if its peer
+/// vanishes, as TCP does with keep-alives. Anybody who can connect can change the state, so authenticate connections, or use `https` URLs,
+/// for which the member adds TLS.
+///
+/// ```
+/// use std::io;
+/// use tenure_runtime::{Host, Options, Transport, Url};
+/// use tokio::net::{TcpListener, TcpStream};
+///
+/// struct Tcp(TcpListener);
+///
+/// impl Transport for Tcp {
+///     type Connection = TcpStream;
+///
+///     async fn dial(&self, url: &Url) -> io::Result<TcpStream> {
+///         let stream = TcpStream::connect(url.address()).await?;
+///         stream.set_nodelay(true).map(|()| stream)
+///     }
+///
+///     async fn accept(&self) -> io::Result<TcpStream> {
+///         Ok(self.0.accept().await?.0)
+///     }
+/// }
+///
+/// # fn configure(mut options: Options, listener: TcpListener) {
+/// options.host = Host::default().with_transport(Tcp(listener));
+/// # }
+/// ```
+pub trait Transport: Send + Sync + 'static {
+    /// A reliable, ordered stream of bytes in both directions. It must send what is written without waiting for a flush.
+    type Connection: Connection;
+
+    /// Connects to the member with this peer URL. The transport decides what its host and port mean. The member applies a timeout.
+    fn dial(&self, url: &Url) -> impl Future<Output = io::Result<Self::Connection>> + Send;
+
+    /// The next connection that a peer has dialed. After an error it is called again. It is cancelled only when the member stops.
+    fn accept(&self) -> impl Future<Output = io::Result<Self::Connection>> + Send;
+}
+
+type Connecting<'a> = Pin<Box<dyn Future<Output = io::Result<Socket>> + Send + 'a>>;
+
+/// The same as a trait object.
+pub(super) trait AnyTransport: Send + Sync {
+    fn dial<'a>(&'a self, url: &'a Url) -> Connecting<'a>;
+    fn accept(&self) -> Connecting<'_>;
+}
+
+impl<T: Transport> AnyTransport for T {
+    fn dial<'a>(&'a self, url: &'a Url) -> Connecting<'a> {
+        Box::pin(async { Transport::dial(self, url).await.map(socket::other) })
+    }
+
+    fn accept(&self) -> Connecting<'_> {
+        Box::pin(async { Transport::accept(self).await.map(socket::other) })
+    }
+}
+
+/// Accepts connections on the current runtime, until the listener is dropped.
+pub(super) fn listen(transport: Arc<dyn AnyTransport>) -> SocketListener {
+    let (accepted, backlog) = mpsc::unbounded_channel();
+    tokio::spawn(async move {
+        let mut failures = LogThrottle::default();
+        loop {
+            tokio::select! {
+                biased;
+                () = accepted.closed() => return,
+                result = transport.accept() => match result {
+                    Ok(connection) => drop(accepted.send((connection, RemoteAddr::Local))),
+                    Err(error) => {
+                        if let Some(times) = failures.again() {
+                            tracing::warn!(%error, times, "cannot accept a peer connection");
+                        }
+                        tokio::time::sleep(ACCEPT_RETRY).await;
+                    }
+                },
+            }
+        }
+    });
+    SocketListener::Queue(backlog.into())
+}

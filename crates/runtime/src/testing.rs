@@ -1,0 +1,129 @@
+//! Real [`Member`]s on [simulated](crate::simulation) machines, for a test of a whole service.
+//!
+//! They use no files, ports or threads. In a `#[tokio::test(start_paused = true)]`, which needs tokio's feature `test-util`, waiting for a
+//! timeout takes no time.
+//!
+//! ```
+//! use tenure_runtime::testing::Cluster;
+//! use tenure_runtime::{Context, StateMachine, serde_snapshots};
+//!
+//! #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+//! struct Sum(u64);
+//!
+//! impl StateMachine for Sum {
+//!     type Command = u64;
+//!     type Output = u64;
+//!
+//!     fn apply(&mut self, _: &mut Context<'_>, command: &u64) -> u64 {
+//!         self.0 += command;
+//!         self.0
+//!     }
+//!
+//!     serde_snapshots!();
+//! }
+//!
+//! # #[tokio::main(flavor = "current_thread", start_paused = true)]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! let cluster = Cluster::new(7, 3);
+//! let members = cluster.start_all(Sum::default).await?;
+//! members[0].propose(5).await?;
+//! cluster.crash(0);
+//! assert_eq!(members[1].read(|sum| sum.0).await?, 5);
+//! let restarted = cluster.start(0, Sum::default()).await?;
+//! assert_eq!(restarted.read(|sum| sum.0).await?, 5);
+//! # Ok(())
+//! # }
+//! ```
+
+use tenure_disk::Crash;
+use tenure_replica::StateMachine;
+
+use crate::error::StartError;
+use crate::host::Host;
+use crate::member::Member;
+use crate::options::Options;
+use crate::simulation::{Machine, Simulation};
+
+/// The machines of a cluster whose members are numbered from 0. It only provides their options and their faults, so each start may have
+/// another release, other options or a restored backup.
+#[derive(Clone)]
+pub struct Cluster {
+    simulation: Simulation,
+    size: u8,
+}
+
+impl Cluster {
+    /// A cluster that is founded by `size` members, none of which runs yet. Further numbers are for members that join.
+    pub fn new(seed: u64, size: u8) -> Cluster {
+        Cluster { simulation: Simulation::new(seed), size }
+    }
+
+    /// The machine of a member, for further faults.
+    pub fn machine(&self, number: u8) -> Machine {
+        self.simulation.machine([10, 0, 1, number])
+    }
+
+    /// The peer URL of a member.
+    pub fn url(&self, number: u8) -> String {
+        format!("http://{}:7000", self.machine(number).address())
+    }
+
+    /// The options of a new process on a member's machine. It kills the one that runs there. The data directory is `/data`.
+    pub fn options(&self, number: u8) -> Options {
+        let members: Vec<_> =
+            (0..self.size.max(number.saturating_add(1))).map(|n| format!("m{n}={}", self.url(n))).collect();
+        let options = Options::new(&format!("m{number}"), "/data", &members.join(","));
+        Options {
+            host: Host::simulated(&self.machine(number)),
+            joins_existing: number >= self.size,
+            ..options
+        }
+    }
+
+    /// Starts or restarts a member with those options.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Member::start`].
+    pub async fn start<M: StateMachine>(&self, number: u8, machine: M) -> Result<Member<M>, StartError> {
+        Member::start(self.options(number), machine).await
+    }
+
+    /// Starts or restarts all founders, each with a state machine from `new`.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Member::start`].
+    pub async fn start_all<M: StateMachine>(
+        &self,
+        mut new: impl FnMut() -> M,
+    ) -> Result<Vec<Member<M>>, StartError> {
+        let mut members = Vec::new();
+        for number in 0..self.size {
+            members.push(self.start(number, new()).await?);
+        }
+        Ok(members)
+    }
+
+    /// Cuts the power of a member's machine: any part of what it has not synced is lost. Its [`Member`] stops with an error.
+    pub fn crash(&self, number: u8) {
+        self.machine(number).crash(Crash::Power);
+    }
+
+    /// Cuts a member off from the founders, until [`heal`](Self::heal).
+    pub fn isolate(&self, number: u8) {
+        for other in (0..self.size).filter(|&other| other != number) {
+            self.simulation.cut(&self.machine(number), &self.machine(other));
+        }
+    }
+
+    /// Ends all partitions.
+    pub fn heal(&self) {
+        self.simulation.heal();
+    }
+
+    /// The network, for other partitions.
+    pub fn simulation(&self) -> &Simulation {
+        &self.simulation
+    }
+}
