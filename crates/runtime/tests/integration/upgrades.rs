@@ -1,10 +1,9 @@
 //! Two releases of a state machine in one cluster.
 
 use serde::{Deserialize, Serialize};
-use tenure_runtime::simulation::{Machine, Simulation};
+use tenure_runtime::testing::Cluster;
 use tenure_runtime::{
-    Capabilities, Context, Failure, FeatureLevel, Host, Member, Options, ProposeError, SessionError,
-    StateMachine,
+    Capabilities, Context, Failure, FeatureLevel, Member, Options, ProposeError, SessionError, StateMachine,
 };
 
 use crate::cluster::{eventually, in_time, propose, propose_until_compacted, read};
@@ -58,30 +57,19 @@ release!(v2 2 { #[serde(default)] pub(super) count: u64, #[serde(default)] pub(s
 release!(same_level 1 { #[serde(default)] count: u64 } {} {} {} |_| ());
 release!(no_default 2 {} { note: String } {} {} |_| ());
 
-struct Cluster([Machine; 3]);
+/// Kills a member, and gives the options for its next start.
+fn options(cluster: &Cluster, number: u8) -> Options {
+    let mut options = cluster.options(number);
+    (options.snapshot_entries, options.catch_up_entries) = (16, 0);
+    options
+}
 
-impl Cluster {
-    fn new() -> Cluster {
-        let simulation = Simulation::new(1);
-        Cluster([0, 1, 2].map(|number| simulation.machine([10, 0, 1, number])))
-    }
+async fn start<M: StateMachine + Default>(cluster: &Cluster, number: u8) -> Member<M> {
+    Member::start(options(cluster, number), M::default()).await.unwrap()
+}
 
-    /// Kills the member, and gives the options for its next start.
-    fn options(&self, number: usize) -> Options {
-        let members = "0=http://10.0.1.0:1,1=http://10.0.1.1:1,2=http://10.0.1.2:1";
-        let mut options = Options::new(&number.to_string(), "/data", members);
-        (options.host, options.snapshot_entries, options.catch_up_entries) =
-            (Host::simulated(&self.0[number]), 16, 0);
-        options
-    }
-
-    async fn start<M: StateMachine + Default>(&self, number: usize) -> Member<M> {
-        Member::start(self.options(number), M::default()).await.unwrap()
-    }
-
-    async fn start_all<M: StateMachine + Default>(&self) -> [Member<M>; 3] {
-        [self.start(0).await, self.start(1).await, self.start(2).await]
-    }
+async fn start_all<M: StateMachine + Default>(cluster: &Cluster) -> [Member<M>; 3] {
+    [start(cluster, 0).await, start(cluster, 1).await, start(cluster, 2).await]
 }
 
 const ONE: v1::Deposit = v1::Deposit { amount: 1 };
@@ -92,10 +80,10 @@ fn one(note: &str) -> v2::Deposit {
 
 #[tokio::test(start_paused = true)]
 async fn old_members_execute_the_commands_and_load_the_snapshots_of_a_new_leader() {
-    let cluster = Cluster::new();
-    let [_, old, lagging] = cluster.start_all::<v1::Account>().await;
+    let cluster = Cluster::new(1, 3);
+    let [_, old, lagging] = start_all::<v1::Account>(&cluster).await;
     let mut total = propose(&old, ONE).await.total;
-    let new = cluster.start::<v2::Account>(0).await;
+    let new = start::<v2::Account>(&cluster, 0).await;
     // At once: the member has yet to replay the entry that set the level.
     let (refused, applied) = tokio::join!(new.propose(one("new")), new.propose(one("")));
     assert_eq!(refused, Err(ProposeError::NotExecuted(Failure::Unsupported)));
@@ -109,37 +97,37 @@ async fn old_members_execute_the_commands_and_load_the_snapshots_of_a_new_leader
     total += propose_until_compacted(&new, one("")).await;
     assert_eq!(new.propose(one("new")).await, Err(ProposeError::NotExecuted(Failure::Unsupported)));
 
-    let lagging = cluster.start::<v1::Account>(2).await;
+    let lagging = start::<v1::Account>(&cluster, 2).await;
     assert_eq!(read(&lagging, |it| it.total).await, total);
     assert_eq!(lagging.metrics().snapshots_installed.get(), 1);
-    let rolled_back = cluster.start::<v1::Account>(0).await;
+    let rolled_back = start::<v1::Account>(&cluster, 0).await;
     assert_eq!([read(&rolled_back, |it| it.total).await, read(&old, |it| it.total).await], [total; 2]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn new_fields_are_equal_on_all_members_once_the_level_has_risen() {
-    let cluster = Cluster::new();
-    let old = cluster.start_all::<v1::Account>().await;
+    let cluster = Cluster::new(1, 3);
+    let old = start_all::<v1::Account>(&cluster).await;
     let (mut total, mut members) = (propose(&old[0], ONE).await.total, Vec::new());
     for number in 0..3 {
-        let mut options = cluster.options(number);
+        let mut options = options(&cluster, number);
         options.max_feature_level = FeatureLevel(if number == 2 { 1 } else { 2 });
         members.push(Member::start(options, v2::Account::default()).await.unwrap());
-        total += propose_until_compacted(&members[number], one("")).await;
+        total += propose_until_compacted(&members[usize::from(number)], one("")).await;
     }
     assert_ne!(read(&members[0], |it| it.count).await, read(&members[2], |it| it.count).await);
-    members[2] = cluster.start(2).await;
+    members[2] = start(&cluster, 2).await;
     eventually(async || members[0].propose(one("new")).await.ok()).await;
     for member in &members {
         assert_eq!(read(member, |it| (it.count, it.opening)).await, (1, total + 1));
     }
-    let error = Member::start(cluster.options(0), v1::Account::default()).await.unwrap_err();
+    let error = Member::start(options(&cluster, 0), v1::Account::default()).await.unwrap_err();
     assert!(error.to_string().contains("start it with a newer version"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_new_cluster_has_its_level_before_its_first_command() {
-    let members = Cluster::new().start_all::<v2::Account>().await;
+    let members = start_all::<v2::Account>(&Cluster::new(1, 3)).await;
     assert_eq!(members[0].propose(one("new")).await.map(|it| it.total), Ok(1));
     assert_eq!(read(&members[1], |it| (it.count, it.opening)).await, (1, 1));
 }
@@ -147,29 +135,29 @@ async fn a_new_cluster_has_its_level_before_its_first_command() {
 #[tokio::test(start_paused = true)]
 async fn a_release_with_a_mistake_in_its_types_does_not_start_and_the_old_one_does() {
     for has_snapshot in [false, true] {
-        let cluster = Cluster::new();
-        let members = cluster.start_all::<v1::Account>().await;
+        let cluster = Cluster::new(1, 3);
+        let members = start_all::<v1::Account>(&cluster).await;
         let total = if has_snapshot {
             propose_until_compacted(&members[0], ONE).await
         } else {
             propose(&members[0], ONE).await.total
         };
-        let error = Member::start(cluster.options(0), same_level::Account::default()).await.unwrap_err();
+        let error = Member::start(options(&cluster, 0), same_level::Account::default()).await.unwrap_err();
         assert!(error.to_string().contains("`Self.count` is new: raise FEATURE_LEVEL"), "{error}");
-        let error = Member::start(cluster.options(0), no_default::Account::default()).await.unwrap_err();
+        let error = Member::start(options(&cluster, 0), no_default::Account::default()).await.unwrap_err();
         assert!(error.to_string().contains("`Command.note` is new: it needs #[serde(default)]"), "{error}");
-        assert_eq!(read(&cluster.start::<v1::Account>(0).await, |it| it.total).await, total);
+        assert_eq!(read(&start::<v1::Account>(&cluster, 0).await, |it| it.total).await, total);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_retry_whose_output_has_changed_is_an_error_at_the_proposer() {
-    let cluster = Cluster::new();
-    let old = cluster.start_all::<v1::Account>().await;
+    let cluster = Cluster::new(1, 3);
+    let old = start_all::<v1::Account>(&cluster).await;
     let session = in_time(old[0].open_session()).await.unwrap();
     in_time(old[0].propose_once(session, 1, ONE)).await.unwrap();
     let total = 1 + propose_until_compacted(&old[0], ONE).await;
-    let new = cluster.start::<v2::Account>(0).await;
+    let new = start::<v2::Account>(&cluster, 0).await;
     assert_eq!(in_time(new.propose_once(session, 1, one(""))).await, Err(SessionError::OutputLost));
     assert_eq!(in_time(new.propose_once(session, 2, one(""))).await.map(|it| it.total), Ok(total + 1));
 }

@@ -1,0 +1,134 @@
+//! The application's own transport, and several groups in one process.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::Arc;
+
+use tenure_runtime::{Groups, Host, Member, Options, StartError, Transport, Url};
+use tokio::io::DuplexStream;
+use tokio::sync::{Mutex, mpsc};
+
+use crate::cluster::{Cluster, Counter, propose, read};
+
+/// Channels in this process, by host name.
+struct Channels {
+    peers: Arc<BTreeMap<String, mpsc::Sender<DuplexStream>>>,
+    dialed: Mutex<mpsc::Receiver<DuplexStream>>,
+}
+
+impl Transport for Channels {
+    type Connection = DuplexStream;
+
+    async fn dial(&self, url: &Url) -> io::Result<DuplexStream> {
+        let (near, far) = tokio::io::duplex(1 << 16);
+        self.peers[url.host()].send(far).await.map(|()| near).map_err(io::Error::other)
+    }
+
+    async fn accept(&self) -> io::Result<DuplexStream> {
+        self.dialed.lock().await.recv().await.ok_or(io::ErrorKind::NotConnected.into())
+    }
+}
+
+#[tokio::test]
+async fn members_use_the_transport_of_the_application_alone_and_in_groups() {
+    for names in [&[None][..], &[Some("one"), Some("two")]] {
+        let (directory, mut members) = (tempfile::tempdir().unwrap(), Vec::new());
+        let (senders, receivers): (BTreeMap<_, _>, Vec<_>) = (0..3)
+            .map(|number| (format!("m{number}.invalid"), mpsc::channel(8)))
+            .map(|(host, (sender, receiver))| ((host, sender), receiver))
+            .unzip();
+        let peers = Arc::new(senders);
+        for (number, dialed) in receivers.into_iter().enumerate() {
+            let host =
+                Host::default().with_transport(Channels { peers: peers.clone(), dialed: dialed.into() });
+            let groups = Groups::new(host.clone()).unwrap();
+            for name in names {
+                let cluster = "0=http://m0.invalid:1,1=http://m1.invalid:1,2=http://m2.invalid:1";
+                let mut options = Options::new(
+                    &number.to_string(),
+                    directory.path().join(format!("{number}{name:?}")),
+                    cluster,
+                );
+                options.host = host.clone();
+                let options = name.iter().fold(options, |options, name| options.in_group(&groups, name));
+                members.push(Member::start(options, Counter::default()).await.unwrap());
+            }
+        }
+        assert_eq!(propose(&members[0], 7).await, 7);
+        for (number, member) in members.iter().enumerate() {
+            assert_eq!(
+                read(member, |counter| counter.0).await,
+                if number % names.len() == 0 { 7 } else { 0 }
+            );
+            assert_eq!(member.members().len(), 3);
+        }
+    }
+}
+
+fn in_group(cluster: &Cluster, number: usize, groups: &Groups, name: &str) -> Options {
+    let mut options = cluster.options(number).in_group(groups, name);
+    options.data_dir.push(name);
+    options
+}
+
+#[tokio::test]
+async fn a_group_stops_and_starts_alone_and_only_on_its_own_directory() {
+    let (cluster, mut members) = (Cluster::new(3), Vec::new());
+    let processes = [(); 3].map(|()| Groups::new(Host::default()).unwrap());
+    let start = async |number: usize, name| {
+        Member::start(in_group(&cluster, number, &processes[number], name), Counter::default()).await
+    };
+    for name in ["one", "two"] {
+        for number in 0..3 {
+            members.push(start(number, name).await.unwrap());
+        }
+    }
+    propose(&members[0], 1).await;
+    assert!(matches!(start(0, "one").await, Err(StartError::Listen { .. })));
+    members[0].shutdown().await.unwrap();
+    assert_eq!([propose(&members[1], 1).await, propose(&members[3], 5).await], [2, 5]);
+
+    let mut exchanged = in_group(&cluster, 0, &processes[0], "three");
+    exchanged.data_dir.set_file_name("one");
+    let error = Member::start(exchanged, Counter::default()).await.unwrap_err();
+    assert!(error.to_string().contains("in group one"), "{error}");
+    assert_eq!(read(&start(0, "one").await.unwrap(), |counter| counter.0).await, 2);
+}
+
+fn allocated_bytes(path: &Path) -> u64 {
+    let below = path.read_dir().into_iter().flatten().flatten().map(|entry| allocated_bytes(&entry.path()));
+    path.metadata().map_or(0, |file| file.blocks() * 512) + below.sum::<u64>()
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn fifty_groups_take_one_port_sixteen_threads_and_250_mebibytes() {
+    // Threads are counted in a process that runs nothing else.
+    if std::env::var_os("IS_ALONE").is_none() {
+        let mut command = tokio::process::Command::new(std::env::current_exe().unwrap());
+        let output = command
+            .args(["fifty_groups_take", "--test-threads=1"])
+            .env("IS_ALONE", "1")
+            .output()
+            .await
+            .unwrap();
+        let text = String::from_utf8_lossy(&output.stdout);
+        return assert!(text.contains("ok. 1 passed"), "{text}");
+    }
+    let (cluster, groups, mut members) = (Cluster::new(1), Groups::new(Host::default()).unwrap(), Vec::new());
+    for number in 0..50 {
+        members.push(
+            Member::start(in_group(&cluster, 0, &groups, &number.to_string()), Counter::default())
+                .await
+                .unwrap(),
+        );
+    }
+    for (member, amount) in members.iter().zip(1..) {
+        assert_eq!(propose(member, amount).await, amount);
+    }
+    let (threads, bytes) =
+        (Path::new("/proc/self/task").read_dir().unwrap().count(), allocated_bytes(cluster.directory.path()));
+    assert!(threads <= 16 && bytes <= 250 << 20, "{threads} threads, {} MiB", bytes >> 20);
+}
