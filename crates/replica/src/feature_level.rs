@@ -28,6 +28,7 @@ impl fmt::Display for FeatureLevel {
 
 /// Why a release cannot be a member of a cluster.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum Incompatible {
     /// It does not understand the cluster's feature level.
     #[error(

@@ -1,4 +1,4 @@
-//! A member that survives the loss of a majority, and becomes the only one of its cluster (`--force-new-cluster`).
+//! A member that survives the loss of a majority, and becomes the only one of its cluster (`Options::forces_new_cluster`).
 //!
 //! It does what a new leader does, and keeps its whole log: the last entries may have been committed, and acknowledged to
 //! clients, without this member knowing. All of them are applied. The next place in the log is taken by a configuration

@@ -31,6 +31,7 @@ use crate::{FeatureLevel, MemberRecord, Options, Replica};
 
 /// Why a member cannot start from its data.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum RecoveryError {
     /// The log cannot be read.
     #[error(transparent)]
@@ -41,7 +42,7 @@ pub enum RecoveryError {
     /// The directory has an identity, but no log.
     #[error(
         "{path} has no log, but this member had one: it has forgotten what it acknowledged. If the log is in a \
-         directory of its own, name that (--wal-dir). Otherwise remove the member from the cluster, empty its data directory and add it again"
+         directory of its own, name that (Options::log_dir). Otherwise remove the member from the cluster, empty its data directory and add it again"
     )]
     LogMissing {
         /// Where the log should be.

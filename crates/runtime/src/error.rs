@@ -1,14 +1,13 @@
 //! Why a proposal failed, and why a member did not start or had to stop.
-//!
-//! Messages name an option as a flag: `--initial-cluster` is [`Options::initial_cluster`](crate::Options::initial_cluster).
 
 use std::io;
 use std::path::PathBuf;
 
 use tenure_disk::DiskError;
+use tenure_net::tls::TlsError;
+use tenure_raft::TransferError;
 use tenure_replica::identity::IdentityFault;
 use tenure_replica::{Failure, IdentityError, RecoveryError};
-use tenure_tls::TlsError;
 use tenure_wal::WalError;
 
 /// Why a proposal has no output.
@@ -32,13 +31,25 @@ impl From<Failure> for ProposeError {
     }
 }
 
+/// Why a transfer of leadership has not begun.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum TransferFailure {
+    /// This member is not the leader, or the target is not a voter.
+    #[error(transparent)]
+    Refused(#[from] TransferError),
+    /// The member has stopped.
+    #[error(transparent)]
+    Failed(#[from] Failure),
+}
+
 /// Invalid options.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum OptionsError {
     /// The member is not in the list of members.
     #[error(
-        "couldn't find local name {name:?} in the initial cluster configuration ({known}): check --name and \
-         --initial-cluster"
+        "couldn't find local name {name:?} in the initial cluster configuration ({known}): check Options::name and \
+         Options::initial_cluster"
     )]
     NameNotInCluster {
         /// The name.
@@ -48,24 +59,24 @@ pub enum OptionsError {
     },
     /// The other members would look for this one at an address that it does not advertise.
     #[error(
-        "--initial-cluster has {name}={in_cluster} but missing from --initial-advertise-peer-urls={advertised}"
+        "Options::initial_cluster has {name}={in_cluster} but missing from Options::initial_advertise_peer_urls={advertised}"
     )]
     PeerUrlsDiffer {
         /// The name.
         name: String,
-        /// Its URLs in `--initial-cluster`.
+        /// Its URLs in `Options::initial_cluster`.
         in_cluster: String,
-        /// Its URLs in `--initial-advertise-peer-urls`.
+        /// Its URLs in `Options::initial_advertise_peer_urls`.
         advertised: String,
     },
     /// Two members have the same address.
-    #[error("--initial-cluster names {url} twice: every member needs a peer URL of its own")]
+    #[error("Options::initial_cluster names {url} twice: every member needs a peer URL of its own")]
     DuplicateUrl {
         /// The address.
         url: String,
     },
     /// It cannot be parsed.
-    #[error("--initial-cluster: {0}")]
+    #[error("Options::initial_cluster: {0}")]
     InitialCluster(String),
     /// A value is out of its range.
     #[error("{0}")]
@@ -74,6 +85,7 @@ pub enum OptionsError {
 
 /// Why a member did not start.
 #[derive(thiserror::Error)]
+#[non_exhaustive]
 pub enum StartError {
     /// Invalid options.
     #[error(transparent)]
@@ -83,7 +95,7 @@ pub enum StartError {
     Tls(#[from] TlsError),
     /// An address cannot be bound.
     #[error(
-        "cannot listen for peers at {url}: {source}. Is another process running there? --listen-peer-urls takes another address"
+        "cannot listen for peers at {url}: {source}. Is another process running there? Options::listen_peer_urls takes another address"
     )]
     Listen {
         /// The address.
@@ -152,7 +164,7 @@ pub enum StartError {
     },
     /// The disk is full, and no reserve is left to release.
     #[error(
-        "there is no space to start, though very little is needed ({why}): free a megabyte on the volume of --data-dir"
+        "there is no space to start, though very little is needed ({why}): free a megabyte on the volume of Options::data_dir"
     )]
     DiskFull {
         /// The operation, and the system's error.
@@ -163,7 +175,7 @@ pub enum StartError {
     Join(String),
     /// The cluster has not lost these members.
     #[error(
-        "--force-new-cluster is for a cluster whose majority is lost for good, but there is {members}. A member that is not \
+        "Options::forces_new_cluster is for a cluster whose majority is lost for good, but there is {members}. A member that is not \
          to be part of the new cluster must be stopped first, and its data directory emptied"
     )]
     OthersRun {
@@ -180,7 +192,7 @@ pub enum StartError {
     },
     /// The name and the peer URLs are those of another member than the directory's.
     #[error(
-        "{data_dir} holds the data of member {owner}, but --name and --initial-advertise-peer-urls are those of member {named}. Start \
+        "{data_dir} holds the data of member {owner}, but Options::name and Options::initial_advertise_peer_urls are those of member {named}. Start \
          each member on its own directory. If the data of {named} is lost, remove that member from the cluster, and add it again with \
          an empty directory"
     )]
@@ -196,6 +208,7 @@ pub enum StartError {
 
 /// Why a member that ran had to stop.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum StopError {
     /// The member was removed from the cluster.
     #[error(

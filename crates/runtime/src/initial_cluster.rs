@@ -1,4 +1,4 @@
-//! The first members of a cluster, from `--initial-cluster`, and the ids computed from it: the same on every member
+//! The first members of a cluster, from `Options::initial_cluster`, and the ids computed from it: the same on every member
 //! without any communication, as in etcd.
 
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ use crate::error::OptionsError;
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);
 const RESOLVE_RETRY: Duration = Duration::from_secs(1);
 
-/// The members that `--initial-cluster` names, among them this one.
+/// The members that `Options::initial_cluster` names, among them this one.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct InitialCluster {
     members: BTreeMap<String, Vec<Url>>,
@@ -70,7 +70,7 @@ impl InitialCluster {
                 (Ok(_), Ok(_)) => break,
                 (Err(_), _) | (_, Err(_)) if Instant::now() > give_up => break,
                 (Err(error), _) | (_, Err(error)) => {
-                    tracing::warn!("{error}: --initial-advertise-peer-urls cannot be compared yet");
+                    tracing::warn!("{error}: Options::initial_advertise_peer_urls cannot be compared yet");
                     tokio::time::sleep(RESOLVE_RETRY).await;
                 }
             }

@@ -23,31 +23,42 @@ mod start;
 mod subscription;
 pub mod testing;
 mod transport;
+#[doc(hidden)]
+pub mod unstable;
 mod view;
 
 pub use backup::{BackupError, BackupInfo, restore};
-pub use bootstrap::inherit;
-pub use bootstrap::open::restore_state;
-pub use error::{OptionsError, ProposeError, StartError, StopError};
-pub use host::{Groups, Host, ThreadWork, Transport};
+pub use bytes::Bytes;
+pub use error::{OptionsError, ProposeError, StartError, StopError, TransferFailure};
+pub use host::{Groups, Host, Transport};
 pub use leader::Leader;
 pub use member::Member;
-pub use observer::{Dropper, Observer};
 pub use options::Options;
-pub use predecessor::{HttpHandler, Predecessor, PredecessorError};
 pub use session::SessionError;
-pub use start::Recovered;
 pub use subscription::{Subscription, Update};
-pub use tenure_net::Url;
 pub use tenure_net::socket::Connection;
 pub use tenure_net::tls::{TlsProtocol, TlsSettings};
-pub use tenure_raft::{ClusterTime, Index, NodeId, TransferError};
+pub use tenure_net::{Url, UrlError};
+/// The Raft core, whose types are part of a [`ReplicaStatus`].
+pub use tenure_raft as raft;
+pub use tenure_raft::{ClusterTime, Index, NodeId, Term, TransferError};
 pub use tenure_replica::identity::IdentityFault;
 pub use tenure_replica::{
-    Capabilities, ChangeFailure, ChangeRefusal, ClusterEvent, Codec, Context, Failure, FeatureLevel, FileId,
-    FileInfo, MemberChange, Notice, Replica, ReplicaStatus, SessionId, SharedFile, SnapshotFiles,
-    SnapshotReader, SnapshotWriter, StateMachine, capability,
+    Capabilities, ChangeFailure, ChangeRefusal, Codec, Context, Failure, FeatureLevel, FileId, FileInfo, Lag,
+    ReplicaStatus, SessionId, SharedFile, SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine,
+    capability,
 };
 #[cfg(feature = "serde")]
 pub use tenure_replica::{load_with_serde, save_with_serde, serde_snapshots};
 pub use view::{Change, Changes, ClusterMember, Leadership};
+
+/// The causes inside a [`StartError`]. Their messages say what to do.
+pub mod causes {
+    pub use tenure_disk::DiskError;
+    pub use tenure_net::tls::TlsError;
+    pub use tenure_replica::identity::Mismatch;
+    pub use tenure_replica::{
+        ApplyError, CheckpointFault, CommandError, IdentityError, Incompatible, NotUnderstood, RecoveryError,
+    };
+    pub use tenure_wal::WalError;
+}

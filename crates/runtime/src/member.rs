@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tenure_net::Url;
-use tenure_raft::{Index, Learner, NodeId, TransferError};
+use tenure_raft::{Index, Learner, NodeId};
 use tenure_replica::{
     ChangeFailure, ChangeRefusal, Conditions, Failure, FileId, Identity, MemberChange, Notice, Replica,
     ReplicaStatus, StateMachine,
@@ -12,7 +12,7 @@ use tenure_replica::{
 use tokio::sync::{Mutex, broadcast, mpsc, oneshot, watch};
 use tokio::time::{Duration, timeout};
 
-use crate::error::{ProposeError, StopError};
+use crate::error::{ProposeError, StopError, TransferFailure};
 use crate::event_loop::requests::{ChangeRequest, Closure, Proposer, Query, Request};
 use crate::host::Host;
 use crate::input::{Input, Stop};
@@ -64,12 +64,29 @@ impl<M: StateMachine> Member<M> {
     ///
     /// The command is applied at most once, also if the leader changes. Dropping the future does not withdraw it. Concurrent
     /// proposals are batched, and may be applied in any order.
+    ///
+    /// ```
+    /// # use tenure_runtime::{Member, ProposeError, StateMachine};
+    /// # async fn add(member: Member<impl StateMachine<Command = u64, Output = u64>>) {
+    /// match member.propose(5).await {
+    ///     Ok(sum) => println!("the sum is {sum}"),
+    ///     Err(ProposeError::NotExecuted(why)) => println!("it is safe to try again: {why}"),
+    ///     Err(ProposeError::Unknown(why)) => println!("5 may have been added: {why}"),
+    /// }
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`ProposeError`] says whether the command may have been applied. Without a quorum it fails after the
+    /// [request timeout](field@crate::Options::request_timeout).
     pub async fn propose(&self, command: M::Command) -> Result<M::Output, ProposeError> {
         Ok(self.propose_guarded(command, None).await?)
     }
 
     /// The same for admission control: `guard`, such as a semaphore's permit, is dropped when the proposal has ended, whether
     /// or not the future is still polled.
+    #[doc(hidden)]
     pub async fn propose_guarded(
         &self,
         command: M::Command,
@@ -87,6 +104,7 @@ impl<M: StateMachine> Member<M> {
     }
 
     /// Proposes a command that extends timers, and waits for no disk: see [`Replica::extend_timers`].
+    #[doc(hidden)]
     pub async fn extend_timers(&self, command: M::Command) -> Result<(), Failure> {
         self.query(|query| Request::ExtendTimers(command, query), |_| ()).await
     }
@@ -95,6 +113,10 @@ impl<M: StateMachine> Member<M> {
     /// §6.4). It needs a quorum, and no write to the log.
     ///
     /// `read` runs in the event loop: it should copy out what it needs, and must not block or panic.
+    ///
+    /// # Errors
+    ///
+    /// Without a quorum it fails after the [request timeout](field@crate::Options::request_timeout). It is always safe to repeat.
     pub async fn read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&M) -> T + Send + 'static,
@@ -105,6 +127,10 @@ impl<M: StateMachine> Member<M> {
 
     /// A read of this member's state, which may be stale, but is never older than one that this member has shown before. So
     /// after a restart it fails with [`Failure::NotCaughtUp`] until the member has replayed its log, for which it needs a quorum.
+    ///
+    /// # Errors
+    ///
+    /// [`Failure::NotCaughtUp`], or that the member has stopped.
     pub async fn read_local<T: Send + 'static>(
         &self,
         read: impl FnOnce(&M) -> T + Send + 'static,
@@ -114,6 +140,7 @@ impl<M: StateMachine> Member<M> {
     }
 
     /// Like [`Member::read`], with access to the whole replica. Its state machine is present.
+    #[doc(hidden)]
     pub async fn read_replica<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Replica<M>) -> T + Send + 'static,
@@ -122,6 +149,7 @@ impl<M: StateMachine> Member<M> {
     }
 
     /// Looks at the replica as it is, without asking other members. Its state machine is present.
+    #[doc(hidden)]
     pub async fn inspect<T: Send + 'static>(
         &self,
         inspect: impl FnOnce(&Replica<M>) -> T + Send + 'static,
@@ -143,6 +171,7 @@ impl<M: StateMachine> Member<M> {
     }
 
     /// The ids of the member, its cluster and its data directory, and the number of this start.
+    #[doc(hidden)]
     pub fn identity(&self) -> Identity {
         self.shared.identity
     }
@@ -167,29 +196,46 @@ impl<M: StateMachine> Member<M> {
         Changes::new(self.leadership(), self.shared.members.clone())
     }
 
-    /// Adds a member with this peer URL, and returns its id. Start it with [`joins_existing`](crate::Options::joins_existing). It
+    /// Adds a member with this peer URL, and returns its id. Start it with [`joins_existing`](field@crate::Options::joins_existing). It
     /// is a learner until it has caught up, and then becomes a voter by itself (thesis §4.2.1).
+    ///
+    /// # Errors
+    ///
+    /// [`ChangeFailure::Refused`] with the reason. After [`ChangeFailure::Failed`] the change may have been made: see [`Member::members`].
     pub async fn add_member(&self, peer_url: &str) -> Result<NodeId, ChangeFailure> {
         self.add(peer_url, Learner::Joins { votes: 1 }).await
     }
 
     /// The same, but it stays a learner until it is [promoted](Member::promote).
+    ///
+    /// # Errors
+    ///
+    /// [`ChangeFailure::Refused`] with the reason. After [`ChangeFailure::Failed`] the change may have been made: see [`Member::members`].
     pub async fn add_learner(&self, peer_url: &str) -> Result<NodeId, ChangeFailure> {
         self.add(peer_url, Learner::Waits).await
     }
 
     /// Makes a learner that has caught up a voter.
+    ///
+    /// # Errors
+    ///
+    /// [`ChangeFailure::Refused`] with the reason. After [`ChangeFailure::Failed`] the change may have been made: see [`Member::members`].
     pub async fn promote(&self, id: NodeId) -> Result<(), ChangeFailure> {
         self.change_members(MemberChange::Promote { id, votes: None, replaces: None }, false, None).await
     }
 
     /// Removes a member for good, unless the reachable ones would not be a quorum. It stops with [`StopError::Removed`].
+    ///
+    /// # Errors
+    ///
+    /// [`ChangeFailure::Refused`] with the reason. After [`ChangeFailure::Failed`] the change may have been made: see [`Member::members`].
     pub async fn remove_member(&self, id: NodeId) -> Result<(), ChangeFailure> {
         self.change_members(MemberChange::Remove { id }, false, None).await
     }
 
     /// Any membership change. With `force` it is made even if the reachable members would not be a quorum afterwards. The leader
     /// passes `credentials` to the state machine's `may_change_members`.
+    #[doc(hidden)]
     pub async fn change_members(
         &self,
         change: MemberChange,
@@ -201,13 +247,14 @@ impl<M: StateMachine> Member<M> {
         self.request(request).await?.map(drop)
     }
 
-    /// Begins to transfer leadership to `target`, or to the most up-to-date voter (thesis §3.10). Only the leader can. The outer
-    /// error means that the member has stopped; [`Member::leadership`] shows the outcome.
-    pub async fn transfer_leadership(
-        &self,
-        target: Option<NodeId>,
-    ) -> Result<Result<(), TransferError>, Failure> {
-        self.request(|reply| Request::Transfer(target, reply)).await
+    /// Begins to transfer leadership to `target`, or to the most up-to-date voter (thesis §3.10). Only the leader can.
+    /// [`Member::leadership`] shows the outcome.
+    ///
+    /// # Errors
+    ///
+    /// See [`TransferFailure`].
+    pub async fn transfer_leadership(&self, target: Option<NodeId>) -> Result<(), TransferFailure> {
+        Ok(self.request(|reply| Request::Transfer(target, reply)).await??)
     }
 
     /// The cluster's [feature level](StateMachine::FEATURE_LEVEL), as of the last entry that this member has applied. It is 0 until the
@@ -217,6 +264,10 @@ impl<M: StateMachine> Member<M> {
     }
 
     /// Indexes, the progress of followers, and pending requests.
+    ///
+    /// # Errors
+    ///
+    /// If the member has stopped.
     pub async fn status(&self) -> Result<ReplicaStatus, Failure> {
         self.inspect(Replica::status).await
     }
@@ -234,6 +285,10 @@ impl<M: StateMachine> Member<M> {
     // ---- Stopping -----------------------------------------------------------------------------------
 
     /// Stops gracefully: [`Member::resign`], then [`Member::stop`].
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Member::stopped`].
     pub async fn shutdown(&self) -> Result<(), StopError> {
         self.resign().await;
         self.stop(None).await
@@ -247,7 +302,7 @@ impl<M: StateMachine> Member<M> {
             return;
         }
         tracing::info!("transferring leadership before shutdown");
-        if let Ok(Ok(())) = self.transfer_leadership(None).await {
+        if self.transfer_leadership(None).await.is_ok() {
             let replaced = leadership.wait_for(|now| !now.is_leader && now.leader_id.is_some());
             if timeout(self.shared.election_timeout, replaced).await.is_err() {
                 tracing::warn!("leadership transfer timed out");
@@ -257,6 +312,10 @@ impl<M: StateMachine> Member<M> {
 
     /// Stops at once, with `error` as the result if the application has found a fault. Requests in flight fail. When it returns,
     /// the ports and the data directory are free.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Member::stopped`].
     pub async fn stop(&self, error: Option<String>) -> Result<(), StopError> {
         // If the queue is closed, the member has stopped already.
         let _ =

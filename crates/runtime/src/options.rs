@@ -20,9 +20,18 @@ const _: () = assert!(MAX_COMMAND_BYTES < MAX_FRAME_BYTES && (MAX_COMMAND_BYTES 
 /// Member and cluster ids are derived as in etcd, so this is its default too.
 const DEFAULT_TOKEN: &str = "etcd-cluster";
 
-/// The settings of a member. Begin with [`Options::new`].
+/// The settings of a member. Begin with [`Options::new`]; each further field can be assigned, or set by the method of its name.
+///
+/// ```
+/// # use std::time::Duration;
+/// let options = tenure_runtime::Options::new("a", "a.data", "a=http://10.0.0.1:7000,b=http://10.0.0.2:7000")
+///     .election_timeout(Duration::from_secs(2))
+///     .snapshot_entries(50_000);
+/// assert_eq!(options.check(), Ok(()));
+/// ```
 #[derive(Clone, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a setting")]
+#[non_exhaustive]
 pub struct Options {
     /// The member's name, by which it finds itself in `initial_cluster`.
     pub name: String,
@@ -67,7 +76,7 @@ pub struct Options {
     pub campaigns_at_start: bool,
     /// The largest encoded command, in bytes; 16 MiB by default, and at most 48 MiB.
     pub max_command_bytes: usize,
-    /// How many learners may wait for a manual promotion.
+    /// How many learners may wait for a manual promotion; 1 by default.
     pub max_learners: usize,
     /// Commands that need space are refused while [`Space::size_bytes`](crate::capability::Space::size_bytes) is above this.
     pub quota_bytes: Option<u64>,
@@ -85,16 +94,62 @@ pub struct Options {
     /// The time between two passes of the scrub, which verifies the files of the newest snapshot at up to 20 MiB/s; zero for never.
     /// The first pass begins ten seconds after the start. Default: 6 hours.
     pub scrub_interval: Duration,
-    /// A limit on [`StateMachine::FEATURE_LEVEL`](crate::StateMachine::FEATURE_LEVEL), to keep a downgrade possible.
+    /// A limit on [`StateMachine::FEATURE_LEVEL`](crate::StateMachine::FEATURE_LEVEL). While one member has it at the previous release's
+    /// level, the cluster's level does not rise, and every member can be rolled back. No limit by default.
     pub max_feature_level: FeatureLevel,
     /// How far a [subscriber](crate::Member::subscribe) may fall behind, in events of all types; 4,096 by default. Rounded up to a power of two.
     pub max_queued_events: usize,
-    /// How many connections may be open from servers that are not known to be members.
+    /// How many connections may be open from servers that are not known to be members; 32 by default.
     pub max_unknown_peers: usize,
-    /// How many connections may be in their handshake.
+    /// How many connections may be in their handshake; 64 by default.
     pub max_handshakes: usize,
     /// Where it runs: on the operating system by default, or in a [simulation](crate::simulation).
     pub host: Host,
+}
+
+macro_rules! setters {
+    ($($field:ident: $type:ty,)*) => {$(
+        #[doc = concat!("Sets [`", stringify!($field), "`](field@Self::", stringify!($field), ").")]
+        #[must_use]
+        pub fn $field(self, $field: $type) -> Options {
+            Options { $field, ..self }
+        }
+    )*};
+}
+
+impl Options {
+    setters! {
+        log_dir: Option<PathBuf>,
+        initial_cluster: Option<String>,
+        initial_cluster_token: Option<String>,
+        initial_advertise_peer_urls: Option<Vec<Url>>,
+        listen_peer_urls: Option<Vec<Url>>,
+        client_urls: Vec<String>,
+        joins_existing: bool,
+        forces_new_cluster: bool,
+        tls: TlsSettings,
+        tls_protocol: TlsProtocol,
+        reuses_port: bool,
+        heartbeat_interval: Duration,
+        election_timeout: Duration,
+        request_timeout: Duration,
+        suspects_silent_leader: bool,
+        campaigns_at_start: bool,
+        max_command_bytes: usize,
+        max_learners: usize,
+        quota_bytes: Option<u64>,
+        snapshot_entries: u64,
+        catch_up_entries: u64,
+        max_unsaved_bytes: u64,
+        log_segment_bytes: u64,
+        disk_reserve_bytes: u64,
+        scrub_interval: Duration,
+        max_feature_level: FeatureLevel,
+        max_queued_events: usize,
+        max_unknown_peers: usize,
+        max_handshakes: usize,
+        host: Host,
+    }
 }
 
 impl Options {
@@ -139,8 +194,8 @@ impl Options {
     /// Makes this a member of the group `name`, which shares its peer port and its threads with other [`Groups`]. Every member of the group
     /// needs the same name, of at most 255 bytes, at every start. Each group needs a data directory of its own.
     ///
-    /// It replaces [`host`](Self::host), and makes the name the [token](Self::initial_cluster_token). It lowers
-    /// [`log_segment_bytes`](Self::log_segment_bytes) and [`disk_reserve_bytes`](Self::disk_reserve_bytes), so that an empty group takes
+    /// It replaces [`host`](field@Self::host), and makes the name the [token](field@Self::initial_cluster_token). It lowers
+    /// [`log_segment_bytes`](field@Self::log_segment_bytes) and [`disk_reserve_bytes`](field@Self::disk_reserve_bytes), so that an empty group takes
     /// about 4 MiB of disk: raise them afterwards for a busy one.
     #[must_use]
     pub fn in_group(self, groups: &Groups, name: &str) -> Options {
@@ -155,6 +210,10 @@ impl Options {
     }
 
     /// Checks the settings without touching the disk or the network. [`Member::start`](crate::Member::start) does it too.
+    ///
+    /// # Errors
+    ///
+    /// The first rule that is broken.
     pub fn check(&self) -> Result<(), OptionsError> {
         let require = |holds: bool, rule| if holds { Ok(()) } else { Err(OptionsError::Invalid(rule)) };
         let hour = Duration::from_hours(1);
@@ -199,17 +258,19 @@ impl Options {
         if self.is_bootstrapped() { Ok(()) } else { self.founders().map(drop) }
     }
 
-    /// Whether the member was started before. Then its data directory says which cluster it belongs to.
+    /// Whether the member was started or restored before. Then its data directory says which cluster it belongs to.
     pub fn is_bootstrapped(&self) -> bool {
         self.host.exists(&self.data_dir.join(MEMBER_DIR).join(IDENTITY_FILE))
     }
 
     /// The id that this member gets as one of the first members of a cluster, whatever the others are.
+    #[doc(hidden)]
     pub fn founder_id(&self) -> Result<NodeId, OptionsError> {
         Ok(initial_cluster::member_id(&self.advertised_urls()?, self.token()))
     }
 
     /// The URLs in `initial_cluster`: this member's, and the others'.
+    #[doc(hidden)]
     pub fn initial_peer_urls(&self) -> Result<(Vec<Url>, Vec<Url>), OptionsError> {
         let founders = self.founders()?;
         Ok((founders.own_urls().to_vec(), founders.others_urls().cloned().collect()))

@@ -67,7 +67,7 @@ impl<M: StateMachine> Recovered<M> {
         options.check()?;
         let urls = options.listen_urls()?;
         let tls = Tls::for_urls(&options.tls, &options.tls_protocol, &urls)?;
-        // First, so that members that are all started with `--force-new-cluster` find each other.
+        // First, so that members that are all started with `Options::forces_new_cluster` find each other.
         let mut listeners = Vec::new();
         for url in &urls {
             let bound = options.host.bind(url, Some(&tls), options.reuses_port).await;

@@ -36,7 +36,7 @@ impl<M: StateMachine> Member<M> {
     /// Reads a value like [`Member::read`], and subscribes to the events after it: none is missed, and none is part of the value already.
     /// The events are the values of type `E` that `apply` passes to [`Context::notify`](crate::Context::notify).
     ///
-    /// A slow subscriber never delays the member. One that is more than [`max_queued_events`](crate::Options::max_queued_events) behind gets
+    /// A slow subscriber never delays the member. One that is more than [`max_queued_events`](field@crate::Options::max_queued_events) behind gets
     /// an [`Update::Reset`]. A member that is cut off from the cluster gets no events until it is back.
     ///
     /// ```

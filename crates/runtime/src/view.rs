@@ -6,6 +6,7 @@ use tokio::sync::watch;
 
 /// The leader. It may be out of date: a deposed leader learns that up to an election timeout later.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+#[non_exhaustive]
 pub struct Leadership {
     /// The leader, if one is known.
     pub leader_id: Option<NodeId>,
@@ -19,6 +20,7 @@ pub struct Leadership {
 
 /// A member of the cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
 pub struct ClusterMember {
     /// Its id.
     pub id: NodeId,
@@ -26,7 +28,7 @@ pub struct ClusterMember {
     pub name: String,
     /// Where the other members reach it.
     pub peer_urls: Vec<String>,
-    /// See [`Options::client_urls`](crate::Options::client_urls).
+    /// See [`Options::client_urls`](field@crate::Options::client_urls).
     pub client_urls: Vec<String>,
     /// Whether it has no vote.
     pub is_learner: bool,
@@ -44,6 +46,7 @@ impl ClusterMember {
 
 /// An item of [`Changes`].
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
 pub enum Change {
     /// The leader or the term has changed.
     Leadership(Leadership),

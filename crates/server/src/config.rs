@@ -335,10 +335,7 @@ impl Config {
 
     /// The id that this member gets as one of the first members of a cluster, whatever the others are.
     pub fn founder_id(&self) -> u64 {
-        let options = Options {
-            initial_advertise_peer_urls: Some(self.advertised_peer_urls()),
-            ..self.member_options()
-        };
+        let options = self.member_options().initial_advertise_peer_urls(Some(self.advertised_peer_urls()));
         options.founder_id().expect("its URLs are known").as_u64()
     }
 
@@ -405,37 +402,36 @@ impl Config {
         // A flag that is not given is no difference to the first start.
         let default_urls = || (!self.has_begun()).then(|| self.advertised_peer_urls());
         let defaults = Options::new(&self.name, &self.data_dir, "");
-        Options {
-            max_unsaved_bytes: defaults
-                .max_unsaved_bytes
-                .min(self.memory_budget_bytes.unwrap_or(u64::MAX) / 32),
-            scrub_interval: Some(self.corrupt_check_interval)
-                .filter(|interval| !interval.is_zero())
-                .unwrap_or(defaults.scrub_interval),
-            log_dir: self.wal_dir.clone(),
-            initial_cluster: self.initial_cluster.clone(),
-            initial_cluster_token: self.initial_cluster_token.clone(),
-            initial_advertise_peer_urls: self.initial_advertise_peer_urls.clone().or_else(default_urls),
-            listen_peer_urls: Some(self.listen_peer_urls.clone()),
-            client_urls: self.advertise_client_urls.iter().map(Url::to_string).collect(),
-            joins_existing: self.is_cluster_existing,
-            forces_new_cluster: self.forces_new_cluster,
-            tls: self.peer_tls.clone(),
-            tls_protocol: self.tls_protocol.clone(),
-            reuses_port: self.reuses_port,
-            heartbeat_interval: Duration::from_millis(self.heartbeat_interval_ms),
-            election_timeout: Duration::from_millis(self.election_timeout_ms),
-            suspects_silent_leader: self.suspects_silent_leader,
-            campaigns_at_start: self.campaigns_at_start,
-            max_command_bytes: MAX_COMMAND_BYTES,
-            max_learners: self.max_learners,
-            quota_bytes: self.quota_bytes,
-            snapshot_entries: self.snapshot_count,
-            catch_up_entries: self.snapshot_catchup_entries,
-            max_feature_level: pretended_level().unwrap_or(FeatureLevel::MAX),
-            host: self.host.clone(),
-            ..defaults
-        }
+        let (unsaved_bytes, scrub_interval) = (defaults.max_unsaved_bytes, defaults.scrub_interval);
+        defaults
+            .max_unsaved_bytes(unsaved_bytes.min(self.memory_budget_bytes.unwrap_or(u64::MAX) / 32))
+            .scrub_interval(
+                Some(self.corrupt_check_interval)
+                    .filter(|interval| !interval.is_zero())
+                    .unwrap_or(scrub_interval),
+            )
+            .log_dir(self.wal_dir.clone())
+            .initial_cluster(self.initial_cluster.clone())
+            .initial_cluster_token(self.initial_cluster_token.clone())
+            .initial_advertise_peer_urls(self.initial_advertise_peer_urls.clone().or_else(default_urls))
+            .listen_peer_urls(Some(self.listen_peer_urls.clone()))
+            .client_urls(self.advertise_client_urls.iter().map(Url::to_string).collect())
+            .joins_existing(self.is_cluster_existing)
+            .forces_new_cluster(self.forces_new_cluster)
+            .tls(self.peer_tls.clone())
+            .tls_protocol(self.tls_protocol.clone())
+            .reuses_port(self.reuses_port)
+            .heartbeat_interval(Duration::from_millis(self.heartbeat_interval_ms))
+            .election_timeout(Duration::from_millis(self.election_timeout_ms))
+            .suspects_silent_leader(self.suspects_silent_leader)
+            .campaigns_at_start(self.campaigns_at_start)
+            .max_command_bytes(MAX_COMMAND_BYTES)
+            .max_learners(self.max_learners)
+            .quota_bytes(self.quota_bytes)
+            .snapshot_entries(self.snapshot_count)
+            .catch_up_entries(self.snapshot_catchup_entries)
+            .max_feature_level(pretended_level().unwrap_or(FeatureLevel::MAX))
+            .host(self.host.clone())
     }
 }
 

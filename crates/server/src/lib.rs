@@ -7,6 +7,7 @@
 
 mod config;
 mod error;
+mod flag_names;
 mod listeners;
 mod memory;
 mod salvage;
@@ -14,6 +15,7 @@ mod serve;
 
 pub use config::{Config, ConfigError};
 pub use error::ServeError;
+pub use flag_names::with_flag_names;
 pub use listeners::ListenError;
 pub use memory::available_memory_bytes;
 pub use salvage::salvage;

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use tenure_kv::{Kv, Salvaged};
 use tenure_migrate::Layout;
-use tenure_runtime::inherit::{Stopped, read_stopped};
+use tenure_runtime::unstable::inherit::{Stopped, read_stopped};
 use tenure_runtime::{Options, StartError};
 
 use crate::error::ServeError;
@@ -21,7 +21,7 @@ pub fn salvage(data_dir: &Path, wal_dir: Option<&Path>, output: &Path) -> Result
     if !layout.is_tenures() {
         return Err(failed("read", data_dir, io::Error::other("it is not a data directory of Tenure")).into());
     }
-    let options = Options { log_dir: wal_dir.map(Path::to_owned), ..Options::new("salvage", data_dir, "") };
+    let options = Options::new("salvage", data_dir, "").log_dir(wal_dir.map(Path::to_owned));
     let Stopped { state, last, .. } = read_stopped(&options, Kv::default().salvaging())?;
     let salvaged = state.machine().salvaged();
     let file = File::options().write(true).create_new(true).mode(0o600).open(output);

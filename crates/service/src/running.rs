@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_kv::{Kv, KvReplica, Proposal};
-use tenure_runtime::{Recovered, StartError};
+use tenure_runtime::StartError;
+use tenure_runtime::unstable::Recovered;
 use tenure_store::{Command, Limits};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;

@@ -6,8 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use tenure_kv::{Kv, lock};
 use tenure_replica::Failure;
+use tenure_runtime::Host;
 use tenure_runtime::simulation::Simulation;
-use tenure_runtime::{Host, Recovered};
+use tenure_runtime::unstable::Recovered;
 use tenure_service::{AuthError, AutoCompaction, Error, Held, Limit, Options, Running, Serial, Service};
 use tenure_store::watch::{WatchBody, WatchRequest};
 use tenure_store::{LeaseCommand, PutRequest, ROOT, RangeRequest, Rejection, UserCommand, UserRejection};
@@ -22,8 +23,7 @@ fn run(options: Options, test: impl AsyncFnOnce(&Service)) {
     runtime.unwrap().block_on(async {
         let host = Host::simulated(&Simulation::new(1).machine([10, 0, 0, 1]));
         let member = tenure_runtime::Options::new("a", "/data", "a=http://10.0.0.1:2380");
-        let recovered =
-            Recovered::open(tenure_runtime::Options { host, ..member }, Kv::default()).await.unwrap();
+        let recovered = Recovered::open(member.host(host), Kv::default()).await.unwrap();
         let running = Running::start(Options { bcrypt_cost: 4, ..options }, recovered).unwrap();
         running.service().read().await.unwrap();
         test(running.service()).await;

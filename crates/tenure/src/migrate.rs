@@ -59,7 +59,7 @@ pub(crate) fn main(command: &MigrateCommand) -> ExitCode {
             ExitCode::SUCCESS
         }
         Err(error) => {
-            eprintln!("Error: {error}");
+            eprintln!("Error: {}", tenure_server::with_flag_names(&error.to_string()));
             ExitCode::FAILURE
         }
     }

@@ -31,7 +31,9 @@ pub(crate) async fn restore(arguments: RestoreArguments) -> Result<(), String> {
         bump_revision: arguments.bump_revision,
         marks_compacted: arguments.mark_compacted,
     };
-    tenure_server::restore(&config, file, options).await.map_err(|error| error.to_string())?;
+    tenure_server::restore(&config, file, options)
+        .await
+        .map_err(|error| tenure_server::with_flag_names(&error.to_string()).into_owned())?;
     println!("restored into {}: start the member with that --data-dir", config.data_dir.display());
     Ok(())
 }

@@ -206,7 +206,9 @@ mod tests {
     const GRACE_PERIOD: Duration = Duration::from_secs(3);
 
     fn leadership(leader: u64) -> Leadership {
-        Leadership { leader_id: NodeId::new(leader), raft_term: 1, is_leader: false, is_learner: false }
+        let mut leadership = Leadership::default();
+        (leadership.leader_id, leadership.raft_term) = (NodeId::new(leader), 1);
+        leadership
     }
 
     /// A call with this header: the leadership that it sees, the producer of its response, and the response.

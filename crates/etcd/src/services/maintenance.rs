@@ -6,6 +6,7 @@ use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb as pb;
 use tenure_api::pb::etcdserverpb::maintenance_server::Maintenance;
 use tenure_raft::{NodeId, TransferError};
+use tenure_runtime::TransferFailure;
 use tenure_store::Access;
 use tonic::{Request, Response, Status};
 
@@ -124,18 +125,15 @@ impl Maintenance for MaintenanceService {
         }
         self.handle.of(&request).permit(&self.handle.read().await?.state, Access::Root)?;
         let target = NodeId::new(request.get_ref().target_id).ok_or(ApiError::BadLeaderTransferee)?;
-        match self
-            .handle
-            .service
-            .member()
-            .transfer_leadership(Some(target))
-            .await
-            .map_err(|failure| to_status(failure.into()))?
-        {
-            Ok(()) => {}
-            Err(TransferError::NotLeader { .. }) => return Err(ApiError::NotLeader.into()),
-            Err(TransferError::NotAVoter { .. }) => return Err(ApiError::BadLeaderTransferee.into()),
-        }
+        self.handle.service.member().transfer_leadership(Some(target)).await.map_err(
+            |failure| match failure {
+                TransferFailure::Refused(TransferError::NotLeader { .. }) => ApiError::NotLeader.into(),
+                TransferFailure::Refused(TransferError::NotAVoter { .. }) => {
+                    ApiError::BadLeaderTransferee.into()
+                }
+                TransferFailure::Failed(failure) => to_status(failure.into()),
+            },
+        )?;
         let moved = leadership.wait_for(|leadership| leadership.leader_id == Some(target));
         match tokio::time::timeout(self.transfer_timeout, moved).await {
             Ok(Ok(_)) => Ok(Response::new(pb::MoveLeaderResponse { header: None })),

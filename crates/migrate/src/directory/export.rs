@@ -15,7 +15,7 @@ use serde_json::json;
 use tenure_kv::Kv;
 use tenure_raft::NodeId;
 use tenure_runtime::Options;
-use tenure_runtime::inherit::{Stopped, read_stopped};
+use tenure_runtime::unstable::inherit::{Stopped, read_stopped};
 use tenure_store::Store;
 
 use super::layout::{Layout, create_directory, write_durably};
@@ -62,7 +62,7 @@ pub fn export(
     {
         return refused(format!("{} is not empty", output.display()));
     }
-    let options = Options { log_dir: wal_dir.map(Path::to_owned), ..Options::new("export", data_dir, "") };
+    let options = Options::new("export", data_dir, "").log_dir(wal_dir.map(Path::to_owned));
     let Stopped { identity, state, configuration, follows_predecessor, .. } =
         read_stopped(&options, Kv::default())?;
     if follows_predecessor {

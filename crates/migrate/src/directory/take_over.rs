@@ -17,7 +17,7 @@ use tenure_kv::Kv;
 use tenure_raft::{ClusterTime, EntryId, Index, NodeId, Snapshot, Term};
 use tenure_replica::inherit::InheritedState;
 use tenure_runtime::Options;
-use tenure_runtime::inherit::{self, Place};
+use tenure_runtime::unstable::inherit::{self, Place};
 
 use super::check::{load, load_database};
 use super::layout::{Layout, remove_durably};

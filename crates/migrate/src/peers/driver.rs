@@ -9,7 +9,8 @@ use tenure_kv::{Kv, Replica};
 use tenure_net::Url;
 use tenure_raft::{NodeId, Time};
 use tenure_replica::{MemberInfo, PeerMessage, Settlement};
-use tenure_runtime::{Options, Predecessor, PredecessorError, Recovered};
+use tenure_runtime::Options;
+use tenure_runtime::unstable::{Predecessor, PredecessorError, Recovered};
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
 

@@ -18,7 +18,8 @@ use serde_json::{Value, json};
 use tenure_etcd::API_VERSION;
 use tenure_raft::NodeId;
 use tenure_replica::MemberInfo;
-use tenure_runtime::{ClusterMember, HttpHandler};
+use tenure_runtime::ClusterMember;
+use tenure_runtime::unstable::HttpHandler;
 use tokio::io::AsyncReadExt;
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
@@ -119,7 +120,7 @@ fn own_version(shared: &Shared) -> Response<Body> {
 
 fn members(shared: &Shared) -> Response<Body> {
     let record = |member: &ClusterMember| {
-        let ClusterMember { id, name, peer_urls, client_urls, is_learner } = member.clone();
+        let ClusterMember { id, name, peer_urls, client_urls, is_learner, .. } = member.clone();
         Member { info: MemberInfo { name, peer_urls, client_urls, ..MemberInfo::default() }, is_learner }
             .to_json(id)
     };

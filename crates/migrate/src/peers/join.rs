@@ -11,7 +11,7 @@ use tenure_net::Url;
 use tenure_net::tls::Tls;
 use tenure_raft::Configuration;
 use tenure_replica::MemberInfo;
-use tenure_runtime::inherit::{self, Place};
+use tenure_runtime::unstable::inherit::{self, Place};
 use tenure_runtime::{Options, StartError};
 use tokio::time::{Instant, sleep};
 

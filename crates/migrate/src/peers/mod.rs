@@ -23,7 +23,8 @@ use tenure_kv::{Kv, KvReplica};
 use tenure_net::LogThrottle;
 use tenure_net::Url;
 use tenure_raft::NodeId;
-use tenure_runtime::{Options, Recovered};
+use tenure_runtime::Options;
+use tenure_runtime::unstable::Recovered;
 use tenure_service::{Predecessor, Service};
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
 

@@ -75,6 +75,7 @@ impl TlsSettings {
 
     /// What is required of the other side's certificate: whether it must have one, one of some host names, one of some common
     /// names, and not be revoked.
+    #[doc(hidden)]
     pub fn requirements(&self) -> [bool; 4] {
         [
             self.requires_certificate,
@@ -156,7 +157,7 @@ impl TlsProtocol {
                 .map(|suite| format!("{suite:?}"))
                 .collect();
             let why = format!("none of them is supported; these are: {}", names.join(","));
-            return Err(TlsError::of_setting("--cipher-suites", &why));
+            return Err(TlsError::of_setting("TlsProtocol::cipher_suites", &why));
         }
         Ok(provider)
     }

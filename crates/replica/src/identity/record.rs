@@ -58,11 +58,11 @@ pub struct MemberRecord {
 /// The settings of a member's first start, so that later differences can be logged.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct BootstrapFlags {
-    /// `--initial-cluster-token`.
+    /// `Options::initial_cluster_token`.
     pub token: String,
-    /// `--initial-cluster`; empty if there was none.
+    /// `Options::initial_cluster`; empty if there was none.
     pub cluster: String,
-    /// `--initial-advertise-peer-urls`.
+    /// `Options::initial_advertise_peer_urls`.
     pub peer_urls: String,
 }
 

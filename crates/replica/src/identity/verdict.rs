@@ -60,7 +60,7 @@ pub enum Mismatch {
     /// The histories differ, and neither is known to be the wrong one.
     #[error(
         "the two members have different histories: they belong to two clusters with one cluster ID. Stop all members of the one \
-         that is not wanted. If the other one has no quorum, restart one of its members with --force-new-cluster"
+         that is not wanted. If the other one has no quorum, restart one of its members with Options::forces_new_cluster"
     )]
     History,
     /// The initial states differ.
@@ -76,10 +76,11 @@ pub enum Mismatch {
 
 /// How to replace a member whose data is of no use.
 const REPLACE: &str = "Otherwise remove this member from the cluster, empty its data directory and add it again. If the cluster has \
-    no quorum, stop all members, and restart the one with the latest data with --force-new-cluster";
+    no quorum, stop all members, and restart the one with the latest data with Options::forces_new_cluster";
 
 /// Why a data directory must never act as its member again. Each names the peer that has shown it.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum IdentityFault {
     /// The member has acted from another directory.
     #[error(
@@ -104,7 +105,7 @@ pub enum IdentityFault {
     #[error(
         "this member has already been bootstrapped: member {:x} has another history, with other data at this address. One of \
          the two clusters was bootstrapped by members that had lost their data. Keep all data directories, stop all members, restart \
-         one that has the right data with --force-new-cluster, and add the others to it with empty directories", .0.as_u64()
+         one that has the right data with Options::forces_new_cluster, and add the others to it with empty directories", .0.as_u64()
     )]
     SecondCluster(NodeId),
     /// The member is new, and the cluster began with another state.

@@ -27,7 +27,7 @@ pub enum Halt {
     /// The members' states differ, and none is known to be right.
     #[error(
         "the states of the members differ, and no quorum agrees on one: the state machine is probably not deterministic. Correct \
-         it, restart one member with --force-new-cluster, and add the others again"
+         it, restart one member with Options::forces_new_cluster, and add the others again"
     )]
     Disagreement,
 }

@@ -7,6 +7,7 @@ use crate::machine::StateMachine;
 
 /// A member's status, for display.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
 pub struct ReplicaStatus {
     /// Consensus.
     pub raft: Status,
@@ -17,7 +18,7 @@ pub struct ReplicaStatus {
     pub checkpoint_index: Index,
     /// At the leader: how far each follower is behind.
     pub lags: Vec<Lag>,
-    /// See [`StateMachine::size_bytes`].
+    /// See [`Space::size_bytes`](crate::capability::Space::size_bytes).
     pub state_bytes: u64,
     /// How much the state may take.
     pub quota_bytes: Option<u64>,

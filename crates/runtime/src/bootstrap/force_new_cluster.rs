@@ -1,4 +1,4 @@
-//! `--force-new-cluster`: a member that has survived the loss of a majority goes on as the only one of its cluster.
+//! `Options::forces_new_cluster`: a member that has survived the loss of a majority goes on as the only one of its cluster.
 //!
 //! The flag acts at the first start that has it. The member's record remembers that until a start without it, so that the flag does
 //! nothing when it is left in place: members that were added since are not thrown out.
@@ -76,7 +76,7 @@ pub(super) async fn leave_the_others<M: StateMachine>(
         removed = left.join(","),
         index = last.index.0,
         term = last.term.0,
-        "--force-new-cluster: started a one-member cluster from this member's whole log"
+        "Options::forces_new_cluster: started a one-member cluster from this member's whole log"
     );
     Ok(state)
 }

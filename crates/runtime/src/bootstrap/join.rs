@@ -35,7 +35,7 @@ pub(crate) async fn find_assignment(
     let urls: Vec<&Url> = founders.others_urls().collect();
     if urls.is_empty() {
         return Err(
-            "--initial-cluster-state existing needs the members of the cluster in --initial-cluster, to ask \
+            "Options::joins_existing needs the members of the cluster in Options::initial_cluster, to ask \
                     them which one this is"
                 .to_owned(),
         );
@@ -94,7 +94,7 @@ pub(crate) async fn ask_on(mut stream: tls::Stream) -> io::Result<Members> {
     }
 }
 
-/// The member whose peer URLs are those that `--initial-cluster` lists for this server, as in etcd, or those that
+/// The member whose peer URLs are those that `Options::initial_cluster` lists for this server, as in etcd, or those that
 /// it advertises.
 fn assignment_in(response: Members, own: &[Url], advertised: &[Url]) -> Result<(NodeId, Members), String> {
     if response.members.is_empty() {
@@ -107,7 +107,7 @@ fn assignment_in(response: Members, own: &[Url], advertised: &[Url]) -> Result<(
     let Some(found) = has(&own).or_else(|| has(&advertised)) else {
         return Err(format!(
             "no member of cluster {:x} has the peer URLs {}: add it with `member add`, or check \
-             --initial-advertise-peer-urls",
+             Options::initial_advertise_peer_urls",
             response.cluster_id,
             own.join(",")
         ));

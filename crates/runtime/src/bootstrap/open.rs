@@ -141,7 +141,7 @@ pub(crate) async fn open<M: StateMachine>(
     let is_forcing = options.forces_new_cluster && !record.was_forced && !is_new;
     if options.forces_new_cluster && record.was_forced {
         tracing::warn!(
-            "--force-new-cluster is ignored: an earlier start had it too, and members that were added since stay. It \
+            "Options::forces_new_cluster is ignored: an earlier start had it too, and members that were added since stay. It \
              should be removed. If a majority is lost again, start this member without it, and then with it"
         );
     } else if record.was_forced && record.fault.is_some() {
@@ -211,9 +211,9 @@ fn check(
     }
     let peer_urls = options.initial_advertise_peer_urls.as_deref().map(|urls| texts(urls).join(","));
     for (flag, was, is) in [
-        ("initial-cluster", &record.flags.cluster, &options.initial_cluster),
-        ("initial-cluster-token", &record.flags.token, &options.initial_cluster_token),
-        ("initial-advertise-peer-urls", &record.flags.peer_urls, &peer_urls),
+        ("initial_cluster", &record.flags.cluster, &options.initial_cluster),
+        ("initial_cluster_token", &record.flags.token, &options.initial_cluster_token),
+        ("initial_advertise_peer_urls", &record.flags.peer_urls, &peer_urls),
     ] {
         // A flag that is not given does not count as a difference.
         if let Some(is) = is.as_ref().filter(|is| *is != was) {
@@ -221,7 +221,7 @@ fn check(
                 now = is,
                 then = was,
                 data_dir = %data_dir.display(),
-                "--{flag} is ignored: the member was bootstrapped with another value"
+                "Options::{flag} is ignored: the member was bootstrapped with another value"
             );
         }
     }

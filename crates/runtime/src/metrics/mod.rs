@@ -5,6 +5,8 @@ mod peers;
 
 use std::time::Duration;
 
+/// The library whose types the metrics have.
+pub use prometheus_client;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
@@ -20,6 +22,7 @@ const STALL: Duration = Duration::from_secs(1);
 
 /// The metrics of a member. A clone shares them.
 #[derive(Clone)]
+#[non_exhaustive]
 pub struct Metrics {
     /// Traffic between the members.
     pub peers: PeerMetrics,

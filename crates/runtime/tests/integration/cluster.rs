@@ -49,11 +49,9 @@ impl Cluster {
     pub(crate) fn options(&self, number: usize) -> Options {
         let members: Vec<_> = (0..self.size).map(|n| format!("m{n}={}", self.url(n))).collect();
         let name = format!("m{number}");
-        Options {
-            snapshot_entries: self.snapshot_entries,
-            catch_up_entries: self.snapshot_entries / 2,
-            ..Options::new(&name, self.directory.path().join(&name), &members.join(","))
-        }
+        Options::new(&name, self.directory.path().join(&name), &members.join(","))
+            .snapshot_entries(self.snapshot_entries)
+            .catch_up_entries(self.snapshot_entries / 2)
     }
 
     pub(crate) async fn start<M: StateMachine>(&self, number: usize, machine: M) -> Member<M> {

@@ -1,12 +1,12 @@
 //! Adding, promoting and removing members; leadership transfer; recovery from a lost quorum.
 
-use tenure_runtime::{Change, Member, Options, StopError};
+use tenure_runtime::{Change, Member, StopError};
 
 use crate::cluster::{Cluster, Counter, eventually, in_time, leader, propose, propose_until_compacted, read};
 
 async fn join(cluster: &mut Cluster) -> Member<Counter> {
     cluster.size += 1;
-    let options = Options { joins_existing: true, ..cluster.options(cluster.size - 1) };
+    let options = cluster.options(cluster.size - 1).joins_existing(true);
     Member::start(options, Counter::default()).await.unwrap()
 }
 
@@ -70,7 +70,7 @@ async fn a_member_with_an_emptied_directory_stops_and_a_survivor_forces_a_new_cl
     assert!(error.to_string().contains("already been bootstrapped"), "{error}");
 
     members[0].stop(None).await.unwrap();
-    let options = Options { forces_new_cluster: true, ..cluster.options(0) };
+    let options = cluster.options(0).forces_new_cluster(true);
     let survivor = Member::start(options, Counter::default()).await.unwrap();
     assert_eq!(propose(&survivor, 1).await, 8);
 }

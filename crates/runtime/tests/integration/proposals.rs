@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tenure_runtime::{Failure, Member, Options, ProposeError, SessionError};
+use tenure_runtime::{Failure, Member, ProposeError, SessionError};
 use tokio::task::JoinSet;
 
 use crate::cluster::{Cluster, Counter, eventually, in_time, leader, propose, read};
@@ -39,7 +39,7 @@ async fn concurrent_proposals_each_get_their_own_output() {
 #[tokio::test]
 async fn a_failure_says_whether_the_command_may_have_been_applied() {
     let cluster = Cluster::new(2);
-    let options = |number| Options { request_timeout: Duration::ZERO, ..cluster.options(number) };
+    let options = |number| cluster.options(number).request_timeout(Duration::ZERO);
     let mut members = Vec::new();
     for number in 0..2 {
         members.push(Member::start(options(number), Counter::default()).await.unwrap());

@@ -11,7 +11,7 @@ use std::slice::from_ref;
 use std::time::Duration;
 
 use tenure_kv::Kv;
-use tenure_runtime::inherit::read_stopped;
+use tenure_runtime::unstable::inherit::read_stopped;
 use tenure_runtime::{Host, Options};
 use tenure_server::RestoreOptions;
 use tenure_workload::Client;
@@ -117,8 +117,7 @@ impl Recovery {
         self.cluster.settle().await;
         let spare = &self.cluster.spare;
         spare.replace_data(Some(&server.copy_data()));
-        let options =
-            Options { host: Host::simulated(&spare.machine), ..Options::new("backup", DATA_DIR, "") };
+        let options = Options::new("backup", DATA_DIR, "").host(Host::simulated(&spare.machine));
         let state = read_stopped(&options, Kv::default()).expect("a copy is intact").state;
         let mut file = tempfile::tempfile().expect("a temporary file");
         tenure_etcd::write_snapshot(&state.machine().store().snapshot(), 1, &mut file)

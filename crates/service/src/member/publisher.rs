@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tenure_kv::{Compacted, Kv, KvReplica, Replica, ValueStatus};
-use tenure_runtime::{Dropper, Notice, Observer};
+use tenure_runtime::unstable::{Dropper, Notice, Observer};
 use tenure_store::znodes::Outcome;
 use tenure_store::{Store, Users};
 use tokio::sync::watch;

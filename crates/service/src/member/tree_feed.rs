@@ -1,6 +1,6 @@
 //! Passes what the event loop has applied to the znodes to a front end, in order and without gaps.
 
-use tenure_runtime::Notice;
+use tenure_runtime::unstable::Notice;
 use tenure_store::znodes::{Outcome, Tree};
 use tokio::sync::mpsc;
 

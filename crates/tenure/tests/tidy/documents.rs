@@ -44,6 +44,8 @@ fn the_texts_of_the_troubleshooting_page_are_in_the_source() {
     // Long strings are continued after a backslash.
     let source: String =
         sources.map(|(_, text)| text.split("\\\n").map(str::trim_start).collect::<String>()).collect();
+    let source = tenure_server::with_flag_names(&source);
+    assert!(!source.contains(" with Options::"), "a message names an option that has no flag");
     let page = fs::read_to_string(root().join("docs/operate/troubleshooting.md")).expect("the page");
     let texts: Vec<&str> =
         page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()).collect();

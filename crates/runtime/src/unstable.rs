@@ -1,0 +1,10 @@
+//! What only Tenure's own server needs. It may change in any release, like everything else that is hidden from the documentation.
+
+pub use tenure_replica::{ClusterEvent, MemberChange, Notice, Replica};
+
+pub use crate::bootstrap::inherit;
+pub use crate::bootstrap::open::restore_state;
+pub use crate::host::ThreadWork;
+pub use crate::observer::{Dropper, Observer};
+pub use crate::predecessor::{HttpHandler, Predecessor, PredecessorError};
+pub use crate::start::Recovered;

@@ -1,0 +1,25 @@
+//! The library's messages name its options. An operator of the server knows them as flags.
+
+use std::borrow::Cow;
+
+/// Of two names that begin alike, the longer comes first.
+const FLAGS: [(&str, &str); 11] = [
+    ("Options::forces_new_cluster", "--force-new-cluster"),
+    ("Options::joins_existing", "--initial-cluster-state existing"),
+    ("Options::initial_cluster_token", "--initial-cluster-token"),
+    ("Options::initial_cluster", "--initial-cluster"),
+    ("Options::initial_advertise_peer_urls", "--initial-advertise-peer-urls"),
+    ("Options::listen_peer_urls", "--listen-peer-urls"),
+    ("Options::name", "--name"),
+    ("Options::data_dir", "--data-dir"),
+    ("Options::log_dir", "--wal-dir"),
+    ("TlsSettings::checks_address = false", "--peer-skip-client-san-verification"),
+    ("TlsProtocol::cipher_suites", "--cipher-suites"),
+];
+
+/// A message with the server's flags in place of the library's options.
+pub fn with_flag_names(message: &str) -> Cow<'_, str> {
+    FLAGS.iter().fold(message.into(), |message, (option, flag)| {
+        if message.contains(option) { message.replace(option, flag).into() } else { message }
+    })
+}
