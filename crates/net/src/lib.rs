@@ -8,7 +8,10 @@ mod connection_limiter;
 mod listener;
 mod log_throttle;
 pub mod socket;
+mod stream;
+#[cfg_attr(not(feature = "tls"), path = "no_tls.rs")]
 pub mod tls;
+mod tls_settings;
 mod url;
 
 pub use connection_limiter::{ConnectionLimiter, ConnectionSlot};

@@ -56,7 +56,7 @@ pub struct Options {
     /// Disaster recovery after a quorum is lost for good: this member becomes the only one, with all that its log contains.
     /// It acts once, and again only after a start without it.
     pub forces_new_cluster: bool,
-    /// Certificates for `https` and `unixs`. With a trusted CA, members authenticate each other (mTLS). Without TLS, anybody
+    /// Certificates for `https` and `unixs`, which need the Cargo feature `tls`. With a trusted CA, members authenticate each other (mTLS). Without TLS, anybody
     /// who can reach the peer port can read and change the state.
     pub tls: TlsSettings,
     /// TLS versions and cipher suites.

@@ -86,7 +86,8 @@ async fn run_once(
     let client_tls = if is_encrypted {
         // Where etcd keeps it. Scripts read it there, and clients may have been told to trust it.
         let self_signed_dir = Some(config.data_dir.join("fixtures/client"));
-        let settings = TlsSettings { self_signed_dir, ..config.client_tls.clone() };
+        let mut settings = config.client_tls.clone();
+        settings.self_signed_dir = self_signed_dir;
         Some(Tls::for_urls(&settings, &config.tls_protocol, &config.listen_client_urls)?)
     } else {
         None

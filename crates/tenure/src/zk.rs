@@ -175,7 +175,9 @@ fn run(arguments: &ZkArguments) -> anyhow::Result<Vec<u8>> {
         }
     }
     let (trusted_ca_file, cert_file, key_file) = (ca_file.clone(), cert_file.clone(), key_file.clone());
-    let settings = TlsSettings { cert_file, key_file, trusted_ca_file, ..TlsSettings::default() };
+    let mut settings = TlsSettings::default();
+    (settings.cert_file, settings.key_file, settings.trusted_ca_file) =
+        (cert_file, key_file, trusted_ca_file);
     let tls = Tls::for_urls(&settings, &TlsProtocol::default(), &[])?;
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         let mut client = Client::connect(server, &tls).await.context(

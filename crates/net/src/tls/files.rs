@@ -12,7 +12,7 @@ use rustls::pki_types::PrivateKeyDer;
 use rustls::sign::CertifiedKey;
 use tenure_tls::TlsError;
 
-use super::settings::TlsSettings;
+use crate::tls_settings::TlsSettings;
 
 /// The names that etcd gives a self-signed certificate and its key.
 const CERT_FILE: &str = "cert.pem";

@@ -8,7 +8,6 @@ mod address;
 mod files;
 mod rules;
 mod settings;
-mod stream;
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -18,15 +17,15 @@ use rustls::pki_types::ServerName;
 use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ServerConfig};
-pub use tenure_tls::TlsError;
-use tenure_tls::{Verifier, in_words};
+use tenure_tls::Verifier;
+pub use tenure_tls::{TlsError, in_words};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use self::files::{Stamp, stamps};
 use self::rules::Rules;
-pub use self::settings::{TlsProtocol, TlsSettings};
-pub use self::stream::Stream;
 use crate::socket::{RemoteAddr, Socket};
+pub use crate::stream::Stream;
+pub use crate::tls_settings::{TlsProtocol, TlsSettings};
 use crate::url::Url;
 
 /// One of the two ports: how it is encrypted, and how this member connects to such ports of others.

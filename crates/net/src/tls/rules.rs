@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use rustls::pki_types::CertificateDer;
 use tenure_tls::{Certificate, Policy, TlsError, revoked_serial_numbers};
 
-use super::settings::TlsSettings;
+use crate::tls_settings::TlsSettings;
 
 #[derive(Debug)]
 pub(super) struct Rules {

@@ -75,7 +75,7 @@ impl Sender {
                 }
                 // Once for each new reason: a peer that was down may now reject this member's certificate.
                 Err(error) => {
-                    let error = tenure_tls::in_words(error).to_string();
+                    let error = tenure_net::tls::in_words(error).to_string();
                     if !logged_errors.contains(&error) && logged_errors.len() < MAX_LOGGED_ERRORS {
                         tracing::info!(peer = %format_args!("{:x}", self.peer.as_u64()), %url, error, "cannot connect to a peer; retrying");
                         logged_errors.push(error);

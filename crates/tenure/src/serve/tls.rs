@@ -106,52 +106,47 @@ fn names(list: &str) -> Vec<String> {
 impl TlsArguments {
     /// For the clients' port.
     pub(crate) fn client(&self) -> TlsSettings {
-        TlsSettings {
-            cert_file: file(&self.cert_file),
-            key_file: file(&self.key_file),
-            client_cert_file: file(&self.client_cert_file),
-            client_key_file: file(&self.client_key_file),
-            trusted_ca_file: file(&self.trusted_ca_file),
-            requires_certificate: self.client_cert_auth,
-            crl_file: file(&self.client_crl_file),
-            allowed_cns: names(&self.client_cert_allowed_cn),
-            allowed_hostnames: names(&self.client_cert_allowed_hostname),
-            server_name: None,
-            checks_address: false,
-            offers_http2: true,
-            makes_up_certificate: self.auto_tls,
-            self_signed_dir: None,
-        }
+        let mut settings = TlsSettings::default();
+        settings.cert_file = file(&self.cert_file);
+        settings.key_file = file(&self.key_file);
+        settings.client_cert_file = file(&self.client_cert_file);
+        settings.client_key_file = file(&self.client_key_file);
+        settings.trusted_ca_file = file(&self.trusted_ca_file);
+        settings.requires_certificate = self.client_cert_auth;
+        settings.crl_file = file(&self.client_crl_file);
+        settings.allowed_cns = names(&self.client_cert_allowed_cn);
+        settings.allowed_hostnames = names(&self.client_cert_allowed_hostname);
+        settings.offers_http2 = true;
+        settings.makes_up_certificate = self.auto_tls;
+        settings
     }
 
     /// For the members' port.
     pub(crate) fn peer(&self) -> TlsSettings {
-        TlsSettings {
-            cert_file: file(&self.peer_cert_file),
-            key_file: file(&self.peer_key_file),
-            client_cert_file: file(&self.peer_client_cert_file),
-            client_key_file: file(&self.peer_client_key_file),
-            trusted_ca_file: file(&self.peer_trusted_ca_file),
-            requires_certificate: self.peer_client_cert_auth,
-            crl_file: file(&self.peer_crl_file),
-            allowed_cns: names(&self.peer_cert_allowed_cn),
-            allowed_hostnames: names(&self.peer_cert_allowed_hostname),
-            server_name: Some(self.peer_server_name.clone()).filter(|name| !name.is_empty()),
-            checks_address: !self.peer_skip_client_san_verification,
-            offers_http2: false,
-            makes_up_certificate: self.peer_auto_tls,
-            self_signed_dir: None,
-        }
+        let mut settings = TlsSettings::default();
+        settings.cert_file = file(&self.peer_cert_file);
+        settings.key_file = file(&self.peer_key_file);
+        settings.client_cert_file = file(&self.peer_client_cert_file);
+        settings.client_key_file = file(&self.peer_client_key_file);
+        settings.trusted_ca_file = file(&self.peer_trusted_ca_file);
+        settings.requires_certificate = self.peer_client_cert_auth;
+        settings.crl_file = file(&self.peer_crl_file);
+        settings.allowed_cns = names(&self.peer_cert_allowed_cn);
+        settings.allowed_hostnames = names(&self.peer_cert_allowed_hostname);
+        settings.server_name = Some(self.peer_server_name.clone()).filter(|name| !name.is_empty());
+        settings.checks_address = !self.peer_skip_client_san_verification;
+        settings.makes_up_certificate = self.peer_auto_tls;
+        settings
     }
 
     /// For both.
     pub(crate) fn protocol(&self) -> TlsProtocol {
         let (oldest, newest) = (self.tls_min_version.as_str(), self.tls_max_version.as_str());
-        TlsProtocol {
-            speaks_tls12: oldest != "TLS1.3",
-            speaks_tls13: newest != "TLS1.2",
-            cipher_suites: names(&self.cipher_suites),
-        }
+        let mut protocol = TlsProtocol::default();
+        protocol.speaks_tls12 = oldest != "TLS1.3";
+        protocol.speaks_tls13 = newest != "TLS1.2";
+        protocol.cipher_suites = names(&self.cipher_suites);
+        protocol
     }
 }
 

@@ -4,8 +4,10 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+#[cfg(feature = "tls")]
 use tenure_tls::Certificate;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+#[cfg(feature = "tls")]
 use tokio_rustls::TlsStream;
 
 use crate::socket::Socket;
@@ -15,16 +17,18 @@ pub enum Stream {
     /// Without TLS.
     Plain(Socket),
     /// With TLS.
+    #[cfg(feature = "tls")]
     Encrypted(Box<TlsStream<Socket>>),
 }
 
 impl Stream {
     /// Whether it is encrypted.
     pub fn is_encrypted(&self) -> bool {
-        matches!(self, Stream::Encrypted(_))
+        !matches!(self, Stream::Plain(_))
     }
 
     /// The other side's certificate, if it has shown one.
+    #[cfg(feature = "tls")]
     pub fn certificate(&self) -> Option<Certificate> {
         let Stream::Encrypted(stream) = self else { return None };
         Certificate::parse(stream.get_ref().1.peer_certificates()?.first()?).ok()
@@ -39,6 +43,7 @@ macro_rules! either {
                 let $stream = Pin::new($stream);
                 $call
             }
+            #[cfg(feature = "tls")]
             Stream::Encrypted($stream) => {
                 let $stream = Pin::new(&mut **$stream);
                 $call
@@ -73,6 +78,7 @@ impl AsyncWrite for Stream {
     fn is_write_vectored(&self) -> bool {
         match self {
             Stream::Plain(stream) => stream.is_write_vectored(),
+            #[cfg(feature = "tls")]
             Stream::Encrypted(stream) => stream.is_write_vectored(),
         }
     }

@@ -1,0 +1,55 @@
+//! What stands in for TLS in a build without the feature `tls`: an encrypted URL is an error.
+
+use std::io;
+use std::sync::Arc;
+
+use crate::socket::{RemoteAddr, Socket};
+pub use crate::stream::Stream;
+pub use crate::tls_settings::{TlsProtocol, TlsSettings};
+use crate::url::Url;
+
+/// TLS is needed.
+#[derive(Debug, thiserror::Error)]
+#[error("this program is built without TLS: enable the Cargo feature `tls`")]
+pub struct TlsError;
+
+/// No certificates.
+pub struct Tls;
+
+#[expect(clippy::unused_async, reason = "it has the signatures of the real one")]
+impl Tls {
+    /// Fails if there is a certificate or an encrypted URL.
+    pub fn for_urls(settings: &TlsSettings, _: &TlsProtocol, urls: &[Url]) -> Result<Arc<Tls>, TlsError> {
+        if settings.is_empty() && !urls.iter().any(Url::is_encrypted) {
+            Ok(Arc::new(Tls))
+        } else {
+            Err(TlsError)
+        }
+    }
+
+    /// Fails.
+    pub async fn accept(&self, _: Socket) -> io::Result<Stream> {
+        Err(io::Error::other(TlsError))
+    }
+
+    /// Fails.
+    pub async fn check_address(
+        &self,
+        _: &Stream,
+        _: RemoteAddr,
+        _: impl IntoIterator<Item = String>,
+    ) -> io::Result<()> {
+        Err(io::Error::other(TlsError))
+    }
+}
+
+/// Fails if the URL is encrypted.
+#[expect(clippy::unused_async, reason = "it has the signature of the real one")]
+pub async fn connect(url: &Url, stream: Socket, _: &Tls) -> io::Result<Stream> {
+    if url.is_encrypted() { Err(io::Error::other(TlsError)) } else { Ok(Stream::Plain(stream)) }
+}
+
+/// The same error: none is one of TLS.
+pub fn in_words(error: io::Error) -> io::Error {
+    error
+}

@@ -1,0 +1,77 @@
+//! The settings of TLS, with etcd's meaning.
+
+use std::path::PathBuf;
+
+/// How one of the two ports is encrypted, and how this member identifies itself to such ports of others. Begin with the default,
+/// and assign the fields: mutual TLS needs `cert_file`, `key_file` and `trusted_ca_file`.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a setting")]
+#[non_exhaustive]
+pub struct TlsSettings {
+    /// The certificate, followed by those that link it to its CA (PEM).
+    pub cert_file: Option<PathBuf>,
+    /// Its key (PEM).
+    pub key_file: Option<PathBuf>,
+    /// The certificate to show to other servers, if it is another one.
+    pub client_cert_file: Option<PathBuf>,
+    /// Its key.
+    pub client_key_file: Option<PathBuf>,
+    /// The CAs whose certificates are accepted (PEM). With them, every client needs a certificate. Without them, other
+    /// servers need one of the system's CAs.
+    pub trusted_ca_file: Option<PathBuf>,
+    /// Whether every client needs a certificate. This and the next three need CAs.
+    pub requires_certificate: bool,
+    /// Lists of revoked certificates: any number, in DER or PEM.
+    pub crl_file: Option<PathBuf>,
+    /// The common names that certificates may have; empty for any.
+    pub allowed_cns: Vec<String>,
+    /// The host names or addresses of which a certificate must be for one; empty for any.
+    pub allowed_hostnames: Vec<String>,
+    /// The name for which other servers need a certificate, in place of the host in their URL.
+    pub server_name: Option<String>,
+    /// Whether a client must connect from an address that its certificate names.
+    pub checks_address: bool,
+    /// Whether HTTP/2 is offered by ALPN, besides HTTP/1.1.
+    pub offers_http2: bool,
+    /// Without a certificate, one is made up that nobody can check.
+    pub makes_up_certificate: bool,
+    /// Where that certificate is kept, as `cert.pem` and `key.pem`. Without a directory, each start makes a new one.
+    pub self_signed_dir: Option<PathBuf>,
+}
+
+/// What both ports have in common.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct TlsProtocol {
+    /// Whether TLS 1.2 is spoken.
+    pub speaks_tls12: bool,
+    /// Whether TLS 1.3 is spoken.
+    pub speaks_tls13: bool,
+    /// The cipher suites of TLS 1.2, by their names; empty for all.
+    pub cipher_suites: Vec<String>,
+}
+
+impl Default for TlsProtocol {
+    fn default() -> Self {
+        Self { speaks_tls12: true, speaks_tls13: true, cipher_suites: Vec::new() }
+    }
+}
+
+impl TlsSettings {
+    /// Whether there is neither a certificate nor a way to one.
+    pub fn is_empty(&self) -> bool {
+        self.cert_file.is_none() && self.key_file.is_none() && !self.makes_up_certificate
+    }
+
+    /// What is required of the other side's certificate: whether it must have one, one of some host names, one of some common
+    /// names, and not be revoked.
+    #[doc(hidden)]
+    pub fn requirements(&self) -> [bool; 4] {
+        [
+            self.requires_certificate,
+            !self.allowed_hostnames.is_empty(),
+            !self.allowed_cns.is_empty(),
+            self.crl_file.is_some(),
+        ]
+    }
+}
