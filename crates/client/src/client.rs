@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tenure_api::ApiError;
 use tenure_api::pb::etcdserverpb::kv_client::KvClient;
 use tenure_api::pb::etcdserverpb::range_request::{SortOrder, SortTarget};
-use tenure_api::pb::etcdserverpb::{RangeRequest, RangeResponse};
+use tenure_api::pb::etcdserverpb::{PutRequest, RangeRequest, RangeResponse};
 use tenure_api::pb::mvccpb::KeyValue;
 use tokio::time::Instant;
 use tonic::service::interceptor::InterceptedService;
@@ -18,10 +18,6 @@ use tonic::{Code, Response, Status};
 use crate::credentials::{Connection, SignedIn};
 use crate::{ClientError, Credentials};
 
-/// The timeout of one attempt on one member.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The overall timeout of a call, across all members.
-const TIME_LIMIT: Duration = Duration::from_mins(1);
 /// The delay before the next member is tried.
 const PAUSE: Duration = Duration::from_millis(20);
 /// Where `tenure dev` listens.
@@ -36,6 +32,8 @@ pub struct Client {
     signed_in: SignedIn,
     /// The number of failovers to the next member.
     current: Arc<AtomicUsize>,
+    attempt_timeout: Duration,
+    call_timeout: Duration,
 }
 
 /// A key and its value.
@@ -95,7 +93,25 @@ impl Client {
         if connections.is_empty() {
             return Err(ClientError::Endpoint(String::new()));
         }
-        Ok(Client { connections, signed_in, current: Arc::default() })
+        Ok(Client {
+            connections,
+            signed_in,
+            current: Arc::default(),
+            attempt_timeout: Duration::from_secs(5),
+            call_timeout: Duration::from_mins(1),
+        })
+    }
+
+    /// Sets how long one member may take to respond, before the next one is tried; 5 s by default.
+    #[must_use]
+    pub fn with_attempt_timeout(self, attempt_timeout: Duration) -> Client {
+        Client { attempt_timeout, ..self }
+    }
+
+    /// Sets how long a call may take across all members, before it fails with [`ClientError::NoResponse`]; a minute by default.
+    #[must_use]
+    pub fn with_call_timeout(self, call_timeout: Duration) -> Client {
+        Client { call_timeout, ..self }
     }
 
     /// A client of the members in `TENURE_ENDPOINTS`, or else of those that `tenure dev` starts.
@@ -122,6 +138,28 @@ impl Client {
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Pair>, ClientError> {
         let request = RangeRequest { key: key.into(), ..RangeRequest::default() };
         Ok(self.range(request).await?.kvs.into_iter().next().map(Pair::from))
+    }
+
+    /// Sets the value of a key, and returns the revision of the write.
+    ///
+    /// If a member does not respond, the write is sent to the next one. So it may be executed twice, and the first copy may even come after
+    /// later writes. [`Session::put`](crate::Session::put) is executed exactly once.
+    ///
+    /// ```no_run
+    /// # async fn example(client: tenure_client::Client) -> Result<(), tenure_client::ClientError> {
+    /// let revision = client.put("color", "green").await?;
+    /// assert!(client.get("color").await?.is_some_and(|pair| pair.mod_revision >= revision));
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Refused`], or [`ClientError::NoResponse`]: then it may have been executed.
+    pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<i64, ClientError> {
+        let request = &PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() };
+        let response = self.call(|channel| async move { kv(channel).put(request.clone()).await }).await?;
+        Ok(response.header.map_or(0, |header| header.revision))
     }
 
     /// All key-values whose keys begin with `prefix`, oldest first, and the revision of the read.
@@ -166,7 +204,7 @@ impl Client {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        self.call_each(ATTEMPT_TIMEOUT, call).await
+        self.call_each(self.attempt_timeout, call).await
     }
 
     /// The same, with a different timeout per member.
@@ -185,7 +223,9 @@ impl Client {
                 self.signed_in.sign_in(&connection).await?;
                 call(connection).await
             };
-            let reply = tokio::time::timeout(timeout, reply).await;
+            let reply =
+                tokio::time::timeout(timeout.min(self.call_timeout.saturating_sub(began.elapsed())), reply)
+                    .await;
             let status = match reply {
                 Ok(Ok(response)) => return Ok(response.into_inner()),
                 Ok(Err(status)) => status,
@@ -195,7 +235,7 @@ impl Client {
             if !is_signed_out && !may_pass(&status) {
                 return Err(ClientError::Refused(status));
             }
-            if began.elapsed() > TIME_LIMIT {
+            if began.elapsed() >= self.call_timeout {
                 return Err(ClientError::NoResponse(status));
             }
             if !is_signed_out {
@@ -253,6 +293,17 @@ mod tests {
         assert_eq!(end_of_prefix(b"a\xff"), "b");
         assert_eq!(end_of_prefix(b"\xff"), "\0");
         assert_eq!(end_of_prefix(b""), "\0");
+    }
+
+    #[tokio::test]
+    async fn a_call_ends_at_its_timeout_though_the_attempt_could_go_on() {
+        let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let client =
+            Client::new([silent.local_addr().expect("an address").to_string()]).expect("an endpoint");
+        let client =
+            client.with_attempt_timeout(Duration::from_hours(1)).with_call_timeout(Duration::from_millis(10));
+        let result = tokio::time::timeout(Duration::from_secs(30), client.put("key", "value")).await;
+        assert!(matches!(result, Ok(Err(ClientError::NoResponse(_)))), "{result:?}");
     }
 
     #[tokio::test]

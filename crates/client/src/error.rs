@@ -4,6 +4,7 @@ use tonic::{Code, Status};
 
 /// An error from a client call.
 #[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum ClientError {
     /// An endpoint is not a valid address.
     #[error("{0:?} is no endpoint: expected host:port, http://host:port or unix://path")]

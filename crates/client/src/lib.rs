@@ -21,6 +21,7 @@ mod register;
 mod settings;
 
 pub use barrier::Barrier;
+pub use bytes::Bytes;
 pub use chain::{Chain, Replica, Replicas};
 pub use claim::Claim;
 pub use client::{Client, Pair};
@@ -33,4 +34,7 @@ pub use queue::Queue;
 pub use register::Register;
 pub use session::Session;
 pub use settings::Settings;
+/// The messages of etcd's API, for [`Client::range`] and [`Session::txn`].
+pub use tenure_api::pb;
+pub use tonic::{Code, Status};
 pub use watch::{Change, Changes};
