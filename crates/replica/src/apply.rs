@@ -148,7 +148,7 @@ impl<M: StateMachine> State<M> {
         let is_due =
             index.0.is_multiple_of(compare_entries) || index.0 < compare_entries && index.0.is_power_of_two();
         // Inherited states are expected to differ until one is chosen, and a newer release may hash fields that the others lack.
-        let is_compared = is_due && !self.is_unsettled() && self.cluster.older_state::<M>().is_none();
+        let is_compared = is_due && !self.is_unsettled() && !self.may_have_newer_fields();
         Ok(Outcome {
             id,
             entry_bytes: entry.size_bytes(),

@@ -90,9 +90,9 @@ pub struct StateQuery {
 /// Help for a member with damaged or obsolete files. Each request is repeated as long as it is needed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Repair {
-    /// From [`StateMachine::repair_request`](crate::StateMachine::repair_request), for all other members.
+    /// From [`Repair::repair_request`](crate::capability::Repair::repair_request), for all other members.
     Request(Bytes),
-    /// From [`StateMachine::serve_repair`](crate::StateMachine::serve_repair); empty if the sender has none of the data.
+    /// From [`Repair::serve_repair`](crate::capability::Repair::serve_repair); empty if the sender has none of the data.
     Response(Bytes),
     /// For the leader: the sender cannot apply the entry at this index, and needs a snapshot that covers it.
     NeedsSnapshot(Index),
@@ -190,7 +190,7 @@ pub struct ChangeMembers {
     pub change: MemberChange,
     /// Make the change even if the reachable members would not be a quorum afterwards.
     pub force: bool,
-    /// For [`StateMachine::may_change_members`](crate::StateMachine::may_change_members). Not empty.
+    /// For [`ClusterHooks::may_change_members`](crate::capability::ClusterHooks::may_change_members). Not empty.
     pub caller: Option<Bytes>,
 }
 

@@ -43,7 +43,7 @@ pub struct Options {
     pub checkpoint_entries: u64,
     /// …or this many bytes, whichever comes first. An entry counts with its size, or with what it adds to the state.
     pub checkpoint_bytes: u64,
-    /// A checkpoint is also taken, without delay, at this many [unsaved bytes](crate::StateMachine::unsaved_bytes). At three times
+    /// A checkpoint is also taken, without delay, at this many [unsaved bytes](crate::capability::Files::unsaved_bytes). At three times
     /// as many, apply waits for it.
     pub max_unsaved_bytes: u64,
     /// The time between two passes of the scrub, which verifies the checksums of the newest checkpoint's files; 0 for never. The

@@ -4,27 +4,14 @@
 //! one continues far above them. Its clock continues at the backup's time, so that timers keep what was left of them.
 
 use tenure_disk::Disk;
-use tenure_raft::{ClusterTime, Configuration, EntryId, Index, Snapshot, Term};
+use tenure_raft::{ClusterTime, Configuration, EntryId, Index, Snapshot};
 
 use crate::checkpoint::worker::CheckpointWorker;
 use crate::feature_level::{FeatureLevel, Release};
+use crate::identity::first_after;
 use crate::machine::StateMachine;
 use crate::recovery::{RecoveryError, take_checkpoint};
 use crate::state::State;
-
-const INDEX_JUMP: u64 = 1 << 32;
-const TERM_JUMP: u64 = 1 << 16;
-
-/// The entry that stands for a backup up to `last` in the new cluster: at least one jump later, and the first after a multiple of it.
-fn first_after(last: EntryId) -> EntryId {
-    let jump = |number: u64, jump: u64| (number / jump + 2) * jump + 1;
-    EntryId::new(Index(jump(last.index.0, INDEX_JUMP)), Term(jump(last.term.0, TERM_JUMP)))
-}
-
-/// Whether a cluster may have begun with a checkpoint up to this entry.
-pub(crate) fn is_first(id: EntryId) -> bool {
-    id.index.0 % INDEX_JUMP == 1 && id.term.0 % TERM_JUMP == 1
-}
 
 /// A restore in progress, into the checkpoint directory of a member that has never run. Nothing is durable before it is finished.
 pub struct Restore<M, D: Disk> {

@@ -47,6 +47,17 @@ impl<M: StateMachine> State<M> {
         self.cluster.level.max(1)
     }
 
+    /// Whether the first leader has set that level. Until then it counts as 1.
+    pub fn has_feature_level(&self) -> bool {
+        self.cluster.level > 0
+    }
+
+    /// Whether the machine may have fields that members of the cluster's level lack.
+    pub(crate) fn may_have_newer_fields(&self) -> bool {
+        let is_unknown = !self.has_feature_level() && M::FEATURE_LEVEL > 1;
+        self.cluster.older_state::<M>().is_some() || is_unknown && M::state_shape().is_known()
+    }
+
     /// Has the machine write its state, or the changes after a cursor, as it does for a checkpoint.
     pub fn save_machine(&self, since: Option<u128>, out: &mut dyn Write) -> io::Result<()> {
         let mut out = SnapshotWriter::new(out, self.feature_level());

@@ -48,13 +48,13 @@ pub struct BackupInfo {
 #[non_exhaustive]
 pub enum BackupError {
     /// There is no quorum, or the member has stopped.
-    #[error("the backup has failed: {0}")]
+    #[error(transparent)]
     Failed(#[from] Failure),
     /// The member's snapshot cannot be read. The member writes a new one, and its log says why.
     #[error("the member cannot read its snapshot: try again, or on another member")]
     Unreadable,
     /// The writer has failed.
-    #[error("cannot write the backup: {0}")]
+    #[error(transparent)]
     Write(#[from] io::Error),
 }
 

@@ -117,7 +117,7 @@ pub enum StartError {
     },
     /// A backup cannot be read, is damaged, or is of another state machine.
     #[error("cannot restore the backup: {0}")]
-    Backup(#[source] io::Error),
+    Backup(io::Error),
     /// The directory for a restored member is in use.
     #[error("{data_dir} is not empty: a snapshot is restored into a new directory")]
     NotEmpty {

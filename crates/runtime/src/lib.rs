@@ -62,3 +62,7 @@ pub mod causes {
     };
     pub use tenure_wal::WalError;
 }
+
+#[cfg(any(doc, doctest))]
+#[doc = include_str!("../PRODUCTION.md")]
+pub mod production {}

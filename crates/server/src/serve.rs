@@ -10,7 +10,7 @@ use tenure_etcd::{OnLogLevel, RestoreOptions, Scope, VERSION};
 use tenure_kv::{Kv, ValueOptions};
 use tenure_migrate::{EtcdLock, Layout, Migration, Settings};
 use tenure_net::Url;
-use tenure_net::tls::{Tls, TlsSettings};
+use tenure_net::tls::Tls;
 use tenure_runtime::StartError;
 use tenure_runtime::unstable::Recovered;
 use tenure_service::admission::fd_budget::FdBudget;

@@ -101,6 +101,10 @@ impl<'a, Old: Testable, New: Testable> Checker<'a, Old, New> {
             }
             violation => violation,
         })?;
+        // Before that, no member takes a snapshot that depends on the schema.
+        if !new.has_feature_level() {
+            return Ok(());
+        }
         let rule = "the old release does not get its own state from a snapshot of the new one. Until the feature level rises, `apply` must \
                     behave as before, and `save` must write the old format";
         old.check_snapshot_of(new).map_err(|detail| broken(rule, detail))?;

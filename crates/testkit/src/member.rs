@@ -7,8 +7,8 @@ use bytes::Bytes;
 use tenure_disk::{Crash, MemoryDisk};
 use tenure_raft::{Configuration, Index, NodeId, Time};
 use tenure_replica::{
-    ApplyJob, Begun, CheckpointJob, LogJob, MemberRecord, Options, RequestId, Start, Started, StateMachine,
-    prepare_log, start,
+    ApplyJob, Begun, CheckpointJob, LogJob, MemberInfo, MemberRecord, Options, RequestId, Start, Started,
+    StateMachine, prepare_log, start,
 };
 
 use crate::random::Random;
@@ -91,9 +91,11 @@ impl<Old: StateMachine, New: StateMachine> Host<Old, New> {
         record.count_start(seed);
         record.save(&identity_disk)?;
         let how = Start { record, options, log_options, seed };
+        let mut started = start(how, machine, log_disk, checkpoint_disk, now)?;
+        started.replica.publish(MemberInfo::default());
         Ok(Process {
             apply_job: None,
-            started: start(how, machine, log_disk, checkpoint_disk, now)?,
+            started,
             log_jobs: VecDeque::new(),
             log_running: None,
             checkpoint_jobs: VecDeque::new(),

@@ -72,6 +72,10 @@ impl<'a, M: Testable> Reference<'a, M> {
         self.state.feature_level()
     }
 
+    pub(crate) fn has_feature_level(&self) -> bool {
+        self.state.has_feature_level()
+    }
+
     /// A random command for the current state, encoded.
     pub(crate) fn generate(&self, random: &mut Random) -> io::Result<Bytes> {
         let mut bytes = Vec::new();
@@ -100,7 +104,9 @@ impl<'a, M: Testable> Reference<'a, M> {
             let diff = diff(("before", &self.view(index.previous())), ("after", &self.view(index)));
             return Err(Violation::Invariant { name, entry: self.describe(index), diff });
         }
-        if index.0.is_multiple_of(ROUND_TRIP_ENTRIES) || index.0 < ROUND_TRIP_ENTRIES {
+        // Below its own level, the snapshots of a release are checked against the previous one.
+        let is_due = index.0.is_multiple_of(ROUND_TRIP_ENTRIES) || index.0 < ROUND_TRIP_ENTRIES;
+        if is_due && self.feature_level() == M::FEATURE_LEVEL {
             self.check_snapshot_of(self)
                 .map_err(|diff| Violation::Snapshot { entry: self.describe(index), diff })?;
         }

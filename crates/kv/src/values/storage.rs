@@ -205,7 +205,7 @@ impl Storage {
         dropped_bytes > 0 && (!self.damaged.is_empty() || dropped_bytes >= store.size_bytes() / SCAN_FRACTION)
     }
 
-    /// See [`StateMachine::save_files`](tenure_replica::StateMachine::save_files).
+    /// See [`Files::save_files`](tenure_replica::StateMachine::save_files).
     pub(crate) fn save(&mut self, store: &mut Store, files: &mut dyn SnapshotFiles) -> io::Result<()> {
         let (listed, has_repairs) = (files.list(), self.repaired > self.saved_repairs);
         if listed.is_empty() && store.values().unsaved().next().is_none() && self.import.is_none() {
@@ -365,7 +365,7 @@ impl Storage {
         }
     }
 
-    /// See [`StateMachine::open_files`](tenure_replica::StateMachine::open_files).
+    /// See [`Files::open_files`](tenure_replica::StateMachine::open_files).
     pub(crate) fn open(&mut self, store: &mut Store, files: &dyn SnapshotFiles) {
         let known: BTreeMap<_, _> = self.files.open.iter().map(|it| (it.file.id, it)).collect();
         let (mut set, mut new) = (FileSet::default(), BTreeSet::new());
@@ -401,7 +401,7 @@ impl Storage {
         self.attach(store);
     }
 
-    /// See [`StateMachine::adopt_files`](tenure_replica::StateMachine::adopt_files).
+    /// See [`Files::adopt_files`](tenure_replica::StateMachine::adopt_files).
     pub(crate) fn adopt(&mut self, saved: &Storage) {
         *self = Storage { dropped_bytes: self.dropped_bytes, ..saved.clone() };
     }

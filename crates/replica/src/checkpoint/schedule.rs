@@ -19,7 +19,7 @@ pub(crate) struct Due {
     pub(crate) is_urgent: bool,
     /// The disk is short of space, and the next checkpoint frees some if the state has shrunk.
     pub(crate) is_short: bool,
-    /// See [`StateMachine::unsaved_bytes`](crate::StateMachine::unsaved_bytes).
+    /// See [`Files::unsaved_bytes`](crate::capability::Files::unsaved_bytes).
     pub(crate) unsaved_bytes: u64,
     pub(crate) now: Time,
 }

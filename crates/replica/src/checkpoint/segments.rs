@@ -30,7 +30,7 @@ const MANY_SEGMENTS: usize = 22;
 pub(crate) struct Segment {
     /// The last entry of the checkpoint that it was written for. It gives the file its name.
     pub(crate) last_included: EntryId,
-    /// The [`StateMachine::cursor`] at that entry.
+    /// The [`Incremental::cursor`](crate::capability::Incremental::cursor) at that entry.
     pub(crate) cursor: u128,
     pub(crate) len_bytes: u64,
     pub(crate) crc: u32,

@@ -12,7 +12,7 @@ mod verdict;
 
 use std::num::NonZeroU64;
 
-use tenure_raft::{EntryId, NodeId};
+use tenure_raft::{EntryId, Index, NodeId, Term};
 
 pub use self::record::{BootstrapFlags, IdentityError, MemberRecord};
 pub use self::verdict::{IdentityFault, Mismatch, OwnData, Verdict, judge, owner_named_by};
@@ -67,6 +67,20 @@ impl InitialState {
             .get(usize::from(kind))
             .copied()
     }
+}
+
+const INDEX_JUMP: u64 = 1 << 32;
+const TERM_JUMP: u64 = 1 << 16;
+
+/// The entry that stands for a backup up to `last` in the new cluster: at least one jump later, and the first after a multiple of it.
+pub(crate) fn first_after(last: EntryId) -> EntryId {
+    let jump = |number: u64, jump: u64| (number / jump + 2) * jump + 1;
+    EntryId::new(Index(jump(last.index.0, INDEX_JUMP)), Term(jump(last.term.0, TERM_JUMP)))
+}
+
+/// Whether a cluster may have begun with a checkpoint up to this entry.
+pub(crate) fn is_first(id: EntryId) -> bool {
+    id.index.0 % INDEX_JUMP == 1 && id.term.0 % TERM_JUMP == 1
 }
 
 /// Tells apart clusters that have the same cluster id, and whose entries have the same indexes and terms.

@@ -30,7 +30,7 @@ pub struct FileInfo {
     /// Its length.
     pub len_bytes: u64,
     /// A read has failed, or its checksum was wrong. It cannot be sent to other members, and should be replaced. If it is kept
-    /// while no voter can serve the machine's [repair request](crate::StateMachine::repair_request), snapshots are sent without it.
+    /// while no voter can serve the machine's [repair request](crate::capability::Repair::repair_request), snapshots are sent without it.
     pub is_damaged: bool,
 }
 
@@ -48,7 +48,7 @@ pub trait SnapshotFiles {
     fn path(&self, id: FileId) -> PathBuf;
 
     /// Adds a file with what `write` writes. It must contain nothing that a state at `cursor` lacks: a follower whose snapshot has
-    /// reached that [cursor](crate::StateMachine::cursor) is not sent it.
+    /// reached that [cursor](crate::capability::Incremental::cursor) is not sent it.
     fn create(
         &mut self,
         cursor: u128,

@@ -9,7 +9,6 @@ pub struct SnapshotWriter<'a> {
     out: &'a mut dyn Write,
     feature_level: u8,
     /// The state of that level, if this release has a higher one.
-    #[cfg_attr(not(feature = "serde"), expect(dead_code, reason = "only serde reveals shapes"))]
     pub(crate) older: Option<&'a Shape>,
 }
 

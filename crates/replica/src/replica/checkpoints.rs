@@ -129,6 +129,10 @@ impl<M: StateMachine> Replica<M> {
         let Some(state) = self.slot.state().filter(|_| self.install.is_none() && !self.is_saving()) else {
             return false;
         };
+        // Without the cluster's schema, a snapshot could have fields that older members lack.
+        if !state.has_feature_level() && M::FEATURE_LEVEL > 1 && self.release.schema.state.is_known() {
+            return false;
+        }
         let due = Due {
             is_held: self.node.snapshots_sent().next().is_some() && !self.space.is_short(),
             is_urgent: self.space.is_urgent(self.now),

@@ -41,12 +41,13 @@ impl<M: StateMachine> Replica<M> {
         if self.writes.len() >= self.options.max_requests || self.writes.bytes() >= MAX_WAITING_BYTES {
             return Err(Failure::TooManyRequests);
         }
+        let fits_any_level = self.release.schema.is_empty() && command::level_of::<M>(command).0 == 1;
         let command =
             command::encode::<M>(self.own_proposal(), command, conditions).ok_or(Failure::Undecodable)?;
         if command.len() > self.options.raft.max_command_bytes {
             return Err(Failure::TooLarge);
         }
-        let command = if self.knows_level() {
+        let command = if self.knows_level() || fits_any_level {
             self.fit_to_level(command).ok_or(Failure::Unsupported)?
         } else {
             // The oldest time out first.

@@ -80,7 +80,7 @@ impl<M: StateMachine> Replica<M> {
         others.filter(|&id| self.node.is_caught_up(id)).min_by_key(|&id| (id < own, id))
     }
 
-    /// Whether the state machine has [requested a repair](StateMachine::repair_request) for some seconds without getting anything.
+    /// Whether the state machine has [requested a repair](crate::capability::Repair::repair_request) for some seconds without getting anything.
     pub fn is_repair_overdue(&self) -> bool {
         self.repairs.failed_requests > OVERDUE_REQUESTS
     }

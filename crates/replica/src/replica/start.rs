@@ -9,6 +9,7 @@ use tenure_raft::{EntryId, Index, Message, Node, NodeId, Restored, Time};
 
 use super::Replica;
 use crate::Options;
+use crate::identity::is_first;
 use crate::machine::StateMachine;
 use crate::message::PeerMessage;
 
@@ -42,9 +43,9 @@ impl Bootstrap {
     }
 }
 
-/// Whether a log that ends with `last` has only the initial state: nothing, or a backup as entry 1.
+/// Whether a log that ends with `last` has only the initial state: nothing, or a backup.
 fn is_initial(last_included: EntryId, last: Index) -> bool {
-    last == last_included.index && (last <= Index(1) || crate::restore::is_first(last_included))
+    last == last_included.index && (last <= Index(1) || is_first(last_included))
 }
 
 impl StartState {

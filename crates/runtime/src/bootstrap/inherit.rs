@@ -42,7 +42,7 @@ pub struct Place {
     pub contacts: BTreeMap<NodeId, MemberInfo>,
 }
 
-/// Gives the directory its identity. The member is then started as usual, with a [`Predecessor`](crate::Predecessor).
+/// Gives the directory its identity. The member is then started as usual, with a [`Predecessor`](crate::unstable::Predecessor).
 pub fn claim<M: StateMachine>(options: &Options, place: Place) -> Result<(), StartError> {
     let Place { cluster_id, member_id, configuration, contacts } = place;
     let directories = Directories::of(options);

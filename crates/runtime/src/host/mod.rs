@@ -40,7 +40,7 @@ pub struct Host {
     group: Option<(Arc<str>, Arc<Shared>)>,
 }
 
-/// Peer ports and eleven threads, which the members of several Raft groups in one process share: see [`Options::in_group`].
+/// Peer ports and nine threads, which the members of several Raft groups in one process share: see [`Options::in_group`].
 ///
 /// Each group has its own log, leader and heartbeats, so this suits dozens of groups and not thousands. Clones refer to the same ports and
 /// threads, which end when the last clone and the last member are gone.

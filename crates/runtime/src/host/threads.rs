@@ -57,8 +57,8 @@ impl Pools {
         Ok(Pools([
             start("event-loop", 2)?,
             start("peer-bulk", 1)?,
-            start("log", 4)?,
-            start("background", 4)?,
+            start("log", 3)?,
+            start("background", 3)?,
         ]))
     }
 

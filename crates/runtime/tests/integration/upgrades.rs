@@ -72,6 +72,13 @@ async fn start_all<M: StateMachine + Default>(cluster: &Cluster) -> [Member<M>; 
     [start(cluster, 0).await, start(cluster, 1).await, start(cluster, 2).await]
 }
 
+/// A cluster that the first release has founded.
+async fn found(cluster: &Cluster) -> [Member<v1::Account>; 3] {
+    let members = start_all(cluster).await;
+    eventually(async || members.iter().all(|member| member.feature_level() == 1).then_some(())).await;
+    members
+}
+
 const ONE: v1::Deposit = v1::Deposit { amount: 1 };
 
 fn one(note: &str) -> v2::Deposit {
@@ -81,7 +88,7 @@ fn one(note: &str) -> v2::Deposit {
 #[tokio::test(start_paused = true)]
 async fn old_members_execute_the_commands_and_load_the_snapshots_of_a_new_leader() {
     let cluster = Cluster::new(1, 3);
-    let [_, old, lagging] = start_all::<v1::Account>(&cluster).await;
+    let [_, old, lagging] = found(&cluster).await;
     let mut total = propose(&old, ONE).await.total;
     let new = start::<v2::Account>(&cluster, 0).await;
     // At once: the member has yet to replay the entry that set the level.
@@ -107,7 +114,7 @@ async fn old_members_execute_the_commands_and_load_the_snapshots_of_a_new_leader
 #[tokio::test(start_paused = true)]
 async fn new_fields_are_equal_on_all_members_once_the_level_has_risen() {
     let cluster = Cluster::new(1, 3);
-    let old = start_all::<v1::Account>(&cluster).await;
+    let old = found(&cluster).await;
     let (mut total, mut members) = (propose(&old[0], ONE).await.total, Vec::new());
     for number in 0..3 {
         let mut options = options(&cluster, number);
@@ -136,7 +143,7 @@ async fn a_new_cluster_has_its_level_before_its_first_command() {
 async fn a_release_with_a_mistake_in_its_types_does_not_start_and_the_old_one_does() {
     for has_snapshot in [false, true] {
         let cluster = Cluster::new(1, 3);
-        let members = start_all::<v1::Account>(&cluster).await;
+        let members = found(&cluster).await;
         let total = if has_snapshot {
             propose_until_compacted(&members[0], ONE).await
         } else {
@@ -153,7 +160,7 @@ async fn a_release_with_a_mistake_in_its_types_does_not_start_and_the_old_one_do
 #[tokio::test(start_paused = true)]
 async fn a_retry_whose_output_has_changed_is_an_error_at_the_proposer() {
     let cluster = Cluster::new(1, 3);
-    let old = start_all::<v1::Account>(&cluster).await;
+    let old = found(&cluster).await;
     let session = in_time(old[0].open_session()).await.unwrap();
     in_time(old[0].propose_once(session, 1, ONE)).await.unwrap();
     let total = 1 + propose_until_compacted(&old[0], ONE).await;

@@ -22,7 +22,7 @@ fn f1_a_hundred_short_seeds_break_no_rule() {
     // A situation that never occurred was not tested. Some are rare in so short a time: a write that is torn in
     // a particular way, a disk that stalls for longer than a leader waits, one that returns corrupted data, a
     // watcher that misses revisions which are then compacted, a log that uses up its reserve, and a member that is
-    // lost for good (both tested below), and an election in a joint configuration (`members.rs`).
+    // lost for good or finds damage (all tested below), and an election in a joint configuration (`members.rs`).
     let missing = coverage.missing();
     let rare = [
         Mark::TornTail,
@@ -33,6 +33,7 @@ fn f1_a_hundred_short_seeds_break_no_rule() {
         Mark::LogWaited,
         Mark::DiskLost,
         Mark::ElectedWhileJoint,
+        Mark::DamageFound,
         Mark::SnapshotRequested,
     ];
     let cast = missing.iter().all(|mark| rare.contains(mark));
@@ -72,7 +73,7 @@ fn a_member_with_damaged_values_is_repaired_or_sent_a_snapshot() {
         (plan.replica.catch_up_entries, plan.other_catch_up_entries) = (1_000, 1_000);
         plan
     });
-    let marks = [Mark::RepairServed, Mark::SnapshotRequested, Mark::SnapshotInstalled];
+    let marks = [Mark::DamageFound, Mark::RepairServed, Mark::SnapshotRequested, Mark::SnapshotInstalled];
     assert!(marks.iter().all(|&mark| coverage.count(mark) > 0), "{coverage}");
 }
 

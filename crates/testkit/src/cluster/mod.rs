@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 use tenure_disk::Crash;
-use tenure_raft::{Configuration, Index, Learner, NodeId, Time};
+use tenure_raft::{Configuration, Learner, NodeId, Time};
 use tenure_replica::{FeatureLevel, MemberChange, Options, PeerMessage};
 
 use self::jobs::Work;
@@ -185,7 +185,7 @@ impl<'a, Old: Testable, New: Testable> Cluster<'a, Old, New> {
             options.feature_level = FeatureLevel(Old::FEATURE_LEVEL);
         }
         // The old release founds the cluster.
-        let old = old.filter(|_| self.checker.acknowledged == Index(0) || self.random.below(2) == 0);
+        let old = old.filter(|_| !self.checker.new.has_feature_level() || self.random.below(2) == 0);
         let host = self.hosts.get_mut(&id).expect("hosts stay");
         let process = match old {
             Some(old) => host.boot(id, (old.subject.new)(), options, seed, self.now).map(Either::Old),

@@ -92,7 +92,7 @@ fn a_release_that_forgets_its_level_or_a_default_does_not_start() {
 #[test]
 fn a_new_field_that_old_commands_update_too_early_is_found() {
     release!(eager 2 { #[serde(default)] count: u64 } {} {} |this, _context, deposit| { this.count += 1; });
-    mistake(first::simulation(), eager::simulation(), "-    count: 1,\n+    count: 0,");
+    mistake(first::simulation(), eager::simulation(), "`apply` must leave new fields alone");
 }
 
 #[test]
@@ -167,5 +167,5 @@ fn types_that_are_encoded_by_hand_follow_the_level_themselves() {
     sum::<1, 0>().upgrade_to(sum::<2, 0>()).run(0..10);
     mistake(sum::<1, 0>(), sum::<2, UNGATED_COMMAND>(), "the command needs a higher `Codec::feature_level`");
     mistake(sum::<1, 0>(), sum::<2, ALL_COMMANDS_GATED>(), "which the old one accepts");
-    mistake(sum::<1, 0>(), sum::<2, UNGATED_SNAPSHOT>(), "`load` fails");
+    mistake(sum::<1, 0>(), sum::<2, UNGATED_SNAPSHOT>(), "`save` must write the old format");
 }

@@ -1,7 +1,6 @@
 //! Which releases can follow each other, and what a newer one writes for an older one.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::num::NonZeroU32;
 
 use proptest::prelude::*;
@@ -23,7 +22,7 @@ macro_rules! release {
             pub(super) enum Command {
                 $($variants)*
                 Put(Job),
-                Route { by_address: BTreeMap<IpAddr, (NonZeroU32, Option<Job>)> },
+                Route { by_address: BTreeMap<Result<[u8; 4], String>, (NonZeroU32, Option<Job>)> },
                 Batch(Vec<Command>),
                 Clear,
             }
@@ -80,7 +79,7 @@ fn a_release_may_only_add_what_has_a_default_and_must_raise_its_level_for_it() {
 fn a_command_is_written_for_the_older_release_unless_it_uses_something_new() {
     macro_rules! everywhere {
         ($release:ident, $job:expr) => {{
-            let entry = (IpAddr::from([10, 0, 0, 1]), (NonZeroU32::MIN, Some($job)));
+            let entry = (Ok([10, 0, 0, 1]), (NonZeroU32::MIN, Some($job)));
             let route = $release::Command::Route { by_address: [entry].into() };
             let batch = $release::Command::Batch(vec![
                 $release::Command::Clear,
