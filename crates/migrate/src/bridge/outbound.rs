@@ -42,6 +42,8 @@ impl Bridge {
             PeerMessage::ChangeMembers(request) if request.term < Term::FENCE => {
                 change_members(now, replica, to, request, transport);
             }
+            // Its etcd may have led this member, which does not forget a leader while it is no voter in its own log.
+            PeerMessage::Raft(_) => return Some(message),
             // etcd cannot tell whether it has a proposal, and would execute a repeated one twice.
             _ if replica.node().follows_predecessor() && replica.node().leader_id() == Some(to) => {}
             message => return Some(message),

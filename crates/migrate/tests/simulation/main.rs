@@ -221,3 +221,17 @@ fn a_pending_change_needs_the_former_voters_too() {
     assert_eq!(world.switched_at, None);
     world.finish();
 }
+
+#[test]
+fn a_new_member_without_entries_votes_for_the_successor_of_its_etcd_leader() {
+    let mut world = World::new(1, 1, 3);
+    world.replace(2);
+    world.run_until("a leader", |world| leads(world, 1));
+    world.run(20);
+    assert!(world.change(1, change::ADD, 2));
+    world.run_until("contact", |world| {
+        world.tenure(2).is_some_and(|it| it.replica.node().leader_id().is_some())
+    });
+    // It is no voter in its own log, so it never times out, and still takes member 1 for its etcd leader.
+    world.finish();
+}
