@@ -85,6 +85,8 @@ impl<M: StateMachine> Replica<M> {
             }
             Verdict::Refuse(Mismatch::Cluster { .. } | Mismatch::Member { .. }) => {}
             Verdict::Refuse(_) => self.start.hear(peer.from, false),
+            // It has responses to send, and stops by itself soon after it has applied its removal.
+            Verdict::Stop(IdentityFault::Removed(_)) if self.has_committed_own_removal() => {}
             Verdict::Stop(fault) => self.stop_for_good(fault.clone()),
         }
         verdict
@@ -134,6 +136,13 @@ impl<M: StateMachine> Replica<M> {
     /// The id of the cluster's history, once this member knows it.
     pub fn history_id(&self) -> Option<HistoryId> {
         self.peers.record.history_id
+    }
+
+    fn has_committed_own_removal(&self) -> bool {
+        let (id, log) = (self.identity.member_id, self.node.log());
+        self.is_removed()
+            || self.applied_configuration().is_member(id)
+                && !log.configuration_at(log.commit_index()).is_member(id)
     }
 
     pub(super) fn stop_for_good(&mut self, fault: IdentityFault) {
