@@ -9,7 +9,8 @@ use super::schema::Shape;
 /// A value that can be stored in the log.
 ///
 /// With the feature `serde`, every type with `Serialize` and `Deserialize` has it, as MessagePack with the names of fields and variants. For
-/// what a later release may change, see [`StateMachine::FEATURE_LEVEL`](crate::StateMachine::FEATURE_LEVEL).
+/// what a later release may change, see [`StateMachine::FEATURE_LEVEL`](crate::StateMachine::FEATURE_LEVEL). A map in a command must not have
+/// tuples, structs or options as its keys: the proposal would fail as undecodable.
 pub trait Codec: Sized {
     /// Appends the value to `out`.
     fn encode(&self, out: &mut Vec<u8>) -> io::Result<()>;
@@ -132,11 +133,13 @@ mod with_serde {
     ///
     /// # Errors
     ///
-    /// `InvalidData` if the bytes are not a `T`, have a field that it lacks, or go on after it.
+    /// `InvalidData` if the bytes are not a `T`, or go on after it. Fields that `T` lacks are ignored.
     pub fn load_with_serde<T: DeserializeOwned>(input: &mut dyn Read) -> io::Result<T> {
         let mut input = BufReader::new(input);
-        // Whatever could be saved must load.
-        let value = decode(&mut input, u16::MAX.into())?;
+        // Whatever could be saved must load. So unknown fields are not looked for: that fails on maps with compound keys.
+        let mut deserializer = rmp_serde::Deserializer::new(&mut input);
+        deserializer.set_max_depth(u16::MAX.into());
+        let value = T::deserialize(&mut deserializer).map_err(|error| invalid::<T>(&error))?;
         if input.fill_buf()?.is_empty() { Ok(value) } else { Err(invalid::<T>(&"bytes are left over")) }
     }
 

@@ -191,3 +191,10 @@ fn another_version_reads_a_command_as_it_was_meant_or_not_at_all() {
     assert!(convert::<Old>(&New::Close).unwrap_err().contains("Close"));
     assert!(convert::<Old>(&New::Withdraw { fee: 1, amount: 7 }).unwrap_err().contains("unknown field"));
 }
+
+#[test]
+fn a_snapshot_with_compound_map_keys_loads() {
+    let (seats, mut bytes) = (std::collections::BTreeMap::from([((1_u8, Some(2_u8)), 3_u8)]), Vec::new());
+    tenure_runtime::save_with_serde(&seats, &mut bytes).unwrap();
+    assert_eq!(tenure_runtime::load_with_serde(&mut &bytes[..]).ok(), Some(seats));
+}
