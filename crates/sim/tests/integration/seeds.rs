@@ -48,7 +48,7 @@ fn a_member_that_is_lost_for_good_is_replaced() {
         plan.faults.disk_loss_us = plan.faults.disk_loss_us.map(|_| 1_000_000);
         plan
     });
-    assert!(coverage.count(Mark::DiskLost) > 0, "{coverage}");
+    assert!(coverage.count(Mark::DiskLost) > 0 && coverage.count(Mark::DamageFound) > 0, "{coverage}");
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn a_member_with_damaged_values_is_repaired_or_sent_a_snapshot() {
         (plan.replica.catch_up_entries, plan.other_catch_up_entries) = (1_000, 1_000);
         plan
     });
-    let marks = [Mark::DamageFound, Mark::RepairServed, Mark::SnapshotRequested, Mark::SnapshotInstalled];
+    let marks = [Mark::RepairServed, Mark::SnapshotRequested, Mark::SnapshotInstalled];
     assert!(marks.iter().all(|&mark| coverage.count(mark) > 0), "{coverage}");
 }
 
