@@ -165,10 +165,20 @@ fn read_tree(root: &Path, source: Source) -> Result<BTreeMap<String, Vec<u8>>, S
             "Cargo.toml",
             "Cargo.lock",
             "crates",
+            "examples/job-queue",
         ],
-        Source::Head => {
-            &["ls-tree", "-r", "-z", "--name-only", "HEAD", ".cargo/", "Cargo.toml", "Cargo.lock", "crates/"]
-        }
+        Source::Head => &[
+            "ls-tree",
+            "-r",
+            "-z",
+            "--name-only",
+            "HEAD",
+            ".cargo/",
+            "Cargo.toml",
+            "Cargo.lock",
+            "crates/",
+            "examples/job-queue/",
+        ],
     };
     let names = String::from_utf8(git(root, list)?).map_err(|error| error.to_string())?;
     let mut files = BTreeMap::new();
