@@ -190,6 +190,13 @@ fn c4_a_leader_that_is_asked_to_remove_itself_answers_and_another_one_leads() {
         let at = if ask_the_leader { leader } else { follower_of(leader) };
         assert_eq!(change(&mut cluster, at, remove(leader), false), Ok(()));
         cluster.run_until("the removed one knows", |cluster| cluster.members[&leader].replica.is_removed());
+        let peer = follower_of(leader);
+        cluster
+            .run_until("a peer knows", |cluster| cluster.members[&peer].replica.hello(id(leader)).is_removed);
+        let hello = cluster.members[&peer].replica.hello(id(leader));
+        let removed = &mut cluster.members.get_mut(&leader).expect("it runs").replica;
+        removed.on_hello(&hello);
+        assert_eq!(removed.halt(), None, "a handshake does not cut short the time for its last responses");
         cluster.members.remove(&leader);
         let next = cluster.await_leader();
         assert_ne!(next, leader);

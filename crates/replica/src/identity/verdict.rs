@@ -19,6 +19,8 @@ pub struct OwnData<'a> {
     pub is_new: bool,
     /// Whether it has bootstrapped its cluster, rather than joined it.
     pub is_founder: bool,
+    /// Whether its own log has committed its removal. It then sends its last responses, and stops by itself.
+    pub is_leaving: bool,
 }
 
 /// What a member does with a connection.
@@ -179,6 +181,9 @@ pub fn judge(own: &Hello, data: OwnData<'_>, peer: &Hello) -> Verdict {
     };
     // A member that is started without its data forgets the initial state too.
     if is_believed && (is_empty || own.initial_state == peer.initial_state) {
+        if peer.is_removed && data.is_leaving {
+            return Verdict::Refuse(Mismatch::Removed(own.from));
+        }
         if peer.is_removed {
             return Verdict::Stop(IdentityFault::Removed(by));
         }

@@ -73,6 +73,7 @@ impl<M: StateMachine> Replica<M> {
             durable: self.durable(),
             is_new: self.is_new(),
             is_founder: !self.peers.record.founders.is_empty(),
+            is_leaving: self.has_committed_own_removal(),
         };
         let verdict = judge(&self.hello(peer.from), data, peer);
         match &verdict {
@@ -85,8 +86,6 @@ impl<M: StateMachine> Replica<M> {
             }
             Verdict::Refuse(Mismatch::Cluster { .. } | Mismatch::Member { .. }) => {}
             Verdict::Refuse(_) => self.start.hear(peer.from, false),
-            // It has responses to send, and stops by itself soon after it has applied its removal.
-            Verdict::Stop(IdentityFault::Removed(_)) if self.has_committed_own_removal() => {}
             Verdict::Stop(fault) => self.stop_for_good(fault.clone()),
         }
         verdict
