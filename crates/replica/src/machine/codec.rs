@@ -9,8 +9,7 @@ use super::schema::Shape;
 /// A value that can be stored in the log.
 ///
 /// With the feature `serde`, every type with `Serialize` and `Deserialize` has it, as MessagePack with the names of fields and variants. For
-/// what a later release may change, see [`StateMachine::FEATURE_LEVEL`](crate::StateMachine::FEATURE_LEVEL). A map in a command must not have
-/// tuples, structs or options as its keys: the proposal would fail as undecodable.
+/// what a later release may change, see [`StateMachine::FEATURE_LEVEL`](crate::StateMachine::FEATURE_LEVEL).
 pub trait Codec: Sized {
     /// Appends the value to `out`.
     fn encode(&self, out: &mut Vec<u8>) -> io::Result<()>;
@@ -67,12 +66,22 @@ mod with_serde {
 
         fn decode(bytes: &Bytes) -> io::Result<T> {
             // The bytes may come from the network, and must not overflow the stack.
-            let mut rest = &bytes[..];
-            let value = decode(&mut rest, 128)?;
-            if rest.is_empty() {
-                Ok(value)
-            } else {
-                Err(invalid::<T>(&format_args!("{} bytes are left over", rest.len())))
+            let deserializer = || {
+                let mut deserializer = rmp_serde::Deserializer::new(&bytes[..]);
+                deserializer.set_max_depth(128);
+                deserializer
+            };
+            let (mut input, mut unknown) = (deserializer(), None);
+            let value = serde_ignored::deserialize(&mut input, |path| unknown = Some(path.to_string()));
+            // The search for unknown fields fails on maps with compound keys. There the schema alone keeps them out of the log.
+            let value = value.or_else(|_| {
+                input = deserializer();
+                T::deserialize(&mut input)
+            });
+            match (value.map_err(|error| invalid::<T>(&error))?, unknown, input.get_ref().len()) {
+                (value, None, 0) => Ok(value),
+                (_, Some(field), _) => Err(invalid::<T>(&format_args!("unknown field `{field}`"))),
+                (_, None, count) => Err(invalid::<T>(&format_args!("{count} bytes are left over"))),
             }
         }
 
@@ -141,14 +150,6 @@ mod with_serde {
         deserializer.set_max_depth(u16::MAX.into());
         let value = T::deserialize(&mut deserializer).map_err(|error| invalid::<T>(&error))?;
         if input.fill_buf()?.is_empty() { Ok(value) } else { Err(invalid::<T>(&"bytes are left over")) }
-    }
-
-    fn decode<T: DeserializeOwned>(input: impl Read, max_depth: usize) -> io::Result<T> {
-        let (mut deserializer, mut unknown) = (rmp_serde::Deserializer::new(input), None);
-        deserializer.set_max_depth(max_depth);
-        let value = serde_ignored::deserialize(&mut deserializer, |path| unknown = Some(path.to_string()));
-        let value = value.map_err(|error| invalid::<T>(&error))?;
-        unknown.map_or(Ok(value), |field| Err(invalid::<T>(&format_args!("unknown field `{field}`"))))
     }
 
     fn invalid<T>(why: &dyn std::fmt::Display) -> io::Error {

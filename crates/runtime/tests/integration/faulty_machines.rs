@@ -193,8 +193,9 @@ fn another_version_reads_a_command_as_it_was_meant_or_not_at_all() {
 }
 
 #[test]
-fn a_snapshot_with_compound_map_keys_loads() {
+fn commands_and_snapshots_may_have_compound_map_keys() {
     let (seats, mut bytes) = (std::collections::BTreeMap::from([((1_u8, Some(2_u8)), 3_u8)]), Vec::new());
     tenure_runtime::save_with_serde(&seats, &mut bytes).unwrap();
+    assert_eq!(Codec::decode(&bytes.clone().into()).ok().as_ref(), Some(&seats));
     assert_eq!(tenure_runtime::load_with_serde(&mut &bytes[..]).ok(), Some(seats));
 }
