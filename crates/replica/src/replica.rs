@@ -16,6 +16,7 @@ mod files;
 mod halt;
 mod levels;
 mod members;
+mod messages;
 mod peers;
 mod proposals;
 mod reads;
@@ -29,8 +30,8 @@ use std::collections::VecDeque;
 use std::marker::PhantomData;
 
 use tenure_raft::{
-    ChangeError, ClusterTime, Configuration, Effect, EntryId, Envelope, Event, Index, Message, Node, NodeId,
-    Restored, RoleKind, Snapshot, Term, Time, TransferError,
+    ChangeError, ClusterTime, Configuration, Effect, EntryId, Envelope, Event, Index, Node, NodeId, Restored,
+    RoleKind, Snapshot, Term, Time, TransferError,
 };
 
 use self::acknowledged::Acknowledgements;
@@ -258,100 +259,6 @@ impl<M: StateMachine> Replica<M> {
     pub fn allow_switch(&mut self, now: Time, is_allowed: bool) {
         self.observe(now);
         self.node.allow_switch(self.now, is_allowed);
-    }
-
-    // ---- Peers --------------------------------------------------------------------------------------
-
-    /// A message from `from` has arrived.
-    pub fn on_peer(&mut self, now: Time, from: NodeId, message: PeerMessage) {
-        self.observe(now);
-        if !self.listens_to(now, from, &message) {
-            return;
-        }
-        if let Some(detector) = &mut self.failure_detector {
-            detector.hear(self.now, from);
-        }
-        match message {
-            PeerMessage::Raft(envelope) => {
-                if envelope.from == from {
-                    self.settling.has_candidate |= matches!(envelope.message, Message::PreVote { proposed_term, .. } if proposed_term >= Term::FENCE);
-                    self.node.step(self.now, envelope);
-                }
-            }
-            PeerMessage::Forward(forward) => self.on_forward(from, forward),
-            PeerMessage::ForwardRefused(refused) => self.on_forward_refused(&refused),
-            PeerMessage::ForwardProbe(probe) => self.on_forward_probe(from, probe),
-            PeerMessage::ForwardMissing(lacked) => self.on_forward_missing(from, &lacked),
-            PeerMessage::ChangeMembers(asked) => self.on_change_members(from, asked),
-            PeerMessage::MembersChanged(changed) => self.on_members_changed(changed),
-            PeerMessage::DiskSpace { is_short } => {
-                self.space.on_told(self.now, from, is_short, &self.options);
-            }
-            PeerMessage::Acknowledged(acknowledged) => self.on_acknowledged(from, acknowledged),
-            PeerMessage::StateHash { index, hash } => self.on_state_hash(from, index, hash),
-            PeerMessage::StateQuery(query) => self.on_state_query(from, query),
-            PeerMessage::StateReport(report) => self.on_state_report(from, report),
-            PeerMessage::Repair(repair) => self.on_repair(from, repair),
-            PeerMessage::ExtendTimers(message) => self.on_extend_timers(from, message),
-            PeerMessage::ExtendTimersReply(reply) => self.on_extension_reply(from, reply),
-        }
-    }
-
-    /// Whether a message from `from` is accepted. The sender must be a member, or possibly one that this member does
-    /// not know yet because it is too far behind (thesis §4.2.2). A member that has a
-    /// leader learns of new members from it. So an unknown server is accepted only after a long time without a leader,
-    /// and only its Raft messages.
-    pub fn listens_to(&self, now: Time, from: NodeId, message: &PeerMessage) -> bool {
-        if self.start.bootstrap.is_some() || self.is_unsafe_election(message) {
-            return false;
-        }
-        if self.node.knows(from) {
-            return true;
-        }
-        let is_consensus = matches!(message, PeerMessage::Raft(_));
-        is_consensus
-            && (self.is_invited(from)
-                || self.node.leaderless_us(now) >= self.options.unknown_peer_timeout_us())
-    }
-
-    /// A joining server knows only the members that it was told of. If it was told of none, any server may be a member.
-    fn is_invited(&self, from: NodeId) -> bool {
-        let is_waiting = self.node.configuration().is_empty() && self.node.leader_id().is_none();
-        let contacts = &self.peers.record.contacts;
-        is_waiting && (contacts.is_empty() || contacts.contains_key(&from))
-    }
-
-    /// The connection to a peer broke.
-    pub fn on_unreachable(&mut self, now: Time, peer: NodeId) {
-        self.observe(now);
-        self.update_pins();
-        self.node.on_unreachable(self.now, peer);
-        if self.node.leader_id() == Some(peer) {
-            self.writes.on_unreachable();
-        }
-    }
-
-    /// A message that was to be sent was certainly not sent, and never will be.
-    pub fn on_not_sent(&mut self, now: Time, message: PeerMessage) {
-        self.observe(now);
-        match message {
-            PeerMessage::Forward(forward) => self.on_forward_not_sent(&forward),
-            PeerMessage::Raft(envelope) => self.node.on_not_sent(self.now, &envelope),
-            // The sender of a refused write or of a change asks again, and so does a member that lacks a response.
-            PeerMessage::ForwardRefused(_)
-            | PeerMessage::ForwardProbe(_)
-            | PeerMessage::ForwardMissing(_)
-            | PeerMessage::ChangeMembers(_)
-            | PeerMessage::MembersChanged(_)
-            | PeerMessage::DiskSpace { .. }
-            | PeerMessage::Acknowledged(_)
-            | PeerMessage::Repair(_)
-            | PeerMessage::StateQuery(_)
-            | PeerMessage::StateReport(_)
-            | PeerMessage::ExtendTimers(_)
-            | PeerMessage::ExtendTimersReply(_)
-            | PeerMessage::StateHash { .. } => {}
-        }
     }
 
     // ---- Time and workers ---------------------------------------------------------------------------

@@ -143,7 +143,6 @@ impl<M: StateMachine> Recovered<M> {
         // A thread of its own, whatever the number of cores: the application must never delay a heartbeat.
         let (runtime, bulk) =
             (host.executor(Work::EventLoop, EVENT_LOOP_THREAD)?, host.executor(Work::Bulk, BULK_THREAD)?);
-        let executor = runtime.handle();
         let (publish_leadership, leadership) = watch::channel(Leadership::default());
         let (publish_member_list, member_list) = watch::channel(MemberList::of(&replica));
         let transport = Arc::new(Transport {
@@ -153,23 +152,8 @@ impl<M: StateMachine> Recovered<M> {
             leadership: leadership.clone(),
             tls,
         });
-        let mut tasks = JoinSet::new();
-        for listener in listeners {
-            let limits = (options.max_handshakes, options.max_unknown_peers);
-            // A TLS handshake takes milliseconds of CPU time, and anybody can begin one: it must not delay the event loop.
-            let own = if listener.tls.is_some() {
-                host.executor(Work::Bulk, HANDSHAKE_THREAD)?
-            } else {
-                runtime.clone()
-            };
-            let handshakes = own.handle();
-            let accepting = accept(listener, limits, handshakes, http.clone(), transport.clone());
-            let task = async move {
-                let _own = own;
-                accepting.await;
-            };
-            tasks.spawn_on(task, &executor);
-        }
+        let limits = (options.max_handshakes, options.max_unknown_peers);
+        let mut tasks = accept_peers(listeners, limits, http.as_ref(), &transport, &runtime)?;
         let (requests, callers) = Callers::start(&mut tasks);
         let (publish_members, members) = watch::channel(ClusterMember::all(replica.applied_configuration()));
         let (publish_led_term, led_term) = watch::channel(None);
@@ -194,7 +178,7 @@ impl<M: StateMachine> Recovered<M> {
             predecessor,
             checks_invariants: host.is_simulated(),
         };
-        let event_loop = executor.spawn(event_loop::run(replica, context));
+        let event_loop = runtime.handle().spawn(event_loop::run(replica, context));
         let (report, end) = watch::channel(None);
         let supervisor =
             Supervisor { event_loop, _runtimes: [runtime, bulk], inputs: inputs.clone(), ended, tasks };
@@ -216,6 +200,32 @@ impl<M: StateMachine> Recovered<M> {
         };
         Ok(Member { shared: Arc::new(shared) })
     }
+}
+
+/// Starts a task for each listener, beside the event loop.
+fn accept_peers(
+    listeners: Vec<Listener>,
+    limits: (usize, usize),
+    http: Option<&HttpHandler>,
+    transport: &Arc<Transport>,
+    event_loop: &Executor,
+) -> io::Result<JoinSet<()>> {
+    let mut tasks = JoinSet::new();
+    for listener in listeners {
+        // A TLS handshake takes milliseconds of CPU time, and anybody can begin one: it must not delay the event loop.
+        let own = if listener.tls.is_some() {
+            transport.host.executor(Work::Bulk, HANDSHAKE_THREAD)?
+        } else {
+            event_loop.clone()
+        };
+        let accepting = accept(listener, limits, own.handle(), http.cloned(), transport.clone());
+        let task = async move {
+            let _own = own;
+            accepting.await;
+        };
+        tasks.spawn_on(task, &event_loop.handle());
+    }
+    Ok(tasks)
 }
 
 /// What has to be awaited when a member stops.
