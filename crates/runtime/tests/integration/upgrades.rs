@@ -94,7 +94,8 @@ async fn old_members_execute_the_commands_and_load_the_snapshots_of_a_new_leader
     // At once: the member has yet to replay the entry that set the level.
     let (refused, applied) = tokio::join!(new.propose(one("new")), new.propose(one("")));
     assert_eq!(refused, Err(ProposeError::NotExecuted(Failure::Unsupported)));
-    total += u64::from(applied.is_ok());
+    total += 1;
+    assert_eq!(applied.map(|it| it.total), Ok(total));
     lagging.shutdown().await.unwrap();
     eventually(async || {
         let _ = old.transfer_leadership(Some(new.id())).await;
@@ -130,6 +131,22 @@ async fn new_fields_are_equal_on_all_members_once_the_level_has_risen() {
     }
     let error = Member::start(options(&cluster, 0), v1::Account::default()).await.unwrap_err();
     assert!(error.to_string().contains("start it with a newer version"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restarted_leader_appends_nothing_new_before_it_has_replayed_the_level() {
+    let cluster = Cluster::new(1, 1);
+    let old = start::<v1::Account>(&cluster, 0).await;
+    eventually(async || (old.feature_level() == 1).then_some(())).await;
+    let new = Member::start(options(&cluster, 0).max_feature_level(FeatureLevel(1)), v2::Account::default())
+        .await
+        .unwrap();
+    let (refused, applied) = tokio::join!(new.propose(one("new")), new.propose(one("")));
+    assert_eq!(
+        (refused, applied.map(|it| it.total)),
+        (Err(ProposeError::NotExecuted(Failure::Unsupported)), Ok(1))
+    );
+    assert_eq!(read(&start::<v1::Account>(&cluster, 0).await, |it| it.total).await, 1);
 }
 
 #[tokio::test(start_paused = true)]
