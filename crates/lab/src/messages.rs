@@ -35,6 +35,7 @@ pub(crate) fn of(message: &PeerMessage, names: &Names) -> Option<(&'static str, 
         | PeerMessage::StateReport(_)
         | PeerMessage::ExtendTimers(_)
         | PeerMessage::ExtendTimersReply(_)
+        | PeerMessage::LogHash(_)
         | PeerMessage::StateHash { .. } => {
             return None;
         }

@@ -13,7 +13,7 @@ use tenure_raft::{
 use tenure_replica::record::{self, RecordError};
 use tenure_replica::{
     Acknowledged, Digest, ExtendTimers, ExtendTimersReply, Forward, ForwardMissing, ForwardProbe,
-    ForwardRefusal, ForwardRefused, PeerMessage, Repair, RequestId, StateQuery, StateReport,
+    ForwardRefusal, ForwardRefused, LogHash, PeerMessage, Repair, RequestId, StateQuery, StateReport,
 };
 
 use self::handshake::{parse_handshake, parse_handshake_reply};
@@ -103,6 +103,13 @@ pub fn decode_frame(frame: Bytes) -> Result<Frame, DecodeError> {
         }
         pb::frame::Body::Acknowledged(acknowledged) => {
             Frame::Message(PeerMessage::Acknowledged(parse_acknowledged(acknowledged)?))
+        }
+        pb::frame::Body::LogHash(pb::LogHash { term: number, applied, hash }) => {
+            Frame::Message(PeerMessage::LogHash(LogHash {
+                term: term(number)?,
+                applied: entry_id(applied)?,
+                hash,
+            }))
         }
         pb::frame::Body::StateHash(pb::StateHash { index, hash }) => {
             Frame::Message(PeerMessage::StateHash { index, hash })

@@ -10,8 +10,8 @@ use tenure_raft::{
     SnapshotReply,
 };
 use tenure_replica::{
-    Acknowledged, Digest, Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, PeerMessage,
-    Repair, StateQuery, StateReport, record,
+    Acknowledged, Digest, Forward, ForwardMissing, ForwardProbe, ForwardRefusal, ForwardRefused, LogHash,
+    PeerMessage, Repair, StateQuery, StateReport, record,
 };
 
 pub use self::handshake::{encode_handshake, encode_handshake_reply};
@@ -33,6 +33,9 @@ pub fn encode_frame(message: &PeerMessage, out: &mut BytesMut) -> Result<(), Fra
             pb::frame::Body::DiskSpace(pb::DiskSpace { is_short: *is_short })
         }
         PeerMessage::Acknowledged(message) => pb::frame::Body::Acknowledged(acknowledged(message)),
+        PeerMessage::LogHash(LogHash { term, applied, hash }) => {
+            pb::frame::Body::LogHash(pb::LogHash { term: term.0, applied: entry_id(*applied), hash: *hash })
+        }
         PeerMessage::StateHash { index, hash } => {
             pb::frame::Body::StateHash(pb::StateHash { index: *index, hash: *hash })
         }

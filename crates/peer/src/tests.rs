@@ -12,8 +12,8 @@ use tenure_raft::{
 use tenure_replica::identity::{Incarnation, Pin};
 use tenure_replica::{
     Acknowledged, ChangeMembers, ChangeRefusal, ChangeResponse, Digest, ExtendTimers, ExtendTimersReply,
-    Forward, ForwardRefusal, ForwardRefused, MemberChange, MemberInfo, MembersChanged, Repair, RequestId,
-    StateQuery, StateReport,
+    Forward, ForwardRefusal, ForwardRefused, LogHash, MemberChange, MemberInfo, MembersChanged, Repair,
+    RequestId, StateQuery, StateReport,
 };
 
 use super::*;
@@ -182,6 +182,10 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
         .prop_map(|(term, members)| PeerMessage::Acknowledged(Acknowledged { term, members }));
     let state_hash =
         (any::<u64>(), any::<u64>()).prop_map(|(index, hash)| PeerMessage::StateHash { index, hash });
+    let log_hash = (any_term(), any::<u64>()).prop_map(|(term, hash)| {
+        PeerMessage::LogHash(LogHash { term, applied: EntryId::new(Index(7), Term(2)), hash })
+    });
+    let state_hash = prop_oneof![state_hash, log_hash];
     let state_report = (any_node(), any::<[u64; 3]>()).prop_map(|(origin, [hash, data_hash, rank])| {
         PeerMessage::StateReport(Some(StateReport { origin, digest: Digest { hash, data_hash, rank } }))
     });

@@ -78,6 +78,8 @@ pub(crate) struct Outcome<O> {
     pub(crate) state_bytes: (u64, u64),
     /// The hash of the state after it, if members compare their states there.
     pub(crate) state_hash: Option<u64>,
+    /// The hash of the log up to it.
+    pub(crate) log_hash: Option<u64>,
     /// The proposal that the entry came from.
     pub(crate) proposal: Option<ProposalId>,
     /// The output, if a client of this member waits for it.
@@ -139,6 +141,7 @@ impl<M: StateMachine> State<M> {
             )))
         })?;
         self.applied_index = index;
+        self.cluster.hash_entry(entry);
         if let Inheritance::Unsettled { last, .. } = &mut self.cluster.inheritance
             && id.term < Term::FENCE
         {
@@ -156,6 +159,7 @@ impl<M: StateMachine> State<M> {
             state_hash: (is_compared && !self.has_stored(index.next()))
                 .then(|| self.machine.state_hash())
                 .flatten(),
+            log_hash: self.cluster.log_hash,
             proposal,
             output: output.filter(|_| is_awaited),
             changes_cluster,
@@ -210,7 +214,9 @@ impl<M: StateMachine> State<M> {
         let is_new = !self.has_stored(context.index);
         let event = match command {
             Some(ClusterCommand::RaiseLevel { level, history_id, schema }) => {
-                self.cluster.history_id = self.cluster.history_id.or(HistoryId::new(history_id));
+                if let (None, Some(id)) = (self.cluster.history_id, HistoryId::new(history_id)) {
+                    self.cluster.begin_history(id);
+                }
                 if level > self.cluster.level {
                     if is_new && level <= M::FEATURE_LEVEL {
                         self.upgrade(context, level, &schema);

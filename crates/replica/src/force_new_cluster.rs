@@ -81,8 +81,8 @@ impl<D: Disk> Recovery<D> {
         self.apply_log(&mut state)?;
         state.cluster.disagrees = false;
         let random = start.record.incarnation().id;
-        state.cluster.history_id =
-            Some(state.cluster.history_id.unwrap_or(HistoryId::first(random)).forced(random >> 40));
+        let history_id = state.cluster.history_id.unwrap_or(HistoryId::first(random));
+        state.cluster.begin_history(history_id.forced(random >> 40));
         take_checkpoint(&mut self.checkpoints, Snapshot { last_included, time, configuration }, state)
     }
 }

@@ -52,7 +52,7 @@ pub use membership::changes::{ChangeRefusal, ChangeResponse, MemberChange};
 pub use membership::info::MemberInfo;
 pub use message::{
     Acknowledged, ChangeMembers, ExtendTimers, ExtendTimersReply, Forward, ForwardMissing, ForwardProbe,
-    ForwardRefusal, ForwardRefused, MembersChanged, PeerMessage, Repair, StateQuery,
+    ForwardRefusal, ForwardRefused, LogHash, MembersChanged, PeerMessage, Repair, StateQuery,
 };
 pub use options::Options;
 pub use proposal::command::{CommandError, Conditions, ProposalId, command_bytes};

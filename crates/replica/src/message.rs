@@ -31,6 +31,8 @@ pub enum PeerMessage {
     },
     /// Up to where each member has the log.
     Acknowledged(Acknowledged),
+    /// What a follower has applied, for the leader. The leader returns it if its own log contradicts it.
+    LogHash(LogHash),
     /// The sender's state after an entry, for the leader.
     StateHash {
         /// The index of the entry.
@@ -98,6 +100,17 @@ pub enum Repair {
     NeedsSnapshot(Index),
     /// For the leader: the sender needs an entry after this index, to take a checkpoint at.
     NeedsEntry(Index),
+}
+
+/// The entries that a follower has applied.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct LogHash {
+    /// The follower's term.
+    pub term: Term,
+    /// The last of them.
+    pub applied: EntryId,
+    /// A hash of all of them.
+    pub hash: u64,
 }
 
 /// Sent by a leader to all members from time to time. A member that comes back with less was restored from an older
@@ -243,6 +256,7 @@ impl PeerMessage {
             | PeerMessage::StateQuery(_)
             | PeerMessage::StateReport(_)
             | PeerMessage::ExtendTimersReply(_)
+            | PeerMessage::LogHash(_)
             | PeerMessage::StateHash { .. } => 0,
             PeerMessage::ExtendTimers(message) => message.command.len(),
             PeerMessage::Repair(Repair::Request(data) | Repair::Response(data)) => data.len(),
@@ -272,6 +286,7 @@ impl PeerMessage {
             | PeerMessage::StateReport(_)
             | PeerMessage::ExtendTimers(_)
             | PeerMessage::ExtendTimersReply(_)
+            | PeerMessage::LogHash(_)
             | PeerMessage::StateHash { .. } => false,
         }
     }

@@ -15,6 +15,7 @@ mod extension;
 mod files;
 mod halt;
 mod levels;
+mod log_check;
 mod members;
 mod messages;
 mod peers;
@@ -41,6 +42,7 @@ use self::consistency_check::ConsistencyCheck;
 use self::extension::Extensions;
 use self::files::Upkeep;
 pub use self::halt::Halt;
+use self::log_check::LogCheck;
 use self::members::Publication;
 use self::peers::Peers;
 use self::repair::Repairs;
@@ -108,6 +110,7 @@ pub struct Replica<M: StateMachine> {
     repairs: Repairs,
     space: DiskSpace,
     acknowledgements: Acknowledgements,
+    log_check: LogCheck,
     comparison: ConsistencyCheck,
     settling: Settling,
     applying: ApplyQueue,
@@ -196,6 +199,7 @@ impl<M: StateMachine> Replica<M> {
             install: None,
             space: DiskSpace::default(),
             acknowledgements: Acknowledgements::default(),
+            log_check: LogCheck::new(now),
             comparison: ConsistencyCheck::default(),
             applying: ApplyQueue::default(),
             forgotten_through: 0,
@@ -316,6 +320,7 @@ impl<M: StateMachine> Replica<M> {
             self.change_requests.next_deadline(self.node.leader_id().is_some(), forward_repeat_us),
             self.space.next_deadline(&self.options),
             self.next_acknowledged_report(),
+            self.next_log_check(),
             self.next_timer_deadline(),
             self.extensions.next_deadline(),
             self.next_apply_deadline(),
@@ -479,6 +484,7 @@ impl<M: StateMachine> Replica<M> {
         self.respond_to_done_changes();
         self.maintain_disk_space();
         self.send_acknowledged();
+        self.check_log();
         self.maintain_record();
         self.release_held_log();
         self.give_log_work();

@@ -91,6 +91,8 @@ pub enum Disaster {
     Restored,
     /// Some members are restored from another backup, or not at all, or only in part.
     RestoredDifferently,
+    /// A member that was rolled back forms a quorum with one that has been down since before its copy. Then the third returns.
+    Split,
 }
 
 /// A kind of fault.
@@ -140,13 +142,14 @@ impl Plan {
             M::Swap,
             M::ForceAmongOthers,
         ];
-        const DISASTERS: [Disaster; 6] = [
+        const DISASTERS: [Disaster; 7] = [
             D::MajorityWiped,
             D::SecondCluster,
             D::Forced,
             D::AllForced,
             D::Restored,
             D::RestoredDifferently,
+            D::Split,
         ];
 
         let mut random = Random::new(seed).split();
@@ -160,7 +163,7 @@ impl Plan {
         };
         let needs_three = matches!(
             scenario,
-            Scenario::Recovery(D::SecondCluster)
+            Scenario::Recovery(D::SecondCluster | D::Split)
                 | Scenario::Service {
                     bootstrap: Bootstrap::WithLateFounder | Bootstrap::WithUnmetFounder,
                     ..

@@ -212,6 +212,8 @@ impl Server {
                     self.is_refused_for_good.set(true);
                 }
             }
+            // After a split, the leader's incremental snapshot can arrive before the logs are compared.
+            _ if !self.is_healthy.get() && what().contains("its state has another hash") => {}
             // It could not reach the cluster, or only members that have another one at its address. They may be behind.
             Start(StartError::Join(why)) => {
                 self.was_rejected

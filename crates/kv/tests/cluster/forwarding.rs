@@ -34,6 +34,7 @@ fn capture(cluster: &mut Cluster, copies: usize) -> Captured {
         | PeerMessage::StateReport(_)
         | PeerMessage::ExtendTimers(_)
         | PeerMessage::ExtendTimersReply(_)
+        | PeerMessage::LogHash(_)
         | PeerMessage::StateHash { .. }
         | PeerMessage::Acknowledged(_) => 1,
     });
@@ -91,6 +92,7 @@ fn a_second_copy_is_not_refused_when_the_first_is_in_a_log() {
         | PeerMessage::StateReport(_)
         | PeerMessage::ExtendTimers(_)
         | PeerMessage::ExtendTimersReply(_)
+        | PeerMessage::LogHash(_)
         | PeerMessage::StateHash { .. }
         | PeerMessage::Acknowledged(_) => usize::from(from != old && to != old),
     });

@@ -262,6 +262,7 @@ fn a_request_that_is_lost_on_the_way_is_made_again() {
         | PeerMessage::StateReport(_)
         | PeerMessage::ExtendTimers(_)
         | PeerMessage::ExtendTimersReply(_)
+        | PeerMessage::LogHash(_)
         | PeerMessage::StateHash { .. }
         | PeerMessage::Acknowledged(_)
         | PeerMessage::ForwardProbe(_)

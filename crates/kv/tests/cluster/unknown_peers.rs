@@ -172,6 +172,7 @@ fn replace_forwards(cluster: &mut Cluster, with: impl Fn(NodeId, u64, u64) -> By
         | PeerMessage::StateReport(_)
         | PeerMessage::ExtendTimers(_)
         | PeerMessage::ExtendTimersReply(_)
+        | PeerMessage::LogHash(_)
         | PeerMessage::StateHash { .. }
         | PeerMessage::Acknowledged(_) => 1,
     });

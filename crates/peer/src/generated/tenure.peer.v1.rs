@@ -3,7 +3,7 @@
 pub struct Frame {
     #[prost(
         oneof = "frame::Body",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20"
     )]
     pub body: ::core::option::Option<frame::Body>,
 }
@@ -54,6 +54,8 @@ pub mod frame {
         ExtendTimersReply(super::ExtendTimersReply),
         #[prost(message, tag = "19")]
         StateQuery(super::StateQuery),
+        #[prost(message, tag = "20")]
+        LogHash(super::LogHash),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -491,6 +493,16 @@ pub struct ForwardMissing {
     pub boot: u64,
     #[prost(fixed64, repeated, tag = "3")]
     pub attempts: ::prost::alloc::vec::Vec<u64>,
+}
+/// What a follower has applied, for its leader. The leader returns it if its own log contradicts it.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LogHash {
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    #[prost(message, optional, tag = "2")]
+    pub applied: ::core::option::Option<EntryId>,
+    #[prost(fixed64, tag = "3")]
+    pub hash: u64,
 }
 /// The sender's state after the entry at an index, for the leader, which compares them.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

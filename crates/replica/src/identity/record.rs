@@ -249,6 +249,7 @@ fn put_fault(out: &mut Vec<u8>, fault: Option<&IdentityFault>) {
         Some(IdentityFault::SecondCluster(by)) => (4, by),
         Some(IdentityFault::OtherInitialState(by)) => (5, by),
         Some(IdentityFault::OtherStateMachine { by, .. }) => (6, by),
+        Some(IdentityFault::OtherLog(by)) => (7, by),
     };
     out.put_u8(kind);
     out.put_u64_le(by.as_u64());
@@ -296,6 +297,7 @@ impl<'a> Reader<'a> {
             4 => IdentityFault::SecondCluster(by),
             5 => IdentityFault::OtherInitialState(by),
             6 => IdentityFault::OtherStateMachine { by, cluster: self.text()?, own: self.text()? },
+            7 => IdentityFault::OtherLog(by),
             _ => return None,
         })
     }

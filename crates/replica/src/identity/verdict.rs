@@ -94,13 +94,20 @@ pub enum IdentityFault {
     /// The directory lacks a start, or entries, that the member has had.
     #[error(
         "the data directory of this member was put back to an older copy: member {:x} has seen it with later data. If that data \
-         still exists, start the member on it. {REPLACE}", .0.as_u64()
+         still exists, and this copy has never joined a quorum, start the member on it. {REPLACE}", .0.as_u64()
     )]
     RolledBack(NodeId),
+    /// The member has applied entries that the leader does not have.
+    #[error(
+        "this member has applied other entries than its leader, member {:x}: some member was put back to an older copy of its data, and \
+         has formed a quorum. Each of the two may have acknowledged writes that the other lacks, so keep both data directories. To go on \
+         with this member's data, stop all members, and restart it with Options::forces_new_cluster. {REPLACE}", .0.as_u64()
+    )]
+    OtherLog(NodeId),
     /// The cluster goes on without the member.
     #[error(
-        "the member has been permanently removed from the cluster, as member {:x} reports. A new member can begin only in an empty \
-         data directory. If the cluster was forced from another member, this data may have writes that it lacks", .0.as_u64()
+        "the member has been permanently removed from the cluster, as member {:x} reports. To add it again, empty its data \
+         directory, and start it with Options::joins_existing. If the cluster was forced from another member, this data may have writes that it lacks", .0.as_u64()
     )]
     Removed(NodeId),
     /// The member was wiped, and has bootstrapped a second cluster with others.
@@ -135,7 +142,7 @@ pub enum IdentityFault {
 impl IdentityFault {
     /// Whether the directory has data that the cluster has had, so that an operator may force a new cluster from it.
     pub fn leaves_data(&self) -> bool {
-        matches!(self, Self::RolledBack(_) | Self::Removed(_) | Self::SecondCluster(_))
+        matches!(self, Self::RolledBack(_) | Self::OtherLog(_) | Self::Removed(_) | Self::SecondCluster(_))
     }
 }
 

@@ -1,8 +1,8 @@
 //! The replicated state that belongs to the cluster, whatever its state machine, and the commands that change it.
 //!
 //! ```text
-//! state    = level:1 flags:1 [number:8 term:8 index:8] history:8 removed diverged [schema]     ids = count:2 id:8…     little endian
-//! flags    = 1 no quorum agrees; 2 unsettled, with the origin as the number; 4 unconfirmed, with the hash of the data; 8 schema
+//! state    = level:1 flags:1 [number:8 term:8 index:8] history:8 [log:8] removed diverged [schema]     ids = count:2 id:8…     little endian
+//! flags    = 1 no quorum agrees; 2 unsettled, with the origin as the number; 4 unconfirmed, with the hash of the data; 8 schema; 16 log
 //! command  = 1 level:1 history:8 [schema] | 2 id:8 | 3       raise the level; a member has diverged; no quorum agrees
 //!          | 4 confirmed:1 hash:8 data:8 | 5 | 6    settle; confirm; an unknown entry of the predecessor
 //! ```
@@ -10,7 +10,7 @@
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut};
-use tenure_raft::{EntryId, Index, NodeId, Term};
+use tenure_raft::{Entry, EntryId, Index, NodeId, Term};
 
 use crate::identity::HistoryId;
 use crate::machine::StateMachine;
@@ -29,6 +29,8 @@ pub(crate) struct ClusterState {
     pub(crate) schema: Schema,
     /// Tells apart clusters that began with the same founders, once the first leader has set it.
     pub(crate) history_id: Option<HistoryId>,
+    /// A hash of the entries that were applied since the history got its id.
+    pub(crate) log_hash: Option<u64>,
     /// The members' states differ, and none is known to be right.
     pub(crate) disagrees: bool,
     pub(crate) inheritance: Inheritance,
@@ -55,6 +57,7 @@ const DISAGREES: u8 = 1;
 const UNSETTLED: u8 = 2;
 const UNCONFIRMED: u8 = 4;
 const HAS_SCHEMA: u8 = 8;
+const HAS_LOG_HASH: u8 = 16;
 
 /// A command that a leader proposes by itself.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -90,6 +93,19 @@ impl ClusterState {
         ClusterState { level: self.level, schema: self.schema, ..ClusterState::default() }
     }
 
+    pub(crate) fn begin_history(&mut self, id: HistoryId) {
+        (self.history_id, self.log_hash) = (Some(id), Some(id.0.get()));
+    }
+
+    /// The payload is left out, since that would cost every write time. Two leaders do not stamp their entries with the same microseconds.
+    pub(crate) fn hash_entry(&mut self, entry: &Entry) {
+        // Each step is a bijection, so hashes that differ stay different.
+        let mix =
+            |hash: u64, number: u64| (hash ^ number).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29);
+        let numbers = [entry.id.term.0, entry.time.0, entry.size_bytes() as u64];
+        self.log_hash = self.log_hash.map(|hash| numbers.into_iter().fold(hash, mix));
+    }
+
     pub(crate) fn removed(&self) -> &[NodeId] {
         &self.removed
     }
@@ -122,9 +138,11 @@ impl ClusterState {
             Inheritance::Settled => (0, None),
         };
         let flags = if self.schema.is_empty() { flags } else { flags | HAS_SCHEMA };
+        let flags = if self.log_hash.is_none() { flags } else { flags | HAS_LOG_HASH };
         out.extend([self.level, flags | u8::from(self.disagrees)]);
         out.extend(numbers.into_iter().flatten().flat_map(u64::to_le_bytes));
         out.put_u64_le(HistoryId::bits(self.history_id));
+        out.extend(self.log_hash.into_iter().flat_map(u64::to_le_bytes));
         for ids in [&self.removed[..], &self.diverged] {
             out.put_u16_le(ids.len() as u16);
             for id in ids {
@@ -142,7 +160,7 @@ impl ClusterState {
             let (number, term) = (input.try_get_u64_le().ok()?, Term(input.try_get_u64_le().ok()?));
             Some((number, EntryId::new(Index(input.try_get_u64_le().ok()?), term)))
         };
-        let inheritance = match flags & !(DISAGREES | HAS_SCHEMA) {
+        let inheritance = match flags & !(DISAGREES | HAS_SCHEMA | HAS_LOG_HASH) {
             0 => Inheritance::Settled,
             UNSETTLED => numbers()
                 .and_then(|(id, last)| Some(Inheritance::Unsettled { origin: NodeId::new(id)?, last }))?,
@@ -151,6 +169,7 @@ impl ClusterState {
         };
         let disagrees = flags & DISAGREES != 0;
         let history_id = HistoryId::new(input.try_get_u64_le().ok()?);
+        let log_hash = if flags & HAS_LOG_HASH == 0 { None } else { Some(input.try_get_u64_le().ok()?) };
         let mut ids = || -> Option<Vec<NodeId>> {
             let count = input.try_get_u16_le().ok().filter(|&count| usize::from(count) <= MAX_IDS)?;
             (0..count).map(|_| NodeId::new(input.try_get_u64_le().ok()?)).collect()
@@ -158,6 +177,7 @@ impl ClusterState {
         Some(ClusterState {
             level,
             history_id,
+            log_hash,
             disagrees,
             inheritance,
             removed: Arc::new(ids()?),
@@ -249,6 +269,7 @@ mod tests {
         let mut state = ClusterState {
             level: 3,
             history_id: HistoryId::new(5),
+            log_hash: Some(4),
             disagrees: true,
             schema: Schema { has_sessions: true, ..Schema::default() },
             ..ClusterState::default()

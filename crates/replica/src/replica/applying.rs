@@ -177,10 +177,14 @@ impl<M: StateMachine> Replica<M> {
     }
 
     fn on_applied(&mut self, outcome: Outcome<M::Output>) {
-        let Outcome { id, entry_bytes, state_bytes, state_hash, proposal, output, changes_cluster } = outcome;
+        let Outcome { id, entry_bytes, state_bytes, state_hash, log_hash, proposal, output, changes_cluster } =
+            outcome;
         self.start.on_applied(id);
         if let Some(hash) = state_hash {
             self.note_state(id.index.0, hash);
+        }
+        if let Some(hash) = log_hash {
+            self.log_check.on_applied(id.index, hash);
         }
         self.checkpoint.on_applied(entry_bytes as u64, state_bytes);
         self.log_size.add(id.index.0, entry_bytes as u64);

@@ -33,6 +33,7 @@ impl<M: StateMachine> Replica<M> {
                 self.space.on_told(self.now, from, is_short, &self.options);
             }
             PeerMessage::Acknowledged(acknowledged) => self.on_acknowledged(from, acknowledged),
+            PeerMessage::LogHash(report) => self.on_log_hash(from, report),
             PeerMessage::StateHash { index, hash } => self.on_state_hash(from, index, hash),
             PeerMessage::StateQuery(query) => self.on_state_query(from, query),
             PeerMessage::StateReport(report) => self.on_state_report(from, report),
@@ -73,6 +74,7 @@ impl<M: StateMachine> Replica<M> {
         self.node.on_unreachable(self.now, peer);
         if self.node.leader_id() == Some(peer) {
             self.writes.on_unreachable();
+            self.log_check.on_leader_unreachable();
         }
     }
 
@@ -82,6 +84,7 @@ impl<M: StateMachine> Replica<M> {
         match message {
             PeerMessage::Forward(forward) => self.on_forward_not_sent(&forward),
             PeerMessage::Raft(envelope) => self.node.on_not_sent(self.now, &envelope),
+            PeerMessage::LogHash(_) => self.log_check.on_leader_unreachable(),
             // The sender of a refused write or of a change asks again, and so does a member that lacks a response.
             PeerMessage::ForwardRefused(_)
             | PeerMessage::ForwardProbe(_)

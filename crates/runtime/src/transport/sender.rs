@@ -183,6 +183,7 @@ fn is_missed(message: &PeerMessage) -> bool {
         | PeerMessage::StateReport(_)
         | PeerMessage::ExtendTimers(_)
         | PeerMessage::ExtendTimersReply(_)
+        | PeerMessage::LogHash(_)
         | PeerMessage::StateHash { .. }
         | PeerMessage::Acknowledged(_) => false,
     }

@@ -99,7 +99,9 @@ async fn a_failed_load_is_reported_and_the_snapshot_is_kept() {
 async fn a_snapshot_from_the_leader_that_does_not_load_stops_the_follower() {
     let cluster = Cluster::with_snapshots(3);
     let members = cluster.start_all::<Sum>().await;
-    read(&members[2], |_| ()).await;
+    for member in &members {
+        read(member, |_| ()).await;
+    }
     members[2].shutdown().await.unwrap();
     let sum = propose_until_compacted(&members[0], 1).await + propose_until_compacted(&members[1], 1).await;
     assert_stops(&cluster.start(2, with(Bug::CannotLoad)).await, &["load is broken"]).await;

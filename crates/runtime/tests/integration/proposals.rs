@@ -36,9 +36,9 @@ async fn concurrent_proposals_each_get_their_own_output() {
     assert_eq!(sums, (1..=300).collect::<Vec<_>>());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_failure_says_whether_the_command_may_have_been_applied() {
-    let cluster = Cluster::new(2);
+    let cluster = tenure_runtime::testing::Cluster::new(1, 2);
     let options = |number| cluster.options(number).request_timeout(Duration::ZERO);
     let mut members = Vec::new();
     for number in 0..2 {
@@ -55,7 +55,7 @@ async fn a_failure_says_whether_the_command_may_have_been_applied() {
     assert!(members[leader].read(|_| ()).await.is_err());
 
     // Only the longer log can win the election.
-    let follower = cluster.start(1 - leader, Counter::default()).await;
+    let follower = cluster.start(1 - leader as u8, Counter::default()).await.unwrap();
     assert_eq!(read(&follower, |counter| counter.0).await, if appended { 11 } else { 1 });
 }
 

@@ -156,6 +156,12 @@ async fn incremental_snapshots_restore_a_member_and_reach_a_follower() {
     let (cluster, increments) = (Cluster::with_snapshots(3), Arc::new(AtomicU64::new(0)));
     let journal = || Journal { lines: Vec::new(), increments: increments.clone() };
     let members = [cluster.start(0, journal()).await, cluster.start(1, journal()).await];
+    // New members wait some seconds for a founder that is missing.
+    let lagging = cluster.start(2, journal()).await;
+    for member in members.iter().chain([&lagging]) {
+        read(member, |_| ()).await;
+    }
+    lagging.shutdown().await.unwrap();
     for member in members.iter().cycle().take(4) {
         propose_until_compacted(member, format!("{member:?}")).await;
     }

@@ -36,6 +36,7 @@ async fn leader_tasks_count_without_gap_or_repeat_through_partitions_and_crashes
         let Ok(mut next) = leader.member().read_local(|numbers| numbers.0.len() as u64).await else { return };
         while leader.propose(next).await.is_ok() {
             next += 1;
+            sleep(Duration::from_millis(next % 20)).await;
         }
         std::future::pending::<()>().await;
     }

@@ -68,6 +68,7 @@ pub(crate) async fn recover_from(cluster: &Rc<Cluster>, disaster: Disaster) {
         Disaster::AllForced => return this.force_all(&servers).await,
         Disaster::Restored => this.restore_and_forget_one(&servers).await,
         Disaster::RestoredDifferently => this.restore_differently(&servers).await,
+        Disaster::Split => this.split(&servers).await,
     }
     assert!(
         servers.iter().all(|server| server.is_healthy.get() && server.is_started()),
@@ -83,14 +84,19 @@ impl Recovery {
         loop {
             sleep(RETRY).await;
             let expected = self.expected.borrow()[server.index];
-            let Some(client) = self.cluster.dialer.root(server.index, TIMEOUT).await else { continue };
-            let Ok(response) = client.in_time(client.kv().range(get(KEY))).await else { continue };
-            let found = response.kvs.first().map(|pair| String::from_utf8_lossy(&pair.value).into_owned());
+            let Some(found) = self.history_at(&server).await else { continue };
             let may_have_changed = expected != self.expected.borrow()[server.index];
             let holds = may_have_changed || expected.is_none() || found.as_deref() == expected;
             let what = || format!("{} serves the history {found:?}, not {expected:?}", server.name());
             self.cluster.report.require(holds, "history-kept", what);
         }
+    }
+
+    /// The value of the key, if the server serves it.
+    async fn history_at(&self, server: &Server) -> Option<Option<String>> {
+        let client = self.cluster.dialer.root(server.index, TIMEOUT).await?;
+        let response = client.in_time(client.kv().range(get(KEY))).await.ok()?;
+        Some(response.kvs.first().map(|pair| String::from_utf8_lossy(&pair.value).into_owned()))
     }
 
     fn expect(&self, servers: &[Rc<Server>], history: Option<&'static str>) {
@@ -190,6 +196,45 @@ impl Recovery {
         sleep(BOOTSTRAP_TIME).await;
         force(cluster, &holder[0]).await;
         self.grow(servers).await;
+    }
+
+    async fn split(&self, servers: &[Rc<Server>]) {
+        let cluster = &*self.cluster;
+        let [copied, witness, absent] = [0, 1, 2].map(|at| from_ref(&servers[at]));
+        self.expect(servers, None);
+        stop(absent).await;
+        stop(copied).await;
+        let copy = copied[0].copy_data();
+        start(cluster, copied).await;
+        // Either log may be the longer one, and may have a checkpoint after the split.
+        for _ in 0..if cluster.percent(50) { 40 } else { 1 } {
+            self.name_history("first").await;
+        }
+        stop(servers).await;
+        copied[0].replace_data(Some(&copy));
+        start(cluster, copied).await;
+        start(cluster, absent).await;
+        for _ in 0..if cluster.percent(30) { 40 } else { 1 } {
+            self.name_history("second").await;
+        }
+        self.expect(servers, None);
+        for server in servers {
+            server.is_healthy.set(false);
+        }
+        start(cluster, witness).await;
+        await_rejection(cluster, copied).await;
+        sleep(2 * BOOTSTRAP_TIME).await;
+        // One of the other two is stopped, or has given up its entries before it applied them.
+        let mut histories = Vec::new();
+        for server in &servers[1..] {
+            histories.extend(self.history_at(server).await);
+        }
+        let is_split = histories.windows(2).any(|pair| pair[0] != pair[1]);
+        cluster.report.require(!is_split, "one-cluster", || format!("one cluster serves {histories:?}"));
+        let mut servers = servers.to_vec();
+        servers.swap(0, 1 + usize::from(cluster.percent(50)));
+        force(cluster, &servers[0]).await;
+        self.grow(&servers).await;
     }
 
     async fn force_one(&self, servers: &[Rc<Server>]) {

@@ -176,6 +176,7 @@ pub(crate) fn hash_message<H: Hasher>(message: &PeerMessage, state: &mut H) {
         PeerMessage::ChangeMembers(asked) => [asked.boot, asked.number.0, asked.change.id().as_u64()],
         PeerMessage::MembersChanged(changed) => [changed.boot, changed.number.0, 0],
         PeerMessage::DiskSpace { is_short } => [u64::from(*is_short), 0, 0],
+        PeerMessage::LogHash(report) => [report.term.0, report.applied.index.0, report.hash],
         PeerMessage::StateHash { index, hash } => [*index, *hash, 0],
         PeerMessage::ExtendTimers(message) => [message.boot, message.number.0, message.command.len() as u64],
         PeerMessage::ExtendTimersReply(reply) => [reply.number.0, reply.voted_term.0, reply.led_term.0],

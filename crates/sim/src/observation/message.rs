@@ -68,6 +68,9 @@ impl fmt::Display for ShownMessage<'_> {
                 let (number, voted, led) = (reply.number.0, reply.voted_term, reply.led_term);
                 write!(f, "{} → {} ExtendTimersReply #{number} voted {voted} led {led}", self.from, self.to)
             }
+            PeerMessage::LogHash(report) => {
+                write!(f, "{} → {} log {:016x} up to {}", self.from, self.to, report.hash, report.applied)
+            }
             PeerMessage::StateHash { index, hash } => {
                 write!(f, "{} → {} state {hash:016x} after entry {index}", self.from, self.to)
             }

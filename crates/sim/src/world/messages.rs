@@ -160,6 +160,7 @@ fn is_question(message: &PeerMessage) -> bool {
         | PeerMessage::StateReport(_)
         | PeerMessage::ExtendTimers(_)
         | PeerMessage::ExtendTimersReply(_)
+        | PeerMessage::LogHash(_)
         | PeerMessage::StateHash { .. }
         | PeerMessage::Acknowledged(_) => false,
     }

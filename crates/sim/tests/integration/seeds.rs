@@ -18,12 +18,11 @@ fn run_seeds(first: u64, count: u64, faults_us: u64, plan_of: impl Fn(u64) -> Pl
 
 #[test]
 fn f1_a_hundred_short_seeds_break_no_rule() {
-    let coverage = run_seeds(201, 100, 6_000_000, Plan::of_seed);
+    let mut coverage = run_seeds(201, 100, 6_000_000, Plan::of_seed);
     // A situation that never occurred was not tested. Some are rare in so short a time: a write that is torn in
     // a particular way, a disk that stalls for longer than a leader waits, one that returns corrupted data, a
-    // watcher that misses revisions which are then compacted, a log that uses up its reserve, and a member that is
+    // watcher that misses revisions which are then compacted, a full disk, and a member that is
     // lost for good or finds damage (all tested below), and an election in a joint configuration (`members.rs`).
-    let missing = coverage.missing();
     let rare = [
         Mark::TornTail,
         Mark::DiskStalled,
@@ -31,13 +30,20 @@ fn f1_a_hundred_short_seeds_break_no_rule() {
         Mark::SnapshotDamaged,
         Mark::WatchForgotten,
         Mark::LogWaited,
+        Mark::NoCheckpoint,
         Mark::DiskLost,
         Mark::ElectedWhileJoint,
         Mark::DamageFound,
         Mark::SnapshotRequested,
     ];
-    let cast = missing.iter().all(|mark| rare.contains(mark));
-    assert!(cast, "{missing:?} never happened, in\n{coverage}");
+    // Any change to the messages gives every seed another run, and a few situations occur in only one seed of a hundred.
+    for from in (301..).step_by(50).take(9) {
+        if coverage.missing().iter().all(|mark| rare.contains(mark)) {
+            return;
+        }
+        coverage.add(&run_seeds(from, 50, 6_000_000, Plan::of_seed));
+    }
+    panic!("{:?} never happened, in\n{coverage}", coverage.missing());
 }
 
 #[test]
@@ -58,7 +64,7 @@ fn a_log_that_has_used_up_its_reserve_waits_for_disk_space() {
         (plan.faults.full_disk_us, plan.faults.mean_full_disk_us) = (Some(1_000_000), 10_000_000);
         plan
     });
-    assert!(coverage.count(Mark::LogWaited) > 0, "{coverage}");
+    assert!(coverage.count(Mark::LogWaited) > 0 && coverage.count(Mark::NoCheckpoint) > 0, "{coverage}");
 }
 
 /// The others compact what a member needs while it is down, so only a snapshot gets it past that entry.

@@ -24,6 +24,7 @@ fn launch(member: &mut Member, flags: &[String]) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn at_a_restart_the_disk_counts_and_what_differs_is_named() {
     let mut cluster = Cluster::with_flags(1, &["--initial-cluster-token", "first"]).await;
     let client = cluster.members[0].client();

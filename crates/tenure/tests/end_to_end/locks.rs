@@ -167,10 +167,10 @@ async fn a_lock_is_answered_as_by_etcd_or_sooner() {
 
 /// Each client asks for the lock with its lease again and again, at two members at a time, and gives each request up soon. A
 /// request that is given up must not take away what another one was given.
-#[tokio::test]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn impatient_clients_never_hold_a_lock_together() {
     const TIMES: usize = 15;
-    let cluster = Cluster::of_three().await;
+    let cluster = Cluster::in_process(3, |_| ()).await;
     let ports: Vec<u16> = cluster.members.iter().map(|member| member.client_port).collect();
     let holders = Arc::new(AtomicUsize::new(0));
     let mut clients = JoinSet::new();

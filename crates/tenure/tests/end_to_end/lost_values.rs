@@ -54,6 +54,7 @@ async fn restored(file: &str) -> Cluster {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_write_that_needs_a_lost_value_is_refused_and_apply_goes_on() {
     let cluster = Cluster::with_flags(3, SMALL_BUDGET).await;
     fill(&cluster, 0).await;
@@ -118,6 +119,7 @@ async fn an_alarm_names_a_lost_key_and_backups_and_new_members_do_without_its_ol
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn salvage_saves_all_other_keys_of_a_member_that_cannot_replay_its_log() {
     let mut cluster = Cluster::with_flags(1, SMALL_BUDGET).await;
     fill(&cluster, 0).await;

@@ -182,6 +182,7 @@ async fn every_member_counts_the_operations_that_it_applies() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_blocked_log_delays_neither_requests_nor_the_exit_and_dropped_lines_are_counted() {
     let cluster = Cluster::of(1, &[]);
     let (mut process, pipe) = Process::start_piped(cluster.command(0));

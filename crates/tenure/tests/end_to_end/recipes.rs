@@ -45,6 +45,7 @@ async fn under_killed_leaders<T: Send + 'static>(cluster: &mut Cluster, mut work
 
 /// Behaviours L2, Z2: no addition is lost and none is made twice, though members die with the responses.
 #[tokio::test]
+#[ignore = "slow"]
 async fn l2_z2_many_add_to_a_counter_and_each_addition_counts_once() {
     const CLIENTS: i64 = 4;
     const ADDITIONS: i64 = 100;

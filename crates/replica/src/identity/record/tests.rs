@@ -31,6 +31,7 @@ fn a_saved_record_survives_a_power_loss() {
     let faults = [
         IdentityFault::Wiped(by),
         IdentityFault::RolledBack(by),
+        IdentityFault::OtherLog(by),
         IdentityFault::Removed(by),
         IdentityFault::SecondCluster(by),
         IdentityFault::OtherInitialState(by),
