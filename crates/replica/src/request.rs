@@ -62,8 +62,10 @@ pub enum Failure {
     /// Not executed: no quorum has disk space for the command.
     #[error("no quorum has disk space for the command")]
     NoSpace,
-    /// Not executed: not all members have a version that can apply the command.
-    #[error("not all members have a version that can apply the command")]
+    /// Not executed: the command needs a higher feature level than the cluster has.
+    #[error(
+        "the command needs a higher feature level, which the cluster gets when all members run the same new release"
+    )]
     Unsupported,
     /// Not executed: the command cannot be encoded, or its encoding cannot be decoded.
     #[error("the command cannot be encoded, or its encoding cannot be decoded")]

@@ -96,7 +96,7 @@ pub struct Options {
     pub scrub_interval: Duration,
     /// A limit on [`StateMachine::FEATURE_LEVEL`](crate::StateMachine::FEATURE_LEVEL). While one member has it at the previous release's
     /// level, the cluster's level does not rise, and every member can be rolled back. No limit by default.
-    pub max_feature_level: FeatureLevel,
+    pub max_feature_level: u8,
     /// How far a [subscriber](crate::Member::subscribe) may fall behind, in events of all types; 4,096 by default. Rounded up to a power of two.
     pub max_queued_events: usize,
     /// How many connections may be open from servers that are not known to be members; 32 by default.
@@ -144,7 +144,7 @@ impl Options {
         log_segment_bytes: u64,
         disk_reserve_bytes: u64,
         scrub_interval: Duration,
-        max_feature_level: FeatureLevel,
+        max_feature_level: u8,
         max_queued_events: usize,
         max_unknown_peers: usize,
         max_handshakes: usize,
@@ -183,7 +183,7 @@ impl Options {
             log_segment_bytes: 64 << 20,
             disk_reserve_bytes: 16 << 20,
             scrub_interval: Duration::from_hours(6),
-            max_feature_level: FeatureLevel::MAX,
+            max_feature_level: u8::MAX,
             max_queued_events: 4_096,
             max_unknown_peers: 32,
             max_handshakes: 64,
@@ -233,7 +233,7 @@ impl Options {
             "snapshot_entries, max_unsaved_bytes and quota_bytes must not be 0",
         )?;
         require(
-            self.max_feature_level.0 > 0 && self.max_handshakes > 0,
+            self.max_feature_level > 0 && self.max_handshakes > 0,
             "max_feature_level and max_handshakes must not be 0",
         )?;
         require(
@@ -308,7 +308,7 @@ impl Options {
         options.suspects_silent_leader = self.suspects_silent_leader;
         options.bootstrap_timeout_us = 5_000_000;
         options.request_timeout_us = self.request_timeout.as_micros() as u64 + 2 * election_us;
-        options.feature_level = self.max_feature_level;
+        options.feature_level = FeatureLevel(self.max_feature_level);
         options.max_learners = self.max_learners;
         options.checkpoint_entries = staggered(self.snapshot_entries, id);
         options.max_unsaved_bytes = self.max_unsaved_bytes;

@@ -11,7 +11,7 @@ use tenure_net::Url;
 use tenure_net::tls::{TlsProtocol, TlsSettings};
 use tenure_replica::MemberRecord;
 use tenure_replica::data_dir::{IDENTITY_FILE, MEMBER_DIR};
-use tenure_runtime::{FeatureLevel, Host, Options, OptionsError};
+use tenure_runtime::{Host, Options, OptionsError};
 use tenure_service::{AutoCompaction, Jwt, JwtSettings};
 use tenure_zookeeper::Address;
 
@@ -430,15 +430,15 @@ impl Config {
             .quota_bytes(self.quota_bytes)
             .snapshot_entries(self.snapshot_count)
             .catch_up_entries(self.snapshot_catchup_entries)
-            .max_feature_level(pretended_level().unwrap_or(FeatureLevel::MAX))
+            .max_feature_level(pretended_level().unwrap_or(u8::MAX))
             .host(self.host.clone())
     }
 }
 
 /// Upgrade tests use this to make a member behave like an older version. No release has this switch.
-fn pretended_level() -> Option<FeatureLevel> {
+fn pretended_level() -> Option<u8> {
     let level = std::env::var("TENURE_TEST_FEATURE_LEVEL").ok().filter(|_| cfg!(debug_assertions))?;
-    Some(FeatureLevel(level.parse().expect("a test names a level")))
+    Some(level.parse().expect("a test names a level"))
 }
 
 /// Refuses requirements of certificates without CAs: they would let everybody in. On a port that is not encrypted they

@@ -101,6 +101,10 @@ impl<'a, Old: Testable, New: Testable> Checker<'a, Old, New> {
             }
             violation => violation,
         })?;
+        if let Some(command) = old.refused_timer_of(new) {
+            let rule = "timers do not fire while the new release leads: until the level rises, `on_timer` must return an old command";
+            return Err(broken(rule, format!("{command:?}")));
+        }
         // Before that, no member takes a snapshot that depends on the schema.
         if !new.has_feature_level() {
             return Ok(());
@@ -109,7 +113,7 @@ impl<'a, Old: Testable, New: Testable> Checker<'a, Old, New> {
                     behave as before, and `save` must write the old format";
         old.check_snapshot_of(new).map_err(|detail| broken(rule, detail))?;
         let rule = "the new release does not get its own state from a snapshot of the old one, so its members differ. `apply` must leave \
-                    new fields alone until `context.feature_level` has risen";
+                    new fields alone until `context.feature_level` has risen, and `Default` must give them what `#[serde(default)]` does";
         new.check_snapshot_of(old).map_err(|detail| broken(rule, detail))
     }
 

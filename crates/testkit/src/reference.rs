@@ -165,6 +165,16 @@ impl<'a, M: Testable> Reference<'a, M> {
             .is_some_and(|at| self.steps.last().is_some_and(|last| at <= last.time))
     }
 
+    /// The command for the timer of `newer`, if this release has a timer too and could not get that command.
+    pub(crate) fn refused_timer_of<N: Testable>(&self, newer: &Reference<'_, N>) -> Option<N::Command> {
+        let machine = newer.state.machine();
+        let command = machine.on_timer(self.state.machine().next_timer().and(machine.next_timer())?)?;
+        let mut bytes = Vec::new();
+        command.encode(&mut bytes).ok()?;
+        let fits = N::Command::restrict(&bytes.into(), &M::Command::shape()).is_some();
+        (!fits || command.feature_level() > M::FEATURE_LEVEL).then_some(command)
+    }
+
     pub(crate) fn into_last_view(mut self) -> Box<dyn View> {
         self.steps.pop().expect("there is the initial state").view
     }

@@ -6,7 +6,7 @@ use axum::body::{Body, Bytes};
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::routing::{get, post};
-use tenure_runtime::{FeatureLevel, Leader, Member, Options, SessionId};
+use tenure_runtime::{Leader, Member, Options, SessionId};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::{Command, Queue};
@@ -21,7 +21,7 @@ pub async fn main() -> Fallible<()> {
         return Err("arguments: NAME CLUSTER HTTP_ADDRESS".into());
     };
     let mut options = Options::new(name, format!("{name}.data"), cluster);
-    options.max_feature_level = FeatureLevel(env::var("MAX_LEVEL").map_or(Ok(u8::MAX), |it| it.parse())?);
+    options.max_feature_level = env::var("MAX_LEVEL").map_or(Ok(u8::MAX), |it| it.parse())?;
     if let Some(backup) = env::var_os("RESTORE") {
         tenure_runtime::restore(&options, Queue::default(), tokio::fs::File::open(backup).await?).await?;
     }

@@ -12,6 +12,7 @@ pub(crate) mod restrict;
 #[cfg(feature = "serde")]
 pub(crate) mod trace;
 
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut};
@@ -46,6 +47,13 @@ pub(crate) struct Schema {
 impl Schema {
     pub(crate) fn is_empty(&self) -> bool {
         !self.command.is_known() && !self.state.is_known() && !self.has_sessions
+    }
+
+    /// Tells apart releases of one level. None for an empty schema.
+    pub(crate) fn hash(&self) -> Option<NonZeroU32> {
+        let mut bytes = Vec::new();
+        self.encode(&mut bytes);
+        (!self.is_empty()).then(|| NonZeroU32::MIN | crc32c::crc32c(&bytes))
     }
 
     /// Whether a release with this schema can run in a cluster that has `older`. Only one with a higher level may add anything.

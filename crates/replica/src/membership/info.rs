@@ -4,11 +4,13 @@
 //! the log, like the voters, and is in force as soon as that entry is appended.
 //!
 //! ```text
-//! level:1 has_directory:1 directory:8 name peer_urls client_urls …
+//! level:1 has_directory:1 directory:8 name peer_urls client_urls [schema_hash:4] …
 //!     text = length:4 bytes      urls = count:4 text…      numbers are little endian
 //! ```
 //!
-//! A later version may add fields at the end; this version ignores them.
+//! A later version may add fields at the end, after a hash of 0 if there is none; this version ignores them.
+
+use std::num::NonZeroU32;
 
 use bytes::{Buf, BufMut, Bytes};
 use tenure_raft::{Configuration, NodeId};
@@ -28,6 +30,8 @@ pub struct MemberInfo {
     pub directory_id: Option<u64>,
     /// What its version understands; none until it has started for the first time.
     pub feature_level: Option<FeatureLevel>,
+    /// A checksum of the types of its version; none if they are encoded by hand.
+    pub schema_hash: Option<NonZeroU32>,
 }
 
 impl MemberInfo {
@@ -46,7 +50,7 @@ impl MemberInfo {
 
     /// The bytes for [`Configuration::context`].
     pub fn encode(&self) -> Bytes {
-        let MemberInfo { name, peer_urls, client_urls, directory_id, feature_level } = self;
+        let MemberInfo { name, peer_urls, client_urls, directory_id, feature_level, schema_hash } = self;
         let mut out = Vec::new();
         out.put_u8(feature_level.map_or(0, |level| level.0));
         out.put_u8(u8::from(directory_id.is_some()));
@@ -57,6 +61,9 @@ impl MemberInfo {
             for url in urls {
                 put_text(&mut out, url);
             }
+        }
+        if let Some(hash) = schema_hash {
+            out.put_u32_le(hash.get());
         }
         out.into()
     }
@@ -73,6 +80,7 @@ impl MemberInfo {
             client_urls: take_texts(input)?,
             directory_id: has_directory.then_some(directory_id),
             feature_level: (level > 0).then_some(FeatureLevel(level)),
+            schema_hash: input.try_get_u32_le().ok().and_then(NonZeroU32::new),
         })
     }
 }
@@ -111,6 +119,7 @@ mod tests {
                 client_urls,
                 directory_id,
                 feature_level,
+                schema_hash: NonZeroU32::new(7),
             },
         )
     }
@@ -120,7 +129,7 @@ mod tests {
         fn it_comes_back_also_from_a_later_version(info in info(), later in ".{0,9}") {
             let bytes = [&info.encode()[..], later.as_bytes()].concat();
             prop_assert_eq!(MemberInfo::decode(&bytes), Some(info.clone()));
-            for length in 0..info.encode().len() {
+            for length in 0..info.encode().len() - 4 {
                 prop_assert_eq!(MemberInfo::decode(&bytes[..length]), None);
             }
         }

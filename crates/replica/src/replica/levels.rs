@@ -79,33 +79,32 @@ impl<M: StateMachine> Replica<M> {
         if self.node.role() != RoleKind::Leader || !is_settled {
             return false;
         }
-        let level = match (current, self.published_level()) {
-            (0, _) => self.options.feature_level,
-            // Only a release of that level has its schema.
-            (_, published) if published.0 < M::FEATURE_LEVEL && !self.release.schema.is_empty() => {
-                FeatureLevel(current)
-            }
-            (_, published) => published.max(FeatureLevel(current)),
-        };
+        let level = if current == 0 { self.options.feature_level } else { self.published_level() };
+        let level = level.max(FeatureLevel(current));
         if level.0 == current && has_history {
             return false;
         }
         let history_id = HistoryId::first(self.record().incarnation().id).0.get();
-        let Some(entry) = self.propose_for_cluster(ClusterCommand::RaiseLevel {
-            level: level.0,
-            history_id,
-            schema: self.release.schema.clone(),
-        }) else {
+        let schema = if level.0 == current { &self.slot.cluster().schema } else { &self.release.schema };
+        let command = ClusterCommand::RaiseLevel { level: level.0, history_id, schema: schema.clone() };
+        let Some(entry) = self.propose_for_cluster(command) else {
             return false;
         };
         self.raised_at = entry.index;
         true
     }
 
-    /// The highest level that every member has published.
+    /// The highest level that every member has published; 0 if there is none. A level's schema is that of the leader's release. So if there
+    /// is one, all members must run that release: two builds may have the same level and different types.
     fn published_level(&self) -> FeatureLevel {
         let configuration = self.node.configuration();
-        let published = |id: NodeId| MemberInfo::of(configuration, id).feature_level;
+        let own_hash = self.own_info().and_then(|info| info.schema_hash);
+        let published = |id: NodeId| {
+            let info = MemberInfo::of(configuration, id);
+            let is_own_release =
+                info.schema_hash == own_hash && info.feature_level == Some(FeatureLevel(M::FEATURE_LEVEL));
+            info.feature_level.filter(|_| is_own_release || self.release.schema.is_empty())
+        };
         let lowest = configuration.members().map(published).min().flatten();
         lowest.unwrap_or(FeatureLevel(0)).min(self.options.feature_level)
     }

@@ -31,8 +31,8 @@ pub(super) struct Publication {
 impl<M: StateMachine> Replica<M> {
     /// Publishes this member's name, its addresses for clients and its data directory.
     pub fn publish(&mut self, info: MemberInfo) {
-        let feature_level = Some(self.options.feature_level);
-        self.publication.info = Some(MemberInfo { feature_level, ..info });
+        let (feature_level, schema_hash) = (Some(self.options.feature_level), self.release.schema.hash());
+        self.publication.info = Some(MemberInfo { feature_level, schema_hash, ..info });
     }
 
     /// What this member publishes about itself.
@@ -139,7 +139,7 @@ impl<M: StateMachine> Replica<M> {
         let mut info = info.clone();
         if self.node.follows_predecessor() {
             // Its log has no place for them.
-            (info.directory_id, info.feature_level) = (None, None);
+            (info.directory_id, info.feature_level, info.schema_hash) = (None, None, None);
         }
         let known = MemberInfo::of(configuration, id);
         if known.published(&info) == known {

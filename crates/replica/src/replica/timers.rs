@@ -22,6 +22,8 @@ pub(super) struct Timers {
     proposed: EntryId,
     /// Nothing is proposed before this time.
     not_before: Time,
+    /// See [`Replica::take_timer_delay_us`].
+    delay_us: Option<u64>,
 }
 
 /// What is due next.
@@ -41,6 +43,7 @@ impl<M: StateMachine> Replica<M> {
         let now = self.cluster_time();
         let is_proposed = match self.timer_due() {
             Some((at_us, Due::Timer)) if at_us <= now.0 => {
+                self.timers.delay_us = Some(now.0 - at_us);
                 let command = self.slot.machine().and_then(|machine| machine.on_timer(now));
                 let proposed = command.and_then(|command| self.propose_own(&command));
                 proposed.map(|entry| self.timers.proposed = entry).is_some()
@@ -52,6 +55,12 @@ impl<M: StateMachine> Replica<M> {
             self.timers.not_before = self.now.after(RETRY_US);
         }
         is_proposed
+    }
+
+    /// If the leader has acted on the timer since the last call, how long ago that had expired, in microseconds. That grows if its command is
+    /// refused, or does not move it.
+    pub fn take_timer_delay_us(&mut self) -> Option<u64> {
+        self.timers.delay_us.take()
     }
 
     /// When [`Replica::run_timers`] has something to do.

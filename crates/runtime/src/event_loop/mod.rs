@@ -41,6 +41,8 @@ use crate::transport::member_list::{MemberList, REMOVAL_GRACE_PERIOD};
 use crate::transport::peers::Peers;
 use crate::view::{ClusterMember, Leadership};
 
+/// A timer that has been expired for so long is logged.
+const LATE_TIMER_US: u64 = 5_000_000;
 /// How many inputs one turn takes.
 const MAX_TURN: usize = 1024;
 /// If the task is woken so much too late, the process was paused or its machine is overloaded: messages that arrived
@@ -86,6 +88,7 @@ struct EventLoop<M: StateMachine> {
     is_leaving: bool,
     /// What was last logged about the disk.
     is_low_on_space: bool,
+    late_timers: LogThrottle,
     apply_errors: LogThrottle,
     handshakes: Handshakes,
     backup: Backup,
@@ -113,6 +116,7 @@ pub(crate) async fn run<M: StateMachine>(replica: Replica<M>, context: Context<M
         membership_version: None,
         is_leaving: false,
         is_low_on_space: false,
+        late_timers: LogThrottle::default(),
         apply_errors: LogThrottle::default(),
         handshakes: Handshakes::default(),
         backup: Backup::default(),
@@ -343,6 +347,15 @@ impl<M: StateMachine> EventLoop<M> {
         let level = self.replica.feature_level();
         if metrics.feature_level.set(level.into()) != i64::from(level) && M::FEATURE_LEVEL > 1 {
             tracing::info!(cluster = level, own = M::FEATURE_LEVEL, "feature level");
+        }
+        if let Some(delay_us) =
+            self.replica.take_timer_delay_us().filter(|&delay_us| delay_us >= LATE_TIMER_US)
+            && self.late_timers.again().is_some()
+        {
+            tracing::warn!(
+                seconds = delay_us / 1_000_000,
+                "a timer is still expired: its command does not move it, needs a higher feature level, or has a backlog"
+            );
         }
         let is_low = self.replica.is_low_on_space();
         match (std::mem::replace(&mut self.is_low_on_space, is_low), is_low) {

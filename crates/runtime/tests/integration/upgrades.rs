@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use tenure_runtime::testing::Cluster;
 use tenure_runtime::{
-    Capabilities, Context, Failure, FeatureLevel, Member, Options, ProposeError, SessionError, StateMachine,
+    Capabilities, Context, Failure, Member, Options, ProposeError, SessionError, StateMachine,
 };
 
 use crate::cluster::{eventually, in_time, propose, propose_until_compacted, read};
@@ -54,6 +54,7 @@ release!(v2 2 { #[serde(default)] pub(super) count: u64, #[serde(default)] pub(s
     }
     |account| account.count += 1
 );
+release!(other_v2 2 {} { #[serde(default)] tag: String } {} {} |_| ());
 release!(same_level 1 { #[serde(default)] count: u64 } {} {} {} |_| ());
 release!(no_default 2 {} { note: String } {} {} |_| ());
 
@@ -119,7 +120,7 @@ async fn new_fields_are_equal_on_all_members_once_the_level_has_risen() {
     let (mut total, mut members) = (propose(&old[0], ONE).await.total, Vec::new());
     for number in 0..3 {
         let mut options = options(&cluster, number);
-        options.max_feature_level = FeatureLevel(if number == 2 { 1 } else { 2 });
+        options.max_feature_level = if number == 2 { 1 } else { 2 };
         members.push(Member::start(options, v2::Account::default()).await.unwrap());
         total += propose_until_compacted(&members[usize::from(number)], one("")).await;
     }
@@ -138,9 +139,7 @@ async fn a_restarted_leader_appends_nothing_new_before_it_has_replayed_the_level
     let cluster = Cluster::new(1, 1);
     let old = start::<v1::Account>(&cluster, 0).await;
     eventually(async || (old.feature_level() == 1).then_some(())).await;
-    let new = Member::start(options(&cluster, 0).max_feature_level(FeatureLevel(1)), v2::Account::default())
-        .await
-        .unwrap();
+    let new = Member::start(options(&cluster, 0).max_feature_level(1), v2::Account::default()).await.unwrap();
     let (refused, applied) = tokio::join!(new.propose(one("new")), new.propose(one("")));
     assert_eq!(
         (refused, applied.map(|it| it.total)),
@@ -184,4 +183,31 @@ async fn a_retry_whose_output_has_changed_is_an_error_at_the_proposer() {
     let new = start::<v2::Account>(&cluster, 0).await;
     assert_eq!(in_time(new.propose_once(session, 1, one(""))).await, Err(SessionError::OutputLost));
     assert_eq!(in_time(new.propose_once(session, 2, one(""))).await.map(|it| it.total), Ok(total + 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_level_waits_while_members_run_different_builds_of_it() {
+    let cluster = Cluster::new(1, 3);
+    found(&cluster).await;
+    let other = start::<other_v2::Account>(&cluster, 0).await;
+    let members = [start::<v2::Account>(&cluster, 1).await, start(&cluster, 2).await];
+    tokio::time::sleep(std::time::Duration::from_secs(20)).await;
+    assert_eq!((read(&other, |it| it.total).await, members[0].feature_level()), (0, 1));
+    let _last = start::<v2::Account>(&cluster, 0).await;
+    eventually(async || members[0].propose(one("new")).await.ok()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restored_cluster_that_has_only_run_the_new_release_can_be_rolled_back() {
+    let (mut backup, old) = (Vec::new(), found(&Cluster::new(1, 3)).await);
+    propose(&old[0], ONE).await;
+    old[0].backup(&mut backup).await.unwrap();
+    let (cluster, mut members) = (Cluster::new(2, 3), Vec::new());
+    for number in 0..3 {
+        let options = options(&cluster, number).max_feature_level(1);
+        tenure_runtime::restore(&options, v2::Account::default(), &backup[..]).await.unwrap();
+        members.push(Member::start(options, v2::Account::default()).await.unwrap());
+    }
+    propose(&members[2], one("")).await;
+    assert_eq!(read(&start::<v1::Account>(&cluster, 2).await, |it| it.total).await, 2);
 }

@@ -184,8 +184,10 @@ impl<'a, Old: Testable, New: Testable> Cluster<'a, Old, New> {
         if old.is_some() {
             options.feature_level = FeatureLevel(Old::FEATURE_LEVEL);
         }
-        // The old release founds the cluster.
-        let old = old.filter(|_| !self.checker.new.has_feature_level() || self.random.below(2) == 0);
+        // The old release founds the cluster. Then most restarts change the release.
+        let wants_old =
+            |random: &mut Random| (random.below(5) == 0) == (self.hosts[&id].was_old == Some(true));
+        let old = old.filter(|_| !self.checker.new.has_feature_level() || wants_old(&mut self.random));
         let host = self.hosts.get_mut(&id).expect("hosts stay");
         let process = match old {
             Some(old) => host.boot(id, (old.subject.new)(), options, seed, self.now).map(Either::Old),

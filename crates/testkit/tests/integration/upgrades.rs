@@ -4,6 +4,7 @@ use std::io::{self, Read, Write};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use tenure_raft::ClusterTime;
 use tenure_replica::{
     Capabilities, Codec, Context, SnapshotReader, SnapshotWriter, StateMachine, serde_snapshots,
 };
@@ -72,7 +73,7 @@ fn new_fields_with_defaults_survive_upgrades_and_rollbacks() {
         |random: &mut Random, _: &_| second::Deposit { amount: random.below(100), fee: random.below(2) };
     let report =
         first::simulation().upgrade_to(Simulation::new(second::Account::default, generate)).run(0..30);
-    assert!(report.upgrades >= 90 && report.rollbacks >= 5 && report.retries >= 100, "{report:?}");
+    assert!(report.upgrades >= 90 && report.rollbacks >= 25 && report.retries >= 100, "{report:?}");
 }
 
 #[test]
@@ -168,4 +169,46 @@ fn types_that_are_encoded_by_hand_follow_the_level_themselves() {
     mistake(sum::<1, 0>(), sum::<2, UNGATED_COMMAND>(), "the command needs a higher `Codec::feature_level`");
     mistake(sum::<1, 0>(), sum::<2, ALL_COMMANDS_GATED>(), "which the old one accepts");
     mistake(sum::<1, 0>(), sum::<2, UNGATED_SNAPSHOT>(), "`save` must write the old format");
+}
+
+/// Defines a release with a timer, whose command is `$fired`.
+macro_rules! alarm {
+    ($name:ident $level:literal $($variant:ident)* => $fired:ident) => {
+        mod $name {
+            use super::*;
+
+            #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
+            pub(super) struct Alarm(Option<ClusterTime>);
+
+            #[derive(Debug, Serialize, Deserialize)]
+            pub(super) enum Command { Set, $($variant),* }
+
+            impl StateMachine for Alarm {
+                type Command = Command;
+                type Output = ();
+                const FEATURE_LEVEL: u8 = $level;
+
+                fn apply(&mut self, context: &mut Context<'_>, command: &Command) {
+                    self.0 = matches!(command, Command::Set).then_some(context.time);
+                }
+
+                fn next_timer(&self) -> Option<ClusterTime> { self.0 }
+                fn on_timer(&self, _: ClusterTime) -> Option<Command> { Some(Command::$fired) }
+                serde_snapshots!();
+            }
+
+            pub(super) fn simulation() -> Simulation<Alarm> {
+                Simulation::new(Alarm::default, |_, _| Command::Set)
+            }
+        }
+    };
+}
+
+#[test]
+fn a_timer_must_not_need_the_new_level() {
+    alarm!(first 1 Ring => Ring);
+    alarm!(careful 2 Ring Snooze => Ring);
+    alarm!(hasty 2 Ring Snooze => Snooze);
+    first::simulation().upgrade_to(careful::simulation()).run(0..1);
+    mistake(first::simulation(), hasty::simulation(), "`on_timer` must return an old command");
 }

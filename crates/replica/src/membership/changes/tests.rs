@@ -174,6 +174,7 @@ fn what_a_member_publishes_is_added_to_what_is_known_of_it() {
         client_urls: url(8),
         directory_id: Some(directory_id),
         feature_level: Some(FeatureLevel(1)),
+        schema_hash: None,
     };
     let publish = |id, info| MemberChange::Publish { id, info };
     let before = leader.configuration.clone();
