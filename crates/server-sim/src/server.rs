@@ -17,10 +17,12 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{sleep, timeout};
 
-use crate::plan::Plan;
+use crate::plan::{Disaster, Plan, Scenario};
 use crate::report::Report;
 
 pub(crate) const DATA_DIR: &str = "/nonexistent/simulated";
+const SPLIT_SYMPTOMS: [&str; 2] =
+    ["differs from the one that a quorum agrees on", "its state has another hash"];
 pub(crate) const CLIENT_PORT: u16 = 2379;
 pub(crate) const PEER_PORT: u16 = 2380;
 pub(crate) const METRICS_PORT: u16 = 2381;
@@ -198,6 +200,7 @@ impl Server {
         use ServeError::{Start, Stopped};
         let what = || format!("{} exits: {error}", self.name());
         tracing::info!("supervisor: {}", what());
+        let is_split = matches!(self.plan.scenario, Scenario::Recovery(Disaster::Split));
         match error {
             Stopped(StopError::Refused(_) | StopError::Removed { .. })
             | Start(
@@ -212,8 +215,10 @@ impl Server {
                     self.is_refused_for_good.set(true);
                 }
             }
-            // After a split, the leader's incremental snapshot can arrive before the logs are compared.
-            _ if !self.is_healthy.get() && what().contains("its state has another hash") => {}
+            // After a split, the states may be compared before the logs are, or the leader's incremental snapshot may not fit.
+            _ if is_split
+                && !self.is_healthy.get()
+                && SPLIT_SYMPTOMS.iter().any(|text| what().contains(text)) => {}
             // It could not reach the cluster, or only members that have another one at its address. They may be behind.
             Start(StartError::Join(why)) => {
                 self.was_rejected

@@ -211,6 +211,7 @@ impl Recovery {
             self.name_history("first").await;
         }
         stop(servers).await;
+        self.expect(servers, None);
         copied[0].replace_data(Some(&copy));
         start(cluster, copied).await;
         start(cluster, absent).await;
