@@ -79,7 +79,7 @@ impl<D: Disk> Recovery<D> {
             Entry { id: last_included, time, payload: Payload::Configuration(configuration.clone().into()) };
         self.restored.entries.push(alone);
         self.apply_log(&mut state)?;
-        state.cluster.disagrees = false;
+        state.cluster.accept_state();
         let random = start.record.incarnation().id;
         let history_id = state.cluster.history_id.unwrap_or(HistoryId::first(random));
         state.cluster.begin_history(history_id.forced(random >> 40));

@@ -123,6 +123,12 @@ impl ClusterState {
         remember(Arc::make_mut(&mut self.removed), id);
     }
 
+    /// An operator has chosen this member's state, whatever the others had.
+    pub(crate) fn accept_state(&mut self) {
+        self.disagrees = false;
+        self.diverged.clear();
+    }
+
     pub(crate) fn mark_diverged(&mut self, id: NodeId) {
         remember(&mut self.diverged, id);
     }

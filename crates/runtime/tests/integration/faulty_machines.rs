@@ -118,6 +118,13 @@ async fn a_member_that_diverges_stops_and_the_others_go_on() {
     }
     assert_stops(&faulty, &["differs from the one that a quorum agrees on"]).await;
     assert_eq!(read(&sound[1], |sum| sum.0).await, 40);
+
+    // An operator may still decide that its state is the right one.
+    for member in &sound {
+        member.stop(None).await.unwrap();
+    }
+    let forced = Member::start(cluster.options(2).forces_new_cluster(true), with(Bug::None)).await.unwrap();
+    propose(&forced, 1).await;
 }
 
 #[tokio::test]
