@@ -3,6 +3,7 @@
 //	load SERVERS create|set|get COUNT   COUNT requests of 100 bytes, 256 in flight on 6 sessions; prints the requests a second
 //	load SERVERS delete COUNT           deletes what create has made
 //	load SERVERS pause PID SIGNAL       signals the leader under one writer; prints the longest time without a write, in ms
+//	load SERVERS ephemerals|watchers COUNT   ends a session with so many znodes, or fires so many watchers; prints the longest write, in ms
 package main
 
 import (
@@ -106,10 +107,85 @@ func pause(follower string, leader int, signal syscall.Signal) {
 	fmt.Println(longest.Milliseconds())
 }
 
+// inParallel calls work for each number below count.
+func inParallel(count int, work func(int)) {
+	var workers sync.WaitGroup
+	for worker := range 256 {
+		workers.Add(1)
+		go func() {
+			defer workers.Done()
+			for at := worker; at < count; at += 256 {
+				work(at)
+			}
+		}()
+	}
+	workers.Wait()
+}
+
+// stall prints the longest small write during an action, and for two seconds after it.
+func stall(server string, action func()) {
+	conn, err := connect(server, 40*time.Second)
+	check(err)
+	// A server without any watch has less to do.
+	_, _, _, err = conn.ExistsW("/absent")
+	check(err)
+	var isDone atomic.Bool
+	time.AfterFunc(time.Second, func() {
+		action()
+		time.Sleep(2 * time.Second)
+		isDone.Store(true)
+	})
+	var longest time.Duration
+	for !isDone.Load() {
+		sent := time.Now()
+		_, err := conn.Set("/", value, -1)
+		check(err)
+		longest = max(longest, time.Since(sent))
+		time.Sleep(2 * time.Millisecond)
+	}
+	fmt.Println(longest.Milliseconds())
+}
+
+func ephemerals(servers []string, count int) {
+	conn, err := connect(servers[0], 40*time.Second)
+	check(err)
+	inParallel(count, func(at int) {
+		_, err := conn.Create(fmt.Sprintf("/e%06x", at), nil, zk.FlagEphemeral, zk.WorldACL(zk.PermAll))
+		check(err)
+	})
+	stall(servers[1], conn.Close)
+}
+
+// Each watcher has a session of its own, and all watch one znode.
+func watchers(servers []string, count int) {
+	writer, err := connect(servers[0], 40*time.Second)
+	check(err)
+	_, err = writer.Create("/watched", value, 0, zk.WorldACL(zk.PermAll))
+	check(err)
+	events := make([]<-chan zk.Event, count)
+	inParallel(count, func(at int) {
+		conn, err := connect(servers[at%len(servers)], 40*time.Second)
+		check(err)
+		_, _, events[at], err = conn.GetW("/watched")
+		check(err)
+	})
+	stall(servers[1], func() {
+		check(writer.Delete("/watched", -1))
+		for _, event := range events {
+			<-event
+		}
+	})
+}
+
 func main() {
-	if servers := strings.Split(os.Args[1], ","); os.Args[2] == "pause" {
+	switch servers := strings.Split(os.Args[1], ","); os.Args[2] {
+	case "pause":
 		pause(servers[0], number(3), syscall.Signal(number(4)))
-	} else {
+	case "ephemerals":
+		ephemerals(servers, number(3))
+	case "watchers":
+		watchers(servers, number(3))
+	default:
 		load(servers, os.Args[2], int64(number(3)))
 	}
 }

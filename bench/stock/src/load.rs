@@ -133,6 +133,24 @@ impl Load {
     }
 }
 
+/// Linearizable gets of random keys that are there already, by 64 clients.
+pub async fn gets(clients: &[Client], keys: usize, seconds: u64, pids: &str) -> Result<()> {
+    let (before, end) = (cpu_us(pids)?, Instant::now() + Duration::from_secs(seconds));
+    let repeat = |mut kv: KvClient| async move {
+        let mut count = 0;
+        while Instant::now() < end {
+            count +=
+                kv.get(key(fastrand::usize(..keys)), None).await?.kvs().first().map(|_| 1).ok_or("no key")?;
+        }
+        Result::<usize>::Ok(count)
+    };
+    let loops: JoinSet<_> =
+        clients.iter().cycle().take(64).map(|client| repeat(client.kv_client())).collect();
+    let count = loops.join_all().await.into_iter().sum::<Result<usize>>()?;
+    println!("{:.1}", (cpu_us(pids)? - before) / count as f64);
+    Ok(())
+}
+
 /// The update of kube-apiserver.
 async fn swap(kv: &mut KvClient, key: String, value: Vec<u8>, revision: &mut i64) -> Result<()> {
     let txn = Txn::new().when([Compare::mod_revision(&*key, CompareOp::Equal, *revision)]);
@@ -154,6 +172,11 @@ async fn list(client: Client) -> Result<()> {
     loop {
         bulk::list(&client, Some(PAGE_PAUSE)).await?;
     }
+}
+
+/// The CPU time of all processes, in microseconds.
+pub fn cpu_us(pids: &str) -> Result<f64> {
+    Ok(cpu_times(pids)?.iter().map(|times| times.0).sum())
 }
 
 /// The CPU time of each process, and of Tenure's event loop in it, in microseconds.

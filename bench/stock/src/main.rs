@@ -2,18 +2,29 @@
 //!
 //! ```text
 //! stock ENDPOINTS load KIND CLIENTS VALUE_BYTES SECONDS PIDS    prints: ops/s, p50, p99, CPU and event-loop CPU per op, in µs
+//! stock ENDPOINTS gets KEYS SECONDS PIDS                        reads random ones of so many keys; prints CPU per get
+//! stock ENDPOINTS fleet CLIENTS RATE PIDS                       see `fleet`
+//! stock ENDPOINTS stall KEYS                                    see `stall`
+//! stock ADDRESS relay TARGET DELAY_US                           see `relay`
 //! stock ENDPOINTS fill KEYS VALUE_BYTES|FILE                    puts random values, or variants of captured ones
 //! stock ENDPOINTS list                                          reads all of those in pages; prints keys and bytes
 //! stock ENDPOINTS capture FILE                                  saves every put of the history
 //! stock ENDPOINTS replay FILE                                   repeats them
 //! ```
+//!
+//! If `CERTIFICATES` names a directory with `ca.crt`, `leaf.crt` and `leaf.key`, it connects with mutual TLS.
 
 #![forbid(unsafe_code)]
 
 mod bulk;
+mod fleet;
 mod load;
+mod relay;
+mod stall;
 
-use etcd_client::Client;
+use std::time::Duration;
+
+use etcd_client::{Certificate, Client, ConnectOptions, Identity, TlsOptions};
 
 const CONNECTIONS: usize = 8;
 
@@ -32,14 +43,27 @@ fn random_value(bytes: usize) -> Vec<u8> {
     value
 }
 
+async fn connect(endpoint: &str) -> Result<Client> {
+    let Ok(directory) = std::env::var("CERTIFICATES") else {
+        return Ok(Client::connect([endpoint], None).await?);
+    };
+    let read = |name: &str| std::fs::read(format!("{directory}/{name}"));
+    let identity = Identity::from_pem(read("leaf.crt")?, read("leaf.key")?);
+    let tls = TlsOptions::new().ca_certificate(Certificate::from_pem(read("ca.crt")?)).identity(identity);
+    Ok(Client::connect([endpoint], Some(ConnectOptions::new().with_tls(tls))).await?)
+}
+
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let (endpoints, command) = arguments.split_first().ok_or("usage: see bench/stock/src/main.rs")?;
+    if let ["relay", target, delay_us] = *command {
+        return relay::run(endpoints, target, Duration::from_micros(delay_us.parse()?));
+    }
     let mut clients = Vec::new();
     for endpoint in endpoints.split(',').cycle().take(CONNECTIONS) {
-        clients.push(Client::connect([endpoint], None).await?);
+        clients.push(connect(endpoint).await?);
     }
     match *command {
         ["load", kind, count, value_bytes, seconds, pids] => {
@@ -55,6 +79,11 @@ async fn main() -> Result<()> {
             Ok(bytes) => bulk::fill(&clients, keys.parse()?, || random_value(bytes)).await,
             Err(_) => bulk::fill(&clients, keys.parse()?, bulk::variants(values)?).await,
         },
+        ["gets", keys, seconds, pids] => load::gets(&clients, keys.parse()?, seconds.parse()?, pids).await,
+        ["fleet", agents, rate, pids] => {
+            fleet::run(&clients, endpoints, agents.parse()?, rate.parse()?, pids).await
+        }
+        ["stall", keys] => stall::run(&clients, endpoints, keys.parse()?).await,
         ["list"] => bulk::list(&clients[0], None).await.map(|(keys, bytes)| println!("{keys} {bytes}")),
         ["capture", file] => bulk::capture(&clients[0], file).await,
         ["replay", file] => bulk::put_all(&clients, bulk::captured(file)?).await,

@@ -13,9 +13,9 @@ use super::gap::{self, Blow, Noticed};
 use super::members::{Cluster, MEMBERS, Origin, System};
 use super::{loads, many_keys};
 
-pub(crate) const IDLE: &str = "idle";
-pub(crate) const IDLE_CPU: &str = "CPU of a member, ms a second";
-pub(crate) const IDLE_MEMORY: &str = "memory of a member, MiB";
+const IDLE: &str = "idle";
+const IDLE_CPU: &str = "CPU of a member, ms a second";
+const IDLE_MEMORY: &str = "memory of a member, MiB";
 pub(crate) const GAP: &str = "longest time without a write, ms";
 
 /// What is measured.

@@ -14,7 +14,7 @@ use super::members::MEMBERS;
 pub(crate) const VALUE_BYTES: usize = 256;
 const KEY_SPACE: u32 = 10_000;
 
-/// The names of figures that have a goal.
+/// The names of figures.
 pub(crate) const THROUGHPUT: &str = "throughput, /s";
 pub(crate) const P50: &str = "p50, µs";
 pub(crate) const P99: &str = "p99, µs";

@@ -7,7 +7,6 @@
 mod compare;
 mod figures;
 mod gap;
-mod goals;
 mod loads;
 mod many_keys;
 mod members;

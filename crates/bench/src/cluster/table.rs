@@ -6,7 +6,6 @@ use std::fmt::Write;
 use serde_json::{Value, json};
 
 use super::figures::{Figures, Row};
-use super::goals;
 use super::loads::BESIDE;
 
 /// Figures that a document need not show.
@@ -49,7 +48,7 @@ pub(crate) fn text(figures: &Figures) -> String {
 /// As a table of a Markdown document.
 pub(crate) fn markdown(figures: &Figures) -> String {
     let mut out = format!(
-        "| | {} | ratio | from round to round | goal |\n|---|{}---:|---:|---|\n",
+        "| | {} | ratio | from round to round |\n|---|{}---:|---:|\n",
         figures.systems.join(" | "),
         "---:|".repeat(figures.systems.len())
     );
@@ -64,9 +63,7 @@ pub(crate) fn markdown(figures: &Figures) -> String {
             let (least, most) = ratio.spread;
             (format!("{:.2}", ratio.median), format!("{least:.2} to {most:.2}"))
         });
-        let goal = goals::of(&row.work, row.figure).zip(row.median(0));
-        let goal = goal.map_or_else(String::new, |(goal, ours)| goal.text(ours, ratio));
-        writeln!(out, " {median} | {spread} | {goal} |").expect("a string takes everything");
+        writeln!(out, " {median} | {spread} |").expect("a string takes everything");
     }
     out
 }
@@ -143,12 +140,12 @@ SIGSTOP to the leader
     }
 
     #[test]
-    fn a_document_has_ratios_and_goals() {
+    fn a_document_has_ratios() {
         let expected = "\
-| | tenure | etcd | ratio | from round to round | goal |
-|---|---:|---:|---:|---:|---|
-| puts, 64 clients: throughput, /s | 15,000 | 7,500 | 2.00 | 2.00 to 2.00 | 4.5, **missed** |
-| SIGSTOP to the leader: longest time without a write, ms | 500 | 1,000 | 0.50 | 0.50 to 0.50 | 450 here, **missed** |
+| | tenure | etcd | ratio | from round to round |
+|---|---:|---:|---:|---:|
+| puts, 64 clients: throughput, /s | 15,000 | 7,500 | 2.00 | 2.00 to 2.00 |
+| SIGSTOP to the leader: longest time without a write, ms | 500 | 1,000 | 0.50 | 0.50 to 0.50 |
 ";
         assert_eq!(markdown(&example(vec!["tenure", "etcd"])), expected);
     }

@@ -1,0 +1,41 @@
+//! A TCP relay that delays what passes through it, as a longer network path does.
+
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::mpsc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crate::Result;
+
+/// Runs until it is killed. `delay` applies to each direction.
+pub fn run(address: &str, target: &str, delay: Duration) -> Result<()> {
+    for near in TcpListener::bind(address)?.incoming() {
+        let (near, Ok(far)) = (near?, TcpStream::connect(target)) else { continue };
+        forward(near.try_clone()?, far.try_clone()?, delay)?;
+        forward(far, near, delay)?;
+    }
+    Ok(())
+}
+
+/// With threads, since the timers of tokio are only accurate to a millisecond.
+fn forward(mut from: TcpStream, mut to: TcpStream, delay: Duration) -> Result<()> {
+    to.set_nodelay(true)?;
+    let (sender, queue) = mpsc::sync_channel::<(Instant, Vec<u8>)>(1_024);
+    thread::spawn(move || {
+        let mut buffer = vec![0; 256 << 10];
+        while let Ok(count @ 1..) = from.read(&mut buffer)
+            && sender.send((Instant::now() + delay, buffer[..count].to_vec())).is_ok()
+        {}
+    });
+    thread::spawn(move || {
+        for (due, bytes) in queue {
+            thread::sleep(due.saturating_duration_since(Instant::now()));
+            if to.write_all(&bytes).is_err() {
+                break;
+            }
+        }
+        let _ = to.shutdown(Shutdown::Both);
+    });
+    Ok(())
+}
