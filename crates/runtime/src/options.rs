@@ -86,7 +86,7 @@ pub struct Options {
     pub catch_up_entries: u64,
     /// A snapshot is also taken at this many [unsaved bytes](crate::capability::Files::unsaved_bytes). Default: 32 MiB.
     pub max_unsaved_bytes: u64,
-    /// The size that the files of the log grow to, in bytes; 64 MiB by default. Disk space for two of them is reserved from the start.
+    /// The size that the files of the log grow to, in bytes; 24 MiB by default. Disk space for two of them is reserved from the start.
     pub log_segment_bytes: u64,
     /// The disk space that is reserved for the next snapshot, in bytes, besides what [`Space`](crate::capability::Space) asks for; 16 MiB by
     /// default.
@@ -180,7 +180,7 @@ impl Options {
             snapshot_entries: 10_000,
             catch_up_entries: 5_000,
             max_unsaved_bytes: 32 << 20,
-            log_segment_bytes: 64 << 20,
+            log_segment_bytes: 24 << 20,
             disk_reserve_bytes: 16 << 20,
             scrub_interval: Duration::from_hours(6),
             max_feature_level: u8::MAX,

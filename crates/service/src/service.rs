@@ -204,7 +204,7 @@ impl Service {
         async move {
             let permit = self.shared.writes.admit(checked.as_ref().map_err(Error::clone)?.1).await?;
             let mut proposal = checked?.0;
-            if proposal.0.may_read_large_values() {
+            if proposal.0.may_read_files() {
                 // Boxed, to keep the future of every other write small.
                 proposal = Box::pin(self.check_values(proposal)).await?;
             }

@@ -75,6 +75,7 @@ pub use tables::users::rejection::UserRejection;
 pub use tables::users::{ROOT, User, Users};
 pub use tables::{Command, Response, check, znodes};
 pub use value::{
-    HasValues, LARGE_VALUE_BYTES, StoredValue, Value, ValueError, ValueFile, ValueFiles, ValueRef, ValueView,
+    HasValues, LARGE_VALUE_BYTES, MOVABLE_VALUE_BYTES, StoredValue, Value, ValueError, ValueFile, ValueFiles,
+    ValueRef, ValueView, is_movable,
 };
 pub use wire::DecodeError;

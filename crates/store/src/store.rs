@@ -307,7 +307,7 @@ impl Store {
         records.filter(|record| !record.is_tombstone()).map(|record| (record.revision(), record.value()))
     }
 
-    /// The size without the values of at least [`LARGE_VALUE_BYTES`](crate::LARGE_VALUE_BYTES): about what has to be in memory,
+    /// The size without the values that [may be in files](crate::is_movable): about what has to be in memory,
     /// with room for a tombstone of each key. The same on all members.
     pub fn index_bytes(&self) -> u64 {
         self.state.tables.index_bytes()

@@ -12,9 +12,16 @@ use bytes::Bytes;
 
 use crate::Revision;
 
-/// Values of at least this size do not count toward the [index](crate::Store::index_bytes). It is the same on all members, whichever
-/// values each of them keeps in memory.
+/// Values of at least this size are large: they go to files.
 pub const LARGE_VALUE_BYTES: usize = 512;
+/// Values of at least this size go to files too once the state is large, unless they have a lease. A shorter one would hardly free memory.
+pub const MOVABLE_VALUE_BYTES: usize = 128;
+
+/// Whether a value may go to a file. Then it does not count toward the [index](crate::Store::index_bytes), which is the same on all
+/// members, whichever values each of them keeps in memory.
+pub fn is_movable(len: usize, has_lease: bool) -> bool {
+    len >= if has_lease { LARGE_VALUE_BYTES } else { MOVABLE_VALUE_BYTES }
+}
 
 /// Identifies a value, and verifies it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -20,11 +20,13 @@ use tenure_store::checkpoint::{CheckpointError, Imported, import};
 use tenure_store::znodes::Tree;
 use tenure_store::{
     Alarm, AlarmKind, Event, EventKind, LARGE_VALUE_BYTES, Permission, Revision, StoredValue, Value,
-    ValueFile, ValueRef,
+    ValueFile, ValueRef, is_movable,
 };
 
 use crate::backup::save::{Lease, Role, User, ZNODES_BUCKET};
 
+/// So many records keep all but large values in memory, as those of a small state do.
+const SMALL_STATE_RECORDS: usize = 20_000;
 /// Half of the largest revision that a checkpoint may have.
 const MAX_BUMPED_REVISION: i64 = 1 << 61;
 
@@ -141,16 +143,18 @@ fn load(file: File, options: RestoreOptions, rest: Imported) -> Result<Kv, Resto
         }
     })?;
     let (mut records, mut pairs, mut is_valid) = (Vec::new(), Vec::new(), true);
-    read_with_offsets(&file, "key", |key, pair, offset| match record(&key, pair.clone()) {
-        Some((revision, event)) => {
-            pairs.extend(matches!(event.kv.value, Value::Stored(_)).then_some((
-                revision,
-                offset,
-                pair.len(),
-            )));
-            records.push((revision, event));
+    read_with_offsets(&file, "key", |key, pair, offset| {
+        match record(&key, pair.clone(), records.len() < SMALL_STATE_RECORDS) {
+            Some((revision, event)) => {
+                pairs.extend(matches!(event.kv.value, Value::Stored(_)).then_some((
+                    revision,
+                    offset,
+                    pair.len(),
+                )));
+                records.push((revision, event));
+            }
+            None => is_valid = false,
         }
-        None => is_valid = false,
     })?;
     if !is_valid {
         return Err(RestoreError::Record { bucket: "key" });
@@ -200,7 +204,7 @@ fn revision(key: &[u8]) -> Option<(Revision, bool)> {
     Some((revision, mark == b"t"))
 }
 
-fn record(key: &[u8], value: Bytes) -> Option<(Revision, Event)> {
+fn record(key: &[u8], value: Bytes, is_small_state: bool) -> Option<(Revision, Event)> {
     let (revision, is_deletion) = revision(key)?;
     let KeyValue { key, create_revision, version, value, lease, .. } = KeyValue::decode(value).ok()?;
     let kind = if is_deletion { EventKind::Delete } else { EventKind::Put };
@@ -212,7 +216,7 @@ fn record(key: &[u8], value: Bytes) -> Option<(Revision, Event)> {
     // Copies: as slices they would keep their whole page in memory.
     let (key, value) = (
         Bytes::copy_from_slice(&key),
-        if value.len() < LARGE_VALUE_BYTES {
+        if value.len() < LARGE_VALUE_BYTES && (is_small_state || !is_movable(value.len(), lease != 0)) {
             value.to_vec().into()
         } else {
             Value::Stored(StoredValue { reference: ValueRef::of(revision, &value), file: None })

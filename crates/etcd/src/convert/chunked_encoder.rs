@@ -53,6 +53,8 @@ pub(crate) enum EncodeError {
 /// Reads a value from its file. It may block.
 pub(crate) type ReadValue = Box<dyn Fn(&StoredValue) -> Result<Bytes, Error> + Send + Sync>;
 
+type Read<'a> = &'a dyn Fn(&StoredValue) -> Result<Bytes, Error>;
+
 /// A message that is still to be encoded.
 #[derive(Debug, Default)]
 pub(crate) struct Chunks {
@@ -79,6 +81,38 @@ impl Chunks {
     /// The response to a range.
     pub(crate) fn range(responder: Responder, selection: store::Selection) -> Result<Chunks, EncodeError> {
         Chunks::of_selection(responder.header(selection.revision), selection).bounded()
+    }
+
+    /// All of the response to a range but its header. None if that is longer than `max_bytes`, or a value cannot be read.
+    pub(crate) fn encode_range(
+        selection: store::Selection,
+        max_bytes: usize,
+        read: Read<'_>,
+    ) -> Option<Bytes> {
+        let mut chunks = Chunks::of_selection(pb::ResponseHeader::default(), selection);
+        let Some(Segment::Encoded(header)) = chunks.segments.pop_front() else {
+            unreachable!("a header comes first")
+        };
+        chunks.len -= header.len();
+        let mut body = (chunks.len <= max_bytes).then(|| Vec::with_capacity(chunks.len))?;
+        while let Some(chunk) = chunks.next_chunk(4 * LONG_VALUE_BYTES, read).ok()? {
+            body.extend_from_slice(&chunk);
+        }
+        Some(body.into())
+    }
+
+    /// The response to a range, from what [`Self::encode_range`] has returned.
+    pub(crate) fn encoded_range(responder: Responder, revision: i64, body: Bytes) -> Chunks {
+        let mut chunks = Chunks::default();
+        chunks.push(&pb::RangeResponse { header: Some(responder.header(revision)), ..Default::default() });
+        chunks.len += body.len();
+        chunks.segments.push_back(Segment::Encoded(body));
+        chunks
+    }
+
+    /// Whether all of it is encoded already.
+    pub(crate) fn is_encoded(&self) -> bool {
+        self.segments.iter().all(|segment| matches!(segment, Segment::Encoded(_)))
     }
 
     /// The response to a delete.
@@ -111,8 +145,9 @@ impl Chunks {
     }
 
     /// The next chunk, of at most `at_most` bytes; a single pair may be longer.
-    pub(crate) fn next_chunk(&mut self, at_most: usize, read: &ReadValue) -> Result<Option<Bytes>, Error> {
-        let mut chunk = Vec::with_capacity(at_most.saturating_add(LONG_VALUE_BYTES).min(self.len));
+    pub(crate) fn next_chunk(&mut self, at_most: usize, read: Read<'_>) -> Result<Option<Bytes>, Error> {
+        let mut chunk = Vec::new();
+        let capacity = at_most.saturating_add(LONG_VALUE_BYTES).min(self.len);
         while chunk.len() < at_most
             && let Some(segment) = self.segments.front_mut()
         {
@@ -130,6 +165,7 @@ impl Chunks {
                 }
                 Segment::Pairs { field, pairs } => {
                     let field = *field;
+                    chunk.reserve_exact(capacity.saturating_sub(chunk.len()));
                     encode_short(field, pairs, at_most, &mut chunk);
                     match pairs.peek() {
                         None => drop(self.segments.pop_front()),

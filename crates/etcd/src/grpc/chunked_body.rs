@@ -70,6 +70,10 @@ impl Source for Message {
         self.chunks.next_chunk(CHUNK_BYTES, &self.read)
     }
 
+    fn is_ready(&self) -> bool {
+        self.chunks.is_encoded()
+    }
+
     fn left_bytes(&self) -> usize {
         self.chunks.len()
     }

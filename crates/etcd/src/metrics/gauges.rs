@@ -130,14 +130,14 @@ impl Gauges {
         self.one(
             "tenure_index_bytes",
             status.index_bytes,
-            "The size of the store without its large values, with room to delete all keys",
+            "The size of the store without the values that can be in files, with room to delete all keys",
         );
         self.one(
             "tenure_index_limit_bytes",
             status.index_limit_bytes.unwrap_or(0),
             "Two thirds of the smallest memory budget",
         );
-        self.one("tenure_value_files", values.files, "Files with large values");
+        self.one("tenure_value_files", values.files, "Files with values");
         self.one("tenure_value_file_bytes", values.file_bytes, "Their size on the disk");
         self.one("tenure_damaged_values", values.damaged, "Values that wait for a repair");
         self.0.register(

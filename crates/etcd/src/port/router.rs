@@ -79,7 +79,7 @@ impl Services {
         let maintenance = MaintenanceService { handle: handle.clone(), transfer_timeout, quota_bytes };
         let handlers = Handlers {
             handle: handle.clone(),
-            kv: KvService { handle: handle.clone() },
+            kv: KvService::new(handle.clone()),
             lease: LeaseService { handle: handle.clone() },
             cluster: ClusterService { handle: handle.clone() },
             maintenance,

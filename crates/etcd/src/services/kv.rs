@@ -18,20 +18,26 @@ use crate::grpc::chunked_body::LargeResponse;
 use crate::grpc::session;
 use crate::handle::{Executed, Handle};
 use crate::services::range_chunks::{ChunkStream, RangeChunks};
+use crate::services::shared_ranges::{MAX_SHARED_BYTES, SharedRanges};
 
 /// The KV service.
 #[derive(Clone)]
 pub(crate) struct KvService {
-    pub(crate) handle: Handle,
+    handle: Handle,
+    ranges: SharedRanges,
 }
 
 /// How many keys all comparisons of a transaction that only reads may look at: a few seconds of work.
 const MAX_COMPARED_KEYS: usize = 1 << 26;
 
 impl KvService {
+    pub(crate) fn new(handle: Handle) -> KvService {
+        KvService { handle, ranges: SharedRanges::default() }
+    }
+
     /// The service in the name of the caller of a request.
     fn of<T>(&self, request: &Request<T>) -> KvService {
-        KvService { handle: self.handle.of(request) }
+        KvService { handle: self.handle.of(request), ranges: self.ranges.clone() }
     }
 
     /// Loads the values of a small response.
@@ -222,9 +228,25 @@ impl KvService {
         let pool = self.handle.service.pool();
         let Admitted { read, response, state, responder } =
             self.admit_large_read(is_serializable, access(&request), state, responder).await?;
-        let this = self.clone();
+        let is_readable = request.revision <= 0
+            || (state.compact_revision()..=state.revision()).contains(&request.revision);
+        let shared = is_readable.then(|| self.ranges.find(&request, state.revision())).flatten();
+        let (this, revision) = (self.clone(), state.revision());
+        if let Some(Some(body)) = shared.as_ref().and_then(|shared| shared.get()) {
+            pool.discard(state);
+            let chunks = Chunks::encoded_range(responder, revision, body.clone());
+            return Ok(LargeResponse::new(&self.handle.service, chunks, response).respond());
+        }
         let chunks = pool.run(move || {
-            let (_read, selection) = (read, state.select(&request).map_err(|why| this.rejected(why))?);
+            let _read = read;
+            let encode = || {
+                let read = |value: &_| this.handle.service.values().read(value);
+                Chunks::encode_range(state.select(&request).ok()?, MAX_SHARED_BYTES, &read)
+            };
+            if let Some(body) = shared.and_then(|shared| shared.get_or_init(encode).clone()) {
+                return Ok(Chunks::encoded_range(responder, revision, body));
+            }
+            let selection = state.select(&request).map_err(|why| this.rejected(why))?;
             Chunks::range(responder, selection).map_err(|why| this.not_encoded(why))
         });
         let chunks = chunks.await.map_err(|_| ApiError::Stopped)??;

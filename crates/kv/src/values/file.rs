@@ -9,6 +9,7 @@
 //! A value ends where the next one begins. If it is shorter than its length, it is compressed.
 
 use std::io::{self, Write};
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
@@ -25,6 +26,8 @@ const MAX_SAMPLES: usize = 128;
 const SAMPLE_BYTES: usize = 16 << 10;
 /// So many values decide whether a file is compressed.
 const PROBES: usize = 16;
+/// A search begins with so many entries on each side of the likely one.
+const NEAR: usize = 4;
 
 /// A value in a file. There are millions of these in memory, so it has no padding.
 #[derive(Clone, Copy, Debug)]
@@ -90,9 +93,18 @@ impl File {
 
     /// Where a revision is among them.
     pub(super) fn position(&self, revision: Revision) -> Option<usize> {
-        self.entries
-            .binary_search_by_key(&(revision.main, revision.sub), |entry| (entry.main, entry.sub))
-            .ok()
+        let wanted = (revision.main, revision.sub);
+        let (first, last) = (self.entries.first()?.main, self.entries.last()?.main);
+        // Revisions are spread about evenly. A search of the whole table would wait for memory at each step.
+        let part = revision.main.wrapping_sub(first) as f64 / last.wrapping_sub(first).max(1) as f64;
+        let guess = ((part * (self.entries.len() - 1) as f64) as usize).min(self.entries.len() - 1);
+        let search = |range: Range<usize>| {
+            let found =
+                self.entries[range.clone()].binary_search_by_key(&wanted, |entry| (entry.main, entry.sub));
+            found.ok().map(|at| range.start + at)
+        };
+        search(guess.saturating_sub(NEAR)..self.entries.len().min(guess + NEAR))
+            .or_else(|| search(0..self.entries.len()))
     }
 
     fn read_with(

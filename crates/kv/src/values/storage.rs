@@ -11,7 +11,7 @@ use std::sync::Arc;
 use imbl::OrdSet;
 use tenure_replica::{FileId, SnapshotFiles};
 use tenure_store::{
-    Cursor, LARGE_VALUE_BYTES, Revision, Store, StoredValue, Value, ValueError, ValueFile, ValueRef,
+    Cursor, MOVABLE_VALUE_BYTES, Revision, Store, StoredValue, Value, ValueError, ValueFile, ValueRef,
 };
 
 use super::file::{self, File};
@@ -29,8 +29,10 @@ const MAX_FILE_BYTES: u64 = 2 << 30;
 /// How a member stores values. Members may differ in all of this.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ValueOptions {
-    /// Values of at least this size go to files. Above [`LARGE_VALUE_BYTES`] the index takes more memory than is accounted for.
+    /// Values of at least this size go to files. Above [`MOVABLE_VALUE_BYTES`] the index takes more memory than is accounted for.
     pub threshold_bytes: usize,
+    /// While the keys and their history take less memory than this, only [large](tenure_store::LARGE_VALUE_BYTES) values go to files.
+    pub small_state_bytes: u64,
     /// The size of the values in a full file, before compression. A checkpoint rewrites about as much at most.
     pub file_bytes: u64,
     /// How many files there should be at most: each takes a file descriptor. Full files grow beyond `file_bytes` to stay within it.
@@ -42,7 +44,8 @@ pub struct ValueOptions {
 impl Default for ValueOptions {
     fn default() -> ValueOptions {
         ValueOptions {
-            threshold_bytes: LARGE_VALUE_BYTES,
+            threshold_bytes: MOVABLE_VALUE_BYTES,
+            small_state_bytes: 32 << 20,
             file_bytes: 64 << 20,
             max_files: usize::MAX,
             compresses: true,
@@ -106,6 +109,7 @@ pub(crate) struct Storage {
 struct Totals {
     file_bytes: u64,
     plain_bytes: u64,
+    largest_file_bytes: u64,
     /// Some file is to be rewritten.
     has_rewrites: bool,
 }
@@ -118,6 +122,7 @@ impl Storage {
     /// Tells a store where its values are.
     pub(crate) fn attach(&self, store: &mut Store) {
         store.values_mut().set_threshold(self.options.threshold_bytes);
+        store.values_mut().set_small_state(self.options.small_state_bytes);
         store.values_mut().set_files(self.files.clone());
     }
 
@@ -183,14 +188,11 @@ impl Storage {
         needed_bytes.min(MAX_FILE_BYTES).max(self.options.file_bytes)
     }
 
-    /// What the next checkpoint writes to files, if rewritten values shrink as they did before.
+    /// The space that the next checkpoint needs for files. If it cannot rewrite several, it rewrites one, which makes room for the next.
     pub(crate) fn next_write_bytes(&self, store: &Store) -> u64 {
-        let Totals { file_bytes, plain_bytes, .. } = self.totals;
-        let percent = (100 * file_bytes).div_ceil(plain_bytes.max(1));
-        let rewritten_bytes = plain_bytes.min(self.full_file_bytes()) * percent / 100;
         let unsaved_bytes = store.values().unsaved_bytes();
         // With their table.
-        rewritten_bytes + unsaved_bytes + unsaved_bytes / 16
+        self.totals.largest_file_bytes + unsaved_bytes + unsaved_bytes / 5
     }
 
     pub(crate) fn needs_snapshot(&self, store: &Store) -> bool {
@@ -288,7 +290,8 @@ impl Storage {
         // A value that is in its record counts too: in a segment from another member, that record may have it by reference.
         let needed = store.puts().filter(|&(revision, value)| {
             // Its checksum is computed only if a repair has brought a copy.
-            if value.bytes().is_some() && !unsaved_revisions.contains(&revision) {
+            if !unsaved_revisions.contains(&revision) && (value.bytes().is_some() || self.damaged.is_empty())
+            {
                 return true;
             }
             let reference = value.reference(revision);
@@ -395,6 +398,7 @@ impl Storage {
         let file_bytes =
             set.open.iter().map(|it| it.len_bytes).chain(set.lost.iter().map(|it| it.info.len_bytes)).sum();
         let plain_bytes = set.open.iter().map(|it| it.plain_bytes).sum();
+        self.totals.largest_file_bytes = set.open.iter().map(|it| it.len_bytes).max().unwrap_or(0);
         (self.files, self.import, self.version) = (Arc::new(set), None, self.version + 1);
         (self.totals.file_bytes, self.totals.plain_bytes) = (file_bytes, plain_bytes);
         self.totals.has_rewrites = !self.next_rewrites().is_empty();

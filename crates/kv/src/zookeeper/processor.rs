@@ -9,7 +9,7 @@ use bytes::Bytes;
 use tenure_raft::Time;
 use tenure_store::znodes::{
     Access, Batch, Change, Connect, Effect, Identity, Outcome, Readers, Session, Tree, TreeCommand, Write,
-    grace_us,
+    grace_us, read_ahead,
 };
 
 pub use self::renewal::Renewal;
@@ -17,6 +17,8 @@ use super::reads::Reading;
 use super::request::{Output, QUEUED_BYTES, Read, Request, Response};
 use super::watches::Watches;
 
+/// So many znodes fit into the processor's first cache.
+const READ_AHEAD: usize = 128;
 /// How many bytes of requests one entry has; a single request may be larger.
 const MAX_BATCH_BYTES: usize = 256 << 10;
 /// With this much output that the caller has not taken, a connection's requests wait.
@@ -307,7 +309,14 @@ impl<T> Processor<T> {
         let identities =
             proposer.and_then(|id| Some(self.connections.get(&id)?.queue.front()?.identities.clone()));
         let mut access = Access::new(identities.as_deref().unwrap_or_default());
-        for effect in &outcome.effects {
+        for (at, effect) in outcome.effects.iter().enumerate() {
+            // The znodes of a large transaction are scattered in memory.
+            if at % READ_AHEAD == READ_AHEAD - 1 {
+                let next = outcome.effects[at..].iter().take(READ_AHEAD);
+                read_ahead(next.filter_map(|it| {
+                    if let Effect::Changed(change) = it { Some(&change.node) } else { None }
+                }));
+            }
             match effect {
                 Effect::Changed(change) => self.trigger(change),
                 Effect::Attached(Session { id, .. }) | Effect::Ended(id) => {

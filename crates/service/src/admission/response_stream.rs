@@ -26,6 +26,11 @@ pub trait Source: Send + 'static {
     /// The next chunk; none at the end.
     fn next_chunk(&mut self) -> Result<Option<Self::Chunk>, Error>;
 
+    /// Whether the next chunk takes no time to make.
+    fn is_ready(&self) -> bool {
+        false
+    }
+
     /// The approximate size of the rest.
     fn left_bytes(&self) -> usize;
 }
@@ -103,7 +108,7 @@ async fn deliver<S: Source>(
             }
         };
         let chunk;
-        if rest.permit.is_some() {
+        if rest.permit.is_some() && !rest.source.is_ready() {
             let made = pool.run(move || {
                 let chunk = rest.source.next_chunk();
                 (rest, chunk)

@@ -196,8 +196,14 @@ impl Member {
         } else {
             (usize::MAX, 0, 0)
         };
-        let values =
-            ValueOptions { threshold_bytes, file_bytes, compresses: false, ..ValueOptions::default() };
+        let small_state_bytes = if plan.has_value_files { random.pick(&[0, 0, 5_000]) } else { 0 };
+        let values = ValueOptions {
+            threshold_bytes,
+            small_state_bytes,
+            file_bytes,
+            compresses: false,
+            ..ValueOptions::default()
+        };
         let machine = Kv::default().with_max_inline_keys(plan.max_inline_keys).with_values(values);
         let mut started =
             tenure_replica::start(how, machine, log_disk.clone(), checkpoint_disk.clone(), now)?;

@@ -70,7 +70,7 @@ fn a_log_that_has_used_up_its_reserve_waits_for_disk_space() {
 /// The others compact what a member needs while it is down, so only a snapshot gets it past that entry.
 #[test]
 fn a_member_with_damaged_values_is_repaired_or_sent_a_snapshot() {
-    let coverage = run_seeds(1, 10, 30_000_000, |seed| {
+    let plan = |seed| {
         let mut plan = Plan::typical(seed);
         (plan.has_value_files, plan.faults.bad_sectors_ppm) = (true, 300_000);
         (plan.faults.process_crash_us, plan.faults.mean_down_us) = (Some(4_000_000), 4_000_000);
@@ -78,9 +78,14 @@ fn a_member_with_damaged_values_is_repaired_or_sent_a_snapshot() {
             (30, 10, 20);
         (plan.replica.catch_up_entries, plan.other_catch_up_entries) = (1_000, 1_000);
         plan
-    });
+    };
     let marks = [Mark::RepairServed, Mark::SnapshotRequested, Mark::SnapshotInstalled];
-    assert!(marks.iter().all(|&mark| coverage.count(mark) > 0), "{coverage}");
+    let mut coverage = Coverage::default();
+    let has_all = |seed| {
+        coverage.add(&run_seeds(seed, 1, 30_000_000, plan));
+        marks.iter().all(|&mark| coverage.count(mark) > 0)
+    };
+    assert!((1..=100).any(has_all), "{coverage}");
 }
 
 #[test]

@@ -106,9 +106,9 @@ impl Tables {
             + tree.size_bytes()
     }
 
-    /// The same without the large values. Deletes are never refused, so their tombstones count in advance.
+    /// The same without the values that may be in files. Deletes are never refused, so their tombstones count in advance.
     pub(crate) fn index_bytes(&self) -> u64 {
-        self.size_bytes() - self.keys.large_value_bytes() + self.keys.future_tombstone_bytes()
+        self.size_bytes() - self.keys.movable_value_bytes() + self.keys.future_tombstone_bytes()
     }
 
     /// Whether the index has outgrown the smallest memory budget.
@@ -480,10 +480,10 @@ impl Command {
         }
     }
 
-    /// Whether applying it to any state may read a value of at least [`LARGE_VALUE_BYTES`](crate::LARGE_VALUE_BYTES).
-    pub fn may_read_large_values(&self) -> bool {
+    /// Whether applying it to any state may read a value from a file.
+    pub fn may_read_files(&self) -> bool {
         let mut may_read = false;
-        self.for_each_use(&mut |used| may_read |= used.may_read_large_value());
+        self.for_each_use(&mut |used| may_read |= used.may_read_file());
         may_read
     }
 

@@ -288,10 +288,14 @@ fn a_delete_of_many_keys_does_what_deletes_of_each_do() {
     const KEYS: u64 = 3_000;
     for (first, end) in [("000500", "002900"), ("0", "1"), ("001000", "001500"), ("002000", "\0")] {
         let mut store = with_keys(KEYS);
+        // Some of the keys are from before a compaction, and some have been deleted already.
+        let earlier = DeleteRangeRequest { key: "001200".into(), range_end: "001210".into(), prev_kv: false };
+        assert!(store.apply(KEYS + 1, &Command::compact(2_500)).result.is_ok());
+        assert!(store.apply(KEYS + 2, &Command::delete_range(earlier)).result.is_ok());
         let span = DeleteRangeRequest { key: first.into(), range_end: end.into(), prev_kv: false };
         let present = store.snapshot().range(&all()).expect("the latest revision").kvs;
         let goes = |key: &[u8]| key >= first.as_bytes() && (end == "\0" || key < end.as_bytes());
-        assert!(store.apply(KEYS + 1, &Command::delete_range(span)).result.is_ok());
+        assert!(store.apply(KEYS + 3, &Command::delete_range(span)).result.is_ok());
         store.check_invariants();
         let left = store.snapshot().range(&all()).expect("the latest revision").kvs;
         assert_eq!(left, present.iter().filter(|pair| !goes(&pair.key)).cloned().collect::<Vec<_>>());

@@ -10,8 +10,9 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use tenure_store::{
     ClusterCommand, Command, Compare, DeleteRangeRequest, HasValues, LARGE_VALUE_BYTES, LeaseCommand,
-    Operand, PutRequest, RangeRequest, Rejection, Relation, RequestOp, Response, Revision, SessionCommand,
-    Snapshot, SortOrder, SortTarget, Store, StoredValue, TxnRequest, ValueFile, ValueFiles, ValueRef,
+    MOVABLE_VALUE_BYTES, Operand, PutRequest, RangeRequest, Rejection, Relation, RequestOp, Response,
+    Revision, SessionCommand, Snapshot, SortOrder, SortTarget, Store, StoredValue, TxnRequest, ValueFile,
+    ValueFiles, ValueRef,
 };
 
 use crate::common::arbitrary::{range, usual_command};
@@ -165,10 +166,10 @@ fn a_session_needs_the_values_of_the_response_that_it_keeps() {
         (Command::delete_range(DeleteRangeRequest { key, range_end, prev_kv: true }), &[2, 3]),
         (Command::txn(TxnRequest { failure: vec![read], ..TxnRequest::default() }), &[4]),
     ] {
-        assert!(!command.may_read_large_values() && store.snapshot().needed_values(&command).is_empty());
+        assert!(!command.may_read_files() && store.snapshot().needed_values(&command).is_empty());
         let once = Command::Sessions(SessionCommand { session: 1, serial: 1, command: Box::new(command) });
         let needed = store.snapshot().needed_values(&once);
-        assert!(once.may_read_large_values());
+        assert!(once.may_read_files());
         assert_eq!(needed.iter().map(|it| it.reference.revision.main).collect::<Vec<_>>(), revisions);
     }
 }
@@ -260,4 +261,37 @@ fn deleting_and_compacting_everything_ends_the_refusals() {
         assert_eq!(apply(&mut store, &Command::Keys(compact)), None);
         assert_eq!(put(&mut store, "k", ""), None);
     }
+}
+
+#[test]
+fn short_values_leave_memory_once_the_state_is_large_unless_they_have_a_lease() {
+    let (mut store, mut plain) = (Store::new(), Store::new());
+    store.values_mut().set_threshold(MOVABLE_VALUE_BYTES);
+    store.values_mut().set_small_state(4_000);
+    let mut run = |command: &Command| {
+        let before = store.values().unsaved_bytes();
+        assert_eq!((apply(&mut store, command), apply(&mut plain, command)), (None, None));
+        store.check_invariants();
+        assert_eq!((store.state_hash(), store.index_bytes()), (plain.state_hash(), plain.index_bytes()));
+        (store.values().unsaved_bytes() > before, store.index_bytes(), store.revision())
+    };
+    let put = |bytes: usize, lease| {
+        Command::put(PutRequest {
+            key: "k".into(),
+            value: vec![7; bytes].into(),
+            lease,
+            ..PutRequest::default()
+        })
+    };
+    run(&Command::Leases(LeaseCommand::Grant { id: 1, ttl_s: 60 }));
+    let moved: Vec<bool> = (0..12).map(|_| run(&put(300, 0)).0).collect();
+    assert!(!moved[0] && moved[11] && moved.is_sorted(), "{moved:?}");
+    let (is_moved, before_bytes, _) = run(&put(MOVABLE_VALUE_BYTES - 1, 0));
+    assert!(!is_moved);
+    let (is_moved, index_bytes, _) = run(&put(300, 1));
+    assert!(!is_moved && index_bytes > before_bytes + 300, "a value with a lease stays, and is charged");
+    assert!(run(&put(LARGE_VALUE_BYTES, 1)).0);
+    let (_, _, revision) = run(&put(0, 0));
+    run(&Command::compact(revision));
+    assert!(!run(&put(300, 0)).0, "the state is small again");
 }

@@ -1,4 +1,4 @@
-//! A serializable read may be behind the cluster, but never behind its own member.
+//! A serializable read may be behind the cluster, but never behind its own member. Nor is a shared response ever stale.
 
 use tenure_api::pb::etcdserverpb::RangeRequest;
 
@@ -34,4 +34,32 @@ async fn a_serializable_read_sees_all_that_its_member_has_answered() {
             () = read => {}
         }
     }
+}
+
+#[tokio::test(flavor = "local", start_paused = true)]
+async fn clients_that_share_a_large_list_each_get_what_they_would_alone() {
+    let cluster = Cluster::in_process(1, |_| ()).await;
+    let client = cluster.members[0].client();
+    for number in 0..300 {
+        client
+            .put(&format!("k{number}"), &"v".repeat(if number == 7 { 50_000 } else { 1_000 }))
+            .await
+            .expect("a put");
+    }
+    let list = async |revision| {
+        let all =
+            RangeRequest { key: "k".into(), range_end: "l".into(), revision, ..RangeRequest::default() };
+        client.kv.clone().range(all).await.map(tonic::Response::into_inner)
+    };
+    let alone = list(0).await.expect("a list");
+    let revision = alone.header.expect("a header").revision;
+    for _ in 0..2 {
+        assert!(list(0).await.expect("a list") == alone);
+    }
+    let latest = client.put("k0", "new").await.expect("a put");
+    let (old, new) = (list(revision).await.expect("a list"), list(0).await.expect("a list"));
+    assert!(old.kvs == alone.kvs && old.count == 300 && new.kvs[0].value == "new");
+    assert_eq!(old.header.expect("a header").revision, latest);
+    client.compact(latest).await.expect("a compaction");
+    assert!(list(revision).await.is_err_and(|status| status.message().contains("compacted")));
 }

@@ -19,6 +19,8 @@ use tokio::time::Instant;
 use crate::options::Options;
 use crate::wire::request::Tag;
 
+/// Freeing more effects of one entry takes about a millisecond.
+const MANY_EFFECTS: usize = 4096;
 /// How long requests in flight may take when the member stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 /// How often it is checked whether reads wait for a stalled disk.
@@ -162,17 +164,21 @@ impl Server {
             let mut batch = Vec::new();
             // All at once: if the watchers cost more than this task can do, their limit closes them, and it catches up.
             while updates.recv_many(&mut batch, usize::MAX).await > 0 {
-                {
+                let before = {
                     let mut state = self.lock();
                     let tree = batch.last().expect("there is one").tree.clone();
-                    // Freed without the lock.
                     let before = state.processor.tree().clone();
                     state.processor.advance(batch.iter().flat_map(TreeUpdate::outcomes), tree);
                     state.wake();
-                    drop(state);
+                    before
+                };
+                // Freed without the lock; and on another thread if that would hold up the responses.
+                if batch.iter().flat_map(TreeUpdate::outcomes).any(|it| it.effects.len() > MANY_EFFECTS) {
+                    self.service.pool().discard((before, std::mem::take(&mut batch)));
+                } else {
                     drop(before);
+                    batch.clear();
                 }
-                batch.clear();
                 tokio::task::yield_now().await;
             }
         };

@@ -111,7 +111,7 @@ fn a_permission_of_an_unknown_type_allows_nothing() {
 fn the_marker_of_etcds_bump_is_kept_and_is_no_key() {
     let change = |main: i64, pair: KeyValue| {
         let key = [&main.to_be_bytes()[..], b"_", &[0; 8]].concat();
-        record(&key, pair.encode_to_vec().into()).expect("a record")
+        record(&key, pair.encode_to_vec().into(), true).expect("a record")
     };
     let pair = |main: i64| {
         let key = main.to_string().into();

@@ -31,6 +31,7 @@ impl History {
             assert!(last.revision() < record.revision(), "history ascends by revision");
         }
         let tail = Arc::make_mut(&mut self.tail);
+        tail.reserve_exact(BLOCK_RECORDS - tail.len());
         tail.push(record);
         if tail.len() == BLOCK_RECORDS {
             let full = std::mem::take(&mut self.tail);

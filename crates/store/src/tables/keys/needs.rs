@@ -15,8 +15,9 @@ use super::state::Keys;
 use super::txn::execute::needs_bytes;
 use super::write::SMALL;
 use crate::{
-    Compare, DeleteRangeRequest, KeyCommand, LARGE_VALUE_BYTES, MAX_COMPARED_KEYS, Operand, PutRequest,
-    RangeRequest, Relation, RequestOp, SortTarget, StoredValue, TxnRequest, Value, ValueRef,
+    Compare, DeleteRangeRequest, KeyCommand, LARGE_VALUE_BYTES, MAX_COMPARED_KEYS, MOVABLE_VALUE_BYTES,
+    Operand, PutRequest, RangeRequest, Relation, RequestOp, SortTarget, StoredValue, TxnRequest, Value,
+    ValueRef,
 };
 
 /// How a command uses values of the state.
@@ -38,11 +39,11 @@ impl Use<'_> {
         matches!(self, Use::Previous(..) | Use::Range(_))
     }
 
-    /// Whether a value of at least [`LARGE_VALUE_BYTES`] may have to be read for it.
-    pub(crate) fn may_read_large_value(self) -> bool {
+    /// Whether a value may have to be read from a file for it.
+    pub(crate) fn may_read_file(self) -> bool {
         let Use::Compare(compare, operand) = self else { return true };
         !matches!(compare.relation, Relation::Equal | Relation::NotEqual)
-            || operand.len() >= LARGE_VALUE_BYTES
+            || operand.len() >= MOVABLE_VALUE_BYTES
     }
 }
 

@@ -56,6 +56,10 @@ impl Number {
     /// Decodes no further than to this one.
     #[inline]
     pub(super) fn read(self, mut bytes: &[u8]) -> u64 {
+        // Each number takes a byte at least, and most records end early.
+        if bytes.len() <= self as usize {
+            return 0;
+        }
         for _ in 0..self as usize {
             take(&mut bytes);
         }

@@ -11,7 +11,7 @@ use triomphe::{Arc, ThinArc};
 use super::numbers::{Number, Numbers};
 use super::values::Values;
 use crate::hash::Hasher;
-use crate::{KeyValue, LARGE_VALUE_BYTES, Revision, Value, ValueRef, ValueView};
+use crate::{KeyValue, Revision, Value, ValueRef, ValueView, is_movable};
 
 /// A put, or the tombstone that a delete leaves. A clone is the same record.
 #[derive(Clone)]
@@ -44,6 +44,7 @@ pub(crate) struct Previous {
     data_bytes: u32,
     /// Whether it has its value by reference.
     is_stored: bool,
+    has_lease: bool,
     /// How many changes of the key came before it.
     changes_before: u32,
     /// The newest of them, or it itself, whose own count is a multiple of [`MILESTONE_CHANGES`]: a way to skip many at once.
@@ -90,16 +91,19 @@ impl Previous {
 
     /// The size of its value, if its key has this length.
     pub(super) fn value_bytes(&self, key_bytes: usize) -> ValueBytes {
-        ValueBytes::of((self.data_bytes as usize).saturating_sub(key_bytes), self.is_stored)
+        ValueBytes::of((self.data_bytes as usize).saturating_sub(key_bytes), self.is_stored, self.has_lease)
     }
 
     /// Enters it among the numbers of a record of the revision `main`.
     fn enter(&self, main: i64, numbers: &mut Numbers) {
-        let Previous { revision, data_bytes, is_stored, changes_before, milestone } = *self;
+        let Previous { revision, data_bytes, is_stored, has_lease, changes_before, milestone } = *self;
         assert!(milestone <= revision && revision.main <= main, "previous changes come before");
         numbers.set(Number::SincePrevious, (main - revision.main) as u64 + 1);
         numbers.set(Number::PreviousSub, revision.sub.into());
-        numbers.set(Number::PreviousBytes, u64::from(data_bytes) << 1 | u64::from(is_stored));
+        numbers.set(
+            Number::PreviousBytes,
+            u64::from(data_bytes) << 2 | u64::from(has_lease) << 1 | u64::from(is_stored),
+        );
         numbers.set(Number::ChangesBefore, changes_before.into());
         numbers.set(Number::SinceMilestone, (revision.main - milestone.main) as u64);
         numbers.set(Number::MilestoneSub, milestone.sub.into());
@@ -203,9 +207,11 @@ impl Record {
 
     /// The value; empty for a tombstone.
     pub(crate) fn value(&self) -> ValueView<'_> {
-        match self.reference() {
-            Some(reference) => reference.into(),
-            None => ValueView::Loaded(&self.data()[self.number(Number::KeyBytes) as usize..]),
+        let mut value = &self.data()[self.number(Number::KeyBytes) as usize..];
+        if self.is_stored() {
+            ValueView::Stored { len: value.get_u32_le(), crc: value.get_u32_le() }
+        } else {
+            ValueView::Loaded(value)
         }
     }
 
@@ -233,11 +239,11 @@ impl Record {
 
     /// The length of its key and value, wherever that is.
     fn data_bytes(&self) -> usize {
-        self.reference().map_or(self.data().len(), |reference| self.key().len() + reference.len as usize)
+        if self.is_stored() { self.key().len() + self.value().len() } else { self.data().len() }
     }
 
     pub(super) fn value_bytes(&self) -> ValueBytes {
-        ValueBytes::of(self.value().len(), self.is_stored())
+        ValueBytes::of(self.value().len(), self.is_stored(), self.lease().is_some())
     }
 
     pub(crate) fn hash(&self) -> u64 {
@@ -259,8 +265,9 @@ impl Record {
         let milestone_main = main - numbers.get(Number::SinceMilestone) as i64;
         Some(Previous {
             revision: Revision { main, sub: small(Number::PreviousSub) },
-            data_bytes: (numbers.get(Number::PreviousBytes) >> 1) as u32,
+            data_bytes: (numbers.get(Number::PreviousBytes) >> 2) as u32,
             is_stored: numbers.get(Number::PreviousBytes) & 1 == 1,
+            has_lease: numbers.get(Number::PreviousBytes) & 2 == 2,
             changes_before: small(Number::ChangesBefore),
             milestone: Revision { main: milestone_main, sub: small(Number::MilestoneSub) },
         })
@@ -273,7 +280,14 @@ impl Record {
         let is_milestone = changes_before.is_multiple_of(MILESTONE_CHANGES);
         let milestone = previous.filter(|_| !is_milestone).map_or(revision, |previous| previous.milestone);
         let data_bytes = if self.is_tombstone() { 0 } else { self.data_bytes() as u32 };
-        Previous { revision, data_bytes, is_stored: self.is_stored(), changes_before, milestone }
+        Previous {
+            revision,
+            data_bytes,
+            is_stored: self.is_stored(),
+            has_lease: self.lease().is_some(),
+            changes_before,
+            milestone,
+        }
     }
 
     /// Says which change of its key came before. Nobody else may have the record yet.
@@ -362,27 +376,33 @@ impl Record {
     }
 }
 
+/// Has the processor fetch these records from memory all at once. Otherwise it would wait for one after another.
+pub(super) fn read_ahead<'a>(records: impl IntoIterator<Item = &'a Record>) {
+    let ends = |record: &Record| record.0.slice[0] ^ record.0.slice[record.0.slice.len().min(64) - 1];
+    std::hint::black_box(records.into_iter().fold(0, |sum, record| sum ^ ends(record)));
+}
+
 /// The size of some values.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct ValueBytes {
     /// Those that do not count toward the index; the same on all members.
-    pub(super) large: u64,
+    pub(super) movable: u64,
     /// Those that this member has by reference.
     pub(super) stored: u64,
 }
 
 impl ValueBytes {
-    fn of(len: usize, is_stored: bool) -> ValueBytes {
+    fn of(len: usize, is_stored: bool, has_lease: bool) -> ValueBytes {
         let len_if = |counts| if counts { len as u64 } else { 0 };
-        ValueBytes { large: len_if(len >= LARGE_VALUE_BYTES), stored: len_if(is_stored) }
+        ValueBytes { movable: len_if(is_movable(len, has_lease)), stored: len_if(is_stored) }
     }
 
     pub(super) fn add(&mut self, other: ValueBytes) {
-        (self.large, self.stored) = (self.large + other.large, self.stored + other.stored);
+        (self.movable, self.stored) = (self.movable + other.movable, self.stored + other.stored);
     }
 
     pub(super) fn subtract(&mut self, other: ValueBytes) {
-        (self.large, self.stored) = (self.large - other.large, self.stored - other.stored);
+        (self.movable, self.stored) = (self.movable - other.movable, self.stored - other.stored);
     }
 }
 

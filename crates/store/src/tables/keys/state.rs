@@ -117,6 +117,11 @@ impl Keys {
         self.live.len()
     }
 
+    /// With the history.
+    pub(crate) fn record_count(&self) -> u64 {
+        self.live.len() as u64 + self.totals.superseded_records
+    }
+
     /// The memory that a delete of all keys would take.
     pub(crate) fn future_tombstone_bytes(&self) -> u64 {
         const TOMBSTONE_BYTES: u64 = 80;
@@ -128,8 +133,8 @@ impl Keys {
     }
 
     /// The part of the size that is not in the index.
-    pub(crate) fn large_value_bytes(&self) -> u64 {
-        self.totals.values.large
+    pub(crate) fn movable_value_bytes(&self) -> u64 {
+        self.totals.values.movable
     }
 
     /// The part of the size that this member has by reference.
@@ -152,6 +157,11 @@ impl Keys {
             .finish()
     }
 }
+
+/// The tombstones of one delete, and the bases that it leaves, if they are so many that the maps get them all at once.
+pub(super) struct Tombstones(Option<(Vec<Record>, Vec<Base>)>);
+
+type Base = (Revision, Record);
 
 /// The newest record of each key, present or deleted.
 pub(super) struct NewestRecords {
@@ -334,7 +344,7 @@ impl Keys {
             self.supersede(before);
         }
         if record.is_tombstone() {
-            self.totals.superseded_bytes += record.size_bytes();
+            self.totals.add_superseded(record);
         } else {
             self.totals.add_live(record);
             self.attach(record);
@@ -368,15 +378,41 @@ impl Keys {
         Some(mem::replace(&mut self.live, stays))
     }
 
-    /// Appends the tombstone of a key that was removed.
-    pub(crate) fn append_tombstone(&mut self, old: Option<&Record>, tombstone: Record) {
-        self.place_tombstone(old, &tombstone);
+    /// Begins to append the tombstones of so many keys that were [taken out](Self::take_out), in the order of the keys.
+    pub(super) fn begin_tombstones(&self, count: usize) -> Tombstones {
+        let is_bulk = count >= MANY_DOOMED && count >= self.dead.len() / 4;
+        Tombstones(is_bulk.then(|| (Vec::with_capacity(count), Vec::new())))
+    }
+
+    pub(super) fn append_tombstone(&mut self, old: &Record, tombstone: Record, batch: &mut Tombstones) {
+        if let Some((dead, bases)) = &mut batch.0 {
+            self.check_follows(&tombstone, Some(old));
+            self.totals.add_superseded(&tombstone);
+            dead.push(tombstone.clone());
+            bases.extend(self.retire(old));
+        } else {
+            self.place_tombstone(Some(old), &tombstone);
+        }
         self.remember(tombstone);
+    }
+
+    /// The result is only memory to be freed.
+    pub(super) fn end_tombstones(&mut self, batch: Tombstones) -> Option<Tree> {
+        let (mut dead, mut bases) = batch.0?;
+        // Each insertion is then beside the one before it.
+        bases.sort_unstable_by_key(|(revision, _)| *revision);
+        self.bases.extend(bases);
+        if self.dead.len() > 0 {
+            dead = MergeByKey { left: self.dead.iter().peekable(), right: dead.iter().peekable() }
+                .cloned()
+                .collect();
+        }
+        Some(mem::replace(&mut self.dead, Tree::of_sorted(dead)))
     }
 
     fn place_tombstone(&mut self, old: Option<&Record>, tombstone: &Record) {
         self.check_follows(tombstone, old);
-        self.totals.superseded_bytes += tombstone.size_bytes();
+        self.totals.add_superseded(tombstone);
         self.dead.insert(tombstone.clone());
         if let Some(old) = old {
             self.supersede(old);
@@ -435,13 +471,18 @@ impl Keys {
     }
 
     fn supersede(&mut self, old: &Record) {
+        let base = self.retire(old);
+        self.bases.extend(base);
+    }
+
+    /// Counts a put as superseded. Returns its entry for `bases`, if it belongs there.
+    fn retire(&mut self, old: &Record) -> Option<Base> {
         self.detach(old);
         self.totals.remove_live(old);
-        self.totals.superseded_bytes += old.size_bytes();
-        if old.revision().main < self.compact_revision {
-            self.totals.bases_hash = self.totals.bases_hash.wrapping_add(old.hash());
-            self.bases.insert(old.revision(), old.clone());
-        }
+        self.totals.add_superseded(old);
+        let revision = Some(old.revision()).filter(|revision| revision.main < self.compact_revision)?;
+        self.totals.bases_hash = self.totals.bases_hash.wrapping_add(old.hash());
+        Some((revision, old.clone()))
     }
 
     /// The newest record of a key, present or deleted.

@@ -17,6 +17,8 @@ pub(crate) struct Totals {
     pub(super) live_key_bytes: u64,
     /// The size of the records that are not, or no longer, the newest put of their key.
     pub(super) superseded_bytes: u64,
+    /// Their number.
+    pub(super) superseded_records: u64,
     /// The values of all records.
     pub(super) values: ValueBytes,
 }
@@ -36,10 +38,16 @@ impl Totals {
         self.live_hash = self.live_hash.wrapping_sub(record.hash());
     }
 
+    pub(super) fn add_superseded(&mut self, record: &Record) {
+        self.superseded_bytes += record.size_bytes();
+        self.superseded_records += 1;
+    }
+
     pub(super) fn forget(&mut self, record: &Record) {
         self.history_hash = self.history_hash.wrapping_sub(record.hash());
         if record.is_tombstone() {
             self.superseded_bytes -= record.size_bytes();
+            self.superseded_records -= 1;
         }
     }
 
@@ -48,14 +56,17 @@ impl Totals {
         // At the compact revision itself, earlier records are dropped already.
         if record.revision().main > compact_revision || previous.revision.main >= compact_revision {
             self.superseded_bytes -= previous.superseded_bytes();
+            self.superseded_records -= u64::from(previous.superseded_bytes() > 0);
             self.values.subtract(previous.value_bytes(record.key().len()));
         }
     }
 
     pub(super) fn set_bases(&mut self, bases: &OrdMap<Revision, Record>) {
         self.bases_hash = bases.values().fold(0, |sum, base| sum.wrapping_add(base.hash()));
-        self.superseded_bytes += bases.values().map(Record::size_bytes).sum::<u64>();
-        bases.values().for_each(|base| self.values.add(base.value_bytes()));
+        for base in bases.values() {
+            self.add_superseded(base);
+            self.values.add(base.value_bytes());
+        }
     }
 }
 
@@ -77,6 +88,7 @@ impl Totals {
             history_hash: hash_sum(history),
             live_bytes: live.iter().map(Record::size_bytes).sum(),
             live_key_bytes: live.iter().map(|record| record.key().len() as u64).sum(),
+            superseded_records: superseded.len() as u64,
             superseded_bytes: superseded.into_iter().map(Record::size_bytes).sum(),
         }
     }

@@ -7,13 +7,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use imbl::OrdMap;
 
-use crate::{Revision, StoredValue, Value, ValueError, ValueFiles, ValueRef, ValueView};
+use crate::{LARGE_VALUE_BYTES, Revision, StoredValue, Value, ValueError, ValueFiles, ValueRef, ValueView};
 
 /// The unsaved values and the files of a store. A clone only costs a few counters, and keeps all of them readable.
 #[derive(Clone, Debug)]
 pub struct Values {
     /// New values of at least this size are kept by reference.
     threshold_bytes: usize,
+    /// While the keys take less memory than this, only large ones are.
+    small_state_bytes: u64,
     unsaved: OrdMap<ValueRef, Bytes>,
     unsaved_bytes: u64,
     files: Option<Arc<dyn ValueFiles>>,
@@ -26,6 +28,7 @@ impl Default for Values {
     fn default() -> Values {
         Values {
             threshold_bytes: usize::MAX,
+            small_state_bytes: 0,
             unsaved: OrdMap::new(),
             unsaved_bytes: 0,
             files: None,
@@ -35,9 +38,14 @@ impl Default for Values {
 }
 
 impl Values {
-    /// From now on new values of at least this size are kept by reference.
+    /// From now on new values of at least this size are kept by reference; those with a lease only if they are large.
     pub fn set_threshold(&mut self, bytes: usize) {
         self.threshold_bytes = bytes;
+    }
+
+    /// From now on only large values are kept by reference while the keys and their history take less memory than this.
+    pub fn set_small_state(&mut self, bytes: u64) {
+        self.small_state_bytes = bytes;
     }
 
     /// From now on values are read from these files.
@@ -104,9 +112,17 @@ impl Values {
         )
     }
 
-    /// What the record of a new value has of it.
-    pub(super) fn put<'a>(&mut self, revision: Revision, value: &'a Bytes) -> ValueView<'a> {
-        if value.len() < self.threshold_bytes {
+    /// What the record of a new value has of it. `resident_bytes` is the memory that the keys take.
+    pub(super) fn put<'a>(
+        &mut self,
+        revision: Revision,
+        value: &'a Bytes,
+        has_lease: bool,
+        resident_bytes: u64,
+    ) -> ValueView<'a> {
+        // Locks and other keys with a lease must not wait for a disk.
+        let prefers_memory = has_lease || resident_bytes < self.small_state_bytes;
+        if value.len() < self.threshold_bytes || prefers_memory && value.len() < LARGE_VALUE_BYTES {
             return ValueView::Loaded(value);
         }
         let reference = ValueRef::of(revision, value);

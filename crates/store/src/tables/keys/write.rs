@@ -10,7 +10,7 @@ use crate::table::Responses;
 use crate::tables::keys::interval::Interval;
 use crate::tables::keys::read::deferred_range::{End, Later};
 use crate::tables::keys::read::range;
-use crate::tables::keys::record::{Change, Record};
+use crate::tables::keys::record::{Change, Record, read_ahead};
 use crate::tables::keys::state::Keys;
 use crate::tables::leases::Leases;
 use crate::{
@@ -116,23 +116,26 @@ impl<'a> Writer<'a> {
         self.operations.puts += 1;
         let next = self.next_revision();
         let newest = self.keys.newest(&request.key).cloned();
+        let resident_bytes = self.keys.size_bytes() - self.keys.stored_value_bytes();
         let values = &mut self.keys.values;
         let kept = newest
             .as_ref()
             .filter(|_| request.ignore_value)
             .map(|old| values.read(&old.find_value(values)))
             .transpose()?;
-        let value = values.put(next, kept.as_ref().unwrap_or(&request.value));
+        let lease = if request.ignore_lease {
+            newest.as_ref().and_then(Record::lease).unwrap_or(0)
+        } else {
+            request.lease
+        };
+        let value = values.put(next, kept.as_ref().unwrap_or(&request.value), lease != 0, resident_bytes);
         let old = newest.as_ref().map(Record::change);
         let change = match old {
-            Some(Change::Put { create_revision, version, lease, .. }) => Change::Put {
-                create_revision,
-                version: version + 1,
-                lease: if request.ignore_lease { lease } else { request.lease },
-                value,
-            },
+            Some(Change::Put { create_revision, version, .. }) => {
+                Change::Put { create_revision, version: version + 1, lease, value }
+            }
             Some(Change::Delete) | None => {
-                Change::Put { create_revision: next.main, version: 1, lease: request.lease, value }
+                Change::Put { create_revision: next.main, version: 1, lease, value }
             }
         };
         let previous = newest.as_ref().map(Record::as_previous);
@@ -179,21 +182,22 @@ impl<'a> Writer<'a> {
         if let Some(taken_out) = self.keys.take_out(doomed) {
             self.garbage.push(Box::new(taken_out));
         }
+        let mut batch = self.keys.begin_tombstones(doomed.len());
         for some in doomed.chunks(DELETED_TOGETHER) {
-            let previous: Vec<_> = some.iter().map(Record::as_previous).collect();
-            let tombstones: Vec<_> = some
-                .iter()
-                .zip(previous)
-                .zip(self.changes..)
-                .map(|((record, previous), sub)| {
-                    let revision = Revision { sub, ..self.next_revision() };
-                    Record::new(revision, record.key(), Change::Delete, Some(previous))
-                })
-                .collect();
-            self.changes += tombstones.len() as u32;
-            for (record, tombstone) in some.iter().zip(tombstones) {
-                self.keys.append_tombstone(Some(record), tombstone);
+            read_ahead(some);
+            for record in some {
+                let tombstone = Record::new(
+                    self.next_revision(),
+                    record.key(),
+                    Change::Delete,
+                    Some(record.as_previous()),
+                );
+                self.keys.append_tombstone(record, tombstone, &mut batch);
+                self.changes += 1;
             }
+        }
+        if let Some(replaced) = self.keys.end_tombstones(batch) {
+            self.garbage.push(Box::new(replaced));
         }
     }
 

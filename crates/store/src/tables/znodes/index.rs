@@ -4,11 +4,12 @@
 //! counts a reference for each key on the way. So the znodes are ordered by the hash of their path, and the order of the paths is
 //! kept apart, where only a create or a delete changes it.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use imbl::{OrdMap, OrdSet};
 
-use super::node::{Key, Node};
+use super::node::{Key, Node, read_ahead};
 use super::path;
 use crate::hash::Hasher;
 
@@ -62,6 +63,33 @@ impl Index {
         let key = path::key(path);
         self.keys.remove(&key[..])?;
         self.collided.remove(&key[..]).or_else(|| self.by_hash.remove(&hash(path)).map(|(_, node)| node))
+    }
+
+    /// The znodes at these paths, which must exist, in their order; and all others. It searches for none of them.
+    pub(super) fn partition<'a>(&self, paths: impl Iterator<Item = &'a [u8]>) -> (Vec<Node>, Vec<Node>) {
+        let (mut wanted, mut found, mut collided) = (Vec::new(), Vec::new(), self.collided.clone());
+        let collided_hashes: BTreeSet<u32> = self.collided.keys().map(|key| hash(key.path())).collect();
+        for (at, path) in paths.enumerate() {
+            let hash = hash(path);
+            found.push(
+                collided_hashes.contains(&hash).then(|| collided.remove(&path::key(path)[..])).flatten(),
+            );
+            wanted.extend(found[at].is_none().then_some((hash, at as u32)));
+        }
+        wanted.sort_unstable();
+        let (mut wanted, mut others) =
+            (wanted.into_iter().peekable(), collided.values().cloned().collect::<Vec<_>>());
+        let all: Vec<_> = self.by_hash.iter().collect();
+        for some in all.chunks(RUN) {
+            read_ahead(some.iter().map(|(_, (_, node))| node));
+            for &(hash, (_, node)) in some {
+                match wanted.next_if(|(next, _)| next == hash) {
+                    Some((_, at)) => found[at as usize] = Some(node.clone()),
+                    None => others.push(node.clone()),
+                }
+            }
+        }
+        (found.into_iter().map(|node| node.expect("the paths exist")).collect(), others)
     }
 
     /// The paths at `depth` below `ancestor`, ascending, from the one that is `first` relative to it.
@@ -127,6 +155,18 @@ mod tests {
                     assert_eq!(index.insert(&node).map(changed), model.insert(path, zxid));
                 }
                 assert!(index.top_down().map(changed).eq(model.values().copied()));
+                for taken in [&paths[..1], &paths[1..], &paths] {
+                    let (mut rest, mut expected) = (model.clone(), Vec::new());
+                    let taken: Vec<_> =
+                        taken.iter().map(String::as_bytes).filter(|path| model.contains_key(path)).collect();
+                    expected.extend(taken.iter().filter_map(|path| rest.remove(path)));
+                    let (found, others) = index.partition(taken.into_iter());
+                    assert!(found.into_iter().map(changed).eq(expected));
+                    assert_eq!(
+                        others.into_iter().map(changed).collect::<BTreeSet<_>>(),
+                        rest.into_values().collect()
+                    );
+                }
                 assert_eq!(index.changed_after(1).count(), model.values().filter(|&&zxid| zxid > 1).count());
             }
         }

@@ -131,6 +131,11 @@ impl Key {
     }
 }
 
+/// Has the processor fetch these znodes and their paths from memory all at once. Otherwise it would wait for one after another.
+pub fn read_ahead<'a>(nodes: impl Iterator<Item = &'a Node>) {
+    std::hint::black_box(nodes.fold(0, |sum, node| sum ^ node.path().len()));
+}
+
 /// The data with its hash; none for null.
 type Data = Option<ThinArc<u64, u8>>;
 

@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use super::access::Access;
 use super::command::{Batch, Connect, ImportStep, TreeCommand, Write};
+use super::node::read_ahead;
 use super::outcome::{Effect, Outcome, Refusal, WriteResult};
-use super::path::CONFIG_PATH;
+use super::path::{CONFIG_PATH, parent_path};
 use super::tree::{Session, Tree};
 use super::writes::Execution;
 use crate::table::{Applying, Responses};
@@ -17,6 +18,8 @@ use crate::table::{Applying, Responses};
 pub const MAX_SESSIONS: usize = 1 << 18;
 /// How many sessions, and how many znodes, one entry looks at to expire them.
 const MAX_EXPIRED: usize = 1024;
+/// So many znodes fit into the processor's first cache.
+const DELETED_TOGETHER: usize = 128;
 /// The top byte of a session id. ZooKeeper has the number of a server there.
 const SESSION_ID_PREFIX: i64 = 0x7e << 56;
 /// How many operations take as long as one on a key.
@@ -187,7 +190,7 @@ impl Execution<'_> {
             let Some((_, key)) = self.tree.due.get_min().filter(is_due) else { break };
             let node = self.tree.get(key.path()).expect("a znode that is due exists").clone();
             self.tree.zxid += 1;
-            self.delete(node);
+            self.delete(&node);
         }
     }
 
@@ -197,10 +200,13 @@ impl Execution<'_> {
             self.tree.undo_import();
         }
         self.tree.remove_session(id);
-        let owned: Vec<_> =
-            self.tree.ephemerals(id).filter_map(|path| self.tree.get(path).cloned()).collect();
-        for node in owned {
-            self.delete(node);
+        let owned = self.tree.remove_ephemerals(id);
+        self.effects.reserve(2 * owned.len());
+        for some in owned.chunks(DELETED_TOGETHER) {
+            read_ahead(some.iter());
+            for siblings in some.chunk_by(|one, next| parent_path(one.path()) == parent_path(next.path())) {
+                self.on_deleted(siblings);
+            }
         }
     }
 

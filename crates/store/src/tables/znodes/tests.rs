@@ -352,3 +352,48 @@ fn the_index_of_a_long_acl_agrees_with_reading_it() {
         }
     }
 }
+
+/// Many are removed differently from a few.
+#[test]
+fn a_session_with_most_of_the_znodes_ends_as_if_each_were_deleted() {
+    let mut client = Client::new();
+    for (path, kind) in [("/a", Kind::Persistent), ("/b", Kind::Container), ("/c", Kind::Ttl(1_000))] {
+        assert_eq!(client.create(path, kind), Ok(()));
+    }
+    let mut other = Client { session: connect(&mut client.store).expect("a session"), store: client.store };
+    assert_eq!(other.create("/a/other", Kind::Ephemeral(0)), Ok(()));
+    client.store = other.store;
+    let paths: Vec<_> =
+        (0..300).map(|number| format!("/{}/{number:03}", if number < 150 { 'a' } else { 'b' })).collect();
+    for path in &paths {
+        assert_eq!(client.create(path, Kind::Ephemeral(0)), Ok(()));
+    }
+    let (Session { id: session, generation, .. }, before) = (client.session, client.store.snapshot());
+    let ops = paths.iter().map(|path| Op::Delete { path: path.clone().into(), version: -1 }).collect();
+    let changes = |mut store: Store, write| {
+        let batch = Batch {
+            connection: 1,
+            session,
+            generation,
+            time_ms: 0,
+            identities: Vec::new(),
+            writes: vec![write],
+        };
+        let changes =
+            apply(&mut store, TreeCommand::Batch(batch)).into_iter().filter_map(|effect| match effect {
+                Effect::Changed(change) => Some((change.zxid, change.event, change.node.path().to_vec())),
+                _ => None,
+            });
+        let tree = store.tree();
+        let stats = ["/", "/a", "/b", "/c", "/a/other"].map(|path| tree.get(path.as_bytes()).map(Node::stat));
+        (changes.collect::<Vec<_>>(), stats, tree.node_count(), tree.next_expiry_us(), store)
+    };
+    let (closed, deleted) =
+        (changes(client.store.fork(), Write::Close), changes(client.store.fork(), Write::Multi(ops)));
+    assert_eq!((closed.0, closed.1, closed.2, closed.3), (deleted.0, deleted.1, deleted.2, deleted.3));
+    let (mut reader, part) =
+        (Reader::onto(client.store.fork()), Writer::part(closed.4.snapshot(), client.store.cursor()));
+    reader.push(&part.flatten().collect::<Vec<_>>()).expect("it follows");
+    assert_eq!(reader.finish().expect("it is complete").state_hash(), closed.4.state_hash());
+    assert_eq!(before.tree().ephemeral_count(), 301, "a snapshot is not affected");
+}

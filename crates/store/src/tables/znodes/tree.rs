@@ -22,6 +22,9 @@ const DELETION_BYTES: u64 = 64;
 /// Deletions are remembered up to this size, or a quarter of the tree's.
 const MIN_DELETIONS_BYTES: u64 = 4 << 10;
 
+/// A session with at least so many ephemeral znodes may end by building new indexes.
+const MANY_EPHEMERALS: usize = 64;
+
 const SESSION_DOMAIN: u64 = 21;
 
 /// What a client needs to resume its session.
@@ -258,6 +261,30 @@ impl Tree {
         if let Some(old) = self.nodes.remove(path) {
             self.unindex(&old);
         }
+    }
+
+    /// Removes the ephemeral znodes of a session, and returns them in the order of their paths.
+    pub(super) fn remove_ephemerals(&mut self, session: i64) -> Vec<Node> {
+        let count = self.ephemerals(session).count();
+        if count < MANY_EPHEMERALS || count < self.nodes.len() - count {
+            let owned: Vec<_> = self.ephemerals(session).filter_map(|path| self.get(path).cloned()).collect();
+            for node in &owned {
+                self.remove(node.path());
+            }
+            return owned;
+        }
+        // More znodes go than stay: indexing those again is less work. The old indexes are freed with the last copy of the tree.
+        let (owned, others) = self.nodes.partition(self.ephemerals(session).map(|path| &path[..]));
+        let before_bytes = std::mem::take(&mut self.node_bytes);
+        (self.nodes, self.ephemerals, self.due) = Default::default();
+        self.sum = self.sessions.values().fold(0, |sum, session| sum.wrapping_add(session.hash()));
+        for node in &others {
+            self.put(node);
+        }
+        self.replaced_bytes += before_bytes - self.node_bytes;
+        // The next checkpoint writes what has stayed, instead of all deletions.
+        self.deletions = Deletions::complete_above(self.zxid);
+        owned
     }
 
     fn unindex(&mut self, node: &Node) {

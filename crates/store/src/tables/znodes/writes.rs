@@ -78,7 +78,7 @@ impl Execution<'_> {
                 let node = self.tree.get(path).ok_or(Code::NoNode)?.clone();
                 next_version(node.fields().meta.version, *version)?;
                 require(node.fields().num_children == 0, Code::NotEmpty)?;
-                self.delete(node);
+                self.delete(&node);
                 Ok(None)
             }
             Op::SetData { path, data, version } => {
@@ -160,23 +160,35 @@ impl Execution<'_> {
         self.changed(EventType::Created, node.clone());
         of_parent.meta.created_children = of_parent.meta.created_children.wrapping_add(1);
         of_parent.num_children += 1;
-        self.children_changed(&parent, of_parent);
+        let parent = self.put_parent(&parent, of_parent);
+        self.changed(EventType::ChildrenChanged, parent);
         Ok(node)
     }
 
     /// Deletes a znode without children.
-    pub(super) fn delete(&mut self, node: Node) {
+    pub(super) fn delete(&mut self, node: &Node) {
         self.tree.remove(node.path());
-        self.tree.remember_deletion(self.tree.zxid, node.path());
-        let parent = parent_path(node.path()).and_then(|path| self.tree.get(path)).cloned();
-        self.changed(EventType::Deleted, node);
-        let Some(parent) = parent else { return };
-        let mut fields = parent.fields();
-        fields.num_children = fields.num_children.saturating_sub(1);
-        if fields.meta.kind == Kind::Container {
-            fields.due_us = due_us(&fields.meta, self.now_us, 0);
+        self.on_deleted(std::slice::from_ref(node));
+    }
+
+    /// Updates the parent of children that were removed. Each of them is a change of it.
+    pub(super) fn on_deleted(&mut self, siblings: &[Node]) {
+        let parent = parent_path(siblings[0].path()).and_then(|path| self.tree.get(path)).cloned();
+        let parent = parent.map(|parent| {
+            let mut fields = parent.fields();
+            fields.num_children = fields.num_children.saturating_sub(siblings.len() as u32);
+            if fields.meta.kind == Kind::Container {
+                fields.due_us = due_us(&fields.meta, self.now_us, 0);
+            }
+            self.put_parent(&parent, fields)
+        });
+        for node in siblings {
+            self.tree.remember_deletion(self.tree.zxid, node.path());
+            self.changed(EventType::Deleted, node.clone());
+            if let Some(parent) = &parent {
+                self.changed(EventType::ChildrenChanged, parent.clone());
+            }
         }
-        self.children_changed(&parent, fields);
     }
 
     pub(super) fn set_data(&mut self, node: &Node, data: Option<&[u8]>, version: i32) -> Node {
@@ -189,11 +201,12 @@ impl Execution<'_> {
         node
     }
 
-    fn children_changed(&mut self, parent: &Node, mut fields: Fields) {
+    /// Replaces a znode whose children have changed.
+    fn put_parent(&mut self, parent: &Node, mut fields: Fields) -> Node {
         (fields.meta.pzxid, fields.changed) = (self.tree.zxid, self.tree.zxid);
         let parent = parent.with(fields);
         self.tree.put(&parent);
-        self.changed(EventType::ChildrenChanged, parent);
+        parent
     }
 
     fn changed(&mut self, event: EventType, node: Node) {

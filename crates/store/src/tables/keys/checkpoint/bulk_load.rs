@@ -4,14 +4,12 @@
 //! tree of the keys would be at another place of the memory. Instead they are gathered, and brought into the order of their keys.
 //! If there are many, nothing is searched for: they are merged with those of the tree, and a new tree is built from its leaves.
 
-use std::hint;
-
 use crate::Revision;
 use crate::checkpoint::error::{CheckpointError, require};
 use crate::checkpoint::part::MAX_COUNT;
 use crate::tables::keys::checkpoint::validate::check_change;
 use crate::tables::keys::read::sorting::by_key;
-use crate::tables::keys::record::{Change, Record};
+use crate::tables::keys::record::{Change, Record, read_ahead};
 use crate::tables::keys::state::Keys;
 
 /// Fewer records than this part of the keys are put into the tree one after another.
@@ -62,7 +60,7 @@ fn merge(keys: &mut Keys, records: &mut [Record]) -> Result<(), CheckpointError>
     let places: Vec<usize> = by_key(records).collect();
     for (at, &place) in places.iter().enumerate() {
         if at.is_multiple_of(AHEAD) {
-            read_ahead(records, &places[at..places.len().min(at + AHEAD)]);
+            read_ahead(places[at..].iter().take(AHEAD).map(|&place| &records[place]));
         }
         let record = &mut records[place];
         let mut before = last.take_if(|last| last.key() == record.key());
@@ -83,11 +81,6 @@ fn merge(keys: &mut Keys, records: &mut [Record]) -> Result<(), CheckpointError>
     newest.extend(last.into_iter().chain(old.cloned()));
     keys.set_newest(newest.live, newest.dead);
     Ok(())
-}
-
-/// Has the processor fetch these records from memory all at once. Otherwise it would wait for one after another.
-fn read_ahead(records: &[Record], places: &[usize]) {
-    hint::black_box(places.iter().fold(0, |sum, &place| sum ^ records[place].key().first().unwrap_or(&0)));
 }
 
 fn check(keys: &Keys, record: &Record, present: Option<&Record>) -> Result<(), CheckpointError> {

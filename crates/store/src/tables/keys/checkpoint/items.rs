@@ -53,7 +53,7 @@ pub(crate) fn part_bytes(keys: &Keys, since: i64) -> u64 {
 pub(crate) fn checkpoint_bytes(keys: &Keys) -> u64 {
     let reference_bytes = if keys.stored_value_bytes() > 0 { REFERENCE_BYTES } else { 0 };
     let needless_bytes = RECORD_OVERHEAD_BYTES - RECORD_BYTES - reference_bytes;
-    keys.size_bytes() - keys.stored_value_bytes() - needless_bytes * keys.key_count() as u64
+    keys.size_bytes() - keys.stored_value_bytes() - needless_bytes * keys.record_count()
 }
 
 /// The items that are still to be written. It has pointers to the records below the compact revision, and a clone of
