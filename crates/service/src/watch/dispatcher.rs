@@ -32,11 +32,6 @@ const MAX_COMMANDS: usize = 256;
 const MAX_SERVED: usize = 64;
 /// The most that one response counts for, so that a client can receive a full outbox of revisions of any size.
 const MAX_CHARGE_BYTES: usize = 8 << 20;
-/// A write to a socket costs more than everything else for an event. So after serving many streams, the next changes are gathered for so long
-/// for each of them, within these bounds. Fewer streams do not wait at all.
-const GATHER_PER_STREAM: Duration = Duration::from_micros(30);
-const MIN_GATHER: Duration = Duration::from_millis(2);
-const MAX_GATHER: Duration = Duration::from_millis(10);
 /// How old the number of cursors in the metrics may be.
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -64,8 +59,6 @@ pub(crate) struct Dispatcher {
     counted: WatchGauges,
     /// When the cursors are counted next; none if nothing has happened since the last time.
     count_at: Option<Instant>,
-    /// When the latest changes were taken, and how many streams were served since.
-    round: (Instant, u32),
 }
 
 impl Dispatcher {
@@ -91,7 +84,6 @@ impl Dispatcher {
             notify_at: Instant::now() + notify_interval,
             counted,
             count_at: None,
-            round: (Instant::now(), 0),
         };
         (dispatcher, hub, slot)
     }
@@ -144,17 +136,9 @@ impl Dispatcher {
     async fn await_input(&mut self, commands: &mut Vec<WatchCommand>) -> bool {
         let alarm =
             self.count_at.into_iter().chain(self.pins.next_check()).fold(self.notify_at, Instant::min);
-        let (began_at, streams) = self.round;
-        let gather = Some((GATHER_PER_STREAM * streams).min(MAX_GATHER)).filter(|&time| time >= MIN_GATHER);
-        let changes = async {
-            if let Some(time) = gather {
-                sleep_until(began_at + time).await;
-            }
-            self.changes.wait().await
-        };
         tokio::select! {
             reserved = self.commands.recv_many(commands, MAX_COMMANDS) => reserved > 0,
-            is_open = changes => is_open,
+            is_open = self.changes.wait() => is_open,
             stopped = self.stopping.wait_for(|stops| *stops) => {
                 drop(stopped);
                 false
@@ -166,7 +150,6 @@ impl Dispatcher {
     /// Gives the watches what was published since the last time.
     fn match_changes(&mut self) {
         let mut published = self.changes.take();
-        self.round = (Instant::now(), 0);
         while let Some(changes) = published.pop_front() {
             self.watches.on_applied(self.pins.pin(changes, Instant::now()));
             if !published.is_empty() {
@@ -266,7 +249,6 @@ impl Dispatcher {
     fn fill_outboxes(&mut self) -> bool {
         for _ in 0..MAX_SERVED {
             let Some(stream) = self.watches.next_ready() else { return false };
-            self.round.1 = self.round.1.saturating_add(1);
             self.fill(stream);
         }
         true
