@@ -37,16 +37,14 @@ impl Client {
         Client { session: connect(&mut store).expect("a session"), store }
     }
 
-    fn write(&mut self, write: Write) -> Result<(), Code> {
+    fn batch(&self, write: Write) -> TreeCommand {
         let Session { id: session, generation, .. } = self.session;
-        let batch = Batch {
-            connection: 1,
-            session,
-            generation,
-            time_ms: 0,
-            identities: Vec::new(),
-            writes: vec![write],
-        };
+        let (identities, writes) = (Vec::new(), vec![write]);
+        TreeCommand::Batch(Batch { connection: 1, session, generation, time_ms: 0, identities, writes })
+    }
+
+    fn write(&mut self, write: Write) -> Result<(), Code> {
+        let batch = self.batch(write);
         let result = |effect| match effect {
             Effect::Done { result: WriteResult::One(result), .. } => Some(result.map(drop)),
             Effect::Done { result: WriteResult::Multi(result), .. } => {
@@ -54,7 +52,7 @@ impl Client {
             }
             _ => None,
         };
-        apply(&mut self.store, TreeCommand::Batch(batch)).into_iter().find_map(result).expect("a result")
+        apply(&mut self.store, batch).into_iter().find_map(result).expect("a result")
     }
 
     fn create(&mut self, path: &str, kind: Kind) -> Result<(), Code> {
@@ -368,22 +366,13 @@ fn a_session_with_most_of_the_znodes_ends_as_if_each_were_deleted() {
     for path in &paths {
         assert_eq!(client.create(path, Kind::Ephemeral(0)), Ok(()));
     }
-    let (Session { id: session, generation, .. }, before) = (client.session, client.store.snapshot());
+    let before = client.store.snapshot();
     let ops = paths.iter().map(|path| Op::Delete { path: path.clone().into(), version: -1 }).collect();
     let changes = |mut store: Store, write| {
-        let batch = Batch {
-            connection: 1,
-            session,
-            generation,
-            time_ms: 0,
-            identities: Vec::new(),
-            writes: vec![write],
-        };
-        let changes =
-            apply(&mut store, TreeCommand::Batch(batch)).into_iter().filter_map(|effect| match effect {
-                Effect::Changed(change) => Some((change.zxid, change.event, change.node.path().to_vec())),
-                _ => None,
-            });
+        let changes = apply(&mut store, client.batch(write)).into_iter().filter_map(|effect| match effect {
+            Effect::Changed(change) => Some((change.zxid, change.event, change.node.path().to_vec())),
+            _ => None,
+        });
         let tree = store.tree();
         let stats = ["/", "/a", "/b", "/c", "/a/other"].map(|path| tree.get(path.as_bytes()).map(Node::stat));
         (changes.collect::<Vec<_>>(), stats, tree.node_count(), tree.next_expiry_us(), store)

@@ -266,14 +266,14 @@ impl Tree {
     /// Removes the ephemeral znodes of a session, and returns them in the order of their paths.
     pub(super) fn remove_ephemerals(&mut self, session: i64) -> Vec<Node> {
         let count = self.ephemerals(session).count();
-        if count < MANY_EPHEMERALS || count < self.nodes.len() - count {
+        if count < MANY_EPHEMERALS || count < self.nodes.len() - count + self.sessions.len() {
             let owned: Vec<_> = self.ephemerals(session).filter_map(|path| self.get(path).cloned()).collect();
             for node in &owned {
                 self.remove(node.path());
             }
             return owned;
         }
-        // More znodes go than stay: indexing those again is less work. The old indexes are freed with the last copy of the tree.
+        // More goes than stays, with the sessions: indexing those again is less work. The old indexes are freed with the last copy of the tree.
         let (owned, others) = self.nodes.partition(self.ephemerals(session).map(|path| &path[..]));
         let before_bytes = std::mem::take(&mut self.node_bytes);
         (self.nodes, self.ephemerals, self.due) = Default::default();
