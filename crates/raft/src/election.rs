@@ -370,7 +370,12 @@ impl Node {
     /// The next deadline of a leader.
     pub(crate) fn leader_deadline(&self, leader: &Leader) -> Time {
         let transfer_deadline = leader.transfer.as_ref().map_or(Time::NEVER, |transfer| transfer.deadline);
-        let deadlines = [self.quorum_deadline(leader), self.disk_deadline(leader), transfer_deadline];
+        let deadlines = [
+            self.quorum_deadline(leader),
+            self.disk_deadline(leader),
+            transfer_deadline,
+            leader.reads.overlap_deadline(),
+        ];
         deadlines.into_iter().fold(leader.heartbeat_deadline, Time::min)
     }
 

@@ -20,6 +20,9 @@ pub struct Options {
     pub broken_connection_spread_us: u64,
     /// A leader whose own disk has not finished a write for this long steps down.
     pub disk_stall_timeout_us: u64,
+    /// Reads share a round of heartbeats. When the latest round has been in flight for this long, the next one begins without
+    /// waiting for it. A lower value shortens reads over slow links, and costs more messages.
+    pub read_overlap_us: u64,
     /// The maximum size of the entries in one AppendEntries (one entry may be larger).
     pub max_append_bytes: usize,
     /// How many appends may be in flight to one follower.
@@ -61,6 +64,7 @@ impl Default for Options {
             heartbeat_interval_us: 100_000,
             broken_connection_spread_us: 20_000,
             disk_stall_timeout_us: 2_000_000,
+            read_overlap_us: 1_000,
             max_append_bytes: 1 << 20,
             max_inflight_messages: 1024,
             max_inflight_bytes: 512 << 20,

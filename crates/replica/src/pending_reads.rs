@@ -1,13 +1,16 @@
 //! Tracks clients' linearizable reads.
 //!
 //! Waiting reads share one read index request to the leader; reads that arrive while it is open share the
-//! next one. A read has no effect, so a request that was lost or refused is simply repeated.
+//! next one, which overlaps it if it takes long. A read has no effect, so a request that was lost or refused is simply repeated.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
-use tenure_raft::{Index, ReadId, Time};
+use tenure_raft::{Index, Options, ReadId, Time};
 
 use crate::request::RequestId;
+
+/// Bounds the requests to a leader that does not respond.
+const MAX_IN_FLIGHT: usize = 16;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Read {
@@ -27,7 +30,8 @@ struct ReadBatch {
 pub(crate) struct PendingReads {
     /// Reads for the next request.
     waiting: Vec<Read>,
-    in_flight: Option<ReadBatch>,
+    /// The oldest first.
+    in_flight: VecDeque<ReadBatch>,
     /// Reads whose index is confirmed, but not applied yet.
     confirmed: BTreeMap<Index, Vec<Read>>,
     count: usize,
@@ -56,29 +60,39 @@ impl PendingReads {
         self.count
     }
 
-    /// Whether the leader should be asked now.
-    pub(crate) fn wants_to_ask(&self) -> bool {
-        self.in_flight.is_none() && !self.waiting.is_empty()
+    /// From when the leader should be asked: at once, or when the latest request has been in flight for the time of an overlap.
+    pub(crate) fn next_request_at(&self, options: &Options) -> Time {
+        // With more, the core would give up the oldest request for each new one, and none would ever complete.
+        if self.waiting.is_empty() || self.in_flight.len() >= MAX_IN_FLIGHT.min(options.max_waiting_reads) {
+            return Time::NEVER;
+        }
+        self.in_flight.back().map_or(Time(0), |batch| batch.asked_at.after(options.read_overlap_us))
     }
 
     /// A request for all waiting reads is being sent to the leader.
     pub(crate) fn asked(&mut self, now: Time, read: ReadId) {
         let reads = std::mem::take(&mut self.waiting);
-        self.in_flight = Some(ReadBatch { read, asked_at: now, reads });
+        self.in_flight.push_back(ReadBatch { read, asked_at: now, reads });
     }
 
     /// The leader confirmed: the reads may be served once `index` is applied.
     pub(crate) fn on_ready(&mut self, read: ReadId, index: Index) {
-        if let Some(batch) = self.in_flight.take_if(|batch| batch.read == read) {
-            self.confirmed.entry(index).or_default().extend(batch.reads);
+        // The reads of earlier requests arrived before this one was sent, so they need not wait for a response that may be lost.
+        if let Some(at) = self.position(read) {
+            let reads = self.in_flight.drain(..=at).flat_map(|batch| batch.reads);
+            self.confirmed.entry(index).or_default().extend(reads);
         }
     }
 
     /// The request failed; it will be repeated.
     pub(crate) fn on_failed(&mut self, read: ReadId) {
-        if let Some(batch) = self.in_flight.take_if(|batch| batch.read == read) {
+        if let Some(batch) = self.position(read).and_then(|at| self.in_flight.remove(at)) {
             self.ask_again(batch);
         }
+    }
+
+    fn position(&self, read: ReadId) -> Option<usize> {
+        self.in_flight.iter().position(|batch| batch.read == read)
     }
 
     fn ask_again(&mut self, mut batch: ReadBatch) {
@@ -100,13 +114,13 @@ impl PendingReads {
 
     /// When something is to be done next.
     pub(crate) fn next_deadline(&self, retry_us: u64) -> Time {
-        let retry = self.in_flight.as_ref().map_or(Time::NEVER, |batch| batch.asked_at.after(retry_us));
+        let retry = self.in_flight.front().map_or(Time::NEVER, |batch| batch.asked_at.after(retry_us));
         if self.count == 0 { retry } else { self.next_deadline.unwrap_or(Time::NEVER).min(retry) }
     }
 
-    /// Cancels a request that was open too long. Removes and returns the reads that have timed out.
+    /// Cancels the requests that were open too long. Removes and returns the reads that have timed out.
     pub(crate) fn expire(&mut self, now: Time, retry_us: u64) -> Vec<RequestId> {
-        if let Some(batch) = self.in_flight.take_if(|batch| batch.asked_at.after(retry_us) <= now) {
+        while let Some(batch) = self.in_flight.pop_front_if(|batch| batch.asked_at.after(retry_us) <= now) {
             self.ask_again(batch);
         }
         if self.next_deadline.is_none_or(|deadline| deadline > now) {
@@ -125,7 +139,7 @@ impl PendingReads {
             !is_over
         };
         self.waiting.retain(&mut sort);
-        if let Some(batch) = &mut self.in_flight {
+        for batch in &mut self.in_flight {
             batch.reads.retain(&mut sort);
         }
         for reads in self.confirmed.values_mut() {

@@ -317,6 +317,7 @@ impl<M: StateMachine> Replica<M> {
             offer,
             probe,
             self.reads.next_deadline(read_retry_us),
+            self.next_read_request(),
             self.change_requests.next_deadline(self.node.leader_id().is_some(), forward_repeat_us),
             self.space.next_deadline(&self.options),
             self.next_acknowledged_report(),

@@ -275,6 +275,7 @@ fn draw_apart(plan: &mut Plan) {
     (plan.watchers, plan.lease_clients, plan.sessions) = waiting_clients(plan.seed);
     let raft = &mut plan.replica.raft;
     raft.first_election_timeout_us = campaigns_at_start(plan.seed).then_some(raft.heartbeat_interval_us);
+    raft.read_overlap_us = Random::new(plan.seed.rotate_left(27)).split().pick(&[0, 1_000, u64::MAX]);
     plan.replica.suspects_silent_leader = Random::new(plan.seed.rotate_left(12)).split().pick(&[false, true]);
     plan.replica.quota_bytes = quota(plan.seed);
     if plan.replica.quota_bytes.is_some() {

@@ -3,7 +3,8 @@
 //! A read is up to date if it sees everything that was committed when it was requested. The leader's commit index is
 //! current once the leader has committed an entry of its own term. To be sure that it still leads, it needs replies
 //! from a quorum *after* the read was requested. So a read waits for a round of heartbeats that began after it; reads
-//! that arrive while a round is in progress share the next one.
+//! that arrive while a round is in progress share the next one. Rounds that take long overlap, so that a read does not
+//! wait for two round trips.
 
 use crate::persistence::outbox::Outbox;
 use crate::read::leader_reads::{Batch, Reader};
@@ -94,7 +95,7 @@ impl Node {
 }
 
 impl Leading<'_> {
-    /// Finishes the current round if a quorum has acknowledged it, and begins the next if reads wait.
+    /// Finishes the rounds that a quorum has acknowledged, and begins the next if it is due.
     pub(crate) fn confirm_reads(&mut self) {
         while let Some(Batch { index, readers, .. }) = self.take_confirmed_batch() {
             for reader in readers {
@@ -106,8 +107,10 @@ impl Leading<'_> {
     fn take_confirmed_batch(&mut self) -> Option<Batch> {
         // Before a leader has committed the first entry of its term, it does not know the current commit index (paper
         // §8).
-        let commit_index = self.log.commit_index;
-        if commit_index >= self.leader.first_index_of_term && self.leader.reads.begin_round(commit_index) {
+        let (commit_index, overlap_us) = (self.log.commit_index, self.options.read_overlap_us);
+        if commit_index >= self.leader.first_index_of_term
+            && self.leader.reads.begin_round(self.now, commit_index, overlap_us)
+        {
             self.broadcast_heartbeat();
         }
         let round = self.leader.reads.confirming()?;

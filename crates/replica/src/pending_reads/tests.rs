@@ -7,6 +7,12 @@ use super::*;
 const RETRY_US: u64 = 500;
 const TIMEOUT_US: u64 = 7_000;
 
+impl PendingReads {
+    fn wants_to_ask(&self) -> bool {
+        self.next_request_at(&overlap(u64::MAX)) < Time::NEVER
+    }
+}
+
 fn with_reads(requests: impl IntoIterator<Item = u64>) -> PendingReads {
     let mut reads = PendingReads::default();
     for request in requests {
@@ -32,6 +38,22 @@ fn reads_that_wait_share_a_question_and_those_that_come_later_share_the_next() {
     );
     assert!(reads.wants_to_ask());
     assert_eq!(reads.len(), 1);
+}
+
+#[test]
+fn a_slow_request_is_overlapped_and_a_response_confirms_the_earlier_ones_only() {
+    let mut reads = PendingReads::default();
+    for number in 1..=3 {
+        reads.insert(Time(TIMEOUT_US), RequestId(number));
+        assert_eq!(reads.next_request_at(&overlap(100)), Time(100 * (number - 1)));
+        reads.asked(Time(100 * (number - 1)), ReadId(10 + number));
+    }
+    reads.on_ready(ReadId(12), Index(5));
+    assert_eq!(reads.take_ready(Index(100)), [RequestId(1), RequestId(2)]);
+    reads.on_ready(ReadId(11), Index(4));
+    assert_eq!(reads.take_ready(Index(100)), []);
+    reads.on_ready(ReadId(13), Index(6));
+    assert_eq!(reads.take_ready(Index(100)), [RequestId(3)]);
 }
 
 #[test]
@@ -89,7 +111,7 @@ fn every_read_is_over_exactly_once_whatever_happens() {
                     Vec::new()
                 }
                 2 => {
-                    if reads.wants_to_ask() {
+                    if reads.next_request_at(&overlap(100)) <= now {
                         read += 1;
                         reads.asked(now, ReadId(read));
                     }
@@ -117,4 +139,8 @@ fn every_read_is_over_exactly_once_whatever_happens() {
         }
         assert!(waiting.is_empty(), "seed {seed}: at the latest the deadline ends a read");
     }
+}
+
+fn overlap(read_overlap_us: u64) -> Options {
+    Options { read_overlap_us, ..Options::default() }
 }

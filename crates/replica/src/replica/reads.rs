@@ -20,11 +20,17 @@ impl<M: StateMachine> Replica<M> {
     }
 
     pub(super) fn ask_for_reads(&mut self) {
-        if self.reads.wants_to_ask()
+        if self.reads.next_request_at(&self.options.raft) <= self.now
             && let Ok(read) = self.node.read_index(self.now)
         {
             self.reads.asked(self.now, read);
         }
+    }
+
+    /// A request that is due already was refused by the core, and is tried again after the next input.
+    pub(super) fn next_read_request(&self) -> Time {
+        let due = self.reads.next_request_at(&self.options.raft);
+        if due > self.now { due } else { Time::NEVER }
     }
 
     pub(super) fn serve_reads(&mut self) {

@@ -59,6 +59,7 @@ fn options() -> Options {
         max_inflight_messages: 1,
         max_out_of_order_bytes: 0,
         max_waiting_reads: 2,
+        read_overlap_us: 0,
         ..Options::default()
     }
 }
