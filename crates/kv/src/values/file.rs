@@ -1,58 +1,36 @@
 //! One file of values.
 //!
 //! ```text
-//! file   = value… dictionary entry… footer                   numbers are little endian
-//! entry  = main:8 sub:4 length:4 crc:4 offset:4              ascending by revision; the length and CRC32C of the plain value
+//! file   = value… dictionary table footer                    numbers are little endian
 //! footer = dictionary_offset:4 table_offset:4 crc:4 magic:8  CRC32C of everything from the dictionary up to it
 //! ```
 //!
-//! A value ends where the next one begins. If it is shorter than its length, it is compressed.
+//! A value that is shorter than its length in the [table](super::table) is compressed.
 
 use std::io::{self, Write};
-use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 use tenure_replica::{FileId, FileInfo, SharedFile};
-use tenure_store::{Revision, ValueFile, ValueRef};
+use tenure_store::{ValueFile, ValueRef};
 
 use super::compression::{Compressor, DICTIONARY_BYTES, decompress};
+use super::table::{Entry, Table, put_entry};
 
-const MAGIC: &[u8; 8] = b"TENUREV1";
-const ENTRY_BYTES: usize = 24;
+const MAGIC: &[u8; 8] = b"TENUREV2";
 const FOOTER_BYTES: usize = 20;
 /// A dictionary is made of this many values at most, and takes at most this much of each.
 const MAX_SAMPLES: usize = 128;
 const SAMPLE_BYTES: usize = 16 << 10;
 /// So many values decide whether a file is compressed.
 const PROBES: usize = 16;
-/// A search begins with so many entries on each side of the likely one.
-const NEAR: usize = 4;
-
-/// A value in a file. There are millions of these in memory, so it has no padding.
-#[derive(Clone, Copy, Debug)]
-struct Entry {
-    main: i64,
-    sub: u32,
-    len: u32,
-    crc: u32,
-    offset: u32,
-}
-
-impl Entry {
-    fn reference(self) -> ValueRef {
-        ValueRef { revision: Revision { main: self.main, sub: self.sub }, len: self.len, crc: self.crc }
-    }
-}
 
 /// An open file, with its table in memory.
 #[derive(Debug)]
 pub(super) struct File {
     pub(super) id: FileId,
     reader: Arc<dyn SharedFile>,
-    entries: Box<[Entry]>,
-    /// Where the last value ends.
-    end: u32,
+    pub(super) table: Table,
     dictionary: Box<[u8]>,
 }
 
@@ -70,41 +48,12 @@ impl File {
         }
         let mut tail = vec![0; (footer_offset - u64::from(end)) as usize];
         reader.read_exact_at(end.into(), &mut tail)?;
-        let (dictionary, table) = tail.split_at((table_offset - end) as usize);
-        let parse = |mut bytes: &[u8]| Entry {
-            main: bytes.get_i64_le(),
-            sub: bytes.get_u32_le(),
-            len: bytes.get_u32_le(),
-            crc: bytes.get_u32_le(),
-            offset: bytes.get_u32_le(),
-        };
-        let entries: Box<[Entry]> = table.chunks_exact(ENTRY_BYTES).map(parse).collect();
-        let is_in_order = entries.iter().map(|entry| entry.offset).chain([end]).is_sorted();
-        if crc32c::crc32c_append(crc32c::crc32c(&tail), &footer[..8]) != crc || !is_in_order {
+        if crc32c::crc32c_append(crc32c::crc32c(&tail), &footer[..8]) != crc {
             return Err(damaged());
         }
-        Ok(File { id: info.id, reader, entries, end, dictionary: dictionary.into() })
-    }
-
-    /// Its values, ascending.
-    pub(super) fn values(&self) -> impl ExactSizeIterator<Item = ValueRef> + DoubleEndedIterator {
-        self.entries.iter().map(|entry| entry.reference())
-    }
-
-    /// Where a revision is among them.
-    pub(super) fn position(&self, revision: Revision) -> Option<usize> {
-        let wanted = (revision.main, revision.sub);
-        let (first, last) = (self.entries.first()?.main, self.entries.last()?.main);
-        // Revisions are spread about evenly. A search of the whole table would wait for memory at each step.
-        let part = revision.main.wrapping_sub(first) as f64 / last.wrapping_sub(first).max(1) as f64;
-        let guess = ((part * (self.entries.len() - 1) as f64) as usize).min(self.entries.len() - 1);
-        let search = |range: Range<usize>| {
-            let found =
-                self.entries[range.clone()].binary_search_by_key(&wanted, |entry| (entry.main, entry.sub));
-            found.ok().map(|at| range.start + at)
-        };
-        search(guess.saturating_sub(NEAR)..self.entries.len().min(guess + NEAR))
-            .or_else(|| search(0..self.entries.len()))
+        let (dictionary, table) = tail.split_at((table_offset - end) as usize);
+        let table = Table::parse(table, end).ok_or_else(damaged)?;
+        Ok(File { id: info.id, reader, table, dictionary: dictionary.into() })
     }
 
     fn read_with(
@@ -112,12 +61,11 @@ impl File {
         value: ValueRef,
         read: impl FnOnce(u64, &mut [u8]) -> io::Result<()>,
     ) -> io::Result<Bytes> {
-        let position = self.position(value.revision).ok_or(io::ErrorKind::NotFound)?;
-        let Entry { offset, len, .. } = self.entries[position];
-        let stored_len = self.entries.get(position + 1).map_or(self.end, |next| next.offset) - offset;
-        let mut stored = vec![0; stored_len as usize];
-        read(offset.into(), &mut stored)?;
-        if stored_len == len {
+        let (_, Entry { value: ValueRef { len, .. }, stored: range }) =
+            self.table.find(value.revision).ok_or(io::ErrorKind::NotFound)?;
+        let mut stored = vec![0; range.len()];
+        read(range.start.into(), &mut stored)?;
+        if stored.len() == len as usize {
             return Ok(stored.into());
         }
         Ok(decompress(&stored, &self.dictionary, len as usize).ok_or(io::ErrorKind::InvalidData)?.into())
@@ -154,15 +102,13 @@ pub(super) fn write(
 ) -> io::Result<usize> {
     let (mut compressor, dictionary) = compresses.then(|| compressor_for(values, get)).flatten().unzip();
     let (mut tail, mut offset, mut count) = (dictionary.unwrap_or_default(), 0_u32, 0);
-    let dictionary_len = tail.len() as u32;
+    let (dictionary_len, mut previous_main) = (tail.len() as u32, 0);
     for &reference in values {
         let Some(value) = get(reference) else { continue };
         let stored = compressor.as_mut().map_or(&value[..], |compressor| compressor.compress(&value));
         out.write_all(stored)?;
-        tail.put_i64_le(reference.revision.main);
-        for number in [reference.revision.sub, reference.len, reference.crc, offset] {
-            tail.put_u32_le(number);
-        }
+        put_entry(reference, stored.len() as u32, previous_main, &mut tail);
+        previous_main = reference.revision.main;
         offset = offset.checked_add(stored.len() as u32).expect("a file is far smaller than 4 GiB");
         count += 1;
     }
@@ -207,6 +153,7 @@ fn compressor_for(
 #[cfg(test)]
 mod tests {
     use tenure_disk::{Disk, MemoryDisk};
+    use tenure_store::Revision;
 
     use super::*;
 
@@ -242,7 +189,7 @@ mod tests {
 
     #[test]
     fn what_values_have_in_common_is_stored_once() {
-        for (common_bytes, max_bytes) in [(900, 90_000), (0, 500 * (1000 + ENTRY_BYTES) + FOOTER_BYTES)] {
+        for (common_bytes, max_bytes) in [(900, 90_000), (0, 500 * (1000 + 9) + FOOTER_BYTES)] {
             let values = values(500, common_bytes);
             let content = encode(&values);
             assert!(content.len() <= max_bytes, "{} bytes", content.len());

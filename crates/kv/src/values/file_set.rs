@@ -31,9 +31,7 @@ pub(super) struct Listed {
 
 impl Listed {
     pub(super) fn new(file: File, len_bytes: u64) -> Listed {
-        let main = |value: Option<ValueRef>| value.map_or(0, |value| value.revision.main);
-        let span = (main(file.values().next()), main(file.values().next_back()));
-        let plain_bytes = file.values().map(|value| u64::from(value.len)).sum();
+        let (span, plain_bytes) = (file.table.span, file.table.plain_bytes);
         Listed {
             span,
             file: Arc::new(file),
@@ -51,7 +49,12 @@ impl Listed {
         let is_live = |position: usize| {
             self.dead.as_ref().is_none_or(|dead| dead[position / 64] >> (position % 64) & 1 == 0)
         };
-        self.file.values().enumerate().filter(move |(position, _)| is_live(*position)).map(|(_, value)| value)
+        self.file
+            .table
+            .values()
+            .enumerate()
+            .filter(move |(position, _)| is_live(*position))
+            .map(|(_, value)| value)
     }
 
     /// Whether anything is needed. An empty value has no bytes, but needs its entry.
@@ -101,7 +104,7 @@ impl FileSet {
     pub(super) fn find(&self, revision: Revision) -> Option<(usize, usize)> {
         let mut candidates =
             self.open.iter().enumerate().filter(|(_, it)| (it.span.0..=it.span.1).contains(&revision.main));
-        candidates.find_map(|(at, it)| Some((at, it.file.position(revision)?)))
+        candidates.find_map(|(at, it)| Some((at, it.file.table.find(revision)?.0)))
     }
 
     /// From now on only these values are needed. `on_missing` gets those that are in no file.
@@ -111,7 +114,7 @@ impl FileSet {
         mut on_missing: impl FnMut(Revision, T),
     ) {
         let mut dead: Vec<_> =
-            self.open.iter().map(|it| vec![u64::MAX; it.file.values().len().div_ceil(64)]).collect();
+            self.open.iter().map(|it| vec![u64::MAX; it.file.table.len().div_ceil(64)]).collect();
         for (revision, item) in needed {
             match self.find(revision) {
                 Some((at, position)) => dead[at][position / 64] &= !(1 << (position % 64)),

@@ -1,6 +1,6 @@
 //! Large values in files that are part of the checkpoints (ADR 39).
 //!
-//! Reading order: `file` and `compression` (one file), `file_set` (all of them), `storage` (when they are written, merged and
+//! Reading order: `file`, `table` and `compression` (one file), `file_set` (all of them), `storage` (when they are written, merged and
 //! removed), `repair`, `salvage`, `cache`.
 
 mod cache;
@@ -10,6 +10,7 @@ mod file_set;
 mod repair;
 mod salvage;
 mod storage;
+mod table;
 
 pub use self::cache::ValueCache;
 pub(crate) use self::repair::{repair, request, serve};

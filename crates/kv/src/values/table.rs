@@ -1,0 +1,168 @@
+//! The table of a value file: which values it has, and where.
+//!
+//! ```text
+//! entry = main_delta sub length saved_bytes crc:4     unsigned LEB128, except for the CRC32C of the plain value
+//! ```
+//!
+//! Entries ascend by revision. `main_delta` is the difference to the entry before, and `saved_bytes` what compression has saved. Each
+//! value begins where the one before it ends. There are millions of entries, so they stay encoded in memory, with a sparse index.
+
+use std::ops::Range;
+
+use bytes::{Buf, BufMut};
+use tenure_store::{Revision, ValueRef};
+
+/// A lookup decodes at most this many entries.
+const INDEX_INTERVAL: usize = 16;
+
+/// A value, and its bytes in the file.
+#[derive(Clone, Debug)]
+pub(super) struct Entry {
+    pub(super) value: ValueRef,
+    pub(super) stored: Range<u32>,
+}
+
+/// Where an entry is decoded from.
+#[derive(Clone, Copy, Debug, Default)]
+struct Cursor {
+    previous_main: i64,
+    table_offset: u32,
+    value_offset: u32,
+}
+
+/// A table whose entries are known to be well formed.
+#[derive(Debug)]
+pub(super) struct Table {
+    bytes: Box<[u8]>,
+    /// The revision of every [`INDEX_INTERVAL`]th entry, and where it is.
+    index: Box<[(Revision, Cursor)]>,
+    len: usize,
+    /// The main revisions of the first and the last value.
+    pub(super) span: (i64, i64),
+    /// The size of the values before compression.
+    pub(super) plain_bytes: u64,
+}
+
+impl Table {
+    /// None unless the entries ascend, and their values take `values_bytes` of the file.
+    pub(super) fn parse(bytes: &[u8], values_bytes: u32) -> Option<Table> {
+        let (mut cursor, mut index, mut last) = (Cursor::default(), Vec::new(), None);
+        let (mut len, mut plain_bytes) = (0_usize, 0);
+        while (cursor.table_offset as usize) < bytes.len() {
+            let start = cursor;
+            let ValueRef { revision, len: length, .. } = cursor.next(bytes)?.value;
+            if last.replace(revision) >= Some(revision) {
+                return None;
+            }
+            if len.is_multiple_of(INDEX_INTERVAL) {
+                index.push((revision, start));
+            }
+            (len, plain_bytes) = (len + 1, plain_bytes + u64::from(length));
+        }
+        let span = (index.first().map_or(0, |(first, _)| first.main), cursor.previous_main);
+        (cursor.value_offset == values_bytes).then(|| Table {
+            bytes: bytes.into(),
+            index: index.into(),
+            len,
+            span,
+            plain_bytes,
+        })
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// All values, ascending.
+    pub(super) fn values(&self) -> impl Iterator<Item = ValueRef> {
+        self.entries_from(Cursor::default()).map(|entry| entry.value)
+    }
+
+    /// The entry of a revision, and its position among all.
+    pub(super) fn find(&self, revision: Revision) -> Option<(usize, Entry)> {
+        let block = self.index.partition_point(|(first, _)| *first <= revision).checked_sub(1)?;
+        let mut entries = (block * INDEX_INTERVAL..).zip(self.entries_from(self.index[block].1));
+        let found = entries.find(|(_, entry)| entry.value.revision >= revision);
+        found.filter(|(_, entry)| entry.value.revision == revision)
+    }
+
+    fn entries_from(&self, mut cursor: Cursor) -> impl Iterator<Item = Entry> {
+        std::iter::from_fn(move || cursor.next(&self.bytes))
+    }
+}
+
+impl Cursor {
+    /// None at the end of the table, or if the entry is malformed.
+    #[inline]
+    fn next(&mut self, table: &[u8]) -> Option<Entry> {
+        let mut rest = &table[self.table_offset as usize..];
+        let main = self.previous_main.checked_add_unsigned(take_varint(&mut rest)?)?;
+        let mut small = || u32::try_from(take_varint(&mut rest)?).ok();
+        let (sub, len, saved_bytes) = (small()?, small()?, small()?);
+        let value = ValueRef { revision: Revision { main, sub }, len, crc: rest.try_get_u32_le().ok()? };
+        let stored = self.value_offset..self.value_offset.checked_add(len.checked_sub(saved_bytes)?)?;
+        let table_offset = u32::try_from(table.len() - rest.len()).ok()?;
+        *self = Cursor { previous_main: main, table_offset, value_offset: stored.end };
+        Some(Entry { value, stored })
+    }
+}
+
+/// Appends the entry of a value that takes `stored_bytes` in the file. `previous_main` is 0 for the first one.
+pub(super) fn put_entry(value: ValueRef, stored_bytes: u32, previous_main: i64, out: &mut Vec<u8>) {
+    let delta = u64::try_from(value.revision.main - previous_main).expect("values ascend by revision");
+    for mut number in [delta, value.revision.sub.into(), value.len.into(), (value.len - stored_bytes).into()]
+    {
+        while number >= 0x80 {
+            out.push(number as u8 | 0x80);
+            number >>= 7;
+        }
+        out.push(number as u8);
+    }
+    out.put_u32_le(value.crc);
+}
+
+#[inline]
+fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
+    let mut number = 0;
+    for shift in (0..u64::BITS).step_by(7) {
+        let byte = *bytes.split_off_first()?;
+        number |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(number);
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_value_is_found_and_no_other() {
+        // Gaps of any size, as a restore leaves them, and revisions with several values.
+        let mains = (1..60).map(|number: i64| number * number + (number / 50) * (1 << 60));
+        let revisions =
+            mains.flat_map(|main| (0..=main as u32 % 3).map(move |sub| Revision { main, sub: 2 * sub }));
+        let values: Vec<_> = revisions.map(|revision| ValueRef { revision, len: 300, crc: 7 }).collect();
+        let (mut bytes, mut previous_main) = (Vec::new(), 0);
+        for &value in &values {
+            put_entry(value, 100, previous_main, &mut bytes);
+            previous_main = value.revision.main;
+        }
+        let values_bytes = 100 * values.len() as u32;
+        assert!(Table::parse(&bytes, values_bytes - 1).is_none());
+        let table = Table::parse(&bytes, values_bytes).expect("it is well formed");
+        assert_eq!(table.values().collect::<Vec<_>>(), values);
+        assert_eq!(table.span, (1, previous_main));
+        for (at, value) in values.iter().enumerate() {
+            let (position, entry) = table.find(value.revision).expect("it is there");
+            assert_eq!(
+                (position, entry.value, entry.stored),
+                (at, *value, 100 * at as u32..100 * (at as u32 + 1))
+            );
+            assert!(table.find(Revision { sub: value.revision.sub + 1, ..value.revision }).is_none());
+        }
+        assert!(table.find(Revision { main: 0, sub: 0 }).is_none());
+    }
+}
