@@ -1,7 +1,7 @@
 //! Revisions: the order of all changes of keys.
 
 /// The position of a change in the order of all changes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Revision {
     /// The revision as clients see it: one for each command that changes anything.
     pub main: i64,

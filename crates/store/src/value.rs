@@ -24,7 +24,7 @@ pub fn is_movable(len: usize, has_lease: bool) -> bool {
 }
 
 /// Identifies a value, and verifies it.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ValueRef {
     /// The revision of its put.
     pub revision: Revision,

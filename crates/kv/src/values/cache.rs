@@ -3,7 +3,7 @@
 //! There are two generations. When the young one is full, the old one is dropped; a hit in the old one moves the value to the young
 //! one. That approximates LRU without a list.
 
-use std::collections::BTreeMap;
+use std::hash::{BuildHasherDefault, DefaultHasher};
 
 use bytes::Bytes;
 use tenure_store::ValueRef;
@@ -11,12 +11,15 @@ use tenure_store::ValueRef;
 /// What an entry takes besides its value.
 const ENTRY_BYTES: usize = 128;
 
+#[expect(clippy::disallowed_types, reason = "its hasher has no random keys, and nothing iterates over it")]
+type Generation = std::collections::HashMap<ValueRef, Bytes, BuildHasherDefault<DefaultHasher>>;
+
 /// A bounded cache of values. Values never change, so nothing is invalidated.
 #[derive(Clone, Debug, Default)]
 pub struct ValueCache {
     max_bytes: usize,
-    young: BTreeMap<ValueRef, Bytes>,
-    old: BTreeMap<ValueRef, Bytes>,
+    young: Generation,
+    old: Generation,
     young_bytes: usize,
     old_bytes: usize,
 }

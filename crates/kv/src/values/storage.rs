@@ -45,7 +45,7 @@ impl Default for ValueOptions {
     fn default() -> ValueOptions {
         ValueOptions {
             threshold_bytes: MOVABLE_VALUE_BYTES,
-            small_state_bytes: 32 << 20,
+            small_state_bytes: 16 << 20,
             file_bytes: 64 << 20,
             max_files: usize::MAX,
             compresses: true,

@@ -54,8 +54,8 @@ const WITH_CLOCK: [&str; 15] = [
 ];
 /// The one module of those crates that is a real disk.
 const REAL_DISK: &str = "crates/disk/src/real_disk";
-/// The model checker needs the speed of hash tables. It never iterates over them, and their hasher has no seed.
-const LOOKUP_TABLES: &str = "crates/sim/src/exhaustive/search.rs";
+/// These need the speed of hash tables. They never iterate over them, and their hashers have no seed.
+const LOOKUP_TABLES: [&str; 2] = ["crates/sim/src/exhaustive/search.rs", "crates/kv/src/values/cache.rs"];
 /// Sleeps between two runs, to find state machines that read a clock.
 const CLOCK_PROBE: &str = "crates/testkit/src/simulation.rs";
 /// A longer file should be split.
@@ -110,7 +110,7 @@ fn deterministic_crates_use_no_clock_no_chance_and_no_random_order() {
     let mut found = Vec::new();
     for name in DETERMINISTIC {
         for (file, source) in rust_files_below(&root().join("crates").join(name).join("src")) {
-            if [REAL_DISK, LOOKUP_TABLES, CLOCK_PROBE].iter().any(|exempt| file.starts_with(exempt)) {
+            if [REAL_DISK, CLOCK_PROBE].iter().chain(&LOOKUP_TABLES).any(|exempt| file.starts_with(exempt)) {
                 continue;
             }
             for (line, text) in code_lines(&source) {

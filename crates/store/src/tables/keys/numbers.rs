@@ -1,6 +1,6 @@
 //! The small numbers of a record, in few bytes.
 //!
-//! Each is a varint, and zeros at the end are left out. Together they take about 15 bytes instead of 64, and one for the first put of a
+//! Each is a varint, and zeros at the end are left out. Together they take about 18 bytes instead of 72, and four for the first put of a
 //! key (ADR 26). These bytes never leave the memory of the process.
 
 use crate::wire::put_varint;
@@ -9,6 +9,7 @@ use crate::wire::put_varint;
 #[derive(Clone, Copy)]
 pub(super) enum Number {
     KeyBytes,
+    Main,
     Sub,
     /// The version with its lowest bit flipped: 0 for the first put, 1 for a tombstone.
     Version,
@@ -30,8 +31,8 @@ pub(super) enum Number {
 pub(super) struct Numbers([u64; Number::Lease as usize + 1]);
 
 impl Numbers {
-    /// The most bytes that they take.
-    pub(super) const MAX_BYTES: usize = 10 * (Number::Lease as usize + 1);
+    /// The most bytes that they take: six of them have 64 bits, and the other six at most 35.
+    pub(super) const MAX_BYTES: usize = 6 * 10 + 6 * 5;
 
     pub(super) fn decode(mut bytes: &[u8]) -> Numbers {
         Numbers(std::array::from_fn(|_| take(&mut bytes)))

@@ -23,7 +23,6 @@ pub(crate) struct Record(ThinArc<Head, u8>);
 /// the bit [`IS_STORED`], there are only the value's length and checksum.
 #[derive(Clone, Copy)]
 struct Head {
-    main: i64,
     /// Covers the revision, the key and the change; see [`crate::StateHash`].
     hash: u64,
 }
@@ -143,9 +142,10 @@ impl Record {
         let is_short = u32::try_from(key.len() + value.len()).is_ok();
         assert!(is_short, "no message is long enough for a pair of 4 GiB");
         let Revision { main, sub } = revision;
-        let head = Head { main, hash: hash(revision, key, change) };
+        let head = Head { hash: hash(revision, key, change) };
         let mut numbers = Numbers::default();
         numbers.set(Number::KeyBytes, key.len() as u64);
+        numbers.set(Number::Main, main as u64);
         numbers.set(Number::Sub, sub.into());
         numbers.set(Number::Version, version as u64 ^ 1);
         // A checkpoint may say anything here, and is checked later.
@@ -188,6 +188,10 @@ impl Record {
         number.read(self.parts().0)
     }
 
+    fn main(&self) -> i64 {
+        self.number(Number::Main) as i64
+    }
+
     /// 0 for a tombstone.
     fn version(&self) -> i64 {
         self.number(Number::Version) as i64 ^ 1
@@ -198,7 +202,7 @@ impl Record {
     }
 
     pub(crate) fn revision(&self) -> Revision {
-        Revision { main: self.head().main, sub: self.number(Number::Sub) as u32 }
+        Revision { main: self.main(), sub: self.number(Number::Sub) as u32 }
     }
 
     pub(crate) fn key(&self) -> &[u8] {
@@ -261,7 +265,7 @@ impl Record {
     pub(crate) fn previous(&self) -> Option<Previous> {
         let numbers = Numbers::decode(self.parts().0);
         let small = |number| numbers.get(number) as u32;
-        let main = self.head().main - numbers.get(Number::SincePrevious).checked_sub(1)? as i64;
+        let main = self.main() - numbers.get(Number::SincePrevious).checked_sub(1)? as i64;
         let milestone_main = main - numbers.get(Number::SinceMilestone) as i64;
         Some(Previous {
             revision: Revision { main, sub: small(Number::PreviousSub) },
@@ -295,7 +299,7 @@ impl Record {
         let previous = before.as_previous();
         let (space, mut encoded) = (self.parts().0, Vec::with_capacity(Numbers::MAX_BYTES));
         let mut numbers = Numbers::decode(space);
-        previous.enter(self.head().main, &mut numbers);
+        previous.enter(self.main(), &mut numbers);
         numbers.encode(&mut encoded);
         if encoded.len() > space.len() {
             *self = Self::new(self.revision(), self.key(), self.change(), Some(previous));
@@ -328,7 +332,7 @@ impl Record {
 
     /// The revision that created the key; 0 for a tombstone.
     pub(crate) fn create_revision(&self) -> i64 {
-        self.head().main.wrapping_sub(self.number(Number::SinceCreation) as i64)
+        self.main().wrapping_sub(self.number(Number::SinceCreation) as i64)
     }
 
     /// The lease that the pair is attached to.
@@ -359,7 +363,7 @@ impl Record {
     /// The same; `find` provides a value that the record has by reference.
     pub(crate) fn key_value_with(&self, find: impl FnOnce(ValueRef) -> Value) -> Option<KeyValue> {
         let Change::Put { create_revision, version, lease, .. } = self.change() else { return None };
-        let mod_revision = self.head().main;
+        let mod_revision = self.main();
         let mut key = Bytes::from_owner(Data(self.clone()));
         let own = key.split_off(self.key().len());
         let value = self.reference().map_or(own.into(), find);

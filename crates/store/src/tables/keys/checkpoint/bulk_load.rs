@@ -55,7 +55,9 @@ fn insert(keys: &mut Keys, records: &mut [Record]) -> Result<(), CheckpointError
 /// Builds new trees of the records that were there and of these.
 fn merge(keys: &mut Keys, records: &mut [Record]) -> Result<(), CheckpointError> {
     let old = keys.take_newest();
-    let (mut old, mut newest) = (old.iter().peekable(), Newest::default());
+    let old: Vec<&Record> = old.iter().collect();
+    let old = old.chunks(AHEAD).inspect(|some| read_ahead(some.iter().copied())).flatten().copied();
+    let (mut old, mut newest) = (old.peekable(), Newest::default());
     let mut last: Option<Record> = None;
     let places: Vec<usize> = by_key(records).collect();
     for (at, &place) in places.iter().enumerate() {

@@ -67,7 +67,7 @@ proptest! {
 #[test]
 fn a_first_put_is_small_and_can_still_be_told_what_came_before() {
     let before = Record::new(Revision { main: 1, sub: u32::MAX }, b"key", Change::Delete, None);
-    for (lease, bytes) in [(0, 18), (7, 28)] {
+    for (lease, bytes) in [(0, 11), (7, 21)] {
         let change =
             Change::Put { create_revision: 2, version: 1, lease, value: ValueView::Loaded(b"value") };
         let mut record = Record::new(FIRST, b"key", change, None);
