@@ -1,11 +1,10 @@
 //! The history of changes, and its latest revision: the part of the state that watches need.
 
-use imbl::OrdMap;
-
+use crate::Values;
 use crate::garbage::Garbage;
+use crate::tables::keys::bases::Bases;
 use crate::tables::keys::history::History;
 use crate::tables::keys::record::Record;
-use crate::{Revision, Values};
 
 /// The changes of keys in a state. A clone only costs a few counters. It keeps records that are compacted later, but
 /// does not make writes more expensive: the map of the present keys is not part of it.
@@ -13,7 +12,7 @@ use crate::{Revision, Values};
 pub struct Changes {
     history: History,
     /// The records before the oldest change of each key.
-    bases: OrdMap<Revision, Record>,
+    bases: Bases,
     pub(super) values: Values,
     revision: i64,
     compact_revision: i64,
@@ -22,7 +21,7 @@ pub struct Changes {
 impl Changes {
     pub(crate) fn new(
         history: History,
-        bases: OrdMap<Revision, Record>,
+        bases: Bases,
         values: Values,
         revision: i64,
         compact_revision: i64,

@@ -1,7 +1,6 @@
 //! Compaction: discarding what no read at or above a revision can see.
 
-use imbl::OrdMap;
-
+use super::bases::Bases;
 use super::record::Record;
 use super::state::Keys;
 use crate::{Rejection, Revision};
@@ -28,6 +27,13 @@ impl Keys {
         self.compacted_tombstones.limit(self.live.len(), revision);
         self.hash_oldest_tombstones();
         Ok(())
+    }
+
+    /// Raises the revision without a change, and compacts there.
+    pub(crate) fn skip_to(&mut self, revision: i64) {
+        assert!(revision > self.revision, "revisions only rise");
+        self.revision = revision;
+        self.compact(revision).expect("it is the latest revision, and a new one");
     }
 
     pub(super) fn hash_oldest_tombstones(&mut self) {
@@ -57,14 +63,14 @@ impl Keys {
 
     /// Subtracts the history below `revision` from the totals, and removes its tombstones from `dead`. Returns the puts
     /// that are still `needed`, which are added to the totals again as bases.
-    fn forget_below(&mut self, revision: i64, needed: Vec<Revision>) -> OrdMap<Revision, Record> {
+    fn forget_below(&mut self, revision: i64, needed: Vec<Revision>) -> Bases {
         let mut needed = needed.into_iter().peekable();
-        let mut bases = OrdMap::new();
+        let mut bases = Vec::new();
         let mut keep_if_needed = |record: &Record| {
             // A tombstone dropped by an earlier compaction is not needed, and neither is one that is dropped now.
             while needed.next_if(|needed| *needed < record.revision()).is_some() {}
             if needed.next_if_eq(&record.revision()).is_some() && !record.is_tombstone() {
-                bases.insert(record.revision(), record.clone());
+                bases.push((record.revision(), record.clone()));
             }
         };
         for base in self.bases.values() {
@@ -86,7 +92,7 @@ impl Keys {
                 }
             }
         }
-        bases
+        Bases::of_sorted(bases)
     }
 
     /// Drops the pair of a key that changed again by the compact revision: it is not remembered anywhere.

@@ -22,10 +22,11 @@ use std::mem;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use imbl::{OrdMap, OrdSet};
+use imbl::OrdSet;
 
 use crate::Revision;
 use crate::hash::Hasher;
+use crate::tables::keys::bases::{Base, Bases};
 use crate::tables::keys::checkpoint::compacted_tombstones::CompactedTombstones;
 use crate::tables::keys::history::{History, Run};
 use crate::tables::keys::interval::Interval;
@@ -54,7 +55,7 @@ pub(crate) struct Keys {
     /// The newest record of each deleted key, a tombstone; none below the compact revision.
     pub(super) dead: Tree,
     /// The newest put before the compact revision of each key that has changed after it.
-    pub(super) bases: OrdMap<Revision, Record>,
+    pub(super) bases: Bases,
     /// All records from the compact revision on, and up to one block of older ones that are no longer part of the
     /// state.
     pub(super) history: History,
@@ -89,7 +90,7 @@ impl Keys {
             live: Tree::default(),
             leased: OrdSet::new(),
             dead: Tree::default(),
-            bases: OrdMap::new(),
+            bases: Bases::default(),
             history: History::default(),
             compacted_tombstones: CompactedTombstones::complete_above(compact_revision - 1),
             revision,
@@ -160,8 +161,6 @@ impl Keys {
 
 /// The tombstones of one delete, and the bases that it leaves, if they are so many that the maps get them all at once.
 pub(super) struct Tombstones(Option<(Vec<Record>, Vec<Base>)>);
-
-type Base = (Revision, Record);
 
 /// The newest record of each key, present or deleted.
 pub(super) struct NewestRecords {
@@ -398,10 +397,8 @@ impl Keys {
 
     /// The result is only memory to be freed.
     pub(super) fn end_tombstones(&mut self, batch: Tombstones) -> Option<Tree> {
-        let (mut dead, mut bases) = batch.0?;
-        // Each insertion is then beside the one before it.
-        bases.sort_unstable_by_key(|(revision, _)| *revision);
-        self.bases.extend(bases);
+        let (mut dead, bases) = batch.0?;
+        self.bases.insert_all(bases);
         if self.dead.len() > 0 {
             dead = MergeByKey { left: self.dead.iter().peekable(), right: dead.iter().peekable() }
                 .cloned()
@@ -471,8 +468,9 @@ impl Keys {
     }
 
     fn supersede(&mut self, old: &Record) {
-        let base = self.retire(old);
-        self.bases.extend(base);
+        if let Some(base) = self.retire(old) {
+            self.bases.insert(base);
+        }
     }
 
     /// Counts a put as superseded. Returns its entry for `bases`, if it belongs there.

@@ -1,10 +1,8 @@
 //! Sums over the records of the table of the keys: hashes and sizes.
 
-use imbl::OrdMap;
-
+use super::bases::Bases;
 use super::record::{Record, ValueBytes};
 use super::tree::Tree;
-use crate::Revision;
 
 /// Sums over the records, updated with every change.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -61,7 +59,7 @@ impl Totals {
         }
     }
 
-    pub(super) fn set_bases(&mut self, bases: &OrdMap<Revision, Record>) {
+    pub(super) fn set_bases(&mut self, bases: &Bases) {
         self.bases_hash = bases.values().fold(0, |sum, base| sum.wrapping_add(base.hash()));
         for base in bases.values() {
             self.add_superseded(base);
