@@ -6,7 +6,7 @@ use std::io::{self, Read, Write};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tenure_raft::ClusterTime;
+use tenure_raft::{ClusterTime, Term};
 use tenure_replica::capability::{ClusterHooks, Files, Incremental, Repair, SlowCommands, Space};
 use tenure_replica::{
     Capabilities, ClusterEvent, Context, Digest, SnapshotFiles, SnapshotReader, SnapshotWriter, StateMachine,
@@ -403,6 +403,16 @@ impl ClusterHooks for Kv {
         };
         let command = Box::new(Command::Cluster(ClusterCommand::Raise(alarm)));
         self.execute(index, &Command::AsUser(CallerCommand { caller: Caller::Member, command }), false);
+    }
+
+    fn on_forced(&mut self, term: Term) {
+        // A restored member that is forced at its first start has begun a timeline in this term already.
+        if self.store.revision() == term.0 as i64 {
+            return;
+        }
+        let before_bytes = self.store.size_bytes();
+        self.store.begin_timeline(term.0);
+        self.storage.on_compacted(before_bytes.saturating_sub(self.store.size_bytes()));
     }
 
     /// The sender has checked it by its own limits, which may differ.

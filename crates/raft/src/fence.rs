@@ -49,7 +49,7 @@ impl Node {
 
     /// The term of this server's next campaign.
     pub(crate) fn next_term(&self) -> Term {
-        let next = self.current_term().next();
+        let next = self.current_term().next().max(self.options.min_term);
         if self.follows_predecessor() { Term(Term::FENCE.0 + next.0) } else { next }
     }
 

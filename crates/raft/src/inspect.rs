@@ -105,8 +105,9 @@ impl Node {
         if term > Term::LIMIT || jump > MAX_TERM_JUMP {
             return None;
         }
-        // A server that joins must be able to reach the terms above the fence.
-        let base = if self.options.inherits_log { current.max(Term::FENCE) } else { current };
+        // A server that joins must be able to reach the terms above the fence, and those after a restore.
+        let fence = if self.options.inherits_log { Term::FENCE } else { Term(0) };
+        let base = current.max(fence).max(self.options.min_term).max(self.options.plausible_term);
         let most = if self.knows(from) { term } else { Term(base.0 + MAX_UNKNOWN_PEER_TERM_JUMP) };
         Some(term.min(most))
     }

@@ -52,6 +52,12 @@ pub struct Options {
     /// Whether the cluster was begun by another Raft implementation, which leads the terms below
     /// [`Term::FENCE`](crate::Term::FENCE). It must be the same on all servers. See [`Node::allow_switch`](crate::Node::allow_switch).
     pub inherits_log: bool,
+    /// This server campaigns in no lower term. A cluster that was restored from a backup uses it to continue above the terms of the
+    /// lost one. Servers may differ in it. At most [`Term::MAX_START`](crate::Term::MAX_START).
+    pub min_term: crate::Term,
+    /// Up to this term, this server follows a leader that it does not know yet in one step: see [`Node::believed_term`](crate::Node::believed_term).
+    /// A server that joins a cluster with a `min_term` needs it.
+    pub plausible_term: crate::Term,
 }
 
 impl Default for Options {
@@ -77,6 +83,8 @@ impl Default for Options {
             snapshot_chunk_bytes: 256 << 10,
             max_waiting_reads: 1 << 16,
             inherits_log: false,
+            min_term: crate::Term(0),
+            plausible_term: crate::Term(0),
         }
     }
 }

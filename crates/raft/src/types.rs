@@ -63,6 +63,9 @@ impl Term {
     /// The largest valid term. Messages with later terms are ignored, so that the next term always exists.
     pub const LIMIT: Term = Term(1 << 62);
 
+    /// The highest term in which a cluster may [begin](crate::Options::min_term).
+    pub const MAX_START: Term = Term(1 << 47);
+
     /// In an [inherited log](crate::Options::inherits_log), the predecessor leads the terms below this one. A power of ten, so that
     /// its last term can be read in the later ones.
     pub const FENCE: Term = Term(1_000_000_000);

@@ -15,9 +15,10 @@ use crate::identity::{HistoryId, InitialState};
 use crate::machine::StateMachine;
 use crate::recovery::{Recovery, take_checkpoint};
 use crate::state::State;
+use crate::timeline::first_term;
 use crate::{MemberInfo, RecoveryError, Start};
 
-/// How far the term is raised. The lost members may come back and elect leaders among themselves; none of their entries
+/// How far the term is raised at least. The lost members may come back and elect leaders among themselves; none of their entries
 /// may have the index and the term of a different entry here. So it is more than the elections of any outage.
 const TERM_JUMP: u64 = 1 << 16;
 
@@ -70,6 +71,7 @@ impl<D: Disk> Recovery<D> {
         context.retain(|&member, _| member == id);
         let configuration = Configuration { context, ..Configuration::of_voters([id]) };
         let mut term = Term(self.restored.hard_state.current_term.0 + TERM_JUMP);
+        term = term.max(first_term(start.options.unix_time));
         if start.record.initial_state == InitialState::Inherited {
             term = term.max(Term(Term::FENCE.0 + TERM_JUMP));
         }
@@ -80,6 +82,7 @@ impl<D: Disk> Recovery<D> {
         self.restored.entries.push(alone);
         self.apply_log(&mut state)?;
         state.cluster.accept_state();
+        (M::CAPABILITIES.on_forced)(&mut state.machine, term);
         let random = start.record.incarnation().id;
         let history_id = state.cluster.history_id.unwrap_or(HistoryId::first(random));
         state.cluster.begin_history(history_id.forced(random >> 40));

@@ -30,6 +30,7 @@ mod settlement;
 mod state;
 #[cfg(test)]
 mod test_machine;
+mod timeline;
 
 pub use apply::{ApplyDone, ApplyError, ApplyJob, NotUnderstood};
 pub use checkpoint::fault::CheckpointFault;

@@ -76,6 +76,9 @@ pub struct Options {
     /// (Otherwise a follower would never catch up if sending it a checkpoint takes longer than the time between two
     /// checkpoints.)
     pub max_held_log_bytes: u64,
+    /// The wall clock at this start, since 1970; zero if it is not known. The terms of a restored or forced cluster begin above those of
+    /// all that began earlier.
+    pub unix_time: std::time::Duration,
 }
 
 impl Options {
@@ -134,6 +137,7 @@ impl Default for Options {
             catch_up_entries: 5_000,
             catch_up_bytes: 64 << 20,
             max_held_log_bytes: 1 << 30,
+            unix_time: std::time::Duration::ZERO,
         }
     }
 }

@@ -18,7 +18,7 @@ use crate::checkpoint::fault::CheckpointFault;
 use crate::checkpoint::job::{CheckpointDone, CheckpointJob};
 use crate::checkpoint::worker::CheckpointWorker;
 use crate::feature_level::{Incompatible, Release};
-use crate::identity::InitialState;
+use crate::identity::{InitialState, first_after};
 use crate::log::record::{entry_id, from_record, position};
 use crate::log::size::LogSize;
 use crate::log::worker::LogWorker;
@@ -27,6 +27,7 @@ use crate::membership::cluster_state::ClusterCommand;
 use crate::proposal::command::{self, Body};
 use crate::replica::RecoveredState;
 use crate::state::State;
+use crate::timeline::first_term;
 use crate::{FeatureLevel, MemberRecord, Options, Replica};
 
 /// Why a member cannot start from its data.
@@ -159,10 +160,11 @@ pub fn prepare_log<D: Disk>(
 }
 
 /// Gives a new member a state to begin with, as the result of entry 1. To be called before the first start, on every member of the
-/// new cluster, with the same state and configuration.
+/// new cluster, with the same arguments. `term` is that of the cluster that the state comes from, or 0.
 pub fn begin_with<M: StateMachine, D: Disk>(
     checkpoint_disk: D,
     machine: M,
+    term: Term,
     configuration: Configuration,
 ) -> Result<(), RecoveryError> {
     let mut state = State::new(machine, Index(1));
@@ -175,7 +177,7 @@ pub fn begin_with<M: StateMachine, D: Disk>(
     if newest.is_some() {
         return Err(RecoveryError::Mismatch("the member has a state already".to_owned()));
     }
-    let last_included = EntryId { index: Index(1), term: Term(1) };
+    let last_included = EntryId { index: Index(1), ..first_after(EntryId::new(Index(0), term)) };
     let snapshot = Snapshot { last_included, configuration, ..Snapshot::default() };
     take_checkpoint(&mut checkpoints, snapshot, state).map(drop)
 }
@@ -230,6 +232,15 @@ impl<D: Disk> Recovery<D> {
         let Start { record, mut options, seed, .. } = start;
         options.raft.inherits_log = record.initial_state == InitialState::Inherited;
         options.feature_level = level;
+        let has_begun = !restored.entries.is_empty() || state.cluster.history_id.is_some();
+        let is_restored = matches!(record.initial_state, InitialState::Restored(_));
+        if !has_begun && record.founders.is_empty() {
+            // It joins, and its cluster has its terms already.
+            let is_forced = record.history_id.is_some_and(|id| id.generation() > 0);
+            options.raft.plausible_term = if is_restored || is_forced { Term::MAX_START } else { Term(0) };
+        } else if !has_begun && is_restored {
+            options.raft.min_term = first_term(options.unix_time);
+        }
         let unapplied = restored.entries.clone();
         let replica = Replica::new(record, options, seed, RecoveredState { restored, log_size, state }, now);
         Started { replica, log: LogWorker::new(wal), checkpoints, torn_tail, unapplied }

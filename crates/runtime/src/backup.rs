@@ -113,8 +113,9 @@ impl<M: StateMachine> Member<M> {
 /// Makes the data directory of one member of a new cluster from a [backup](Member::backup). Restore the same backup on every member in
 /// [`Options::initial_cluster`](field@Options::initial_cluster), and then start them as usual. `machine` is in its initial state.
 ///
-/// The cluster's clock continues at the backup's time. Indexes continue at least 2³² above the backup's, and terms at least 2¹⁶, so that
-/// the ids and fencing tokens that the old cluster issued after the backup are not issued again. The cluster has the backup's feature level,
+/// The cluster's clock continues at the backup's time. Indexes continue at least 2³² above the backup's, so that the ids that the old
+/// cluster issued after the backup are not issued again. Terms begin at a value that is taken from the wall clock, so fencing tokens also
+/// rise when one backup is restored twice. The cluster has the backup's feature level,
 /// which then rises as in an upgrade.
 ///
 /// ```

@@ -316,6 +316,7 @@ impl Options {
         options.reserve_bytes = self.disk_reserve_bytes;
         options.quota_bytes = self.quota_bytes;
         options.catch_up_entries = self.catch_up_entries;
+        options.unix_time = self.host.unix_time();
         options
     }
 }

@@ -47,7 +47,7 @@ impl<M: StateMachine> Member<M> {
     ///
     /// See [`StartError`]. Its message says what to do.
     pub async fn start(options: Options, machine: M) -> Result<Member<M>, StartError> {
-        options.host.clone().off_thread(Recovered::open(options, machine)).await?.start(())
+        options.host.clone().off_thread(Box::pin(Recovered::open(options, machine))).await?.start(())
     }
 }
 

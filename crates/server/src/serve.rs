@@ -11,8 +11,8 @@ use tenure_kv::{Kv, ValueOptions};
 use tenure_migrate::{EtcdLock, Layout, Migration, Settings};
 use tenure_net::Url;
 use tenure_net::tls::Tls;
-use tenure_runtime::StartError;
 use tenure_runtime::unstable::Recovered;
+use tenure_runtime::{StartError, Term};
 use tenure_service::admission::fd_budget::FdBudget;
 use tenure_service::{Jwt, OnPhase, Phase, Running};
 use tenure_zookeeper::Address;
@@ -224,9 +224,14 @@ pub fn restore(
 ) -> Pin<Box<dyn Future<Output = Result<(), ServeError>> + '_>> {
     // Boxed for the same reason as `serve`.
     Box::pin(async move {
-        let machine = tenure_etcd::read_snapshot(file, options)?;
+        let (machine, term) = tenure_etcd::read_snapshot(file, options)?;
         if config.host.is_simulated() {
-            return Ok(tenure_runtime::unstable::restore_state(&config.member_options(), machine).await?);
+            return Ok(tenure_runtime::unstable::restore_state(
+                &config.member_options(),
+                machine,
+                Term(term),
+            )
+            .await?);
         }
         if !config.layout().is_empty() {
             return Err(StartError::NotEmpty { data_dir: config.data_dir.clone() }.into());
@@ -234,7 +239,7 @@ pub fn restore(
         if let Some(wal_dir) = config.wal_dir.clone().filter(|_| config.layout().is_etcds()) {
             return Err(StartError::NotEmpty { data_dir: wal_dir }.into());
         }
-        tenure_runtime::unstable::restore_state(&config.member_options(), machine).await?;
+        tenure_runtime::unstable::restore_state(&config.member_options(), machine, Term(term)).await?;
         Ok(config.layout().keep_etcd_out()?)
     })
 }

@@ -67,7 +67,33 @@ impl Store {
 
     /// Sets the term of the next entry, after its time. It must be called for the first entry of each term.
     pub fn set_term(&mut self, term: u64) {
+        if self.state.tables.cluster.awaits_timeline {
+            self.begin_timeline(term);
+        }
         self.state.tables.tree.on_term(term, self.time_us);
+    }
+
+    /// Continues after writes may have been lost, by a restore or a forced new cluster, so that clients notice it.
+    ///
+    /// `term` was taken from the wall clock, and is above every revision that the lost cluster, or an earlier restore, can have reached.
+    /// It becomes the revision, and zxids rise in proportion. The history is compacted, so that watches end instead of missing events.
+    /// All leases get their full TTL, since a renewal may be among the lost writes.
+    pub fn begin_timeline(&mut self, term: u64) {
+        /// The least jump, if the clock has not been set. It is the one that etcd's documentation recommends.
+        const MIN_JUMP: u64 = 1_000_000_000;
+        /// An import from ZooKeeper has its epoch in the high half of a zxid, which has to stay below too.
+        const ZXIDS_PER_REVISION: i64 = 1 << 12;
+        const MAX_NUMBER: i64 = 1 << 61;
+        // A number that is ahead of the clock, after a manual bump, still gets another one from each restore.
+        let jump = |number: i64, clock: i64| {
+            if number < clock { clock } else { (number + clock).min(MAX_NUMBER).max(number + 1) }
+        };
+        let (tables, clock) = (&mut self.state.tables, term.clamp(MIN_JUMP, 1 << 48) as i64);
+        tables.cluster.awaits_timeline = false;
+        tables.keys.skip_to(jump(tables.keys.revision(), clock));
+        tables.tree.skip_to(jump(tables.tree.zxid(), clock * ZXIDS_PER_REVISION));
+        let ids: Vec<_> = tables.leases.by_end().map(|lease| lease.id).collect();
+        tables.leases.renew(&ids, self.time_us);
     }
 
     /// Applies the command of the entry at `index`, which must be the one after the last.

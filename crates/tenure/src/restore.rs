@@ -28,6 +28,7 @@ pub(crate) async fn restore(arguments: RestoreArguments) -> Result<(), String> {
         File::open(&arguments.file).map_err(|error| format!("{}: {error}", arguments.file.display()))?;
     let options = RestoreOptions {
         skips_hash_check: arguments.skip_hash_check,
+        keeps_revisions: arguments.keep_revisions,
         bump_revision: arguments.bump_revision,
         marks_compacted: arguments.mark_compacted,
     };

@@ -32,10 +32,13 @@ pub struct RestoreArguments {
     /// Accept a file without a checksum, which was copied from a data directory
     #[arg(long)]
     pub skip_hash_check: bool,
-    /// Raise the revision by this much, so that no client sees a revision again
+    /// Continue at the snapshot's revision, with its history, as etcd does. Only safe if no client has seen a later revision
+    #[arg(long)]
+    pub keep_revisions: bool,
+    /// With --keep-revisions: raise the revision by exactly this much
     #[arg(long, value_name = "COUNT", default_value_t = 0, requires = "mark_compacted")]
     pub bump_revision: u64,
-    /// Mark everything up to the new revision as compacted, so that watches restart
+    /// With --keep-revisions: mark everything up to the new revision as compacted, so that watches restart
     #[arg(long)]
     pub mark_compacted: bool,
 }

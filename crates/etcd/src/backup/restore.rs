@@ -29,15 +29,20 @@ use crate::backup::save::{Lease, Role, User, ZNODES_BUCKET};
 const SMALL_STATE_RECORDS: usize = 20_000;
 /// Half of the largest revision that a checkpoint may have.
 const MAX_BUMPED_REVISION: i64 = 1 << 61;
+/// No cluster gets beyond this term.
+const MAX_TERM: u64 = 1 << 61;
 
 /// How to restore.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct RestoreOptions {
     /// Accept a file without a checksum: one that was copied from a data directory.
     pub skips_hash_check: bool,
-    /// By how much the revision is raised, so that clients see no revision again that they have seen.
+    /// Whether the cluster continues at the snapshot's revision, with its history, instead of [beginning a
+    /// timeline](tenure_store::Store::begin_timeline). Clients may then see a revision twice.
+    pub keeps_revisions: bool,
+    /// By how much the snapshot's revision is raised, before anything else.
     pub bump_revision: u64,
-    /// Whether everything up to the new revision counts as compacted, so that watches begin again.
+    /// Whether everything up to that revision counts as compacted, although the revisions are kept.
     pub marks_compacted: bool,
 }
 
@@ -99,16 +104,26 @@ impl ValueFile for LargeValues {
     }
 }
 
-/// The state in a snapshot file.
-pub fn read_snapshot(file: File, options: RestoreOptions) -> Result<Kv, RestoreError> {
+/// The state in a snapshot file, and the term of the member that saved it.
+pub fn read_snapshot(file: File, options: RestoreOptions) -> Result<(Kv, u64), RestoreError> {
     if !options.skips_hash_check {
         verify_checksum(&file)?;
     }
     let mut records = Vec::new();
     read(&file, ZNODES_BUCKET, |_, record| records.push(record))?;
-    let tree = Tree::restored(records, options.bump_revision)
+    let tree = Tree::restored(records, !options.keeps_revisions)
         .ok_or(RestoreError::Record { bucket: ZNODES_BUCKET })?;
-    load(file, options, Imported { tree, ..Imported::default() })
+    let mut term = Some(0);
+    read(&file, "meta", |key, value| {
+        if key == "term" {
+            term = value[..].try_into().ok().map(u64::from_be_bytes).filter(|&term| term <= MAX_TERM);
+        }
+    })?;
+    let term = term.ok_or(RestoreError::Record { bucket: "meta" })?;
+    let begins_timeline = !options.keeps_revisions;
+    // The history would be compacted in a moment.
+    let options = RestoreOptions { marks_compacted: options.marks_compacted || begins_timeline, ..options };
+    Ok((load(file, options, Imported { tree, begins_timeline, ..Imported::default() })?, term))
 }
 
 /// The state in the database of an etcd member, with its alarms. The last entry in it has the index `applied_index`.
@@ -243,11 +258,8 @@ fn compacted(mut records: Vec<(Revision, Event)>, compact_revision: i64) -> Vec<
 
 /// The leases, roles and users.
 fn leases_and_users(file: &File, mut imported: Imported) -> Result<Imported, RestoreError> {
-    // Members that import at different indexes must have the same leases, so those begin again.
-    let is_backup = imported.applied_index == 0;
-    for Lease { id, ttl_s, remaining_s } in all(file, "lease")? {
-        let remaining_s = if remaining_s > 0 && is_backup { remaining_s } else { ttl_s };
-        imported.leases.push(tenure_store::Lease::restored(id, ttl_s, remaining_s));
+    for Lease { id, ttl_s, .. } in all(file, "lease")? {
+        imported.leases.push(tenure_store::Lease::restored(id, ttl_s));
     }
     for Role { name, permissions } in all(file, "authRoles")? {
         let permissions = permissions.into_iter().map(permission).collect();

@@ -148,6 +148,6 @@ fn a_state_that_does_not_fit_on_the_disk_is_no_beginning() {
     disk.set_capacity_bytes(Some(10));
     let mut store = Store::new();
     store.apply_nothing(1);
-    let result = begin_with(disk, Kv::new(store), Configuration::of_voters([id(1)]));
+    let result = begin_with(disk, Kv::new(store), Term(0), Configuration::of_voters([id(1)]));
     assert!(matches!(result, Err(RecoveryError::DiskFull { .. })), "{result:?}");
 }

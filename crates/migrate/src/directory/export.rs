@@ -102,7 +102,7 @@ pub fn export(
         revision: store.revision(),
         applied_index: store.applied_index(),
         term,
-        znodes: if store.tree().is_used() { store.tree().node_count() } else { 0 },
+        znodes: store.tree().own_node_count(),
     })
 }
 
@@ -191,7 +191,7 @@ impl fmt::Display for Exported {
         if *znodes > 0 {
             writeln!(
                 f,
-                "Warning: {znodes} znodes are not exported, since etcd cannot serve them. Keep a snapshot if you need them."
+                "Warning: the znodes are not exported ({znodes}), since etcd cannot serve them. Keep a snapshot if you need them."
             )?;
         }
         writeln!(

@@ -30,7 +30,7 @@
 use std::io;
 
 use bytes::Bytes;
-use tenure_raft::Index;
+use tenure_raft::{Index, Term};
 
 use super::context::{ClusterEvent, Context};
 use super::files::SnapshotFiles;
@@ -164,6 +164,9 @@ pub trait ClusterHooks: StateMachine {
     /// [`ClusterEvent::Disagreement`]: the machine has to act on it.
     fn advance(&mut self, context: &mut Context<'_>, event: ClusterEvent<'_>);
 
+    /// This member has become the only one of its cluster, in this term. Writes that the others had acknowledged may be lost.
+    fn on_forced(&mut self, term: Term);
+
     /// Whether a leader accepts a command that another member has forwarded.
     fn is_valid(command: &Self::Command) -> bool;
 
@@ -268,6 +271,7 @@ impl<M: StateMachine> Capabilities<M> {
     {
         Capabilities {
             advance: M::advance,
+            on_forced: M::on_forced,
             is_valid: M::is_valid,
             digest: M::digest,
             leader_command: M::leader_command,

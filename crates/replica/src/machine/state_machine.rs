@@ -135,6 +135,7 @@ pub struct Capabilities<M: StateMachine> {
     pub(crate) needs_space: fn(&M::Command) -> bool,
     pub(crate) without_space: fn(&M::Command) -> Option<M::Command>,
     pub(crate) advance: fn(&mut M, &mut Context<'_>, ClusterEvent<'_>),
+    pub(crate) on_forced: fn(&mut M, tenure_raft::Term),
     pub(crate) is_valid: fn(&M::Command) -> bool,
     pub(crate) digest: fn(&M) -> Digest,
     pub(crate) leader_command: fn(&M, Option<u64>) -> Option<M::Command>,
@@ -181,6 +182,7 @@ impl<M: StateMachine> Capabilities<M> {
             needs_space: |_| true,
             without_space: |_| None,
             advance: |_, _, _| (),
+            on_forced: |_, _| (),
             is_valid: |_| true,
             digest: |machine| {
                 let hash = machine.state_hash().unwrap_or(0);

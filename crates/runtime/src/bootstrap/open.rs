@@ -3,7 +3,7 @@
 use tenure_disk::{AnyDisk, clear_leftovers, keep_space};
 use tenure_net::Url;
 use tenure_net::tls::Tls;
-use tenure_raft::{Configuration, Index, NodeId, Time};
+use tenure_raft::{Configuration, Index, NodeId, Term, Time};
 use tenure_replica::identity::{BootstrapFlags, InitialState, owner_named_by};
 use tenure_replica::{
     CheckpointWorker, IdentityError, MemberInfo, MemberRecord, RecoveryError, Start, Started, State,
@@ -67,14 +67,18 @@ async fn joiner_record<M: StateMachine>(options: &Options, tls: &Tls) -> Result<
 }
 
 /// Like [`restore`](crate::restore), for a state that was read from another format. It is the result of entry 1, and the members compare its
-/// [hash](StateMachine::state_hash).
-pub async fn restore_state<M: StateMachine>(options: &Options, machine: M) -> Result<(), StartError> {
+/// [hash](StateMachine::state_hash), and the term of the cluster that it comes from.
+pub async fn restore_state<M: StateMachine>(
+    options: &Options,
+    machine: M,
+    term: Term,
+) -> Result<(), StartError> {
     if options.host.exists(&Directories::of(options).member) {
         return Err(StartError::NotEmpty { data_dir: options.data_dir.clone() });
     }
-    let initial_state = InitialState::Restored(machine.state_hash().unwrap_or_default());
+    let initial_state = InitialState::Restored(machine.state_hash().unwrap_or_default() ^ term.0);
     let (checkpoint_disk, founders) = prepare_restore::<M>(options, initial_state).await?;
-    Ok(begin_with(checkpoint_disk, machine, founders)?)
+    Ok(begin_with(checkpoint_disk, machine, term, founders)?)
 }
 
 /// Makes all of a restored data directory but its checkpoint. Returns where that belongs, and the members.

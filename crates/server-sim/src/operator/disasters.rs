@@ -3,7 +3,7 @@
 //! Acknowledged writes may be lost here, so there is no workload. Instead the key `history` names each set of data, and a server must
 //! never serve another one than the operator has given it.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::fs::File;
 use std::io::Seek;
 use std::rc::Rc;
@@ -32,12 +32,17 @@ struct Recovery {
     cluster: Rc<Cluster>,
     /// For each server, the history that it must have if it serves at all; none for any.
     expected: RefCell<Vec<Option<&'static str>>>,
+    /// The highest revision and term that any server has shown.
+    highest: Cell<(i64, u64)>,
+    /// For each server, what was the highest when it was last restored or forced.
+    floors: RefCell<Vec<(i64, u64)>>,
 }
 
 /// Plays a disaster, and recovers from it.
 pub(crate) async fn recover_from(cluster: &Rc<Cluster>, disaster: Disaster) {
-    let this =
-        Rc::new(Recovery { cluster: cluster.clone(), expected: vec![None; cluster.servers.len()].into() });
+    let count = cluster.servers.len();
+    let (expected, floors) = (vec![None; count].into(), vec![(0, 0); count].into());
+    let this = Rc::new(Recovery { cluster: cluster.clone(), expected, highest: Cell::default(), floors });
     for server in &cluster.servers {
         server.machine.set_max_delay(cluster.time_up_to(20));
         spawn_local(this.clone().check_history(server.clone()));
@@ -95,7 +100,16 @@ impl Recovery {
     /// The value of the key, if the server serves it.
     async fn history_at(&self, server: &Server) -> Option<Option<String>> {
         let client = self.cluster.dialer.root(server.index, TIMEOUT).await?;
+        let (floor, directory) = (self.floors.borrow()[server.index], server.directory.get());
         let response = client.in_time(client.kv().range(get(KEY))).await.ok()?;
+        let header = response.header.unwrap_or_default();
+        let shown = (header.revision, header.raft_term);
+        self.highest.update(|highest| (highest.0.max(shown.0), highest.1.max(shown.1)));
+        // A directory that was wiped since may belong to an empty cluster.
+        let is_judged = response.count > 0 && directory == server.directory.get() && server.is_healthy.get();
+        let what = || format!("{} shows the revision and term {shown:?} after {floor:?}", server.name());
+        let holds = !is_judged || shown.0 > floor.0 && shown.1 > floor.1;
+        self.cluster.report.require(holds, "numbers-never-repeat", what);
         Some(response.kvs.first().map(|pair| String::from_utf8_lossy(&pair.value).into_owned()))
     }
 
@@ -143,8 +157,17 @@ impl Recovery {
                 .await
                 .expect("an empty directory");
             server.is_healthy.set(true);
+            // One that is restored late catches up with the others.
+            let is_late = self.cluster.servers.iter().any(|other| other.is_started());
+            self.floors.borrow_mut()[server.index] = if is_late { (0, 0) } else { self.highest.get() };
         }
         self.expect(servers, Some(history));
+    }
+
+    async fn force(&self, survivor: &Rc<Server>) {
+        stop(&self.cluster.servers).await;
+        self.floors.borrow_mut()[survivor.index] = self.highest.get();
+        force(&self.cluster, survivor).await;
     }
 
     /// "Add the others to it with empty directories." The flag stays in the survivor's unit file.
@@ -170,7 +193,7 @@ impl Recovery {
         if is_holder_down {
             sleep(BOOTSTRAP_TIME).await;
             if cluster.percent(40) {
-                force(cluster, &holder[0]).await;
+                self.force(&holder[0]).await;
             }
             start(cluster, servers).await;
         }
@@ -179,7 +202,7 @@ impl Recovery {
             // They stay out without the holder too.
             stop(holder).await;
             sleep(BOOTSTRAP_TIME).await;
-            force(cluster, &holder[0]).await;
+            self.force(&holder[0]).await;
         }
         self.grow(servers).await;
     }
@@ -194,7 +217,7 @@ impl Recovery {
         await_rejection(cluster, &others[..1]).await;
         // The holder and the late founder would be a quorum, and their logs have the same indexes and terms.
         sleep(BOOTSTRAP_TIME).await;
-        force(cluster, &holder[0]).await;
+        self.force(&holder[0]).await;
         self.grow(servers).await;
     }
 
@@ -234,7 +257,7 @@ impl Recovery {
         cluster.report.require(!is_split, "one-cluster", || format!("one cluster serves {histories:?}"));
         let mut servers = servers.to_vec();
         servers.swap(0, 1 + usize::from(cluster.percent(50)));
-        force(cluster, &servers[0]).await;
+        self.force(&servers[0]).await;
         self.grow(&servers).await;
     }
 
@@ -251,19 +274,19 @@ impl Recovery {
         } else if cluster.percent(50) {
             // The operator tries another member first, more than once, and then gives it up.
             for _ in 0..2 {
-                force(cluster, &lost[0]).await;
+                self.force(&lost[0]).await;
                 lost[0].stop().await;
                 lost[0].forces.set(false);
                 lost[0].start();
                 cluster.settle().await;
             }
-            force(cluster, &survivor[0]).await;
+            self.force(&survivor[0]).await;
             announce(cluster, &lost[0]).await;
             start(cluster, &lost[..1]).await;
             sleep(BOOTSTRAP_TIME).await;
             return self.grow(servers).await;
         }
-        force(cluster, &survivor[0]).await;
+        self.force(&survivor[0]).await;
         if cluster.percent(30) {
             wipe(&lost[..1]).await;
             lost[0].joins.set(false);

@@ -33,6 +33,8 @@ pub struct Imported {
     pub tree: Tree,
     /// The index of the last entry that the state contains; 0 stands for 1.
     pub applied_index: u64,
+    /// Whether the next entry, which is the first leader's, [begins a timeline](Store::begin_timeline).
+    pub begins_timeline: bool,
 }
 
 /// A store with these changes, ascending by revision, as if one entry had made all of them. Up to the compact revision (-1: never
@@ -57,6 +59,7 @@ pub fn import(
     }
     restoring.end_part()?;
     let mut state = restoring.into_state();
+    state.tables.cluster.awaits_timeline = rest.begins_timeline;
     let Imported { leases, roles, users, is_auth_enabled, auth_revision, alarms, tree, .. } = rest;
     state.tables.tree = tree;
     for alarm in alarms {

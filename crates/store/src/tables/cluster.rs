@@ -9,6 +9,7 @@
 //!                                                8 set a memory budget: member bytes, 0 for none
 //! item     = kind:u8 body                        3 the target of a downgrade: major:u8 minor:u8
 //!                                                4 an alarm    5 the quota: bytes    6 a memory budget: member bytes
+//!                                                7 the revisions are still those of a backup
 //! ```
 
 use std::collections::BTreeMap;
@@ -63,6 +64,8 @@ pub(crate) struct Cluster {
     /// By member.
     budgets: Arc<BTreeMap<u64, u64>>,
     alarms: Alarms,
+    /// See [`Imported::begins_timeline`](crate::checkpoint::Imported::begins_timeline).
+    pub(crate) awaits_timeline: bool,
 }
 
 impl Cluster {
@@ -170,19 +173,21 @@ fn take_version(reader: &mut Reader<'_>) -> Result<ApiVersion, DecodeError> {
 }
 
 /// The items of the table in a checkpoint: the target of a downgrade, if there is one, then the alarms, then the quota, if there
-/// is one, then the budgets.
+/// is one, then the budgets, and last whether a timeline is awaited.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Item {
     Downgrade(ApiVersion),
     Alarm(Alarm),
     Quota(u64),
     Budget(u64, u64),
+    AwaitsTimeline,
 }
 
 const DOWNGRADE_ITEM: u8 = 3;
 const ALARM_ITEM: u8 = 4;
 const QUOTA_ITEM: u8 = 5;
 const BUDGET_ITEM: u8 = 6;
+const TIMELINE_ITEM: u8 = 7;
 
 impl Cluster {
     fn item(&self, position: usize) -> Option<Item> {
@@ -194,13 +199,14 @@ impl Cluster {
             .chain(alarms)
             .chain(self.quota_bytes.map(Item::Quota))
             .chain(budgets)
+            .chain(self.awaits_timeline.then_some(Item::AwaitsTimeline))
             .nth(position)
     }
 
     /// How many there are.
     fn len(&self) -> u64 {
         let optional = u64::from(self.downgrade.is_some()) + u64::from(self.quota_bytes.is_some());
-        (self.alarms.iter().len() + self.budgets.len()) as u64 + optional
+        (self.alarms.iter().len() + self.budgets.len()) as u64 + optional + u64::from(self.awaits_timeline)
     }
 }
 
@@ -210,6 +216,7 @@ fn take_item(reader: &mut Reader<'_>) -> Result<Item, DecodeError> {
         ALARM_ITEM => Alarm::decode(reader).map(Item::Alarm),
         QUOTA_ITEM => reader.varint().map(Item::Quota),
         BUDGET_ITEM => Ok(Item::Budget(reader.varint()?, reader.varint()?)),
+        TIMELINE_ITEM => Ok(Item::AwaitsTimeline),
         other => Err(DecodeError::UnknownTag("item of the cluster", other)),
     }
 }
@@ -237,6 +244,7 @@ impl Items for ClusterItems {
                 put_varint(member, out);
                 put_varint(bytes, out);
             }
+            Some(Item::AwaitsTimeline) => out.push(TIMELINE_ITEM),
             None => return false,
         }
         self.next += 1;
@@ -256,7 +264,8 @@ impl Table for Cluster {
         let quota = self.quota_bytes.into_iter().flat_map(|bytes| [0, QUOTA_ITEM.into(), bytes]);
         let budgets =
             self.budgets.iter().flat_map(|(&member, &bytes)| [0, BUDGET_ITEM.into(), member, bytes]);
-        alarms.chain(quota).chain(budgets).fold(hasher, Hasher::word).finish()
+        let timeline = self.awaits_timeline.then_some(TIMELINE_ITEM.into());
+        alarms.chain(quota).chain(budgets).chain(timeline).fold(hasher, Hasher::word).finish()
     }
 
     /// Zero: clients are told the size of the keys, as in etcd, and this table is tiny.
@@ -292,6 +301,7 @@ impl Table for Cluster {
             return Ok(());
         }
         match item {
+            Item::AwaitsTimeline => self.awaits_timeline = true,
             Item::Quota(bytes) => self.quota_bytes = Some(bytes),
             Item::Budget(member, bytes) => self.set_budget(member, bytes),
             Item::Downgrade(target) => self.downgrade = Some(target),

@@ -48,9 +48,9 @@ pub struct Lease {
 const RESTORED: u64 = u64::MAX;
 
 impl Lease {
-    /// A lease from a backup. The clock of the restored cluster begins at 0.
-    pub fn restored(id: i64, ttl_s: i64, remaining_s: i64) -> Lease {
-        Lease { id, ttl_s: ttl_s.min(MAX_TTL_S), end_us: end_of(remaining_s, 0), owner: RESTORED }
+    /// A lease from a backup, with its full TTL: it may have been renewed since. The clock of the restored cluster begins at 0.
+    pub fn restored(id: i64, ttl_s: i64) -> Lease {
+        Lease { id, ttl_s: ttl_s.min(MAX_TTL_S), end_us: end_of(ttl_s, 0), owner: RESTORED }
     }
 
     /// Whether it comes from a backup. Which writes it has made as a session is not known then, so it can make no more.

@@ -23,13 +23,17 @@ pub(crate) async fn run(words: &[&str]) -> Result<String, String> {
 
 /// Makes the data directories of all members of a new cluster from a snapshot for each.
 pub(crate) async fn restore(cluster: &Cluster, files: &[&str]) {
+    restore_with(cluster, files, &[]).await;
+}
+
+pub(crate) async fn restore_with(cluster: &Cluster, files: &[&str], flags: &[&str]) {
     let all = cluster.members.iter().map(|member| format!("{}={}", member.name, member.peer_url()));
     let all = all.collect::<Vec<_>>().join(",");
     for (member, file) in cluster.members.iter().zip(files) {
         let (data_dir, url) = (member.data_dir.to_str().expect("text"), member.peer_url());
         let restore = ["snapshot", "restore", file, "--data-dir", data_dir, "--name", &member.name];
         let cluster = ["--initial-cluster", &all, "--initial-advertise-peer-urls", &url];
-        run(&[&restore[..], &cluster].concat()).await.expect("it is restored");
+        run(&[&restore[..], &cluster, flags].concat()).await.expect("it is restored");
         let again = run(&[&restore[..], &cluster].concat()).await.expect_err("it is there already");
         assert!(again.contains("is not empty"), "{again}");
     }
@@ -66,7 +70,7 @@ async fn a_cluster_begins_with_the_keys_history_and_users_of_a_snapshot() {
     let status = run(&["snapshot", "status", file, "-w", "json"]).await.expect("a status");
     assert!(status.contains("\"revision\":21,\"totalKey\":7,"), "{status}");
     let mut cluster = Cluster::of(3, &["--bcrypt-cost", "4"]);
-    restore(&cluster, &[file; 3]).await;
+    restore_with(&cluster, &[file; 3], &["--keep-revisions"]).await;
     for position in 0..3 {
         cluster.launch(position);
     }
@@ -207,4 +211,22 @@ async fn a_member_that_joins_does_not_link_founders_of_different_snapshots() {
     cluster.members[..3].iter_mut().for_each(crate::cluster::Member::kill);
     cluster.launch(3);
     cluster.members[3].await_log("restored from the same snapshot").await;
+}
+
+#[tokio::test]
+async fn a_restore_that_is_forced_at_its_first_start_stays_behind_later_ones() {
+    let directory = TempDir::new().expect("a directory");
+    let file = directory.path().join("backup.db");
+    let source = Cluster::with_flags(1, &[]).await;
+    run(&["snapshot", "save", file.to_str().expect("text"), "--endpoints", &source.endpoints()])
+        .await
+        .expect("a snapshot");
+    let mut revisions = Vec::new();
+    for flags in [&["--force-new-cluster"][..], &[]] {
+        let mut cluster = Cluster::of(1, flags);
+        restore(&cluster, &[file.to_str().expect("text")]).await;
+        cluster.start().await;
+        revisions.push(cluster.members[0].client().put("key", "value").await.expect("a put"));
+    }
+    assert!(revisions[0] < revisions[1], "{revisions:?}");
 }

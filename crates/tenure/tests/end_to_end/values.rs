@@ -231,7 +231,7 @@ async fn values_reach_a_restored_cluster_and_its_new_member() {
     await_voter(&restored, position).await;
     for member in &restored.members {
         assert_filled(&member.client(), 0).await;
-        assert_eq!(member.client().hash_kv(0).await.expect("a hash"), hash);
+        assert_eq!(member.client().hash_kv(0).await.expect("a hash").0, hash.0);
         assert!(!files(member).is_empty());
     }
 }

@@ -116,7 +116,7 @@ async fn the_operator_is_told_that_snapshots_have_the_znodes_and_exports_do_not(
     let directory = cluster.members[0].data_dir.to_str().expect("text");
     let export = ["migrate", "export", directory, "--output", &format!("{directory}/etcd")];
     let report = crate::backups::run(&export).await.expect("an export");
-    assert!(report.contains("5 znodes are not exported"), "{report}");
+    assert!(report.contains("znodes are not exported (1)"), "{report}");
 }
 
 #[tokio::test]

@@ -20,7 +20,8 @@ fn saved(store: &Store) -> File {
 }
 
 fn saved_and_restored(store: &Store) -> Store {
-    read_snapshot(saved(store), RestoreOptions::default()).expect("it is restored").store().clone()
+    let options = RestoreOptions { keeps_revisions: true, ..RestoreOptions::default() };
+    read_snapshot(saved(store), options).expect("it is restored").0.store().clone()
 }
 
 fn apply(store: &mut Store, command: &Command) -> Result<(), Rejection> {
@@ -44,6 +45,35 @@ fn a_bump_leaves_room_for_further_revisions() {
 }
 
 #[test]
+fn each_restore_continues_at_its_own_term_wherever_the_backup_was() {
+    let mut store = Store::new();
+    apply(&mut store, &Command::put(PutRequest { key: "k".into(), ..PutRequest::default() })).expect("a put");
+    let begun = |store: &Store, bump_revision, term| {
+        let options = RestoreOptions { bump_revision, ..RestoreOptions::default() };
+        let mut store = read_snapshot(saved(store), options).expect("it is restored").0.store().clone();
+        store.set_term(term);
+        // Only the first term counts.
+        store.set_term(term + 1);
+        store.check_invariants();
+        assert_eq!((store.compact_revision(), store.key_count()), (store.revision(), 1));
+        store
+    };
+    let (early, late) = (7_000_000_000_000, 7_000_000_100_000);
+    let first = begun(&store, 0, early);
+    assert_eq!(first.revision(), early as i64);
+    for second in [begun(&store, 0, late), begun(&first, 0, late)] {
+        assert_eq!(second.revision(), late as i64);
+        assert_eq!(
+            second.tree().zxid(),
+            first.tree().zxid() + (100_000 << 12),
+            "it is not ahead of the clock"
+        );
+    }
+    assert!(begun(&store, 1 << 50, late).revision() > begun(&store, 1 << 50, early).revision());
+    assert!(begun(&store, 0, 2).revision() >= 1_000_000_000, "also without a clock");
+}
+
+#[test]
 fn the_auth_revision_does_not_fall() {
     let mut store = Store::new();
     let add = UserCommand::AddUser { name: "ann".into(), password: Some(Bytes::new()) };
@@ -63,13 +93,13 @@ fn the_auth_revision_does_not_fall() {
 }
 
 #[test]
-fn a_lease_keeps_its_remaining_time_and_is_no_session_any_more() {
+fn a_lease_gets_its_full_ttl_and_is_no_session_any_more() {
     let mut store = Store::new();
     apply(&mut store, &Command::Leases(LeaseCommand::Grant { id: 7, ttl_s: 900 })).expect("a lease");
     store.set_time(300_000_000);
     let mut restored = saved_and_restored(&store);
     let lease = restored.snapshot().leases().next().copied().expect("a lease");
-    assert_eq!((lease.ttl_s, lease.end_us), (900, 600_000_000));
+    assert_eq!((lease.ttl_s, lease.end_us), (900, 900_000_000));
     let command = Box::new(Command::put(PutRequest { key: "k".into(), ..PutRequest::default() }));
     let write = Command::Sessions(SessionCommand { session: 7, serial: 1, command });
     assert_eq!(apply(&mut restored, &write), Err(Rejection::SerialTooOld));

@@ -12,7 +12,7 @@ use super::node::{Fields, Kind, Meta, Node, Record};
 use super::outcome::Code;
 use super::path::{BUILT_IN, CONFIG_PATH, is_valid_path, parent_path};
 use super::sessions::MAX_SESSIONS;
-use super::tree::{MAX_ZXID, Session, Tree};
+use super::tree::{FIRST_ZXID, MAX_ZXID, Session, Tree};
 use super::writes::{Execution, due_us};
 use crate::wire::Reader;
 
@@ -59,6 +59,17 @@ impl Execution<'_> {
 }
 
 impl Tree {
+    /// Raises the zxid without a transaction.
+    pub(crate) fn skip_to(&mut self, zxid: i64) {
+        assert!(zxid > self.zxid, "zxids only rise");
+        self.zxid = zxid;
+    }
+
+    /// How many znodes clients have created.
+    pub fn own_node_count(&self) -> usize {
+        self.node_count().saturating_sub(BUILT_IN.len())
+    }
+
     fn add_record(&mut self, record: &Record, now_us: u64, time_ms: i64) -> Result<(), Code> {
         let Record { path, data, acl, meta } = record;
         let is_built_in = BUILT_IN.contains(&&path[..]);
@@ -167,9 +178,9 @@ impl Tree {
 
     /// The tree in the records of a [backup](Tree::backup); none if they are invalid.
     ///
-    /// Clients may have seen later zxids than the backup has, so those of the restored tree are at least 2^32 higher, and higher still
-    /// by `bump`. The clock of the restored cluster begins at 0.
-    pub fn restored(records: impl IntoIterator<Item = Bytes>, bump: u64) -> Option<Tree> {
+    /// Clients may have seen later zxids than the backup has, so those of the restored tree are at least 2^32 higher, unless it
+    /// [`begins_timeline`](crate::Store::begin_timeline), which raises them itself. The clock of the restored cluster begins at 0.
+    pub fn restored(records: impl IntoIterator<Item = Bytes>, begins_timeline: bool) -> Option<Tree> {
         let (mut tree, mut records) = (Tree::default(), records.into_iter());
         let Some(header) = records.next() else { return Some(tree) };
         let mut header = Reader::sharing(&header);
@@ -177,7 +188,8 @@ impl Tree {
         while let Ok((id, timeout_ms)) = take_timeout(&mut header) {
             tree.add_session(id, timeout_ms).ok()?;
         }
-        tree.zxid = later_epoch(zxid.saturating_add_unsigned(bump), 2)?;
+        tree.zxid = later_epoch(zxid, 2)
+            .map(|later| if begins_timeline && zxid > FIRST_ZXID { zxid } else { later })?;
         for record in records {
             tree.add_record(&take_record(&mut Reader::sharing(&record)).ok()?, 0, 0).ok()?;
         }

@@ -160,7 +160,7 @@ fn imported_and_restored_sessions_keep_their_own_timeouts() {
     }
     assert_eq!(client.at(100), "abc", "no timeout runs during the import");
     assert_eq!(client.write(Write::Import(ImportStep::End { timeout_ms: 20_000 })), Ok(()));
-    let restored = Tree::restored(client.store.tree().backup(), 0).expect("its own records");
+    let restored = Tree::restored(client.store.tree().backup(), false).expect("its own records");
     assert_eq!([5, 6, 7].map(|id| restored.sessions[&id].end_us), [5_000_000, 41_000_000, 21_000_000]);
     assert_eq!([104, 105, 120, 121, 140, 141].map(|at| client.at(at)), ["abc", "bc", "bc", "b", "b", ""]);
 }
@@ -187,11 +187,11 @@ fn a_restored_tree_is_beyond_the_zxids_of_the_original_and_has_no_session_to_res
     let mut client = Client::new();
     assert_eq!(client.create("/e", Kind::Ephemeral(0)), Ok(()));
     let before = client.store.tree();
-    let tree = Tree::restored(before.backup(), 0).expect("its own records");
+    let tree = Tree::restored(before.backup(), false).expect("its own records");
     assert_eq!(tree.get(b"/e").map(Node::stat), before.get(b"/e").map(Node::stat));
     assert!(tree.zxid() > before.zxid() + (1 << 32));
     assert_eq!(tree.session(client.session.id).expect("it owns a znode").password, None);
-    assert!(Tree::restored(before.backup().chain([Bytes::from("x")]), 0).is_none());
+    assert!(Tree::restored(before.backup().chain([Bytes::from("x")]), false).is_none());
     assert_eq!(Tree::default().backup().count(), 0);
 }
 
@@ -209,7 +209,7 @@ fn a_restored_tree_has_the_acl_of_the_configuration_but_not_its_members() {
         assert_eq!(client.write(Write::Import(step)), Ok(()));
     }
     let imported = client.store.tree();
-    for tree in [imported, &Tree::restored(imported.backup(), 0).expect("its own records")] {
+    for tree in [imported, &Tree::restored(imported.backup(), false).expect("its own records")] {
         let node = tree.get(CONFIG_PATH).expect("it is built in");
         assert_eq!((node.encoded_acl(), node.stat().aversion, node.data()), (&[][..], 3, Some(&[][..])));
     }
