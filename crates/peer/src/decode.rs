@@ -12,7 +12,7 @@ use tenure_raft::{
 };
 use tenure_replica::record::{self, RecordError};
 use tenure_replica::{
-    Acknowledged, Digest, ExtendTimers, ExtendTimersReply, Forward, ForwardMissing, ForwardProbe,
+    Acknowledged, Archived, Digest, ExtendTimers, ExtendTimersReply, Forward, ForwardMissing, ForwardProbe,
     ForwardRefusal, ForwardRefused, LogHash, PeerMessage, Repair, RequestId, StateQuery, StateReport,
 };
 
@@ -251,9 +251,10 @@ fn parse_install_snapshot_reply(message: pb::InstallSnapshotReply) -> Result<Mes
 }
 
 fn parse_acknowledged(acknowledged: pb::Acknowledged) -> Result<Acknowledged, DecodeError> {
-    let pb::Acknowledged { term: number, members } = acknowledged;
+    let pb::Acknowledged { term: number, members, archived_index, restorable_us } = acknowledged;
+    let archived = Archived { index: index(archived_index)?, restorable_us };
     let members = members.into_iter().map(|member| Ok((node_id(member.id)?, index(member.index)?)));
-    Ok(Acknowledged { term: term(number)?, members: members.collect::<Result<_, DecodeError>>()? })
+    Ok(Acknowledged { term: term(number)?, members: members.collect::<Result<_, DecodeError>>()?, archived })
 }
 
 fn parse_forward(forward: pb::Forward) -> Result<Forward, DecodeError> {

@@ -221,7 +221,12 @@ fn forward(forward: &Forward) -> pb::Forward {
 fn acknowledged(message: &Acknowledged) -> pb::Acknowledged {
     let member =
         |&(id, index): &(NodeId, Index)| pb::acknowledged::Member { id: id.as_u64(), index: index.0 };
-    pb::Acknowledged { term: message.term.0, members: message.members.iter().map(member).collect() }
+    pb::Acknowledged {
+        term: message.term.0,
+        members: message.members.iter().map(member).collect(),
+        archived_index: message.archived.index.0,
+        restorable_us: message.archived.restorable_us,
+    }
 }
 
 fn forward_refused(refused: &ForwardRefused) -> pb::ForwardRefused {

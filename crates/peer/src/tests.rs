@@ -178,8 +178,14 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
             PeerMessage::ForwardRefused(ForwardRefused { term, boot, attempts, why })
         });
     let space = any::<bool>().prop_map(|is_short| PeerMessage::DiskSpace { is_short });
-    let acknowledged = (any_term(), vec((any_node(), any_index()), 0..5))
-        .prop_map(|(term, members)| PeerMessage::Acknowledged(Acknowledged { term, members }));
+    let acknowledged = (any_term(), vec((any_node(), any_index()), 0..5), any_index(), any::<u64>())
+        .prop_map(|(term, members, index, restorable_us)| {
+            PeerMessage::Acknowledged(Acknowledged {
+                term,
+                members,
+                archived: tenure_replica::Archived { index, restorable_us },
+            })
+        });
     let state_hash =
         (any::<u64>(), any::<u64>()).prop_map(|(index, hash)| PeerMessage::StateHash { index, hash });
     let log_hash = (any_term(), any::<u64>()).prop_map(|(term, hash)| {

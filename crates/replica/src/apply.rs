@@ -288,11 +288,21 @@ impl<M: StateMachine> State<M> {
         entry: Entry,
         before: &Configuration,
     ) -> Result<Option<Result<M::Output, Failure>>, ApplyError> {
+        self.replay_if(entry, before, true)
+    }
+
+    /// The same. Unless the output `is_awaited`, the machine need not make it.
+    pub(crate) fn replay_if(
+        &mut self,
+        entry: Entry,
+        before: &Configuration,
+        is_awaited: bool,
+    ) -> Result<Option<Result<M::Output, Failure>>, ApplyError> {
         let removed = match &entry.payload {
             Payload::Configuration(configuration) => removed_between(before, configuration),
             Payload::Empty | Payload::Command(_) => Vec::new(),
         };
-        let committed = Committed { entry, removed, is_awaited: true, is_replay: true };
+        let committed = Committed { entry, removed, is_awaited, is_replay: true };
         Ok(self
             .apply_slowly(&committed, (FeatureLevel(M::FEATURE_LEVEL), 0), &mut Effects::default())?
             .output)

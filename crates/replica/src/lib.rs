@@ -50,17 +50,18 @@ pub use machine::{
 #[cfg(feature = "serde")]
 pub use machine::{load_with_serde, save_state, save_with_serde};
 pub use membership::changes::{ChangeRefusal, ChangeResponse, MemberChange};
+pub use membership::cluster_state::next_log_hash;
 pub use membership::info::MemberInfo;
 pub use message::{
-    Acknowledged, ChangeMembers, ExtendTimers, ExtendTimersReply, Forward, ForwardMissing, ForwardProbe,
-    ForwardRefusal, ForwardRefused, LogHash, MembersChanged, PeerMessage, Repair, StateQuery,
+    Acknowledged, Archived, ChangeMembers, ExtendTimers, ExtendTimersReply, Forward, ForwardMissing,
+    ForwardProbe, ForwardRefusal, ForwardRefused, LogHash, MembersChanged, PeerMessage, Repair, StateQuery,
 };
 pub use options::Options;
 pub use proposal::command::{CommandError, Conditions, ProposalId, command_bytes};
 pub use recovery::{Recovery, RecoveryError, Start, Started, begin_with, prepare_log, recover, start};
 pub use replica::{Halt, Lag, Rejection, Replica, ReplicaStatus, Settlement};
 pub use request::{ChangeFailure, Changed, Failure, Reply, RequestId};
-pub use restore::Restore;
+pub use restore::{Replay, Restore};
 pub use settlement::StateReport;
-pub use state::State;
+pub use state::{Position, State};
 pub use tenure_disk::SharedFile;

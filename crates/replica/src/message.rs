@@ -121,6 +121,17 @@ pub struct Acknowledged {
     pub term: Term,
     /// Up to where each member has the log durably, as far as the leader knows.
     pub members: Vec<(NodeId, Index)>,
+    /// How far the continuous backup reaches.
+    pub archived: Archived,
+}
+
+/// How far a continuous backup reaches. Both are 0 while that is not known.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Archived {
+    /// It needs no entry up to this one.
+    pub index: Index,
+    /// The newest moment that can be restored, in microseconds since 1970.
+    pub restorable_us: u64,
 }
 
 /// Writes that a follower received from clients, on their way to the leader.

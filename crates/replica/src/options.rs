@@ -76,6 +76,8 @@ pub struct Options {
     /// (Otherwise a follower would never catch up if sending it a checkpoint takes longer than the time between two
     /// checkpoints.)
     pub max_held_log_bytes: u64,
+    /// The entries that are not [archived](crate::Replica::on_archived) yet stay too, up to this many bytes. 0 without an archive.
+    pub max_unarchived_bytes: u64,
     /// The wall clock at this start, since 1970; zero if it is not known. The terms of a restored or forced cluster begin above those of
     /// all that began earlier.
     pub unix_time: std::time::Duration,
@@ -137,6 +139,7 @@ impl Default for Options {
             catch_up_entries: 5_000,
             catch_up_bytes: 64 << 20,
             max_held_log_bytes: 1 << 30,
+            max_unarchived_bytes: 0,
             unix_time: std::time::Duration::ZERO,
         }
     }

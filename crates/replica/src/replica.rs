@@ -64,7 +64,7 @@ use crate::log::size::LogSize;
 use crate::machine::StateMachine;
 use crate::membership::cluster_state::ClusterCommand;
 use crate::membership::requests::ChangeRequests;
-use crate::message::PeerMessage;
+use crate::message::{Archived, PeerMessage};
 use crate::pending_reads::PendingReads;
 use crate::proposal::command::{self, Conditions, ProposalId};
 use crate::proposal::forward_dedup::ForwardDedup;
@@ -102,6 +102,7 @@ pub struct Replica<M: StateMachine> {
     log_size: LogSize,
     /// More of the log is kept than usual, because a follower needs it.
     is_log_held: bool,
+    archived: Archived,
     loads: Loads<M>,
     /// The checkpoint that a backup reads.
     held_checkpoint: Option<EntryId>,
@@ -194,6 +195,7 @@ impl<M: StateMachine> Replica<M> {
             checkpoint,
             log_size,
             is_log_held: false,
+            archived: Archived::default(),
             loads: Loads::new(),
             held_checkpoint: None,
             install: None,

@@ -4,7 +4,7 @@
 //! one continues far above them. Its clock continues at the backup's time, so that timers keep what was left of them.
 
 use tenure_disk::Disk;
-use tenure_raft::{ClusterTime, Configuration, EntryId, Index, Snapshot};
+use tenure_raft::{Configuration, Entry, EntryId, Index, Payload, Snapshot};
 
 use crate::checkpoint::worker::CheckpointWorker;
 use crate::feature_level::{FeatureLevel, Release};
@@ -40,20 +40,79 @@ impl<M: StateMachine, D: Disk> Restore<M, D> {
         Ok(())
     }
 
-    /// Loads the checkpoint, which ends at `last` and `time`, and makes it the first state of a cluster with these members.
-    pub fn finish(
-        self,
-        last: EntryId,
-        time: ClusterTime,
-        configuration: Configuration,
-    ) -> Result<(), RecoveryError> {
+    /// Loads the checkpoint, which has arrived completely.
+    pub fn load(self, snapshot: Snapshot) -> Result<Replay<M, D>, RecoveryError> {
         let Restore { mut checkpoints, mut state, .. } = self;
         let loaded = checkpoints.load_incoming(&mut state);
         // This explains best why it does not load.
         Release::of::<M>(FeatureLevel(M::FEATURE_LEVEL)).check(state.cluster.level, &state.cluster.schema)?;
         loaded?;
-        let last_included = first_after(last);
+        if state.applied_index != snapshot.last_included.index {
+            return Err(RecoveryError::Mismatch(
+                "the checkpoint ends at another entry than it says".to_owned(),
+            ));
+        }
+        Ok(Replay { checkpoints, state, snapshot })
+    }
+}
+
+/// The state of a backup, to which later entries of its log can be applied. No clock runs, and no timer fires.
+pub struct Replay<M, D: Disk> {
+    checkpoints: CheckpointWorker<D>,
+    state: State<M>,
+    /// What a checkpoint of the state would stand for.
+    snapshot: Snapshot,
+}
+
+impl<M: StateMachine, D: Disk> Replay<M, D> {
+    /// The state.
+    pub fn state(&self) -> &State<M> {
+        &self.state
+    }
+
+    /// The last entry that it includes.
+    pub fn last(&self) -> EntryId {
+        self.snapshot.last_included
+    }
+
+    /// See [`Position::cursor`](crate::Position::cursor).
+    pub fn cursor(&self) -> u128 {
+        (M::CAPABILITIES.cursor)(&self.state.machine)
+    }
+
+    /// See [`Position::log_hash`](crate::Position::log_hash).
+    pub fn log_hash(&self) -> Option<u64> {
+        self.state.cluster.log_hash
+    }
+
+    /// Applies the next entry.
+    pub fn apply(&mut self, entry: Entry) -> Result<(), RecoveryError> {
+        let (id, time) = (entry.id, entry.time);
+        let next =
+            if let Payload::Configuration(next) = &entry.payload { Some((**next).clone()) } else { None };
+        self.state.replay_if(entry, &self.snapshot.configuration, false)?;
+        (self.snapshot.last_included, self.snapshot.time) = (id, time);
+        if let Some(next) = next {
+            self.snapshot.configuration = next;
+        }
+        Ok(())
+    }
+
+    /// Takes a checkpoint if that frees at least so many [unsaved bytes](crate::capability::Files::unsaved_bytes). It is one of the old
+    /// cluster, so this is only for a directory that no member will start from.
+    pub fn limit_memory(mut self, max_unsaved_bytes: u64) -> Result<Self, RecoveryError> {
+        if (M::CAPABILITIES.unsaved_bytes)(&self.state.machine) >= max_unsaved_bytes.max(1) {
+            self.state = take_checkpoint(&mut self.checkpoints, self.snapshot.clone(), self.state)?;
+        }
+        Ok(self)
+    }
+
+    /// Makes the state the first one of a cluster with these members.
+    pub fn finish(self, configuration: Configuration) -> Result<(), RecoveryError> {
+        let Replay { mut checkpoints, mut state, snapshot } = self;
+        let last_included = first_after(snapshot.last_included);
         (state.applied_index, state.cluster) = (last_included.index, state.cluster.for_new_cluster());
-        take_checkpoint(&mut checkpoints, Snapshot { last_included, time, configuration }, state).map(drop)
+        take_checkpoint(&mut checkpoints, Snapshot { last_included, configuration, ..snapshot }, state)
+            .map(drop)
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use tenure_raft::Index;
 
+use crate::identity::HistoryId;
 use crate::machine::sessions::Sessions;
 use crate::machine::{SnapshotWriter, StateMachine};
 use crate::membership::cluster_state::{ClusterState, Inheritance};
@@ -20,7 +21,34 @@ pub struct State<M> {
     pub(crate) is_fork: bool,
 }
 
+/// Where a state is in the history of its cluster. It is the same on all members after the same entry.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Position {
+    /// A restore and a forced new cluster each begin another history.
+    pub history_id: HistoryId,
+    /// The last entry that was applied.
+    pub index: Index,
+    /// A hash of all entries of the history up to it.
+    pub log_hash: u64,
+    /// See [`Incremental::cursor`](crate::capability::Incremental::cursor); 0 for other state machines.
+    pub cursor: u128,
+    /// See [`StateMachine::state_hash`]. None while releases may differ in it.
+    pub state_hash: Option<u64>,
+}
+
 impl<M: StateMachine> State<M> {
+    /// None until the first leader has given the history its id, and the members agree on the state.
+    pub fn position(&self) -> Option<Position> {
+        let is_compared = !self.may_have_newer_fields() && !self.has_stored(self.applied_index.next());
+        Some(Position {
+            history_id: self.cluster.history_id.filter(|_| !self.is_unsettled())?,
+            index: self.applied_index,
+            log_hash: self.cluster.log_hash?,
+            cursor: (M::CAPABILITIES.cursor)(&self.machine),
+            state_hash: is_compared.then(|| self.machine.state_hash()).flatten(),
+        })
+    }
+
     /// A state as if entries up to `applied_index` had made `machine`.
     pub fn new(machine: M, applied_index: Index) -> State<M> {
         State {

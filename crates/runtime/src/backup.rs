@@ -12,15 +12,15 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
-use tenure_raft::{ClusterTime, EntryId, Index, Term};
+use tenure_raft::{ClusterTime, Entry, EntryId, Index, Snapshot, SnapshotChunk, Term};
 use tenure_replica::identity::InitialState;
-use tenure_replica::{Failure, Restore, StateMachine};
+use tenure_replica::{Archived, Failure, Restore, StateMachine};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::sync::mpsc;
+use tokio::sync::{MutexGuard, mpsc};
 
 use crate::bootstrap::open::prepare_restore;
 use crate::error::StartError;
-use crate::event_loop::backups::{CHUNK_BYTES, ChunkRequest};
+use crate::event_loop::backups::{CHUNK_BYTES, ChunkRequest, EntriesRequest};
 use crate::event_loop::requests::Request;
 use crate::member::Member;
 use crate::options::Options;
@@ -80,33 +80,63 @@ impl<M: StateMachine> Member<M> {
     ///
     /// See [`BackupError`].
     pub async fn backup(&self, mut out: impl AsyncWrite + Unpin) -> Result<BackupInfo, BackupError> {
-        let _turn = self.shared.backup_turn.lock().await;
-        let min_index = self.read_replica(|replica| replica.node().log().last_applied()).await?;
-        let (hold, id, mut frames, mut offset) = (Arc::new(()), self.host().random(), Frames::default(), 0);
-        loop {
-            let request = |reply| {
-                Request::Chunk(Box::new(ChunkRequest {
-                    min_index,
-                    offset,
-                    hold: Arc::downgrade(&hold),
-                    reply,
-                }))
-            };
-            let (snapshot, chunk) = self.request(request).await?.ok_or(BackupError::Unreadable)?;
-            let EntryId { index, term } = snapshot.last_included;
-            let info = BackupInfo { id, index, term: term.0, time: snapshot.time, state_machine: M::name() };
-            if offset == 0 {
-                out.write_all(PREFIX).await?;
-                frames.write(&mut out, &info.encode()).await?;
-            }
+        let (mut checkpoint, id, mut frames) =
+            (self.read_checkpoint().await?, self.host().random(), Frames::default());
+        let (snapshot, mut chunk) = checkpoint.next().await?;
+        let EntryId { index, term } = snapshot.last_included;
+        let info = BackupInfo { id, index, term: term.0, time: snapshot.time, state_machine: M::name() };
+        out.write_all(PREFIX).await?;
+        frames.write(&mut out, &info.encode()).await?;
+        frames.write(&mut out, &chunk.data).await?;
+        while !chunk.done {
+            (_, chunk) = checkpoint.next().await?;
             frames.write(&mut out, &chunk.data).await?;
-            offset += chunk.data.len() as u64;
-            if chunk.done {
-                frames.write(&mut out, &[]).await?;
-                out.flush().await?;
-                return Ok(info);
-            }
         }
+        frames.write(&mut out, &[]).await?;
+        out.flush().await?;
+        Ok(info)
+    }
+
+    /// Begins to read a checkpoint with every command whose proposal completed before this call. There is one reader at a time.
+    #[doc(hidden)]
+    pub async fn read_checkpoint(&self) -> Result<CheckpointReader<'_, M>, Failure> {
+        let turn = self.shared.backup_turn.lock().await;
+        let min_index = self.read_replica(|replica| replica.node().log().last_applied()).await?;
+        Ok(CheckpointReader { member: self, min_index, offset: 0, hold: Arc::new(()), _turn: turn })
+    }
+
+    /// Applied entries from `first` on, about a mebibyte at most. There may be none for the moment. None if they were compacted.
+    #[doc(hidden)]
+    pub async fn read_log(&self, first: Index, last: Index) -> Result<Option<Vec<Entry>>, Failure> {
+        self.request(|reply| Request::Entries(Box::new(EntriesRequest { first, last, reply }))).await
+    }
+
+    /// See [`Replica::on_archived`](tenure_replica::Replica::on_archived).
+    #[doc(hidden)]
+    pub async fn report_archived(&self, archived: Archived) {
+        // A member that has stopped keeps nothing.
+        let _ = self.shared.requests.send(Request::Archived(archived)).await;
+    }
+}
+
+/// The chunks of a checkpoint, which is kept as long as this is.
+#[doc(hidden)]
+pub struct CheckpointReader<'a, M: StateMachine> {
+    member: &'a Member<M>,
+    min_index: Index,
+    offset: u64,
+    hold: Arc<()>,
+    _turn: MutexGuard<'a, ()>,
+}
+
+impl<M: StateMachine> CheckpointReader<'_, M> {
+    /// The next chunk, and what the checkpoint stands for.
+    pub async fn next(&mut self) -> Result<(Snapshot, SnapshotChunk), BackupError> {
+        let (min_index, offset, hold) = (self.min_index, self.offset, Arc::downgrade(&self.hold));
+        let request = |reply| Request::Chunk(Box::new(ChunkRequest { min_index, offset, hold, reply }));
+        let (snapshot, chunk) = self.member.request(request).await?.ok_or(BackupError::Unreadable)?;
+        self.offset += chunk.data.len() as u64;
+        Ok((snapshot, chunk))
     }
 }
 
@@ -170,7 +200,9 @@ async fn write<M: StateMachine>(
     let mut restore = Restore::begin(checkpoint_disk, machine)?;
     while let Some(chunk) = chunks.recv().await {
         if chunk.is_empty() {
-            return Ok(restore.finish(EntryId::new(info.index, Term(info.term)), info.time, founders)?);
+            let last_included = EntryId::new(info.index, Term(info.term));
+            let snapshot = Snapshot { last_included, time: info.time, ..Snapshot::default() };
+            return Ok(restore.load(snapshot)?.finish(founders)?);
         }
         restore.push(&chunk)?;
     }

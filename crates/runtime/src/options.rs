@@ -84,6 +84,9 @@ pub struct Options {
     pub snapshot_entries: u64,
     /// How many entries before a snapshot are kept for followers that lag; 5,000 by default.
     pub catch_up_entries: u64,
+    /// How much of the log is kept for a continuous backup (the crate `tenure-archive`) until it is uploaded, in bytes. Beyond that, or on
+    /// a full disk, the backup gets a gap. 0 by default.
+    pub max_unarchived_bytes: u64,
     /// A snapshot is also taken at this many [unsaved bytes](crate::capability::Files::unsaved_bytes). Default: 32 MiB.
     pub max_unsaved_bytes: u64,
     /// The size that the files of the log grow to, in bytes; 24 MiB by default. Disk space for two of them is reserved from the start.
@@ -140,6 +143,7 @@ impl Options {
         quota_bytes: Option<u64>,
         snapshot_entries: u64,
         catch_up_entries: u64,
+        max_unarchived_bytes: u64,
         max_unsaved_bytes: u64,
         log_segment_bytes: u64,
         disk_reserve_bytes: u64,
@@ -179,6 +183,7 @@ impl Options {
             quota_bytes: None,
             snapshot_entries: 10_000,
             catch_up_entries: 5_000,
+            max_unarchived_bytes: 0,
             max_unsaved_bytes: 32 << 20,
             log_segment_bytes: 24 << 20,
             disk_reserve_bytes: 16 << 20,
@@ -316,6 +321,7 @@ impl Options {
         options.reserve_bytes = self.disk_reserve_bytes;
         options.quota_bytes = self.quota_bytes;
         options.catch_up_entries = self.catch_up_entries;
+        options.max_unarchived_bytes = self.max_unarchived_bytes;
         options.unix_time = self.host.unix_time();
         options
     }

@@ -2,8 +2,9 @@
 
 pub use tenure_replica::{ClusterEvent, MemberChange, Notice, Replica};
 
+pub use crate::backup::CheckpointReader;
 pub use crate::bootstrap::inherit;
-pub use crate::bootstrap::open::restore_state;
+pub use crate::bootstrap::open::{prepare_restore, restore_state};
 pub use crate::host::ThreadWork;
 pub use crate::observer::{Dropper, Observer};
 pub use crate::predecessor::{HttpHandler, Predecessor, PredecessorError};

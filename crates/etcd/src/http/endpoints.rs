@@ -112,6 +112,8 @@ async fn metrics(State(handle): State<Handle>) -> Response {
                 cached_bytes,
                 status,
                 auth_revision,
+                restorable_s: service.member().metrics().archive.restorable_us.get() / 1_000_000,
+                backup_age: service.member().metrics().archive.age(service.host().unix_time()),
                 writes,
                 clients,
                 refusals,

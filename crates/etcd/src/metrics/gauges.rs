@@ -17,6 +17,10 @@ pub(crate) struct Moment {
     pub(crate) cached_bytes: usize,
     pub(crate) status: tenure_kv::Status,
     pub(crate) auth_revision: u64,
+    /// None without a continuous backup.
+    pub(crate) backup_age: Option<std::time::Duration>,
+    /// The newest moment that it can restore, in seconds since 1970; 0 while none is known.
+    pub(crate) restorable_s: i64,
     /// The writes that are in flight.
     pub(crate) writes: Usage,
     /// What is kept for clients.
@@ -37,6 +41,20 @@ pub(super) fn of(moment: &Moment, watches: &WatchGauges, local_ranges: u64) -> R
     gauges.operations(moment.status.operations, local_ranges);
     gauges.load(moment, watches);
     gauges.refusals(&moment.refusals);
+    if moment.restorable_s > 0 {
+        gauges.one(
+            "tenure_backup_restorable_timestamp_seconds",
+            moment.restorable_s,
+            "The newest moment that the continuous backup can restore",
+        );
+    }
+    if let Some(age) = moment.backup_age {
+        gauges.one(
+            "tenure_backup_age_seconds",
+            age.as_secs(),
+            "The age of the newest moment that the continuous backup can restore",
+        );
+    }
     gauges.0
 }
 

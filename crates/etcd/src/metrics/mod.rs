@@ -111,12 +111,27 @@ impl Metrics {
         }
     }
 
-    fn register_cluster(&mut self, MemberMetrics { elections, peers, .. }: MemberMetrics) {
+    fn register_cluster(&mut self, MemberMetrics { elections, peers, archive, .. }: MemberMetrics) {
         let registry = &mut self.registry;
         registry.register(
             "etcd_server_leader_changes_seen",
             "Leaders that were seen",
             elections.leader_changes,
+        );
+        registry.register(
+            "tenure_backup_uploaded_bytes",
+            "Bytes uploaded to the continuous backup",
+            archive.uploaded_bytes,
+        );
+        registry.register(
+            "tenure_backup_failures",
+            "Requests to the backup's bucket that have failed",
+            archive.failures,
+        );
+        registry.register(
+            "tenure_backup_gaps",
+            "How often writes were lost to the continuous backup",
+            archive.gaps,
         );
         registry.register("tenure_elections", "Elections that this member has begun", elections.campaigns);
         registry.register(

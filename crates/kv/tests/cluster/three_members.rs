@@ -172,7 +172,11 @@ fn who_is_told_that_it_acknowledged_more_than_it_has_knows_its_loss() {
     let EntryId { term, index } = cluster.members[&leader].replica.durable();
     let said = |term: Term, more: u64| {
         let members = vec![(id(follower), Index(index.0 + more))];
-        PeerMessage::Acknowledged(Acknowledged { term, members })
+        PeerMessage::Acknowledged(Acknowledged {
+            term,
+            members,
+            archived: tenure_replica::Archived::default(),
+        })
     };
     // Only the current leader is believed; and a correct message does no harm.
     cluster.deliver(other, follower, said(term, 1));

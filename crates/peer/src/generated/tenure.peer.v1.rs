@@ -598,6 +598,12 @@ pub struct Acknowledged {
     pub term: u64,
     #[prost(message, repeated, tag = "2")]
     pub members: ::prost::alloc::vec::Vec<acknowledged::Member>,
+    /// The continuous backup needs no entry up to this one.
+    #[prost(uint64, tag = "3")]
+    pub archived_index: u64,
+    /// The newest moment that it can restore, in microseconds since 1970.
+    #[prost(uint64, tag = "4")]
+    pub restorable_us: u64,
 }
 /// Nested message and enum types in `Acknowledged`.
 pub mod acknowledged {

@@ -97,13 +97,8 @@ impl ClusterState {
         (self.history_id, self.log_hash) = (Some(id), Some(id.0.get()));
     }
 
-    /// The payload is left out, since that would cost every write time. Two leaders do not stamp their entries with the same microseconds.
     pub(crate) fn hash_entry(&mut self, entry: &Entry) {
-        // Each step is a bijection, so hashes that differ stay different.
-        let mix =
-            |hash: u64, number: u64| (hash ^ number).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29);
-        let numbers = [entry.id.term.0, entry.time.0, entry.size_bytes() as u64];
-        self.log_hash = self.log_hash.map(|hash| numbers.into_iter().fold(hash, mix));
+        self.log_hash = self.log_hash.map(|hash| next_log_hash(hash, entry));
     }
 
     pub(crate) fn removed(&self) -> &[NodeId] {
@@ -191,6 +186,15 @@ impl ClusterState {
             schema: if flags & HAS_SCHEMA == 0 { Schema::default() } else { Schema::decode(input)? },
         })
     }
+}
+
+/// The [hash of the log](crate::Position::log_hash) after one more entry.
+///
+/// The payload is left out, since that would cost every write time. Two leaders do not stamp their entries with the same microseconds.
+pub fn next_log_hash(hash: u64, entry: &Entry) -> u64 {
+    // Each step is a bijection, so hashes that differ stay different.
+    let mix = |hash: u64, number: u64| (hash ^ number).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29);
+    [entry.id.term.0, entry.time.0, entry.size_bytes() as u64].into_iter().fold(hash, mix)
 }
 
 /// Adds an id. If there are too many, the oldest is forgotten.

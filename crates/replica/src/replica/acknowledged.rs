@@ -45,7 +45,7 @@ impl<M: StateMachine> Replica<M> {
         let own_id = self.node.id();
         let own = (own_id, self.durable().index);
         let members = self.followers_indexes().chain([own]).collect();
-        let message = Acknowledged { term: self.node.current_term(), members };
+        let message = Acknowledged { term: self.node.current_term(), members, archived: self.archived };
         if self.acknowledgements.said.as_ref() == Some(&message) {
             return;
         }
@@ -68,10 +68,14 @@ impl<M: StateMachine> Replica<M> {
 
     /// The leader says up to where each member has the log.
     pub(super) fn on_acknowledged(&mut self, from: NodeId, acknowledged: Acknowledged) {
-        let Acknowledged { term, members } = acknowledged;
+        let Acknowledged { term, members, archived } = acknowledged;
         let is_leader = self.node.leader_id() == Some(from) && self.node.current_term() == term;
         if !is_leader {
             return;
+        }
+        // A leader that has just started knows less than its followers.
+        if archived.index.0 > 0 {
+            self.on_archived(archived);
         }
         let own_id = self.node.id();
         for (id, index) in members {

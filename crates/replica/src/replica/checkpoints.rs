@@ -1,10 +1,10 @@
-//! Takes and installs checkpoints, and gives the log its work: write, compact what a checkpoint covers, and reset after
-//! an installed one.
+//! Takes and installs checkpoints, and gives the log its work: write, compact what a checkpoint covers and no follower or
+//! continuous backup needs, and reset after an installed one.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-use tenure_raft::{EntryId, Index, NodeId, Snapshot, Time};
+use tenure_raft::{ClusterTime, EntryId, Index, NodeId, Snapshot, Time};
 
 use super::{Install, Replica};
 use crate::Options;
@@ -14,8 +14,9 @@ use crate::job::Job;
 use crate::log::job::LogJob;
 use crate::log::size::LogSize;
 use crate::machine::{Notice, StateMachine, StateReplaced};
+use crate::message::Archived;
 use crate::request::{Failure, Reply};
-use crate::state::State;
+use crate::state::{Position, State};
 
 /// The checkpoint chunks that are being read for followers: one at a time for each. If a member becomes leader
 /// repeatedly while its disk is stalled, it requests a chunk each time, and only the last request still needs a
@@ -178,6 +179,36 @@ impl<M: StateMachine> Replica<M> {
         self.held_checkpoint = None;
     }
 
+    /// The position of the applied state, and the cluster's clock now. None while a worker has the state machine, and until the cluster has
+    /// a history of its own.
+    pub fn position(&self) -> Option<(Position, ClusterTime)> {
+        Some((self.slot.state()?.position()?, self.cluster_time()))
+    }
+
+    /// How far the continuous backup reaches, as far as this member knows.
+    pub fn archived(&self) -> Archived {
+        self.archived
+    }
+
+    /// The archive has advanced. Any member may be the next leader, so a leader passes it on. That is not done with an entry, which would have
+    /// to be archived in turn.
+    pub fn on_archived(&mut self, archived: Archived) {
+        let has_advanced = std::mem::replace(&mut self.archived, archived).index < archived.index;
+        if has_advanced && self.install.is_none() {
+            self.compact_log(self.node.log().snapshot().last_included.index.0);
+        }
+    }
+
+    /// The last entry that the archive does not need, of those that a checkpoint covers. Writes come first: the archive gets a gap
+    /// before the log exceeds its limit, or the disk.
+    fn unneeded_by_archive(&self, covered: u64) -> Index {
+        let max_bytes = if self.space.is_short() { 0 } else { self.options.max_unarchived_bytes };
+        if max_bytes == 0 {
+            return Index(covered);
+        }
+        self.archived.index.max(Index(self.log_size.start_of(covered, max_bytes)))
+    }
+
     /// Starts a checkpoint of the applied state.
     fn take_checkpoint(&mut self) {
         let snapshot = self.node.log().applied_snapshot();
@@ -220,6 +251,7 @@ impl<M: StateMachine> Replica<M> {
         let most_bytes = if is_short { 0 } else { self.options.held_log_bytes(self.slot.size_bytes()) };
         let through = Index(self.log_size.start_of(covered, most_bytes).max(needed));
         self.is_log_held = through.0 < usual;
+        let through = through.min(self.unneeded_by_archive(covered));
         let log = self.node.log();
         if through <= log.start().index {
             return;

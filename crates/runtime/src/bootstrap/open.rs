@@ -82,7 +82,7 @@ pub async fn restore_state<M: StateMachine>(
 }
 
 /// Makes all of a restored data directory but its checkpoint. Returns where that belongs, and the members.
-pub(crate) async fn prepare_restore<M: StateMachine>(
+pub async fn prepare_restore<M: StateMachine>(
     options: &Options,
     initial_state: InitialState,
 ) -> Result<(AnyDisk, Configuration), StartError> {

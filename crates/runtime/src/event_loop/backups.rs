@@ -1,10 +1,10 @@
-//! Reads a checkpoint for a backup, as if this member were a follower that needs it.
+//! Reads a checkpoint or the log for a backup, as if this member were a follower that needs it.
 
 use std::collections::VecDeque;
 use std::sync::Weak;
 
-use tenure_raft::{EntryId, Index, NodeId, Snapshot, SnapshotChunk};
-use tenure_replica::{CheckpointDone, CheckpointJob, Replica, StateMachine};
+use tenure_raft::{Entry, EntryId, Index, NodeId, Snapshot, SnapshotChunk};
+use tenure_replica::{CheckpointDone, CheckpointJob, LogJob, Replica, StateMachine};
 use tokio::sync::oneshot;
 
 /// The size of a chunk.
@@ -22,6 +22,13 @@ pub(crate) struct ChunkRequest {
     pub(crate) reply: ChunkReply,
 }
 
+/// A request for applied entries. The reply is none if the first one was compacted, and may have only some of them.
+pub(crate) struct EntriesRequest {
+    pub(crate) first: Index,
+    pub(crate) last: Index,
+    pub(crate) reply: oneshot::Sender<Option<Vec<Entry>>>,
+}
+
 /// The one backup that runs.
 #[derive(Default)]
 pub(super) struct Backup {
@@ -29,9 +36,32 @@ pub(super) struct Backup {
     held: Option<(EntryId, Weak<()>)>,
     /// One for each job of the worker. All but the last are of backups that were cancelled.
     replies: VecDeque<ChunkReply>,
+    /// One for each read of the log.
+    entry_replies: VecDeque<oneshot::Sender<Option<Vec<Entry>>>>,
 }
 
 impl Backup {
+    /// The job that reads entries, unless the reply is known at once.
+    pub(super) fn read_log<M: StateMachine>(
+        &mut self,
+        replica: &Replica<M>,
+        request: EntriesRequest,
+    ) -> Option<LogJob> {
+        let (EntriesRequest { first, last, reply }, log) = (request, replica.node().log());
+        // The followers may have committed an entry before this member has written it.
+        let last = last.min(log.last_applied()).min(log.persisted_index());
+        if first < log.first_index() || first > last {
+            let _ = reply.send((first >= log.first_index()).then(Vec::new));
+            return None;
+        }
+        self.entry_replies.push_back(reply);
+        Some(LogJob::Read { to: replica.node().id(), first, last, max_bytes: CHUNK_BYTES })
+    }
+
+    pub(super) fn on_entries(&mut self, entries: Vec<Entry>) {
+        let _ = self.entry_replies.pop_front().expect("each job has its reply").send(Some(entries));
+    }
+
     /// The job for the request, once there is a checkpoint for it.
     pub(super) fn poll<M: StateMachine>(&mut self, replica: &mut Replica<M>) -> Option<CheckpointJob<M>> {
         if self.held.take_if(|(_, hold)| hold.strong_count() == 0).is_some() {

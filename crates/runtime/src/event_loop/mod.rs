@@ -24,7 +24,7 @@ use tenure_net::LogThrottle;
 use tenure_raft::{Event, Index, Time};
 use tenure_replica::identity::IdentityFault;
 use tenure_replica::{
-    ChangeFailure, Changed, Halt, Job, Notice, Replica, Reply, RequestId, Settlement, StateMachine,
+    ChangeFailure, Changed, Halt, Job, LogDone, Notice, Replica, Reply, RequestId, Settlement, StateMachine,
 };
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
@@ -193,6 +193,12 @@ impl<M: StateMachine> EventLoop<M> {
                 self.reads.insert(self.replica.extend_timers(now, &command), query);
             }
             Request::Chunk(request) => self.backup.request = Some(request),
+            Request::Entries(request) => {
+                if let Some(job) = self.backup.read_log(&self.replica, *request) {
+                    self.context.workers.log.give(job);
+                }
+            }
+            Request::Archived(archived) => self.replica.on_archived(archived),
             Request::Inspect(query) => self.inspections.push(query),
             Request::Transfer(target, reply) => {
                 let result = self.replica.transfer_leadership(now, target);
@@ -333,6 +339,7 @@ impl<M: StateMachine> EventLoop<M> {
         metrics.is_leader.set(is_leader.into());
         metrics.commit_index.set(node.log().commit_index().0 as i64);
         metrics.applied_index.set(node.log().last_applied().0 as i64);
+        metrics.archive.restorable_us.set(self.replica.archived().restorable_us as i64);
         let is_learner = !node.configuration().is_voter(node.id());
         publish(
             &self.context.leadership,
@@ -408,6 +415,9 @@ impl<M: StateMachine> EventLoop<M> {
                 self.replica.on_unreachable(now, peer);
             }
             Input::NotSent { message } => self.replica.on_not_sent(now, message),
+            Input::LogDone(LogDone::Read { to, entries }) if to == self.replica.node().id() => {
+                self.backup.on_entries(entries);
+            }
             Input::LogDone(done) => self.replica.on_log_done(now, done),
             Input::Damaged(id) => self.replica.report_damage(id),
             Input::Fatal(_) | Input::Stop => {}

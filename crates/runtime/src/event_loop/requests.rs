@@ -6,11 +6,13 @@
 
 use bytes::Bytes;
 use tenure_raft::{NodeId, TransferError};
-use tenure_replica::{ChangeFailure, Changed, Conditions, Failure, MemberChange, Replica, StateMachine};
+use tenure_replica::{
+    Archived, ChangeFailure, Changed, Conditions, Failure, MemberChange, Replica, StateMachine,
+};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
-use super::backups::ChunkRequest;
+use super::backups::{ChunkRequest, EntriesRequest};
 use crate::input::MAX_WAITING;
 
 /// How many requests one batch has at most.
@@ -29,6 +31,8 @@ pub(crate) enum Request<M: StateMachine> {
     /// Runs at the end of the batch.
     Inspect(Box<dyn Query<M>>),
     Chunk(Box<ChunkRequest>),
+    Entries(Box<EntriesRequest>),
+    Archived(Archived),
     Transfer(Option<NodeId>, oneshot::Sender<Result<(), TransferError>>),
     ChangeMembers(Box<ChangeRequest>),
 }

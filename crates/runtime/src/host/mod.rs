@@ -215,10 +215,8 @@ impl Host {
     }
 
     /// Runs a future that blocks, on one of tokio's threads for that. It is cancelled at its next `await` if this one is dropped.
-    pub(crate) async fn off_thread<T: Send + 'static>(
-        &self,
-        work: impl Future<Output = T> + Send + 'static,
-    ) -> T {
+    #[doc(hidden)]
+    pub async fn off_thread<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> T {
         if self.is_simulated() {
             return work.await;
         }

@@ -50,6 +50,34 @@ pub struct Metrics {
     pub fsync_seconds: Histogram,
     /// How long snapshots take.
     pub snapshot_seconds: Histogram,
+    /// The continuous backup, if there is one.
+    pub archive: ArchiveMetrics,
+}
+
+/// The metrics of a continuous backup. Only a leader uploads.
+#[derive(Clone, Default)]
+#[non_exhaustive]
+pub struct ArchiveMetrics {
+    /// When the uploader was started on this member, in microseconds since 1970; 0 if it was not.
+    pub started_us: Gauge,
+    /// The newest moment that can be restored, in the same unit; 0 while none is known.
+    pub restorable_us: Gauge,
+    /// The size of the objects that were uploaded.
+    pub uploaded_bytes: Counter,
+    /// Requests to the bucket that have failed.
+    pub failures: Counter,
+    /// How often entries were lost to the backup, so that it had to begin again with a snapshot.
+    pub gaps: Counter,
+}
+
+impl ArchiveMetrics {
+    /// The age of the newest moment that can be restored, at this time since 1970; until one is known, the time since the start. A moment
+    /// in the future counts as old too, since a clock is wrong then. None without a continuous backup.
+    pub fn age(&self, unix_time: Duration) -> Option<Duration> {
+        let since_us =
+            [self.restorable_us.get(), self.started_us.get()].into_iter().find(|&time| time != 0)?;
+        Some(unix_time.abs_diff(Duration::from_micros(since_us as u64)))
+    }
 }
 
 impl Metrics {
@@ -69,6 +97,7 @@ impl Metrics {
             disk_stalls: Counter::default(),
             fsync_seconds: seconds(),
             snapshot_seconds: seconds(),
+            archive: ArchiveMetrics::default(),
         }
     }
 
@@ -89,6 +118,18 @@ impl Metrics {
         raft.register("disk_stalls", "Writes of the log that took a second or more", all.disk_stalls);
         raft.register("fsync_duration_seconds", "Writes of the log, with their sync", all.fsync_seconds);
         raft.register("snapshot_duration_seconds", "Saving a snapshot", all.snapshot_seconds);
+        raft.register(
+            "archive_restorable_microseconds",
+            "The newest moment that can be restored, since 1970",
+            all.archive.restorable_us,
+        );
+        raft.register(
+            "archive_uploaded_bytes",
+            "Bytes uploaded to the continuous backup",
+            all.archive.uploaded_bytes,
+        );
+        raft.register("archive_failures", "Requests to its bucket that have failed", all.archive.failures);
+        raft.register("archive_gaps", "How often entries were lost to it", all.archive.gaps);
         raft.register("peer_sent_bytes", "Bytes sent to a peer", all.peers.sent_bytes);
         raft.register("peer_received_bytes", "Bytes received from a peer", all.peers.received_bytes);
         raft.register("peer_sent_failures", "Messages that could not be sent to a peer", all.peers.not_sent);
