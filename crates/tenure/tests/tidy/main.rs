@@ -14,8 +14,9 @@ use std::path::{Path, PathBuf};
 const DETERMINISTIC: [&str; 11] =
     ["raft", "disk", "wal", "store", "replica", "kv", "testkit", "sim", "linear", "lab", "protocols"];
 /// Crates that are published for other programs.
-const REUSABLE: [&str; 11] =
-    ["api", "client", "disk", "net", "peer", "raft", "replica", "runtime", "testkit", "tls", "wal"];
+const REUSABLE: [&str; 12] = [
+    "api", "archive", "client", "disk", "net", "peer", "raft", "replica", "runtime", "testkit", "tls", "wal",
+];
 /// Sources of time, randomness, hash order, threads, or dependence on one operating system.
 const BANNED: [&str; 14] = [
     "Instant::now",
@@ -35,7 +36,8 @@ const BANNED: [&str; 14] = [
     "libc",
 ];
 /// The crates that read a clock.
-const WITH_CLOCK: [&str; 15] = [
+const WITH_CLOCK: [&str; 16] = [
+    "archive",
     "server-sim",
     "workload",
     "zookeeper",

@@ -1,0 +1,102 @@
+//! An archive: a bucket and its keys. All requests go through here, and none takes forever.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::timeout;
+
+use crate::bucket::{self, Bucket, Pending};
+use crate::catalog::Catalog;
+use crate::encryption::Encryption;
+use crate::error::{ArchiveError, ObjectError};
+use crate::format::{Log, Manifest};
+use crate::names::{BaseName, LogName, Name, Object};
+use crate::point::{SettingError, Timeline};
+
+/// A request may take this long, and a second more for so many bytes.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const MIN_BYTES_PER_SECOND: u64 = 128 << 10;
+const DOWNLOAD_TIMEOUT: Duration = Duration::from_mins(5);
+/// A week of a busy cluster is 120 pages.
+const LIST_TIMEOUT: Duration = Duration::from_mins(5);
+
+/// The continuous backup of one cluster. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Archive {
+    bucket: Arc<dyn Bucket>,
+    pub(crate) encryption: Arc<Encryption>,
+}
+
+impl Archive {
+    /// The archive at `s3://BUCKET/PREFIX` or `file:///DIRECTORY`. Nothing is requested yet.
+    ///
+    /// For S3, the variables `AWS_ENDPOINT_URL`, `AWS_REGION`, `AWS_CA_BUNDLE`, `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY` are read. Without
+    /// the last two, the credentials are those of the pod, the container or the machine.
+    ///
+    /// # Errors
+    ///
+    /// If the URL or one of these variables is not valid.
+    pub fn open(url: &str, encryption: Encryption) -> Result<Archive, SettingError> {
+        Ok(Archive::new(bucket::open(url)?, encryption))
+    }
+
+    /// The archive in any bucket.
+    pub fn new(bucket: Arc<dyn Bucket>, encryption: Encryption) -> Archive {
+        Archive { bucket, encryption: Arc::new(encryption) }
+    }
+
+    /// Lists all timelines. It needs no key.
+    ///
+    /// # Errors
+    ///
+    /// [`ArchiveError::List`].
+    pub async fn catalog(&self) -> Result<Catalog, ArchiveError> {
+        self.list(None).await.map_err(ArchiveError::List)
+    }
+
+    pub(crate) async fn list(&self, timeline: Option<Timeline>) -> io::Result<Catalog> {
+        let directory = timeline.map(|timeline| timeline.to_string());
+        Ok(Catalog::new(within(LIST_TIMEOUT, self.bucket.list(directory.as_deref())).await?))
+    }
+
+    pub(crate) async fn put(&self, name: &str, object: Bytes) -> io::Result<()> {
+        let limit = REQUEST_TIMEOUT + Duration::from_secs(object.len() as u64 / MIN_BYTES_PER_SECOND);
+        within(limit, self.bucket.put(name, object)).await
+    }
+
+    pub(crate) async fn delete(&self, name: Name) -> io::Result<()> {
+        within(REQUEST_TIMEOUT, self.bucket.delete(&name.to_string())).await
+    }
+
+    /// The content of an object, and the id of its key.
+    pub(crate) async fn get(&self, name: Name) -> Result<(Bytes, u64), ObjectError> {
+        let name = name.to_string();
+        let object =
+            within(DOWNLOAD_TIMEOUT, self.bucket.get(&name)).await.map_err(|error| match error.kind() {
+                io::ErrorKind::NotFound => ObjectError::Missing,
+                io::ErrorKind::FileTooLarge => ObjectError::Damaged,
+                _ => error.into(),
+            })?;
+        self.encryption.open(&name, object)
+    }
+
+    pub(crate) async fn get_log(&self, timeline: Timeline, log: LogName) -> Result<Log, ObjectError> {
+        Log::decode(&log, self.get(Name(timeline, Object::Log(log))).await?.0).ok_or(ObjectError::Damaged)
+    }
+
+    pub(crate) async fn get_manifest(
+        &self,
+        timeline: Timeline,
+        base: BaseName,
+    ) -> Result<Manifest, ObjectError> {
+        Manifest::decode(&base, self.get(Name(timeline, Object::Base(base))).await?.0)
+            .ok_or(ObjectError::Damaged)
+    }
+}
+
+async fn within<T>(limit: Duration, request: Pending<'_, T>) -> io::Result<T> {
+    let late = || io::Error::new(io::ErrorKind::TimedOut, format!("no response within {limit:?}"));
+    timeout(limit, request).await.unwrap_or_else(|_| Err(late()))
+}

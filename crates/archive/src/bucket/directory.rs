@@ -1,0 +1,110 @@
+//! A bucket that is a directory, as on a network file system.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::sync::Semaphore;
+
+use super::{Bucket, Pending, check_size};
+
+/// A file system that hangs keeps each thread that calls it. It must not take all of them.
+const MAX_THREADS: usize = 8;
+
+#[derive(Debug)]
+pub(super) struct Directory {
+    root: PathBuf,
+    threads: Arc<Semaphore>,
+}
+
+impl Directory {
+    pub(super) fn new(root: PathBuf) -> Directory {
+        Directory { root, threads: Arc::new(Semaphore::new(MAX_THREADS)) }
+    }
+
+    fn run<T: Send + 'static>(
+        &self,
+        name: &str,
+        work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+    ) -> Pending<'_, T> {
+        let path = self.root.join(name);
+        Box::pin(async move {
+            let permit = self.threads.clone().acquire_owned().await.map_err(io::Error::other)?;
+            let work = move || {
+                let _permit = permit;
+                work(&path)
+                    .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
+            };
+            tokio::task::spawn_blocking(work).await?
+        })
+    }
+}
+
+impl Bucket for Directory {
+    fn put<'a>(&'a self, name: &'a str, object: Bytes) -> Pending<'a, ()> {
+        self.run(name, move |path| {
+            let (directory, temporary) =
+                (path.parent().expect("a name has a slash"), path.with_extension("tmp"));
+            if !directory.exists() {
+                DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+                File::open(directory.join(".."))?.sync_all()?;
+            }
+            // Not truncated: an attempt that has timed out may still be writing the same bytes, and may have renamed the file.
+            let mut file =
+                File::options().write(true).create(true).truncate(false).mode(0o600).open(&temporary)?;
+            if let Err(error) = file.write_all(&object).and_then(|()| file.sync_all()) {
+                let _ = fs::remove_file(&temporary);
+                return Err(error);
+            }
+            fs::rename(&temporary, path)?;
+            File::open(directory)?.sync_all()
+        })
+    }
+
+    fn get<'a>(&'a self, name: &'a str) -> Pending<'a, Bytes> {
+        self.run(name, |path| {
+            check_size(path.metadata()?.len())?;
+            Ok(fs::read(path)?.into())
+        })
+    }
+
+    fn list<'a>(&'a self, directory: Option<&'a str>) -> Pending<'a, Vec<(String, u64)>> {
+        let only = directory.map(str::to_owned);
+        self.run("", move |root| {
+            let (mut directories, mut objects) = (Vec::from_iter(only), Vec::new());
+            if directories.is_empty() {
+                for entry in fs::read_dir(root)? {
+                    directories.extend(
+                        entry?
+                            .file_name()
+                            .into_string()
+                            .ok()
+                            .filter(|name| name.bytes().all(|it| it.is_ascii_hexdigit())),
+                    );
+                }
+            }
+            for directory in directories {
+                for entry in unless_missing(fs::read_dir(root.join(&directory)))?.into_iter().flatten() {
+                    let entry = entry?;
+                    let name = format!("{directory}/{}", entry.file_name().display());
+                    objects.extend(unless_missing(entry.metadata())?.map(|metadata| (name, metadata.len())));
+                }
+            }
+            Ok(objects)
+        })
+    }
+
+    fn delete<'a>(&'a self, name: &'a str) -> Pending<'a, ()> {
+        self.run(name, |path| unless_missing(fs::remove_file(path)).map(drop))
+    }
+}
+
+fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}

@@ -1,0 +1,54 @@
+//! Where objects are stored.
+
+mod directory;
+#[cfg(feature = "s3")]
+mod s3;
+
+use std::fmt::Debug;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::point::SettingError;
+
+/// No object is larger, so nothing larger is read.
+const MAX_OBJECT_BYTES: u64 = 128 << 20;
+
+/// A request to a bucket.
+pub type Pending<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'a>>;
+
+/// A store of named objects. Names have letters, digits, hyphens and one slash.
+///
+/// Little is expected of it. A request that has failed or was dropped may still take effect, at any later time. An object may be listed late,
+/// or while it is incomplete. Requests time out, and are repeated.
+pub trait Bucket: Debug + Send + Sync + 'static {
+    /// Stores an object. If the name is used again, it is for the same bytes.
+    fn put<'a>(&'a self, name: &'a str, object: Bytes) -> Pending<'a, ()>;
+
+    /// Reads an object. The error for a missing one has the kind [`NotFound`](io::ErrorKind::NotFound).
+    fn get<'a>(&'a self, name: &'a str) -> Pending<'a, Bytes>;
+
+    /// The names and sizes of all objects, or of those that have `directory` before their slash, in any order.
+    fn list<'a>(&'a self, directory: Option<&'a str>) -> Pending<'a, Vec<(String, u64)>>;
+
+    /// Deletes an object, if it exists.
+    fn delete<'a>(&'a self, name: &'a str) -> Pending<'a, ()>;
+}
+
+/// The bucket at a URL. Nothing is requested yet.
+pub(crate) fn open(url: &str) -> Result<Arc<dyn Bucket>, SettingError> {
+    match url.split_once("://") {
+        Some(("file", path)) if path.starts_with('/') => Ok(Arc::new(directory::Directory::new(path.into()))),
+        #[cfg(feature = "s3")]
+        Some(("s3", location)) => Ok(Arc::new(s3::S3::new(location)?)),
+        #[cfg(not(feature = "s3"))]
+        Some(("s3", _)) => Err(SettingError::new("this program was built without the Cargo feature `s3`")),
+        _ => Err(SettingError::new("the URL must be s3://BUCKET/PREFIX or file:///DIRECTORY")),
+    }
+}
+
+fn check_size(bytes: u64) -> io::Result<()> {
+    if bytes <= MAX_OBJECT_BYTES { Ok(()) } else { Err(io::ErrorKind::FileTooLarge.into()) }
+}

@@ -1,0 +1,158 @@
+//! A bucket of Amazon S3, or of a store that has its API. The endpoint, the region and the credentials come from the variables `AWS_…`,
+//! or from the machine's or the pod's role.
+//!
+//! Only plain PUT, GET, DELETE and complete listings are used. Stores differ in everything else.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::TryStreamExt;
+use http::header::{HOST, HeaderValue};
+use http_body_util::{BodyExt, Limited};
+use hyper_util::rt::TokioIo;
+use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody,
+    HttpService,
+};
+use object_store::path::Path;
+use object_store::{ClientOptions, ObjectStore, ObjectStoreExt, RetryConfig};
+use tenure_net::tls::{self, Tls, TlsProtocol, TlsSettings};
+use tenure_net::{Url, socket};
+use tokio::time::timeout;
+
+use super::{Bucket, MAX_OBJECT_BYTES, Pending};
+use crate::point::SettingError;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+pub(super) struct S3 {
+    store: AmazonS3,
+    prefix: Path,
+}
+
+impl S3 {
+    /// `location` is `BUCKET` or `BUCKET/PREFIX`.
+    pub(super) fn new(location: &str) -> Result<S3, SettingError> {
+        let invalid = |error: &dyn std::fmt::Display| SettingError::new(error.to_string());
+        let (bucket, prefix) = location.split_once('/').unwrap_or((location, ""));
+        if bucket.is_empty()
+            || !bucket.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
+        {
+            return Err(SettingError::new(
+                "the URL must be s3://BUCKET/PREFIX. The endpoint and the credentials are in the variables AWS_…",
+            ));
+        }
+        let mut settings = TlsSettings::default();
+        settings.trusted_ca_file =
+            std::env::var_os("AWS_CA_BUNDLE").filter(|it| !it.is_empty()).map(Into::into);
+        let tls = Tls::for_urls(&settings, &TlsProtocol::default(), &[]).map_err(|error| invalid(&error))?;
+        let store = AmazonS3Builder::from_env()
+            .with_bucket_name(bucket)
+            .with_http_connector(Http(tls))
+            // Garage fails a bulk delete if a key is missing.
+            .with_disable_bulk_delete(true)
+            .with_retry(RetryConfig { max_retries: 2, ..RetryConfig::default() })
+            .build();
+        Ok(S3 {
+            store: store.map_err(|error| invalid(&error))?,
+            prefix: Path::parse(prefix).map_err(|error| invalid(&error))?,
+        })
+    }
+
+    fn path(&self, name: &str) -> Path {
+        self.prefix.parts().chain(Path::from(name).parts()).collect()
+    }
+}
+
+impl Bucket for S3 {
+    fn put<'a>(&'a self, name: &'a str, object: Bytes) -> Pending<'a, ()> {
+        Box::pin(async move { Ok(self.store.put(&self.path(name), object.into()).await.map(drop)?) })
+    }
+
+    fn get<'a>(&'a self, name: &'a str) -> Pending<'a, Bytes> {
+        Box::pin(async move {
+            let response = self.store.get(&self.path(name)).await?;
+            super::check_size(response.range.end)?;
+            Ok(response.bytes().await?)
+        })
+    }
+
+    fn list<'a>(&'a self, directory: Option<&'a str>) -> Pending<'a, Vec<(String, u64)>> {
+        Box::pin(async move {
+            let (mut listing, mut objects) =
+                (self.store.list(Some(&self.path(directory.unwrap_or("")))), Vec::new());
+            while let Some(object) = listing.try_next().await? {
+                let name = object.location.prefix_match(&self.prefix).map(Path::from_iter);
+                objects.extend(name.map(|name| (name.to_string(), object.size)));
+            }
+            Ok(objects)
+        })
+    }
+
+    fn delete<'a>(&'a self, name: &'a str) -> Pending<'a, ()> {
+        Box::pin(async move {
+            match self.store.delete(&self.path(name)).await {
+                Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
+                Err(error) => Err(error.into()),
+            }
+        })
+    }
+}
+
+/// An HTTP/1.1 client with a connection for each request. There is one request every few seconds.
+#[derive(Clone)]
+struct Http(Arc<Tls>);
+
+impl std::fmt::Debug for Http {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Http")
+    }
+}
+
+impl HttpConnector for Http {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
+    }
+}
+
+#[async_trait::async_trait]
+impl HttpService for Http {
+    async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let uri = request.uri().clone();
+        let connect = async {
+            let (scheme, host) =
+                uri.scheme_str().zip(uri.host()).ok_or(io::Error::other("the endpoint is no URL"))?;
+            let port = uri.port_u16().unwrap_or(if scheme == "https" { 443 } else { 80 });
+            let url: Url = format!("{scheme}://{host}:{port}").parse().map_err(io::Error::other)?;
+            tls::connect(&url, socket::connect(&url).await?, &self.0).await
+        };
+        let stream = timeout(CONNECT_TIMEOUT, connect).await.unwrap_or_else(|late| Err(late.into()));
+        let stream = stream.map_err(|error| HttpError::new(HttpErrorKind::Connect, error))?;
+        if let Some(host) =
+            uri.authority().and_then(|authority| HeaderValue::from_str(authority.as_str()).ok())
+        {
+            request.headers_mut().entry(HOST).or_insert(host);
+        }
+        *request.uri_mut() = uri.path_and_query().cloned().map(Into::into).unwrap_or_default();
+        let interrupted = |error| HttpError::new(HttpErrorKind::Interrupted, error);
+        let (mut sender, connection) =
+            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(interrupted)?;
+        // The connection is driven here, so that it ends when the request is dropped.
+        let exchange = async move {
+            let (head, body) = sender.send_request(request).await.map_err(interrupted)?.into_parts();
+            let body = Limited::new(body, MAX_OBJECT_BYTES as usize).collect().await;
+            let body =
+                body.map_err(|error| HttpError::new(HttpErrorKind::Interrupted, io::Error::other(error)))?;
+            Ok(HttpResponse::from_parts(head, HttpResponseBody::from(body.to_bytes())))
+        };
+        tokio::select! {
+            biased;
+            response = exchange => response,
+            Err(error) = connection => Err(interrupted(error)),
+        }
+    }
+}

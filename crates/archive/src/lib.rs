@@ -1,0 +1,26 @@
+//! Continuous backup of a replicated state machine, and restore to any moment.
+//!
+#![doc = include_str!("../README.md")]
+#![forbid(unsafe_code)]
+#![warn(missing_docs)]
+
+mod archive;
+mod bucket;
+mod catalog;
+mod encryption;
+mod error;
+mod format;
+mod names;
+mod point;
+mod restore;
+mod upload;
+
+pub use archive::Archive;
+pub use bucket::{Bucket, Pending};
+pub use catalog::{Catalog, Range};
+pub use encryption::Encryption;
+pub use error::{ArchiveError, ObjectError};
+pub use point::{Moment, Point, SettingError, Target, Timeline, Timestamp};
+#[doc(hidden)]
+pub use restore::{Observer, Plan};
+pub use upload::Settings;

@@ -1,0 +1,156 @@
+//! How a state in an archive is named: by its place in a timeline, or by the time of day.
+
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+/// A URL, a key or a target that is not valid.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct SettingError(String);
+
+impl SettingError {
+    pub(crate) fn new(why: impl Into<String>) -> SettingError {
+        SettingError(why.into())
+    }
+}
+
+/// One history of a cluster. A restore and a forced new cluster each begin another one. As text it has 16 hexadecimal digits.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Timeline(pub u64);
+
+/// A time of day, in microseconds since 1970, by the clock of the member that led then. As text it is in the format of RFC 3339.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
+pub struct Timestamp(pub u64);
+
+/// Exactly one state: the one after an entry of a timeline. As text it is `TIMELINE@INDEX`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Point {
+    /// The timeline.
+    pub timeline: Timeline,
+    /// The index of the entry in the Raft log.
+    pub index: u64,
+}
+
+/// A point, with what people know it by.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Moment {
+    /// The point.
+    pub point: Point,
+    /// A time at which the cluster had this state.
+    pub time: Timestamp,
+    /// The state machine's [cursor](tenure_runtime::capability::Incremental::cursor) at about that time; 0 if it has none.
+    pub cursor: u128,
+}
+
+/// What to restore. As text it is `latest`, a time, or a point.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Target {
+    /// The newest state.
+    Latest,
+    /// The state with all entries up to this time.
+    Time(Timestamp),
+    /// The first state whose [cursor](tenure_runtime::capability::Incremental::cursor) is at least `first`, if that is at most `last`.
+    Cursor {
+        /// The lowest cursor that will do.
+        first: u128,
+        /// The highest.
+        last: u128,
+    },
+    /// This very state.
+    Point(Point),
+}
+
+impl Timestamp {
+    pub(crate) fn of(unix_time: Duration) -> Timestamp {
+        Timestamp(unix_time.as_micros() as u64)
+    }
+
+    pub(crate) fn minus(self, duration: Duration) -> Timestamp {
+        Timestamp(self.0.saturating_sub(duration.as_micros().try_into().unwrap_or(u64::MAX)))
+    }
+}
+
+impl fmt::Display for Timeline {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+
+impl fmt::Display for Timestamp {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let seconds = OffsetDateTime::from_unix_timestamp((self.0 / 1_000_000) as i64).ok();
+        match seconds.and_then(|time| time.format(&Rfc3339).ok()) {
+            Some(text) => write!(f, "{}.{:06}Z", text.trim_end_matches('Z'), self.0 % 1_000_000),
+            None => write!(f, "{} µs since 1970", self.0),
+        }
+    }
+}
+
+impl fmt::Display for Point {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}@{}", self.timeline, self.index)
+    }
+}
+
+impl fmt::Display for Moment {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ({})", self.point, self.time)
+    }
+}
+
+impl FromStr for Timeline {
+    type Err = SettingError;
+
+    fn from_str(text: &str) -> Result<Timeline, SettingError> {
+        u64::from_str_radix(text, 16)
+            .map(Timeline)
+            .map_err(|_| SettingError::new("a timeline is a hexadecimal number"))
+    }
+}
+
+impl FromStr for Timestamp {
+    type Err = SettingError;
+
+    fn from_str(text: &str) -> Result<Timestamp, SettingError> {
+        let time = OffsetDateTime::parse(text, &Rfc3339).ok();
+        let micros = time.and_then(|time| u64::try_from(time.unix_timestamp_nanos() / 1000).ok());
+        micros
+            .map(Timestamp)
+            .ok_or(SettingError::new("a time is like 2026-12-28T14:05:00Z or 2026-12-28T15:05:00+01:00"))
+    }
+}
+
+impl FromStr for Target {
+    type Err = SettingError;
+
+    fn from_str(text: &str) -> Result<Target, SettingError> {
+        match text.split_once('@') {
+            Some((timeline, index)) => {
+                let index = index.parse().map_err(|_| SettingError::new("a point is TIMELINE@INDEX"))?;
+                Ok(Target::Point(Point { timeline: timeline.parse()?, index }))
+            }
+            None if text == "latest" => Ok(Target::Latest),
+            None => text.parse().map(Target::Time),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_printed_can_be_given_as_a_target() {
+        let (time, point) = (Timestamp(1_798_466_700_000_120), Point { timeline: Timeline(0xab), index: 7 });
+        assert_eq!(time.to_string(), "2026-12-28T14:05:00.000120Z");
+        assert_eq!("2026-12-28T15:05:00.00012+01:00".parse(), Ok(time));
+        assert_eq!(time.to_string().parse(), Ok(Target::Time(time)));
+        assert_eq!(point.to_string().parse(), Ok(Target::Point(point)));
+        assert!("2026-12-28T14:05:00".parse::<Target>().is_err(), "a time without a zone could be hours off");
+    }
+}
