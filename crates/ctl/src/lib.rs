@@ -33,7 +33,8 @@ use std::pin::Pin;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-pub use commands::restore::RestoreArguments;
+pub use commands::put_back::PutBack;
+pub use commands::restore::{MemberArguments, RestoreArguments};
 pub use options::Format;
 use options::Options;
 use tenure_api::pb::etcdserverpb::downgrade_request::DowngradeAction;

@@ -309,5 +309,6 @@ pub fn base_config(machine: &Machine, name: String) -> Config {
         listen_zookeeper_urls: Vec::new(),
         advertise_zookeeper_url: None,
         zookeeper: tenure_zookeeper::Options::default(),
+        backup: None,
     }
 }

@@ -118,6 +118,8 @@ pub struct Config {
     pub advertise_zookeeper_url: Option<Address>,
     /// The settings of that port.
     pub zookeeper: tenure_zookeeper::Options,
+    /// The continuous backup, if there is one.
+    pub backup: Option<crate::backup::BackupConfig>,
     /// Where it runs: on the operating system, or in a simulation.
     pub host: Host,
 }
@@ -128,6 +130,9 @@ pub enum ConfigError {
     /// The flags that describe the cluster.
     #[error(transparent)]
     Cluster(#[from] OptionsError),
+    /// The flags of the continuous backup.
+    #[error("{0}")]
+    Backup(String),
     /// A flag without its required value.
     #[error("--{flag} must not be empty")]
     Empty {
@@ -430,6 +435,7 @@ impl Config {
             .quota_bytes(self.quota_bytes)
             .snapshot_entries(self.snapshot_count)
             .catch_up_entries(self.snapshot_catchup_entries)
+            .max_unarchived_bytes(self.backup.as_ref().map_or(0, |backup| backup.max_log_bytes))
             .max_feature_level(pretended_level().unwrap_or(u8::MAX))
             .host(self.host.clone())
     }

@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
+mod backup;
 mod config;
 mod error;
 mod flag_names;
@@ -13,13 +14,14 @@ mod memory;
 mod salvage;
 mod serve;
 
+pub use backup::{BackupConfig, Recovered, revision_target};
 pub use config::{Config, ConfigError};
 pub use error::ServeError;
 pub use flag_names::with_flag_names;
 pub use listeners::ListenError;
 pub use memory::available_memory_bytes;
 pub use salvage::salvage;
-pub use serve::{restore, serve};
+pub use serve::{check_restorable, restore, serve};
 pub use tenure_etcd::{API_VERSION, OnLogLevel, RestoreError, RestoreOptions, VERSION};
 pub use tenure_kv::Salvaged;
 pub use tenure_net::tls::{TlsError, TlsProtocol, TlsSettings};

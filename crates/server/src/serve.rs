@@ -18,6 +18,7 @@ use tenure_service::{Jwt, OnPhase, Phase, Running};
 use tenure_zookeeper::Address;
 use tokio::task::JoinSet;
 
+use crate::backup::BackupConfig;
 use crate::config::{Config, ConfigError};
 use crate::error::ServeError;
 use crate::listeners;
@@ -145,6 +146,10 @@ async fn run_once(
         config.advertised_zookeeper_address(),
         config.advertise_zookeeper_url.is_some(),
     ));
+    if let Some(BackupConfig { archive, settings, .. }) = config.backup.clone() {
+        let member = service.member().clone();
+        running.spawn(Box::pin(async move { archive.upload(member, settings).await }));
+    }
     let identity = running.service().identity();
     tracing::info!(
         version = VERSION,
@@ -224,24 +229,24 @@ pub fn restore(
 ) -> Pin<Box<dyn Future<Output = Result<(), ServeError>> + '_>> {
     // Boxed for the same reason as `serve`.
     Box::pin(async move {
+        check_restorable(config)?;
         let (machine, term) = tenure_etcd::read_snapshot(file, options)?;
-        if config.host.is_simulated() {
-            return Ok(tenure_runtime::unstable::restore_state(
-                &config.member_options(),
-                machine,
-                Term(term),
-            )
-            .await?);
-        }
+        tenure_runtime::unstable::restore_state(&config.member_options(), machine, Term(term)).await?;
+        if config.host.is_simulated() { Ok(()) } else { Ok(config.layout().keep_etcd_out()?) }
+    })
+}
+
+/// Fails if the settings do not describe a new member, or its directories are in use.
+pub fn check_restorable(config: &Config) -> Result<(), ServeError> {
+    if !config.host.is_simulated() {
         if !config.layout().is_empty() {
             return Err(StartError::NotEmpty { data_dir: config.data_dir.clone() }.into());
         }
         if let Some(wal_dir) = config.wal_dir.clone().filter(|_| config.layout().is_etcds()) {
             return Err(StartError::NotEmpty { data_dir: wal_dir }.into());
         }
-        tenure_runtime::unstable::restore_state(&config.member_options(), machine, Term(term)).await?;
-        Ok(config.layout().keep_etcd_out()?)
-    })
+    }
+    Ok(config.check_beginning()?)
 }
 
 async fn all(tasks: &mut JoinSet<()>) {

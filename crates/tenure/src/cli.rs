@@ -39,6 +39,9 @@ pub(crate) enum Command {
     Dev(DevArguments),
     #[command(flatten)]
     Client(ClientCommand),
+    /// List and verify the continuous backup, and restore any moment from it
+    #[command(subcommand)]
+    Backup(crate::backup::BackupCommand),
     /// Check a data directory of etcd before Tenure takes it over, clean up afterwards, or go back to etcd
     #[command(subcommand)]
     Migrate(crate::migrate::MigrateCommand),
@@ -170,7 +173,8 @@ fn rewrite_serve(definition: &mut clap::Command, flags: Vec<OsString>) -> Result
 /// The exit code for an error of clap: for a client command etcdctl's, for any other the usual one, which etcd
 /// has too.
 fn exit_code(error: &clap::Error, words: &[OsString]) -> u8 {
-    const OTHERS: [&str; 9] = ["serve", "salvage", "zk", "dev", "bench", "sim", "lab", "completions", "man"];
+    const OTHERS: [&str; 10] =
+        ["serve", "backup", "salvage", "zk", "dev", "bench", "sim", "lab", "completions", "man"];
     let is_other = words.get(1).is_some_and(|word| OTHERS.iter().any(|other| word == other));
     match error.kind() {
         ErrorKind::DisplayHelp

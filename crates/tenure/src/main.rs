@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
+mod backup;
 mod cli;
 mod dev;
 #[cfg(feature = "lab")]
@@ -44,6 +45,7 @@ fn main() -> ExitCode {
         Command::Sim(arguments) => sim::main(&arguments),
         #[cfg(feature = "lab")]
         Command::Lab(arguments) => lab::main(&arguments),
+        Command::Backup(command) => backup::main(command),
         Command::Migrate(command) => migrate::main(&command),
         Command::Salvage(arguments) => salvage::main(&arguments),
         Command::Zk(arguments) => zk::main(&arguments),

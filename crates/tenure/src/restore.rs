@@ -4,13 +4,27 @@ use std::ffi::OsString;
 use std::fs::File;
 
 use clap::{Args, Command, FromArgMatches};
-use tenure_ctl::RestoreArguments;
-use tenure_server::RestoreOptions;
+use tenure_ctl::{MemberArguments, RestoreArguments};
+use tenure_server::{Config, RestoreOptions};
 
 use crate::serve::ServeArguments;
 
 /// Restores a snapshot. An error is a sentence.
 pub(crate) async fn restore(arguments: RestoreArguments) -> Result<(), String> {
+    let config = config(&arguments.member)?;
+    let file =
+        File::open(&arguments.file).map_err(|error| format!("{}: {error}", arguments.file.display()))?;
+    let options = RestoreOptions {
+        skips_hash_check: arguments.skip_hash_check,
+        keeps_revisions: arguments.member.keep_revisions,
+        bump_revision: arguments.bump_revision,
+        marks_compacted: arguments.mark_compacted,
+    };
+    write(&config, file, options).await
+}
+
+/// The settings that `serve` would have with the same flags.
+pub(crate) fn config(arguments: &MemberArguments) -> Result<Config, String> {
     let words = [
         ("--data-dir", arguments.data_dir.as_ref()),
         ("--wal-dir", arguments.wal_dir.as_ref()),
@@ -23,16 +37,12 @@ pub(crate) async fn restore(arguments: RestoreArguments) -> Result<(), String> {
     let command = ServeArguments::augment_args(Command::new("restore").no_binary_name(true));
     let matches = command.try_get_matches_from(words.flatten()).map_err(|error| error.to_string())?;
     let config = ServeArguments::from_arg_matches(&matches).map_err(|error| error.to_string())?.config();
-    let config = config.map_err(|error| error.to_string())?;
-    let file =
-        File::open(&arguments.file).map_err(|error| format!("{}: {error}", arguments.file.display()))?;
-    let options = RestoreOptions {
-        skips_hash_check: arguments.skip_hash_check,
-        keeps_revisions: arguments.keep_revisions,
-        bump_revision: arguments.bump_revision,
-        marks_compacted: arguments.mark_compacted,
-    };
-    tenure_server::restore(&config, file, options)
+    config.map_err(|error| error.to_string())
+}
+
+/// Makes the data directory.
+pub(crate) async fn write(config: &Config, snapshot: File, options: RestoreOptions) -> Result<(), String> {
+    tenure_server::restore(config, snapshot, options)
         .await
         .map_err(|error| tenure_server::with_flag_names(&error.to_string()).into_owned())?;
     println!("restored into {}: start the member with that --data-dir", config.data_dir.display());

@@ -9,6 +9,7 @@ pub(crate) mod locks;
 pub(crate) mod maintenance;
 pub(crate) mod members;
 pub(crate) mod mirror;
+pub(crate) mod put_back;
 pub(crate) mod restore;
 pub(crate) mod snapshots;
 pub(crate) mod txn;

@@ -11,6 +11,23 @@ pub struct RestoreArguments {
     /// The snapshot, of etcd or of Tenure
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
+    /// The member.
+    #[command(flatten)]
+    pub member: MemberArguments,
+    /// Accept a file without a checksum, which was copied from a data directory
+    #[arg(long)]
+    pub skip_hash_check: bool,
+    /// With --keep-revisions: raise the revision by exactly this much
+    #[arg(long, value_name = "COUNT", default_value_t = 0, requires = "mark_compacted")]
+    pub bump_revision: u64,
+    /// With --keep-revisions: mark everything up to the new revision as compacted, so that watches restart
+    #[arg(long)]
+    pub mark_compacted: bool,
+}
+
+/// The member whose data directory a restore creates.
+#[derive(Clone, Debug, Args)]
+pub struct MemberArguments {
     /// The directory to create [default: NAME.etcd]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<OsString>,
@@ -29,16 +46,7 @@ pub struct RestoreArguments {
     /// The peer URLs that the member advertises [default: http://localhost:2380]
     #[arg(long, value_name = "URLS")]
     pub initial_advertise_peer_urls: Option<OsString>,
-    /// Accept a file without a checksum, which was copied from a data directory
-    #[arg(long)]
-    pub skip_hash_check: bool,
-    /// Continue at the snapshot's revision, with its history, as etcd does. Only safe if no client has seen a later revision
+    /// Continue at the restored revision, with its history, as etcd does. Only safe if no client has seen a later revision
     #[arg(long)]
     pub keep_revisions: bool,
-    /// With --keep-revisions: raise the revision by exactly this much
-    #[arg(long, value_name = "COUNT", default_value_t = 0, requires = "mark_compacted")]
-    pub bump_revision: u64,
-    /// With --keep-revisions: mark everything up to the new revision as compacted, so that watches restart
-    #[arg(long)]
-    pub mark_compacted: bool,
 }

@@ -9,6 +9,7 @@ use clap::{ArgAction, Args, ValueEnum};
 use tenure_server::{AutoCompaction, Config, ConfigError, Url};
 
 use super::auth_token::AuthToken;
+use super::backup::BackupArguments;
 use super::discovery::DiscoveryArguments;
 use super::log_outputs::{self, DEFAULT_OUTPUTS, DEFAULT_ROTATION, Output};
 use super::tls::TlsArguments;
@@ -184,6 +185,8 @@ pub(crate) struct ServeArguments {
     pub(super) discovery: DiscoveryArguments,
     #[command(flatten)]
     zookeeper: ZooKeeperArguments,
+    #[command(flatten)]
+    backup: BackupArguments,
     /// The parser's warnings, to be logged when the log is set up.
     #[arg(skip)]
     pub(crate) warnings: Vec<String>,
@@ -338,6 +341,7 @@ impl ServeArguments {
             listen_zookeeper_urls: self.zookeeper.listen_zookeeper_urls.0.clone(),
             advertise_zookeeper_url: self.zookeeper.advertise_zookeeper_url.clone(),
             zookeeper: self.zookeeper.options(),
+            backup: self.backup.config().map_err(ConfigError::Backup)?,
         })
     }
 }

@@ -5,6 +5,7 @@
 
 pub(crate) mod arguments;
 mod auth_token;
+mod backup;
 mod config_file;
 mod discovery;
 mod etcd_flags;
@@ -29,6 +30,7 @@ use anyhow::Context;
 use tenure_server::{IdentityFault, ServeError, StartError, StopError};
 use tokio::runtime::{Builder, Runtime};
 
+pub(crate) use backup::open_archive;
 pub(crate) use flags::ServeArguments;
 use logging::Log;
 

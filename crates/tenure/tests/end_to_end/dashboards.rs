@@ -65,7 +65,9 @@ async fn every_metric_of_the_dashboard_and_the_alerts_is_exported() {
     let queries: Vec<String> = queries(&dashboard).into_iter().chain(rules).collect();
     assert!(queries.len() > 20, "{queries:?}");
 
-    let cluster = Cluster::with_flags(1, &[]).await;
+    let bucket = tempfile::tempdir().expect("a directory");
+    let url = format!("--backup-url=file://{}", bucket.path().display());
+    let cluster = Cluster::with_flags(1, &[&url, "--backup-unencrypted"]).await;
     let (status, text) = get(cluster.members[0].client_port, "/metrics").await;
     assert_eq!(status, 200);
     let exported: BTreeSet<&str> = text.lines().filter_map(|line| line.split(['{', ' ']).next()).collect();

@@ -23,6 +23,7 @@ mod cluster;
 mod commands;
 mod connections;
 mod console;
+mod continuous_backup;
 mod dashboards;
 mod dev;
 mod discovery;

@@ -57,3 +57,8 @@ async fn the_tutorial_for_operators() {
 async fn the_tutorial_for_students() {
     follow(include_str!("../../../../docs/start/learn-raft.md")).await;
 }
+
+#[tokio::test]
+async fn the_tutorial_that_undoes_a_deletion() {
+    follow(include_str!("../../../../docs/start/undo-a-deletion.md")).await;
+}

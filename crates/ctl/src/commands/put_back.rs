@@ -1,0 +1,282 @@
+//! Puts keys from a backup back into a running cluster, for `backup restore --prefix`.
+//!
+//! These are ordinary writes, with new revisions, which watchers see. Each is conditional on the key being as it was when it was compared, so
+//! a concurrent write is never overwritten, and the command can be repeated.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+
+use clap::Args;
+use tenure_api::ApiError;
+use tenure_api::pb::etcdserverpb::compare::{CompareTarget, TargetUnion};
+use tenure_api::pb::etcdserverpb::lease_client::LeaseClient;
+use tenure_api::pb::etcdserverpb::request_op::Request;
+use tenure_api::pb::etcdserverpb::response_op::Response;
+use tenure_api::pb::etcdserverpb::{
+    Compare, DeleteRangeRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
+};
+use tenure_api::pb::mvccpb::KeyValue;
+use tonic::Status;
+
+use crate::commands::kv::client;
+use crate::connection::{Lasting, describe};
+use crate::operations::{NO_END, prefix_end};
+use crate::options::Options;
+use crate::reading::read_pages;
+use crate::{Failure, exit, print};
+
+/// The limits of one transaction, well within the servers' defaults.
+const MAX_KEYS: usize = 64;
+const MAX_BYTES: usize = 512 << 10;
+
+/// How keys are put back.
+#[derive(Clone, Copy, Debug, Args)]
+pub struct PutBack {
+    /// Make the changes, instead of only showing them
+    #[arg(long, requires = "prefix")]
+    apply: bool,
+    /// Only create the keys that are missing, and keep newer values
+    #[arg(long, requires = "prefix", conflicts_with = "prune")]
+    only_missing: bool,
+    /// Also delete the keys that did not exist then
+    #[arg(long, requires = "prefix")]
+    prune: bool,
+}
+
+/// What happens to a key.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Action {
+    Create,
+    Overwrite,
+    /// Either of these, for a key that will expire.
+    PutWithLease,
+    Delete,
+    KeepNewer,
+    SkipExpired,
+    SkipChanged,
+}
+
+impl Action {
+    fn text(self) -> &'static str {
+        match self {
+            Action::Create => "create",
+            Action::Overwrite => "overwrite",
+            Action::PutWithLease => "put, attached to the lease that it had",
+            Action::Delete => "delete",
+            Action::KeepNewer => "keep, since it is newer",
+            Action::SkipExpired => "skip, since its lease has ended",
+            Action::SkipChanged => "skip, since it was written meanwhile",
+        }
+    }
+}
+
+/// What to do with a key; the key as it is, and as it was in the backup.
+type Change = (Action, KeyValue, Option<KeyValue>);
+
+struct Writer<'a> {
+    how: PutBack,
+    options: &'a Options,
+    connection: Lasting<'a>,
+    /// Whether each lease still exists.
+    leases: BTreeMap<i64, bool>,
+    /// The writes that are not sent yet.
+    batch: Vec<Change>,
+    /// So many writes fit into a transaction of this cluster.
+    max_keys: usize,
+    batch_bytes: usize,
+    counts: BTreeMap<Action, u64>,
+}
+
+impl PutBack {
+    /// `old` are the keys of the backup that have the prefix, in order. An error is a message for the user.
+    pub async fn run(
+        self,
+        options: &Options,
+        prefix: &[u8],
+        old: &mut dyn Iterator<Item = Result<KeyValue, String>>,
+    ) -> Result<(), String> {
+        let run = async {
+            let connection = Lasting::begin(options).await?;
+            let (leases, batch, counts) = Default::default();
+            let mut writer = Writer {
+                how: self,
+                options,
+                connection,
+                leases,
+                batch,
+                max_keys: MAX_KEYS,
+                batch_bytes: 0,
+                counts,
+            };
+            let mut next_old = || old.next().transpose().map_err(|why| Failure::new(exit::ERROR, why));
+            let mut next = next_old()?;
+            if next.is_none() {
+                print(b"No key had this prefix at that moment.\n")?;
+            } else if self.apply {
+                print(b"Putting the keys back. If this is interrupted, run it again to finish.\n")?;
+            }
+            let (key, range_end) = if prefix.is_empty() {
+                (NO_END.into(), NO_END.into())
+            } else {
+                (prefix.to_vec().into(), prefix_end(prefix))
+            };
+            let request = RangeRequest { key, range_end, limit: 256, ..RangeRequest::default() };
+            read_pages(options, request, async |page| {
+                for present in page {
+                    while let Some(missing) = next.take_if(|old| old.key < present.key) {
+                        writer.compare(None, Some(missing)).await?;
+                        next = next_old()?;
+                    }
+                    let same = next.take_if(|old| old.key == present.key);
+                    if same.is_some() {
+                        next = next_old()?;
+                    }
+                    writer.compare(Some(present), same).await?;
+                }
+                Ok(())
+            })
+            .await?;
+            while let Some(missing) = next {
+                writer.compare(None, Some(missing)).await?;
+                next = next_old()?;
+            }
+            writer.finish().await
+        };
+        run.await.map_err(|failure: Failure| failure.message.unwrap_or_default())
+    }
+}
+
+impl Writer<'_> {
+    async fn compare(&mut self, present: Option<KeyValue>, old: Option<KeyValue>) -> Result<(), Failure> {
+        let action = match (&present, &old) {
+            (Some(present), Some(old)) if is_same(present, old) => return Ok(()),
+            (Some(_), None) if self.how.prune => Action::Delete,
+            (_, None) => Action::KeepNewer,
+            (Some(_), Some(_)) if self.how.only_missing => Action::KeepNewer,
+            // A lock must not come back without its holder.
+            (_, Some(old)) if !self.is_alive(old.lease).await? => Action::SkipExpired,
+            (_, Some(old)) if old.lease != 0 => Action::PutWithLease,
+            (Some(_), Some(_)) => Action::Overwrite,
+            (None, Some(_)) => Action::Create,
+        };
+        let missing = || KeyValue {
+            key: old.as_ref().map(|old| old.key.clone()).unwrap_or_default(),
+            ..KeyValue::default()
+        };
+        let present = present.unwrap_or_else(missing);
+        if !self.how.apply || action > Action::Delete {
+            return self.report(action, &present.key);
+        }
+        let bytes = 3 * present.key.len() + old.as_ref().map_or(0, |old| old.value.len());
+        if self.batch.len() == MAX_KEYS || self.batch_bytes + bytes > MAX_BYTES {
+            self.send().await?;
+        }
+        self.batch.push((action, present, old));
+        self.batch_bytes += bytes;
+        Ok(())
+    }
+
+    async fn is_alive(&mut self, id: i64) -> Result<bool, Failure> {
+        if id != 0 && !self.leases.contains_key(&id) {
+            let ask = async |connection| {
+                LeaseClient::new(connection)
+                    .lease_time_to_live(LeaseTimeToLiveRequest { id, keys: false })
+                    .await
+            };
+            let ttl_s = self.connection.request(ask).await?.get_ref().ttl;
+            self.leases.insert(id, ttl_s > 0);
+        }
+        Ok(id == 0 || self.leases[&id])
+    }
+
+    async fn send(&mut self) -> Result<(), Failure> {
+        let batch = std::mem::take(&mut self.batch);
+        self.batch_bytes = 0;
+        let mut rest = &batch[..];
+        while !rest.is_empty() {
+            let (some, later) = rest.split_at(rest.len().min(self.max_keys));
+            match self.write(some).await? {
+                Ok(()) => rest = later,
+                Err(status) if status.message() == ApiError::TooManyOps.message() && self.max_keys > 1 => {
+                    self.max_keys /= 2;
+                }
+                Err(status) => return Err(Failure::new(exit::ERROR, describe(&status))),
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes changes in one transaction. The inner error is the server's refusal.
+    async fn write(&mut self, batch: &[Change]) -> Result<Result<(), Status>, Failure> {
+        let op = |request| RequestOp { request: Some(request) };
+        let conditional = |(_, present, old): &Change| {
+            let key = || present.key.clone();
+            let (target, target_union) =
+                (CompareTarget::Mod.into(), Some(TargetUnion::ModRevision(present.mod_revision)));
+            let write = match old {
+                Some(old) => Request::RequestPut(PutRequest {
+                    key: key(),
+                    value: old.value.clone(),
+                    lease: old.lease,
+                    ..PutRequest::default()
+                }),
+                None => Request::RequestDeleteRange(DeleteRangeRequest {
+                    key: key(),
+                    ..DeleteRangeRequest::default()
+                }),
+            };
+            op(Request::RequestTxn(TxnRequest {
+                compare: vec![Compare { key: key(), target, target_union, ..Compare::default() }],
+                success: vec![op(write)],
+                failure: vec![op(Request::RequestRange(RangeRequest {
+                    key: key(),
+                    ..RangeRequest::default()
+                }))],
+            }))
+        };
+        let (txn, options) = (
+            TxnRequest { success: batch.iter().map(conditional).collect(), ..TxnRequest::default() },
+            self.options,
+        );
+        let responses = match self
+            .connection
+            .respond(async |connection| client(options, connection).txn(txn.clone()).await)
+            .await?
+        {
+            Ok(responses) => responses,
+            Err(status) => return Ok(Err(status)),
+        };
+        for ((action, present, old), response) in batch.iter().zip(responses.into_inner().responses) {
+            let Some(Response::ResponseTxn(response)) = response.response else { continue };
+            // If a response was lost, the retry finds its own write.
+            let is_done = response.succeeded
+                || matches!(response.responses.first().and_then(|it| it.response.as_ref()), Some(Response::ResponseRange(range))
+                    if range.kvs.first().map_or(old.is_none(), |found| old.as_ref().is_some_and(|old| is_same(found, old))));
+            self.report(if is_done { *action } else { Action::SkipChanged }, &present.key)?;
+        }
+        Ok(Ok(()))
+    }
+
+    fn report(&mut self, action: Action, key: &[u8]) -> Result<(), Failure> {
+        *self.counts.entry(action).or_default() += 1;
+        print(format!("{}: {}\n", action.text(), key.escape_ascii()).as_bytes())
+    }
+
+    async fn finish(mut self) -> Result<(), Failure> {
+        self.send().await?;
+        let mut text = String::new();
+        for (action, count) in &self.counts {
+            let _ = writeln!(text, "{count} in all: {}", action.text());
+        }
+        text += match (self.counts.keys().any(|&action| action <= Action::Delete), self.how.apply) {
+            (false, _) => "There is nothing to change.\n",
+            (true, false) => "This was a dry run. Add --apply to make these changes.\n",
+            (true, true) => "The keys are put back.\n",
+        };
+        print(text.as_bytes())
+    }
+}
+
+fn is_same(one: &KeyValue, other: &KeyValue) -> bool {
+    (&one.value, one.lease) == (&other.value, other.lease)
+}

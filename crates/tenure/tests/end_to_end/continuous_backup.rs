@@ -1,0 +1,235 @@
+//! The continuous backup to a directory, and the commands that read it.
+
+use std::fs;
+use std::path::PathBuf;
+
+use tempfile::TempDir;
+
+use crate::backups::run;
+use crate::cluster::Cluster;
+use crate::eventually;
+
+struct Backup {
+    directory: TempDir,
+    flags: [String; 2],
+}
+
+impl Backup {
+    fn new() -> Backup {
+        let directory = TempDir::new().expect("a directory");
+        let (key, bucket) = (directory.path().join("key"), directory.path().join("bucket"));
+        fs::write(&key, "0123456789abcdef".repeat(4)).expect("a file");
+        let flags = [
+            format!("--backup-url=file://{}", bucket.display()),
+            format!("--backup-key-file={}", key.display()),
+        ];
+        Backup { directory, flags }
+    }
+
+    fn cluster(&self, count: u16) -> Cluster {
+        Cluster::of(
+            count,
+            &[
+                &self.flags[0],
+                &self.flags[1],
+                "--backup-interval=100ms",
+                "--snapshot-count=5",
+                "--snapshot-catchup-entries=1",
+            ],
+        )
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.directory.path().join(name).to_str().expect("text").to_owned()
+    }
+
+    async fn run(&self, words: &[&str]) -> Result<String, String> {
+        run(&[&["backup"], words, &[&self.flags[0], &self.flags[1]]].concat()).await
+    }
+
+    async fn await_revision(&self, revision: i64) -> String {
+        let has_it = |list: &String| list.contains(&format!(" to {revision}\n"));
+        eventually("the backup has the revision", async || self.run(&["list"]).await.ok().filter(has_it))
+            .await
+    }
+
+    /// Restores a cluster of three, and starts it. Returns it with the point.
+    async fn restore(&self, mut target: String) -> (Cluster, String) {
+        let mut cluster = self.cluster(3);
+        let all: Vec<_> =
+            cluster.members.iter().map(|member| format!("{}={}", member.name, member.peer_url())).collect();
+        for member in &cluster.members {
+            let (data_dir, url, all) =
+                (member.data_dir.to_str().expect("text"), member.peer_url(), all.join(","));
+            let flags = [
+                "--data-dir",
+                data_dir,
+                "--name",
+                &member.name,
+                "--initial-cluster",
+                &all,
+                "--initial-advertise-peer-urls",
+                &url,
+            ];
+            let said = self
+                .run(&[&["restore", "--to", &target], &flags[..]].concat())
+                .await
+                .expect("it is restored");
+            said.trim().rsplit(' ').next().expect("the point for the others").clone_into(&mut target);
+        }
+        cluster.start().await;
+        (cluster, target)
+    }
+
+    fn objects(&self, kind: &str) -> Vec<PathBuf> {
+        let timelines =
+            fs::read_dir(self.path("bucket")).expect("the bucket").map(|it| it.expect("an entry").path());
+        let objects = timelines
+            .flat_map(|it| fs::read_dir(it).expect("a timeline"))
+            .map(|it| it.expect("an entry").path());
+        let mut objects: Vec<_> = objects
+            .filter(|path| path.file_name().is_some_and(|it| it.to_string_lossy().starts_with(kind)))
+            .collect();
+        objects.sort();
+        objects
+    }
+}
+
+#[tokio::test]
+async fn a_lost_cluster_is_restored_twice_and_no_number_repeats() {
+    let backup = Backup::new();
+    let mut cluster = backup.cluster(3);
+    cluster.start().await;
+    backup.await_revision(1).await;
+    let leader = cluster.leader().await;
+    let client = cluster.members[(leader + 1) % 3].client();
+    for number in 0..30 {
+        if number == 20 {
+            cluster.members[leader].kill();
+        }
+        eventually("a put", async || {
+            client.put(&format!("key{number}"), &"v".repeat(100 * number)).await.ok()
+        })
+        .await;
+    }
+    let wanted = client.put("key0", "wanted").await.expect("a put");
+    let list = backup.await_revision(client.put("key0", "too late").await.expect("a put")).await;
+    assert_eq!(list.lines().count(), 2, "the election has left no gap:\n{list}");
+    assert!(cluster.members[(leader + 1) % 3].metric("tenure_backup_age_seconds", "").await < 30);
+    let (keys, status) =
+        (client.range("key1", "kez").await.expect("the keys"), client.status().await.expect("a status"));
+    let (mut highest, mut target) = ((wanted + 1, status.raft_term), wanted.to_string());
+    for _ in 0..2 {
+        drop(cluster);
+        (cluster, target) = backup.restore(target).await;
+        let client = cluster.members[0].client();
+        assert_eq!(client.get("key0").await.expect("a read").as_deref(), Some("wanted"));
+        assert_eq!(client.range("key1", "kez").await.expect("the keys"), keys);
+        let shown = (
+            client.put("key0", "again").await.expect("a put"),
+            client.status().await.expect("a status").raft_term,
+        );
+        assert!(shown.0 > highest.0 && shown.1 > highest.1, "{shown:?} after {highest:?}");
+        highest = shown;
+        backup.await_revision(shown.0).await;
+    }
+    assert_eq!(backup.run(&["verify"]).await.expect("it is intact").lines().count(), 3);
+    let error = backup
+        .run(&["restore", "--to=latest", "--output", &backup.path("out")])
+        .await
+        .expect_err("three timelines");
+    assert!(error.contains("--timeline"), "{error}");
+}
+
+#[tokio::test]
+async fn what_cannot_be_restored_is_an_error_that_names_the_nearest_point_and_leaves_nothing() {
+    let backup = Backup::new();
+    let mut cluster = backup.cluster(1);
+    cluster.start().await;
+    backup.await_revision(1).await;
+    for value in ["first secret", "second secret"] {
+        backup.await_revision(cluster.members[0].client().put("key", value).await.expect("a put")).await;
+    }
+    drop(cluster);
+    let has_secret = |path: &PathBuf| fs::read(path).expect("an object").windows(6).any(|it| it == b"secret");
+    assert!(!backup.objects("").iter().any(has_secret));
+    let (data_dir, other_key) = (backup.path("data"), backup.path("other"));
+    let fails = async |flags: &[&str], expected: &str| {
+        let error = run(&[
+            &["backup", "restore", "--data-dir", &data_dir, &backup.flags[0], &backup.flags[1]],
+            flags,
+        ]
+        .concat())
+        .await;
+        let error = error.expect_err(expected);
+        assert!(error.contains(expected), "{error}");
+        assert_eq!(fs::read_dir(backup.directory.path()).expect("a directory").count(), 3, "{error}");
+        error
+    };
+    fs::write(&other_key, "f".repeat(64)).expect("a file");
+    fails(&["--to=latest", "--backup-key-file", &other_key], "encrypted with a key that was not given").await;
+    fails(&["--to=2020-01-01T00:00:00Z"], "The nearest point after it is").await;
+    fails(&["--to=4"], "The nearest point before it is").await;
+
+    let is_of_the_last_put = |path: &&PathBuf| path.to_string_lossy().contains("-0000000000000003000");
+    let object = backup.objects("log").iter().find(is_of_the_last_put).expect("an object").clone();
+    let mut bytes = fs::read(&object).expect("an object");
+    bytes[70] ^= 1;
+    fs::write(&object, bytes).expect("an object");
+    let error = fails(&["--to=latest"], "it is damaged. The nearest point before it is ").await;
+    assert!(backup.run(&["verify"]).await.is_err());
+    let nearest = error.split(' ').find(|word| word.contains('@')).expect("a point");
+    let said = backup
+        .run(&["restore", "--to", nearest, "--output", &backup.path("out.db")])
+        .await
+        .expect("that one is intact");
+    assert!(said.contains("revision 2, 1 keys"), "{said}");
+    assert!(run(&["snapshot", "status", &backup.path("out.db")]).await.is_ok());
+}
+
+#[tokio::test]
+async fn a_backup_needs_a_key_unless_that_is_declined() {
+    let error = run(&["serve", "--backup-url=file:///nonexistent"]).await.expect_err("there is no key");
+    assert!(error.contains("--backup-key-file") && error.contains("--backup-unencrypted"), "{error}");
+}
+
+#[tokio::test]
+async fn a_bucket_that_was_emptied_is_noticed_and_filled_again() {
+    let backup = Backup::new();
+    let mut cluster = backup.cluster(1);
+    cluster.start().await;
+    backup.await_revision(1).await;
+    fs::rename(backup.path("bucket"), backup.path("gone")).expect("it is there");
+    backup.await_revision(cluster.members[0].client().put("key", "value").await.expect("a put")).await;
+    assert!(cluster.members[0].metric("tenure_backup_gaps_total", "").await > 0);
+}
+
+#[tokio::test]
+async fn keys_are_put_back_in_transactions_that_the_cluster_accepts() {
+    let backup = Backup::new();
+    let cluster = Cluster::with_flags(
+        1,
+        &[&backup.flags[0], &backup.flags[1], "--backup-interval=100ms", "--max-txn-ops=4"],
+    )
+    .await;
+    let (client, endpoints) = (cluster.members[0].client(), cluster.endpoints());
+    backup.await_revision(1).await;
+    for number in 0..10 {
+        client.put(&format!("a/{number}"), "old").await.expect("a put");
+    }
+    run(&["del", "--prefix", "a/", "--endpoints", &endpoints]).await.expect("a delete");
+    for key in ["a/5", "a/new", "b"] {
+        client.put(key, "new").await.expect("a put");
+    }
+    backup.await_revision(15).await;
+    let values = async |flags: &[&str]| {
+        let words = [&["restore", "--to=11", "--prefix=a/", "--endpoints", &endpoints], flags].concat();
+        backup.run(&words).await.expect("it is done");
+        let pairs = client.range("a", "c").await.expect("the keys");
+        ["old", "new"].map(|value| pairs.iter().filter(|pair| pair.value == value).count())
+    };
+    assert_eq!(values(&["--prune"]).await, [0, 3]);
+    assert_eq!(values(&["--apply", "--only-missing"]).await, [9, 3]);
+    assert_eq!(values(&["--apply"]).await, [10, 2]);
+    assert_eq!(values(&["--apply", "--prune"]).await, [10, 1]);
+}
