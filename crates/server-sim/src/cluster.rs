@@ -47,7 +47,7 @@ pub(crate) struct Cluster {
 /// Makes the connections of clients.
 #[derive(Clone)]
 pub(crate) struct Dialer {
-    host: Host,
+    pub(crate) host: Host,
     has_auth: bool,
     /// Root's latest token, and when it was requested. Checking a password for each connection would take a fifth of a run.
     token: Arc<Mutex<Option<(String, Instant)>>>,

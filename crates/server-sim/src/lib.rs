@@ -9,6 +9,7 @@
 #![expect(clippy::same_functions_in_if_condition, reason = "each call of `percent` is a new random draw")]
 #![warn(missing_docs)]
 
+mod bucket;
 mod clients;
 mod cluster;
 mod faults;

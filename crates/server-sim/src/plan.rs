@@ -30,7 +30,7 @@ pub struct Plan {
     pub(crate) catch_up_entries: u64,
 }
 
-/// The two kinds of run.
+/// The kinds of run.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Scenario {
     /// Clients work all the time, and no acknowledged write may be lost.
@@ -42,6 +42,8 @@ pub enum Scenario {
     },
     /// The cluster is lost, and the operator recovers it.
     Recovery(Disaster),
+    /// The cluster has a continuous backup in a faulty bucket, and is restored from it.
+    Backup,
 }
 
 /// How a cluster begins.
@@ -173,7 +175,7 @@ impl Plan {
         faults.push(random.pick(&[F::Crash, F::Isolate, F::Delay]));
         let is_long = matches!(&scenario, Scenario::Service { mistakes, .. } if !mistakes.is_empty());
         let is_served = matches!(scenario, Scenario::Service { .. });
-        Plan {
+        let mut plan = Plan {
             seed,
             members: if needs_three { 3 } else { random.pick(&[3, 3, 3, 4, 5]) },
             scenario,
@@ -197,6 +199,10 @@ impl Plan {
             heal_percent: random.pick(&[8, 30, 30]),
             snapshot_count: random.pick(&[30, 150, 10_000]),
             catch_up_entries: random.pick(&[5, 100]),
+        };
+        if !is_served && random.percent(30) {
+            plan.scenario = Scenario::Backup;
         }
+        plan
     }
 }

@@ -107,6 +107,7 @@ async fn scenario(cluster: Rc<Cluster>) {
     match &cluster.plan.scenario {
         Scenario::Service { bootstrap, mistakes } => serve_clients(&cluster, *bootstrap, mistakes).await,
         Scenario::Recovery(disaster) => Box::pin(operator::recover_from(&cluster, *disaster)).await,
+        Scenario::Backup => Box::pin(operator::back_up_and_restore(&cluster)).await,
     }
 }
 

@@ -10,7 +10,8 @@ use std::time::Duration;
 use tenure_net::Url;
 use tenure_runtime::simulation::{Crash, DirectoryCopy, Machine, MemoryDisk, Simulation};
 use tenure_server::{
-    AutoCompaction, Config, Host, ServeError, StartError, StopError, TlsProtocol, TlsSettings, serve,
+    AutoCompaction, BackupConfig, Config, Host, ServeError, StartError, StopError, TlsProtocol, TlsSettings,
+    serve,
 };
 use tenure_workload::Random;
 use tokio::sync::{mpsc, oneshot};
@@ -56,6 +57,8 @@ pub(crate) struct Server {
     pub(crate) joins: Cell<bool>,
     /// `--force-new-cluster`.
     pub(crate) forces: Cell<bool>,
+    /// `--backup-url`.
+    pub(crate) backup: RefCell<Option<BackupConfig>>,
     /// Whether it is a member with all of its data and the right flags, so that nothing may reject it.
     pub(crate) is_healthy: Cell<bool>,
     /// Whether its disk is stalled, full or about to fail.
@@ -85,6 +88,7 @@ impl Server {
             machine: simulation.machine(address(index)),
             joins: false.into(),
             forces: false.into(),
+            backup: None.into(),
             is_healthy: true.into(),
             has_disk_fault: false.into(),
             was_rejected: false.into(),
@@ -243,6 +247,7 @@ impl Server {
             initial_cluster: Some(founders.join(",")),
             is_cluster_existing: self.joins.get(),
             forces_new_cluster: self.forces.get(),
+            backup: self.backup.borrow().clone(),
             corrupt_check_interval: Duration::from_secs(7),
             auth_token_ttl: TOKEN_TTL,
             watch_progress_notify_interval: Duration::from_secs(1),

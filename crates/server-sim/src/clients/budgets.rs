@@ -33,7 +33,7 @@ const HELD: [&str; 10] = [
 ];
 
 /// The samples of a member's metrics.
-async fn scrape(cluster: &Cluster, member: usize) -> Option<BTreeMap<String, f64>> {
+pub(crate) async fn scrape(cluster: &Cluster, member: usize) -> Option<BTreeMap<String, f64>> {
     let mut socket = cluster.dialer.socket(member, METRICS_PORT).await?;
     socket.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await.ok()?;
     let mut text = String::new();

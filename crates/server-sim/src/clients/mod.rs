@@ -12,7 +12,7 @@ use std::rc::Rc;
 
 use tokio::task::{JoinHandle, spawn_local};
 
-pub(crate) use self::budgets::check_released;
+pub(crate) use self::budgets::{check_released, scrape};
 use crate::cluster::{Cluster, LIVENESS_BOUND};
 
 /// The clients of a run.

@@ -4,6 +4,7 @@
 //! Where the guarantees say that nobody can detect a mistake, the operator either lets the other members see the server first, or the
 //! run is a recovery, in which acknowledged writes may be lost.
 
+mod continuous_backup;
 mod disasters;
 mod mistakes;
 
@@ -16,6 +17,7 @@ use tenure_api::pb::etcdserverpb::cluster_client::ClusterClient;
 use tenure_workload::Client;
 use tokio::time::sleep;
 
+pub(crate) use self::continuous_backup::back_up_and_restore;
 pub(crate) use self::disasters::recover_from;
 pub(crate) use self::mistakes::{bootstrap, make};
 use crate::cluster::{Cluster, LIVENESS_BOUND, RETRY, error_of};

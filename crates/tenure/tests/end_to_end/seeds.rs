@@ -14,3 +14,9 @@ fn a_seed_gives_the_same_run_twice_and_another_seed_another() {
     assert_eq!(play(&plan), outcome);
     assert_ne!(play(&other).trace_hash, outcome.trace_hash);
 }
+
+#[test]
+fn a_cluster_with_a_faulty_bucket_is_restored() {
+    let plan = (1..100).map(Plan::of).find(|plan| plan.scenario == Scenario::Backup).expect("a plan");
+    assert_eq!(play(&plan).violation, None);
+}

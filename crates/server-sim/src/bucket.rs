@@ -1,0 +1,159 @@
+//! A bucket with the faults of real object stores.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tenure_archive::{Archive, Bucket, Encryption, Pending};
+use tenure_workload::Random;
+use tokio::time::{Instant, sleep};
+
+/// How a bucket behaves for now.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Health {
+    Good,
+    /// Requests fail or hang, and have no effect.
+    Down,
+    /// Requests are slow, fail with or without their effect, take effect long after they have timed out, and are listed late.
+    Flaky,
+    /// The same, and an upload of the log that fails may leave a part of its object.
+    Tearing,
+}
+
+#[derive(Clone, Debug)]
+struct Stored {
+    object: Bytes,
+    exists_from: Instant,
+    listed_from: Instant,
+}
+
+#[derive(Debug)]
+struct State {
+    objects: BTreeMap<String, Stored>,
+    health: Health,
+    seed: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct FaultyBucket(Mutex<State>);
+
+impl FaultyBucket {
+    pub(crate) fn new(seed: u64) -> Arc<FaultyBucket> {
+        Arc::new(FaultyBucket(Mutex::new(State { objects: BTreeMap::new(), health: Health::Good, seed })))
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().expect("a panic ends the run")
+    }
+
+    fn random(&self) -> Random {
+        let mut state = self.state();
+        state.seed = state.seed.wrapping_add(1);
+        Random::new(state.seed).split()
+    }
+
+    pub(crate) fn archive(self: &Arc<Self>) -> Archive {
+        Archive::new(self.clone(), Encryption::from_key_file(&[b'k'; 32]).expect("it is long enough"))
+    }
+
+    pub(crate) fn set_health(&self, health: Health) {
+        tracing::info!("bucket: {health:?}");
+        self.state().health = health;
+    }
+
+    /// A healthy copy of what exists now, for a checker.
+    pub(crate) fn frozen(&self) -> Arc<FaultyBucket> {
+        let (copy, now) = (FaultyBucket::new(self.random().below(u64::MAX)), Instant::now());
+        let objects =
+            self.state().objects.clone().into_iter().filter(|(_, stored)| stored.exists_from <= now);
+        copy.state().objects =
+            objects.map(|(name, stored)| (name, Stored { listed_from: now, ..stored })).collect();
+        copy
+    }
+
+    pub(crate) fn names(&self) -> Vec<String> {
+        self.state().objects.keys().cloned().collect()
+    }
+
+    /// Deletes an object, cuts it short, changes a bit of it, or replaces it by another one.
+    pub(crate) fn damage(&self) {
+        let (mut random, names) = (self.random(), self.names());
+        let Some(count) = Some(names.len() as u64).filter(|&count| count > 0) else { return };
+        let [name, other] = [(); 2].map(|()| &names[random.below(count) as usize]);
+        let objects = &mut self.state().objects;
+        let mut object = objects[name].object.to_vec();
+        let at = random.below(object.len().max(1) as u64) as usize;
+        match random.below(4) {
+            0 => return drop(objects.remove(name)),
+            1 => object.truncate(at),
+            2 => object.iter_mut().skip(at).take(1).for_each(|byte| *byte ^= 1),
+            _ => object = objects[other].object.to_vec(),
+        }
+        objects.entry(name.clone()).and_modify(|stored| stored.object = object.into());
+    }
+
+    /// Lets a request arrive. The result says whether the bucket is flaky.
+    async fn arrive(&self) -> io::Result<bool> {
+        let mut random = self.random();
+        let health = self.state().health;
+        match health {
+            Health::Good => return Ok(false),
+            Health::Down if random.percent(30) => std::future::pending().await,
+            Health::Down => return Err(io::ErrorKind::ConnectionRefused.into()),
+            Health::Flaky | Health::Tearing => {
+                sleep(Duration::from_millis(random.pick(&[1, 20, 20, 700]))).await;
+            }
+        }
+        if random.percent(10) { Err(io::Error::other("503 Slow Down")) } else { Ok(true) }
+    }
+}
+
+impl Bucket for FaultyBucket {
+    fn put<'a>(&'a self, name: &'a str, mut object: Bytes) -> Pending<'a, ()> {
+        Box::pin(async move {
+            let (is_flaky, mut random) = (self.arrive().await?, self.random());
+            let is_lost = is_flaky && random.percent(15);
+            let mut delay = |is_late: bool| {
+                Duration::from_millis(if is_late && random.percent(40) { random.below(15_000) } else { 0 })
+            };
+            let exists_from = Instant::now() + delay(is_lost);
+            let listed_from = exists_from + delay(is_flaky) / 4;
+            let mut state = self.state();
+            if is_lost && state.health == Health::Tearing && name.contains("/log-") {
+                object.truncate(object.len() / 2);
+            }
+            state.objects.insert(name.to_owned(), Stored { object, exists_from, listed_from });
+            if is_lost { Err(io::ErrorKind::ConnectionReset.into()) } else { Ok(()) }
+        })
+    }
+
+    fn get<'a>(&'a self, name: &'a str) -> Pending<'a, Bytes> {
+        Box::pin(async move {
+            self.arrive().await?;
+            let stored =
+                self.state().objects.get(name).cloned().filter(|stored| stored.exists_from <= Instant::now());
+            Ok(stored.ok_or(io::ErrorKind::NotFound)?.object)
+        })
+    }
+
+    fn list<'a>(&'a self, directory: Option<&'a str>) -> Pending<'a, Vec<(String, u64)>> {
+        Box::pin(async move {
+            self.arrive().await?;
+            let (state, now) = (self.state(), Instant::now());
+            let listed = state.objects.iter().filter(|(name, stored)| {
+                stored.listed_from <= now && name.starts_with(directory.unwrap_or(""))
+            });
+            Ok(listed.rev().map(|(name, stored)| (name.clone(), stored.object.len() as u64)).collect())
+        })
+    }
+
+    fn delete<'a>(&'a self, name: &'a str) -> Pending<'a, ()> {
+        Box::pin(async move {
+            self.arrive().await?;
+            self.state().objects.remove(name);
+            Ok(())
+        })
+    }
+}
