@@ -45,6 +45,19 @@ groups:
         annotations:
           summary: "the state of {{ $labels.instance }} takes more than 80 % of the quota"
           description: Compact the history (--auto-compaction-retention), delete keys, or raise --quota-backend-bytes.
+      - alert: TenureBackupStale
+        expr: tenure_backup_age_seconds{job="tenure"} > 300
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "the newest moment that the continuous backup can restore is {{ $value | humanizeDuration }} old"
+          description: The leader cannot upload, or has no --backup-url. Its log says why. Writes are not affected.
+      - alert: TenureBackupGap
+        expr: increase(tenure_backup_gaps_total{job="tenure"}[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "the continuous backup has a gap"
+          description: Some moments cannot be restored; `tenure backup list` shows which. The log of {{ $labels.instance }} says why.
       - alert: TenureSlowDisk
         expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job="tenure"}[5m])) > 0.5
         for: 10m

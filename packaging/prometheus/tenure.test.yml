@@ -26,6 +26,8 @@ tests:
       - { series: 'etcd_server_has_leader{job="tenure", instance="n1"}', values: "0x30" }
       - { series: 'etcd_server_leader_changes_seen_total{job="tenure", instance="n1"}', values: "0+1x30" }
       - { series: 'tenure_refuses_puts{job="tenure", instance="n1"}', values: "1x30" }
+      - { series: 'tenure_backup_age_seconds{job="tenure", instance="n1"}', values: "0+60x30" }
+      - { series: 'tenure_backup_gaps_total{job="tenure", instance="n1"}', values: "0x10 1x20" }
       - { series: 'tenure_members_low_on_space{job="tenure", instance="n1"}', values: "2x30" }
       - { series: 'etcd_mvcc_db_total_size_in_bytes{job="tenure", instance="n1"}', values: "90x30" }
       - { series: 'etcd_server_quota_backend_bytes{job="tenure", instance="n1"}', values: "100x30" }
@@ -46,6 +48,8 @@ tests:
           - { labels: '{alertname="TenurePutsRefused"}', value: 1 }
           - { labels: '{alertname="TenureMemberLowOnSpace"}', value: 1 }
           - { labels: '{alertname="TenureQuotaNearlyUsed"}', value: 1 }
+          - { labels: '{alertname="TenureBackupStale"}', value: 1 }
+          - { labels: '{alertname="TenureBackupGap"}', value: 1 }
           - { labels: '{alertname="TenureSlowDisk"}', value: 1 }
           - { labels: '{alertname="TenureCallsFail"}', value: 1 }
           - { labels: '{alertname="TenureFewPlacesForClients"}', value: 1 }

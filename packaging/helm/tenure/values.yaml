@@ -53,6 +53,20 @@ tolerations: []
 # By default members prefer different nodes.
 affinity: {}
 
+# The continuous backup, which restores any moment. It is on if `url` is set.
+backup:
+  # s3://BUCKET/PREFIX, with a prefix for this cluster alone.
+  url: ""
+  # A secret whose key `key` encrypts the backup: `openssl rand -hex 32`. Keep a copy outside this Kubernetes cluster.
+  keySecret: ""
+  # Set this instead of keySecret to upload without encryption.
+  unencrypted: false
+  retention: 7d
+  # A secret with variables such as AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL.
+  envSecret: ""
+  # An existing service account for the members, if the bucket's credentials come from its role.
+  serviceAccount: ""
+
 snapshots:
   enabled: false
   # Each schedule replaces its own file, NAME.db, once the new snapshot is complete.

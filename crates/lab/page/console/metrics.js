@@ -7,6 +7,7 @@
  * @property {number} watches
  * @property {number} processor Seconds.
  * @property {number} memory Bytes.
+ * @property {number | null} backupAge Of the newest moment that the continuous backup can restore, in seconds. None without one.
  * @property {Record<string, number>} tree The gauges of the znodes, without their prefix.
  *
  * @typedef {object} Load What was seen between two samples.
@@ -16,12 +17,12 @@
  * @property {number} memory
  */
 
-const LINE = /^(etcd_disk_wal_fsync_duration_seconds_bucket|grpc_server_started_total|grpc_server_handled_total|etcd_debugging_mvcc_watcher_total|process_cpu_seconds_total|process_resident_memory_bytes)(?:\{(.*)\})? (\S+)$/;
+const LINE = /^(etcd_disk_wal_fsync_duration_seconds_bucket|grpc_server_started_total|grpc_server_handled_total|etcd_debugging_mvcc_watcher_total|process_cpu_seconds_total|process_resident_memory_bytes|tenure_backup_age_seconds)(?:\{(.*)\})? (\S+)$/;
 
 /** @param {string} text @param {number} at @returns {Sample} */
 export function parse(text, at) {
   /** @type {Sample} */
-  const sample = { at, fsyncs: new Map(), watches: 0, processor: 0, memory: 0, tree: {} };
+  const sample = { at, fsyncs: new Map(), watches: 0, processor: 0, memory: 0, backupAge: null, tree: {} };
   /** @type {number | null} */
   let watchers = null;
   for (const line of text.split('\n')) {
@@ -33,6 +34,7 @@ export function parse(text, at) {
     const value = Number(number);
     if (name === 'process_cpu_seconds_total') sample.processor = value;
     else if (name === 'process_resident_memory_bytes') sample.memory = value;
+    else if (name === 'tenure_backup_age_seconds') sample.backupAge = value;
     else if (name === 'etcd_debugging_mvcc_watcher_total') watchers = value;
     else if (name.startsWith('etcd_disk')) sample.fsyncs.set(Number(/le="([^"]+)"/.exec(labels)?.[1].replace('+Inf', 'Infinity')), value);
     // Streams that have begun and not ended.

@@ -71,9 +71,23 @@ export function sentence(cluster) {
   return up < majority ? `No leader: ${answering(up, voters.length)}, and it takes ${majority}` : 'No leader yet: the members elect one';
 }
 
+/** An idle cluster uploads once a minute. */
+const STALE_BACKUP_SECONDS = 300;
+
+/** The age of the continuous backup in seconds; none without one. @param {Cluster} cluster */
+function backupAge(cluster) {
+  const ages = cluster.members.flatMap((member) => (member.isUp ? (cluster.samples.get(member.places[0])?.backupAge ?? []) : []));
+  return ages.length ? Math.min(...ages) : null;
+}
+
+/** @param {number} seconds */
+const ago = (seconds) => (seconds < 120 ? `${seconds} s ago` : `${count(Math.round(seconds / 60))} min ago`);
+
 /** What should be known, if anything. @param {Cluster} cluster */
 function warnings(cluster) {
   const errors = new Set(cluster.members.filter((member) => member.isUp).flatMap((member) => member.errors).filter((error) => !/no leader/.test(error)));
+  const age = backupAge(cluster) ?? 0;
+  if (age > STALE_BACKUP_SECONDS) errors.add(`The continuous backup ended ${ago(age)}: later writes cannot be restored. The leader's log says why.`);
   return [...errors].map((error) => {
     if (/NOSPACE/.test(error)) {
       const fullest = [...cluster.members].sort((a, b) => b.bytes - a.bytes)[0];
@@ -112,7 +126,9 @@ export class Overview {
     const { cluster } = this;
     const up = cluster.members.filter((member) => member.isUp).length;
     set(this.title, { text: sentence(cluster) });
-    set(this.about, { text: [answering(up, cluster.members.length), `revision ${count(cluster.revision)}`, cluster.version].filter(Boolean).join(' · ') });
+    const age = backupAge(cluster);
+    const backup = age === null ? '' : `backed up ${ago(age)}`;
+    set(this.about, { text: [answering(up, cluster.members.length), `revision ${count(cluster.revision)}`, backup, cluster.version].filter(Boolean).join(' · ') });
     set(this.warning, { text: warnings(cluster).join(' ') });
     set(this.pace, { text: `${count(cluster.rate)} writes a second` });
     this.story.draw(cluster.moments.slice(0, SHOWN).map((moment) => [`${moment.at.getTime()} ${moment.text}`, moment]));

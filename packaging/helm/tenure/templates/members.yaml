@@ -31,6 +31,9 @@ spec:
       labels: {{- include "tenure.memberLabels" . | nindent 8 }}
     spec:
       {{- include "tenure.pod" . | nindent 6 }}
+      {{- with .Values.backup.serviceAccount }}
+      serviceAccountName: {{ . }}
+      {{- end }}
       {{- if .Values.affinity }}
       affinity: {{ toJson .Values.affinity }}
       {{- else }}
@@ -70,11 +73,27 @@ spec:
             - --peer-trusted-ca-file=/etc/tenure/peer/ca.crt
             - --peer-client-cert-auth
             {{- end }}
+            {{- with .Values.backup }}
+            {{- if .url }}
+            - --backup-url={{ .url }}
+            - --backup-retention={{ .retention }}
+            {{- if .keySecret }}
+            - --backup-key-file=/etc/tenure/backup/key
+            {{- else if .unencrypted }}
+            - --backup-unencrypted
+            {{- else }}
+            {{- fail "backup.url needs backup.keySecret, or backup.unencrypted" }}
+            {{- end }}
+            {{- end }}
+            {{- end }}
             {{- range .Values.extraArgs }}
             - {{ quote . }}
             {{- end }}
           envFrom:
             - configMapRef: { name: {{ $name }} }
+            {{- with .Values.backup.envSecret }}
+            - secretRef: { name: {{ . }} }
+            {{- end }}
           env:
             - name: POD_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
@@ -103,7 +122,13 @@ spec:
           volumeMounts:
             - { name: data, mountPath: /var/lib/tenure }
             {{- include "tenure.secrets" (dict "root" . "kinds" $secrets "mounts" true) | nindent 12 }}
+            {{- if .Values.backup.keySecret }}
+            - { name: backup, mountPath: /etc/tenure/backup, readOnly: true }
+            {{- end }}
       volumes:
+        {{- with .Values.backup.keySecret }}
+        - { name: backup, secret: { secretName: {{ . }} } }
+        {{- end }}
         {{- include "tenure.secrets" (dict "root" . "kinds" $secrets) | nindent 8 }}
   volumeClaimTemplates:
     - metadata: { name: data }
