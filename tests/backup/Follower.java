@@ -1,0 +1,19 @@
+import org.apache.curator.framework.CuratorFrameworkFactory;
+import org.apache.curator.framework.recipes.cache.CuratorCache;
+import org.apache.curator.framework.recipes.leader.LeaderLatch;
+import org.apache.curator.retry.RetryForever;
+
+/** Follower SERVERS: leads by a LeaderLatch, and meanwhile prints the data of /config as its CuratorCache has it. */
+public class Follower {
+    public static void main(String[] arguments) throws Exception {
+        var client = CuratorFrameworkFactory.newClient(arguments[0], 6_000, 6_000, new RetryForever(100));
+        client.start();
+        var cache = CuratorCache.build(client, "/config");
+        cache.start();
+        var latch = new LeaderLatch(client, "/curator-latch");
+        latch.start();
+        for (; ; Thread.sleep(200)) {
+            if (latch.hasLeadership()) cache.get("/config").ifPresent(node -> System.out.println("sees " + new String(node.getData())));
+        }
+    }
+}
