@@ -1,9 +1,9 @@
 //! Extends timers while the disks stall, when no entry can be committed.
 //!
 //! A member sends a command that extends some timers to all voters. A leader appends it, and every voter responds from its memory.
-//! The member waits for a quorum that includes the winner of the latest election in which any of them has voted. No later leader
-//! existed when the member asked, since it would have needed a vote of that quorum. So one of two things is certain: the winner has
-//! appended the command and it is committed, or a leader is elected in the future.
+//! The member waits for a quorum that includes the winner of the latest election in which any of them has voted, or whose entries
+//! it has in its log. No later leader existed when the member asked, since it would have needed a vote of that quorum. So one of two
+//! things is certain: the winner has appended the command and it is committed, or a leader is elected in the future.
 
 use std::collections::BTreeMap;
 
@@ -114,7 +114,9 @@ impl<M: StateMachine> Replica<M> {
         replies.insert(from, reply);
         let has_quorum =
             quorum_value(self.node.configuration(), Quorum::Commit, |id| replies.contains_key(&id));
-        let latest_term = replies.values().map(|it| it.voted_term).max();
+        // The leader that wrote this configuration may have been elected under an earlier one, without a vote of this quorum.
+        let logged_term = self.node.log().last().term;
+        let latest_term = replies.values().map(|it| it.voted_term.max(logged_term)).max();
         let has_winner = replies.values().any(|it| Some(it.led_term) == latest_term);
         // If only this member's disk stalls, its clients are better off elsewhere.
         let tolerated_us =
