@@ -139,6 +139,7 @@ pub fn decode_frame(frame: Bytes) -> Result<Frame, DecodeError> {
                 voted_term: Term(reply.voted_term),
                 led_term: Term(reply.led_term),
                 applied_time: ClusterTime(reply.applied_time_us),
+                voters_hash: reply.voters_hash,
             }))
         }
     })

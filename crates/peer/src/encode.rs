@@ -59,6 +59,7 @@ pub fn encode_frame(message: &PeerMessage, out: &mut BytesMut) -> Result<(), Fra
             voted_term: reply.voted_term.0,
             led_term: reply.led_term.0,
             applied_time_us: reply.applied_time.0,
+            voters_hash: reply.voters_hash,
         }),
     };
     put_frame(body, MAX_FRAME_BYTES, out)

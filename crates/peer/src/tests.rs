@@ -221,6 +221,7 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
             voted_term,
             led_term,
             applied_time: ClusterTime(time),
+            voters_hash: (boot ^ time) as u32,
         })
     });
     let said = prop_oneof![

@@ -70,12 +70,14 @@ pub struct ExtendTimersReply {
     pub boot: u64,
     /// The receiver's number for the request.
     pub number: RequestId,
-    /// The sender has voted in no later term.
+    /// The sender has voted in no later term, and has no entry of one.
     pub voted_term: Term,
     /// The last term that it has led since its start, or 0.
     pub led_term: Term,
     /// The time of the last entry that it has applied.
     pub applied_time: ClusterTime,
+    /// A checksum of the voters in its latest configuration.
+    pub voters_hash: u32,
 }
 
 /// The leader's question to a member whose inherited state it has not seen.

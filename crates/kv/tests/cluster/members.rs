@@ -1,10 +1,11 @@
 //! Clients add and remove members through any member.
 
-use tenure_kv::{Kv, Written};
+use tenure_kv::{Kv, Proposal, Written};
 use tenure_raft::{AppendReply, Configuration, Envelope, Learner, Message, RoleKind};
 use tenure_replica::{
     ChangeFailure, ChangeRefusal, FeatureLevel, MemberChange, MemberInfo, Options, PeerMessage, StateMachine,
 };
+use tenure_store::Command;
 
 use crate::harness::{Cluster, Disks, Reply, id, url};
 
@@ -240,6 +241,41 @@ fn a_change_outlives_the_leader_that_was_asked_for_it() {
         await_configuration(&mut cluster, "{n1 n2 n3 n4}");
         cluster.assert_equal_states();
     }
+}
+
+#[test]
+fn a_quorum_of_an_outdated_configuration_does_not_extend_timers() {
+    let (mut cluster, leader) = cluster();
+    let stale = follower_of(leader);
+    let extend = |cluster: &mut Cluster| {
+        let (now, command) = (cluster.now, Proposal(Command::compact(1)));
+        let request = cluster.members.get_mut(&stale).unwrap().replica.extend_timers(now, &command);
+        matches!(cluster.await_reply(stale, request), Reply::Read(Ok(())))
+    };
+    assert!(extend(&mut cluster));
+    cluster.cut_off = Some(stale);
+    for number in [4, 5] {
+        assert_eq!(change(&mut cluster, leader, add(number, JOINS), true), Ok(()));
+        cluster.boot(number, Disks::default()).unwrap();
+        cluster.run_until("it votes", |it| {
+            it.members[&leader].replica.applied_configuration().is_voter(id(number))
+        });
+    }
+    cluster.tick();
+    // These two are a majority of the first three, but the other three elect a leader without them.
+    cluster.cut_off = None;
+    cluster.network = Box::new(move |from, to, message| {
+        let minority = [from, to].map(|end| end == stale || end == leader);
+        usize::from(
+            minority == [false; 2] || minority == [true; 2] && !matches!(message, PeerMessage::Raft(_)),
+        )
+    });
+    cluster.run_until("a new leader", |it| {
+        it.members
+            .iter()
+            .any(|(&at, member)| at != leader && member.replica.node().role() == RoleKind::Leader)
+    });
+    assert!(!extend(&mut cluster));
 }
 
 #[test]

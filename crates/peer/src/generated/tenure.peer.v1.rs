@@ -548,6 +548,8 @@ pub struct ExtendTimersReply {
     pub led_term: u64,
     #[prost(uint64, tag = "5")]
     pub applied_time_us: u64,
+    #[prost(fixed32, tag = "6")]
+    pub voters_hash: u32,
 }
 /// Asks for that report before a snapshot is sent.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

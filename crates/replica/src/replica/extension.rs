@@ -1,20 +1,22 @@
 //! Extends timers while the disks stall, when no entry can be committed.
 //!
 //! A member sends a command that extends some timers to all voters. A leader appends it, and every voter responds from its memory.
-//! The member waits for a quorum that includes the winner of the latest election in which any of them has voted, or whose entries
-//! it has in its log. No later leader existed when the member asked, since it would have needed a vote of that quorum. So one of two
-//! things is certain: the winner has appended the command and it is committed, or a leader is elected in the future.
+//! The member waits for a quorum that includes the winner of the latest election in which any of them has voted, or whose entries any
+//! of them has. It must be a quorum of the winner's own configuration, as for a read (dissertation, §6.4). No later leader existed when
+//! the member asked, since the first one would have needed a vote of that quorum. So one of two things is certain: the winner has appended
+//! the command and it is committed, or a leader is elected in the future.
 
 use std::collections::BTreeMap;
 
 use tenure_raft::quorum::quorum_value;
-use tenure_raft::{Envelope, Message, NodeId, Quorum, RoleKind, Term, Time};
+use tenure_raft::{Configuration, Envelope, Message, NodeId, Quorum, RoleKind, Term, Time};
 
 use super::Replica;
 use crate::job::Job;
 use crate::machine::StateMachine;
 use crate::message::{ExtendTimers, ExtendTimersReply, PeerMessage};
 use crate::proposal::command::{self, Body, Conditions};
+use crate::record::encode_configuration;
 use crate::request::{Failure, Reply, RequestId};
 
 /// This member's part in the extensions of any member.
@@ -100,8 +102,11 @@ impl<M: StateMachine> Replica<M> {
             self.extensions.on_elected(self.node.current_term());
         }
         let Extensions { voted_term, led_term, .. } = self.extensions;
-        let applied_time = self.node.log().applied_time();
-        Some(ExtendTimersReply { boot, number, voted_term, led_term, applied_time })
+        // The leader that wrote the last entry may have been elected under an earlier configuration, without a vote of today's quorum.
+        let voted_term = voted_term.max(self.node.log().last().term);
+        let (applied_time, voters_hash) =
+            (self.node.log().applied_time(), voters_hash(self.node.configuration()));
+        Some(ExtendTimersReply { boot, number, voted_term, led_term, applied_time, voters_hash })
     }
 
     pub(super) fn on_extension_reply(&mut self, from: NodeId, reply: ExtendTimersReply) {
@@ -114,10 +119,10 @@ impl<M: StateMachine> Replica<M> {
         replies.insert(from, reply);
         let has_quorum =
             quorum_value(self.node.configuration(), Quorum::Commit, |id| replies.contains_key(&id));
-        // The leader that wrote this configuration may have been elected under an earlier one, without a vote of this quorum.
-        let logged_term = self.node.log().last().term;
-        let latest_term = replies.values().map(|it| it.voted_term.max(logged_term)).max();
-        let has_winner = replies.values().any(|it| Some(it.led_term) == latest_term);
+        let (latest_term, own_voters) =
+            (replies.values().map(|it| it.voted_term).max(), voters_hash(self.node.configuration()));
+        let has_winner =
+            replies.values().any(|it| Some(it.led_term) == latest_term && it.voters_hash == own_voters);
         // If only this member's disk stalls, its clients are better off elsewhere.
         let tolerated_us =
             self.node.log().applied_time().0.saturating_add(self.options.raft.disk_stall_timeout_us);
@@ -134,4 +139,10 @@ impl<M: StateMachine> Replica<M> {
             self.reply(request, Reply::Read(Err(Failure::TimedOut)));
         }
     }
+}
+
+/// Equal for configurations with the same quorums.
+fn voters_hash(configuration: &Configuration) -> u32 {
+    let (voters, old_voters) = (configuration.voters.clone(), configuration.old_voters.clone());
+    crc32c::crc32c(&encode_configuration(&Configuration { voters, old_voters, ..Configuration::default() }))
 }
