@@ -176,20 +176,24 @@ impl Catalog {
         }
     }
 
-    /// The objects of a timeline that no state from `horizon` on needs, in the order in which they can be deleted.
+    /// The objects of a timeline that no state between `horizon` and `now` needs, in the order in which they can be deleted.
     ///
     /// The last base before the horizon stays, and one more for a restore that is reading it. So there are always two, whatever a clock says.
     /// Parts without a manifest expire up to the newest base, or to the index and the time that are `abandoned`. Later ones may still be uploading.
     pub(crate) fn expired(
         &self,
         timeline: Timeline,
-        horizon: Timestamp,
+        (horizon, now): (Timestamp, Timestamp),
         abandoned: (u64, Timestamp),
     ) -> Vec<Name> {
         let ranges = self.ranges.iter().filter(|range| range.first.point.timeline == timeline);
         let bases: Vec<(u64, Timestamp)> =
             ranges.flat_map(|range| &range.bases).map(|base| (base.index, base.time)).collect();
-        let old_count = bases.iter().take_while(|(_, time)| *time <= horizon).count();
+        // A base from the future has the time of a clock that was wrong. It is as old as the one after it.
+        let in_window =
+            bases.iter().position(|&(_, time)| horizon < time && time <= now).unwrap_or(bases.len());
+        let old_count =
+            bases[..in_window].iter().rposition(|(_, time)| *time <= horizon).map_or(0, |last| last + 1);
         let oldest = bases.get(old_count.saturating_sub(2)).copied().unwrap_or_default();
         let newest = bases.last().map_or(abandoned, |&newest| newest.max(abandoned));
         let is_kept = |index, time| {
@@ -284,7 +288,28 @@ mod tests {
     fn the_parts_of_a_failed_upload_expire_also_before_any_has_succeeded() {
         let part = |index| Name(Timeline(0), Object::Part { index, time: Timestamp(index), number: 0 });
         let catalog = Catalog::new([5, 6, 7].map(|index| (part(index).to_string(), 1)));
-        assert_eq!(catalog.expired(Timeline(0), Timestamp(0), (6, Timestamp(6))), [part(5), part(6)]);
+        assert_eq!(
+            catalog.expired(Timeline(0), (Timestamp(0), Timestamp(9)), (6, Timestamp(6))),
+            [part(5), part(6)]
+        );
+    }
+
+    #[test]
+    fn a_base_with_a_wrong_time_neither_blocks_retention_nor_shortens_it() {
+        let expired_bases = |times: [u64; 5]| {
+            let bases = (1..).zip(times).map(|(index, time)| BaseName {
+                index,
+                time: Timestamp(time),
+                cursor: 0,
+                parts: 1,
+            });
+            let objects = bases.flat_map(|base| [Object::Base(base), base.part(0)]);
+            let catalog = Catalog::new(objects.map(|object| (Name(Timeline(0), object).to_string(), 1)));
+            catalog.expired(Timeline(0), (Timestamp(50), Timestamp(100)), (0, Timestamp(0))).len() / 2
+        };
+        assert_eq!(expired_bases([10, 9999, 30, 40, 60]), 2);
+        assert_eq!(expired_bases([10, 20, 9999, 60, 70]), 0);
+        assert_eq!(expired_bases([60, 70, 80, 1, 90]), 0);
     }
 
     #[test]
@@ -294,7 +319,8 @@ mod tests {
         for (horizon, first) in [(0, 10), (49, 10), (50, 30), (75, 50), (u64::MAX, 50)] {
             let mut left = all.objects.clone();
             // It may be interrupted at any object.
-            for name in all.expired(Timeline(0), Timestamp(horizon), (0, Timestamp(0))) {
+            for name in all.expired(Timeline(0), (Timestamp(horizon), Timestamp(u64::MAX)), (0, Timestamp(0)))
+            {
                 left.remove(&name);
                 let spans = spans(&Catalog::new(left.keys().map(|name| (name.to_string(), 1))));
                 assert!(matches!(spans[..], [(1, 2), (from, 100)] if from <= first), "{spans:?}");

@@ -6,6 +6,7 @@
 mod bases;
 
 use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -80,8 +81,12 @@ impl Archive {
         member.metrics().archive.started_us.set(Timestamp::of(host.unix_time()).0 as i64);
         // Encrypting and signing megabytes would hold up the caller's other tasks.
         host.off_thread(async move {
-            let (archive, member) = (&archive, &member);
-            member.while_leader(|leader| Uploader::run(archive, member, settings, Term(leader.term()))).await;
+            let (archive, member, declined) = (&archive, &member, &AtomicU64::new(u64::MAX));
+            member
+                .while_leader(|leader| {
+                    Uploader::run(archive, member, settings, Term(leader.term()), declined)
+                })
+                .await;
         })
         .await;
     }
@@ -128,7 +133,13 @@ struct Uploader<'a, M: StateMachine> {
 }
 
 impl<M: StateMachine> Uploader<'_, M> {
-    async fn run(archive: &Archive, member: &Member<M>, settings: Settings, term: Term) {
+    async fn run(
+        archive: &Archive,
+        member: &Member<M>,
+        settings: Settings,
+        term: Term,
+        declined: &AtomicU64,
+    ) {
         let (metrics, progress, base_due) = (&member.metrics().archive, Mutex::default(), Notify::new());
         let this = Uploader { archive, member, metrics, settings, term, progress, base_due };
         let timeline = Timeline(this.mark().await.position.history_id.0.get());
@@ -142,8 +153,29 @@ impl<M: StateMachine> Uploader<'_, M> {
                 Err(error) => this.failed("read the backup", &error).await,
             }
         };
+        this.decline_without_entries(Index(tail.last), declined).await;
         tracing::info!(%timeline, after = tail.last, "continuous backup is running");
         tokio::join!(this.upload_log(timeline, tail, clock), this.maintain_bases(timeline, catalog));
+    }
+
+    /// Transfers leadership if this member lacks the entries after `archived`, as after it has installed a snapshot: the others have kept
+    /// them. All may lack them, so a member tries that once for each index, which it notes in `declined`.
+    async fn decline_without_entries(&self, archived: Index, declined: &AtomicU64) {
+        let has_more = archived < self.mark().await.position.index;
+        let lacks_entries =
+            has_more && matches!(self.member.read_log(archived.next(), archived.next()).await, Ok(None));
+        if lacks_entries
+            && self.member.members().iter().any(|other| other.id != self.member.id() && !other.is_learner)
+            && declined.swap(archived.0, Ordering::Relaxed) != archived.0
+            && self.member.transfer_leadership(None).await.is_ok()
+        {
+            tracing::info!(
+                after = archived.0,
+                "transferring leadership: this member lacks entries that the backup needs"
+            );
+            // This task is dropped when the transfer succeeds.
+            sleep(5 * RETRY).await;
+        }
     }
 
     fn progress(&self) -> MutexGuard<'_, Progress> {
@@ -351,3 +383,6 @@ fn begin_at(mark: &Mark) -> LogName {
     let Position { index: Index(last), log_hash, cursor, .. } = mark.position;
     LogName { after: last, last, time: mark.clock.time, cursor, log_hash }
 }
+
+#[cfg(test)]
+mod tests;

@@ -169,8 +169,8 @@ impl<M: StateMachine> Uploader<'_, M> {
     }
 
     async fn delete_expired(&self, timeline: Timeline, catalog: &Catalog) {
-        let abandoned = self.progress().abandoned;
-        for name in catalog.expired(timeline, self.now().minus(self.settings.retention), abandoned) {
+        let (abandoned, now) = (self.progress().abandoned, self.now());
+        for name in catalog.expired(timeline, (now.minus(self.settings.retention), now), abandoned) {
             // A bucket may refuse deletes, to protect the backup.
             if let Err(error) = self.archive.delete(name).await {
                 return self.failed("delete expired objects", &error).await;
