@@ -25,6 +25,10 @@ pub const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 /// After this many unanswered probes the connection is closed.
 const KEEPALIVE_PROBES: u32 = 9;
+/// How much may wait in a socket's send buffer, beyond what is in flight. Otherwise the kernel copies megabytes for each client that is
+/// slow to read, outside the memory budget, although the responses may share their bytes (ADR 48).
+#[cfg(target_os = "linux")]
+const MAX_UNSENT_BYTES: u32 = 32 << 10;
 /// How long to wait for the slot of an evicted connection, before another one is evicted.
 const EVICTION_RETRY: Duration = Duration::from_millis(100);
 /// How many connections may wait for a place. Further ones are closed, so that their clients try another member, and so that nobody
@@ -258,6 +262,8 @@ fn prepare(socket: &Socket) -> io::Result<()> {
     // Unacknowledged data is given up after the same time. On other systems the system's own, longer timeout applies.
     #[cfg(target_os = "linux")]
     socket.set_tcp_user_timeout(Some(KEEPALIVE_INTERVAL * (KEEPALIVE_PROBES + 1)))?;
+    #[cfg(target_os = "linux")]
+    socket.set_tcp_notsent_lowat(MAX_UNSENT_BYTES)?;
     Ok(())
 }
 
