@@ -33,10 +33,6 @@ pub(crate) struct Settings {
     pub(crate) directory: PathBuf,
     pub(crate) snapshot_count: u64,
     pub(crate) snapshot_catchup_entries: u64,
-    /// Whether there is a proxy in front of each peer port.
-    pub(crate) has_proxies: bool,
-    /// Additional flags of `serve`.
-    pub(crate) flags: Vec<String>,
 }
 
 /// One member.
@@ -67,7 +63,7 @@ impl Cluster {
             name: format!("n{number}"),
             client_port: port,
             peer_port: port + 1,
-            proxy_port: if settings.has_proxies { port + 2 } else { port + 1 },
+            proxy_port: port + 2,
             log: settings.directory.join(format!("n{number}.log")),
             disk,
             process: None,
@@ -75,8 +71,7 @@ impl Cluster {
         };
         let ports = (first..).step_by(usize::from(PORTS_OF_MEMBER));
         let members: Vec<Member> = ports.zip((1..).zip(disks)).map(member).collect();
-        let proxied = members.iter().filter(|_| settings.has_proxies);
-        let ports: Vec<_> = proxied.map(|member| (member.proxy_port, member.peer_port)).collect();
+        let ports: Vec<_> = members.iter().map(|member| (member.proxy_port, member.peer_port)).collect();
         Ok(Cluster { network: Network::start(&ports)?, members, settings })
     }
 
@@ -112,10 +107,9 @@ impl Cluster {
         if *has_joined {
             command.args(["--initial-cluster-state", "existing"]);
         }
-        let Settings { snapshot_count, snapshot_catchup_entries, flags, .. } = &self.settings;
+        let Settings { snapshot_count, snapshot_catchup_entries, .. } = &self.settings;
         command.args(["--snapshot-count", &snapshot_count.to_string()]);
         command.args(["--snapshot-catchup-entries", &snapshot_catchup_entries.to_string()]);
-        command.args(flags);
         command
     }
 
@@ -161,11 +155,6 @@ fn spawn(mut command: Command, log: &Path) -> io::Result<Child> {
 impl Member {
     pub(crate) fn is_running(&self) -> bool {
         self.process.is_some()
-    }
-
-    /// Its process id, if it runs.
-    pub(crate) fn process_id(&self) -> Option<u32> {
-        self.process.as_ref().map(Child::id)
     }
 
     /// Sends a signal to the process, if it runs.

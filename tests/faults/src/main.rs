@@ -1,23 +1,17 @@
 //! Injects faults that a real machine can have into real members of Tenure, and checks every response to the clients.
 //!
-//! docs/internals/faults.md describes the faults and the checkers. Exits with 1 if there was a violation. Three other programs
-//! share the code for running members: `faults heavy` sends large requests (`tests/faults/heavy`), `faults links`
-//! limits the bandwidth between members (`tests/faults/links`), and `faults behind` measures how long a follower that
-//! is far behind takes to catch up (`tests/faults/behind`).
+//! docs/internals/faults.md describes the faults and the checkers. Exits with 1 if there was a violation.
 
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
 mod address;
 mod attack;
-mod behind;
 mod client;
 mod cluster;
 mod disk;
 mod garbage;
-mod heavy;
 mod hello;
-mod links;
 mod network;
 mod operator;
 mod plan;
@@ -69,12 +63,6 @@ struct Arguments {
 }
 
 fn main() -> ExitCode {
-    match std::env::args().nth(1).as_deref() {
-        Some("heavy") => return heavy::main(std::env::args().skip(2)),
-        Some("links") => return links::main(std::env::args().skip(2)),
-        Some("behind") => return behind::main(std::env::args().skip(2)),
-        _ => {}
-    }
     program::run(parse(std::env::args().skip(1)), USAGE, run)
 }
 
@@ -139,9 +127,7 @@ fn set_up(arguments: &Arguments, directory: &Path, random: &mut Random) -> Resul
     );
     let snapshot_catchup_entries = snapshot_count / 4;
     let directory = directory.to_owned();
-    let (has_proxies, flags) = (true, Vec::new());
-    let settings =
-        Settings { binary, directory, snapshot_count, snapshot_catchup_entries, has_proxies, flags };
+    let settings = Settings { binary, directory, snapshot_count, snapshot_catchup_entries };
     Cluster::new(settings, disks).map_err(|error| error.to_string())
 }
 

@@ -8,7 +8,6 @@
 //! Not simulated: reordering and loss within a connection, which TCP hides from both sides as well.
 
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -68,12 +67,11 @@ type Way = (watch::Sender<Link>, Arc<Wire>);
 pub(crate) struct Wire {
     /// When a narrow link has transmitted all data that it has accepted.
     free_at: Mutex<Instant>,
-    carried_bytes: AtomicU64,
 }
 
 impl Wire {
     fn new() -> Wire {
-        Wire { free_at: Mutex::new(Instant::now()), carried_bytes: AtomicU64::new(0) }
+        Wire { free_at: Mutex::new(Instant::now()) }
     }
 
     /// When this many more bytes are transmitted.
@@ -109,11 +107,6 @@ impl Network {
     /// From now on messages from `from` to `to` are treated like this.
     pub(crate) fn set(&self, from: usize, to: usize, link: Link) {
         self.links[from][to].0.send_replace(link);
-    }
-
-    /// How many bytes from `from` to `to` have been carried so far.
-    pub(crate) fn carried_bytes(&self, from: usize, to: usize) -> u64 {
-        self.links[from][to].1.carried_bytes.load(Ordering::Relaxed)
     }
 }
 
@@ -237,7 +230,6 @@ async fn receive(
             },
         };
         let is_over = !read.is_ok_and(|count| count > 0);
-        wire.carried_bytes.fetch_add(chunk.len() as u64, Ordering::Relaxed);
         let now = *link.borrow();
         let delay = match now {
             Link::Open | Link::Cut | Link::Stalled => Duration::ZERO,

@@ -1,7 +1,5 @@
-//! Shared by the programs of this crate: the command line, the runtime, the directory, the exit code.
+//! The runtime, and the exit code.
 
-use std::fs;
-use std::path::Path;
 use std::process::ExitCode;
 
 use tokio::runtime::Builder;
@@ -28,18 +26,4 @@ pub(crate) fn run<A>(
             ExitCode::FAILURE
         }
     }
-}
-
-/// Runs in a new directory, which is removed afterwards.
-pub(crate) async fn in_directory(
-    data: &Path,
-    name: &str,
-    play: impl AsyncFnOnce(&Path) -> Result<bool, String>,
-) -> Result<bool, String> {
-    let directory = data.join(format!("tenure-{name}-{}", std::process::id()));
-    let failed = |error| format!("{}: {error}", directory.display());
-    fs::create_dir_all(&directory).map_err(failed)?;
-    let result = play(&directory).await;
-    let removed = fs::remove_dir_all(&directory).map_err(failed);
-    result.and_then(|is_clean| removed.map(|()| is_clean))
 }
