@@ -9,9 +9,8 @@
 //!   are checked separately; see [`Model::partition`] for those that touch several.
 //! - **A budget.** The question is NP-complete (P. Gibbons and E. Korach, 1997). After a given number of steps the
 //!   checker returns [`Verdict::BudgetSpent`], which is not a pass.
-//! - **A picture.** [`picture`] draws a violation as one HTML file.
 //!
-//! The same history gives the same verdict and picture, always. Not included: recording histories, models of real
+//! The same history gives the same verdict, always. Not included: recording histories, models of real
 //! systems, and objects whose next state is not a function of the state and the operation.
 //!
 //! # Example
@@ -19,7 +18,7 @@
 //! Two writes are completed one after another, and then a client reads the older value.
 //!
 //! ```
-//! use tenure_linear::{History, Model, Verdict, check, picture};
+//! use tenure_linear::{History, Model, Verdict, check};
 //!
 //! struct Register;
 //!
@@ -60,7 +59,6 @@
 //! };
 //! assert_eq!(violation.longest, [first, second]);
 //! assert_eq!(violation.stuck, read);
-//! assert!(picture(&Register, &history, &violation).contains("<svg"));
 //!
 //! // Had the second write never been completed, it might not have happened yet.
 //! let mut history = History::new();
@@ -78,10 +76,8 @@ mod bitset;
 mod checker;
 mod history;
 mod model;
-mod picture;
 mod search;
 
 pub use checker::{Verdict, Violation, check};
 pub use history::{History, OpId, Operation, Response};
 pub use model::{HistoryOf, Model};
-pub use picture::picture;

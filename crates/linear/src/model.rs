@@ -53,7 +53,7 @@ pub trait Model {
     /// one common key for all of them is cheaper.
     fn partition(&self, input: &Self::Input) -> Option<Self::Key>;
 
-    /// A short description of an operation, for pictures and messages.
+    /// A short description of an operation, for messages.
     fn describe(&self, input: &Self::Input, output: Option<&Self::Output>) -> String {
         match output {
             Some(output) => format!("{input:?} → {output:?}"),
@@ -61,7 +61,7 @@ pub trait Model {
         }
     }
 
-    /// A short description of a state, for pictures and messages.
+    /// A short description of a state, for messages.
     fn describe_state(&self, state: &Self::State) -> String {
         format!("{state:?}")
     }

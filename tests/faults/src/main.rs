@@ -240,9 +240,6 @@ fn keep(
     directory: &Path,
 ) -> std::io::Result<()> {
     fs::write(directory.join("violation.txt"), format!("{}: {}\n", violation.checker, violation.what))?;
-    if let Some(picture) = &violation.picture {
-        fs::write(directory.join("violation.html"), picture)?;
-    }
     let lines = operations.iter().map(|operation| format!("{operation}\n"));
     fs::write(directory.join("history.txt"), lines.collect::<String>())?;
     for member in &mut cluster.members {

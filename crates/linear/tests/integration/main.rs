@@ -5,5 +5,4 @@
 mod common;
 mod histories;
 mod long_histories;
-mod pictures;
 mod properties;

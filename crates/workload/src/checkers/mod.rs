@@ -14,14 +14,12 @@ pub struct Violation {
     pub checker: &'static str,
     /// What is wrong.
     pub what: String,
-    /// A page that shows it.
-    pub picture: Option<String>,
 }
 
 impl Violation {
-    /// One without a picture.
+    /// What `checker` has found.
     pub fn new(checker: &'static str, what: String) -> Violation {
-        Violation { checker, what, picture: None }
+        Violation { checker, what }
     }
 }
 

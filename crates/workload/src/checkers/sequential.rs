@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use tenure_linear::{History, Model, Verdict, check, picture};
+use tenure_linear::{History, Model, Verdict, check};
 
 use super::Violation;
 use crate::history::{Ask, ClientResponse, Guard, KEYS, Operation, Outcome, Pair, Seen};
@@ -181,11 +181,7 @@ pub(super) fn verdict_of(operations: &[Operation]) -> Result<(), Violation> {
     let history = history(operations);
     match check(&Group, &history, MAX_STEPS) {
         Verdict::Linearizable { .. } => Ok(()),
-        Verdict::Violation(violation) => Err(Violation {
-            checker: CHECKER,
-            what: violation.explain(&Group, &history),
-            picture: Some(picture(&Group, &history, &violation)),
-        }),
+        Verdict::Violation(violation) => Err(Violation::new(CHECKER, violation.explain(&Group, &history))),
         spent @ Verdict::BudgetSpent { .. } => Err(Violation::new(CHECKER, spent.to_string())),
     }
 }

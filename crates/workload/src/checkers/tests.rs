@@ -113,8 +113,7 @@ fn a_write_that_was_lost_is_seen() {
     let mut books = Books::default();
     books.put(0, None, 2);
     books.get(0, None, 2);
-    let violation = books.fails(LINEAR, "fits nowhere");
-    assert!(violation.picture.is_some_and(|page| page.contains("<svg")));
+    books.fails(LINEAR, "fits nowhere");
 }
 
 #[test]
