@@ -1,5 +1,5 @@
 //! The client commands, with etcdctl's arguments, output and exit codes: `put get del txn compact`, `watch lease lock elect`,
-//! `status members hash endpoint member move-leader`, `alarm defrag snapshot`, `check make-mirror import`, `auth user role`.
+//! `status members hash endpoint member move-leader`, `alarm defrag snapshot`, `check make-mirror`, `auth user role`.
 //!
 //! They work with any server of the etcd v3 API. Two things differ from etcdctl: an endpoint without a listening server is
 //! reported at once instead of after the command's timeout, and errors say what to do next.
@@ -113,8 +113,6 @@ pub enum ClientCommand {
     Check(CheckCommand),
     /// Copy keys to another cluster, and then each change, until it is stopped
     MakeMirror(WithOptions<commands::mirror::MirrorArguments>),
-    /// Copy a live cluster into a new one
-    Import(WithOptions<commands::import::ImportArguments>),
     /// Enable or disable authentication
     #[command(subcommand)]
     Auth(AuthCommand),
@@ -399,9 +397,6 @@ async fn run(command: ClientCommand, restore: Restore) -> Result<(), Failure> {
         }
         ClientCommand::MakeMirror(mirror) => {
             commands::mirror::make_mirror(&mirror.options, mirror.arguments).await
-        }
-        ClientCommand::Import(import) => {
-            Box::pin(commands::import::import(&import.options, import.arguments)).await
         }
         ClientCommand::Auth(command) => run_auth(command).await,
         ClientCommand::User(command) => run_user(command).await,

@@ -1,4 +1,4 @@
-//! Reading another cluster as a whole, and then its changes, for `make-mirror` and `import`.
+//! Reading another cluster as a whole, and then its changes, for `make-mirror`.
 
 use tenure_api::pb::etcdserverpb::RangeRequest;
 use tenure_api::pb::mvccpb::{Event, KeyValue};

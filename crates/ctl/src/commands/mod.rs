@@ -2,7 +2,6 @@
 
 pub(crate) mod check;
 pub(crate) mod cluster;
-pub(crate) mod import;
 pub(crate) mod kv;
 pub(crate) mod leases;
 pub(crate) mod locks;

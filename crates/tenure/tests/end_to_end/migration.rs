@@ -1,13 +1,10 @@
 //! Clusters that are copied while they serve.
 
-use rustix::process::Signal;
 use tempfile::TempDir;
-use tenure_api::pb::etcdserverpb::{
-    LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest, WatchCreateRequest,
-};
+use tenure_api::pb::etcdserverpb::WatchCreateRequest;
 
 use crate::client::Client;
-use crate::cluster::{Cluster, DEFAULT_TIMEOUT};
+use crate::cluster::Cluster;
 use crate::eventually;
 use crate::process::{Process, tenure};
 use crate::watches::{Watcher, prefix};
@@ -78,50 +75,4 @@ async fn a_mirror_of_a_quiet_prefix_goes_on_after_a_compaction_and_a_restart() {
     eventually("a put", async || source.put("a/3", "v").await.ok()).await;
     await_value(&destination, "a/3", Some("v")).await;
     assert_eq!(mirror.log(), "");
-}
-
-#[tokio::test]
-async fn a_new_cluster_has_the_keys_in_their_order_and_the_leases_of_the_old_one() {
-    let from = Cluster::with_flags(1, &[DEFAULT_TIMEOUT]).await;
-    let to = Cluster::with_flags(1, &[DEFAULT_TIMEOUT]).await;
-    let (old, new) = (from.members[0].client(), to.members[0].client());
-    for ttl in [1000, 2] {
-        // The second one ends by itself, unless it is renewed.
-        let request = LeaseGrantRequest { id: ttl, ttl };
-        old.lease.clone().lease_grant(request).await.expect("a lease");
-        let (key, value) = (format!("leased{ttl}").into(), "v".into());
-        let put = PutRequest { key, value, lease: ttl, ..PutRequest::default() };
-        old.kv.clone().put(put).await.expect("a put");
-    }
-    for key in ["c", "b", "a", "c"] {
-        old.put(key, "v").await.expect("a put");
-    }
-    let directory = TempDir::new().expect("a directory");
-    let (here, there) = (from.endpoints(), to.endpoints());
-    let mut import = start(&directory, &["import", "--endpoints", &here, &there, "--follow"]);
-    eventually("it follows", async || import.log().contains("Following the changes").then_some(())).await;
-    let mut pairs = new.range("a", "d").await.expect("a range");
-    pairs.sort_by_key(|pair| pair.create_revision);
-    assert_eq!(pairs.iter().map(|pair| &pair.key[..]).collect::<Vec<_>>(), [b"c", b"b", b"a"]);
-    pairs.sort_by_key(|pair| pair.mod_revision);
-    assert_eq!(pairs.iter().map(|pair| &pair.key[..]).collect::<Vec<_>>(), [b"b", b"a", b"c"]);
-
-    await_value(&new, "leased2", None).await;
-    old.put("later", "v").await.expect("a put");
-    await_value(&new, "later", Some("v")).await;
-    let lease = LeaseTimeToLiveRequest { id: 1000, keys: true };
-    let lease = new.lease.clone().lease_time_to_live(lease).await.expect("a response").into_inner();
-    assert!(lease.granted_ttl == 1000 && lease.keys == ["leased1000"], "{lease:?}");
-
-    old.lease.clone().lease_revoke(LeaseRevokeRequest { id: 1000 }).await.expect("it ends");
-    old.put("last", "v").await.expect("a put");
-    import.signal(Signal::INT);
-    assert!(import.ended().await.success(), "{}", import.log());
-    let [had, has] = [old.range("\0", "\0").await, new.range("\0", "\0").await].map(|range| {
-        range.expect("a range").into_iter().map(|pair| (pair.key, pair.value)).collect::<Vec<_>>()
-    });
-    assert_eq!(has, had);
-    let mut again = start(&directory, &["import", "--endpoints", &here, &there]);
-    assert_eq!(again.ended().await.code(), Some(3), "{}", again.log());
-    assert!(again.log().contains("has 5 keys already"), "{}", again.log());
 }
