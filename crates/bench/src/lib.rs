@@ -1,5 +1,5 @@
-//! The load generator: `tenure bench put`, `get`, `range`, `mixed`, `txn`, `watch`, `lease`, `lock`; and `cluster`, `failover`
-//! and `restart`, which start whole clusters and compare them.
+//! The load generator: `tenure bench put`, `get`, `range`, `mixed`, `txn`, `watch`, `lease`, `lock`; and `failover`,
+//! which starts whole clusters and compares them.
 //!
 //! It uses the etcd v3 API, so it can measure any server of that API, in one of two ways (`pace.rs`). In a closed loop each
 //! client sends its next request when the previous one was answered: the rate is the servers' maximum throughput, and the latency
@@ -39,7 +39,7 @@ use self::arguments::{
     CommonArguments, GetArguments, LeaseArguments, LoadArguments, LockArguments, MixedArguments,
     OutputFormat, PutArguments, RangeArguments, TxnArguments, WatchArguments,
 };
-use self::cluster::{ClusterArguments, FailoverArguments, RestartArguments};
+use self::cluster::FailoverArguments;
 use self::locking::Locking;
 use self::renewing::Renewing;
 use self::report::Reported;
@@ -66,12 +66,8 @@ pub enum BenchCommand {
     Lease(LeaseArguments),
     /// Contend for one lock
     Lock(LockArguments),
-    /// Compare clusters of three members on this machine, this program and etcd, under all loads and faults
-    Cluster(ClusterArguments),
-    /// Kill, pause and stop the leader of such clusters, and measure how long nothing is written
+    /// Kill, pause and stop the leader of a cluster on this machine, and measure how long nothing is written; also for etcd
     Failover(FailoverArguments),
-    /// Fill such clusters with keys, kill all members, and measure when they answer again
-    Restart(RestartArguments),
 }
 
 /// Runs the command on its own runtime: one thread, whatever the machine has.
@@ -122,9 +118,7 @@ async fn run(command: BenchCommand) -> Result<(), String> {
             let load = Locking { target: common.target(), clients: common.clients as usize };
             print(&common, &[locking::run(&load).await?])
         }
-        BenchCommand::Cluster(arguments) => cluster::main(&arguments).await,
         BenchCommand::Failover(arguments) => cluster::failover(&arguments).await,
-        BenchCommand::Restart(arguments) => cluster::restart(&arguments).await,
     }
 }
 

@@ -52,12 +52,6 @@ pub(crate) fn own_cpu_us() -> Result<u64, String> {
     cpu_us(std::process::id())
 }
 
-/// Lets the most memory that a process has had in use begin again from what it uses now.
-pub(crate) fn reset_peak_memory(pid: u32) -> Result<(), String> {
-    let path = format!("/proc/{pid}/clear_refs");
-    fs::write(&path, "5").map_err(|error| format!("cannot write to {path}: {error}"))
-}
-
 fn read(pid: u32, file: &str) -> Result<String, String> {
     let path = format!("/proc/{pid}/{file}");
     fs::read_to_string(&path).map_err(|error| format!("cannot read what process {pid} uses: {path}: {error}"))

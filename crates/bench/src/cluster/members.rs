@@ -109,16 +109,6 @@ impl Cluster {
         format!("127.0.0.1:{}", self.origin.base_port + number as u16)
     }
 
-    /// The client addresses of all members.
-    pub(crate) fn endpoints(&self) -> Vec<String> {
-        (0..MEMBERS).map(|number| self.endpoint(number)).collect()
-    }
-
-    /// The process ids of the running members.
-    pub(crate) fn pids(&self) -> Vec<u32> {
-        self.members.iter().flatten().filter_map(Child::id).collect()
-    }
-
     fn peer_url(&self, number: usize) -> String {
         format!("http://127.0.0.1:{}", self.origin.base_port + (MEMBERS + number) as u16)
     }

@@ -1,5 +1,4 @@
-//! `tenure bench cluster`, `failover` and `restart`: clusters of three members on this machine, ours and etcd's in turn,
-//! under the same loads and the same faults, so that all compared figures come from one run.
+//! `tenure bench failover`: clusters of three members on this machine, ours and etcd's in turn, under the same faults.
 //!
 //! Everything is on loopback, in fresh directories of one disk. Every process that was started is stopped at the
 //! end, also after an error or Ctrl-C.
@@ -7,8 +6,6 @@
 mod compare;
 mod figures;
 mod gap;
-mod loads;
-mod many_keys;
 mod members;
 mod table;
 
@@ -19,70 +16,28 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use tokio::signal::unix::{SignalKind, signal};
 
-use self::compare::{Loads, Plan};
+use self::compare::Plan;
 use self::figures::Figures;
 use self::members::{Cluster, System};
 use tenure_ctl::stdout::tell;
-
-/// The arguments of `bench cluster`.
-#[derive(Debug, Args)]
-pub struct ClusterArguments {
-    #[command(flatten)]
-    servers: ServersArguments,
-    /// How long each load is measured
-    #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
-    seconds: u32,
-    /// How long each load runs before that, as an uncounted warm-up
-    #[arg(long, value_name = "SECONDS", default_value_t = 2)]
-    warm_up_seconds: u32,
-    /// How many connections the clients share, spread over the members
-    #[arg(long, value_name = "N", default_value_t = 12, value_parser = clap::value_parser!(u32).range(1..=10_000))]
-    connections: u32,
-    /// Only the loads whose names contain this text, and neither faults nor restarts
-    #[arg(long, value_name = "TEXT")]
-    only: Option<String>,
-    /// How often each fault is applied to the leader, each time a system is measured
-    #[arg(long, value_name = "N", default_value_t = 3)]
-    gaps: u32,
-    /// With how many keys all members are killed and restarted; 0: not at all
-    #[arg(long, value_name = "KEYS", default_value_t = 100_000)]
-    keys: u32,
-}
-
-/// The arguments of `bench failover`.
-#[derive(Debug, Args)]
-pub struct FailoverArguments {
-    #[command(flatten)]
-    servers: ServersArguments,
-    /// How often each fault is applied to the leader, each time a system is measured
-    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
-    gaps: u32,
-}
-
-/// The arguments of `bench restart`.
-#[derive(Debug, Args)]
-pub struct RestartArguments {
-    #[command(flatten)]
-    servers: ServersArguments,
-    /// How many keys the members have
-    #[arg(long, value_name = "KEYS", default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1..))]
-    keys: u32,
-}
 
 /// How the result is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Output {
     /// As text
     Table,
-    /// As a table of a Markdown document, with what Tenure wants to reach
+    /// As a table of a Markdown document
     Markdown,
     /// As JSON: all that was measured
     Json,
 }
 
-/// The servers that are compared.
+/// The arguments of `bench failover`.
 #[derive(Debug, Args)]
-struct ServersArguments {
+pub struct FailoverArguments {
+    /// How often each fault is applied to the leader, each time a system is measured
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
+    gaps: u32,
     /// An etcd server to compare with; without it only Tenure is measured
     #[arg(long, value_name = "PATH")]
     etcd_binary: Option<PathBuf>,
@@ -106,7 +61,7 @@ struct ServersArguments {
     write_out: Output,
 }
 
-impl ServersArguments {
+impl FailoverArguments {
     fn systems(&self) -> Result<Vec<System>, String> {
         let own = || std::env::current_exe().map_err(|error| format!("cannot find this program: {error}"));
         let tenure = self.tenure_binary.clone().map_or_else(own, Ok)?;
@@ -120,48 +75,20 @@ impl ServersArguments {
         Ok([Some(System::Tenure(tenure)), etcd].into_iter().flatten().collect())
     }
 
-    /// A plan in which nothing is measured yet.
     fn plan(&self) -> Result<Plan, String> {
         Ok(Plan {
             systems: self.systems()?,
             rounds: self.rounds,
             base_port: self.base_port,
             sync_delay: Duration::from_millis(self.sync_delay_ms.into()),
-            loads: None,
-            gaps: 0,
-            keys: 0,
+            gaps: self.gaps,
         })
     }
 }
 
-/// Loads, faults and restarts.
-pub(crate) async fn main(arguments: &ClusterArguments) -> Result<(), String> {
-    let loads = Loads {
-        seconds: arguments.seconds,
-        warm_up_seconds: arguments.warm_up_seconds,
-        connections: arguments.connections as usize,
-        only: arguments.only.clone(),
-    };
-    let [gaps, keys] =
-        if arguments.only.is_none() { [arguments.gaps, arguments.keys] } else { Default::default() };
-    let plan = Plan { loads: Some(loads), gaps, keys, ..arguments.servers.plan()? };
-    run(&plan, &arguments.servers).await
-}
-
-/// Faults of the leader.
-pub(crate) async fn failover(arguments: &FailoverArguments) -> Result<(), String> {
-    let plan = Plan { gaps: arguments.gaps, ..arguments.servers.plan()? };
-    run(&plan, &arguments.servers).await
-}
-
-/// Many keys, and a restart of all members.
-pub(crate) async fn restart(arguments: &RestartArguments) -> Result<(), String> {
-    let plan = Plan { keys: arguments.keys, ..arguments.servers.plan()? };
-    run(&plan, &arguments.servers).await
-}
-
 /// Measures and prints.
-async fn run(plan: &Plan, arguments: &ServersArguments) -> Result<(), String> {
+pub(crate) async fn failover(arguments: &FailoverArguments) -> Result<(), String> {
+    let plan = &arguments.plan()?;
     let directory = arguments.data.join(format!("run-{}", std::process::id()));
     fs::create_dir_all(&directory)
         .map_err(|error| format!("cannot create {}: {error}", directory.display()))?;

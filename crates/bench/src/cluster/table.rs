@@ -6,17 +6,6 @@ use std::fmt::Write;
 use serde_json::{Value, json};
 
 use super::figures::{Figures, Row};
-use super::loads::BESIDE;
-
-/// Figures that a document need not show.
-const DETAILS: [&str; 6] = [
-    "p99.9, µs",
-    "servers' memory, MiB",
-    "servers' disks, bytes each",
-    "own CPU, µs each",
-    "errors",
-    "longest wait of a request, ms",
-];
 
 /// As text.
 pub(crate) fn text(figures: &Figures) -> String {
@@ -52,8 +41,7 @@ pub(crate) fn markdown(figures: &Figures) -> String {
         figures.systems.join(" | "),
         "---:|".repeat(figures.systems.len())
     );
-    let is_detail = |row: &Row| DETAILS.contains(&row.figure) || row.work.contains(BESIDE);
-    for row in figures.rows.iter().filter(|row| !is_detail(row)) {
+    for row in &figures.rows {
         write!(out, "| {}: {} |", row.work, row.figure).expect("a string takes everything");
         for system in 0..figures.systems.len() {
             write!(out, " {} |", number(row.median(system))).expect("a string takes everything");
@@ -146,6 +134,7 @@ SIGSTOP to the leader
 |---|---:|---:|---:|---:|
 | puts, 64 clients: throughput, /s | 15,000 | 7,500 | 2.00 | 2.00 to 2.00 |
 | SIGSTOP to the leader: longest time without a write, ms | 500 | 1,000 | 0.50 | 0.50 to 0.50 |
+| SIGSTOP to the leader: errors | 0 | 0 |  |  |
 ";
         assert_eq!(markdown(&example(vec!["tenure", "etcd"])), expected);
     }

@@ -44,11 +44,6 @@ impl Operation {
             Operation::Txn => "txn",
         }
     }
-
-    /// Whether every key must have a value.
-    pub(crate) fn needs_keys(self) -> bool {
-        self != Operation::Put
-    }
 }
 
 /// A request, ready to be sent.

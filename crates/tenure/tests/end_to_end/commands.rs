@@ -78,7 +78,7 @@ async fn every_member_serves_every_request() {
 fn a_comparison_with_a_program_that_is_not_there_does_not_begin() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut command = tenure();
-    command.args(["bench", "cluster", "--etcd-binary", "no-such-program"]).current_dir(directory.path());
+    command.args(["bench", "failover", "--etcd-binary", "no-such-program"]).current_dir(directory.path());
     let Output { status, stderr, .. } = command.output().expect("it starts");
     let said = String::from_utf8_lossy(&stderr);
     assert!(!status.success() && said.contains("there is no program at no-such-program"), "{said}");
