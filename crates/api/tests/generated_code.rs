@@ -28,7 +28,10 @@ fn the_generated_code_is_up_to_date() {
     for entry in fs::read_dir(out.path()).expect("a directory") {
         let entry = entry.expect("an entry");
         let checked_in = Path::new("src/generated").join(entry.file_name());
-        let generated = fs::read(entry.path()).expect("a file");
+        let mut generated = fs::read(entry.path()).expect("a file");
+        if checked_in.extension().is_some_and(|it| it == "rs") {
+            generated = without_routers(std::str::from_utf8(&generated).expect("code is text")).into();
+        }
         if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
             fs::write(&checked_in, generated).expect("it can be written");
         } else {
@@ -39,6 +42,19 @@ fn the_generated_code_is_up_to_date() {
             );
         }
     }
+}
+
+/// Keeps only the trait and the name of each service. The server routes requests itself, and tonic's routers are 3,000 lines to compile.
+fn without_routers(mut code: &str) -> String {
+    let mut kept = String::new();
+    while let Some(at) = code.find("\n    pub trait ") {
+        let (before, rest) = code.split_at(at + code[at..].find("\n    }\n").expect("the trait ends") + 6);
+        let (router, after) = rest.split_at(rest.find("\n}\n").expect("the module ends"));
+        let name = router.lines().find(|line| line.contains("const SERVICE_NAME")).expect("it has a name");
+        kept.extend([before, "\n", name]);
+        code = after;
+    }
+    kept + code
 }
 
 fn rename_fields(files: &mut FileDescriptorSet) {

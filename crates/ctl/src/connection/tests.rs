@@ -5,13 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tenure_api::pb::etcdserverpb::kv_client::KvClient;
-use tenure_api::pb::etcdserverpb::kv_server::{Kv, KvServer};
-use tenure_api::pb::etcdserverpb::{
-    CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
-    RangeRequest, RangeResponse, RangeStreamResponse, TxnRequest, TxnResponse,
-};
+use tenure_api::pb::etcdserverpb::{PutRequest, PutResponse, RangeRequest, RangeResponse};
 use tokio::net::TcpListener;
-use tonic::codegen::BoxStream;
+use tonic::body::Body;
+use tonic::codegen::{BoxFuture, http};
+use tonic::server::{Grpc, UnaryService};
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response};
@@ -26,7 +24,7 @@ enum Behaviour {
     Hang,
 }
 
-/// A server of the KV service that counts its requests.
+/// A server that counts its requests. Its responses are empty messages, which are valid for every method.
 #[derive(Clone)]
 struct Member {
     behaviour: Behaviour,
@@ -40,53 +38,26 @@ impl Member {
         let address = listener.local_addr().expect("an address").to_string();
         let requests = Arc::new(AtomicUsize::new(0));
         let member = Self { behaviour, requests: Arc::clone(&requests) };
-        let server = Server::builder().add_service(KvServer::new(member));
-        tokio::spawn(server.serve_with_incoming(TcpIncoming::from(listener)));
+        let service = service_fn(move |request: http::Request<Body>| {
+            let (mut grpc, member) = (Grpc::new(tonic_prost::ProstCodec::default()), member.clone());
+            async move { Ok::<_, std::convert::Infallible>(grpc.unary(member, request).await) }
+        });
+        tokio::spawn(Server::builder().serve_with_incoming(service, TcpIncoming::from(listener)));
         (address, requests)
-    }
-
-    async fn respond<T: Default>(&self) -> Result<Response<T>, Status> {
-        self.requests.fetch_add(1, Ordering::Relaxed);
-        match self.behaviour {
-            Behaviour::Respond => Ok(Response::new(T::default())),
-            Behaviour::Refuse(error) => Err(error.into()),
-            Behaviour::Hang => std::future::pending().await,
-        }
     }
 }
 
-#[tonic::async_trait]
-impl Kv for Member {
-    type RangeStreamStream = BoxStream<RangeStreamResponse>;
+impl UnaryService<()> for Member {
+    type Response = ();
+    type Future = BoxFuture<Response<()>, Status>;
 
-    async fn range(&self, _: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
-        self.respond().await
-    }
-
-    async fn range_stream(
-        &self,
-        _: Request<RangeRequest>,
-    ) -> Result<Response<Self::RangeStreamStream>, Status> {
-        Err(Status::unimplemented(""))
-    }
-
-    async fn put(&self, _: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
-        self.respond().await
-    }
-
-    async fn delete_range(
-        &self,
-        _: Request<DeleteRangeRequest>,
-    ) -> Result<Response<DeleteRangeResponse>, Status> {
-        self.respond().await
-    }
-
-    async fn txn(&self, _: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
-        self.respond().await
-    }
-
-    async fn compact(&self, _: Request<CompactionRequest>) -> Result<Response<CompactionResponse>, Status> {
-        self.respond().await
+    fn call(&mut self, _: Request<()>) -> Self::Future {
+        self.requests.fetch_add(1, Ordering::Relaxed);
+        match self.behaviour {
+            Behaviour::Respond => Box::pin(std::future::ready(Ok(Response::new(())))),
+            Behaviour::Refuse(error) => Box::pin(std::future::ready(Err(error.into()))),
+            Behaviour::Hang => Box::pin(std::future::pending()),
+        }
     }
 }
 
