@@ -18,7 +18,7 @@ use tenure_replica::{
 
 use self::handshake::{parse_handshake, parse_handshake_reply};
 use self::members::{parse_change_members, parse_members, parse_members_changed};
-use crate::{Frame, MAX_ITEMS, pb};
+use crate::{Frame, MAX_ITEMS, Versions, pb};
 
 /// The maximum position in a log and in a snapshot: beyond it, arithmetic could overflow.
 const POSITION_LIMIT: u64 = 1 << 62;
@@ -88,8 +88,8 @@ pub fn decode_frame(frame: Bytes) -> Result<Frame, DecodeError> {
         pb::frame::Body::ForwardMissing(lacked) => {
             Frame::Message(PeerMessage::ForwardMissing(parse_forward_lacked(lacked)?))
         }
-        pb::frame::Body::MembersRequest(pb::MembersRequest { protocol_version }) => {
-            Frame::MembersRequest { protocol_version }
+        pb::frame::Body::MembersRequest(pb::MembersRequest { oldest_version, newest_version }) => {
+            Frame::MembersRequest { versions: Versions { oldest: oldest_version, newest: newest_version } }
         }
         pb::frame::Body::Members(members) => Frame::Members(parse_members(members)?),
         pb::frame::Body::ChangeMembers(asked) => {

@@ -76,10 +76,10 @@ fn repair(message: &Repair) -> pb::Repair {
 }
 
 /// Appends a request for the list of members.
-pub fn encode_members_request(protocol_version: u32, out: &mut BytesMut) {
-    let request = pb::MembersRequest { protocol_version };
+pub fn encode_members_request(versions: crate::Versions, out: &mut BytesMut) {
+    let request = pb::MembersRequest { oldest_version: versions.oldest, newest_version: versions.newest };
     let result = put_frame(pb::frame::Body::MembersRequest(request), MAX_HANDSHAKE_BYTES, out);
-    assert!(result.is_ok(), "a number is short");
+    assert!(result.is_ok(), "two numbers are short");
 }
 
 /// Appends the response to it.

@@ -19,8 +19,9 @@ use tenure_raft::NodeId;
 use tenure_replica::PeerMessage;
 use tenure_replica::identity::{Hello, HistoryId, InitialState};
 
-/// The version of this protocol. Members with different versions refuse each other.
-pub const PROTOCOL_VERSION: u32 = 2;
+/// The versions of this protocol that this release speaks. A release that adds one keeps the newest one of the release before, so that
+/// the members of a cluster can be upgraded one at a time.
+pub const VERSIONS: Versions = Versions { oldest: 2, newest: 2 };
 
 /// The largest message. The configured maximum size of a command must leave space for its frame.
 pub const MAX_FRAME_BYTES: usize = 64 << 20;
@@ -34,6 +35,28 @@ pub const MAX_ITEMS: usize = 1 << 18;
 
 const _: () = assert!(MAX_HANDSHAKE_BYTES < MAX_FRAME_BYTES && MAX_FRAME_BYTES <= u32::MAX as usize);
 
+/// A range of protocol versions, with both ends. The two sides of a connection tell each other theirs in the handshake.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Versions {
+    /// The lowest version.
+    pub oldest: u32,
+    /// The highest version.
+    pub newest: u32,
+}
+
+impl Versions {
+    /// The version of a connection: the highest that both sides speak. Without one they refuse each other.
+    pub fn common(self, other: Versions) -> Option<u32> {
+        Some(self.newest.min(other.newest)).filter(|&version| version >= self.oldest.max(other.oldest))
+    }
+}
+
+impl std::fmt::Display for Versions {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} to {}", self.oldest, self.newest)
+    }
+}
+
 /// The content of a frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Frame {
@@ -45,8 +68,8 @@ pub enum Frame {
     Message(PeerMessage),
     /// Instead of a handshake: a server that is about to join requests the list of members.
     MembersRequest {
-        /// [`PROTOCOL_VERSION`] of the sender.
-        protocol_version: u32,
+        /// The sender's [`VERSIONS`].
+        versions: Versions,
     },
     /// The response to it.
     Members(Members),
@@ -79,8 +102,8 @@ pub struct MemberAddress {
 /// Identifies both sides of a new connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Handshake {
-    /// [`PROTOCOL_VERSION`] of the sender.
-    pub protocol_version: u32,
+    /// The sender's [`VERSIONS`].
+    pub versions: Versions,
     /// The sender, and what it knows of the member that it wants to reach.
     pub hello: Hello,
     /// The purpose of the connection.
@@ -108,7 +131,9 @@ impl Lane {
 /// The response to a handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HandshakeReply {
-    /// The responding member, and what it knows of the other. None if the two do not have the same protocol version and cluster.
+    /// The responding member's [`VERSIONS`].
+    pub versions: Versions,
+    /// The responding member, and what it knows of the other. None if the two have no common protocol version, or different clusters.
     pub hello: Option<Hello>,
     /// Why the connection is closed after this, for the log. None if it may be used.
     pub refusal: Option<String>,

@@ -330,16 +330,38 @@ fn any_hello() -> impl Strategy<Value = Hello> {
         })
 }
 
+fn any_versions() -> impl Strategy<Value = Versions> {
+    any::<[u32; 2]>().prop_map(|[oldest, newest]| Versions { oldest, newest })
+}
+
+#[test]
+fn a_connection_has_the_highest_common_version() {
+    let range = |oldest, newest| Versions { oldest, newest };
+    let cases = [
+        (range(2, 3), Some(3)),
+        (range(4, 9), Some(4)),
+        (range(5, 9), None),
+        (range(1, 2), None),
+        (range(4, 3), None),
+    ];
+    for (other, common) in cases {
+        assert_eq!([range(3, 4).common(other), other.common(range(3, 4))], [common; 2], "{other}");
+    }
+}
+
 fn any_handshake() -> impl Strategy<Value = Handshake> {
     let lane = prop_oneof![Just(Lane::Urgent), Just(Lane::Bulk)];
-    (any::<u32>(), any_hello(), lane, any_urls()).prop_map(|(protocol_version, hello, lane, peer_urls)| {
-        Handshake { protocol_version, hello, lane, peer_urls }
+    (any_versions(), any_hello(), lane, any_urls()).prop_map(|(versions, hello, lane, peer_urls)| Handshake {
+        versions,
+        hello,
+        lane,
+        peer_urls,
     })
 }
 
 fn any_handshake_reply() -> impl Strategy<Value = HandshakeReply> {
-    (proptest::option::of(any_hello()), proptest::option::of(".{0,100}"))
-        .prop_map(|(hello, refusal)| HandshakeReply { hello, refusal })
+    (any_versions(), proptest::option::of(any_hello()), proptest::option::of(".{0,100}"))
+        .prop_map(|(versions, hello, refusal)| HandshakeReply { versions, hello, refusal })
 }
 
 proptest! {
@@ -350,13 +372,13 @@ proptest! {
     }
 
     #[test]
-    fn lists_of_members_come_back_as_they_went(members in any_members(), protocol_version in any::<u32>()) {
+    fn lists_of_members_come_back_as_they_went(members in any_members(), versions in any_versions()) {
         let mut out = BytesMut::new();
         encode_members(&members, &mut out).expect("it is short");
         prop_assert_eq!(decode_frame(only_frame(&out)), Ok(Frame::Members(members)));
         out.clear();
-        encode_members_request(protocol_version, &mut out);
-        prop_assert_eq!(decode_frame(only_frame(&out)), Ok(Frame::MembersRequest { protocol_version }));
+        encode_members_request(versions, &mut out);
+        prop_assert_eq!(decode_frame(only_frame(&out)), Ok(Frame::MembersRequest { versions }));
     }
 
     #[test]
@@ -487,7 +509,7 @@ proptest! {
         let (short, long) = ("http://h:1".to_owned(), "é".repeat(MAX_HANDSHAKE_BYTES));
         let mut out = BytesMut::new();
         encode_handshake(&Handshake { peer_urls: vec![short.clone(), long.clone(), short.clone()], ..handshake.clone() }, &mut out);
-        encode_handshake_reply(&HandshakeReply { hello: Some(handshake.hello.clone()), refusal: Some(long) }, &mut out);
+        encode_handshake_reply(&HandshakeReply { versions: VERSIONS, hello: Some(handshake.hello.clone()), refusal: Some(long) }, &mut out);
         let mut decoder = FrameDecoder::new();
         decoder.push(&out);
         let mut next = || decode_frame(decoder.next_frame().expect("short").expect("whole"));

@@ -4,11 +4,11 @@ use tenure_raft::EntryId;
 use tenure_replica::identity::{Hello, HistoryId, Incarnation, InitialState, Pin};
 
 use crate::decode::{index, node_id, term};
-use crate::{DecodeError, Handshake, HandshakeReply, Lane, pb};
+use crate::{DecodeError, Handshake, HandshakeReply, Lane, Versions, pb};
 
 pub(super) fn parse_handshake(handshake: pb::Handshake) -> Result<Handshake, DecodeError> {
     Ok(Handshake {
-        protocol_version: handshake.protocol_version,
+        versions: Versions { oldest: handshake.oldest_version, newest: handshake.newest_version },
         lane: match handshake.lane() {
             pb::Lane::Urgent => Lane::Urgent,
             pb::Lane::Bulk => Lane::Bulk,
@@ -20,7 +20,8 @@ pub(super) fn parse_handshake(handshake: pb::Handshake) -> Result<Handshake, Dec
 }
 
 pub(super) fn parse_handshake_reply(reply: pb::HandshakeReply) -> Result<HandshakeReply, DecodeError> {
-    Ok(HandshakeReply { hello: reply.hello.map(parse_hello).transpose()?, refusal: reply.refusal })
+    let versions = Versions { oldest: reply.oldest_version, newest: reply.newest_version };
+    Ok(HandshakeReply { versions, hello: reply.hello.map(parse_hello).transpose()?, refusal: reply.refusal })
 }
 
 fn parse_hello(hello: pb::Hello) -> Result<Hello, DecodeError> {

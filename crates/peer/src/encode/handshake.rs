@@ -16,7 +16,8 @@ pub fn encode_handshake(handshake: &Handshake, out: &mut BytesMut) {
         Lane::Bulk => pb::Lane::Bulk,
     };
     let handshake = pb::Handshake {
-        protocol_version: handshake.protocol_version,
+        oldest_version: handshake.versions.oldest,
+        newest_version: handshake.versions.newest,
         lane: lane.into(),
         peer_urls: short_addresses(&handshake.peer_urls),
         hello: Some(hello(&handshake.hello)),
@@ -28,7 +29,12 @@ pub fn encode_handshake(handshake: &Handshake, out: &mut BytesMut) {
 /// Appends the response to a handshake. A reason that is too long is truncated.
 pub fn encode_handshake_reply(reply: &HandshakeReply, out: &mut BytesMut) {
     let refusal = reply.refusal.as_ref().map(|why| why[..why.floor_char_boundary(MAX_TEXT_BYTES)].to_owned());
-    let reply = pb::HandshakeReply { hello: reply.hello.as_ref().map(hello), refusal };
+    let reply = pb::HandshakeReply {
+        hello: reply.hello.as_ref().map(hello),
+        refusal,
+        oldest_version: reply.versions.oldest,
+        newest_version: reply.versions.newest,
+    };
     let result = put_frame(pb::frame::Body::HandshakeReply(reply), MAX_HANDSHAKE_BYTES, out);
     assert!(result.is_ok(), "the reason was cut to fit");
 }

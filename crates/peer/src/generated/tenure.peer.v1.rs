@@ -61,7 +61,7 @@ pub mod frame {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Handshake {
     #[prost(uint32, tag = "1")]
-    pub protocol_version: u32,
+    pub newest_version: u32,
     #[prost(enumeration = "Lane", tag = "6")]
     pub lane: i32,
     /// Where the sender is reached, should the receiver not know it yet, or not any more.
@@ -69,6 +69,8 @@ pub struct Handshake {
     pub peer_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(message, optional, tag = "13")]
     pub hello: ::core::option::Option<Hello>,
+    #[prost(uint32, tag = "14")]
+    pub oldest_version: u32,
 }
 /// What each end of a connection says about itself, and about the other end.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -132,17 +134,23 @@ pub struct Pin {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HandshakeReply {
-    /// Missing if the two do not have the same protocol version and cluster.
+    /// Missing if the two have no common protocol version, or different clusters.
     #[prost(message, optional, tag = "3")]
     pub hello: ::core::option::Option<Hello>,
     /// Why the connection is closed, for the log.
     #[prost(string, optional, tag = "4")]
     pub refusal: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint32, tag = "5")]
+    pub newest_version: u32,
+    #[prost(uint32, tag = "6")]
+    pub oldest_version: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MembersRequest {
     #[prost(uint32, tag = "1")]
-    pub protocol_version: u32,
+    pub newest_version: u32,
+    #[prost(uint32, tag = "2")]
+    pub oldest_version: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Members {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use tenure_net::Url;
 use tenure_net::tls::{self, Tls};
-use tenure_peer::{Frame, FrameDecoder, Members, PROTOCOL_VERSION, decode_frame, encode_members_request};
+use tenure_peer::{Frame, FrameDecoder, Members, VERSIONS, decode_frame, encode_members_request};
 use tenure_raft::NodeId;
 use tokio::io::AsyncWriteExt;
 use tokio::time::Instant;
@@ -81,7 +81,7 @@ async fn ask(url: &Url, host: &Host, tls: &Tls) -> io::Result<Members> {
 /// The same, on a new connection.
 pub(crate) async fn ask_on(mut stream: tls::Stream) -> io::Result<Members> {
     let mut out = BytesMut::new();
-    encode_members_request(PROTOCOL_VERSION, &mut out);
+    encode_members_request(VERSIONS, &mut out);
     stream.write_all(&out).await?;
     let mut decoder = FrameDecoder::new();
     // The operator configured it, and we asked it: so its response may be long.

@@ -21,7 +21,11 @@ impl Handshakes {
                 let verdict = replica.on_hello(&hello);
                 let is_foreign = matches!(verdict, Verdict::Refuse(Mismatch::Cluster { .. }));
                 let own = (!is_foreign).then(|| replica.hello(hello.from));
-                let _ = done.send(HandshakeReply { hello: own, refusal: refusal(verdict, own_id(replica)) });
+                let _ = done.send(HandshakeReply {
+                    versions: tenure_peer::VERSIONS,
+                    hello: own,
+                    refusal: refusal(verdict, own_id(replica)),
+                });
             }
             HandshakeStep::Replied { peer, reply, done } => match on_reply(replica, peer, reply) {
                 Ok(hello) => {

@@ -8,7 +8,7 @@ use bytes::BytesMut;
 use tenure_net::Url;
 use tenure_net::tls::{self, Stream};
 use tenure_peer::{
-    Frame, FrameDecoder, Handshake, HandshakeReply, Lane, PROTOCOL_VERSION, decode_frame, encode_handshake,
+    Frame, FrameDecoder, Handshake, HandshakeReply, Lane, VERSIONS, Versions, decode_frame, encode_handshake,
     encode_handshake_reply, encode_members,
 };
 use tenure_raft::NodeId;
@@ -73,7 +73,7 @@ async fn exchange(
     let hello = ask(transport, |done| HandshakeStep::Greet { to, done }).await?;
     let peer_urls = transport.member_list.borrow().own_urls.clone();
     let mut out = BytesMut::new();
-    encode_handshake(&Handshake { protocol_version: PROTOCOL_VERSION, hello, lane, peer_urls }, &mut out);
+    encode_handshake(&Handshake { versions: VERSIONS, hello, lane, peer_urls }, &mut out);
     stream.write_all(&out).await?;
     match decode_frame(read_frame(&mut stream, &mut FrameDecoder::new()).await?).map_err(invalid)? {
         Frame::HandshakeReply(reply) => Ok((stream, reply)),
@@ -91,6 +91,15 @@ pub(crate) struct RemotePeer {
     pub(crate) urls: Arc<[Url]>,
 }
 
+fn check_versions(theirs: Versions) -> Result<(), String> {
+    let why = || {
+        format!(
+            "no common peer protocol version ({theirs}, and {VERSIONS}): upgrade one minor release at a time"
+        )
+    };
+    VERSIONS.common(theirs).map(drop).ok_or_else(why)
+}
+
 /// Reads the other side's handshake, and responds. `None` if it only asked for the member list.
 pub(crate) async fn respond(
     stream: &mut Stream,
@@ -98,26 +107,22 @@ pub(crate) async fn respond(
     transport: &Transport,
 ) -> io::Result<Option<RemotePeer>> {
     let mut out = BytesMut::new();
-    let Handshake { protocol_version, hello, lane, peer_urls } =
+    let Handshake { versions, hello, lane, peer_urls } =
         match decode_frame(read_frame(stream, decoder).await?).map_err(invalid)? {
             Frame::Handshake(handshake) => handshake,
-            Frame::MembersRequest { protocol_version: PROTOCOL_VERSION } => {
+            Frame::MembersRequest { versions } => {
+                check_versions(versions).map_err(invalid)?;
                 encode_members(&transport.member_list.borrow().for_joiners, &mut out).map_err(invalid)?;
                 return stream.write_all(&out).await.map(|()| None);
-            }
-            Frame::MembersRequest { protocol_version } => {
-                return Err(invalid(format!("peer protocol version {protocol_version}")));
             }
             Frame::HandshakeReply(_) | Frame::Message(_) | Frame::Members(_) => {
                 return Err(invalid("no handshake"));
             }
         };
     let Hello { from, directory_id, .. } = hello;
-    let reply = if protocol_version == PROTOCOL_VERSION {
-        ask(transport, |done| HandshakeStep::Greeted { hello, done }).await?
-    } else {
-        let why = format!("peer protocol version {protocol_version}, this member speaks {PROTOCOL_VERSION}");
-        HandshakeReply { hello: None, refusal: Some(why) }
+    let reply = match check_versions(versions) {
+        Ok(()) => ask(transport, |done| HandshakeStep::Greeted { hello, done }).await?,
+        Err(why) => HandshakeReply { versions: VERSIONS, hello: None, refusal: Some(why) },
     };
     encode_handshake_reply(&reply, &mut out);
     stream.write_all(&out).await?;

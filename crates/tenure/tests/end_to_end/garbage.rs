@@ -144,9 +144,13 @@ async fn unknown_peers_at_the_peer_port_are_told_why_they_are_refused() {
         headers.push(member_id(client.status().await.expect("a status")));
     }
     let good = handshake(&headers[0], node(headers[1].member_id), Lane::Urgent);
+    let speaking =
+        |oldest, newest| Handshake { versions: tenure_peer::Versions { oldest, newest }, ..good.clone() };
     let with = |hello| Handshake { hello, ..good.clone() };
     for (handshake, expected) in [
-        (Handshake { protocol_version: 99, ..good.clone() }, "protocol version 99"),
+        (speaking(98, 99), "no common peer protocol version (98 to 99"),
+        // A later release gets past that check.
+        (speaking(tenure_peer::VERSIONS.newest, 99), "another data directory"),
         (with(Hello { cluster_id: 1, ..good.hello.clone() }), "cluster ID mismatch"),
         (with(Hello { to: node(1), ..good.hello.clone() }), "this is member"),
         // A process that claims to be a member whose data directory is pinned differently.

@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use tenure_api::pb::etcdserverpb::ResponseHeader;
 use tenure_peer::{
-    Frame, FrameDecoder, Handshake, HandshakeReply, Lane, PROTOCOL_VERSION, decode_frame, encode_frame,
+    Frame, FrameDecoder, Handshake, HandshakeReply, Lane, VERSIONS, decode_frame, encode_frame,
     encode_handshake,
 };
 use tenure_raft::{ClusterTime, EntryId, Envelope, Index, LogSlice, Message, NodeId, Round, Term};
@@ -34,12 +34,7 @@ pub(crate) fn handshake(header: &ResponseHeader, from: NodeId, lane: Lane) -> Ha
         is_removed: false,
     };
     // No member must connect to this address.
-    Handshake {
-        protocol_version: PROTOCOL_VERSION,
-        hello,
-        lane,
-        peer_urls: vec!["http://127.0.0.1:1".to_owned()],
-    }
+    Handshake { versions: VERSIONS, hello, lane, peer_urls: vec!["http://127.0.0.1:1".to_owned()] }
 }
 
 /// Sends the handshake of an unknown server.
