@@ -9,7 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jwt::{Jwt, JwtSettings, SignMethod};
 use libfuzzer_sys::fuzz_target;
-use ring::hmac;
+use aws_lc_rs::hmac;
 
 #[path = "../../crates/service/src/auth/jwt/mod.rs"]
 mod jwt;

@@ -9,10 +9,10 @@
 
 use std::fmt;
 
+use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
+use aws_lc_rs::digest::{Context, Digest, SHA256, SHA256_OUTPUT_LEN, digest};
+use aws_lc_rs::hkdf::{HKDF_SHA256, Salt};
 use bytes::Bytes;
-use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
-use ring::digest::{Context, Digest, SHA256, SHA256_OUTPUT_LEN, digest};
-use ring::hkdf::{HKDF_SHA256, Salt};
 
 use crate::error::ObjectError;
 use crate::point::SettingError;

@@ -4,13 +4,13 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Instant;
 
+use aws_lc_rs::digest::{Digest, SHA256, digest};
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, Path, Query, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use axum::response::Response;
 use axum::routing::{get, post};
-use ring::digest::{Digest, SHA256, digest};
 use tokio::net::TcpListener;
 
 use super::calls;

@@ -5,11 +5,12 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
+use rustls::pki_types::PrivateKeyDer;
 use rustls::sign::{CertifiedKey, SigningKey};
 use x509_parser::prelude::{CertificateRevocationList, FromDer};
 
 use crate::pem::{self, Block};
-use crate::{Certificate, PublicKey, TlsError, private_key};
+use crate::{Certificate, PublicKey, TlsError, provider};
 
 /// The contents of a file.
 pub fn read(file: &Path) -> Result<Vec<u8>, TlsError> {
@@ -39,11 +40,18 @@ pub fn read_private_key(file: &Path) -> Result<(Arc<dyn SigningKey>, PublicKey),
     let why = if text.contains("Proc-Type: 4,ENCRYPTED") || block.label.starts_with("ENCRYPTED") {
         "the key in it is encrypted with a password"
     } else {
-        "the key is invalid, or none of RSA with two primes, P-256, P-384, P-521 and Ed25519"
+        "the key is invalid, or none of RSA with two primes and 2048 to 8192 bits, P-256, P-384, P-521 and Ed25519"
     };
-    let key = private_key::load(&block.contents).ok_or_else(|| TlsError::new(file, &why))?;
+    let key = load_private_key(&block.contents).ok_or_else(|| TlsError::new(file, &why))?;
     let public = PublicKey::parse(&key.public_key().expect("all our keys have one"));
     Ok((key, public.map_err(|why| TlsError::new(file, &why))?))
+}
+
+/// Loads a key in DER. As in Go, it may be PKCS #8, PKCS #1 or SEC 1, whatever its PEM label says.
+fn load_private_key(der: &[u8]) -> Option<Arc<dyn SigningKey>> {
+    let forms =
+        [PrivateKeyDer::Pkcs8(der.into()), PrivateKeyDer::Pkcs1(der.into()), PrivateKeyDer::Sec1(der.into())];
+    forms.iter().find_map(|form| provider().key_provider.load_private_key(form.clone_key()).ok())
 }
 
 /// The first public key in a file: by itself, or in a certificate.

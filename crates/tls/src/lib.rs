@@ -10,14 +10,13 @@ pub mod ecdsa;
 mod files;
 mod names;
 mod pem;
-mod private_key;
 mod public_key;
 mod verifier;
 
 use std::fmt::Display;
 use std::path::Path;
 
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
 
 pub use self::certificate::Certificate;
 pub use self::files::{identity, read, read_private_key, read_public_key, revoked_serial_numbers};
@@ -47,6 +46,5 @@ impl TlsError {
 
 /// The algorithms.
 pub fn provider() -> CryptoProvider {
-    #[expect(deprecated, reason = "the newer one is a large library in C")]
-    ring::default_provider()
+    aws_lc_rs::default_provider()
 }

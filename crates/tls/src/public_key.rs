@@ -1,14 +1,10 @@
 //! Public keys, and the signatures that they verify.
 
-use p256::ecdsa::signature::hazmat::PrehashVerifier;
-use ring::digest;
-use ring::signature::{self as ring_signature, UnparsedPublicKey, VerificationAlgorithm};
+use aws_lc_rs::signature::{self as algorithms, UnparsedPublicKey, VerificationAlgorithm};
 use rustls::SignatureScheme;
 use x509_parser::prelude::{AlgorithmIdentifier, FromDer, SubjectPublicKeyInfo};
 use x509_parser::public_key::RSAPublicKey;
 use x509_parser::signature_algorithm::SignatureAlgorithm;
-
-use crate::ecdsa;
 
 /// A public key of a kind that Go's TLS supports.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -148,48 +144,25 @@ impl PublicKey {
     pub(crate) fn has_signed(&self, algorithm: Algorithm, message: &[u8], signature: &[u8]) -> bool {
         use Algorithm::{Ecdsa, RsaPkcs1, RsaPss};
         use Hash::{Sha256, Sha384, Sha512};
-        let of_ring: &'static dyn VerificationAlgorithm = match (self.kind, algorithm) {
-            (Kind::Rsa, RsaPkcs1(Sha256)) => &ring_signature::RSA_PKCS1_2048_8192_SHA256,
-            (Kind::Rsa, RsaPkcs1(Sha384)) => &ring_signature::RSA_PKCS1_2048_8192_SHA384,
-            (Kind::Rsa, RsaPkcs1(Sha512)) => &ring_signature::RSA_PKCS1_2048_8192_SHA512,
-            (Kind::Rsa, RsaPss(Sha256)) => &ring_signature::RSA_PSS_2048_8192_SHA256,
-            (Kind::Rsa, RsaPss(Sha384)) => &ring_signature::RSA_PSS_2048_8192_SHA384,
-            (Kind::Rsa, RsaPss(Sha512)) => &ring_signature::RSA_PSS_2048_8192_SHA512,
-            (Kind::P256, Ecdsa(Sha256)) => &ring_signature::ECDSA_P256_SHA256_ASN1,
-            (Kind::P256, Ecdsa(Sha384)) => &ring_signature::ECDSA_P256_SHA384_ASN1,
-            (Kind::P384, Ecdsa(Sha256)) => &ring_signature::ECDSA_P384_SHA256_ASN1,
-            (Kind::P384, Ecdsa(Sha384)) => &ring_signature::ECDSA_P384_SHA384_ASN1,
-            (Kind::Ed25519, Algorithm::Ed25519) => &ring_signature::ED25519,
-            (_, Ecdsa(hash)) => return self.verify_without_ring(hash, message, signature).is_some(),
+        let algorithm: &'static dyn VerificationAlgorithm = match (self.kind, algorithm) {
+            (Kind::Rsa, RsaPkcs1(Sha256)) => &algorithms::RSA_PKCS1_2048_8192_SHA256,
+            (Kind::Rsa, RsaPkcs1(Sha384)) => &algorithms::RSA_PKCS1_2048_8192_SHA384,
+            (Kind::Rsa, RsaPkcs1(Sha512)) => &algorithms::RSA_PKCS1_2048_8192_SHA512,
+            (Kind::Rsa, RsaPss(Sha256)) => &algorithms::RSA_PSS_2048_8192_SHA256,
+            (Kind::Rsa, RsaPss(Sha384)) => &algorithms::RSA_PSS_2048_8192_SHA384,
+            (Kind::Rsa, RsaPss(Sha512)) => &algorithms::RSA_PSS_2048_8192_SHA512,
+            (Kind::P256, Ecdsa(Sha256)) => &algorithms::ECDSA_P256_SHA256_ASN1,
+            (Kind::P256, Ecdsa(Sha384)) => &algorithms::ECDSA_P256_SHA384_ASN1,
+            (Kind::P256, Ecdsa(Sha512)) => &algorithms::ECDSA_P256_SHA512_ASN1,
+            (Kind::P384, Ecdsa(Sha256)) => &algorithms::ECDSA_P384_SHA256_ASN1,
+            (Kind::P384, Ecdsa(Sha384)) => &algorithms::ECDSA_P384_SHA384_ASN1,
+            (Kind::P384, Ecdsa(Sha512)) => &algorithms::ECDSA_P384_SHA512_ASN1,
+            (Kind::P521, Ecdsa(Sha256)) => &algorithms::ECDSA_P521_SHA256_ASN1,
+            (Kind::P521, Ecdsa(Sha384)) => &algorithms::ECDSA_P521_SHA384_ASN1,
+            (Kind::P521, Ecdsa(Sha512)) => &algorithms::ECDSA_P521_SHA512_ASN1,
+            (Kind::Ed25519, Algorithm::Ed25519) => &algorithms::ED25519,
             _ => return false,
         };
-        UnparsedPublicKey::new(of_ring, &self.bytes).verify(message, signature).is_ok()
-    }
-
-    fn verify_without_ring(&self, hash: Hash, message: &[u8], signature: &[u8]) -> Option<()> {
-        let hash = match hash {
-            Hash::Sha256 => &digest::SHA256,
-            Hash::Sha384 => &digest::SHA384,
-            Hash::Sha512 => &digest::SHA512,
-        };
-        let hash = digest::digest(hash, message);
-        // Only P-521 gets here with a shorter hash. As a number it stays the same.
-        let hash = [&[0; 64][hash.as_ref().len()..], hash.as_ref()].concat();
-        macro_rules! verify {
-            ($curve:ident, $width:literal) => {{
-                let signature =
-                    $curve::ecdsa::Signature::from_slice(&ecdsa::to_fixed(signature, $width)?).ok()?;
-                $curve::ecdsa::VerifyingKey::from_sec1_bytes(&self.bytes)
-                    .ok()?
-                    .verify_prehash(&hash, &signature)
-                    .ok()
-            }};
-        }
-        match self.kind {
-            Kind::P256 => verify!(p256, 32),
-            Kind::P384 => verify!(p384, 48),
-            Kind::P521 => verify!(p521, 66),
-            Kind::Rsa | Kind::Ed25519 => None,
-        }
+        UnparsedPublicKey::new(algorithm, &self.bytes).verify(message, signature).is_ok()
     }
 }

@@ -2,22 +2,18 @@
 
 use std::str::FromStr;
 
+use aws_lc_rs::digest::{self, Algorithm};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use ring::digest::{SHA256, SHA384, SHA512, digest};
-use sha1::{Digest, Sha1};
-use sha3::{Sha3_256, Sha3_384, Sha3_512};
 
-type Hash = fn(&[u8]) -> Vec<u8>;
-
-/// Their names in Java, and the lengths of their hashes. The first is ZooKeeper's default.
-const ALGORITHMS: [(&str, usize, Hash); 7] = [
-    ("SHA-1", 20, |bytes| Sha1::digest(bytes).to_vec()),
-    ("SHA-256", 32, |bytes| digest(&SHA256, bytes).as_ref().to_vec()),
-    ("SHA-384", 48, |bytes| digest(&SHA384, bytes).as_ref().to_vec()),
-    ("SHA-512", 64, |bytes| digest(&SHA512, bytes).as_ref().to_vec()),
-    ("SHA3-256", 32, |bytes| Sha3_256::digest(bytes).to_vec()),
-    ("SHA3-384", 48, |bytes| Sha3_384::digest(bytes).to_vec()),
-    ("SHA3-512", 64, |bytes| Sha3_512::digest(bytes).to_vec()),
+/// Their names in Java. The first is ZooKeeper's default.
+const ALGORITHMS: [(&str, &Algorithm); 7] = [
+    ("SHA-1", &digest::SHA1_FOR_LEGACY_USE_ONLY),
+    ("SHA-256", &digest::SHA256),
+    ("SHA-384", &digest::SHA384),
+    ("SHA-512", &digest::SHA512),
+    ("SHA3-256", &digest::SHA3_256),
+    ("SHA3-384", &digest::SHA3_384),
+    ("SHA3-512", &digest::SHA3_512),
 ];
 
 /// The hash function of the digest scheme: `zookeeper.DigestAuthenticationProvider.digestAlg`.
@@ -37,12 +33,12 @@ impl DigestAlgorithm {
 
     /// The hash of `USER:PASSWORD`, as an id has it.
     pub(crate) fn hash(self, credentials: &[u8]) -> String {
-        BASE64_STANDARD.encode(ALGORITHMS[self.0].2(credentials))
+        BASE64_STANDARD.encode(digest::digest(ALGORITHMS[self.0].1, credentials))
     }
 
     /// Those whose hashes have this many bytes.
     pub(crate) fn names_for(len: usize) -> Vec<&'static str> {
-        ALGORITHMS.iter().filter(|(_, bytes, _)| *bytes == len).map(|(name, ..)| *name).collect()
+        ALGORITHMS.iter().filter(|(_, hash)| hash.output_len() == len).map(|(name, ..)| *name).collect()
     }
 }
 
@@ -51,7 +47,7 @@ impl FromStr for DigestAlgorithm {
 
     /// Java also accepts names without the hyphen, such as `SHA1`, and in any case.
     fn from_str(text: &str) -> Result<DigestAlgorithm, String> {
-        let is_named = |(name, ..): &(&str, usize, Hash)| {
+        let is_named = |(name, ..): &(&str, &Algorithm)| {
             name.replace('-', "").eq_ignore_ascii_case(&text.replace('-', ""))
         };
         let expected = || format!("expected one of {}", ALGORITHMS.map(|(name, ..)| name).join(", "));

@@ -8,9 +8,9 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
+use aws_lc_rs::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use bytes::Bytes;
 use prost::Message;
-use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use tenure_api::pb::authpb::{self, permission::Type};
 use tenure_api::pb::etcdserverpb::{AlarmMember, AlarmType};
 use tenure_api::pb::mvccpb::KeyValue;

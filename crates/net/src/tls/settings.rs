@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::sign::CertifiedKey;
 use rustls::version::{TLS12, TLS13};
 use rustls::{ALL_VERSIONS, CipherSuite, SupportedCipherSuite, SupportedProtocolVersion};
@@ -83,7 +83,7 @@ impl TlsProtocol {
         };
         provider.cipher_suites.retain(|suite| is_tls13(suite.suite()) || is_listed(suite.suite()));
         if provider.cipher_suites.iter().all(|suite| is_tls13(suite.suite())) && self.speaks_tls12 {
-            let names: Vec<String> = ring::ALL_CIPHER_SUITES
+            let names: Vec<String> = aws_lc_rs::ALL_CIPHER_SUITES
                 .iter()
                 .map(SupportedCipherSuite::suite)
                 .filter(|&suite| !is_tls13(suite))

@@ -13,10 +13,10 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use aws_lc_rs::hmac;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
-use ring::hmac;
 use tenure_kv::ReadPoint;
 use tenure_store::{Caller, Proof, Users};
 use tokio::time::Instant;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ring::hmac;
+use aws_lc_rs::hmac;
 use rustls::SignatureScheme;
 use rustls::sign::Signer;
 use tenure_tls::{PublicKey, TlsError, ecdsa, read_private_key, read_public_key};
