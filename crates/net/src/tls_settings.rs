@@ -49,11 +49,13 @@ pub struct TlsProtocol {
     pub speaks_tls13: bool,
     /// The cipher suites of TLS 1.2, by their names; empty for all.
     pub cipher_suites: Vec<String>,
+    /// Accept only certificates that webpki accepts. By default, those that Go accepts are accepted too, such as X.509 v1.
+    pub strict_certificates: bool,
 }
 
 impl Default for TlsProtocol {
     fn default() -> Self {
-        Self { speaks_tls12: true, speaks_tls13: true, cipher_suites: Vec::new() }
+        Self { speaks_tls12: true, speaks_tls13: true, cipher_suites: Vec::new(), strict_certificates: false }
     }
 }
 

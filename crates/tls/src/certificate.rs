@@ -48,15 +48,8 @@ pub(crate) struct Extensions {
     pub(crate) names: Vec<Name>,
     pub(crate) permitted: Vec<Constraint>,
     pub(crate) excluded: Vec<Constraint>,
-    /// The OIDs of its certificate policies.
-    pub(crate) policies: Vec<String>,
-    /// After how many further certificates a chain needs a policy.
-    pub(crate) requires_policy_after: Option<u32>,
-    /// The same for the ends of policy mappings, and of `anyPolicy`.
-    pub(crate) inhibits_mapping_after: Option<u32>,
-    pub(crate) inhibits_any_policy_after: Option<u32>,
-    /// Policies of the issuer, and the names that they have below it.
-    pub(crate) policy_mappings: Vec<(String, String)>,
+    /// Whether its policy constraints require an explicit policy.
+    pub(crate) requires_policy: bool,
     /// The OID of a critical extension that is not understood.
     pub(crate) unhandled: Option<String>,
 }
@@ -196,8 +189,9 @@ impl Extensions {
 
     /// Returns whether all of an extension was understood; none if it is invalid.
     fn take(&mut self, id: &str, extension: &ParsedExtension<'_>) -> Option<bool> {
-        /// Key usage, alternative names, basic constraints, name constraints, extended key usage.
-        const RESTRICTING: [&str; 5] = ["2.5.29.15", "2.5.29.17", "2.5.29.19", "2.5.29.30", "2.5.29.37"];
+        /// Key usage, alternative names, basic constraints, name constraints, policy constraints, extended key usage.
+        const RESTRICTING: [&str; 6] =
+            ["2.5.29.15", "2.5.29.17", "2.5.29.19", "2.5.29.30", "2.5.29.36", "2.5.29.37"];
         match extension {
             ParsedExtension::BasicConstraints(it) => {
                 (self.is_ca, self.max_intermediates) = (Some(it.ca), it.path_len_constraint);
@@ -229,21 +223,19 @@ impl Extensions {
                 let permitted = constraints(it.permitted_subtrees.as_deref(), &mut self.permitted)?;
                 return Some(constraints(it.excluded_subtrees.as_deref(), &mut self.excluded)? && permitted);
             }
-            ParsedExtension::CertificatePolicies(it) => {
-                self.policies = it.iter().map(|policy| policy.policy_id.to_id_string()).collect();
-            }
             ParsedExtension::PolicyConstraints(it) => {
-                (self.requires_policy_after, self.inhibits_mapping_after) =
-                    (it.require_explicit_policy, it.inhibit_policy_mapping);
+                self.requires_policy = it.require_explicit_policy.is_some();
             }
             ParsedExtension::PolicyMappings(it) => {
-                let pairs = it.mappings.iter().map(|it| {
-                    (it.issuer_domain_policy.to_id_string(), it.subject_domain_policy.to_id_string())
-                });
-                self.policy_mappings = pairs.collect();
+                let mut policies =
+                    it.mappings.iter().flat_map(|it| [&it.issuer_domain_policy, &it.subject_domain_policy]);
+                // anyPolicy must not be mapped (RFC 5280 §4.2.1.5).
+                return policies.all(|policy| policy.to_id_string() != "2.5.29.32.0").then_some(true);
             }
-            ParsedExtension::InhibitAnyPolicy(it) => self.inhibits_any_policy_after = Some(it.skip_certs),
-            ParsedExtension::CRLDistributionPoints(_) => {}
+            // Policies restrict nothing unless one is required (RFC 5280 §6.1).
+            ParsedExtension::CertificatePolicies(_)
+            | ParsedExtension::InhibitAnyPolicy(_)
+            | ParsedExtension::CRLDistributionPoints(_) => {}
             _ => return (!RESTRICTING.contains(&id)).then_some(false),
         }
         Some(true)

@@ -1,14 +1,23 @@
-//! Finds a chain from a certificate to a trusted one (RFC 5280, §6), by the rules of Go's `crypto/x509`.
+//! Finds a chain from a certificate to a trusted one (RFC 5280, §6).
 //!
-//! Unlike on the public web, a certificate of version 1 is accepted, a CA may be a server or a client too, and a certificate
-//! that is itself trusted needs no issuer. A trusted certificate has to be valid like any other.
+//! webpki goes first. It follows the rules of the public web, which many private PKIs break, so a fallback looks for a chain that Go's
+//! `crypto/x509` would accept: a certificate may be of version 1, a CA may be a server or a client too, and a certificate that is itself
+//! trusted needs no issuer. Either chain must also meet the restrictions that Go has and webpki lacks: a trusted certificate has to be
+//! valid like any other, and an issuer's key usage counts.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use rustls::pki_types::{CertificateDer, UnixTime};
+use webpki::{ALL_VERIFICATION_ALGS, EndEntityCert, KeyUsage, VerifiedPath, anchor_from_trusted_cert};
 
 use crate::certificate::Certificate;
 
 /// How many signatures are checked for one chain, as in Go. The other side chooses the intermediates.
 const MAX_SIGNATURES: usize = 100;
+/// webpki accepts no longer chain.
+const MAX_WEBPKI_INTERMEDIATES: usize = 6;
 /// How many links between certificates are followed.
 const MAX_STEPS: usize = 1000;
 /// How often a name is compared with a constraint, as in Go.
@@ -51,19 +60,78 @@ pub(crate) struct Search<'a> {
     pub(crate) purpose: Purpose,
     /// In seconds since 1970.
     pub(crate) now_s: i64,
+    /// Whether only webpki's chains count.
+    pub(crate) is_strict: bool,
 }
 
 impl<'a> Search<'a> {
     /// Succeeds if there is a valid chain. The error is a sentence.
     pub(crate) fn verify(&self, leaf: &'a Certificate) -> Result<(), String> {
         self.check(leaf)?;
+        let refusal = self.search_with_webpki(leaf);
+        if refusal.is_ok() || self.is_strict {
+            return refusal;
+        }
         if self.trusted.iter().any(|trusted| trusted.der == leaf.der) {
             return Ok(());
         }
         self.search(leaf, &mut Work::default())
     }
 
-    /// Builds chains from the trusted certificates down. So the key, the names and the constraints of an intermediate, which the other
+    fn search_with_webpki(&self, leaf: &Certificate) -> Result<(), String> {
+        let refused = |error: webpki::Error| about(leaf, &format!("fails strict verification: {error}"));
+        let trusted: Vec<CertificateDer<'_>> = self.trusted.iter().map(|it| it.der[..].into()).collect();
+        let intermediates: Vec<CertificateDer<'_>> =
+            self.issuers_of(leaf).iter().map(|it| it.der[..].into()).collect();
+        let (roots, anchors): (Vec<_>, Vec<_>) = (self.trusted.iter().zip(&trusted))
+            .filter_map(|(root, der)| Some((root, anchor_from_trusted_cert(der).ok()?)))
+            .unzip();
+        let work = RefCell::new(Work::default());
+        let restrict = |path: &VerifiedPath<'_>| {
+            let root = anchors.iter().position(|it| std::ptr::eq(it, path.anchor())).map(|at| roots[at]);
+            let between = path
+                .intermediate_certificates()
+                .map(|used| self.intermediates.iter().find(|it| it.der == *used.der()));
+            let chain: Option<Vec<_>> = [Some(leaf)].into_iter().chain(between).chain([root]).collect();
+            let work = &mut *work.borrow_mut();
+            self.validate(&chain.expect("a path is made of the given certificates"), work).map_err(|why| {
+                work.error.get_or_insert(why);
+                webpki::Error::UnknownIssuer
+            })
+        };
+        let usage = match self.purpose {
+            Purpose::Server => KeyUsage::server_auth(),
+            Purpose::Client => KeyUsage::client_auth(),
+        };
+        let (der, now) =
+            (leaf.der[..].into(), UnixTime::since_unix_epoch(Duration::from_secs(self.now_s as u64)));
+        let parsed = EndEntityCert::try_from(&der).map_err(refused)?;
+        let path = parsed.verify_for_usage(
+            ALL_VERIFICATION_ALGS,
+            &anchors,
+            &intermediates,
+            now,
+            usage,
+            None,
+            Some(&restrict),
+        );
+        path.map(drop).map_err(|error| work.take().error.unwrap_or_else(|| refused(error)))
+    }
+
+    /// One candidate for each step up from the leaf. webpki gets only these, so that the other side does not choose how much work it does.
+    fn issuers_of(&self, leaf: &Certificate) -> Vec<&'a Certificate> {
+        let mut issuers: Vec<&'a Certificate> = Vec::new();
+        while issuers.len() < MAX_WEBPKI_INTERMEDIATES {
+            let name = issuers.last().map_or(&leaf.issuer, |it| &it.issuer);
+            match self.intermediates.iter().find(|it| it.subject == *name) {
+                Some(issuer) if issuers.iter().all(|it| it.subject != *name) => issuers.push(issuer),
+                Some(_) | None => break,
+            }
+        }
+        issuers
+    }
+
+    /// The fallback. It builds chains from the trusted certificates down. So the key, the names and the constraints of an intermediate, which the other
     /// side chooses, cause no work until its own signature has been verified.
     fn search(&self, leaf: &'a Certificate, work: &mut Work) -> Result<(), String> {
         let all: Vec<&Certificate> = self.trusted.iter().chain([leaf]).chain(self.intermediates).collect();
@@ -111,9 +179,18 @@ impl<'a> Search<'a> {
     fn validate(&self, chain: &[&Certificate], work: &mut Work) -> Result<(), String> {
         let root = chain.len() - 1;
         for at in 1..=root {
+            chain[at - 1]
+                .algorithm
+                .as_ref()
+                .map_err(|name| about(chain[at - 1], &format!("is signed with {name}")))?;
             self.check_issuer(chain[at], at == root, &chain[..at], work)?;
         }
-        check_policies(&chain[..root])
+        match chain[..root].iter().find(|it| it.extensions.requires_policy) {
+            Some(it) => {
+                Err(about(it, "has policy constraints (requireExplicitPolicy), which are not supported"))
+            }
+            None => Ok(()),
+        }
     }
 
     /// What holds for every certificate of a chain.
@@ -172,47 +249,6 @@ fn has_signed(issuer: &Certificate, child: &Certificate) -> Result<bool, String>
         child.algorithm.as_ref().map_err(|name| about(child, &format!("is signed with {name}")))?;
     let key = issuer.key.as_ref().map_err(|why| about(issuer, &format!("cannot be used: {why}")))?;
     Ok(key.has_signed(*algorithm, &child.signed, &child.signature))
-}
-
-/// If a certificate below the trusted one requires a policy, one must be valid for the whole chain (RFC 5280 §6.1). No policy is
-/// preferred, so the last level of that section's tree is enough.
-fn check_policies(chain: &[&Certificate]) -> Result<(), String> {
-    const ANY: &str = "2.5.29.32.0";
-    let mut expected = BTreeSet::from([ANY]);
-    // After how many more certificates each restriction applies.
-    let (mut explicit, mut mapping, mut any) = (u32::MAX, u32::MAX, u32::MAX);
-    let count_down = |left: u32, own: Option<u32>| left.saturating_sub(1).min(own.unwrap_or(u32::MAX));
-    for (below, certificate) in chain.iter().enumerate().rev() {
-        let says = &certificate.extensions;
-        let named = says.policies.iter().map(String::as_str).filter(|&policy| policy != ANY);
-        let mut valid: BTreeSet<&str> =
-            named.filter(|policy| expected.contains(policy) || expected.contains(ANY)).collect();
-        if any > 0 && says.policies.iter().any(|policy| policy == ANY) {
-            valid.extend(&expected);
-        }
-        let was_required = explicit == 0;
-        explicit = count_down(explicit, says.requires_policy_after);
-        if valid.is_empty() && (was_required || below == 0 && explicit == 0) {
-            return Err(about(certificate, "lacks a certificate policy that its chain requires"));
-        }
-        let mappings = says.policy_mappings.iter().map(|(from, to)| (from.as_str(), to.as_str()));
-        if below > 0 && mappings.clone().any(|(from, to)| from == ANY || to == ANY) {
-            return Err(about(certificate, "maps anyPolicy"));
-        }
-        expected = valid
-            .iter()
-            .copied()
-            .filter(|&policy| mappings.clone().all(|(from, _)| from != policy))
-            .collect();
-        expected.extend(
-            mappings
-                .filter(|(from, _)| mapping > 0 && (valid.contains(from) || valid.contains(ANY)))
-                .map(|(_, to)| to),
-        );
-        mapping = count_down(mapping, says.inhibits_mapping_after);
-        any = count_down(any, says.inhibits_any_policy_after);
-    }
-    Ok(())
 }
 
 fn about(certificate: &Certificate, what: &str) -> String {

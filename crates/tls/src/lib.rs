@@ -1,4 +1,4 @@
-//! Certificates for rustls, verified by the rules of Go.
+//! Certificates for rustls, and their verification.
 //!
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]

@@ -26,6 +26,7 @@ static SYSTEM: LazyLock<Vec<Certificate>> = LazyLock::new(|| {
 #[derive(Debug)]
 pub struct Verifier {
     trust: Trust,
+    is_strict: bool,
     policy: Option<Arc<dyn Policy>>,
     /// The subjects of the trusted certificates, by which a client chooses its own.
     hints: Vec<DistinguishedName>,
@@ -49,17 +50,24 @@ impl Verifier {
     pub fn of_file(file: &Path) -> Result<Verifier, TlsError> {
         let trusted = files::certificates(file)?;
         let hints = trusted.iter().map(|certificate| certificate.subject.clone().into()).collect();
-        Ok(Verifier { trust: Trust::These(trusted), policy: None, hints })
+        Ok(Verifier { trust: Trust::These(trusted), is_strict: false, policy: None, hints })
     }
 
     /// Trusts the CAs of the system.
     pub fn of_system() -> Verifier {
-        Verifier { trust: Trust::System, policy: None, hints: Vec::new() }
+        Verifier { trust: Trust::System, is_strict: false, policy: None, hints: Vec::new() }
     }
 
     /// Accepts every certificate: the connection is encrypted, but the other side may be anybody.
     pub fn insecure() -> Verifier {
-        Verifier { trust: Trust::Anybody, policy: None, hints: Vec::new() }
+        Verifier { trust: Trust::Anybody, is_strict: false, policy: None, hints: Vec::new() }
+    }
+
+    /// With `true`, accepts only chains that webpki accepts, by the rules of the public web. By default there is a fallback for what Go
+    /// accepts beyond those.
+    #[must_use]
+    pub fn strict(self, is_strict: bool) -> Verifier {
+        Verifier { is_strict, ..self }
     }
 
     /// Also applies a policy: within the handshake, so that the other side is told of a rejection.
@@ -88,7 +96,8 @@ impl Verifier {
         let intermediates =
             intermediates.iter().map(|it| Certificate::parse(it)).collect::<Result<Vec<_>, _>>()?;
         let now_s = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-        Search { trusted, intermediates: &intermediates, purpose, now_s }.verify(&leaf)?;
+        Search { trusted, intermediates: &intermediates, purpose, now_s, is_strict: self.is_strict }
+            .verify(&leaf)?;
         Ok(Some(leaf))
     }
 }
@@ -178,11 +187,15 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let host = name.to_str();
+        let webpki_agrees = || {
+            webpki::EndEntityCert::try_from(leaf)
+                .and_then(|it| it.verify_is_valid_for_subject_name(name))
+                .is_ok()
+        };
         match self.verify(leaf, intermediates, Purpose::Server, now).map_err(rejected)? {
-            Some(leaf) if !leaf.is_for(&host) => Err(rejected(format!(
-                "the certificate {:?} has no subject alternative name for {host}",
-                leaf.shown
-            ))),
+            Some(leaf) if !leaf.is_for(&host) || self.is_strict && !webpki_agrees() => Err(rejected(
+                format!("the certificate {:?} has no subject alternative name for {host}", leaf.shown),
+            )),
             Some(_) | None => Ok(ServerCertVerified::assertion()),
         }
     }

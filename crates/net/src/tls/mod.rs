@@ -74,7 +74,8 @@ impl Tls {
             settings = TlsSettings { server_name: settings.server_name, ..TlsSettings::default() };
         }
         if settings.is_empty() && protocol.provider().is_err() {
-            protocol = TlsProtocol::default();
+            protocol =
+                TlsProtocol { strict_certificates: protocol.strict_certificates, ..TlsProtocol::default() };
         }
         let self_signed = settings
             .is_automatic()
@@ -169,7 +170,9 @@ impl Contents {
         };
         let authorities = settings.trusted_ca_file.as_deref().map(Verifier::of_file).transpose()?;
         let rules = Arc::new(Rules::read(settings)?);
-        let with_rules = |verifier: Verifier| Arc::new(verifier.with_policy(rules.clone()));
+        let with_rules = |verifier: Verifier| {
+            Arc::new(verifier.strict(protocol.strict_certificates).with_policy(rules.clone()))
+        };
         let authorities = authorities.map(with_rules);
         let invalid = |error: rustls::Error| TlsError::of_setting("TLS", &error.to_string());
         let server = ServerConfig::builder_with_provider(provider.clone());

@@ -87,6 +87,9 @@ pub(crate) struct TlsArguments {
     /// Newest version of TLS: TLS1.2 or TLS1.3 [default: TLS1.3]
     #[arg(long, value_name = "VERSION", default_value = "", hide_default_value = true)]
     tls_max_version: String,
+    /// Refuse certificates that only Go's lenient rules accept: X.509 v1, a CA used as a server or client, and others
+    #[arg(long)]
+    strict_certificates: bool,
 }
 
 fn file(name: &str) -> Option<PathBuf> {
@@ -146,6 +149,7 @@ impl TlsArguments {
         protocol.speaks_tls12 = oldest != "TLS1.3";
         protocol.speaks_tls13 = newest != "TLS1.2";
         protocol.cipher_suites = names(&self.cipher_suites);
+        protocol.strict_certificates = self.strict_certificates;
         protocol
     }
 }

@@ -32,7 +32,29 @@ fn chain(changes: [Change; 3]) -> Vec<Certificate> {
 }
 
 fn verify(trusted: &[Certificate], intermediates: &[Certificate], leaf: &Certificate) -> Result<(), String> {
-    Search { trusted, intermediates, purpose: Purpose::Client, now_s: NOW_S }.verify(leaf)
+    let [result, strict] = [false, true].map(|is_strict| {
+        Search { trusted, intermediates, purpose: Purpose::Client, now_s: NOW_S, is_strict }.verify(leaf)
+    });
+    assert!(result.is_ok() || strict.is_err(), "strict verification accepts more");
+    result
+}
+
+#[test]
+fn strict_verification_has_no_fallback() {
+    let is_accepted = |chain: &[Certificate], trusted: usize| {
+        let (trusted, intermediates) = (&chain[trusted..=trusted], &chain[1..2]);
+        Search { trusted, intermediates, purpose: Purpose::Client, now_s: NOW_S, is_strict: true }
+            .verify(&chain[2])
+            .is_ok()
+    };
+    let (usual, ca_as_leaf) = (
+        chain([|_| (); 3]),
+        chain([|_| (), |_| (), |it| it.is_ca = IsCa::Ca(BasicConstraints::Unconstrained)]),
+    );
+    assert_eq!(
+        [is_accepted(&usual, 0), is_accepted(&usual, 2), is_accepted(&ca_as_leaf, 0)],
+        [true, false, false]
+    );
 }
 
 #[test]
@@ -49,7 +71,12 @@ fn each_certificate_of_a_chain_restricts_it() {
         extension.set_criticality(true);
         it.custom_extensions.push(extension);
     };
-    let cases: [([Change; 3], Option<&str>); 14] = [
+    let requires_policy: Change = |it| {
+        it.custom_extensions
+            .push(CustomExtension::from_oid_content(&[2, 5, 29, 36], vec![0x30, 3, 0x80, 1, 0]));
+    };
+    let cases: [([Change; 3], Option<&str>); 15] = [
+        ([same, requires_policy, same], Some("policy constraints")),
         ([same, same, same], None),
         ([same, same, |it| it.is_ca = IsCa::Ca(BasicConstraints::Unconstrained)], None),
         ([same, same, expired], Some("has expired")),
@@ -108,6 +135,7 @@ fn constraints_cost_no_work_until_their_certificate_is_verified_and_then_a_bound
         intermediates: &chain[1..2],
         purpose: Purpose::Client,
         now_s: NOW_S,
+        is_strict: false,
     };
     let mut work = Work::default();
     assert!(search.search(&chain[2], &mut work).is_err_and(|why| why.contains("unknown authority")));
@@ -129,6 +157,18 @@ fn a_ca_may_change_its_key_many_times_under_one_name() {
         chain.push(Certificate::parse(signed.expect("a certificate").der()).expect("it is valid"));
         issuer = Some(Issuer::new(parameters, key));
     }
+    let search = Search {
+        trusted: &chain[..1],
+        intermediates: &chain[1..9],
+        purpose: Purpose::Client,
+        now_s: NOW_S,
+        is_strict: false,
+    };
+    assert_eq!(
+        search.issuers_of(&chain[9]).len(),
+        1,
+        "only the fallback tries several certificates of one name"
+    );
     for _ in 0..2 {
         assert_eq!(verify(&chain[..1], &chain[1..9], &chain[9]), Ok(()));
         chain[1..9].reverse();
