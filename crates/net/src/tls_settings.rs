@@ -33,8 +33,8 @@ pub struct TlsSettings {
     pub checks_address: bool,
     /// Whether HTTP/2 is offered by ALPN, besides HTTP/1.1.
     pub offers_http2: bool,
-    /// Without a certificate, one is made up that nobody can check.
-    pub makes_up_certificate: bool,
+    /// Generate a self-signed certificate if none is given. The other side cannot verify it.
+    pub auto_tls: bool,
     /// Where that certificate is kept, as `cert.pem` and `key.pem`. Without a directory, each start makes a new one.
     pub self_signed_dir: Option<PathBuf>,
 }
@@ -62,7 +62,7 @@ impl Default for TlsProtocol {
 impl TlsSettings {
     /// Whether there is neither a certificate nor a way to one.
     pub fn is_empty(&self) -> bool {
-        self.cert_file.is_none() && self.key_file.is_none() && !self.makes_up_certificate
+        self.cert_file.is_none() && self.key_file.is_none() && !self.auto_tls
     }
 
     /// What is required of the other side's certificate: whether it must have one, one of some host names, one of some common

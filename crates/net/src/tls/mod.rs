@@ -66,7 +66,7 @@ impl Tls {
         Ok(Arc::new(Tls::new(settings, protocol, hosts)?))
     }
 
-    /// Reads the files. `hosts` are the names of a certificate that is made up, if the settings ask for one.
+    /// Reads the files. `hosts` are the names of a certificate that is generated, if the settings ask for one.
     fn new(settings: &TlsSettings, protocol: &TlsProtocol, hosts: Vec<String>) -> Result<Tls, TlsError> {
         let (mut settings, mut protocol) = (settings.clone(), protocol.clone());
         // As in etcd, settings that nothing uses need not be valid.
@@ -192,7 +192,7 @@ impl Contents {
             }
             Arc::new(server)
         });
-        // Members that make up their certificates cannot verify each other's.
+        // Members that generate their certificates cannot verify each other's.
         let otherwise = if self_signed.is_some() { Verifier::insecure } else { Verifier::of_system };
         let client = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(protocol.versions())

@@ -13,9 +13,9 @@ use tenure_tls::{TlsError, identity};
 use crate::tls_settings::{TlsProtocol, TlsSettings};
 
 impl TlsSettings {
-    /// Whether the certificate is made up. One that is given comes first, as in etcd.
+    /// Whether the certificate is generated. One that is given comes first, as in etcd.
     pub(super) fn is_automatic(&self) -> bool {
-        self.makes_up_certificate && self.cert_file.is_none() && self.key_file.is_none()
+        self.auto_tls && self.cert_file.is_none() && self.key_file.is_none()
     }
 
     pub(super) fn server_identity(&self) -> Result<Arc<CertifiedKey>, TlsError> {

@@ -120,7 +120,7 @@ impl TlsArguments {
         settings.allowed_cns = names(&self.client_cert_allowed_cn);
         settings.allowed_hostnames = names(&self.client_cert_allowed_hostname);
         settings.offers_http2 = true;
-        settings.makes_up_certificate = self.auto_tls;
+        settings.auto_tls = self.auto_tls;
         settings
     }
 
@@ -138,7 +138,7 @@ impl TlsArguments {
         settings.allowed_hostnames = names(&self.peer_cert_allowed_hostname);
         settings.server_name = Some(self.peer_server_name.clone()).filter(|name| !name.is_empty());
         settings.checks_address = !self.peer_skip_client_san_verification;
-        settings.makes_up_certificate = self.peer_auto_tls;
+        settings.auto_tls = self.peer_auto_tls;
         settings
     }
 
