@@ -6,4 +6,3 @@ version: 0.1.0
 appVersion: "0.1.0"
 # For the retention policy of the volumes.
 kubeVersion: ">=1.27.0-0"
-home: https://github.com/tenure-db/tenure
