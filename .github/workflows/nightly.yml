@@ -1,0 +1,39 @@
+name: Nightly
+on:
+  schedule:
+    - cron: 17 2 * * *
+  workflow_dispatch:
+permissions:
+  contents: read
+jobs:
+  list:
+    runs-on: ubuntu-24.04
+    outputs:
+      stages: ${{ steps.list.outputs.stages }}
+    steps:
+      - uses: actions/checkout@v4
+      - id: list
+        run: echo "stages=$(.ci/nightly --list | jq --raw-input 'split(" ")[0]' | jq --slurp --compact-output)" >>"$GITHUB_OUTPUT"
+  stage:
+    needs: list
+    strategy:
+      fail-fast: false
+      matrix:
+        stage: ${{ fromJSON(needs.list.outputs.stages) }}
+    runs-on: ubuntu-24.04
+    container:
+      image: rust:1.95-bookworm
+      # Some stages mount file systems, or create network namespaces.
+      options: --init --privileged
+    timeout-minutes: 350
+    env:
+      ADVISORIES: 1
+      # As many as fit into a job.
+      SEEDS: 200000
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # The stage `upgrade` builds an earlier commit.
+          fetch-depth: 0
+      - uses: ./.github/actions/toolchains
+      - run: .ci/nightly ${{ matrix.stage }}
