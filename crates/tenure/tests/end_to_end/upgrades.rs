@@ -1,11 +1,17 @@
 //! A rolling upgrade: members of two versions side by side. The older one is this same binary: test builds can make it
-//! behave as if it supported less.
+//! behave as if it supported less. `tests/upgrade/run` uses two real builds. And the files of earlier releases.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
 
 use tonic::Code;
 
+use crate::backups::run;
 use crate::cluster::Cluster;
 use crate::eventually;
 use crate::leases::grant;
+use crate::ports::free_ports;
 
 /// The feature level of the version before there were leases.
 const OLDER: &str = "1";
@@ -52,4 +58,59 @@ async fn no_older_member_goes_on_where_newer_commands_are_in_the_log() {
     assert!(log.contains("newer version"), "{log}");
     cluster.start().await;
     cluster.assert_equal().await;
+}
+
+/// Starts a member on a data directory with what `tests/upgrade/freeze` has stored, and checks that it is all there.
+async fn assert_recorded_state(files: &Path, data_dir: &str) {
+    let zookeeper = format!("127.0.0.1:{}", free_ports(1));
+    let flags = ["--data-dir", data_dir, "--listen-zookeeper-urls", &format!("tcp://{zookeeper}")];
+    let mut cluster = Cluster::of(1, &flags);
+    cluster.launch(0);
+    let endpoints = cluster.endpoints();
+    let ctl = async |user: &str, words: &[&str]| {
+        run(&[words, &["--endpoints", &endpoints, "--user", &format!("{user}:password")]].concat()).await
+    };
+    eventually("it serves", async || ctl("root", &["get", "key"]).await.ok()).await;
+    for (revision, file) in [("0", "keys"), ("25", "keys-at-25")] {
+        let keys = ctl("root", &["get", "", "--prefix", "--rev", revision]).await.expect("a range");
+        assert_eq!(keys.trim(), fs::read_to_string(files.join(file)).expect("a file").trim());
+    }
+    assert!(ctl("root", &["lease", "list"]).await.expect("the leases").contains("found 2 leases"));
+    for round in 1..=2 {
+        let user = format!("user{round}");
+        assert!(ctl(&user, &["get", "key3"]).await.is_ok() && ctl(&user, &["get", "leased1"]).await.is_err());
+        let data = run(&["zk", "--server", &zookeeper, "get", &format!("/node{round}")]).await;
+        assert_eq!(data.expect("a znode").trim(), format!("data{round}"));
+    }
+    ctl("root", &["put", "key", "value"]).await.expect("a put");
+}
+
+#[tokio::test]
+async fn the_data_directory_and_the_backup_of_every_release_can_be_opened() {
+    let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases");
+    for release in fs::read_dir(releases).expect("there is a release") {
+        let (release, directory) =
+            (release.expect("a file").path(), tempfile::tempdir().expect("a directory"));
+        let path = |name| directory.path().join(name).to_str().expect("text").to_owned();
+        let unpacked = Command::new("tar").arg("-xzf").arg(&release).current_dir(&directory).status();
+        assert!(unpacked.expect("there is tar").success(), "{}", release.display());
+        assert_recorded_state(directory.path(), &path("n1")).await;
+
+        let backup =
+            ["--backup-url", &format!("file://{}", path("bucket")), "--backup-key-file", &path("key")];
+        run(&[&["backup", "verify"][..], &backup].concat())
+            .await
+            .expect("its replay gives the recorded hashes");
+        let restore = [
+            "backup",
+            "restore",
+            "--to=latest",
+            "--keep-revisions",
+            "--name=n1",
+            "--data-dir",
+            &path("restored"),
+        ];
+        run(&[&restore[..], &backup].concat()).await.expect("it is restored");
+        assert_recorded_state(directory.path(), &path("restored")).await;
+    }
 }
