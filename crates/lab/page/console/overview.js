@@ -62,7 +62,7 @@ const answering = (up, all) => `${up} of ${of(all, 'member')} ${up === 1 ? 'answ
 export function sentence(cluster) {
   const { leader, members, voters } = cluster;
   if (leader) return `${leader.name} leads term ${leader.term}`;
-  if (members.some((member) => member.isUp === null)) return 'Looking at the members…';
+  if (!members.length || members.some((member) => member.isUp === null)) return 'Looking at the members…';
   const up = voters.filter((member) => member.isUp).length;
   if (!up) return 'No member answers';
   // Members tell unknown peers nothing else.
