@@ -210,10 +210,11 @@ impl Storage {
     /// See [`Files::save_files`](tenure_replica::StateMachine::save_files).
     pub(crate) fn save(&mut self, store: &mut Store, files: &mut dyn SnapshotFiles) -> io::Result<()> {
         let (listed, has_repairs) = (files.list(), self.repaired > self.saved_repairs);
+        // Also if there is nothing to do, or the member would take one checkpoint after another.
+        self.saved_repairs = self.repaired;
         if listed.is_empty() && store.values().unsaved().next().is_none() && self.import.is_none() {
             return Ok(());
         }
-        self.saved_repairs = self.repaired;
         let is_scanned = self.needs_scan(store) || has_repairs;
         let missing = if is_scanned { self.scan(store) } else { Vec::new() };
         let set = Arc::make_mut(&mut self.files);
@@ -408,5 +409,55 @@ impl Storage {
     /// See [`Files::adopt_files`](tenure_replica::StateMachine::adopt_files).
     pub(crate) fn adopt(&mut self, saved: &Storage) {
         *self = Storage { dropped_bytes: self.dropped_bytes, ..saved.clone() };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::PathBuf;
+
+    use tenure_disk::SharedFile;
+    use tenure_replica::FileInfo;
+
+    use super::*;
+
+    struct NoFiles;
+
+    impl SnapshotFiles for NoFiles {
+        fn list(&self) -> Vec<FileInfo> {
+            Vec::new()
+        }
+
+        fn open(&self, _: FileId) -> io::Result<Arc<dyn SharedFile>> {
+            Err(io::ErrorKind::NotFound.into())
+        }
+
+        fn path(&self, _: FileId) -> PathBuf {
+            PathBuf::new()
+        }
+
+        fn create(
+            &mut self,
+            _: u128,
+            _: &mut dyn FnMut(&mut dyn io::Write) -> io::Result<()>,
+        ) -> io::Result<FileId> {
+            Err(io::ErrorKind::Unsupported.into())
+        }
+
+        fn remove(&mut self, _: FileId) {}
+
+        fn failed_attempts(&self) -> u32 {
+            0
+        }
+    }
+
+    #[test]
+    fn a_repair_needs_one_checkpoint_even_if_a_snapshot_has_replaced_all_files() {
+        let (mut storage, mut store) = (Storage::default(), Store::default());
+        storage.on_repaired();
+        storage.on_loaded(&mut store);
+        assert!(storage.needs_snapshot(&store));
+        storage.save(&mut store, &mut NoFiles).expect("there is nothing to write");
+        assert!(!storage.needs_snapshot(&store));
     }
 }
