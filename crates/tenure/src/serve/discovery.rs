@@ -24,7 +24,7 @@ pub(super) struct DiscoveryArguments {
     /// Register at this cluster (the discovery service), and wait there for the other members; separated by commas
     #[arg(long, value_name = "ADDRESSES")]
     discovery_endpoints: Option<String>,
-    /// Without data, have the cluster at these client addresses add this member, in place of one that had its peer URLs. If the cluster
+    /// If the data directory is empty, join the cluster at these endpoints. Removes any member with the same peer URLs. If the cluster
     /// has no quorum, --initial-cluster-state says whether to bootstrap one or to wait. It connects as to a discovery service
     #[arg(long, value_name = "ADDRESSES", default_value = "", hide_default_value = true)]
     discovery_join_endpoints: String,
