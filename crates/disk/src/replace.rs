@@ -47,6 +47,19 @@ mod tests {
     }
 
     #[test]
+    fn what_is_left_of_the_reserve_is_kept_for_the_next_start() {
+        let disk = MemoryDisk::new();
+        keep_space(&disk).expect("there is space");
+        for start in 1..=10 {
+            disk.set_capacity_bytes(Some(disk.used_bytes()));
+            keep_space(&disk).expect("it has some");
+            disk.remove(SPACE_FILE).expect("there is a reserve");
+            replace(&disk, &vec![7; 100 * start]).expect("space was kept for this");
+            keep_space(&disk).expect("most of it is left");
+        }
+    }
+
+    #[test]
     fn a_small_file_is_replaced_on_a_disk_that_others_have_filled() {
         let disk = MemoryDisk::new();
         keep_space(&disk).expect("there is space");

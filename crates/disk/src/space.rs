@@ -10,12 +10,19 @@ pub const SPACE_FILE: &str = "headroom";
 /// More than a new file and its name take on any file system.
 pub(crate) const SPACE_BYTES: u64 = 1 << 20;
 
-/// Reserves space for small files, if there is any.
+/// Reserves space for small files: a mebibyte, or as little as an eighth of that if there is no more.
 pub fn keep_space<D: Disk>(disk: &D) -> io::Result<()> {
     let is_there = exists(disk, SPACE_FILE)?;
     let opened = if is_there { disk.open(SPACE_FILE) } else { disk.create(SPACE_FILE) };
     let kept = opened.and_then(|mut file| {
-        reserve(&mut file, SPACE_BYTES)?;
+        // A start on a full disk uses a little of the reserve. The rest is kept for the next start, before others take it.
+        let mut bytes = SPACE_BYTES;
+        while let Err(error) = reserve(&mut file, bytes) {
+            bytes -= bytes / 8;
+            if !is_full(&error) || bytes < SPACE_BYTES / 8 {
+                return Err(error);
+            }
+        }
         // Without a sync others may have the space after a power failure.
         file.sync()
     });
