@@ -244,6 +244,15 @@ fn a_change_outlives_the_leader_that_was_asked_for_it() {
 }
 
 #[test]
+fn a_leader_that_is_cut_off_does_not_extend_timers() {
+    let (mut cluster, leader) = cluster();
+    cluster.cut_off = Some(leader);
+    let (now, command) = (cluster.now, Proposal(Command::compact(1)));
+    let request = cluster.members.get_mut(&leader).unwrap().replica.extend_timers(now, &command);
+    assert!(matches!(cluster.await_reply(leader, request), Reply::Read(Err(_))));
+}
+
+#[test]
 fn a_quorum_of_an_outdated_configuration_does_not_extend_timers() {
     let (mut cluster, leader) = cluster();
     let stale = follower_of(leader);
