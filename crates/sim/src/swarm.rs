@@ -284,13 +284,33 @@ fn draw_apart(plan: &mut Plan) {
     }
     // Nobody deletes their znodes to get below a quota.
     if plan.replica.quota_bytes.is_none() {
-        plan.zookeeper_clients = Random::new(plan.seed.rotate_left(41)).split().pick(&[0, 0, 0, 0, 2, 4]);
+        plan.zookeeper_clients = Random::new(plan.seed.rotate_left(41)).split().pick(&[0, 0, 0, 0, 4, 8]);
     }
     if has_slow_links {
         // Each part of a checkpoint contains the responses to all sessions. While many of them are sent over a slow link,
         // clients write more than that.
         plan.sessions = plan.sessions.min(1);
     }
+    if plan.zookeeper_clients > 0 && Random::new(plan.seed.rotate_left(19)).split().chance(CERTAIN_PPM / 4) {
+        reconfigure_without_restarts(plan);
+    }
+}
+
+/// Only partitions and frequent membership changes. A restart erases what a former leader remembers, so other runs hardly ever have
+/// one that outlives several configurations.
+fn reconfigure_without_restarts(plan: &mut Plan) {
+    let timeout_us = plan.replica.raft.election_timeout_us;
+    (plan.members, plan.spares, plan.faults_us) = (3, plan.spares.min(1), 60 * SECOND_US);
+    plan.clients.count = 1;
+    plan.clients.think_us = plan.clients.think_us.max(100 * MILLISECOND_US);
+    plan.faults = FaultPlan {
+        partition_us: Some(5 * timeout_us),
+        mean_partition_us: 4 * timeout_us,
+        member_change_us: Some(timeout_us),
+        asks_any_member: true,
+        at_leader_ppm: 500_000,
+        ..FaultPlan::default()
+    };
 }
 
 /// Free space on the disks, drawn separately, so that the runs of earlier seeds do not change.

@@ -37,5 +37,5 @@ pub(crate) use outcome::{Change, Outcome, Seen, View, change_of, outcome_of, vie
 pub use response::{ClientResponse, Response};
 pub use selection::{Filter, Selection};
 pub(crate) use watchers::{Watcher, Watchers, next_after};
-pub(crate) use zookeeper::ZooKeeperClient;
+pub(crate) use zookeeper::{Behavior, ZooKeeperClient};
 pub use zookeeper::{Frame, ZooKeeperAction};

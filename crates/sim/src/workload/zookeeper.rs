@@ -1,5 +1,5 @@
 //! Clients of ZooKeeper. They pipeline requests, set watches and set them again, move between members with requests in flight, and
-//! sometimes fall silent until their session expires.
+//! sometimes fall silent until their session expires. Idle ones only send pings.
 
 use std::collections::BTreeSet;
 
@@ -64,12 +64,23 @@ pub(crate) struct Link {
     in_flight: usize,
 }
 
+/// What a client does by itself.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Behavior {
+    /// Sends random requests.
+    Busy,
+    /// Sends pings and stays with its member for as long as that responds, like the holder of a lock. A member that is cut off can
+    /// keep only such a client: the first write of a busy one blocks its connection.
+    Idle,
+    /// Sends pings, and never reconnects. A script does the rest.
+    Scripted,
+}
+
 /// A client.
 #[derive(Clone, Debug)]
 pub(crate) struct ZooKeeperClient {
     pub(crate) link: Option<Link>,
-    /// It only does what a script says.
-    pub(crate) is_scripted: bool,
+    pub(crate) behavior: Behavior,
     pub(crate) silent_until_us: u64,
     pub(crate) timeout_ms: u32,
     session: Option<(i64, Password)>,
@@ -80,11 +91,11 @@ pub(crate) struct ZooKeeperClient {
 }
 
 impl ZooKeeperClient {
-    pub(crate) fn new(timeout_ms: u32, is_scripted: bool, random: Random) -> ZooKeeperClient {
+    pub(crate) fn new(timeout_ms: u32, behavior: Behavior, random: Random) -> ZooKeeperClient {
         let (link, session, watches) = Default::default();
         ZooKeeperClient {
             link,
-            is_scripted,
+            behavior,
             silent_until_us: 0,
             timeout_ms,
             session,
@@ -97,7 +108,10 @@ impl ZooKeeperClient {
     /// When it acts next.
     pub(crate) fn next_in_us(&mut self) -> u64 {
         let third_us = u64::from(self.timeout_ms) * 1000 / 3;
-        if self.is_scripted { third_us } else { self.random.exponential(third_us / 2).min(third_us) }
+        match self.behavior {
+            Behavior::Scripted | Behavior::Idle => third_us,
+            Behavior::Busy => self.random.exponential(third_us / 2).min(third_us),
+        }
     }
 
     pub(crate) fn choose(&mut self, members: &[usize]) -> usize {
@@ -122,18 +136,13 @@ impl ZooKeeperClient {
     pub(crate) fn act(&mut self, now_us: u64) -> (Vec<Frame>, bool) {
         let timeout_us = u64::from(self.timeout_ms) * 1000;
         let Some(link) = &self.link else { return (Vec::new(), false) };
-        if self.is_scripted {
-            return (
-                link.is_open
-                    .then_some(Frame::Request(Request::Read(Read::Reply(Ok(())))))
-                    .into_iter()
-                    .collect(),
-                false,
-            );
-        }
         // A handshake may wait for a slow log.
-        if now_us - link.heard_us > timeout_us * if link.is_open { 2 } else { 6 } / 3 {
+        let has_timed_out = now_us - link.heard_us > timeout_us * if link.is_open { 2 } else { 6 } / 3;
+        if has_timed_out && self.behavior != Behavior::Scripted {
             return (vec![Frame::Close], true);
+        }
+        if link.is_open && self.behavior != Behavior::Busy {
+            return (vec![Frame::Request(Request::Read(Read::Reply(Ok(()))))], false);
         }
         if !link.is_open || link.in_flight >= MAX_IN_FLIGHT {
             return (Vec::new(), false);

@@ -12,7 +12,7 @@ use tenure_testkit::Random;
 
 use crate::observation::{Observation, Traffic};
 use crate::plan::Plan;
-use crate::workload::{Frame, ZooKeeperAction, ZooKeeperClient};
+use crate::workload::{Behavior, Frame, ZooKeeperAction, ZooKeeperClient};
 use crate::world::World;
 use crate::world::event::{Event, Packet};
 use crate::world::process::{Process, ZooKeeperPort};
@@ -40,7 +40,8 @@ impl ZooKeeper {
     pub(crate) fn new(plan: &Plan) -> ZooKeeper {
         let mut random = Random::new(plan.seed ^ 0x200c);
         let client = |number| {
-            (number, ZooKeeperClient::new(random.pick(&[1_000, 4_000, 10_000]), false, random.split()))
+            let behavior = if number % 2 == 1 { Behavior::Idle } else { Behavior::Busy };
+            (number, ZooKeeperClient::new(random.pick(&[1_000, 4_000, 10_000]), behavior, random.split()))
         };
         ZooKeeper {
             clients: (0..plan.zookeeper_clients).map(client).collect(),
@@ -75,7 +76,7 @@ impl World {
                     self.send_frame(connection, frame);
                 }
             }
-            None if it.is_scripted => {}
+            None if it.behavior == Behavior::Scripted => {}
             None => {
                 let machine = it.choose(&self.clients.reachable);
                 self.open_connection(client, machine);
@@ -88,9 +89,10 @@ impl World {
     pub(crate) fn direct_zookeeper_client(&mut self, machine: usize, client: usize, action: ZooKeeperAction) {
         if let ZooKeeperAction::Connect(timeout_ms) = action {
             if !self.zookeeper.clients.contains_key(&client) {
-                self.zookeeper
-                    .clients
-                    .insert(client, ZooKeeperClient::new(timeout_ms, true, self.zookeeper.random.split()));
+                self.zookeeper.clients.insert(
+                    client,
+                    ZooKeeperClient::new(timeout_ms, Behavior::Scripted, self.zookeeper.random.split()),
+                );
                 self.add_in(0, Event::ZooKeeperClient { client });
             }
             self.open_connection(client, machine);
