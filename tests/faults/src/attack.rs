@@ -137,7 +137,7 @@ impl<'a> Attack<'a> {
     async fn watch_until(&mut self, until: Instant) -> Result<(), Violation> {
         loop {
             for at in 0..self.cluster.members.len() {
-                if let Some(status) = self.cluster.members[at].ended().map_err(|error| broken(&error))? {
+                if let Some(status) = self.cluster.members[at].ended() {
                     self.on_end(at, status)?;
                 }
             }
@@ -232,7 +232,7 @@ impl<'a> Attack<'a> {
 
     async fn wait_until_stopped(&mut self, at: usize) -> Result<(), Violation> {
         let member = &mut self.cluster.members[at];
-        if let Some(status) = member.ends(STOP_BOUND).await.map_err(|error| broken(&error))? {
+        if let Some(status) = member.ends(STOP_BOUND).await {
             self.on_end(at, status)?;
         }
         self.told_to_stop.remove(&at);
@@ -271,7 +271,7 @@ impl<'a> Attack<'a> {
         let member = &mut self.cluster.members[at];
         member.disk.free().map_err(|error| broken(&error))?;
         // A member that has just hit the full disk might be about to exit.
-        match member.ends(ASK_TIMEOUT).await.map_err(|error| broken(&error))? {
+        match member.ends(ASK_TIMEOUT).await {
             Some(status) => self.on_end(at, status),
             None => Ok(()),
         }

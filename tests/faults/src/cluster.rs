@@ -1,14 +1,13 @@
 //! The members: real processes, each with a disk, a proxy in front of its peer port, and a log
 //! file.
 
-use std::fs::{self, OpenOptions};
-use std::io;
 use std::net::TcpListener;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::path::PathBuf;
+use std::process::{Command, ExitStatus};
 use std::time::Duration;
+use std::{env, fs, io};
 
-use rustix::process::{Pid, Signal, kill_process};
+use tenure_launcher::{Process, Signal, initial_cluster, member_flags};
 use tokio::time::Instant;
 
 use crate::address::{at, url};
@@ -43,7 +42,7 @@ pub(crate) struct Member {
     pub(crate) proxy_port: u16,
     pub(crate) disk: Disk,
     log: PathBuf,
-    process: Option<Child>,
+    process: Option<Process>,
     /// Whether it was added to an existing cluster.
     pub(crate) has_joined: bool,
 }
@@ -80,30 +79,20 @@ impl Cluster {
         let command = self.command(at);
         let member = &mut self.members[at];
         assert!(member.process.is_none(), "{} runs", member.name);
-        member.process = Some(spawn(command, &member.log)?);
+        member.process = Some(Process::start(command, &member.log)?);
         Ok(())
     }
 
     fn command(&self, at: usize) -> Command {
         let Member { name, client_port, peer_port, proxy_port, disk, has_joined, .. } = &self.members[at];
-        let all = self.members.iter().map(|member| format!("{}={}", member.name, url(member.proxy_port)));
+        let all = initial_cluster(self.members.iter().map(|member| (&member.name, url(member.proxy_port))));
         // If this program is killed, the kernel kills the members too.
-        let mut command = Command::new("setpriv");
+        let mut command = tenure_launcher::command("setpriv");
         command.args(["--pdeathsig", "KILL"]).arg(&self.settings.binary).arg("serve");
-        command.args(["--name", name, "--initial-cluster", &all.collect::<Vec<_>>().join(",")]);
-        command.arg("--data-dir").arg(disk.data_dir());
-        command.args([
-            "--listen-client-urls",
-            &url(*client_port),
-            "--advertise-client-urls",
-            &url(*client_port),
-        ]);
-        command.args([
-            "--listen-peer-urls",
-            &url(*peer_port),
-            "--initial-advertise-peer-urls",
-            &url(*proxy_port),
-        ]);
+        command.args(member_flags(name, &disk.data_dir(), &url(*client_port), &url(*peer_port)));
+        command.args(["--initial-cluster", &all, "--initial-advertise-peer-urls", &url(*proxy_port)]);
+        // Planted faults are switched on only in the members (docs/internals/faults.md).
+        command.envs(env::var_os(PLANTED).map(|fault| (PLANTED, fault)));
         if *has_joined {
             command.args(["--initial-cluster-state", "existing"]);
         }
@@ -118,7 +107,7 @@ impl Cluster {
         let give_up = Instant::now() + within;
         loop {
             let member = &mut self.members[at];
-            if let Some(how) = member.ended().map_err(|error| error.to_string())? {
+            if let Some(how) = member.ended() {
                 return Err(format!("{} ended by itself, {how}:\n{}", member.name, member.log_tail()));
             }
             if reads(member.client_port, within.max(LOOK)).await {
@@ -140,18 +129,6 @@ async fn reads(port: u16, timeout: Duration) -> bool {
     }
 }
 
-fn spawn(mut command: Command, log: &Path) -> io::Result<Child> {
-    for (variable, _) in std::env::vars_os() {
-        let name = variable.to_string_lossy();
-        // Planted faults are switched on only in the members (docs/internals/faults.md).
-        if (name.starts_with("ETCD") || name.starts_with("TENURE")) && name != PLANTED {
-            command.env_remove(&variable);
-        }
-    }
-    let log = OpenOptions::new().create(true).append(true).open(log)?;
-    command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()
-}
-
 impl Member {
     pub(crate) fn is_running(&self) -> bool {
         self.process.is_some()
@@ -160,37 +137,29 @@ impl Member {
     /// Sends a signal to the process, if it runs.
     pub(crate) fn signal(&self, signal: Signal) {
         if let Some(process) = &self.process {
-            // It may have exited; the next check will notice.
-            let _ = kill_process(Pid::from_child(process), signal);
+            process.signal(signal);
         }
     }
 
     /// `kill -9`.
     pub(crate) fn kill(&mut self) {
-        if let Some(mut process) = self.process.take() {
-            // It may have exited already.
-            let _ = process.kill();
-            let _ = process.wait();
-        }
+        self.process = None;
     }
 
     /// The exit status of the process, if it has exited: then it counts as not running.
-    pub(crate) fn ended(&mut self) -> io::Result<Option<ExitStatus>> {
-        let Some(process) = &mut self.process else { return Ok(None) };
-        let status = process.try_wait()?;
-        if status.is_some() {
-            self.process = None;
-        }
-        Ok(status)
+    pub(crate) fn ended(&mut self) -> Option<ExitStatus> {
+        let status = self.process.as_mut()?.exit_status()?;
+        self.process = None;
+        Some(status)
     }
 
     /// Waits until the process exits, with a time limit.
-    pub(crate) async fn ends(&mut self, within: Duration) -> io::Result<Option<ExitStatus>> {
+    pub(crate) async fn ends(&mut self, within: Duration) -> Option<ExitStatus> {
         let give_up = Instant::now() + within;
         loop {
-            let status = self.ended()?;
+            let status = self.ended();
             if status.is_some() || Instant::now() >= give_up || !self.is_running() {
-                return Ok(status);
+                return status;
             }
             tokio::time::sleep(LOOK).await;
         }
@@ -206,12 +175,6 @@ impl Member {
         let log = self.log();
         let lines: Vec<&str> = log.lines().collect();
         lines[lines.len().saturating_sub(TAIL_LINES)..].join("\n")
-    }
-}
-
-impl Drop for Member {
-    fn drop(&mut self) {
-        self.kill();
     }
 }
 

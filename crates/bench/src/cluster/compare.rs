@@ -20,13 +20,8 @@ pub(crate) struct Plan {
     pub(crate) gaps: u32,
 }
 
-/// Runs the plan. `running` always holds the cluster that runs, so that the caller can stop it.
-pub(crate) async fn run(
-    plan: &Plan,
-    directory: &Path,
-    running: &mut Option<Cluster>,
-    figures: &mut Figures,
-) -> Result<(), String> {
+/// Runs the plan. Dropping the future kills the members.
+pub(crate) async fn run(plan: &Plan, directory: &Path, figures: &mut Figures) -> Result<(), String> {
     for round in 0..plan.rounds {
         let mut order: Vec<usize> = (0..plan.systems.len()).collect();
         // Neither is always the first.
@@ -37,35 +32,14 @@ pub(crate) async fn run(
             let system = &plan.systems[number];
             eprintln!("round {} of {}: {}", round + 1, plan.rounds, system.name());
             let directory = directory.join(format!("{}-{round}", system.name()));
-            let mut book = figures.book(number, round);
-            run_gaps(plan.gaps, start(plan, system, &directory, running).await?, &mut book).await?;
-            stop(running).await;
+            let Plan { base_port, sync_delay, .. } = *plan;
+            let mut cluster =
+                Cluster::start(Origin { system: system.clone(), directory, base_port, sync_delay })?;
+            cluster.ready().await?;
+            run_gaps(plan.gaps, &mut cluster, &mut figures.book(number, round)).await?;
         }
     }
     Ok(())
-}
-
-async fn start<'a>(
-    plan: &Plan,
-    system: &System,
-    directory: &Path,
-    running: &'a mut Option<Cluster>,
-) -> Result<&'a mut Cluster, String> {
-    let origin = Origin {
-        system: system.clone(),
-        directory: directory.to_owned(),
-        base_port: plan.base_port,
-        sync_delay: plan.sync_delay,
-    };
-    let cluster = running.insert(Cluster::start(origin)?);
-    cluster.ready().await?;
-    Ok(cluster)
-}
-
-async fn stop(running: &mut Option<Cluster>) {
-    if let Some(mut cluster) = running.take() {
-        cluster.kill_members().await;
-    }
 }
 
 async fn run_gaps(gaps: u32, cluster: &mut Cluster, book: &mut Book<'_>) -> Result<(), String> {

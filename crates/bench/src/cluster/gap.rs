@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use rustix::process::Signal;
+use tenure_launcher::Signal;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 

@@ -1,15 +1,14 @@
 //! Three members as child processes: start, readiness, signals, restart, stop.
 
 use std::ffi::OsStr;
-use std::fs::{self, File};
+use std::fs;
 use std::path::PathBuf;
-use std::process::Stdio;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use prost::Message;
-use rustix::process::{Pid, Signal, kill_process};
 use tenure_api::pb::etcdserverpb as pb;
-use tokio::process::{Child, Command};
+use tenure_launcher::{Process, Signal, initial_cluster, member_flags};
 
 use super::super::connection::{Connection, Rpc, frame};
 
@@ -71,7 +70,7 @@ impl Origin {
             words.extend(["-e", "trace=fsync,fdatasync", "-e", &delay].map(OsStr::new));
         }
         words.extend(self.system.words());
-        let mut command = Command::new(words[0]);
+        let mut command = tenure_launcher::command(words[0]);
         command.args(&words[1..]);
         command
     }
@@ -80,7 +79,7 @@ impl Origin {
 /// A running cluster. When it is dropped, its processes are killed.
 pub(crate) struct Cluster {
     origin: Origin,
-    members: Vec<Option<Child>>,
+    members: Vec<Option<Process>>,
 }
 
 impl Cluster {
@@ -109,37 +108,17 @@ impl Cluster {
         format!("127.0.0.1:{}", self.origin.base_port + number as u16)
     }
 
-    fn peer_url(&self, number: usize) -> String {
-        format!("http://127.0.0.1:{}", self.origin.base_port + (MEMBERS + number) as u16)
-    }
-
     /// Starts a member. Both systems take etcd's flags.
-    fn spawn(&self, number: usize) -> Result<Child, String> {
-        let name = format!("m{number}");
-        let log = self.origin.directory.join(format!("{name}.log"));
-        let log = File::options().create(true).append(true).open(&log);
-        let log = log.map_err(|error| format!("cannot create the log of {name}: {error}"))?;
-        let errors = log.try_clone().map_err(|error| format!("cannot open the log of {name}: {error}"))?;
-        let client_url = format!("http://{}", self.endpoint(number));
-        let peer_url = self.peer_url(number);
-        let cluster: Vec<String> =
-            (0..MEMBERS).map(|number| format!("m{number}={}", self.peer_url(number))).collect();
+    fn spawn(&self, number: usize) -> Result<Process, String> {
+        let Origin { system, directory, base_port, .. } = &self.origin;
+        let url = |offset: usize| format!("http://127.0.0.1:{}", base_port + offset as u16);
+        let member = |number: usize| (format!("m{number}"), url(MEMBERS + number));
+        let (name, peer_url) = member(number);
         let mut command = self.origin.command();
-        command.args(["--name", &name]).arg("--data-dir").arg(self.origin.directory.join(&name));
-        command.args(["--listen-client-urls", &client_url, "--advertise-client-urls", &client_url]);
-        command.args(["--listen-peer-urls", &peer_url, "--initial-advertise-peer-urls", &peer_url]);
-        command.args(["--initial-cluster", &cluster.join(","), "--initial-cluster-state", "new"]);
-        // The settings in our own environment must not change the measurement.
-        for (variable, _) in std::env::vars_os() {
-            let name = variable.to_string_lossy();
-            if name.starts_with("ETCD_") || name.starts_with("TENURE_") {
-                command.env_remove(&variable);
-            }
-        }
-        // Nor may a member report to the systemd service that runs the benchmark.
-        command.env_remove("NOTIFY_SOCKET");
-        command.stdin(Stdio::null()).stdout(log).stderr(errors).kill_on_drop(true);
-        command.spawn().map_err(|error| format!("cannot start {}: {error}", self.origin.system.name()))
+        command.args(member_flags(&name, &directory.join(&name), &url(number), &peer_url));
+        command.args(["--initial-cluster", &initial_cluster((0..MEMBERS).map(member))]);
+        let process = Process::start(command, &directory.join(format!("{name}.log")));
+        process.map_err(|error| format!("cannot start {}: {error}", system.name()))
     }
 
     /// Resolves when every member accepts writes and has caught up.
@@ -151,7 +130,7 @@ impl Cluster {
                 Err(why) => why,
             };
             for (number, member) in self.members.iter_mut().enumerate() {
-                if let Some(status) = member.as_mut().and_then(|child| child.try_wait().ok().flatten()) {
+                if let Some(status) = member.as_mut().and_then(Process::exit_status) {
                     return Err(format!("member m{number} of {} ended: {status}", self.origin.system.name()));
                 }
             }
@@ -209,31 +188,21 @@ impl Cluster {
 
     /// Sends a member a signal.
     pub(crate) fn signal(&self, number: usize, signal: Signal) -> Result<(), String> {
-        let pid = self.members[number].as_ref().and_then(Child::id);
-        let pid = pid.and_then(|pid| Pid::from_raw(pid as i32));
-        let pid = pid.ok_or_else(|| format!("member m{number} does not run"))?;
-        kill_process(pid, signal).map_err(|error| format!("cannot signal member m{number}: {error}"))
+        let process = self.members[number].as_ref().filter(|process| !process.has_exited());
+        process.ok_or_else(|| format!("member m{number} does not run"))?.signal(signal);
+        Ok(())
     }
 
     /// Waits until a member that was told to stop has exited, and restarts it on its data.
     pub(crate) async fn restart(&mut self, number: usize) -> Result<(), String> {
-        if let Some(mut child) = self.members[number].take()
-            && tokio::time::timeout(STOP_TIMEOUT, child.wait()).await.is_err()
-        {
-            return Err(format!("member m{number} does not stop within {STOP_TIMEOUT:?}"));
+        let deadline = Instant::now() + STOP_TIMEOUT;
+        while self.members[number].as_ref().is_some_and(|process| !process.has_exited()) {
+            if Instant::now() > deadline {
+                return Err(format!("member m{number} does not stop within {STOP_TIMEOUT:?}"));
+            }
+            tokio::time::sleep(READY_POLL).await;
         }
         self.members[number] = Some(self.spawn(number)?);
         Ok(())
-    }
-
-    /// Kills all members at once, and waits until they have exited.
-    pub(crate) async fn kill_members(&mut self) {
-        for member in self.members.iter_mut().flatten() {
-            // It fails only if the process has exited already.
-            let _ = member.start_kill();
-        }
-        for mut member in self.members.iter_mut().filter_map(Option::take) {
-            let _ = member.wait().await;
-        }
     }
 }

@@ -18,7 +18,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use self::compare::Plan;
 use self::figures::Figures;
-use self::members::{Cluster, System};
+use self::members::System;
 use tenure_ctl::stdout::tell;
 
 /// How the result is printed.
@@ -92,16 +92,11 @@ pub(crate) async fn failover(arguments: &FailoverArguments) -> Result<(), String
     let directory = arguments.data.join(format!("run-{}", std::process::id()));
     fs::create_dir_all(&directory)
         .map_err(|error| format!("cannot create {}: {error}", directory.display()))?;
-    let mut running = None;
     let mut figures = Figures::of(plan.systems.iter().map(System::name).collect());
     let done = tokio::select! {
-        done = compare::run(plan, &directory, &mut running, &mut figures) => done,
+        done = compare::run(plan, &directory, &mut figures) => done,
         interrupted = interrupted() => Err(interrupted),
     };
-    // We have to stop what `compare` started, however it ended.
-    if let Some(mut cluster) = running.take() {
-        Cluster::kill_members(&mut cluster).await;
-    }
     match &done {
         Ok(()) => remove(&arguments.data, &directory),
         Err(_) => eprintln!("the members' logs are in {}", directory.display()),

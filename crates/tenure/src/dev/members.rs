@@ -4,18 +4,18 @@
 //! on purpose or because this process is gone, the member stops cleanly.
 
 use std::env;
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
 use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::Context;
+use tenure_launcher::{member_flags, open_log};
 use tokio::process::{ChildStdin, Command};
 use tokio::task::JoinSet;
 
 use super::plan::{MemberPlan, Plan};
-use crate::serve::notify;
 
 /// A member that takes longer to stop is killed, which loses no acknowledged write.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -60,18 +60,12 @@ impl<'a> Members<'a> {
     fn command(&self, member: &MemberPlan) -> anyhow::Result<Command> {
         let program = env::current_exe().context("cannot find this program's file")?;
         let path = member.log_path();
-        let log = OpenOptions::new().create(true).append(true).open(&path);
-        let log = log.with_context(|| format!("cannot open {}", path.display()))?;
-        let mut command = Command::new(program);
+        let log = open_log(&path).with_context(|| format!("cannot open {}", path.display()))?;
+        let mut command = Command::from(tenure_launcher::command(program));
         command
-            .args(["serve", "--name", member.name, "--stop-with-stdin"])
-            .arg("--data-dir")
-            .arg(&member.directory)
-            .args(["--listen-client-urls", &member.client_url()])
-            .args(["--advertise-client-urls", &member.client_url()])
+            .args(["serve", "--stop-with-stdin"])
+            .args(member_flags(member.name, &member.directory, &member.client_url(), &member.peer_url()))
             .args(["--listen-zookeeper-urls", &format!("tcp://127.0.0.1:{}", member.zookeeper_port)])
-            .args(["--listen-peer-urls", &member.peer_url()])
-            .args(["--initial-advertise-peer-urls", &member.peer_url()])
             .args(["--initial-cluster", &self.initial_cluster])
             .args(["--initial-cluster-token", "tenure-dev"])
             // Ctrl-C in the terminal is meant only for this process; the members are stopped through their
@@ -80,16 +74,7 @@ impl<'a> Members<'a> {
             .kill_on_drop(true)
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
-            .stderr(log)
-            // A single member must not report to systemd that this cluster is ready.
-            .env_remove(notify::VARIABLE);
-        // Variables for another server must not conflict with the flags.
-        for (variable, _) in env::vars_os() {
-            let name = variable.to_string_lossy();
-            if name.starts_with("ETCD_") || name.starts_with("TENURE_") {
-                command.env_remove(&variable);
-            }
-        }
+            .stderr(log);
         Ok(command)
     }
 

@@ -89,8 +89,7 @@ impl Plan {
 
     /// `--initial-cluster`.
     pub(crate) fn initial_cluster(&self) -> String {
-        let members = self.members.iter().map(|member| format!("{}={}", member.name, member.peer_url()));
-        members.collect::<Vec<_>>().join(",")
+        tenure_launcher::initial_cluster(self.members.iter().map(|member| (member.name, member.peer_url())))
     }
 }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use tenure_server::{OnPhase, Phase};
 
-pub(crate) const VARIABLE: &str = "NOTIFY_SOCKET";
+const VARIABLE: &str = "NOTIFY_SOCKET";
 /// How much longer the start of a member that is catching up may take, counted from its last report: more than the
 /// time until the next report.
 const EXTENSION_US: u64 = 60_000_000;

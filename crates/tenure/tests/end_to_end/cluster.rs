@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use tempfile::TempDir;
+use tenure_launcher::member_flags;
 use tenure_server::Config;
 
 use crate::client::Client;
@@ -209,8 +210,7 @@ impl Cluster {
 }
 
 fn initial_cluster(members: &[Member]) -> String {
-    let entries = members.iter().map(|member| format!("{}={}", member.name, member.peer_url()));
-    entries.collect::<Vec<_>>().join(",")
+    tenure_launcher::initial_cluster(members.iter().map(|member| (&member.name, member.peer_url())))
 }
 
 /// Waits for something that needs these members, and fails as soon as one that was started has exited. The cluster then shows the logs.
@@ -297,13 +297,12 @@ impl Member {
 
     fn command(&self) -> Command {
         let mut command = tenure();
-        command
-            .args(["serve", "--name", &self.name])
-            .arg("--data-dir")
-            .arg(&self.data_dir)
-            .args(["--listen-client-urls", &self.client_url(), "--advertise-client-urls", &self.client_url()])
-            .args(["--listen-peer-urls", &self.peer_url()])
-            .args(["--initial-advertise-peer-urls", &self.peer_url()]);
+        command.arg("serve").args(member_flags(
+            &self.name,
+            &self.data_dir,
+            &self.client_url(),
+            &self.peer_url(),
+        ));
         command
     }
 

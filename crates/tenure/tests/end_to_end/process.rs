@@ -1,39 +1,28 @@
 //! The binary as a process.
 
-use std::fs::{self, File, OpenOptions};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::{env, io};
+use std::process::{Command, ExitStatus};
+use std::{fs, io};
 
-use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
+use tenure_launcher::Signal;
 
 use crate::eventually;
 
 /// The binary, with a clean environment.
 pub(crate) fn tenure() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_tenure"));
-    for (variable, _) in env::vars_os() {
-        let name = variable.to_string_lossy();
-        if name.starts_with("ETCD") || name.starts_with("TENURE") {
-            command.env_remove(&variable);
-        }
-    }
-    command.stdin(Stdio::null());
-    command
+    tenure_launcher::command(env!("CARGO_BIN_EXE_tenure"))
 }
 
 /// A process that writes its log to a file, and does not outlive the test.
 pub(crate) struct Process {
-    child: Child,
+    child: tenure_launcher::Process,
     log_path: PathBuf,
 }
 
 impl Process {
     /// Starts it; its output is appended to the file.
-    pub(crate) fn start(mut command: Command, log_path: &Path) -> Process {
-        let log = OpenOptions::new().create(true).append(true).open(log_path).expect("a log file");
-        let output: File = log.try_clone().expect("another handle");
-        let child = command.stdout(output).stderr(log).spawn().expect("the binary starts");
+    pub(crate) fn start(command: Command, log_path: &Path) -> Process {
+        let child = tenure_launcher::Process::start(command, log_path).expect("the binary starts");
         Process { child, log_path: log_path.to_owned() }
     }
 
@@ -41,7 +30,7 @@ impl Process {
     pub(crate) fn start_piped(mut command: Command) -> (Process, io::PipeReader) {
         let (reader, writer) = io::pipe().expect("a pipe");
         command.stdout(writer.try_clone().expect("another handle")).stderr(writer);
-        let child = command.spawn().expect("the binary starts");
+        let child = tenure_launcher::Process::spawn(&mut command).expect("the binary starts");
         (Process { child, log_path: PathBuf::new() }, reader)
     }
 
@@ -55,40 +44,22 @@ impl Process {
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.child), signal).expect("the process is there");
+        self.child.signal(signal);
     }
 
-    /// Whether it has exited. It can still be waited for.
     pub(crate) fn has_exited(&self) -> bool {
-        let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-        // An error means that it has been waited for.
-        !matches!(waitid(WaitId::Pid(Pid::from_child(&self.child)), options), Ok(None))
+        self.child.has_exited()
     }
 
     /// Waits until it exits by itself.
     pub(crate) async fn ended(&mut self) -> ExitStatus {
-        let log_path = self.log_path.display().to_string();
-        eventually(&format!("the process of {log_path} ends"), async || {
-            self.child.try_wait().expect("a child can be waited for")
-        })
-        .await
+        let what = format!("the process of {} ends", self.log_path.display());
+        eventually(&what, async || self.child.exit_status()).await
     }
 
     /// `kill -9`.
-    pub(crate) fn kill(mut self) {
-        self.end();
-    }
-
-    fn end(&mut self) {
-        // It may have exited already.
-        let _ = self.child.kill();
-        self.child.wait().expect("a killed process ends");
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        self.end();
+    pub(crate) fn kill(self) {
+        drop(self);
     }
 }
 

@@ -143,7 +143,8 @@ fn only_clients_the_server_and_the_binary_read_a_clock() {
 #[test]
 fn clients_need_nothing_but_the_api() {
     /// The libraries beside the API know nothing of the rest either.
-    const FOR_CLIENTS: [&str; 8] = ["api", "bench", "bolt", "client", "console", "ctl", "discovery", "tls"];
+    const FOR_CLIENTS: [&str; 9] =
+        ["api", "bench", "bolt", "client", "console", "ctl", "discovery", "launcher", "tls"];
     for name in FOR_CLIENTS {
         let manifest = fs::read_to_string(root().join("crates").join(name).join("Cargo.toml"));
         for line in manifest.expect("a manifest").lines() {
