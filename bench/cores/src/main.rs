@@ -1,7 +1,6 @@
 //! `cores CORE IN_FLIGHT ENTRIES`: three nodes in one thread agree on entries of 128 bytes, so many at a time. Messages arrive and
 //! writes finish at once, so only the core works. `run` counts its instructions.
 
-mod openraft;
 mod raft_rs;
 #[path = "../../../crates/raft/benches/core/three_nodes.rs"]
 mod tenure;
@@ -31,7 +30,6 @@ fn main() {
         (in_flight.parse().expect("a number"), entries.parse().expect("a number"));
     let mut cluster: Box<dyn Cluster> = match core.as_str() {
         "tenure" => Box::new(tenure::Tenure::new()),
-        "openraft" => Box::new(openraft::OpenRaft::new()),
         "raft-rs" => Box::new(raft_rs::RaftRs::new()),
         other => panic!("no core {other}"),
     };
