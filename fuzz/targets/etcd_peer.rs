@@ -12,7 +12,8 @@ fuzz_target!(|bytes: &[u8]| {
     for mut stream in [BytesMut::from(bytes), BytesMut::from(&framed[..])] {
         while let Ok(Some(message)) = next_message(&mut stream) {
             let store = message.snapshot.map(|snapshot| V2Store::decode(&snapshot.data));
-            let mut configuration = store.map_or_else(Members::default, |store| store.members).configuration();
+            let mut configuration =
+                store.map_or_else(Members::default, |store| store.members).configuration();
             let was_valid = configuration.is_empty() || configuration.check().is_ok();
             for entry in &message.entries {
                 let rules = Rules::default();

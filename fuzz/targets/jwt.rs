@@ -5,11 +5,11 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use aws_lc_rs::hmac;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jwt::{Jwt, JwtSettings, SignMethod};
 use libfuzzer_sys::fuzz_target;
-use aws_lc_rs::hmac;
 
 #[path = "../../crates/service/src/auth/jwt/mod.rs"]
 mod jwt;

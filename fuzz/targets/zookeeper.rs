@@ -25,7 +25,9 @@ fuzz_target!(|bytes: &[u8]| {
     let connect = Connect { connection: 1, last_zxid: 0, timeout_ms: 4_000, session: 0, password: [1; 16] };
     let command = processor.connect(Time(0), connect, Arc::new([]));
     apply(&mut store, &mut processor, command);
-    while let Some((frame, after)) = rest.split_first().and_then(|(&length, rest)| rest.split_at_checked(length.into())) {
+    while let Some((frame, after)) =
+        rest.split_first().and_then(|(&length, rest)| rest.split_at_checked(length.into()))
+    {
         rest = after;
         if let Some(request) = tenure_zookeeper::decode_for_fuzzing(&Bytes::copy_from_slice(frame)) {
             processor.push(1, (), request, frame.len());

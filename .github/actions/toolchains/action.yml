@@ -11,7 +11,7 @@ runs:
         apt-get install --yes --no-install-recommends default-jdk-headless maven python3-pip python3-venv strace
     - uses: actions/setup-go@v5
       with:
-        go-version-file: tests/etcd/go.mod
+        go-version-file: tests/go.mod
     - uses: actions/setup-node@v4
       with:
         node-version: 22

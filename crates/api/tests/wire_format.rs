@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use prost::Message;
 use prost_types::field_descriptor_proto::{Label, Type};
 use prost_types::{DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, ServiceDescriptorProto};
 
@@ -21,9 +22,10 @@ fn of_etcd() -> Declarations {
 }
 
 fn of_ours() -> Declarations {
-    let files = protox::compile(["proto/rpc.proto"], ["proto"]).expect("the files compile");
+    let files = prost_types::FileDescriptorSet::decode(tenure_api::DESCRIPTORS).expect("they are generated");
     let mut declarations = Declarations::new();
-    for file in &files.file {
+    // The table has what these two files declare.
+    for file in files.file.iter().filter(|file| ["rpc.proto", "kv.proto"].contains(&file.name())) {
         file.message_type.iter().for_each(|message| add_message(&mut declarations, "", message));
         file.enum_type.iter().for_each(|values| add_enum(&mut declarations, "", values));
         file.service.iter().for_each(|service| add_service(&mut declarations, service));

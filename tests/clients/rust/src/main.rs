@@ -125,7 +125,9 @@ async fn check_keys(mut client: Client) {
         .or_else([TxnOp::get("keys/a", None)]);
     let response = client.txn(txn).await.unwrap();
     assert!(response.succeeded());
-    assert!(matches!(&response.op_responses()[1], TxnOpResponse::Get(found) if found.kvs()[0].value() == b"3"));
+    assert!(
+        matches!(&response.op_responses()[1], TxnOpResponse::Get(found) if found.kvs()[0].value() == b"3")
+    );
 
     let all = client.get("keys/", Some(GetOptions::new().with_prefix())).await.unwrap();
     assert_eq!(all.kvs().iter().map(|each| each.value()).collect::<Vec<_>>(), [b"2", b"3"]);

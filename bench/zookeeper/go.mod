@@ -1,5 +1,0 @@
-module load
-
-go 1.22
-
-require github.com/go-zookeeper/zk v1.0.4

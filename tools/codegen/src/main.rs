@@ -1,0 +1,78 @@
+//! Compiles the .proto files of `api` and `peer` to their `src/generated`. That code is checked in, so that no build has to compile a
+//! code generator first (ADR 34). With `--check`, this fails instead if a file is out of date.
+
+use std::path::Path;
+use std::process::ExitCode;
+use std::{env, fs};
+
+use prost::Message;
+use prost_types::FileDescriptorSet;
+
+/// Fields whose names in etcd's files would be converted badly (`peer_ur_ls`). Names are not on the
+/// wire.
+const RENAMED: [(&str, &str); 2] = [("peerURLs", "peer_urls"), ("clientURLs", "client_urls")];
+
+fn main() -> ExitCode {
+    let only_checks = env::args().any(|argument| argument == "--check");
+    let mut status = ExitCode::SUCCESS;
+    for (name, generate) in [("api", api as fn(&Path, &Path)), ("peer", peer)] {
+        let package = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates").join(name);
+        let out = tempfile::tempdir().expect("a temporary directory");
+        generate(&package.join("proto"), out.path());
+        for entry in fs::read_dir(out.path()).expect("a directory") {
+            let entry = entry.expect("an entry");
+            let checked_in = package.join("src/generated").join(entry.file_name());
+            let mut generated = fs::read(entry.path()).expect("a file");
+            if checked_in.extension().is_some_and(|it| it == "rs") {
+                generated = without_routers(std::str::from_utf8(&generated).expect("code is text")).into();
+            }
+            if !only_checks {
+                fs::write(&checked_in, generated).expect("it can be written");
+            } else if !fs::read(&checked_in).is_ok_and(|it| it == generated) {
+                eprintln!("{} is out of date: see CONTRIBUTING.md", checked_in.display());
+                status = ExitCode::FAILURE;
+            }
+        }
+    }
+    status
+}
+
+fn api(sources: &Path, out: &Path) {
+    let names = ["rpc.proto", "auth.proto", "lock.proto", "election.proto"];
+    let mut files = protox::compile(names, [sources]).expect("the files compile");
+    // With the names of the fields in etcd's JSON, and without comments.
+    let mut descriptors = files.clone();
+    descriptors.file.iter_mut().for_each(|file| file.source_code_info = None);
+    fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec()).expect("a file");
+    rename_fields(&mut files);
+    // Keys and values remain slices of the buffer in which they arrived.
+    tonic_prost_build::configure().bytes(".").out_dir(out).compile_fds(files).expect("code");
+}
+
+fn peer(sources: &Path, out: &Path) {
+    let files = protox::compile(["peer.proto"], [sources]).expect("the file compiles");
+    // Commands and entries are slices of the buffer in which they arrived.
+    prost_build::Config::new().bytes(["."]).out_dir(out).compile_fds(files).expect("code");
+}
+
+/// Keeps only the trait and the name of each service. The server routes requests itself, and tonic's routers are 3,000 lines to compile.
+fn without_routers(mut code: &str) -> String {
+    let mut kept = String::new();
+    while let Some(at) = code.find("\n    pub trait ") {
+        let (before, rest) = code.split_at(at + code[at..].find("\n    }\n").expect("the trait ends") + 6);
+        let (router, after) = rest.split_at(rest.find("\n}\n").expect("the module ends"));
+        let name = router.lines().find(|line| line.contains("const SERVICE_NAME")).expect("it has a name");
+        kept.extend([before, "\n", name]);
+        code = after;
+    }
+    kept + code
+}
+
+fn rename_fields(files: &mut FileDescriptorSet) {
+    let messages = files.file.iter_mut().flat_map(|file| &mut file.message_type);
+    for field in messages.flat_map(|message| &mut message.field) {
+        if let Some((_, name)) = RENAMED.iter().find(|(from, _)| *from == field.name()) {
+            field.name = Some((*name).to_owned());
+        }
+    }
+}
