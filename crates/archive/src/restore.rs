@@ -59,12 +59,12 @@ impl Plan {
         }
     }
 
-    /// The same from the base before, if there is one.
+    /// A plan with the same end that starts from the previous base, if there is one.
     pub fn earlier(&self) -> Option<Plan> {
         Some(Plan { base: self.base.checked_sub(1)?, ..self.clone() })
     }
 
-    /// The same from the last base that is not after a time, or else from the first.
+    /// A plan with the same end that starts from the last base that is not after `time`, or else from the first.
     #[must_use]
     pub fn since(self, time: Timestamp) -> Plan {
         Plan {

@@ -89,7 +89,7 @@ impl Tally {
         self.on_done_at(due, Instant::now());
     }
 
-    /// The same, for many responses that came together.
+    /// Like [`Self::on_done`], with the current time given, for responses that arrived together.
     pub(crate) fn on_done_at(&self, due: Instant, now: Instant) {
         if self.is_measured(now) {
             self.done.set(self.done.get() + 1);

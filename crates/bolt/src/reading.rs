@@ -91,7 +91,7 @@ pub fn read(file: &dyn Source, bucket: &str, mut take: impl FnMut(Bytes, Bytes))
     read_with_offsets(file, bucket, |key, value, _| take(key, value))
 }
 
-/// The same, with the offset of each value in the file.
+/// Like [`read`], and also passes the offset of each value in the file.
 pub fn read_with_offsets(
     file: &dyn Source,
     bucket: &str,

@@ -167,7 +167,7 @@ impl Client {
         self.get_oldest(prefix, 0, 0).await
     }
 
-    /// The same, with at most `limit` key-values, and at a given revision; 0 means no limit, and the current revision.
+    /// Like [`Self::get_all`], with at most `limit` key-values and at a given revision; 0 means no limit, and the current revision.
     pub(crate) async fn get_oldest(
         &self,
         prefix: impl Into<Bytes>,
@@ -207,7 +207,7 @@ impl Client {
         self.call_each(self.attempt_timeout, call).await
     }
 
-    /// The same, with a different timeout per member.
+    /// Like [`Self::call`], with a different timeout per member.
     pub(crate) async fn call_each<T, F>(
         &self,
         timeout: Duration,

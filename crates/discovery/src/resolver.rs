@@ -238,7 +238,7 @@ pub(crate) mod tests {
     pub(crate) enum Answer {
         /// Priority, weight, port, host.
         Records(Vec<(u16, u16, u16, &'static str)>),
-        /// The same, but only over TCP.
+        /// Records that are sent only over TCP.
         TooLong(Vec<(u16, u16, u16, &'static str)>),
         Nothing,
         Failure,

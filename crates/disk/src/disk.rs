@@ -55,8 +55,8 @@ pub trait DiskFile {
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize>;
     /// Writes all of `data` at `offset`.
     fn write_at(&mut self, offset: u64, data: &[u8]) -> io::Result<()>;
-    /// The same at the end of a log, in a file whose length is a multiple of 4 KiB: the rest of the last such block may be
-    /// overwritten with zeros. That allows direct I/O, which writes whole blocks.
+    /// Writes at the end of a log, in a file whose length is a multiple of 4 KiB: the rest of the last such block may be overwritten
+    /// with zeros. That allows direct I/O, which writes whole blocks.
     fn append_at(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
         self.write_at(offset, data)
     }
@@ -74,7 +74,8 @@ pub trait DiskFile {
 pub trait SharedFile: Debug + Send + Sync {
     /// Fills `buffer` from `offset`, or fails with `UnexpectedEof`.
     fn read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
-    /// The same if the bytes are in the page cache. Returns false instead of waiting for the disk, and on any error.
+    /// Fills `buffer` from `offset` if the bytes are in the page cache. Returns false instead of waiting for the disk, and on any
+    /// error.
     fn try_read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> bool;
 }
 

@@ -37,7 +37,7 @@ impl<T> Executed<T> {
 }
 
 impl Handle {
-    /// The same, in the name of the caller of a request.
+    /// A handle that acts for the caller of a request.
     pub(crate) fn of<T>(&self, request: &Request<T>) -> Handle {
         let caller = request.extensions().get::<Arc<Caller>>().cloned();
         Handle { service: self.service.with_caller(caller), metrics: self.metrics.clone() }
@@ -94,7 +94,7 @@ impl Handle {
         Responder { cluster_id, member_id: member_id.as_u64(), raft_term }
     }
 
-    /// The same for the current term.
+    /// Makes response headers for the current term.
     pub(crate) fn responder_now(&self) -> Responder {
         let raft_term = self.service.leadership().borrow().raft_term;
         self.responder(raft_term)
@@ -114,7 +114,7 @@ impl Handle {
         self.admit_at_learner(request)
     }
 
-    /// The same for the few calls that a learner answers, too.
+    /// Like [`Self::admit`], for the few calls that a learner serves too.
     pub(crate) fn admit_at_learner<T>(&self, request: &Request<T>) -> Result<(), Status> {
         let metadata = request.metadata();
         if let Some(version) = metadata.get("client-api-version")

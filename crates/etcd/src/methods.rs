@@ -24,7 +24,7 @@ pub(crate) enum Kind {
     Waiting,
     /// It may read this member's state, so an operator may try it without a quorum.
     Local,
-    /// The same. It shows no keys and ends at once, so the users in the member's own log suffice to authorize it.
+    /// Like `Local`, but it shows no keys and ends at once, so the users in the member's own log suffice to authorize it.
     Status,
     /// The member list, for which those users suffice too.
     Members,

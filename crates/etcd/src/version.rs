@@ -9,7 +9,7 @@ pub const API_VERSION: &str = "3.7.3";
 /// What etcd calls the version of the cluster and of the storage: the API's, without the patch
 /// number.
 pub(crate) const STORAGE_VERSION: &str = "3.7.0";
-/// The same as numbers.
+/// The cluster version as numbers.
 pub(crate) const CLUSTER_VERSION: ApiVersion = ApiVersion { major: 3, minor: 7 };
 
 /// What is reported as the version of the cluster and the storage: an announced downgrade counts as done.

@@ -72,14 +72,14 @@ impl Kv {
             .with_values(ValueOptions::default())
     }
 
-    /// The same for a store from a backup, whose values are in `source` until its first checkpoint.
+    /// A state machine with a store from a backup, whose values are in `source` until its first checkpoint.
     pub fn restored(mut store: Store, source: Arc<dyn ValueFile>) -> Kv {
         let storage = Storage::new(ValueOptions::default(), Some(source));
         storage.attach(&mut store);
         Kv { store, storage, ..Kv::default() }
     }
 
-    /// The same, with other settings for large values. It must not have files yet.
+    /// Sets the options for large values. The machine must not have files yet.
     #[must_use]
     pub fn with_values(mut self, options: ValueOptions) -> Kv {
         self.storage = Storage::new(options, None);
@@ -87,14 +87,14 @@ impl Kv {
         self
     }
 
-    /// The same, but a command is slow if it touches more than `keys` keys.
+    /// Makes a command count as slow if it touches more than `keys` keys.
     #[must_use]
     pub fn with_max_inline_keys(self, keys: usize) -> Kv {
         Kv { max_inline_keys: keys, ..self }
     }
 
-    /// The same, but it applies commands whose values are lost. Its state may then differ from that of other members, so it is only
-    /// good for [`Self::salvaged`].
+    /// Makes the machine apply commands whose values are lost. Its state may then differ from that of other members, so it is only good
+    /// for [`Self::salvaged`].
     #[must_use]
     pub fn salvaging(self) -> Kv {
         Kv { salvage: Some(Salvage::default()), ..self }

@@ -28,9 +28,9 @@ pub(crate) struct Recorder {
     latest: Vec<Latest>,
     entries: BTreeSet<EntryId>,
     requests: BTreeMap<OperationId, usize>,
-    /// The same for requests about leases, by member and number.
+    /// The recorded requests about leases, by member and number.
     lease_requests: BTreeMap<(NodeId, RequestId), (usize, LeaseAction)>,
-    /// The same for the unanswered requests of each ZooKeeper connection, oldest first; none for one that is not shown.
+    /// The recorded requests in flight of each ZooKeeper connection, oldest first; none for one that is not shown.
     znode_requests: BTreeMap<u64, VecDeque<Option<usize>>>,
     /// How many cuts each link is part of.
     cuts: BTreeMap<(usize, usize), u32>,

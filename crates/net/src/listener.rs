@@ -23,7 +23,7 @@ impl Listener {
         Ok(Listener::new(SocketListener::open(url, reuses_port).await?, url, tls))
     }
 
-    /// The same with a socket that listens at `url` already.
+    /// Uses a socket that already listens at `url`.
     pub fn new(socket: SocketListener, url: &Url, tls: Option<&Arc<Tls>>) -> Listener {
         let tls = tls.filter(|_| url.is_encrypted()).cloned();
         Listener { socket, tls, accepts_plain_text: !url.is_encrypted() }

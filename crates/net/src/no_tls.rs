@@ -49,7 +49,7 @@ pub async fn connect(url: &Url, stream: Socket, _: &Tls) -> io::Result<Stream> {
     if url.is_encrypted() { Err(io::Error::other(TlsError)) } else { Ok(Stream::Plain(stream)) }
 }
 
-/// The same error: none is one of TLS.
+/// Returns the error unchanged: there are no TLS errors.
 pub fn in_words(error: io::Error) -> io::Error {
     error
 }

@@ -75,7 +75,7 @@ pub enum Protocol {
     FaultTolerantVm,
     /// See [`chain`].
     Chain,
-    /// The same, with reads at all servers.
+    /// Chain replication with reads at all servers.
     Craq,
     /// See [`leases`].
     Leases,

@@ -265,7 +265,7 @@ impl Configuration {
         Configuration { old_voters: None, ..self.clone() }.without_unknown_peers()
     }
 
-    /// The same, but with the context of its members only.
+    /// Removes the context of servers that are not members.
     fn without_unknown_peers(self) -> Configuration {
         let mut context = self.context.clone();
         context.retain(|&id, _| self.is_member(id));

@@ -68,7 +68,7 @@ impl Node {
         self.clock.at(self.now)
     }
 
-    /// The same at `now`, which must not be before the time of any earlier input.
+    /// The [cluster time](Self::cluster_time) at `now`, which must not be before the time of any earlier input.
     pub fn cluster_time_at(&self, now: Time) -> ClusterTime {
         self.clock.at(self.now.max(now))
     }

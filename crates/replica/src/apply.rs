@@ -291,7 +291,7 @@ impl<M: StateMachine> State<M> {
         self.replay_if(entry, before, true)
     }
 
-    /// The same. Unless the output `is_awaited`, the machine need not make it.
+    /// Like [`Self::replay`]. Unless the output `is_awaited`, the machine need not make it.
     pub(crate) fn replay_if(
         &mut self,
         entry: Entry,

@@ -23,7 +23,7 @@ pub(crate) struct FailureDetector {
     timeout_us: u64,
     /// The leader, and when it was last heard.
     leader: Option<(NodeId, Time)>,
-    /// The same of one that was suspected. If it is heard again soon, the suspicion was false.
+    /// A leader that was suspected, and when it was last heard. If it is heard again soon, the suspicion was false.
     suspect: Option<(NodeId, Time)>,
     /// The longest recent silence, and until when it is recent.
     longest: (u64, Time),

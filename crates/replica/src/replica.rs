@@ -228,7 +228,7 @@ impl<M: StateMachine> Replica<M> {
         self.propose_if(now, command, Conditions::default())
     }
 
-    /// The same for a command that is executed only under some conditions.
+    /// Like [`Self::propose`], for a command that is executed only under some conditions.
     pub fn propose_if(&mut self, now: Time, command: &M::Command, conditions: Conditions) -> RequestId {
         self.observe(now);
         let request = self.next_request();
@@ -438,7 +438,7 @@ impl<M: StateMachine> Replica<M> {
         self.node.propose(self.now, command).ok()
     }
 
-    /// The same for a command of the cluster.
+    /// As the leader, proposes a command of the cluster for which no client waits.
     fn propose_for_cluster(&mut self, command: ClusterCommand) -> Option<EntryId> {
         self.node.propose(self.now, command::encode_for_cluster(self.own_proposal(), command)).ok()
     }

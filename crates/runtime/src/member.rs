@@ -84,8 +84,8 @@ impl<M: StateMachine> Member<M> {
         Ok(self.propose_guarded(command, None).await?)
     }
 
-    /// The same for admission control: `guard`, such as a semaphore's permit, is dropped when the proposal has ended, whether
-    /// or not the future is still polled.
+    /// Like [`Self::propose`], for admission control: `guard`, such as a semaphore's permit, is dropped when the proposal has ended,
+    /// whether or not the future is still polled.
     #[doc(hidden)]
     pub async fn propose_guarded(
         &self,
@@ -186,7 +186,7 @@ impl<M: StateMachine> Member<M> {
         self.shared.members.borrow().clone()
     }
 
-    /// The same, now and later.
+    /// Returns a channel with the current [members](Self::members).
     pub fn membership(&self) -> watch::Receiver<Vec<ClusterMember>> {
         self.shared.members.clone()
     }
@@ -206,7 +206,7 @@ impl<M: StateMachine> Member<M> {
         self.add(peer_url, Learner::Joins { votes: 1 }).await
     }
 
-    /// The same, but it stays a learner until it is [promoted](Member::promote).
+    /// Like [`Self::add_member`], but the member stays a learner until it is [promoted](Member::promote).
     ///
     /// # Errors
     ///

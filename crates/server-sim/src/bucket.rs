@@ -18,7 +18,7 @@ pub(crate) enum Health {
     Down,
     /// Requests are slow, fail with or without their effect, take effect long after they have timed out, and are listed late.
     Flaky,
-    /// The same, and an upload of the log that fails may leave a part of its object.
+    /// Like `Flaky`, and a failed upload of the log may leave a part of its object.
     Tearing,
 }
 

@@ -61,7 +61,7 @@ impl Recovered {
         Ok(Recovered { replay, moment, _directory: directory })
     }
 
-    /// The same, but from an earlier base if the plan's own is damaged.
+    /// Like [`Self::replay`], but starts from an earlier base if the plan's own is damaged.
     pub async fn replay_from_any_base(
         archive: &Archive,
         mut plan: Plan,

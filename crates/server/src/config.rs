@@ -183,7 +183,7 @@ pub enum ConfigError {
         /// What the names of the flags begin with.
         flag: &'static str,
     },
-    /// The same for the port of the metrics.
+    /// An encrypted metrics address without a certificate.
     #[error("client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url")]
     NoCertificateForMetrics,
     /// A requirement of certificates that nobody would check.

@@ -126,7 +126,7 @@ impl Service {
         Service { shared: self.shared.clone(), caller }
     }
 
-    /// The same, in the name of the member itself, which may do everything.
+    /// This service with the member itself as the caller, which may do everything.
     pub(crate) fn as_member(&self) -> Service {
         self.with_caller(self.is_auth_enabled().then(|| Arc::new(Caller::Member)))
     }
@@ -146,7 +146,7 @@ impl Service {
         Ok(state.permit(self.caller(), access)?)
     }
 
-    /// The same, by this member's current state.
+    /// Checks that the caller is authorized, by this member's current state.
     pub async fn permit_here(&self, access: Access<'_>) -> Result<(), Error> {
         if self.is_auth_enabled() { self.permit(&self.state().await?.0, access) } else { Ok(()) }
     }
@@ -167,7 +167,7 @@ impl Service {
         self.execute_once(request, size_bytes, None)
     }
 
-    /// The same. With a serial number it is executed once, however often it is repeated.
+    /// Like [`Self::execute`]. A request with a serial number is executed once, however often it is repeated.
     pub fn execute_once<R: Operation>(
         &self,
         request: R,

@@ -18,7 +18,7 @@ pub struct Plan {
     pub faults_us: u64,
     /// After the faults: how long a healed majority may be without progress, until it has acknowledged a write.
     pub progress_within_us: u64,
-    /// The same for the whole healed cluster, without load, until all members are equal.
+    /// After the faults: how long the whole healed cluster may take, without load, until all members are equal.
     pub convergence_within_us: u64,
     /// The clients.
     pub clients: ClientPlan,

@@ -68,7 +68,7 @@ impl Snapshot {
         Ok(selection.expect("without a limit nothing is given up"))
     }
 
-    /// The same; none if it takes more than `budget`.
+    /// Like [`Self::select`]; none if it takes more than `budget`.
     pub fn select_within(
         &self,
         request: &RangeRequest,
@@ -93,7 +93,7 @@ impl Snapshot {
         Ok(plan.execute(&mut Writer::new(&mut scratch, Responses::All))?)
     }
 
-    /// The same, with its large reads deferred as [`crate::Store::apply_lazily`] does. None if the comparisons of the
+    /// Like [`Self::read_txn`], with large reads deferred as in [`crate::Store::apply_lazily`]. None if the comparisons of the
     /// transaction look at more than `max_compared_keys` keys.
     pub fn read_txn_lazily(
         &self,
@@ -216,7 +216,7 @@ impl Snapshot {
         self.keys().compact_revision()
     }
 
-    /// The same on all members with the same applied index.
+    /// A hash that is equal on all members with the same applied index.
     pub fn state_hash(&self) -> StateHash {
         self.state.hash()
     }

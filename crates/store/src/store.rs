@@ -107,14 +107,14 @@ impl Store {
         self.run(index, command, Responses::All)
     }
 
-    /// The same, but large reads of a transaction are deferred ([`crate::ResponseOp::Later`]): a large response must not
+    /// Like [`Self::apply`], but large reads of a transaction are deferred ([`crate::ResponseOp::Later`]): a large response must not
     /// delay the following entries.
     pub fn apply_lazily(&mut self, index: u64, command: &Command) -> Applied {
         self.run(index, command, Responses::Small)
     }
 
-    /// The same, but without creating a response. Almost all entries are applied this way: by the members that did not
-    /// take the request, and at a restart. The resulting state is the same.
+    /// Like [`Self::apply`], but without creating a response. Almost all entries are applied this way: by the members that did not take
+    /// the request, and at a restart. The resulting state is the same.
     pub fn apply_without_response(&mut self, index: u64, command: &Command) -> Unheard {
         let Applied { result, revision, changes } = self.run(index, command, Responses::None);
         Unheard { result: result.map(drop), revision, changes }
@@ -250,7 +250,7 @@ impl Store {
         self.state.tables.keys.compacted_tombstones_mut().forget_through(revision);
     }
 
-    /// The same for the tombstones of keys and znodes.
+    /// Discards the tombstones of keys and znodes that no further part of a checkpoint needs.
     pub fn forget_deletions(&mut self, through: Cursor) {
         self.forget_compacted_tombstones(through.revision);
         self.state.tables.tree.forget_deletions(through.zxid);
@@ -281,7 +281,7 @@ impl Store {
         self.state.keys().compact_revision()
     }
 
-    /// The same on all members with the same applied index; costs a few instructions.
+    /// A hash that is equal on all members with the same applied index. It costs a few instructions.
     pub fn state_hash(&self) -> StateHash {
         self.state.hash()
     }
@@ -321,7 +321,7 @@ impl Store {
         &self.state.keys().values
     }
 
-    /// The same, to move them. Each must stay in memory or in a file as long as [`Self::puts`] has it.
+    /// The locations of values, to move them. Each must stay in memory or in a file as long as [`Self::puts`] has it.
     pub fn values_mut(&mut self) -> &mut Values {
         &mut self.state.tables.keys.values
     }

@@ -61,7 +61,7 @@ pub trait ValueFile: Debug + Send + Sync {
     fn id(&self) -> u64;
     /// Reads a value; the caller verifies it.
     fn read(&self, value: ValueRef) -> io::Result<Bytes>;
-    /// The same, if that does not wait for the disk.
+    /// Reads a value if that does not wait for the disk.
     fn try_read(&self, value: ValueRef) -> Option<Bytes>;
 }
 
@@ -113,7 +113,7 @@ impl StoredValue {
         })
     }
 
-    /// The same, if that succeeds without waiting.
+    /// Reads and verifies it, if that succeeds without waiting.
     pub fn try_read(&self) -> Option<Bytes> {
         self.file.as_ref()?.try_read(self.reference).filter(|bytes| self.reference.matches(bytes))
     }

@@ -30,7 +30,7 @@ impl<M: Testable> Simulation<M> {
         Simulation::with_view(new, generate, M::clone)
     }
 
-    /// The same for a machine whose states are equal if their `view`s are.
+    /// Like [`Self::new`], for a machine whose states are equal if their `view`s are.
     pub fn with_view<V: PartialEq + Debug + 'static>(
         new: impl Fn() -> M + 'static,
         generate: impl Fn(&mut Random, &M) -> M::Command + 'static,

@@ -175,7 +175,7 @@ impl<D: Disk> Segments<D> {
         &self.live[&sequence]
     }
 
-    /// The same, for writing.
+    /// A live segment, for writing.
     pub(crate) fn segment_mut(&mut self, sequence: u64) -> &mut Segment<D::File> {
         self.live.get_mut(&sequence).expect("only live segments are written to")
     }

@@ -105,7 +105,7 @@ impl<D: Disk> Wal<D> {
         Self::open_behind(disk, options, 0)
     }
 
-    /// The same, but only the entries after `index` are returned and kept in memory; the others are only checked.
+    /// Like [`Self::open`], but only the entries after `index` are returned and kept in memory; the others are only checked.
     pub fn open_behind(disk: D, options: Options, index: u64) -> Result<(Self, Recovered), WalError> {
         let mut segments = Segments::open(disk, &options)?;
         if segments.newest().is_none() {

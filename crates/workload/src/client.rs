@@ -37,7 +37,7 @@ const LONG_VALUE_BYTES: u64 = 16 << 10;
 pub(crate) enum Failure {
     /// It was certainly not executed.
     Refused,
-    /// The same, because the client has to log in again.
+    /// It was certainly not executed, because the client has to log in again.
     Unauthenticated,
     /// It may have been done, or may still be done.
     Unknown,

@@ -14,7 +14,7 @@ use crate::digest::{DigestAlgorithm, hash_len};
 pub struct Address(Url);
 
 impl Address {
-    /// The same with the scheme `http` or `https`, as listeners take it.
+    /// The address with the scheme `http` or `https`, as listeners take it.
     pub fn url(&self) -> &Url {
         &self.0
     }

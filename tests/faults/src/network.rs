@@ -23,7 +23,7 @@ use crate::hello;
 
 /// How much is read at a time.
 const CHUNK_BYTES: usize = 64 << 10;
-/// The same for a narrow link: so a heartbeat waits for at most this much of another connection.
+/// How much is read at a time on a narrow link, so that a heartbeat waits for at most this much of another connection.
 const NARROW_CHUNK_BYTES: usize = 16 << 10;
 /// How late a timer may be.
 const OVERSLEPT: Duration = Duration::from_millis(20);

@@ -14,7 +14,7 @@ pub const VARIABLE: &str = "TENURE_PLANTED";
 /// The binary of the copy: its name differs from the released one, since they share a target directory.
 const BINARY: &str = "tenure-planted";
 
-/// The same for the simulator of whole servers.
+/// The binary of the copy with the simulator of whole servers.
 const SERVERS_BINARY: &str = "tenure-server-sim-planted";
 
 /// The module that is added to each crate with planted faults.

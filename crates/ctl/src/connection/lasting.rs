@@ -30,7 +30,7 @@ impl Lasting<'_> {
         self.respond(call).await?.map_err(|status| failure(&status))
     }
 
-    /// The same, for a caller that needs the status of a rejected request.
+    /// Like [`Self::request`], but returns the status of a rejected request.
     pub(crate) async fn respond<T>(
         &mut self,
         call: impl AsyncFn(Connection) -> Result<T, Status>,

@@ -14,8 +14,8 @@ use std::os::unix::fs::FileExt;
 const BLOCK_BYTES: usize = 4096;
 /// How much is zeroed with one direct write.
 const DIRECT_ZEROS_BYTES: u64 = 1 << 20;
-/// The same through the page cache. Linux caches a file in chunks as large as the writes that filled it, and each later write and
-/// sync of a few bytes walks through its whole chunk.
+/// How much is zeroed with one buffered write. Linux caches a file in chunks as large as the writes that filled it, and each later
+/// write and sync of a few bytes walks through its whole chunk.
 const BUFFERED_ZEROS_BYTES: u64 = 16 << 10;
 
 /// The state of direct I/O for one open file. The flag is switched on that descriptor, so a file does not need a second one.

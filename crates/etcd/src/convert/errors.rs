@@ -42,7 +42,8 @@ pub(crate) fn to_status(error: Error) -> Status {
     }
 }
 
-/// The same, for an error in the response to a write that was executed. A refused write has the code `Unavailable`, and clients retry it.
+/// The status for an error in the response to a write that was executed. It is never `Unavailable`: that means a refused write, which
+/// clients retry.
 pub(crate) fn executed_status(error: Error) -> Status {
     let Error::Rejected(Rejection::Unreadable(error)) = error else { return to_status(error) };
     let cause = UnreadableValue(error);

@@ -15,7 +15,7 @@ const TRANSPORT_SLACK_BYTES: usize = 512 << 10;
 const FOUND: &str = "Error, decoded message length too large: found ";
 const LIMIT: &str = " bytes, the limit is: ";
 
-/// The same for a message that becomes too long when it is decompressed.
+/// The beginning of the library's error for a message that becomes too long when it is decompressed.
 const UNPACKED: &str = "Error decompressing: size limit, of ";
 const EXCEEDED: &str = " bytes, exceeded while decompressing message";
 

@@ -72,7 +72,7 @@ impl<B> Counted<B> {
         }
     }
 
-    /// The same, for a stream of requests.
+    /// Marks this body as a stream of requests.
     pub(crate) fn streaming(self) -> Self {
         Counted { is_stream: true, ..self }
     }

@@ -45,7 +45,7 @@ impl KvService {
         self.handle.service.values().load(response).await.map_err(to_status)
     }
 
-    /// The same, for the response to a write.
+    /// Loads the values of the response to a write.
     async fn load_executed<T: HasValues + Send + 'static>(&self, response: T) -> Result<T, Status> {
         self.handle.service.values().load(response).await.map_err(executed_status)
     }

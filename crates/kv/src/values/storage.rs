@@ -97,10 +97,10 @@ pub(crate) struct Storage {
     import: Option<Arc<dyn ValueFile>>,
     /// How much compactions have dropped since the start.
     dropped_bytes: u64,
-    /// The same at the last scan; none if there must be one.
+    /// `dropped_bytes` at the last scan; none if a scan is due.
     scanned_at: Option<u64>,
     repaired: u64,
-    /// The same at the last checkpoint.
+    /// `repaired` at the last checkpoint.
     saved_repairs: u64,
     version: u64,
 }

@@ -83,7 +83,7 @@ pub enum Response {
     Empty,
     /// The znode that was read, created or changed.
     Node(Node),
-    /// The same, for a client that may not see the password hashes in its ACL.
+    /// A znode whose ACL is sent without its password hashes, which the client may not see.
     MaskedAcl(Node),
     /// The children of this znode.
     Children(Arc<Tree>, Node),

@@ -68,7 +68,7 @@ impl Members {
         Members { by_id: configuration.members().map(member).collect(), removed: Vec::new() }
     }
 
-    /// The same as a configuration.
+    /// These members as a Raft configuration.
     pub fn configuration(&self) -> Configuration {
         let ids = |is_learner| {
             self.by_id.iter().filter(move |(_, it)| it.is_learner == is_learner).map(|(&id, _)| id)

@@ -22,7 +22,7 @@ impl OutOfOrderAppends {
         self.bytes
     }
 
-    /// The same, computed again from the slices.
+    /// The size of the kept appends, computed again from the slices.
     pub(crate) fn sum_bytes(&self) -> usize {
         self.slices.values().map(LogSlice::size_bytes).sum()
     }

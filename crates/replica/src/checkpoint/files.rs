@@ -24,7 +24,7 @@ impl FileName {
     }
 }
 
-/// The same, with what it must contain.
+/// An entry of a manifest: a file, and what it must contain.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Listed {
     pub(crate) name: FileName,

@@ -25,7 +25,7 @@ pub(super) struct Peers {
     pub(super) record: MemberRecord,
     /// If the record has changed since the last job, the peers that may not be sent anything until it is saved.
     unsaved: Option<BTreeSet<NodeId>>,
-    /// The same for the job in progress.
+    /// The peers that may not be sent anything until the job in progress has saved the record.
     saving: Option<BTreeSet<NodeId>>,
 }
 

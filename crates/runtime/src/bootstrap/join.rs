@@ -78,7 +78,7 @@ async fn ask(url: &Url, host: &Host, tls: &Tls) -> io::Result<Members> {
     ask_on(tls::connect(url, stream, tls).await?).await
 }
 
-/// The same, on a new connection.
+/// Asks for the list of members on a new connection.
 pub(crate) async fn ask_on(mut stream: tls::Stream) -> io::Result<Members> {
     let mut out = BytesMut::new();
     encode_members_request(VERSIONS, &mut out);

@@ -52,7 +52,7 @@ async fn founder_record<M: StateMachine>(options: &Options) -> Result<MemberReco
     Ok(new_record::<M>(options, founders.cluster_id(), founders.own_id(), founders.configuration()))
 }
 
-/// The same for one that was added to a cluster, which knows its id. It learns the members from the log.
+/// The record of a member that was added to a cluster, which knows its id. It learns the members from the log.
 async fn joiner_record<M: StateMachine>(options: &Options, tls: &Tls) -> Result<MemberRecord, StartError> {
     let found =
         join::find_assignment(&options.founders()?, &options.advertised_urls()?, &options.host, tls).await;

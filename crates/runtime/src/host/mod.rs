@@ -190,7 +190,7 @@ impl Host {
         self.spawn_worker(Work::Background, name, work, on_end)
     }
 
-    /// The same, but in a group it runs in the pool for its kind.
+    /// Like [`Self::spawn_thread`], but in a group the work runs in the pool for its kind.
     pub(crate) fn spawn_worker(
         &self,
         kind: Work,

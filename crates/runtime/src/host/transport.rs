@@ -55,7 +55,7 @@ pub trait Transport: Send + Sync + 'static {
 
 type Connecting<'a> = Pin<Box<dyn Future<Output = io::Result<Socket>> + Send + 'a>>;
 
-/// The same as a trait object.
+/// A [`Transport`] as a trait object.
 pub(super) trait AnyTransport: Send + Sync {
     fn dial<'a>(&'a self, url: &'a Url) -> Connecting<'a>;
     fn accept(&self) -> Connecting<'_>;

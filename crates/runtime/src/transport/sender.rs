@@ -26,8 +26,8 @@ const CONNECT_WAIT: Duration = Duration::from_millis(100);
 const FIRST_RETRY: Duration = Duration::from_millis(10);
 /// The longest wait.
 const LAST_RETRY: Duration = Duration::from_millis(500);
-/// The same while nothing listens at the peer's address, as in etcd. A peer that restarts must be reached before it
-/// campaigns, and before it ends its bootstrap if it has lost its data.
+/// The longest wait while nothing listens at the peer's address, as in etcd. A peer that restarts must be reached before it campaigns,
+/// and before it ends its bootstrap if it has lost its data.
 const LAST_RETRY_IF_DOWN: Duration = Duration::from_millis(100);
 /// How many different errors are logged while a peer cannot be reached.
 const MAX_LOGGED_ERRORS: usize = 4;

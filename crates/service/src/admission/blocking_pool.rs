@@ -61,7 +61,7 @@ impl BlockingPool {
         BlockingPool::on(&Host::default())
     }
 
-    /// The same on any host. A simulated one has two cores.
+    /// Starts the threads on a host. A simulated one has two cores.
     pub(crate) fn on(host: &Host) -> io::Result<Arc<BlockingPool>> {
         let cores =
             if host.is_simulated() { 2 } else { thread::available_parallelism().map_or(1, NonZero::get) };
@@ -85,7 +85,7 @@ impl BlockingPool {
         self.reads.acquire(1).await
     }
 
-    /// The same, if a permit is free.
+    /// A permit for a large read, if one is free.
     pub fn try_read_permit(&self) -> Option<Permit> {
         self.reads.try_acquire(1)
     }
@@ -105,7 +105,7 @@ impl BlockingPool {
         self.responses.acquire(1).await
     }
 
-    /// The same, if a permit is free.
+    /// A permit to send a large response, if one is free.
     pub fn try_response_permit(&self) -> Option<Permit> {
         self.responses.try_acquire(1)
     }
@@ -137,7 +137,7 @@ impl BlockingPool {
         self.run_in_steps(|_| work())
     }
 
-    /// The same, on the threads for passwords.
+    /// Like [`Self::run`], on the threads for passwords.
     pub fn run_for_password<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -145,8 +145,8 @@ impl BlockingPool {
         run_on(&self.password_work, MAX_WORK, |_| work())
     }
 
-    /// The same for work that can end early: it is told whether to do so, because the caller has given up, or because it
-    /// has taken too long.
+    /// Like [`Self::run`], for work that can end early: it is told whether to do so, because the caller has given up, or because it has
+    /// taken too long.
     pub fn run_in_steps<T: Send + 'static>(
         &self,
         work: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,

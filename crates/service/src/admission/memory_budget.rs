@@ -302,7 +302,7 @@ impl Reservation {
         Reservation { client, bytes: AtomicUsize::new(0) }
     }
 
-    /// The same for the client that is served, if this is called for one.
+    /// An empty reservation for the client that the current task serves, if any.
     pub fn for_current_client() -> Option<Reservation> {
         CURRENT_CLIENT.try_with(|client| Reservation::new(client.clone())).ok()
     }

@@ -67,7 +67,7 @@ impl ValueReader {
         Box::pin(self.clone().load_from_disk(response)).await
     }
 
-    /// The same, as far as that needs no waiting. Returns whether all values are loaded.
+    /// Loads the values that need no waiting. Returns whether all values are loaded.
     pub fn try_load(&self, response: &mut impl HasValues) -> bool {
         let read = |stored: &StoredValue| {
             let cached = self.cache().get(stored.reference);

@@ -70,7 +70,7 @@ pub(crate) struct Request {
 pub(crate) const SESSION_TTL_S: i64 = 100_000;
 /// The ids of those leases begin here.
 const FIRST_SESSION: i64 = 1 << 40;
-/// The same for clients that interventions start.
+/// The first id of the sessions of clients that interventions start.
 const FIRST_SENT_SESSION: i64 = 1 << 41;
 
 /// A lease that a client names with its writes, so that it can repeat them.

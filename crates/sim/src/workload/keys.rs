@@ -61,7 +61,7 @@ pub(crate) fn end_of(last: u8) -> Bytes {
     format!("{}\0", KEYS[usize::from(last)]).into()
 }
 
-/// The same for a delete: the number of the operation makes the range unique.
+/// The end of a range for a delete: the number of the operation makes the range unique.
 pub(crate) fn end_of_delete(last: u8, id: OperationId) -> Bytes {
     format!("{}\0{:08x}", KEYS[usize::from(last)], id.0).into()
 }

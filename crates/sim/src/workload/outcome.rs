@@ -52,7 +52,7 @@ pub(crate) enum Outcome {
     NothingToKeep {
         revision: i64,
     },
-    /// The same as above, for the deleted key-values.
+    /// A delete of a part of the keys, with the deleted key-values.
     DeletedSome {
         revision: i64,
         count: i64,

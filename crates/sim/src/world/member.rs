@@ -47,7 +47,7 @@ pub(super) struct Member {
 pub(super) struct Troubles {
     /// A job of its log that begins before this time is not done before it.
     pub(super) log_stalled_until_us: u64,
-    /// The same for its checkpoints.
+    /// A checkpoint job that begins before this time is not done before it.
     pub(super) checkpoints_stalled_until_us: u64,
     /// A crash that was planned for the middle of a job.
     pub(super) armed_crash: Option<ArmedCrash>,

@@ -294,7 +294,7 @@ impl World {
         &self.observers
     }
 
-    /// The same, to add a listener.
+    /// All observers, to add a listener.
     pub(crate) fn observers_mut(&mut self) -> &mut Observers {
         &mut self.observers
     }

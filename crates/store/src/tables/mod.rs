@@ -106,7 +106,7 @@ impl Tables {
             + tree.size_bytes()
     }
 
-    /// The same without the values that may be in files. Deletes are never refused, so their tombstones count in advance.
+    /// The approximate size without the values that may be in files. Deletes are never refused, so their tombstones count in advance.
     pub(crate) fn index_bytes(&self) -> u64 {
         self.size_bytes() - self.keys.movable_value_bytes() + self.keys.future_tombstone_bytes()
     }

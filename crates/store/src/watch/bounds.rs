@@ -5,11 +5,11 @@
 pub struct WatchBounds {
     /// While this many bytes are queued for a stream, its watches continue as cursors.
     pub queue_bytes: usize,
-    /// The same for all streams together…
+    /// Watches also continue as cursors while this many bytes are queued for all streams together…
     pub all_queues_bytes: usize,
     /// …except for a stream with less than this, so that stalled clients do not hold up those that read.
     pub own_queue_bytes: usize,
-    /// The same, in number of responses; or one for each watch, if there are more of them.
+    /// The limit of a stream's queue in responses; or one for each watch, if there are more of them.
     pub queue_responses: usize,
     /// A response of this size is only extended to complete a revision.
     pub response_bytes: usize,

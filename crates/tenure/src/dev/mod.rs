@@ -26,7 +26,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 /// How often the status is updated, and a dead member is restarted.
 const TICK: Duration = Duration::from_secs(1);
-/// The same, until the first leader is elected.
+/// How often the status is updated until the first leader is elected.
 const FIRST_TICK: Duration = Duration::from_millis(100);
 
 /// `tenure dev`.

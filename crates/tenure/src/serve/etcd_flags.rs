@@ -20,7 +20,7 @@ pub(crate) struct EtcdFlag {
 pub(crate) enum Kind {
     /// Needs no value, and takes one only after a `=`.
     Bool,
-    /// The same, with any value: a flag that etcd itself ignores.
+    /// Like `Bool`, with any value: a flag that etcd itself ignores.
     Anything,
     Text,
     Unsigned {

@@ -72,7 +72,7 @@ impl Client {
         retried(|| self.put_once(key, value)).await
     }
 
-    /// The same, without a retry.
+    /// Puts a key, without a retry.
     pub(crate) async fn put_once(&self, key: &str, value: &str) -> Result<i64, Status> {
         let request = PutRequest {
             key: key.to_owned().into(),

@@ -75,7 +75,7 @@ impl Cluster {
         cluster
     }
 
-    /// The same, not started.
+    /// `count` members in this process that have not been started.
     pub(crate) fn of_tasks(count: u16, configure: fn(&mut Config)) -> Cluster {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let member = |number| {

@@ -41,7 +41,7 @@ impl Auth {
         Auth { options, identities: address.into_iter().chain(subject).collect(), nonce: None, implied: None }
     }
 
-    /// The same allocation, until there is a new one.
+    /// The client's identities. The allocation stays the same until one is added.
     pub(crate) fn identities(&self) -> &Arc<[Identity]> {
         &self.identities
     }

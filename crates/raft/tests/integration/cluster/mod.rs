@@ -345,7 +345,7 @@ impl Cluster {
         self.crash_with_survivors(id, 0);
     }
 
-    /// The same, but the first `survivors` of the unfinished writes had reached the disk.
+    /// The server loses power after the first `survivors` of its unfinished writes have reached the disk.
     pub(crate) fn crash_with_survivors(&mut self, id: NodeId, survivors: usize) {
         let server = self.server_mut(id);
         server.node = None;

@@ -92,7 +92,7 @@ mod tests {
         may_send_to_leader_with(Term(2), term, to, message)
     }
 
-    /// The same, and the leader's log has an entry of `in_leaders_log` at 1.
+    /// Like `may_send`, where the leader's log has an entry of the term `in_leaders_log` at index 1.
     fn may_send_to_leader_with(in_leaders_log: Term, term: u64, to: u64, message: Message) -> bool {
         let mut disks = Disks::default();
         let hard_state = Some(HardState { current_term: Term(3), voted_for: Some(id(2)) });

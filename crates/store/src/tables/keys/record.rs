@@ -360,7 +360,7 @@ impl Record {
         self.key_value_with(|reference| values.get(reference))
     }
 
-    /// The same; `find` provides a value that the record has by reference.
+    /// Like [`Self::key_value`]; `find` provides a value that the record has by reference.
     pub(crate) fn key_value_with(&self, find: impl FnOnce(ValueRef) -> Value) -> Option<KeyValue> {
         let Change::Put { create_revision, version, lease, .. } = self.change() else { return None };
         let mod_revision = self.main();

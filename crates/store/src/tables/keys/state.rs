@@ -208,12 +208,12 @@ impl Keys {
         self.live.range(interval)
     }
 
-    /// The same, to be read later.
+    /// The present keys of the interval, to be read later.
     pub(crate) fn walk_latest(&self, interval: &Interval<'_>) -> tree::Walk {
         self.live.walk(interval)
     }
 
-    /// The same in the order in which they were created, and only those created within these revisions.
+    /// The present keys in the order in which they were created, and only those created within these revisions.
     pub(crate) fn iter_by_creation(
         &self,
         interval: &Interval<'_>,
@@ -233,7 +233,7 @@ impl Keys {
         self.iter_before(interval, Revision { main: main + 1, sub: 0 })
     }
 
-    /// The same just before a change, which may be in the middle of a revision.
+    /// Like [`Self::iter_at`], just before a change, which may be in the middle of a revision.
     pub(super) fn iter_before<'a>(
         &'a self,
         interval: &Interval<'_>,

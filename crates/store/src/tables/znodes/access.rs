@@ -96,7 +96,7 @@ impl<'a> Readers<'a> {
         Readers { node, index }
     }
 
-    /// The same as [`Node::permits`] for reading.
+    /// Whether one of the identities may read, as by [`Node::permits`].
     pub fn include(&self, identities: &[Identity]) -> bool {
         let Some(index) = &self.index else { return self.node.permits(identities, perms::READ) };
         let is_listed = |Identity { scheme, id }: &Identity| match scheme {

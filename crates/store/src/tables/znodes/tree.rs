@@ -149,7 +149,7 @@ impl Tree {
         self.children_from(parent, b"")
     }
 
-    /// The same, without those that precede the name `first`.
+    /// The names of a znode's children from `first` on, ascending.
     pub fn children_from(&self, parent: &Node, first: &[u8]) -> impl Iterator<Item = &[u8]> + use<'_> {
         let name_at = if parent.path() == b"/" { 1 } else { parent.path().len() + 1 };
         self.nodes
@@ -169,7 +169,7 @@ impl Tree {
         self.ephemerals_from(session, Bytes::new())
     }
 
-    /// The same, without those that precede `first`.
+    /// The paths of a session's ephemeral znodes from `first` on, ascending.
     pub fn ephemerals_from(&self, session: i64, first: Bytes) -> impl Iterator<Item = &Bytes> {
         let rest = self.ephemerals.range((session, first)..);
         rest.take_while(move |(owner, _)| *owner == session).map(|(_, path)| path)

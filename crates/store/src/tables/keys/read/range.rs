@@ -35,7 +35,7 @@ pub(crate) fn range(
     Ok(selection.expect("without a limit nothing is given up").into_response())
 }
 
-/// The same, without creating the pairs; none if it takes more than `budget`.
+/// Like [`range`], without creating the pairs; none if it takes more than `budget`.
 pub(crate) fn select(
     keys: &Keys,
     revision: i64,
@@ -72,7 +72,7 @@ pub(crate) fn select(
     Ok(reading.select(keys.iter_at(&interval, request.revision))?)
 }
 
-/// The same within a transaction, whose revisions have passed [`check_revision`].
+/// Like [`select`], within a transaction whose revisions have passed [`check_revision`].
 pub(crate) fn select_checked(
     keys: &Keys,
     revision: i64,

@@ -75,7 +75,7 @@ impl Pairs {
         Self { source: Source::Listed(records.into_iter()), keys_only, values }
     }
 
-    /// The same for many records in the order of their keys.
+    /// A selection of many records, in the order of their keys, without tombstones.
     pub(crate) fn in_place(records: Walk, keys_only: bool, values: &Values) -> Self {
         Self { source: Source::InPlace(records), keys_only, values: Some(values.clone()) }
     }

@@ -77,7 +77,7 @@ impl Tree {
         }
     }
 
-    /// The same, to be read later.
+    /// The records of an interval, to be read later.
     pub(crate) fn walk(&self, interval: &Interval<'_>) -> Walk {
         Walk::new(&self.root, interval.start(), self.ranks(interval).len())
     }
